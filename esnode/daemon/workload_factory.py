@@ -18,6 +18,8 @@ from esnode.control.preemption import PreemptionAuthorizer
 from esnode.control.priority_throttling import PriorityThrottler
 from esnode.power.controller import PowerController
 from esnode.power.dependencies import NoPowerHardware
+from esnode.power.headroom import spare_watts
+from esnode.power.view import power_status_of
 from esnode.runtime.clock import unix_seconds
 from esnode.telemetry.registry import Hardware
 from esnode.workloads.adapters import Adapter
@@ -127,7 +129,11 @@ def _power_headroom(power: PowerController) -> PowerHeadroom:
     if power.governed is None or isinstance(power.hardware, NoPowerHardware):
         return PowerHeadroom()
     devices = power.hardware.devices
-    return PowerHeadroom(cap_watts=devices.cap_watts, lowest_watts=devices.lowest_watts)
+    return PowerHeadroom(
+        cap_watts=devices.cap_watts,
+        lowest_watts=devices.lowest_watts,
+        spare_watts=spare_watts(power_status_of(power)),
+    )
 
 
 def _adapter(hardware: Hardware, journal: JobJournal) -> Adapter:

@@ -34,6 +34,8 @@ class PowerHeadroom:
     """The node's cap; None if uncapped."""
     lowest_watts: int = 0
     """Maximum draw with all devices at minimum limits. Only guarantees above it count as used."""
+    spare_watts: int | None = None
+    """What the node can get without slowing any load in its rack; None if uncapped."""
 
 
 def resource_request_of(job: Job) -> ResourceRequest:
@@ -119,6 +121,7 @@ def machine_of(
             cap_watts=power.cap_watts,
             obtainable_watts=power.cap_watts,
             draw_watts=power.lowest_watts,
+            spare_watts=power.spare_watts,
         ),
         running=tuple(map(running_of, live)),
     )

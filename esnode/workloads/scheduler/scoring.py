@@ -110,9 +110,9 @@ def candidate(need: ResourceRequest, machine: NodeCapacity, fitted: Fit) -> Cand
 def scores(need: ResourceRequest, candidates: Sequence[Candidate]) -> list[float]:
     """Return the candidates' scores, in input order."""
     totals = [0.0] * len(candidates)
-    for number, (name, term) in enumerate(TERMS.items()):
+    for (name, term), column in zip(TERMS.items(), _columns(candidates), strict=True):
         weight = _weight(need, name, term)
-        for place, ratio in enumerate(_normalised([one.value(number) for one in candidates], term)):
+        for place, ratio in enumerate(column):
             totals[place] += weight * ratio
     return totals
 
@@ -127,10 +127,7 @@ def best(need: ResourceRequest, candidates: Sequence[Candidate]) -> int:
 def explain(need: ResourceRequest, candidates: Sequence[Candidate]) -> tuple[TermRow, ...]:
     """Every term of every candidate, the best candidate first."""
     totals = scores(need, candidates)
-    columns = [
-        _normalised([one.value(number) for one in candidates], term)
-        for number, term in enumerate(TERMS.values())
-    ]
+    columns = _columns(candidates)
     order = sorted(
         range(len(candidates)), key=lambda at: (-totals[at], candidates[at].machine.node)
     )
@@ -146,6 +143,18 @@ def explain(need: ResourceRequest, candidates: Sequence[Candidate]) -> tuple[Ter
         for place in order
         for number, (name, term) in enumerate(TERMS.items())
     )
+
+
+def _columns(candidates: Sequence[Candidate]) -> list[list[float]]:
+    """Normalize each term. A node without a power bound has the most free watts, not unknown."""
+    columns = {
+        name: _normalised([one.value(number) for one in candidates], term)
+        for number, (name, term) in enumerate(TERMS.items())
+    }
+    for place, one in enumerate(candidates):
+        if one.machine.power.bound_watts is None:
+            columns["free watts"][place] = 1.0
+    return list(columns.values())
 
 
 def _weight(need: ResourceRequest, name: str, term: Term) -> float:
@@ -172,7 +181,10 @@ def _normalised(values: Sequence[float | None], term: Term) -> list[float]:
 def _work_and_watts(
     need: ResourceRequest, machine: NodeCapacity, fitted: Fit, free_watts: float | None
 ) -> tuple[float | None, float | None]:
-    """Estimate throughput, bounded by the slowest GPU, and added draw at the available power."""
+    """Estimate throughput at the available power, and the draw that the job would add uncapped.
+
+    Dividing by the capped draw instead would make the most starved node look the most efficient.
+    """
     assert fitted.packing is not None
     gpus = fitted.packing.gpus
     extra = _extra_watts(machine, len(gpus), free_watts)
@@ -184,13 +196,11 @@ def _work_and_watts(
         if peak is None or not highest or wanted is None:
             return None, None
         limit = fitted.minimum_watts[gpu.uuid] + extra
-        offered = min(wanted, limit)
         expected = need.expected_watts or gpu.expected_watts
         curve = need.curve or default_curve(need.load, expected and expected / highest)
         ratio = curve.work_ratio(limit / highest)
         slowest = peak * ratio if slowest is None else min(slowest, peak * ratio)
-        rest = gpu.idle_watts if gpu.idle_watts is not None else gpu.draw_watts
-        added += max(0.0, offered - (rest or 0.0))
+        added += max(0.0, wanted - (gpu.idle_watts or 0.0))
     if slowest is None:
         return None, None
     return slowest * len(gpus), added / machine.power.supply_efficiency_ratio

@@ -263,10 +263,14 @@ def test_no_victim_of_a_pass_is_asked_twice(wanted, fleet) -> None:
 def test_terms_lie_between_nothing_and_one(wanted, fleet) -> None:
     said = [(one, fit(wanted, one)) for one in fleet]
     found = [candidate(wanted, one, fitted) for one, fitted in said if fitted.packing is not None]
+    uncapped = {one.node for one in fleet if one.power.bound_watts is None}
 
     for row in explain(wanted, found):
         assert 0.0 <= row.normalised_ratio <= 1.0
-        assert row.raw is not None or row.normalised_ratio == 0.0
+        if row.term == "free watts" and row.node in uncapped:
+            assert row.normalised_ratio == 1.0
+        else:
+            assert row.raw is not None or row.normalised_ratio == 0.0
 
 
 @settings(max_examples=80, deadline=None)

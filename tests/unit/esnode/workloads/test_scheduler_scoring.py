@@ -5,10 +5,11 @@ from typing import Any
 
 import pytest
 
+from esnode.migration.node_selection import better_nodes, rank
 from esnode.workloads.scheduler.filters import fit
 from esnode.workloads.scheduler.machine import NodeCapacity, PowerCapacity
 from esnode.workloads.scheduler.request import ResourceRequest
-from esnode.workloads.scheduler.scoring import TERMS, best, candidate, explain
+from esnode.workloads.scheduler.scoring import TERMS, best, candidate, explain, scores
 from tests.support.builders.placing_places import GIB, gpus, machine, need, running, with_jobs
 
 
@@ -124,6 +125,35 @@ def test_watts_on_offer_count_and_not_only_those_that_it_would_draw() -> None:
     speeds = {one.node: one.raw for one in rows if one.term == "speed"}
     assert speeds["n1"] == 1.0
     assert (speeds["n2"] or 0.0) < 0.45
+
+
+def capped(name: str, spare_watts: float, cap_watts: float | None = None) -> NodeCapacity:
+    """An idle node as its agent reports it under a budget."""
+    cap = cap_watts or 1305 + spare_watts
+    capacity = PowerCapacity(cap_watts=cap, draw_watts=1305, spare_watts=spare_watts)
+    return machine(name, gpus(2, draw_watts=200.0, idle_watts=None), power=capacity)
+
+
+@pytest.mark.parametrize("load", ["compute", "mixed", "decode"])
+@pytest.mark.parametrize("latency", ["low", "medium", "high"])
+def test_score_never_rises_when_power_falls(load: str, latency: str) -> None:
+    wanted = need(load=load, latency=latency)
+    nodes = [capped(f"n{watts}", watts) for watts in (0, 5, 50, 200, 400, 600, 1100)]
+    nodes.append(machine("free", gpus(2, idle_watts=None), power=PowerCapacity(draw_watts=0)))
+    totals = scores(wanted, [candidate(wanted, one, fit(wanted, one)) for one in nodes])
+    assert totals == sorted(totals)
+
+
+def test_job_stays_on_an_uncapped_node_instead_of_a_starved_rack() -> None:
+    own = machine("n5", gpus(2, idle_watts=None), power=PowerCapacity(draw_watts=0))
+    options = rank(need(), own, [capped("n3", 5), capped("n4", 0, cap_watts=2000)], 0.0)
+    assert [one.name for one in options] == ["n5", "n3", "n4"]
+    assert better_nodes(options) == []
+
+
+def test_migration_destination_is_the_node_with_spare_power() -> None:
+    options = rank(need(), None, [capped("n1", 5), capped("n2", 250)], 0.0)
+    assert options[0].name == "n2"
 
 
 def test_a_model_of_which_nothing_is_known_is_shown_so() -> None:
