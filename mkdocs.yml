@@ -24,6 +24,7 @@ nav:
   - Slowdowns and failure risk: operating/aiops.md
   - Clusters: operating/cluster.md
   - Rack power: operating/power.md
+  - Capacity planning: operating/capacity.md
   - Calibration: operating/calibration.md
   - Power meters: operating/meters.md
   - Jobs: operating/jobs.md

@@ -69,9 +69,10 @@ def set_(
 ) -> None:
     """Set the power budget of RACK to WATTS, e.g. 52000 or 52kW.
 
-    Previews the cap of each node and asks for confirmation. If the rack has no budget yet, creates
-    one with a slot for each node. A budget below the floors is refused. If the operator log has
-    forked, the lowest budget of its branches applies until this command is run.
+    Previews node caps, GPU watts and the expected slowdown, and asks for confirmation. If the rack
+    has no budget yet, creates one with a slot for each node. A budget below the floors is refused.
+    If the operator log has forked, the lowest budget of its branches applies until this command is
+    run.
 
     RACK is a rack, or the full name of another power domain, e.g. feed-a:r01.
 
@@ -80,6 +81,7 @@ def set_(
     esnode power budget set r01 48kW --dry-run
     """
     from esnode.cli.power.previews import preview_budget
+    from esnode.cli.power.slowdown import budget_slowdown
     from esnode.power.admin.budgets import find_domain_config, plan_budget
     from esnode.power.admin.inventory import find_domain
 
@@ -112,7 +114,8 @@ def set_(
         machines=look.machines,
         settles=look.other_ends,
     )
-    echo(preview_budget(plan, look.names), err=as_json or not dry_run)
+    slowdown = budget_slowdown(speaks.door, look.machines, charter, wanted)
+    echo(preview_budget(plan, look.names, slowdown), err=as_json or not dry_run)
     if dry_run:
         return
     parks = f", which parks {len(plan.parked)} nodes" if plan.parked else ""
@@ -142,6 +145,7 @@ def _create(
     from cluster.base.structs import replace
     from esnode.cli.power.genesis import enforcement
     from esnode.cli.power.previews import preview_genesis
+    from esnode.cli.power.slowdown import genesis_slowdown
     from esnode.power.admin.genesis import plan_genesis
     from esnode.power.admin.proposal import propose, read_local_bounds
 
@@ -163,7 +167,9 @@ def _create(
         )
     plan = plan_genesis(proposal.wish, look.machines, look.charters)
     notes = [f"the floor of {one.machine.name} is an estimate: {one.reason}" for one in guessed]
-    echo(preview_genesis(replace(plan, notes=(*plan.notes, *notes))), err=as_json or not dry_run)
+    plan = replace(plan, notes=(*plan.notes, *notes))
+    slowdown = genesis_slowdown(speaks.door, look.machines, plan)
+    echo(preview_genesis(plan, slowdown), err=as_json or not dry_run)
     note(f"note: add switches and other loads with `esnode power slot add {rack} NAME --static W`")
     if dry_run:
         return

@@ -112,10 +112,12 @@ def _create_budget(
 ) -> None:
     """Preview, confirm and sign the budget, then wait for enforcement."""
     from esnode.cli.power.previews import preview_genesis
+    from esnode.cli.power.slowdown import genesis_slowdown
     from esnode.power.admin.genesis import plan_genesis
 
     plan = plan_genesis(wish, look.machines, look.charters)
-    echo(preview_genesis(plan), err=as_json or not dry_run)
+    slowdown = genesis_slowdown(speaks.door, look.machines, plan)
+    echo(preview_genesis(plan, slowdown), err=as_json or not dry_run)
     if dry_run:
         return
     confirm(f"Create the power budget of {plan.founded.currency}?", is_sure=is_sure)

@@ -49,6 +49,7 @@ def _change_command(build: "Callable[..., ChangePrepared]") -> Callable[..., Non
         **arguments: Any,
     ) -> None:
         from esnode.cli.power.previews import preview_change
+        from esnode.cli.power.slowdown import change_slowdown
         from esnode.power.admin.budgets import find_domain_config
         from esnode.power.admin.layout_changes import plan_change
 
@@ -58,7 +59,8 @@ def _change_command(build: "Callable[..., ChangePrepared]") -> Callable[..., Non
         change = build(look, charter, **arguments)
         known = look.known_of(charter.currency)
         plan = plan_change(charter, change, known=known, machines=look.machines)
-        echo(preview_change(plan, look.names), err=as_json or not dry_run)
+        slowdown = change_slowdown(speaks.door, look.machines, charter, plan)
+        echo(preview_change(plan, look.names, slowdown), err=as_json or not dry_run)
         if not dry_run:
             confirm(f"Apply this change to {charter.currency}?", is_sure=is_sure)
             print_accepted(apply_change(speaks, look, change, timeout), as_json=as_json)

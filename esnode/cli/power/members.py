@@ -65,6 +65,7 @@ def join(
     esnode power join gpu-17 --slot u07
     """
     from esnode.cli.power.previews import preview_change, preview_join
+    from esnode.cli.power.slowdown import change_slowdown
     from esnode.power.admin.budgets import find_domain_config
     from esnode.power.admin.layout_changes import plan_change, slot_name
     from esnode.power.admin.node_lookup import find_machine
@@ -83,7 +84,8 @@ def join(
     if change is not None:
         known = look.known_of(charter.currency)
         plan = plan_change(charter, change, known=known, machines=look.machines)
-        echo(preview_change(plan, look.names), err=as_json or not dry_run)
+        slowdown = change_slowdown(speaks.door, look.machines, charter, plan)
+        echo(preview_change(plan, look.names, slowdown), err=as_json or not dry_run)
     echo(preview_join(decree, machine.name), err=as_json or not dry_run)
     if dry_run:
         return

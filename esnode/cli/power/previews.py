@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 _CAPS_LEGEND = "CAP THEN assumes the current shares; nodes keep trading them as load changes."
 
 
-def preview_genesis(plan: "GenesisPlan") -> str:
+def preview_genesis(plan: "GenesisPlan", slowdown: str = "") -> str:
     """Preview the initial cap of each slot and the budget breakdown."""
     founded = plan.founded
     rows = [
@@ -51,6 +51,7 @@ def preview_genesis(plan: "GenesisPlan") -> str:
         f"NEW BUDGET of {founded.currency}",
         table(head, rows, right=(2, 3, 4, 5)),
         sums,
+        slowdown,
         _notes(plan.notes),
     )
 
@@ -61,7 +62,7 @@ def _emptiness(slot: "GenesisSlot") -> str:
     return "static load" if slot.is_static else "empty"
 
 
-def preview_budget(plan: "BudgetPlan", names: "Mapping[NodeId, str]") -> str:
+def preview_budget(plan: "BudgetPlan", names: "Mapping[NodeId, str]", slowdown: str = "") -> str:
     """Preview the cap changes and the nodes that would be parked."""
     old, new = plan.old_watts, plan.new_watts
     sums = figures(
@@ -76,11 +77,12 @@ def preview_budget(plan: "BudgetPlan", names: "Mapping[NodeId, str]") -> str:
         _caps_table(plan.changes, plan.parked, names),
         sums,
         _CAPS_LEGEND,
+        slowdown,
         _notes((*_parked_notes(plan.parked), *plan.notes)),
     )
 
 
-def preview_change(plan: "ChangePlan", names: "Mapping[NodeId, str]") -> str:
+def preview_change(plan: "ChangePlan", names: "Mapping[NodeId, str]", slowdown: str = "") -> str:
     """Caps and totals before and after a change to slots or margin."""
     before, after = (
         {
@@ -99,6 +101,7 @@ def preview_change(plan: "ChangePlan", names: "Mapping[NodeId, str]") -> str:
         _caps_table(plan.caps, plan.parked, names),
         figures(sums),
         _CAPS_LEGEND,
+        slowdown,
         _notes((*_parked_notes(plan.parked), *plan.notes)),
     )
 

@@ -105,6 +105,7 @@ class _Tcp(ThreadingHTTPServer):
 
 
 class _Unix(socketserver.ThreadingUnixStreamServer):
+    request_queue_size = 128  # commands send requests in parallel
     daemon_threads = True
     block_on_close = False
 

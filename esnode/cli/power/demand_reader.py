@@ -1,0 +1,178 @@
+"""Reads the GPU demand of a rack's nodes: recorded if a node has history, otherwise present."""
+
+from collections.abc import Callable, Iterable, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
+from dataclasses import field
+from typing import Any
+from urllib.parse import quote, urlencode
+
+from cluster.base.ids import NodeId
+from cluster.base.structs import dataclass
+from esnode.cli.shared.options import parsing_response
+from esnode.client import AgentEndpoint, AgentRefused, AgentUnreachable, request_document
+from esnode.power.admin.inventory import InventoryNode
+from esnode.power.capacity.demand import GpuSample, estimate_demand
+from esnode.power.capacity.model import GpuDemand, NodeDemand
+from esnode.power.capacity.sampling import WINDOW_MS, Recording, align, choose_windows
+
+_DRAW, _LIMIT = "esnode_gpu_power_watts", "esnode_gpu_power_limit_watts"
+_THROTTLE = "esnode_gpu_clocks_event_reason"
+_METRICS = f'{_DRAW},{_LIMIT},{_THROTTLE}{{reason="sw_power_cap"}}'
+_ALWAYS_RECORDED = "esnode_agent_build_info"
+_HISTORY_TIMEOUT_SECONDS = 60.0
+_THREADS = 8
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class NodeReading:
+    """A node's demand and its origin."""
+
+    name: str
+    demand: NodeDemand | None = None
+    source: str = "assumed"
+    """``history``, ``present``, or ``assumed`` if the node could not be read."""
+    reason: str = ""
+    """Why the source is not better."""
+    capped_ratio: float | None = None
+    """The part of the samples in which demand is estimated, because the draw was capped."""
+    period_ms: tuple[int, int] | None = None
+
+
+@dataclass(slots=True, kw_only=True)
+class _Node:
+    machine: InventoryNode
+    get: Callable[..., dict[str, Any]]
+    cap: dict[str, Any] = field(default_factory=dict)
+    gpus: list[dict[str, Any]] = field(default_factory=list)
+    recording: Recording = field(default_factory=dict)
+    error: str = ""
+    history_error: str = "no history in this period"
+
+
+def read_demand(
+    endpoint: AgentEndpoint,
+    socket: AgentEndpoint | None,
+    machines: Iterable[InventoryNode],
+    period_ms: tuple[int, int] | None = None,
+) -> dict[NodeId, NodeReading]:
+    """Read the nodes' demand. The control socket relays requests to other nodes."""
+    nodes = [_Node(machine=one, get=_getter(endpoint, socket, one)) for one in machines]
+    with ThreadPoolExecutor(_THREADS) as pool:
+        list(pool.map(_read_present, nodes))
+        readable = [node for node in nodes if node.gpus]
+        if period_ms is not None:
+            covered = pool.map(lambda node: _recorded_times(node, *period_ms), readable)
+            times = dict(zip(map(id, readable), covered, strict=True))
+            windows = choose_windows(at for found in times.values() for at in found)
+            recorders = [node for node in readable if times[id(node)]]
+            list(pool.map(lambda node: _read_windows(node, windows), recorders))
+    series = align([node.recording for node in nodes])
+    steps = max((len(samples) for node in series for samples in node.values()), default=1)
+    return {
+        node.machine.node_id: _reading(node, recorded, steps)
+        for node, recorded in zip(nodes, series, strict=True)
+    }
+
+
+def _getter(
+    endpoint: AgentEndpoint, socket: AgentEndpoint | None, machine: InventoryNode
+) -> Callable[..., dict[str, Any]]:
+    def get(path: str, **options: Any) -> dict[str, Any]:
+        if machine.is_asked:
+            return request_document(endpoint, path, **options)
+        if not machine.is_heard:
+            raise AgentRefused("not reporting")
+        if socket is None:
+            raise AgentRefused("other nodes cannot be read with --agent")
+        relayed = f"/v1/control/nodes/{machine.node_id.hex()}?path={quote(path)}"
+        return request_document(socket, relayed, **options)
+
+    return get
+
+
+def _read_present(node: _Node) -> None:
+    try:
+        power = node.get("/v1/power", schema="esnode.power/")
+        with parsing_response(node.machine.name):
+            node.cap = {key: power["cap"][key] for key in ("lowest_watts", "highest_watts")}
+            gpus = [one for one in power["devices"] if one["kind"] == "gpu"]
+            figures = [*node.cap.values(), *(one["draw_watts"] for one in gpus)]
+            figures += [one[f"{key}_watts"] for one in gpus for key in ("minimum", "maximum")]
+        if None in figures:
+            node.error = "its power range or GPU draw is unknown"
+        else:
+            node.gpus = gpus
+    except (AgentRefused, AgentUnreachable) as error:
+        node.error = str(error)
+
+
+def _history(node: _Node, metric: str, from_ms: int, to_ms: int, points: int = 0) -> list[Any]:
+    query = urlencode({"metric": metric, "from": from_ms, "to": to_ms, "points": points})
+    try:
+        document = node.get(
+            f"/v1/history?{query}",
+            schema="esnode.history/",
+            timeout_seconds=_HISTORY_TIMEOUT_SECONDS,
+        )
+    except (AgentRefused, AgentUnreachable) as error:
+        is_off = isinstance(error, AgentRefused) and error.status == 404
+        node.history_error = "enable_local_tsdb is off" if is_off else str(error)
+        raise
+    return list(document["series"])
+
+
+def _recorded_times(node: _Node, from_ms: int, to_ms: int) -> list[int]:
+    """Return times at which the node was recording. The second pass refines the first."""
+    times = [from_ms]
+    try:
+        for _ in range(2):
+            series = _history(node, _ALWAYS_RECORDED, min(times), to_ms, points=2000)
+            if not (times := [at for one in series for at, _ in one["points"]]):
+                break
+    except (AgentRefused, AgentUnreachable):
+        return []
+    return times
+
+
+def _read_windows(node: _Node, windows: Sequence[int]) -> None:
+    values: dict[tuple[str, str], dict[int, float]] = {}
+    with suppress(AgentRefused, AgentUnreachable):  # a part of the history would be biased
+        for start_ms in windows:
+            for one in _history(node, _METRICS, start_ms, start_ms + WINDOW_MS - 1):
+                values.setdefault((one["name"], one["labels"]["uuid"]), {}).update(one["points"])
+        for gpu in node.gpus:
+            draws, limits, throttles = (
+                values.get((name, gpu["device"]), {}) for name in (_DRAW, _LIMIT, _THROTTLE)
+            )
+            node.recording[gpu["device"]] = {
+                at: GpuSample(draw, limits.get(at, gpu["maximum_watts"]), bool(throttles.get(at)))
+                for at, draw in draws.items()
+            }
+
+
+def _reading(node: _Node, recorded: dict[str, list[GpuSample]], steps: int) -> NodeReading:
+    if node.error:
+        return NodeReading(name=node.machine.name, reason=node.error)
+    gpus, capped = [], 0
+    for gpu in node.gpus:
+        highest = gpu["maximum_watts"]
+        present = GpuSample(gpu["draw_watts"], gpu.get("limit_watts") or highest)
+        samples = recorded.get(gpu["device"]) or [present] * steps
+        capped += sum(sample.is_capped(highest) for sample in samples)
+        gpus.append(
+            GpuDemand(
+                lowest_watts=gpu["minimum_watts"],
+                highest_watts=highest,
+                demand_watts=estimate_demand(samples, highest),
+            )
+        )
+    times = [at for samples in node.recording.values() for at in samples]
+    return NodeReading(
+        name=node.machine.name,
+        demand=NodeDemand(floor_watts=node.cap["lowest_watts"], gpus=tuple(gpus), **node.cap),
+        source="history" if times else "present",
+        reason="" if times else node.history_error,
+        capped_ratio=capped / (steps * len(gpus)) if gpus else None,
+        period_ms=(min(times), max(times)) if times else None,
+    )

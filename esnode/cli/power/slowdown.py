@@ -1,0 +1,97 @@
+"""The part of a preview that shows GPU watts and the expected slowdown."""
+
+from collections.abc import Callable, Sequence
+from functools import partial
+
+from cluster.base.structs import replace
+from cluster.rack.ledger.domain_config import DomainConfig
+from cluster.rack.ledger.layout import Layout
+from esnode.cli.power.demand_reader import read_demand
+from esnode.cli.power.text import sentence_list
+from esnode.cli.shared.text import UNKNOWN, table
+from esnode.client import AgentEndpoint
+from esnode.power.admin.genesis import GenesisPlan
+from esnode.power.admin.inventory import InventoryNode
+from esnode.power.admin.layout_changes import ChangePlan
+from esnode.power.capacity.model import Prediction
+from esnode.power.capacity.rack import at_full_load, empty_slot_count, node_slots, predict_rack
+
+_Setting = tuple[Layout, int]
+"""Slots and a budget."""
+
+
+def genesis_slowdown(
+    socket: AgentEndpoint, machines: Sequence[InventoryNode], plan: GenesisPlan
+) -> str:
+    """Describe the effect of a rack's first budget."""
+    layout = Layout(margin_ppm=plan.founded.margin_ppm, slots=plan.founded.slots)
+    return _describe(socket, machines, None, (layout, plan.founded.budget_watts))
+
+
+def budget_slowdown(
+    socket: AgentEndpoint, machines: Sequence[InventoryNode], config: DomainConfig, watts: int
+) -> str:
+    """Describe the effect of a new budget."""
+    layout = _occupied(config.layout, config)
+    return _describe(socket, machines, (layout, config.budget_watts), (layout, watts))
+
+
+def change_slowdown(
+    socket: AgentEndpoint, machines: Sequence[InventoryNode], config: DomainConfig, plan: ChangePlan
+) -> str:
+    """Describe the effect of a change to slots or margin."""
+    before, after = (_occupied(layout, config) for layout in (plan.before, plan.after))
+    return _describe(socket, machines, (before, plan.budget_watts), (after, plan.budget_watts))
+
+
+def _occupied(layout: Layout, config: DomainConfig) -> Layout:
+    """Put each slot's present node into it. A layout names only the nodes of the genesis."""
+    nodes = {slot.name: slot.node_id for slot in config.slots if slot.node_id in config.holders}
+    slots = tuple(replace(slot, node_id=nodes.get(slot.name)) for slot in layout.slots)
+    return replace(layout, slots=slots)
+
+
+def _describe(
+    socket: AgentEndpoint,
+    machines: Sequence[InventoryNode],
+    before: _Setting | None,
+    after: _Setting,
+) -> str:
+    wanted = {slot.node_id for slot in node_slots(after[0])}
+    readings = read_demand(socket, socket, (one for one in machines if one.node_id in wanted))
+    present = {node_id: one.demand for node_id, one in readings.items() if one.demand}
+    if not any(node.gpus for node in present.values()):
+        return "GPU watts and slowdown are unknown: no node reports GPUs with a power limit."
+    full = at_full_load(present)
+    rows = [
+        _row("present load", before, after, partial(predict_rack, demands=present)),
+        _row(
+            "all GPUs busy" + (", empty slots filled" if empty_slot_count(after[0]) else ""),
+            before,
+            after,
+            lambda layout, watts: predict_rack(layout, watts, full, empty_slot_count(layout)),
+        ),
+    ]
+    lines = [table(["EXPECTED", "WATTS PER GPU", "SLOWDOWN"], rows)]
+    if capped := [one.name for one in readings.values() if one.capped_ratio]:
+        lines.append(f"Present demand is estimated for the capped GPUs of {sentence_list(capped)}.")
+    if unread := len(wanted) - len(present):
+        lines.append(f"Average demand is assumed for {unread} unreadable of {len(wanted)} nodes.")
+    return "\n".join(lines)
+
+
+def _row(
+    label: str,
+    before: _Setting | None,
+    after: _Setting,
+    predict: Callable[[Layout, int], Prediction],
+) -> list[str]:
+    new = _cells(predict(*after))
+    old = new if before is None else _cells(predict(*before))
+    return [label, *(b if a == b else f"{b} (was {a})" for a, b in zip(old, new, strict=True))]
+
+
+def _cells(prediction: Prediction) -> tuple[str, str]:
+    if prediction.speed_ratio is None:
+        return "idle", UNKNOWN
+    return f"{prediction.gpu_watts:,.0f} W", f"{100 * (1 - prediction.speed_ratio):.0f} %"

@@ -1,0 +1,43 @@
+"""Recovers a GPU's demand from its recorded draw.
+
+The draw of a capped GPU is only a lower bound on its demand.
+"""
+
+from collections.abc import Sequence
+from typing import NamedTuple
+
+BUSY_RATIO = 0.9
+"""Assumed demand of a capped GPU that was never seen uncapped, as a part of its maximum limit."""
+_AT_LIMIT_RATIO = 0.97
+_ASSUMPTION_WEIGHT = 3
+"""How many uncapped samples the assumption counts as."""
+
+
+class GpuSample(NamedTuple):
+    """One reading of a GPU."""
+
+    draw_watts: float
+    limit_watts: float
+    is_throttled: bool = False
+    """The driver reports that the power limit lowers the clocks."""
+
+    def is_capped(self, highest_watts: float) -> bool:
+        """Whether the GPU would have drawn more at its maximum limit."""
+        is_at_limit = self.draw_watts >= _AT_LIMIT_RATIO * self.limit_watts
+        return self.limit_watts < highest_watts and (self.is_throttled or is_at_limit)
+
+
+def estimate_demand(samples: Sequence[GpuSample], highest_watts: float) -> list[float]:
+    """Return the demand at each sample.
+
+    A capped sample gets the mean demand of the samples with a higher draw, which is the
+    Kaplan-Meier estimate for censored data.
+    """
+    demand = [one.draw_watts for one in samples]
+    mean, count = BUSY_RATIO * highest_watts, _ASSUMPTION_WEIGHT
+    for at in sorted(range(len(samples)), key=lambda at: -samples[at].draw_watts):
+        if samples[at].is_capped(highest_watts):
+            demand[at] = max(mean, demand[at])
+        count += 1
+        mean += (demand[at] - mean) / count
+    return demand

@@ -1,0 +1,89 @@
+"""Replays per-GPU demand against a rack's slots and budget."""
+
+from collections.abc import Sequence
+
+from cluster.base.structs import dataclass
+from esnode.readings.interpolation import interpolate
+
+_SPEED_CURVE = (
+    (0.17, 0.0), (0.384, 0.249), (0.455, 0.509), (0.553, 0.633), (0.652, 0.803), (0.748, 0.912),
+    (0.848, 0.967), (0.929, 0.98), (1.0, 1.0),
+)  # fmt: skip
+"""(part of the demand that is served, relative speed).
+
+Source: binned means of the A40 and V100 training sweeps of Zeus (ML.ENERGY, NSDI 2023).
+"""
+_IDLE_RATIO = 0.193
+"""Draw below this part of a GPU's maximum limit does no work: 135 W on an H100."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class GpuDemand:
+    """A GPU's range of limits, and what it would draw uncapped at each step."""
+
+    lowest_watts: float
+    highest_watts: float
+    demand_watts: Sequence[float]
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class NodeDemand:
+    """A node's range of caps at the inlet, and its GPUs."""
+
+    floor_watts: float
+    lowest_watts: float
+    highest_watts: float
+    gpus: tuple[GpuDemand, ...]
+
+    @property
+    def gpu_range_watts(self) -> float:
+        """How far the sum of the GPUs' limits can move."""
+        return sum(gpu.highest_watts - gpu.lowest_watts for gpu in self.gpus)
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Prediction:
+    """The expected effect of a budget. Both values are None if no GPU has work."""
+
+    speed_ratio: float | None
+    """Work done, relative to the same demand without caps."""
+    gpu_watts: float | None
+    """Mean draw of the working GPUs, weighted by their work."""
+
+
+def predict(nodes: Sequence[NodeDemand], shared_watts: float) -> Prediction:
+    """Predict the speed of nodes that trade `shared_watts` above their floors."""
+    gpus = [gpu for node in nodes for gpu in node.gpus]
+    bases = [_limit_at_floor(node, gpu) for node in nodes for gpu in node.gpus]
+    node_range = sum(node.highest_watts - node.lowest_watts for node in nodes if node.gpus)
+    if node_range <= 0:
+        return Prediction(speed_ratio=None, gpu_watts=None)
+    pool = shared_watts * sum(node.gpu_range_watts for node in nodes) / node_range
+    wanted = done = drawn = 0.0
+    for demands in zip(*(gpu.demand_watts for gpu in gpus), strict=True):
+        level = _water_level([d - base for d, base in zip(demands, bases, strict=True)], pool)
+        for gpu, demand, base in zip(gpus, demands, bases, strict=True):
+            if (work := demand - _IDLE_RATIO * gpu.highest_watts) > 0:
+                draw = min(demand, base + level)
+                wanted += work
+                done += work * interpolate(_SPEED_CURVE, draw / demand)
+                drawn += work * draw
+    if not wanted:
+        return Prediction(speed_ratio=None, gpu_watts=None)
+    return Prediction(speed_ratio=done / wanted, gpu_watts=drawn / wanted)
+
+
+def _limit_at_floor(node: NodeDemand, gpu: GpuDemand) -> float:
+    span = node.highest_watts - node.lowest_watts
+    ratio = min(1.0, max(0.0, node.floor_watts - node.lowest_watts) / span) if span > 0 else 0.0
+    return gpu.lowest_watts + ratio * (gpu.highest_watts - gpu.lowest_watts)
+
+
+def _water_level(needs: Sequence[float], pool: float) -> float:
+    """Return the most that any need gets if `pool` is shared equally; infinite if all fit."""
+    ordered = sorted(need for need in needs if need > 0)
+    for served, need in enumerate(ordered):
+        if need * (len(ordered) - served) > pool:
+            return pool / (len(ordered) - served)
+        pool -= need
+    return float("inf")

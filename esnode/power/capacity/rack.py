@@ -1,0 +1,55 @@
+"""Applies the model to a rack's slots, including nodes that are unreadable or not installed yet.
+
+Such nodes are assumed to be like the average known node.
+"""
+
+from collections.abc import Mapping
+from statistics import fmean
+
+from cluster.base.ids import NodeId
+from cluster.base.structs import replace
+from cluster.rack.ledger.commands import Slot
+from cluster.rack.ledger.layout import Layout
+from esnode.power.capacity.model import NodeDemand, Prediction, predict
+
+Demands = Mapping[NodeId, NodeDemand]
+
+
+def node_slots(layout: Layout) -> list[Slot]:
+    """Return the slots that hold a capped node."""
+    return [slot for slot in layout.slots if slot.node_id is not None and not slot.is_static]
+
+
+def empty_slot_count(layout: Layout) -> int:
+    """Count the slots whose floor is reserved for a future node."""
+    return sum(slot.node_id is None and not slot.is_static for slot in layout.slots)
+
+
+def with_room_for(layout: Layout, added: int) -> Layout:
+    """Add slots with the mean floor until `added` more nodes have one."""
+    floor = round(fmean(slot.floor_watts for slot in node_slots(layout)))
+    count = added - empty_slot_count(layout)
+    new = (Slot(name=f"+{number}", floor_watts=floor, node_id=None) for number in range(count))
+    return replace(layout, slots=(*layout.slots, *new))
+
+
+def at_full_load(demands: Demands) -> Demands:
+    """Return the same nodes with every GPU demanding its maximum."""
+    return {
+        node_id: replace(
+            node, gpus=tuple(replace(gpu, demand_watts=(gpu.highest_watts,)) for gpu in node.gpus)
+        )
+        for node_id, node in demands.items()
+    }
+
+
+def predict_rack(layout: Layout, budget_watts: int, demands: Demands, added: int = 0) -> Prediction:
+    """Predict the speed of a rack with `added` more nodes."""
+    slots = node_slots(layout)
+    known = [
+        replace(demands[slot.node_id], floor_watts=slot.floor_watts)
+        for slot in slots
+        if slot.node_id is not None and slot.node_id in demands
+    ]
+    shared = with_room_for(layout, added).shared_watts(budget_watts)
+    return predict(known, shared * len(known) / (len(slots) + added))

@@ -1,0 +1,99 @@
+"""The capacity model: demand under a cap, sampling of history, and the prediction."""
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from cluster.rack.ledger.commands import Slot
+from cluster.rack.ledger.layout import Layout
+from esnode.power.capacity.demand import GpuSample, estimate_demand
+from esnode.power.capacity.model import GpuDemand, NodeDemand, predict
+from esnode.power.capacity.rack import predict_rack, with_room_for
+from esnode.power.capacity.sampling import WINDOW_MS, align, choose_windows
+from tests.support.builders.cluster_known import node_id
+
+
+def node(*demand, floor_watts=1000):
+    """One GPU behind a power supply that is 80 % efficient."""
+    gpu = GpuDemand(lowest_watts=200, highest_watts=700, demand_watts=demand)
+    return NodeDemand(floor_watts=floor_watts, lowest_watts=1000, highest_watts=1625, gpus=(gpu,))
+
+
+def layout(*node_ids):
+    slots = (Slot(name=f"u{at}", floor_watts=1000, node_id=one) for at, one in enumerate(node_ids))
+    return Layout(margin_ppm=0, slots=tuple(slots))
+
+
+def test_uncapped_draw_is_demand():
+    assert estimate_demand([GpuSample(300, 400), GpuSample(700, 700, True)], 700) == [300, 700]
+
+
+def test_capped_draw_becomes_the_demand_seen_when_uncapped():
+    samples = [GpuSample(300, 300), GpuSample(280, 300, True), GpuSample(100, 300)]
+    demand = estimate_demand(samples + [GpuSample(450, 700)] * 200, 700)
+    assert demand[:3] == [pytest.approx(450, abs=5), pytest.approx(450, abs=5), 100]
+
+
+def test_gpu_that_was_always_capped_counts_as_busy():
+    assert estimate_demand([GpuSample(300, 300)] * 3, 700) == [630] * 3
+
+
+@given(st.lists(st.builds(GpuSample, st.integers(0, 700), st.integers(200, 700), st.booleans())))
+def test_demand_is_between_the_draw_and_the_maximum(samples):
+    for sample, demand in zip(samples, estimate_demand(samples, 700), strict=True):
+        assert sample.draw_watts <= demand <= 700
+
+
+def test_equal_nodes_split_the_shared_power_after_supply_losses():
+    prediction = predict([node(700), node(700)], 500)
+    assert prediction.gpu_watts == pytest.approx(400)
+    assert prediction.speed_ratio == pytest.approx(0.665, abs=0.001)
+
+
+def test_idle_node_leaves_its_share_but_not_its_floor():
+    assert predict([node(700), node(70, floor_watts=1500)], 500).gpu_watts == pytest.approx(600)
+
+
+def test_floor_above_the_lowest_cap_raises_the_limit():
+    assert predict([node(700, floor_watts=1250)], 0).gpu_watts == pytest.approx(400)
+
+
+def test_idle_rack_has_no_speed():
+    assert predict([node(70)], 500).speed_ratio is None
+
+
+@given(st.lists(st.tuples(st.integers(150, 700), st.integers(0, 700)), min_size=1, max_size=4))
+def test_speed_rises_with_the_budget_up_to_one(demands):
+    nodes = [node(*one) for one in demands]
+    speeds = [round(predict(nodes, watts).speed_ratio, 9) for watts in (0, 100, 400, 900, 2500)]
+    assert speeds == sorted(speeds)
+    assert speeds[-1] == 1
+
+
+def test_added_node_takes_an_empty_slot_before_a_new_floor():
+    rack = layout(node_id(1), None)
+    assert [with_room_for(rack, added).charged_watts for added in range(3)] == [2000, 2000, 3000]
+    watts = [predict_rack(rack, 2500, {node_id(1): node(700)}, n).gpu_watts for n in (0, 1)]
+    assert watts == pytest.approx([600, 400])
+
+
+def test_unreadable_node_counts_as_an_average_node():
+    rack = layout(node_id(1), node_id(2))
+    assert predict_rack(rack, 2500, {node_id(1): node(700)}).gpu_watts == pytest.approx(400)
+
+
+def test_windows_span_the_recorded_time_and_skip_outages():
+    day = 86_400_000
+    recorded = [*range(0, day, 60_000), *range(6 * day, 7 * day, 60_000)]
+    windows = choose_windows(recorded)
+    assert (len(windows), windows[0], windows[-1]) == (32, 0, 7 * day - WINDOW_MS)
+    assert sum(at < day for at in windows) == sum(at >= 6 * day for at in windows) == 16
+
+
+def test_alignment_keeps_simultaneous_bursts_and_fills_gaps_with_own_samples():
+    busy, idle = GpuSample(600, 700), GpuSample(70, 700)
+    first = {"a": {0: busy, 5000: idle, 900_000: idle}}
+    late = {"b": {900_100: busy}, "lost": {}}
+    one, two, three = align([first, {"c": {100: busy, 5100: idle, 900_100: idle}}, late])
+    assert one["a"] == two["c"] == [busy, busy, idle, idle, idle, idle]
+    assert three == {"b": [busy] * 6}
