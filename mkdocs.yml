@@ -30,6 +30,7 @@ nav:
   - Jobs: operating/jobs.md
   - Checkpoints: operating/checkpoints.md
   - Job migration: operating/moving.md
+  - Node conditions: operating/conditions.md
   - Efficiency profiles: operating/policies.md
   - Saving energy: operating/efficiency.md
   - Automatic control: operating/control.md

@@ -1238,6 +1238,9 @@ NAMES: dict[str, dict[str, str]] = {
         "DirectorySilent": "UserLookupTimeout",
         "ask_directory": "run_user_lookup",
     },
+    "esnode.schedulers.health": {
+        "GATE_SECONDS": "esnode.control.conditions:GATE_SECONDS",
+    },
     "esnode.telemetry.collectors.app_dialects": {
         "Sample": "ScrapedSample",
     },

@@ -11,7 +11,7 @@ from esnode import __version__
 from esnode.api.snapshot_cache import CachedSnapshot, SnapshotCache
 from esnode.api.status import describe
 from esnode.config import Config
-from esnode.control.status_conditions import NodeCondition
+from cluster.rack.conditions import Condition
 from esnode.metrics import (
     AgentStats,
     ClusterStats,
@@ -44,6 +44,7 @@ class AgentCounters:
     is_last_reload_successful: bool | None = None
     controller_failures_total: Mapping[str, int] = field(default_factory=dict)
     failing_controllers: Collection[str] = ()
+    conditions: Sequence[Condition] = ()
 
 
 class SnapshotPublisher:
@@ -89,7 +90,7 @@ class SnapshotPublisher:
         self._renderer = self._make_renderer()
 
     def post(
-        self, snapshot: Snapshot, *, number: int, conditions: Sequence[NodeCondition] = ()
+        self, snapshot: Snapshot, *, number: int, conditions: Sequence[Condition] = ()
     ) -> None:
         """Publish a snapshot; response bodies are rendered on first use."""
         wall = unix_seconds()
@@ -162,6 +163,9 @@ class SnapshotPublisher:
             config_last_reload_successful=counts.is_last_reload_successful,
             event_clients=self._board.event_clients,
             controller_failures_total=tuple(((name,), count) for name, count in failures),
+            conditions=tuple(
+                ((found.kind, found.severity.value, found.subject), 1) for found in counts.conditions
+            ),
             controllers_failing=tuple(
                 ((name,), name in counts.failing_controllers) for name, _ in failures
             ),

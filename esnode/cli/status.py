@@ -20,6 +20,9 @@ from esnode.cli.shared.text import (
 )
 
 
+_SOURCE_KINDS = ("failed_source", "stalled_source")
+
+
 @click.command()
 @click.option("--json", "as_json", is_flag=True, help="As JSON (esnode.status/1).")
 @click.pass_context
@@ -204,8 +207,12 @@ def _problem_lines(document: dict[str, Any], paint: Any) -> list[str]:
         lines.append(
             paint(f"! {flag['kind']} {whose}: {flag['detail']}".replace(" :", ":"), "yellow")
         )
+    # Degradation flags and failing collectors have more detailed lines of their own.
+    detailed = {(flag["kind"], flag["subject"]) for flag in document["degradation_flags"]}
     for condition in document.get("conditions", ()):
-        text = condition["text"]
+        kind, text = condition.get("kind"), condition["text"]
+        if (kind, condition.get("subject")) in detailed or kind in _SOURCE_KINDS:
+            continue
         lines.append(f"- {text}" if condition["severity"] == "info" else paint(f"! {text}", "red"))
     lines += [paint(line, "yellow") for line in _links(document)]
     down = {gpu["uuid"]: gpu for gpu in document["gpus"] if gpu["up"] is False}

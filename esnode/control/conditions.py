@@ -1,62 +1,101 @@
-"""Node conditions that trigger migration: hot or failing GPUs and power shortfall.
+"""The node's one list of conditions, and the part of it that moves jobs and drains the node.
 
 Unknown readings never trigger a migration.
 """
 
-from collections.abc import Callable
+from collections import defaultdict
+from collections.abc import Callable, Iterable, Iterator
 from dataclasses import field
+from itertools import chain
 
-from cluster.base.structs import dataclass
+from cluster.base.structs import dataclass, replace
+from cluster.rack.conditions import Condition, ConditionKind
 from cluster.rack.migration.policy import NodeConditions
 from esnode.control.cooling.monitor import ThermalMonitor
+from esnode.control.status_conditions import gpu_names
 from esnode.migration.peers import MigrationPeers
 from esnode.migration.service import MOVING, why_closed
 from esnode.power.controller import PowerController
+from esnode.runtime.clock import unix_seconds
 from esnode.workloads.manager import WorkloadManager
 
 SHORTFALL_RATIO = 0.03
 """Smaller shortfalls are ignored because demand is an estimate."""
+GATE_SECONDS = 10.0
+"""The gate also closes briefly while a new cap settles."""
 
 
 @dataclass(slots=True, kw_only=True, eq=False)
 class ConditionMonitor:
-    """Collects the node conditions for the migration policy."""
+    """Keeps the list from which status, gossip and metrics are derived."""
 
     neighbours: MigrationPeers
     heat: ThermalMonitor
     power: PowerController
     work: WorkloadManager
     clock: Callable[[], float]
+    conditions: tuple[Condition, ...] = ()
+    """Most severe first."""
     _short_since: float | None = field(default=None)
+    _gate_closed_since: float | None = field(default=None)
+
+    def update(self, reported: Iterable[Condition]) -> None:
+        """Replace the list, keeping the start time of each condition that continues.
+
+        Adds the monitor's own conditions. If `reported` raises, what it has yielded is kept.
+        """
+        since = {(old.kind, old.subject): old.since_unix_seconds for old in self.conditions}
+        now, current = int(unix_seconds()), {}
+        try:
+            for new in chain(reported, self._triggers()):
+                key = new.kind, new.subject
+                current[key] = replace(new, since_unix_seconds=since.get(key, now))
+        finally:
+            self.conditions = tuple(sorted(current.values(), key=lambda found: found.rank))
 
     def look(self) -> NodeConditions:
-        """Return current conditions. Poll often: this also records when a shortfall began."""
-        short_line = self._short_line()
-        if not short_line:
-            self._short_since = None
-        elif self._short_since is None:
-            self._short_since = self.clock()
+        """Return the inputs of migrations and drains. Reads afresh, so it is never outdated."""
+        messages: dict[str, dict[str, str]] = defaultdict(dict)
+        for condition in self._triggers():
+            messages[condition.kind][condition.subject] = condition.message
         own = self.neighbours.own()
         mates = [one for one in self.neighbours.others() if own and one.rack == own.rack]
         return NodeConditions(
             drain_reason=why_closed(self.neighbours),
-            failing=self._failing(),
-            hot={
-                one.gpu: f"GPU {one.gpu} is {one.word}: {'; '.join(one.lines[:1])}"
-                for one in self.heat.cares
-                if one.must_drain or one.must_leave
-            },
+            failing=messages[ConditionKind.GPU_FAULT],
+            hot=messages[ConditionKind.GPU_TOO_HOT],
             short_since_seconds=self._short_since,
-            short_line=short_line,
+            short_line=messages[ConditionKind.POWER_SHORTAGE].get("", ""),
+            closed_gate=messages[ConditionKind.POWER_GATE_CLOSED].get("", ""),
             steady_seconds=self.neighbours.steady_seconds(),
             why_alone=self.neighbours.why_not_now(),
             mates_moving_count=sum(1 for one in mates if one.state and MOVING in one.state.flags),
         )
 
-    def _short_line(self) -> str:
-        """Describe the power shortfall; empty if there is none or it is unknown."""
+    def _triggers(self) -> Iterator[Condition]:
+        """Yield the conditions that move jobs or drain the node."""
+        snapshot, gate, now = self.work.snapshot, self.power.means.gate, self.clock()
+        # Use indices, because schedulers show only the start of a reason.
+        names = {} if snapshot is None else gpu_names(snapshot)
+        for uuid, reason in self._failing().items():
+            message = reason.replace(uuid, names.get(uuid, uuid))
+            yield Condition.of(ConditionKind.GPU_FAULT, message, uuid)
+        for state in self.heat.cares:
+            # The thermal state of a removed or replaced GPU never changes again.
+            if (state.must_drain or state.must_leave) and (snapshot is None or state.gpu in names):
+                name = names.get(state.gpu, state.gpu)
+                message = f"GPU {name} is {state.word}: {'; '.join(state.lines[:1])}"
+                yield Condition.of(ConditionKind.GPU_TOO_HOT, message, state.gpu)
         shortfall = self.power_shortfall()
-        return "" if shortfall is None else "power-capped: demand {} W, cap {} W".format(*shortfall)
+        self._short_since = _since(self._short_since, now, holds=shortfall is not None)
+        if shortfall is not None:
+            message = "power-capped: demand {} W, cap {} W".format(*shortfall)
+            yield Condition.of(ConditionKind.POWER_SHORTAGE, message)
+        is_closed = not gate.is_open and gate.is_governed
+        since = self._gate_closed_since = _since(self._gate_closed_since, now, holds=is_closed)
+        if since is not None and now - since >= GATE_SECONDS:
+            message = f"The power gate is closed: {gate.reason}"
+            yield Condition.of(ConditionKind.POWER_GATE_CLOSED, message)
 
     def power_shortfall(self) -> tuple[int, int] | None:
         """Return the node's demand and cap in watts, if the cap is well below the demand."""
@@ -83,3 +122,7 @@ class ConditionMonitor:
             elif reading.is_remap_pending and gpu.has_new_ecc_errors:
                 found[gpu.uuid] = f"GPU {gpu.uuid}: uncorrected memory errors; reset required"
         return found
+
+
+def _since(before: float | None, now: float, *, holds: bool) -> float | None:
+    return None if not holds else now if before is None else before

@@ -1,28 +1,19 @@
-"""Node conditions: overheating, power capping, and controllers that would act but only observe.
-
-`esnode status` and `esnode control status` print this list, and its flags are gossiped for
-`esnode cluster status`, so the three views agree.
-"""
+"""Derives node conditions from telemetry and the guardrails, for `esnode.control.conditions`."""
 
 from collections.abc import Iterable, Iterator, Mapping
 
 from cluster.base.structs import dataclass
+from cluster.rack.conditions import Condition, ConditionKind
 from esnode.control.cooling.policy import ThermalDecision
 from esnode.control.guardrails.rules import GAP_SECONDS, Guardrails
 from esnode.control.guardrails.types import Mode
-from esnode.federation.condition_flags import (
-    OBSERVE,
-    OVERHEATING,
-    RATE_LIMITED,
-    THERMAL_SLOWDOWN,
-    controller_advice,
-)
+from esnode.federation.condition_flags import OBSERVE, RATE_LIMITED, condition_of_flag
 from esnode.readings.snapshot import Snapshot
 from esnode.readings.thermal_severity import ThermalLevel, worst_of
 from esnode.runtime.documents import Document
 
-GPU_EXCLUDED = "gpu_excluded"
-POWER_CAPPED = "power_capped"
+GPU_EXCLUDED = ConditionKind.GPU_EXCLUDED.value
+POWER_CAPPED = ConditionKind.POWER_CAPPED.value
 
 _WOULD_ACT = ("would", "settling", "cooldown", "budget")
 """Verdicts on a proposal that only the controller's mode, or a timer, holds back."""
@@ -30,7 +21,7 @@ _WOULD_ACT = ("would", "settling", "cooldown", "budget")
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class NodeCondition:
-    """One condition. Severity `warning` makes the node degraded; `info` does not."""
+    """A condition as 0.2.0 described it. The agent uses `cluster.rack.conditions.Condition`."""
 
     flag: str
     severity: str
@@ -41,11 +32,29 @@ class NodeCondition:
         return {"flag": self.flag, "severity": self.severity, "text": self.text}
 
 
+def gpu_names(snapshot: Snapshot) -> dict[str, str]:
+    """Return each GPU's index, or else its UUID, by UUID."""
+    return {gpu.uuid: gpu.uuid if gpu.index is None else str(gpu.index) for gpu in snapshot.gpus}
+
+
+def telemetry_conditions(snapshot: Snapshot) -> Iterator[Condition]:
+    """Degraded devices and failing collectors."""
+    for flag in snapshot.health.flags:
+        yield Condition.of(flag.kind, flag.detail, flag.subject)
+    kinds = {"failed": ConditionKind.FAILED_SOURCE, "stalled": ConditionKind.STALLED_SOURCE}
+    for source in snapshot.sources:
+        if source.state in kinds:  # omit the target and the error: a URL may hold a secret
+            message = f"The {source.collector} collector has {source.state}"
+            yield Condition.of(kinds[source.state], message, source.collector)
+    if snapshot.power.is_envelope_exceeded:
+        yield Condition.of(ConditionKind.OVER_ENVELOPE)
+
+
 def gpu_conditions(
     snapshot: Snapshot, cares: Iterable[ThermalDecision], excluded: Mapping[str, str]
-) -> Iterator[NodeCondition]:
+) -> Iterator[Condition]:
     """Conditions of the GPUs. `excluded` maps GPUs that get no new jobs to the reason."""
-    names = {gpu.uuid: gpu.uuid if gpu.index is None else str(gpu.index) for gpu in snapshot.gpus}
+    names = gpu_names(snapshot)
     for care in cares:
         look = care.look
         if look is None or care.level < ThermalLevel.HOT or care.gpu not in names:
@@ -60,14 +69,14 @@ def gpu_conditions(
         if look.is_slowed_by_heat:
             readings.append("thermal slowdown active")
         tense = "was overheating when last read" if care.word == "unknown" else "is overheating"
-        yield NodeCondition(
-            flag=THERMAL_SLOWDOWN if look.is_slowed_by_heat else OVERHEATING,
-            severity="warning",
-            text=f"GPU {names[care.gpu]} {tense}: {', '.join(readings)}",
+        yield Condition.of(
+            ConditionKind.THERMAL_SLOWDOWN if look.is_slowed_by_heat else ConditionKind.OVERHEATING,
+            f"GPU {names[care.gpu]} {tense}: {', '.join(readings)}",
+            care.gpu,
         )
     for uuid, reason in excluded.items():
         text = f"GPU {names.get(uuid, uuid)} gets no new jobs: {reason}"
-        yield NodeCondition(flag=GPU_EXCLUDED, severity="info", text=text)
+        yield Condition.of(GPU_EXCLUDED, text, uuid)
     capped = [
         names[gpu.uuid]
         for gpu in snapshot.gpus
@@ -75,12 +84,12 @@ def gpu_conditions(
     ]
     if capped:
         text = f"Power-capped as intended: GPU {', '.join(capped)}"
-        yield NodeCondition(flag=POWER_CAPPED, severity="info", text=text)
+        yield Condition.of(POWER_CAPPED, text)
 
 
 def controller_conditions(
     rules: Guardrails, now: float, *, is_budget_observed: bool = False
-) -> Iterator[NodeCondition]:
+) -> Iterator[Condition]:
     """Controllers that recently proposed an action and are in observe mode."""
     controllers = {
         standing.proposal.feature
@@ -91,5 +100,4 @@ def controller_conditions(
     for name in sorted(controllers):
         cause = RATE_LIMITED if rules.configured_mode(name) is Mode.ENFORCE else OBSERVE
         flags.append(f"{cause}:{name}")
-    for flag in flags:
-        yield NodeCondition(flag=flag, severity="info", text=controller_advice(flag))
+    yield from map(condition_of_flag, flags)

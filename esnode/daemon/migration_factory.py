@@ -57,12 +57,13 @@ def make_migration_service(
     power: PowerController,
     state_folder: Path,
     tell: Callable[[str, JobId, str], None],
+    monitor: ConditionMonitor | None = None,
 ) -> MigrationService:
     """Build the migration service, without I/O."""
     placer = work.means.placer
     assert isinstance(placer, LocalScheduler)
     neighbours = ClusterPeers(peering, state_folder)
-    monitor = ConditionMonitor(
+    monitor = monitor or ConditionMonitor(
         neighbours=neighbours, heat=heat, power=power, work=work, clock=boottime_seconds
     )
     checkpoints, offers, serving = _checkpoint_transfer(

@@ -8,7 +8,7 @@ a tick.
 import gc
 import signal
 import socket
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from functools import partial
 from typing import TYPE_CHECKING
 
@@ -16,6 +16,7 @@ import structlog
 import trio
 
 from cluster.base.structs import replace
+from cluster.rack.conditions import Condition
 from cluster.rack.model import NodeState
 from esnode import __version__
 from esnode.api.endpoints import Endpoints, announce, url_of
@@ -24,9 +25,14 @@ from esnode.api.publisher import AgentCounters, SnapshotPublisher
 from esnode.api.snapshot_cache import SnapshotCache
 from esnode.config import KEYS, Config, ConfigError, LoadedConfig, state_directory
 from esnode.control.calibration.service import Calibrator
+from esnode.control.conditions import ConditionMonitor
 from esnode.control.cooling.monitor import ThermalMonitor
 from esnode.control.stats import count_control
-from esnode.control.status_conditions import NodeCondition, controller_conditions, gpu_conditions
+from esnode.control.status_conditions import (
+    controller_conditions,
+    gpu_conditions,
+    telemetry_conditions,
+)
 from esnode.daemon.control_factory import make_executor
 from esnode.daemon.controller import Controller
 from esnode.daemon.event_factory import make_events
@@ -36,17 +42,19 @@ from esnode.daemon.power_factory import make_power_controller
 from esnode.daemon.supervisor import Supervisor
 from esnode.daemon.workload_factory import make_local_controllers, make_workloads
 from esnode.drivers.release import GpuReleaseManager
+from esnode.federation.condition_flags import flags_of
 from esnode.federation.discovery import metrics_endpoint_of
 from esnode.federation.node_state import digest
 from esnode.federation.service import ClusterService
 from esnode.federation.stats import cluster_stats
+from esnode.migration.cluster_peers import ClusterPeers
 from esnode.migration.stats import count_for_rack, count_jobs
 from esnode.policy.dependencies import PolicyDependencies
 from esnode.policy.service import PolicyService
 from esnode.power.stats import count_power
 from esnode.readings.snapshot import Snapshot
 from esnode.runtime import log as log_setup
-from esnode.runtime.clock import monotonic_seconds, unix_seconds
+from esnode.runtime.clock import boottime_seconds, monotonic_seconds, unix_seconds
 from esnode.runtime.signals import run_with_graceful_shutdown
 from esnode.runtime.state_dir import StateDirectory, StateUnusable
 from esnode.runtime.timer import next_aligned_time
@@ -139,12 +147,15 @@ class Node:
             loaded.config, self.acting, self.heat, self.power, self.work,
             partial(self._emit, "heat"),
         )  # fmt: skip
+        self._monitor = ConditionMonitor(
+            neighbours=ClusterPeers(self.peering, self._state_path), heat=self.heat,
+            power=self.power, work=self.work, clock=boottime_seconds,
+        )  # fmt: skip
         self.moves = make_migration_service(
             loaded.config, self.work, self.peering, self.acting, self.heat, self.power,
-            self._state_path, self._emit_migration_event,
+            self._state_path, self._emit_migration_event, self._monitor,
         )  # fmt: skip
-        self._conditions: tuple[NodeCondition, ...] = ()
-        self.acting.more["conditions"] = lambda: [found.describe() for found in self._conditions]
+        self.acting.more["conditions"] = lambda: [c.describe() for c in self._monitor.conditions]
         self.insights = Insights(
             loaded.config, environment, state_folder=self._state_path, cache=self._cache,
             cluster=self.peering, power=self.power, work=self.work, hardware_events=self.events,
@@ -169,7 +180,7 @@ class Node:
         return make_scheduler(
             self.config, environment, state_folder=self._state_path, executor=self.acting,
             heat=self.heat, power=self.power, migration=self.moves, cluster=self.peering,
-            pods=self.insights.pods, emit=partial(self._emit, "control"),
+            pods=self.insights.pods, emit=partial(self._emit, "control"), monitor=self._monitor,
         )  # fmt: skip
 
     def _make_policies(self) -> PolicyService:
@@ -393,36 +404,37 @@ class Node:
         for name, controller in self._controllers.items():
             self._supervisor.observe(name, controller, tick.snapshot)
         self._counts.failing_controllers = self._supervisor.failing()
-        self._publisher.post(tick.snapshot, number=self._event_number, conditions=self._conditions)
+        conditions = self._counts.conditions = self._monitor.conditions
+        self._publisher.post(tick.snapshot, number=self._event_number, conditions=conditions)
         with self._supervisor.guard("events"):
             self.events.tick(tick.snapshot)
         self._adjust_polling()
 
     def _observe_conditions(self, snapshot: Snapshot) -> None:
-        failures = tuple(self._supervisor.conditions())
-        self._conditions = failures  # reported even if the other conditions raise an exception
+        self._monitor.update(self._report_conditions(snapshot))
+
+    def _report_conditions(self, snapshot: Snapshot) -> Iterator[Condition]:
+        yield from self._supervisor.conditions()  # first: reported even if a later source fails
+        yield from self.moves.conditions()
+        yield from telemetry_conditions(snapshot)
+        yield from gpu_conditions(snapshot, self.heat.cares, self.moves.seeker.placer.refusals())
         is_observed = (
             self.config.power_control == "observe"
             and self.peering.rack_power.budget_watts is not None
         )
         rules, now = self.acting.rules, self.acting.now
-        self._conditions = (
-            *failures,
-            *gpu_conditions(snapshot, self.heat.cares, self.moves.seeker.placer.refusals()),
-            *controller_conditions(rules, now, is_budget_observed=is_observed),
-            *(self.scheduler.conditions() if self.scheduler else ()),
-        )
+        yield from controller_conditions(rules, now, is_budget_observed=is_observed)
+        yield from self.scheduler.conditions() if self.scheduler else ()
 
     def _own_state(self, snapshot: Snapshot) -> NodeState:
         lag_seconds = self._counts.tick_lateness_seconds
         state = digest(snapshot, agent_version=__version__, loop_lag_seconds=lag_seconds)
-        conditions = dict.fromkeys(condition.flag for condition in self._conditions)
         return replace(
             state,
             metrics_endpoint=metrics_endpoint_of(self.addresses[0]) if self.addresses else None,
             jobs=count_for_rack(self.work, self.moves),
-            # Gossip truncates the list, so the flags that peers act on come first.
-            flags=(*self.moves.flags(), *conditions, *state.flags),
+            flags=flags_of(self._monitor.conditions),
+            conditions=self._monitor.conditions,
         )
 
     def _adjust_polling(self) -> None:

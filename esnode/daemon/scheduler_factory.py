@@ -35,6 +35,7 @@ def make_scheduler(
     cluster: ClusterService,
     pods: "PodWatch | None",
     emit: Callable[[str], None],
+    monitor: ConditionMonitor | None = None,
 ) -> SchedulerService:
     """Build the service and connect it to power, job listings and drains, without I/O."""
     folder, peers = state_folder / "scheduler", migration.neighbours
@@ -57,7 +58,7 @@ def make_scheduler(
             folder=folder,
             backend=backend,
             executor=executor,
-            monitor=ConditionMonitor(
+            monitor=monitor or ConditionMonitor(
                 neighbours=peers,
                 heat=heat,
                 power=power,

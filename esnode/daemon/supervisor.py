@@ -13,7 +13,7 @@ import structlog
 import trio
 
 from cluster.base.structs import dataclass
-from esnode.control.status_conditions import NodeCondition
+from cluster.rack.conditions import Condition, ConditionKind
 from esnode.daemon.controller import Controller
 from esnode.readings.snapshot import Snapshot
 
@@ -77,14 +77,14 @@ class Supervisor:
             if now < failure.recovered_at_seconds
         }
 
-    def conditions(self) -> Iterator[NodeCondition]:
+    def conditions(self) -> Iterator[Condition]:
         """Yield a warning for each failing controller."""
         for name, message in self.failing().items():
             text = (
                 f"The {name} controller is failing ({message}) and is being retried. Power capping "
                 "continues. See controller_failed in the agent's log, and report this as a bug."
             )
-            yield NodeCondition(flag=f"failing:{name}", severity="warning", text=text)
+            yield Condition.of(ConditionKind.CONTROLLER_FAILING, text, name)
 
     async def _run_with_restarts(
         self, name: str, controller: Controller, task_status: trio.TaskStatus[None]

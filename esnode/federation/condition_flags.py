@@ -1,15 +1,47 @@
-"""Node condition flags that are gossiped. Controller flags have the form `CAUSE:CONTROLLER`."""
+"""Converts between node conditions and their flags, which are all that older agents gossip.
 
-OVERHEATING = "overheating"
+A controller's flag has the form `KIND:CONTROLLER`.
+"""
+
+from collections.abc import Iterable
+
+from cluster.rack.conditions import KIND_TRAITS, Condition, ConditionKind, Severity
+from cluster.rack.model import NodeState
+from esnode.readings.thermal_severity import FIXED, ThermalLevel
+
+OVERHEATING = ConditionKind.OVERHEATING.value
+THERMAL_SLOWDOWN = ConditionKind.THERMAL_SLOWDOWN.value
+OBSERVE = ConditionKind.OBSERVE.value
+RATE_LIMITED = ConditionKind.RATE_LIMITED.value
 
 
-THERMAL_SLOWDOWN = "thermal_slowdown"
+def flags_of(conditions: Iterable[Condition]) -> tuple[str, ...]:
+    """Return the flags to gossip. The list is truncated, so those that peers act on come first."""
+    urgent = (ConditionKind.DRAINING, ConditionKind.DRAINED, ConditionKind.MOVING)
+    flags = dict.fromkeys(found.flag for found in conditions if KIND_TRAITS[found.kind].has_flag)
+    return tuple(sorted(flags, key=lambda flag: flag not in urgent))
 
 
-OBSERVE = "observe"
+def condition_of_flag(flag: str) -> Condition:
+    """Return all that a flag says about its condition."""
+    kind, _, subject = flag.partition(":")
+    if kind not in KIND_TRAITS:
+        return Condition(kind=kind, severity=Severity.INFO, subject=subject)
+    return Condition.of(kind, controller_advice(flag), subject)
 
 
-RATE_LIMITED = "rate_limited"
+def conditions_of(state: NodeState) -> list[Condition]:
+    """Return a node's conditions, most severe first.
+
+    Flags stand in for conditions that did not fit, or that an older agent does not send.
+    """
+    listed = {condition.flag for condition in state.conditions}
+    flags = [flag for flag in state.flags if flag not in listed]
+    if ConditionKind.GPU_THROTTLE in flags and not {OVERHEATING, THERMAL_SLOWDOWN} & {*state.flags}:
+        celsius = state.temperature_max_celsius  # the oldest agents send neither flag
+        if celsius is not None and FIXED.level(celsius) >= ThermalLevel.SEVERE:
+            flags.append(OVERHEATING)
+    return sorted((*state.conditions, *map(condition_of_flag, flags)), key=lambda found: found.rank)
 
 
 def controller_advice(flag: str) -> str:

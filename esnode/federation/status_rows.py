@@ -14,8 +14,7 @@ from cluster.identity.chains import NodeIdentity
 from cluster.identity.validity import certificate_status
 from cluster.rack.model import JobCounts, NodeState, RackBudgetSummary, RackState, Total, count_of
 from cluster.rack.summary import ObservedNode, summarise
-from esnode.federation.condition_flags import OVERHEATING, THERMAL_SLOWDOWN
-from esnode.readings.thermal_severity import FIXED, ThermalLevel
+from esnode.federation.condition_flags import OVERHEATING, THERMAL_SLOWDOWN, conditions_of
 from esnode.runtime.documents import Document
 from esnode.runtime.times import utc_text
 
@@ -54,13 +53,7 @@ class NodeRow:
         """Whether the node is reachable and has an overheating GPU."""
         if self.state is None or self.status not in LIVE_STATES:
             return False
-        flags = self.state.flags
-        if OVERHEATING in flags or THERMAL_SLOWDOWN in flags:
-            return True
-        # Older agents send neither flag.
-        celsius = self.state.temperature_max_celsius
-        is_severe = celsius is not None and FIXED.level(celsius) >= ThermalLevel.SEVERE
-        return is_severe and "gpu_throttle" in flags
+        return any(c.kind in (OVERHEATING, THERMAL_SLOWDOWN) for c in conditions_of(self.state))
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -183,6 +176,8 @@ def describe_node(row: NodeRow, *, now_unix_seconds: float) -> Document:
         "jobs": describe_jobs(JobCounts() if state is None else state.jobs),
         "score": None if state is None else state.degradation_score,
         "flags": flags,
+        "conditions": None if state is None else [c.describe() for c in conditions_of(state)],
+        "omitted_condition_count": None if state is None else state.omitted_condition_count,
         "accusers": list(row.accusers),
         "flaps_ratio": round(row.flaps_ratio, 2),
         "round_trip_seconds": _rounded(row.round_trip_seconds, 6),

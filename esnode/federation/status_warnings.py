@@ -6,7 +6,16 @@ from cluster.base.ids import NodeId, NodeName
 from cluster.base.structs import dataclass
 from cluster.identity.chains import NodeIdentity
 from cluster.identity.validity import Validity, certificate_status
-from esnode.federation.condition_flags import THERMAL_SLOWDOWN, controller_advice
+from cluster.rack.conditions import KIND_TRAITS, Condition, Severity
+from cluster.rack.model import NodeState
+from esnode.federation.condition_flags import (
+    OBSERVE,
+    OVERHEATING,
+    RATE_LIMITED,
+    THERMAL_SLOWDOWN,
+    conditions_of,
+    controller_advice,
+)
 from esnode.federation.status_rows import LIVE_STATES, STALE_SECONDS, NodeRow, RackRow, rack_state
 from esnode.runtime.documents import Document
 
@@ -44,8 +53,7 @@ def find_warnings(
         *_local_warnings(troubles, own),
         *_rack_warnings(racks),
         *_node_warnings(rows),
-        *_thermal_warnings(rows),
-        *_controller_warnings(rows),
+        *_condition_warnings(rows, troubles.now_unix_seconds),
         *_name_warnings(rows, troubles),
         *_certificate_warnings(rows, troubles),
         *_version_warnings(rows),
@@ -139,25 +147,39 @@ def _node_warnings(rows: Sequence[NodeRow]) -> Iterator[Document]:
                 pass
 
 
-def _thermal_warnings(rows: Sequence[NodeRow]) -> Iterator[Document]:
+def _condition_warnings(rows: Sequence[NodeRow], now_unix_seconds: float) -> Iterator[Document]:
+    """Yield one warning per node and kind of condition, with the age of the oldest."""
     for row in rows:
-        if row.state is not None and row.is_overheating:
-            text = "overheating"
-            hottest = max(
-                row.state.gpus, key=lambda gpu: gpu.temperature_celsius or 0, default=None
-            )
-            if hottest is not None and hottest.temperature_celsius is not None:
-                text += f" (GPU {hottest.index} at {hottest.temperature_celsius:.0f} C)"
-            if THERMAL_SLOWDOWN in row.state.flags:
-                text += ", thermal slowdown active"
-            yield _warning("gpu-overheating", "warning", row.name, f"{text}. Check the cooling.")
+        if row.state is None or row.status not in LIVE_STATES:
+            continue
+        groups: dict[str, list[Condition]] = {}
+        for found in conditions_of(row.state):
+            traits = KIND_TRAITS.get(found.kind)
+            if traits.is_cluster_warning if traits else found.severity is not Severity.INFO:
+                key = OVERHEATING if found.kind == THERMAL_SLOWDOWN else found.flag
+                groups.setdefault(key, []).append(found)
+        for group in groups.values():
+            starts = [found.since_unix_seconds for found in group if found.since_unix_seconds]
+            age = max(0.0, now_unix_seconds - min(starts)) if starts else None
+            yield _group_warning(group, row.name, row.state, age)
 
 
-def _controller_warnings(rows: Sequence[NodeRow]) -> Iterator[Document]:
-    for row in rows:
-        if row.state is not None and row.status in LIVE_STATES:
-            for advice in filter(None, map(controller_advice, row.state.flags)):
-                yield _warning("controller-observing", "info", row.name, advice)
+def _group_warning(
+    group: Sequence[Condition], node: str, state: NodeState, age: float | None
+) -> Document:
+    first, severity = group[0], group[0].severity.value
+    if first.kind in (OBSERVE, RATE_LIMITED):
+        return _warning("controller-observing", severity, node, controller_advice(first.flag), age)
+    if first.kind not in (OVERHEATING, THERMAL_SLOWDOWN):
+        more = f" (and {len(group) - 1} more)" if len(group) > 1 else ""
+        return _warning(first.kind.replace("_", "-"), severity, node, first.text + more, age)
+    text = "overheating"
+    hottest = max(state.gpus, key=lambda gpu: gpu.temperature_celsius or 0, default=None)
+    if hottest is not None and hottest.temperature_celsius is not None:
+        text += f" (GPU {hottest.index} at {hottest.temperature_celsius:.0f} C)"
+    if any(found.kind == THERMAL_SLOWDOWN for found in group):
+        text += ", thermal slowdown active"
+    return _warning("gpu-overheating", severity, node, f"{text}. Check the cooling.", age)
 
 
 def _why_failed(row: NodeRow, is_long: bool) -> str:

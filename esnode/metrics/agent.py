@@ -78,6 +78,7 @@ DROPPED = Metric(
 AGENT = (
     *_family((), ("degradation_score", "gauge", "Number of active kinds of degradation; 0 is healthy.", one(lambda s: s.health.score))),
     *_family(("kind", "subject"), ("degradation_flag", "gauge", "1 for each active degradation; absent when healthy.", each(_flags))),
+    *_family(("kind", "severity", "subject"), ("node_condition", "gauge", "1 for each active node condition, as listed by esnode status; absent otherwise.", lambda view: view.agent.conditions)),
     *_family(
         ("collector", "target"),
         ("agent_collector_success", "gauge", "1 if the collector's last read succeeded; absent if the collector is unavailable.", outcome(_success)),

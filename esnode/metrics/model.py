@@ -55,6 +55,7 @@ class AgentStats:
     event_clients: int = 0
     controller_failures_total: tuple[Sample, ...] = ()
     controllers_failing: tuple[Sample, ...] = ()
+    conditions: tuple[Sample, ...] = ()
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

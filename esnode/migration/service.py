@@ -1,11 +1,12 @@
 """The agent's single entry point to cluster scheduling and migration."""
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
 
 import trio
 
 from cluster.base.ids import NodeId
 from cluster.base.structs import dataclass
+from cluster.rack.conditions import Condition, ConditionKind
 from cluster.rack.migration.destination import InboundReservation
 from esnode.inputs.names import fold_name
 from esnode.migration.blocked import BlockedJobs
@@ -31,18 +32,23 @@ class MigrationRefused(JobRefused):
     """A requested migration did not start."""
 
 
-DRAINING = "draining"
+DRAINING = ConditionKind.DRAINING.value
 """A drain is active and the node still has running, queued or migrating jobs."""
-DRAINED = "drained"
-MOVING = "moving"
+DRAINED = ConditionKind.DRAINED.value
+MOVING = ConditionKind.MOVING.value
 DRAINING_PREFIX = "the node is being drained: "
+
+
+def drain_reason_of(peers: MigrationPeers) -> str:
+    """Return the reason that an operator gave for draining this node; empty if not drained."""
+    own = peers.own()
+    return "" if own is None else peers.decrees().drained.get(own.node_id, "")
 
 
 def why_closed(neighbours: MigrationPeers) -> str:
     """Return why this node accepts no new jobs; empty if it does."""
-    own = neighbours.own()
-    reason = "" if own is None else neighbours.decrees().drained.get(own.node_id, "")
-    return DRAINING_PREFIX + reason if reason else ""
+    reason = drain_reason_of(neighbours)
+    return reason and DRAINING_PREFIX + reason
 
 
 @dataclass(slots=True, kw_only=True, eq=False)
@@ -99,13 +105,19 @@ class MigrationService:
             return {**dict.fromkeys(queued, closed), **held}
         return held
 
+    def conditions(self) -> Iterator[Condition]:
+        """Yield the progress of a drain and of migrations."""
+        if reason := drain_reason_of(self.neighbours):
+            if self.mover.work.book.held(*HELD, Phase.HANDED) or self.is_used_by_scheduler():
+                yield Condition.of(DRAINING, f"The node is being drained: {reason}")
+            else:
+                yield Condition.of(DRAINED, f"The node is drained: {reason}")
+        if self.evacuator.evictions.active_count:
+            yield Condition.of(MOVING)
+
     def flags(self) -> tuple[str, ...]:
-        """Return the status flags gossiped to the rack."""
-        moving = (MOVING,) if self.evacuator.evictions.active_count else ()
-        if not why_closed(self.neighbours):
-            return moving
-        has_jobs = self.mover.work.book.held(*HELD, Phase.HANDED) or self.is_used_by_scheduler()
-        return (DRAINING if has_jobs else DRAINED, *moving)
+        """Return the flags of `conditions`."""
+        return tuple(condition.flag for condition in self.conditions())
 
     def trips(self) -> tuple[OutboundMigration, ...]:
         """Return active migrations, then finished ones, newest first."""

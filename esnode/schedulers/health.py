@@ -1,10 +1,8 @@
 """Reads the node's conditions and its rack's power headroom, ignoring brief changes."""
 
-from collections.abc import Mapping
-
 from cluster.rack.migration.policy import Cause
 from cluster.rack.units import watts_of
-from esnode.migration.service import DRAINING_PREFIX
+from esnode.migration.service import drain_reason_of
 from esnode.power.admin.gate_check import evaluate_gate
 from esnode.power.controller import rack_domain
 from esnode.power.status_rack import describe_power
@@ -14,8 +12,6 @@ from esnode.schedulers.decisions import Conditions, headroom_of
 from esnode.schedulers.dependencies import SchedulerDependencies
 from esnode.schedulers.model import Headroom
 
-GATE_SECONDS = 10.0
-"""The gate also closes briefly while a new cap settles."""
 HEADROOM_POLLS = 4
 REPORT_AGE_SECONDS_MAX = 60.0
 
@@ -28,22 +24,21 @@ class NodeHealth:
         self.conditions = Conditions()
         self.headroom: Headroom | None = None
         """None if the rack has no budget."""
-        self._gate_open_at = self._headroom_true_at = deps.executor.now
+        self._headroom_true_at = deps.executor.now
 
     def observe(self, snapshot: Snapshot, drain: str) -> None:
         """Update `conditions` and `headroom`. `drain` is the cause of the present drain."""
         config, monitor, now = self._deps.config, self._deps.monitor, self._deps.executor.now
-        # The thermal state of a removed or replaced GPU never changes again.
         found, present = monitor.look(), {gpu.uuid for gpu in snapshot.gpus}
         cares = [care for care in monitor.heat.cares if care.gpu in present]
         hot = {gpu: text for gpu, text in found.hot.items() if gpu in present}
         short_seconds = now - (found.short_since_seconds or now)
         self.conditions = Conditions(
-            operator_drain=found.drain_reason.removeprefix(DRAINING_PREFIX),
-            closed_gate=self._closed_gate(drain, now),
+            operator_drain=drain_reason_of(monitor.neighbours),
+            closed_gate=self._failed_prolog_check() if drain == Cause.GATE else found.closed_gate,
             shortage=found.short_line if short_seconds > config.scheduler_shortage_duration else "",
-            failing=_with_indices(found.failing, snapshot),
-            hot=_with_indices(hot, snapshot),
+            failing=found.failing,
+            hot=hot,
             is_cool=bool(cares) and all(care.is_taking_work for care in cares),
             gpu_count=len(snapshot.gpus),
         )
@@ -52,15 +47,10 @@ class NodeHealth:
         if has_lasted or self.headroom in (None, headroom):
             self.headroom, self._headroom_true_at = headroom, now
 
-    def _closed_gate(self, drain: str, now: float) -> str:
-        power = self._deps.monitor.power
-        gate = power.means.gate
-        if gate.is_open or not gate.is_governed:
-            self._gate_open_at = now
-        if drain == Cause.GATE:  # use the prolog's stricter check, or it would drain the node again
-            is_open, reason = evaluate_gate(describe_power(power_status_of(power)))
-            return "" if is_open else reason
-        return gate.reason if now - self._gate_open_at >= GATE_SECONDS else ""
+    def _failed_prolog_check(self) -> str:
+        """End a drain only by the prolog's stricter check, or the prolog would drain again."""
+        is_open, reason = evaluate_gate(describe_power(power_status_of(self._deps.monitor.power)))
+        return "" if is_open else reason
 
     def _rack_headroom(self) -> Headroom | None:
         power = self._deps.monitor.power
@@ -75,9 +65,3 @@ class NodeHealth:
             if domain == rack and report.age_seconds <= REPORT_AGE_SECONDS_MAX
         ]
         return headroom_of(sum(spare), config.budget_watts) if spare else None
-
-
-def _with_indices(details: Mapping[str, str], snapshot: Snapshot) -> dict[str, str]:
-    """Name GPUs by index, because schedulers show only the start of a reason."""
-    names = {gpu.uuid: str(gpu.index) for gpu in snapshot.gpus if gpu.index is not None}
-    return {uuid: text.replace(uuid, names.get(uuid, uuid)) for uuid, text in details.items()}

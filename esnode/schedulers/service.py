@@ -11,7 +11,7 @@ from cluster.identity.chains import NodeIdentity
 from cluster.rack.migration.messages import printable
 from cluster.rack.migration.policy import Cause
 from esnode.control.guardrails.types import Mode
-from esnode.control.status_conditions import NodeCondition
+from cluster.rack.conditions import Condition, ConditionKind
 from esnode.migration.fanout import json_parts
 from esnode.readings.snapshot import Snapshot
 from esnode.runtime.clock import unix_seconds
@@ -87,26 +87,28 @@ class SchedulerService:
             )
         )
 
-    def conditions(self) -> Iterator[NodeCondition]:
+    def conditions(self) -> Iterator[Condition]:
         """Yield what `esnode status` says about the scheduler."""
         name, publisher = self.deps.config.scheduler.title(), self.publisher
         if self.error:
             text = f"{name} is unavailable, so nothing is drained or migrated: {self.error}"
-            yield NodeCondition(
-                flag="scheduler_unavailable", severity="warning", text=printable(text)
-            )
+            yield Condition.of(ConditionKind.SCHEDULER_UNAVAILABLE, printable(text))
             return
         if publisher.node.drain:
             cause, reason = publisher.node.drain, publisher.wanted_drain(self.health.conditions)
             text = f"Drained in {name}: {reason if reason and reason.cause == cause else cause}"
-            yield NodeCondition(flag="scheduler_drained", severity="info", text=printable(text))
-        problems = [publisher.drain_problem, publisher.headroom_problem, self.migrator.file.error]
-        problems += [f"Job {job} {why}" for job, why in self.evacuator.blocked.items()]
+            yield Condition.of(ConditionKind.SCHEDULER_DRAINED, printable(text))
+        problems = {
+            "drain": publisher.drain_problem,
+            "headroom": publisher.headroom_problem,
+            "state file": self.migrator.file.error,
+        } | {f"job {job}": f"Job {job} {why}" for job, why in self.evacuator.blocked.items()}
         if self.health.conditions.operator_drain and self.deps.blocked() and self.is_in_use():
             command = self.deps.backend.drain_command.format(publisher.node.name)
-            problems.append(f"To finish the drain yourself, run `{command}`")
-        for text in filter(None, problems):
-            yield NodeCondition(flag="scheduler_blocked", severity="info", text=printable(text))
+            problems["manual drain"] = f"To finish the drain yourself, run `{command}`"
+        for subject, text in problems.items():
+            if text:
+                yield Condition.of(ConditionKind.SCHEDULER_BLOCKED, printable(text), subject)
 
     def find(self, job_id: str) -> SchedulerJob:
         """Return a job of this node, or raise `SchedulerError`."""

@@ -12,12 +12,12 @@ print(first == second, *first.flags)
 """
 
 
-def test_release_ignores_conditions_and_reads_the_flags(release):
+def test_release_ignores_conditions_and_reads_the_flags(each_release):
     hot = Condition.of(ConditionKind.OVERHEATING, "GPU 0 is overheating", "GPU-0")
     states = [
         encode_node_state(NodeState(agent_version="0.3.0", flags=(hot.flag,), conditions=found))
         for found in ((hot,), ())
     ]
     assert states[0] != states[1]
-    output = release.python("-c", DECODE, *(state.hex() for state in states))
+    output = each_release.python("-c", DECODE, *(state.hex() for state in states))
     assert output.split() == ["True", "overheating"]

@@ -73,7 +73,7 @@ _WORDS = {
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class NodeConditions:
-    """Node conditions that affect migration."""
+    """The node conditions and cluster state that affect migration and drains."""
 
     drain_reason: str = ""
     """The operator's drain reason; empty if not draining."""
@@ -84,6 +84,8 @@ class NodeConditions:
     short_since_seconds: float | None = None
     """Start of the current continuous power shortfall."""
     short_line: str = ""
+    closed_gate: str = ""
+    """Why the power gate is closed, once that has lasted."""
     steady_seconds: float = 0.0
     """Time since the last observed membership change."""
     why_alone: str = ""

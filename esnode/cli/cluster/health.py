@@ -22,6 +22,7 @@ WARNING_CODES = (
     "rack-caps-over-budget", "rack-dark", "rack-over-budget", "rack-unprotected", "records-lost",
     "unanswered", "version-skew",
     "certificate-ending", "certificate-ended", "certificate-not-yet",
+    "controller-failing", "gpu-excluded", "gpu-fault", "power-gate-closed", "scheduler-unavailable",
 )  # fmt: skip
 """Other hyphenated words are accepted too, because a newer agent may have more codes."""
 

@@ -39,11 +39,17 @@ def render_node(node: Mapping[str, Any], *, units: Units, paint: Painter) -> str
         ("jobs", count(find(node, "jobs", "running"))),
         ("score", _plain_number(node.get("score"))),
         ("flags", ", ".join(map(cell_text, node.get("flags") or [])) or UNKNOWN),
+        *(_condition(condition) for condition in node.get("conditions") or ()),
         ("reported by", ", ".join(map(cell_text, node.get("accusers") or [])) or "none"),
         ("flaps", _plain_number(node.get("flaps_ratio"))),
         ("certificate", _certificate(node)),
     ]
     return labelled(rows)
+
+
+def _condition(condition: Mapping[str, Any]) -> tuple[str, str]:
+    subject = f" ({cell_text(condition['subject'])})" if condition["subject"] else ""
+    return cell_text(condition["severity"]), cell_text(condition["message"]) + subject
 
 
 _POWERS = (("draw", "draw_watts"), ("cap", "cap_watts"), ("limit", "limit_watts"))

@@ -16,6 +16,11 @@ _ERRORS = (
     fields.prose("COLLECTOR", "collector"),
     fields.prose("MESSAGE", "message"),
 )
+_CONDITIONS = (
+    fields.age("FOR", "since_unix_seconds"),
+    fields.text("CONDITION", "flag", keeps=ALWAYS),
+    fields.prose("MESSAGE", "text"),
+)
 _COLLECTORS = (
     fields.text("COLLECTOR", "collector", keeps=ALWAYS),
     fields.text("TARGET", "target", keeps=8, is_flexible=True),
@@ -49,8 +54,12 @@ def page(view: View) -> Page:
         row | {"target": with_gpu_indices(status, row["target"])} for row in status["sources"]
     ]
     sources.sort(key=lambda row: level_of(row["state"]) in ("ok", "info"))
+    conditions = Table(
+        "Conditions", _CONDITIONS, status.get("conditions", []), level=lambda row: row["severity"]
+    )
     return [
         [Facts("Agent", facts), Facts("Membership", _membership(view))],
+        [conditions] if conditions.rows else [],
         [Table("Recent errors", _ERRORS, status["last_errors"], level=lambda _: "critical")],
         [Table("Collectors", _COLLECTORS, sources)],
     ]

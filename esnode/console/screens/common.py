@@ -28,10 +28,12 @@ def health(status: Document) -> Graphic:
 
 
 def degradation(status: Document) -> Segment:
-    """Show the degradation score with its flags."""
-    flags = ", ".join(dict.fromkeys(flag["kind"] for flag in status["degradation_flags"]))
+    """Show the degradation score, and the conditions that make the node degraded."""
+    problems = [found for found in status.get("conditions", ()) if found["severity"] != "info"]
+    kinds = [flag["kind"] for flag in status["degradation_flags"]]
+    flags = ", ".join(dict.fromkeys([*(found["flag"] for found in problems), *kinds]))
     text = f"score {number(status['degradation_score'])}, {flags or 'no flags'}"
-    return marked(text, "warning" if flags else "ok")
+    return marked(text, problems[0]["severity"] if problems else "warning" if flags else "ok")
 
 
 def usage(status: Document, name: str) -> Graphic:

@@ -224,6 +224,7 @@ AGENT_STATS = AgentStats(
     config_last_reload_successful=False,
     event_clients=4,
     controller_failures_total=((("timeline",), 3),),
+    conditions=((("overheating", "warning", "GPU-0"), 1),),
     controllers_failing=((("timeline",), True),),
 )
 

@@ -37,6 +37,7 @@ def test_an_empty_node_claims_nothing() -> None:
         "is_power_unset": False,
         "supports_layout_changes": False,
         "degradation_score": 0,
+        "omitted_condition_count": 0,
     }
 
 

@@ -1,0 +1,137 @@
+"""One list of conditions feeds migration, gossip flags and cluster warnings."""
+
+from types import SimpleNamespace
+
+import pytest
+
+from cluster.base.structs import replace
+from cluster.gossip.effects import MemberStatus
+from cluster.rack.conditions import KIND_TRAITS, Condition, ConditionKind, Severity
+from cluster.rack.wire import decode_node_state, encode_node_state
+from esnode.cli.cluster.health import WARNING_CODES, exit_code
+from esnode.control import conditions
+from esnode.control.conditions import ConditionMonitor
+from esnode.federation.condition_flags import conditions_of, flags_of
+from esnode.federation.status import ReportedNodeState, describe_cluster
+from esnode.power.gate import PowerGate
+from tests.support.builders.cluster_known import STATE, codes, known, member
+from tests.support.builders.identities import NOW
+
+CAPPED = Condition.of(ConditionKind.POWER_CAPPED)
+FAULT = Condition.of(ConditionKind.GPU_FAULT, "Xid 79", "GPU-1")
+
+
+@pytest.fixture
+def clock(monkeypatch):
+    clock = SimpleNamespace(now=100.0)
+    monkeypatch.setattr(conditions, "unix_seconds", lambda: clock.now)
+    return clock
+
+
+@pytest.fixture
+def monitor(clock):
+    peers = SimpleNamespace(own=lambda: None, others=list, steady_seconds=float, why_not_now=str)
+    return ConditionMonitor(
+        neighbours=peers,
+        heat=SimpleNamespace(cares=()),
+        power=SimpleNamespace(governed=None, means=SimpleNamespace(gate=PowerGate())),
+        work=SimpleNamespace(snapshot=None),
+        clock=lambda: clock.now,
+    )
+
+
+def test_start_time_lasts_until_the_condition_clears(monitor, clock):
+    starts = []
+    for reported in ([CAPPED], [replace(CAPPED, message="other"), FAULT], [], [CAPPED]):
+        monitor.update(reported)
+        starts.append([(found.kind, found.since_unix_seconds) for found in monitor.conditions])
+        clock.now += 1
+    assert starts == [
+        [("power_capped", 100)],
+        [("gpu_fault", 101), ("power_capped", 100)],
+        [],
+        [("power_capped", 103)],
+    ]
+
+
+def test_failing_source_keeps_the_conditions_reported_before_it(monitor):
+    def report():
+        yield FAULT
+        raise RuntimeError("injected")
+
+    with pytest.raises(RuntimeError):
+        monitor.update(report())
+    assert [found.kind for found in monitor.conditions] == ["gpu_fault"]
+
+
+def test_closed_gate_is_a_warning_and_a_drain_reason_after_ten_seconds(monitor, clock):
+    gate = monitor.power.means.gate
+    gate.close("the GPUs ignore their limits", is_governed=True)
+    monitor.update([])
+    assert (monitor.conditions, monitor.look().closed_gate) == ((), "")
+
+    clock.now += 10
+    monitor.update([])
+    (found,) = monitor.conditions
+    assert (found.kind, found.severity) == ("power_gate_closed", Severity.WARNING)
+    assert monitor.look().closed_gate == found.message
+
+    gate.open()
+    assert monitor.look().closed_gate == ""
+
+
+def test_flags_keep_their_released_form_with_drains_first():
+    found = [FAULT, replace(FAULT, subject="GPU-2"), Condition.of("observe", "", "thermal")]
+    found += [Condition.of(kind) for kind in ("power_shortage", "draining")]
+    assert flags_of(found) == ("draining", "gpu_fault", "observe:thermal")
+
+
+def cluster_with(*found, status=MemberStatus.ALIVE, is_older=False):
+    state = replace(STATE, flags=flags_of(found), conditions=() if is_older else found)
+    report = ReportedNodeState(state=decode_node_state(encode_node_state(state)), age_seconds=1.0)
+    return describe_cluster(known(member(2, status), told={2: report}))
+
+
+def test_cluster_warning_has_the_message_and_age_of_a_peers_condition():
+    faults = [replace(FAULT, subject=gpu, since_unix_seconds=NOW - 90) for gpu in "ab"]
+    document = cluster_with(CAPPED, *faults)
+
+    assert document["warnings"] == [
+        {
+            "code": "gpu-fault",
+            "severity": "critical",
+            "subject": "n2",
+            "text": "Xid 79 (and 1 more)",
+            "since_seconds": 90.0,
+        }
+    ]
+    assert [found["subject"] for found in document["nodes"][1]["conditions"]] == ["a", "b", ""]
+    assert document["nodes"][0]["conditions"] == []
+    assert codes(cluster_with(FAULT, status=MemberStatus.LEFT)) == []
+
+
+@pytest.mark.parametrize("is_older", [False, True])
+@pytest.mark.parametrize("kind", ConditionKind)
+def test_each_kind_degrades_the_cluster_as_its_traits_say(kind, is_older):
+    traits = KIND_TRAITS[kind]
+    document = cluster_with(Condition.of(kind, subject="thermal"), is_older=is_older)
+
+    assert len(codes(document)) == traits.is_cluster_warning
+    assert set(codes(document)) <= set(WARNING_CODES)
+    is_degraded = traits.is_cluster_warning and traits.severity is not Severity.INFO
+    assert exit_code(document, None) == is_degraded
+
+
+def test_flag_stands_in_for_an_omitted_condition_without_a_start_time():
+    state = replace(STATE, flags=("gpu_fault", "swap", "unheard_of"), conditions=(FAULT,))
+    assert [(found.kind, found.text) for found in conditions_of(state)] == [
+        ("gpu_fault", "Xid 79"),
+        ("swap", "The node is swapping"),
+        ("unheard_of", "unheard_of"),
+    ]
+
+
+def test_warning_of_a_newer_agent_is_shown():
+    newer = Condition(kind="fan_failed", severity=Severity.WARNING, message="Fan 2 has stopped")
+    report = ReportedNodeState(state=replace(STATE, conditions=(newer,)), age_seconds=1.0)
+    assert codes(describe_cluster(known(member(2), told={2: report}))) == ["fan-failed"]
