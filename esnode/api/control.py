@@ -125,6 +125,7 @@ def _joined(peering: ClusterService, keys: NodeKeys, *, is_admitted: bool) -> Do
         "cluster": {"id": identity.cluster_id.hex(), "name": keys.authority.name},
         "node": {"id": identity.node_id.hex(), "name": identity.name, "rack": identity.rack},
         "admitted": is_admitted,
+        "is_retrying": not is_admitted and not peering.trouble,
         "detail": detail,
     }
 

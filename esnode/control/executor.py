@@ -126,10 +126,7 @@ class ActionExecutor:
         return self._clocks.boottime()
 
     def rules_line(self, feature: str) -> str:
-        """Return why a controller cannot act, or "" if it can.
-
-        The local scheduler detects a disabled controller by the suffix ``off``.
-        """
+        """Return why a controller cannot act, or "" if it can."""
         if self.trouble:
             return self.trouble
         mode = self.rules.mode(feature) if feature in self.rules.features else Mode.OFF

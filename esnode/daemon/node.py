@@ -451,7 +451,7 @@ class Node:
         self.peering.events.add(kind, kind, reason=line)
 
     def _emit_job_event(self, kind: str, job: Job, line: str) -> None:
-        self.peering.events.add("job", job.name, reason=f"{kind}: {line}", jobs=(job.name, job.id))
+        self.peering.events.add("job", job.name, step=kind, reason=line, jobs=(job.name, job.id))
         if self.insights.aiops:
             self.insights.aiops.job_changed(job)
         self.moves.hear(kind)
@@ -459,7 +459,7 @@ class Node:
     def _emit_migration_event(self, kind: str, job_id: JobId, line: str) -> None:
         job = self.work.book.get(job_id)
         name = job_id if job is None else job.name or job_id
-        self.peering.events.add("job", name, reason=f"{kind}: {line}", jobs=(name, job_id))
+        self.peering.events.add("job", name, step=kind, reason=line, jobs=(name, job_id))
         self.moves.hear(kind)
 
     def _show_latest(self) -> None:

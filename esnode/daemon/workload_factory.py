@@ -55,6 +55,7 @@ def make_workloads(
         power=partial(_power_headroom, power),
         boot_id=power.means.read_boot_id,
         why_no_preemption=partial(acting.rules_line, "preemption"),
+        is_preemption_off=config.control_preemption == "off",
         refusals=heat.refusals,
         risk_scores=risk_scores,
     )

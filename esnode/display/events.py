@@ -11,7 +11,8 @@ def what_and_why(event: Mapping[str, Any]) -> tuple[str, str]:
     """Return an event's headline and its detail."""
     kind, reason = cell_text(event.get("kind")), cell_text(event.get("reason"))
     if kind == "job":
-        step, _, why = reason.partition(": ")
+        step = cell_text(event.get("step") or reason.partition(": ")[0])  # older agents send none
+        why = reason.removeprefix(step).removeprefix(": ")
         return f"job {cell_text(event.get('subject'))} {step}", why
     why = "" if reason == UNKNOWN else reason
     before, after = event.get("before"), event.get("after")

@@ -78,8 +78,9 @@ class ClusterEvents:
         after: str | None = None,
         reason: str = "",
         jobs: Sequence[str] = (),
+        step: str | None = None,
     ) -> Document:
-        """Append an event and wake subscribers."""
+        """Append an event and wake subscribers. A job event's `step` also prefixes its reason."""
         self._number += 1
         now = self._unix_clock()
         event: Document = {
@@ -92,7 +93,8 @@ class ClusterEvents:
             "node": self._node_of(kind, subject),
             "before": before,
             "after": after,
-            "reason": reason,
+            "step": step,
+            "reason": reason if step is None else f"{step}: {reason}",
             "jobs": list(jobs),
         }
         self._events.append(event)

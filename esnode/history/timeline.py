@@ -26,6 +26,8 @@ class Event(msgspec.Struct, frozen=True, kw_only=True):
     node: str | None = None
     before: str | None = None
     after: str | None = None
+    step: str | None = None
+    """What happened to the job; None for other events, and in those of older agents."""
     reason: str = ""
     jobs: tuple[str, ...] = ()
     """IDs and names of the affected jobs."""

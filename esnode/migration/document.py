@@ -41,6 +41,7 @@ def describe_migration(trip: OutboundMigration, name: str) -> dict[str, Any]:
         "to_node": plan.to.hex(),
         "to_name": trip.means.neighbours.name_of(plan.to),
         "decision": plan.decision,
+        "cause": trip.cause,
         "reason": plan.reason,
         "by": trip.by,
         "step": str(departure.step),

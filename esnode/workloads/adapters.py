@@ -61,6 +61,13 @@ class AttemptStatus:
     trouble: str = ""
     checkpoint: CheckpointOutcome | None = None
     """Set once the attempt has ended, if a checkpoint was requested."""
+    start_error: str = ""
+
+    @property
+    def refusal(self) -> str:
+        """Why the command could not be started. Older supervisors report that only in `end`."""
+        code, _, error = self.end.partition(": ")
+        return self.start_error or (error or code if code == "cannot start" else "")
 
 
 class Adapter(Protocol):

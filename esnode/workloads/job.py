@@ -102,6 +102,8 @@ class Job:
     progress_lost: str = ""
     """The most recent loss of progress on this node; kept across attempts."""
     progress_lost_unix_seconds: float | None = None
+    is_start_refused: bool = False
+    """The job last ended because its command could not be started."""
 
     @property
     def is_cancelled(self) -> bool:
@@ -117,7 +119,8 @@ class Job:
     @property
     def public_reason(self) -> str:
         """The reason without the command or path that failed to start, which may be secret."""
-        if not self.reason.startswith(_CANNOT_START):
+        is_refused = self.is_start_refused and self.phase is Phase.ENDED
+        if not is_refused and not self.reason.startswith(_CANNOT_START):  # in records before 0.3.0
             return self.reason
         error = self.reason.rpartition(": ")[2]
         is_system_error = re.fullmatch(r"[A-Z][a-z/ ]+", error)  # as worded by strerror(3)

@@ -60,6 +60,7 @@ class SupervisorState:
     is_proved_empty: bool
     trouble: str = ""
     ended_unix_seconds: float | None = None
+    start_error: str = ""
 
 
 class StateUnreadable(Exception):
@@ -190,6 +191,7 @@ def _state_of(document: dict[str, Any]) -> SupervisorState:
         exit_code=end.get("code"),
         exit_signal=end.get("signal"),
         exit_reason=str(end.get("reason", "")),
+        start_error=str(end.get("start_error", "")),
         output_bytes=document.get("output_bytes_total"),
         output_lost_bytes=document.get("output_lost_bytes_total"),
         is_proved_empty=bool(document["is_proved_empty"]),

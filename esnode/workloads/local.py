@@ -138,8 +138,8 @@ class LocalProcesses:
         ends = monotonic_seconds() + START_SECONDS
         while True:
             seen = self.look(job)
-            if seen.end.startswith("cannot start: ") and seen.is_ended:
-                raise StartRefused(seen.end.removeprefix("cannot start: "))
+            if seen.refusal and seen.is_ended:
+                raise StartRefused(seen.refusal)
             if seen.is_running or seen.is_ended or monotonic_seconds() > ends:
                 return seen
             time.sleep(POLL_SECONDS)
@@ -181,6 +181,7 @@ class LocalProcesses:
             exit_code=state.exit_code,
             exit_signal=state.exit_signal,
             end=state.exit_reason if state.phase == "ended" else "",
+            start_error=state.start_error,
             cpu_seconds=use.cpu_seconds,
             memory_bytes=use.memory_bytes,
             output_bytes=max(state.output_bytes or 0, output_size(folder)),

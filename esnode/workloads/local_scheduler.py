@@ -37,6 +37,7 @@ from esnode.workloads.scheduler.preemption import Preemption, PreemptionHistory,
 from esnode.workloads.scheduler.request import ResourceRequest
 from esnode.workloads.state import JobTable
 
+_PREEMPTION_OFF = "control_preemption is off"
 PREEMPTIONS_KEPT = 200
 SCHEMA = "esnode.job_explained/1"
 
@@ -62,8 +63,10 @@ class LocalScheduler:
     kept: dict[JobId, Job] = field(default_factory=dict)
     """Reservations for inbound jobs, counted as running."""
     policy: PreemptionPolicy = field(default_factory=PreemptionPolicy)
-    why_no_preemption: Callable[[], str] = lambda: "control_preemption is off"
+    why_no_preemption: Callable[[], str] = lambda: _PREEMPTION_OFF
     """Why preemption is disabled; empty if it is enabled."""
+    is_preemption_off: bool | None = None
+    """Whether the mode is `off`, so that no plan is made. None: while the reason is the default."""
     preemptions: deque[Preemption] = field(default_factory=lambda: deque(maxlen=PREEMPTIONS_KEPT))
     _freed: dict[str, float] = field(default_factory=dict)
     """When each GPU was confirmed free."""
@@ -108,7 +111,8 @@ class LocalScheduler:
         self._latest = ready, decisions
         age_seconds = oldest_age_seconds(snapshot)
         priorities = {need.job: need.priority for need in ready}
-        why_off = why_not if why_not.endswith("off") else ""
+        is_off = self.is_preemption_off
+        why_off = why_not if (why_not == _PREEMPTION_OFF if is_off is None else is_off) else ""
         for decision in decisions:
             job_id = JobId(decision.job)
             match decision:

@@ -75,6 +75,7 @@ def attempt_end_record(job: Job, end: AttemptEnd, *, now_unix_seconds: float) ->
         reason=_joined(_why_over(job, end), loss),
         progress_lost=loss,
         is_final=end.is_fenced,
+        is_start_refused=end.is_refused and job.stop is None,
         exit_code=end.exit_code,
         exit_signal=end.exit_signal,
         energy_joules=end.energy_joules,

@@ -130,6 +130,8 @@ class Ended(Record):
     progress_lost: str = ""
     is_final: bool = False
     """The job must not be resumed: it was cancelled while queued, or fenced."""
+    is_start_refused: bool = False
+    """The reason names a command or path that could not be started."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -321,7 +321,7 @@ class JobRunner:
 
 
 def _end_of(seen: AttemptStatus) -> AttemptEnd:
-    if seen.end.startswith("cannot start"):
+    if seen.refusal:
         return AttemptEnd(reason=seen.end, is_own=True, is_refused=True)
     if seen.exit_signal is not None:
         reason = f"ended by signal {seen.exit_signal}"

@@ -205,6 +205,7 @@ def _apply_lifecycle(job: Job, record: Starting | StopRequested | Stopped | Ende
                 phase=Phase.ENDED,
                 result=record.result,
                 is_final=record.is_final,
+                is_start_refused=record.is_start_refused,
                 reason=record.reason,
                 exit_code=record.exit_code,
                 exit_signal=record.exit_signal,

@@ -183,7 +183,10 @@ def _report_lost_progress(endpoint: "AgentEndpoint") -> None:
         note(f"Could not check whether jobs lost progress: {error}")
         return
     for move in migrations:
-        if move.get("loss") and move["reason"].startswith("drain"):
+        cause = move.get("cause", "resumed")
+        if cause == "resumed":  # the journal and older agents have only the reason
+            cause = move["reason"].partition(":")[0]
+        if move.get("loss") and cause == "drain":
             note(f"  {move['name']} ({move['job'][-8:]}), {move['began_at']}: {move['loss']}")
 
 

@@ -82,7 +82,7 @@ def join(
         if joined["detail"]:
             echo(joined["detail"])
     if is_running and not is_in:
-        if "`esnode cluster" not in joined["detail"]:  # otherwise it already gives advice
+        if joined.get("is_retrying", True) and not joined.get("awaits_approval"):
             note("check that a seed in the token is running and reachable over TCP and UDP; "
 "`esnode cluster status` shows when this node has joined")  # fmt: skip
         ctx.exit(EXIT_DEGRADED)
@@ -108,7 +108,8 @@ def _join_with_token(
 
 
 def _with_waiting(joined: dict[str, Any], token: "InviteToken") -> dict[str, Any]:
-    return _with_detail(joined, approval_hint(token, joined))
+    hint = approval_hint(token, joined)
+    return _with_detail(joined | {"awaits_approval": True}, hint) if hint else joined
 
 
 def _with_detail(joined: dict[str, Any], line: str | None) -> dict[str, Any]:

@@ -65,6 +65,7 @@ class JobSupervisor:
         self.grace_seconds = float(launch["stop"]["grace_seconds"])
         self.restart = dict(launch["restart"])
         self.asked = ""
+        self.start_error = ""
         self.kill_at: float | None = None
         self.restart_at: float | None = None
         self.began = 0.0
@@ -164,7 +165,7 @@ class JobSupervisor:
         try:
             pid = self.fork()
         except OSError as error:
-            self.asked = f"cannot start: {error.strerror}"
+            self.asked, self.start_error = "refused", str(error.strerror)
             self.over(None)
             return
         self.main_pid, self.began = pid, monotonic_seconds()
@@ -199,7 +200,7 @@ class JobSupervisor:
         os.close(self.told)
         self.told = -1
         if trouble:
-            self.asked = f"cannot start: {trouble}"
+            self.asked, self.start_error = "refused", trouble
         elif self.state["phase"] == "starting":
             self.state["phase"] = "running"
             self.keep()
@@ -325,8 +326,9 @@ class JobSupervisor:
 
     def exit_of(self, code: int | None) -> dict[str, Any]:
         """Return the exit status for the state file."""
-        if self.asked.startswith("cannot start"):
-            code = None
+        if self.asked == "refused":  # older agents read the prefix of the reason
+            reason = f"cannot start: {self.start_error}"
+            return {"code": None, "signal": None, "reason": reason, "start_error": self.start_error}
         return {
             "code": code if code is not None and code >= 0 else None,
             "signal": -code if code is not None and code < 0 else None,

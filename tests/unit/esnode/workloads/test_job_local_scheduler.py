@@ -190,6 +190,10 @@ def test_where_nobody_may_be_asked_at_all_nothing_is_worked_out():
     assert preempting("control_preemption is off").rooms == ()
 
 
+def test_pause_reason_ending_in_off_is_not_taken_for_the_mode():
+    assert len(preempting("preemption is paused: fans switched off").rooms) == 1
+
+
 def test_who_made_room_is_spared_and_the_place_is_for_whom_it_was_made():
     made = placer(why_no_preemption=lambda: "", policy=PreemptionPolicy())
     (room,) = made.decide(book(*PREEMPTING), machine(gpu(0)), NOW).rooms
