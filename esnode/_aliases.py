@@ -212,6 +212,9 @@ MODULES = {
     "esnode.log": "esnode.runtime.log",
     "esnode.metrics.watched": "esnode.metrics.dependencies",
     "esnode.metrics.written": "esnode.metrics.textfile",
+    "esnode.migration.cluster_peers": "esnode.federation.cluster_peers",
+    "esnode.migration.fanout": "esnode.federation.fanout",
+    "esnode.migration.peers": "esnode.federation.peers",
     "esnode.moving": "esnode.migration",
     "esnode.moving.answering": "esnode.migration.inbound",
     "esnode.moving.choosing": "esnode.migration.node_selection",
@@ -227,7 +230,7 @@ MODULES = {
     "esnode.moving.machine_wire": "esnode.migration.machine_wire",
     "esnode.moving.mover": "esnode.migration.outbound_manager",
     "esnode.moving.moves": "esnode.migration.service",
-    "esnode.moving.neighbours": "esnode.migration.peers",
+    "esnode.moving.neighbours": "esnode.federation.peers",
     "esnode.moving.offers": "esnode.migration.checkpoint_sender",
     "esnode.moving.pausing": "esnode.migration.backoff",
     "esnode.moving.proved": "esnode.migration.verified_checkpoints",
@@ -241,7 +244,7 @@ MODULES = {
     "esnode.moving.trip": "esnode.migration.outbound",
     "esnode.moving.work": "esnode.migration.job_wire",
     "esnode.moving_parts": "esnode.daemon.migration_factory",
-    "esnode.neighbours": "esnode.migration.cluster_peers",
+    "esnode.neighbours": "esnode.federation.cluster_peers",
     "esnode.node": "esnode.daemon.node",
     "esnode.operator_text": "esnode.federation.operator_text",
     "esnode.own_acts": "esnode.control.controllers",
@@ -756,11 +759,20 @@ NAMES: dict[str, dict[str, str]] = {
     "esnode.federation.admission": {
         "is_let_in": "wait_for_admission",
     },
+    "esnode.federation.cluster_peers": {
+        "ASK_SECONDS": "RPC_TIMEOUT_SECONDS",
+        "ClusterNeighbours": "ClusterPeers",
+    },
     "esnode.federation.events": {
         "KEPT_EVENTS": "RETAINED_EVENTS",
     },
     "esnode.federation.operator_text": {
         "Naming": "NodeNameLookup",
+    },
+    "esnode.federation.peers": {
+        "AskFailed": "PeerRequestFailed",
+        "Neighbour": "PeerNode",
+        "Neighbours": "MigrationPeers",
     },
     "esnode.federation.renewal": {
         "AHEAD_SECONDS": "RENEW_BEFORE_SECONDS",
@@ -938,10 +950,6 @@ NAMES: dict[str, dict[str, str]] = {
     "esnode.migration.checkpoints.writer": {
         "Filling": "CheckpointWriter",
     },
-    "esnode.migration.cluster_peers": {
-        "ASK_SECONDS": "RPC_TIMEOUT_SECONDS",
-        "ClusterNeighbours": "ClusterPeers",
-    },
     "esnode.migration.cluster_scheduler": {
         "AGAIN_SECONDS": "RETRY_SECONDS",
         "ASKED": "SEARCHING",
@@ -1011,11 +1019,6 @@ NAMES: dict[str, dict[str, str]] = {
         "BookRights": "JournalOwnership",
         "known_of": "ownership_of",
         "right_of": "ownership_token_for",
-    },
-    "esnode.migration.peers": {
-        "AskFailed": "PeerRequestFailed",
-        "Neighbour": "PeerNode",
-        "Neighbours": "MigrationPeers",
     },
     "esnode.migration.reclaim": {
         "LOOK_SECONDS": "POLL_SECONDS",

@@ -15,10 +15,10 @@ from esnode.aiops.model import CONFIDENCE, Incident, Temperature
 from esnode.aiops.reports import Report
 from esnode.aiops.risk_tracker import Assessment
 from esnode.aiops.state_file import AiopsFile, State
+from esnode.federation.cluster_peers import ClusterPeers
 from esnode.federation.condition_flags import OVERHEATING, THERMAL_SLOWDOWN
 from esnode.federation.events import ClusterEvents
 from esnode.metrics.model import AiopsStats
-from esnode.migration.cluster_peers import ClusterPeers
 from esnode.power.controller import PowerController
 from esnode.power.dependencies import NoPowerHardware
 from esnode.readings.snapshot import Snapshot

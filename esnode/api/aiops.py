@@ -8,8 +8,8 @@ import trio
 from cluster.identity.chains import NodeIdentity
 from esnode.api.responses import error_response, json_response
 from esnode.api.web import Request, Response
-from esnode.migration.cluster_peers import ClusterPeers
-from esnode.migration.fanout import ask_all, json_parts
+from esnode.federation.cluster_peers import ClusterPeers
+from esnode.federation.fanout import ask_all, json_parts
 
 if TYPE_CHECKING:
     from esnode.aiops.service import AiopsService

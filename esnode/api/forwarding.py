@@ -15,11 +15,11 @@ from esnode.api.request_body import json_body
 from esnode.api.responses import error_response, json_response
 from esnode.api.web import App, Receive, Request, Response, Scope, Send
 from esnode.control.audit.reader import entries_about
+from esnode.federation.peers import PeerRequestFailed
 from esnode.federation.service import ClusterService
 from esnode.migration.forwarding import FORWARD, ForwardedRequests, forward
 from esnode.migration.forwarding_wire import Envelope, JobRequest, Reply, unseal, verify_operator
 from esnode.migration.locating import LOCATE, locate, matching
-from esnode.migration.peers import PeerRequestFailed
 from esnode.migration.service import MigrationService
 from esnode.runtime.clock import unix_seconds
 from esnode.runtime.user_directory import name_of

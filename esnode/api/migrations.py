@@ -8,6 +8,7 @@ from esnode.api.jobs import authorize, id_of
 from esnode.api.request_body import BadRequest, json_body, optional_string
 from esnode.api.responses import error_response, json_response
 from esnode.api.web import App, Request, Response
+from esnode.federation.peers import PeerRequestFailed
 from esnode.migration.document import (
     MOVES_SCHEMA,
     describe_blocked,
@@ -21,7 +22,6 @@ from esnode.migration.document import (
 )
 from esnode.migration.drain_plan import plan_drain
 from esnode.migration.outbound import OutboundMigration
-from esnode.migration.peers import PeerRequestFailed
 from esnode.migration.service import MigrationRefused, MigrationService
 from esnode.migration.tracing import trace
 from esnode.workloads.manager import WorkloadManager

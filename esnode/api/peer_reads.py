@@ -14,9 +14,9 @@ from cluster.base.ids import NodeId
 from cluster.identity.chains import NodeIdentity
 from esnode.api.responses import error_response
 from esnode.api.web import App, Request, Response
-from esnode.migration.fanout import json_parts
+from esnode.federation.fanout import json_parts
+from esnode.federation.peers import MigrationPeers, PeerRequestFailed
 from esnode.migration.forwarding_wire import Reply
-from esnode.migration.peers import MigrationPeers, PeerRequestFailed
 
 READ = "node-read/1"
 """The RPC kind. The request is a path, and the response is a `Reply`."""

@@ -13,7 +13,7 @@ from cluster.rack.conditions import Condition, ConditionKind
 from cluster.rack.migration.policy import NodeConditions
 from esnode.control.cooling.monitor import ThermalMonitor
 from esnode.control.status_conditions import gpu_names
-from esnode.migration.peers import MigrationPeers
+from esnode.federation.peers import MigrationPeers
 from esnode.migration.service import MOVING, why_closed
 from esnode.power.controller import PowerController
 from esnode.runtime.clock import unix_seconds

@@ -13,12 +13,12 @@ from esnode.api.snapshot_cache import SnapshotCache
 from esnode.api.web import App, Request, Response
 from esnode.config import Config
 from esnode.daemon.controller import Controller
+from esnode.federation.cluster_peers import ClusterPeers
 from esnode.federation.service import ClusterService
 from esnode.history import timeline_log
 from esnode.history.timeline import EventFilter
 from esnode.kubernetes.settings import kubernetes_settings
 from esnode.metrics.model import AiopsStats, HistoryStats
-from esnode.migration.cluster_peers import ClusterPeers
 from esnode.power.controller import PowerController
 from esnode.runtime.clock import unix_seconds
 from esnode.runtime.documents import Document

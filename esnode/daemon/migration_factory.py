@@ -17,6 +17,7 @@ from esnode.control.conditions import ConditionMonitor
 from esnode.control.cooling.monitor import ThermalMonitor
 from esnode.control.eviction import EvictionAuthorizer
 from esnode.control.executor import ActionExecutor
+from esnode.federation.cluster_peers import ClusterPeers
 from esnode.federation.service import ClusterService
 from esnode.migration import drain_plan
 from esnode.migration.admission import JobAdmission, LocalAccounts
@@ -28,7 +29,6 @@ from esnode.migration.checkpoints.fetch_state import RATE_BYTES_PER_SECOND_MIN, 
 from esnode.migration.checkpoints.requests import CHECKPOINT_RPC, SECRET_BYTES
 from esnode.migration.checkpoints.server import CheckpointServer
 from esnode.migration.checkpoints.staging import StagingArea, StagingLimits
-from esnode.migration.cluster_peers import ClusterPeers
 from esnode.migration.cluster_scheduler import CAPACITY_RPC, ClusterScheduler
 from esnode.migration.evacuation import Evacuator
 from esnode.migration.inbound import InboundMigrations

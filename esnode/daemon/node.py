@@ -42,12 +42,12 @@ from esnode.daemon.power_factory import make_power_controller
 from esnode.daemon.supervisor import Supervisor
 from esnode.daemon.workload_factory import make_local_controllers, make_workloads
 from esnode.drivers.release import GpuReleaseManager
+from esnode.federation.cluster_peers import ClusterPeers
 from esnode.federation.condition_flags import flags_of
 from esnode.federation.discovery import metrics_endpoint_of
 from esnode.federation.node_state import digest
 from esnode.federation.service import ClusterService
 from esnode.federation.stats import cluster_stats
-from esnode.migration.cluster_peers import ClusterPeers
 from esnode.migration.stats import count_for_rack, count_jobs
 from esnode.policy.dependencies import PolicyDependencies
 from esnode.policy.service import PolicyService

@@ -13,7 +13,9 @@ import structlog
 import trio
 
 from cluster.identity.chains import NodeIdentity
+from esnode.federation.cluster_peers import ClusterPeers
 from esnode.federation.events import ClusterEvents
+from esnode.federation.fanout import ask_all, json_parts
 from esnode.history.timeline import (
     Event,
     EventFilter,
@@ -21,8 +23,6 @@ from esnode.history.timeline import (
     attributed,
     merge,
 )
-from esnode.migration.cluster_peers import ClusterPeers
-from esnode.migration.fanout import ask_all, json_parts
 from esnode.runtime.documents import Document
 from esnode.runtime.json_lines import append_lines
 

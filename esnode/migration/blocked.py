@@ -9,7 +9,7 @@ from cluster.base.structs import dataclass
 from cluster.rack.migration.messages import REASON_CHARACTERS_MAX, printable
 from cluster.rack.migration.ownership import read_job
 from cluster.rack.migration.policy import BlockedMigration
-from esnode.migration.peers import MigrationPeers, PeerRequestFailed
+from esnode.federation.peers import MigrationPeers, PeerRequestFailed
 from esnode.workloads.ids import JobId
 from esnode.workloads.manager import WorkloadManager
 

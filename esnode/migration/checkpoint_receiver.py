@@ -15,6 +15,7 @@ from cluster.base.errors import PeerFault
 from cluster.base.ids import NodeId
 from cluster.rack.migration.destination import FetchCheckpoint, Progress
 from cluster.rack.migration.messages import Stage
+from esnode.federation.peers import MigrationPeers, PeerRequestFailed
 from esnode.migration.checkpoints.blocking import DiskThreadPool
 from esnode.migration.checkpoints.cleanup import remove_folders
 from esnode.migration.checkpoints.client import CheckpointDownload, DownloadTicket
@@ -28,7 +29,6 @@ from esnode.migration.checkpoints.shared_storage import verify_shared
 from esnode.migration.checkpoints.staging import DeclaredSize, StagingArea
 from esnode.migration.checkpoints.transport import TransferFailed, TransferRefused
 from esnode.migration.checkpoints.workdir import WorkdirSwap, restore_times
-from esnode.migration.peers import MigrationPeers, PeerRequestFailed
 from esnode.migration.verified_checkpoints import VerifiedCheckpoints
 from esnode.workloads.adapters import AdapterFailed
 from esnode.workloads.ids import JobId, is_job_id

@@ -11,9 +11,10 @@ from dataclasses import field
 import structlog
 import trio
 
-from cluster.base.errors import Malformed
 from cluster.base.ids import NodeId
 from cluster.base.structs import dataclass, replace
+from esnode.federation.fanout import ask_peers
+from esnode.federation.peers import MigrationPeers, PeerNode, PeerRequestFailed
 from esnode.migration.job_wire import encode_owner
 from esnode.migration.machine_wire import decode_machine
 from esnode.migration.node_selection import (
@@ -28,7 +29,6 @@ from esnode.migration.node_selection import (
     why_patient,
 )
 from esnode.migration.outbound_manager import OutboundManager
-from esnode.migration.peers import MigrationPeers, PeerNode, PeerRequestFailed
 from esnode.migration.replicas import original_of
 from esnode.runtime.timer import next_aligned_time
 from esnode.workloads.dependencies import JobRefused
@@ -366,30 +366,24 @@ class ClusterScheduler:
         return not trip.departure.is_over
 
     async def _ask_all(self, asked: Sequence[PeerNode], owner: Owner) -> list[NodeCapacity]:
-        question = encode_owner(owner)
-        found: dict[NodeId, NodeCapacity] = {}
-
-        async def ask(one: PeerNode) -> None:
-            kept = self._machines.get((one.node_id, question))
-            if kept is not None and self.clock() - kept[0] < STALE_SECONDS:
-                found[one.node_id] = kept[1]
-                return
-            try:
-                machine = decode_machine(
-                    await self.neighbours.ask(one.node_id, CAPACITY_RPC, question)
-                )
-            except (PeerRequestFailed, Malformed, ArithmeticError) as failed:
-                log.debug("machine_unknown", node=one.name, detail=str(failed))
-                return
-            # Use the roster's identity, not the self-reported one.
-            machine = _named(machine, one)
-            self._machines[one.node_id, question] = (self.clock(), machine)
-            found[one.node_id] = machine
-
-        with trio.move_on_after(ASK_SECONDS):
-            async with trio.open_nursery() as nursery:
-                for one in asked:
-                    nursery.start_soon(ask, one)
+        question, oldest = encode_owner(owner), self.clock() - STALE_SECONDS
+        found = {
+            peer.node_id: cached[1]
+            for peer in asked
+            if (cached := self._machines.get((peer.node_id, question))) and cached[0] > oldest
+        }
+        due = [peer for peer in asked if peer.node_id not in found]
+        results = await ask_peers(
+            self.neighbours, due, CAPACITY_RPC, question,
+            lambda reply: (self.clock(), decode_machine(reply)),
+            all_seconds=ASK_SECONDS, concurrency=len(due),
+        )  # fmt: skip
+        for peer in due:
+            if isinstance(result := results[peer.node_id], PeerRequestFailed):
+                log.debug("machine_unknown", node=peer.name, detail=str(result))
+            else:  # use the roster's identity, not the self-reported one
+                found[peer.node_id] = _named(result[1], peer)
+                self._machines[peer.node_id, question] = result[0], found[peer.node_id]
         return [found[node_id] for node_id in sorted(found)]
 
     def _forget(self) -> None:

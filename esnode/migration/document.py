@@ -9,11 +9,11 @@ from typing import Any
 from cluster.base.ids import NodeId
 from cluster.rack.migration.destination import InboundReservation
 from cluster.rack.migration.policy import BlockedMigration
+from esnode.federation.peers import MigrationPeers, PeerNode
 from esnode.migration.listing import ClusterJobs
 from esnode.migration.listing_wire import describe_listed
 from esnode.migration.node_selection import NodeOption
 from esnode.migration.outbound import OutboundMigration
-from esnode.migration.peers import MigrationPeers, PeerNode
 from esnode.migration.reclaim import PeerJobRecord
 from esnode.migration.replacement import Replacement
 from esnode.migration.tracing import Trace

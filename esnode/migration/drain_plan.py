@@ -12,9 +12,9 @@ from cluster.base.ids import NodeId
 from cluster.base.structs import dataclass, replace
 from cluster.identity.chains import NodeIdentity
 from cluster.rack.migration.messages import REASON_CHARACTERS_MAX, printable
+from esnode.federation.peers import PeerRequestFailed
 from esnode.migration.cluster_scheduler import ClusterScheduler
 from esnode.migration.node_selection import rank
-from esnode.migration.peers import PeerRequestFailed
 from esnode.migration.replicas import may_overlap, original_of
 from esnode.workloads.job import HELD, Job, Phase
 from esnode.workloads.scheduler.filters import apply_allocation, fit

@@ -19,9 +19,9 @@ from cluster.base.ids import WORK, NodeId
 from cluster.base.structs import dataclass
 from cluster.identity.chains import NodeIdentity
 from cluster.transport.stream_frames import BODY_BYTES_MAX
+from esnode.federation.peers import MigrationPeers, PeerRequestFailed
 from esnode.migration.admission import JobAdmission
 from esnode.migration.forwarding_wire import VALID_SECONDS, Envelope, JobRequest, Reply, unseal
-from esnode.migration.peers import MigrationPeers, PeerRequestFailed
 from esnode.workloads.ids import JobId
 from esnode.workloads.job import Job
 from esnode.workloads.manager import WorkloadManager

@@ -28,11 +28,11 @@ from cluster.rack.migration.messages import (
     decode_message,
     encode_message,
 )
+from esnode.federation.peers import MigrationPeers
 from esnode.migration.admission import JobAdmission
 from esnode.migration.job_wire import decode_owner
 from esnode.migration.machine_wire import encode_machine
 from esnode.migration.ownership import record_of
-from esnode.migration.peers import MigrationPeers
 from esnode.workloads.ids import BadJobId, JobId, parse_job_id
 from esnode.workloads.job import InvalidJobTransition
 from esnode.workloads.local_scheduler import LocalScheduler

@@ -1,6 +1,5 @@
 """Cluster-wide job listing, with bounded concurrency, timeouts and a short cache."""
 
-from collections import deque
 from collections.abc import Callable
 from dataclasses import field
 
@@ -10,6 +9,8 @@ from cluster.base.codec import decode_document, encode_document
 from cluster.base.errors import Malformed
 from cluster.base.ids import NodeId
 from cluster.base.structs import dataclass
+from esnode.federation.fanout import AT_ONCE, ask_peers
+from esnode.federation.peers import MigrationPeers, PeerNode, PeerRequestFailed
 from esnode.migration.listing_wire import (
     ListedJob,
     decode_job_list,
@@ -17,7 +18,6 @@ from esnode.migration.listing_wire import (
     merge_job_lists,
     select,
 )
-from esnode.migration.peers import MigrationPeers, PeerNode, PeerRequestFailed
 from esnode.workloads.manager import WorkloadManager
 
 LISTING = "job-list"
@@ -26,7 +26,6 @@ NODE_SECONDS = 2.0
 """Timeout per node."""
 ALL_SECONDS = 5.0
 """Timeout for the whole listing."""
-AT_ONCE = 16
 CACHE_SECONDS = 1.0
 """Minimum cache lifetime."""
 _FORMAT = 1
@@ -100,39 +99,18 @@ class JobLister:
         jobs, more_count = self._own_jobs(is_all)
         told = {own.node_id: NodeJobs(node=own, jobs=tuple(jobs), more_count=more_count)}
         others = sorted(self.neighbours.others(), key=lambda one: (one.name, one.node_id))
-        waiting = deque(one for one in others if one.is_here)
-
-        async def ask_some() -> None:
-            while waiting:
-                one = waiting.popleft()
-                told[one.node_id] = NodeJobs(
-                    node=one, trouble=f"no answer within {NODE_SECONDS:g} s"
+        results = await ask_peers(
+            self.neighbours, others, LISTING, encode_document((_FORMAT, is_all)), decode_job_list,
+            node_seconds=NODE_SECONDS, all_seconds=ALL_SECONDS, concurrency=AT_ONCE,
+        )  # fmt: skip
+        for peer in others:
+            if isinstance(result := results[peer.node_id], PeerRequestFailed):
+                told[peer.node_id] = NodeJobs(node=peer, trouble=str(result))
+            else:
+                told[peer.node_id] = NodeJobs(
+                    node=peer, jobs=tuple(result[0]), more_count=result[1]
                 )
-                with trio.move_on_after(NODE_SECONDS):
-                    told[one.node_id] = await self._ask(one, is_all=is_all)
-
-        with trio.move_on_after(ALL_SECONDS):
-            async with trio.open_nursery() as nursery:
-                for _ in range(min(AT_ONCE, len(waiting))):
-                    nursery.start_soon(ask_some)
-        for one in others:
-            why = (
-                "not queried before the timeout" if one.is_here else "the node is down or has left"
-            )
-            told.setdefault(one.node_id, NodeJobs(node=one, trouble=why))
         return ClusterJobs(
             jobs=tuple(merge_job_lists({node_id: one.jobs for node_id, one in told.items()})),
-            nodes=tuple(told[one.node_id] for one in (own, *others)),
+            nodes=tuple(told.values()),
         )
-
-    async def _ask(self, node: PeerNode, *, is_all: bool) -> NodeJobs:
-        try:
-            answer = await self.neighbours.ask(
-                node.node_id, LISTING, encode_document((_FORMAT, is_all))
-            )
-            jobs, more_count = decode_job_list(answer)
-        except PeerRequestFailed as failed:
-            return NodeJobs(node=node, trouble=str(failed))
-        except Malformed as malformed:
-            return NodeJobs(node=node, trouble=f"invalid response: {malformed}")
-        return NodeJobs(node=node, jobs=tuple(jobs), more_count=more_count)

@@ -8,8 +8,8 @@ from typing import Annotated, Any
 
 import msgspec
 
-from esnode.migration.fanout import ask_all
-from esnode.migration.peers import MigrationPeers, PeerNode
+from esnode.federation.fanout import ask_all
+from esnode.federation.peers import MigrationPeers, PeerNode
 from esnode.runtime.times import utc_text
 from esnode.workloads.job import Job, Phase
 

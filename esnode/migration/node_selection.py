@@ -4,7 +4,7 @@ from collections.abc import Mapping, Sequence
 from itertools import islice, zip_longest
 
 from cluster.base.structs import dataclass
-from esnode.migration.peers import PeerNode
+from esnode.federation.peers import PeerNode
 from esnode.workloads.scheduler.decide import explain_places
 from esnode.workloads.scheduler.filters import fit, gpu_refusal, usable_gpus
 from esnode.workloads.scheduler.machine import NodeCapacity

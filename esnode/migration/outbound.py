@@ -36,8 +36,8 @@ from cluster.rack.migration.messages import (
     encode_message,
 )
 from cluster.rack.migration.source import MigrationSource
+from esnode.federation.peers import MigrationPeers, PeerRequestFailed
 from esnode.migration.ownership import end_record, handed_record, ownership_token_for
-from esnode.migration.peers import MigrationPeers, PeerRequestFailed
 from esnode.workloads.dependencies import JobRefused
 from esnode.workloads.ids import JobId
 from esnode.workloads.job import InvalidJobTransition, Job, Phase

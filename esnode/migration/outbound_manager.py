@@ -11,6 +11,7 @@ from cluster.base.errors import Malformed
 from cluster.base.ids import NodeId
 from cluster.rack.migration.effects import MigrationPlan, MigrationStep
 from cluster.rack.migration.source import MigrationSource
+from esnode.federation.peers import MigrationPeers
 from esnode.migration.backoff import backoff_remaining_seconds
 from esnode.migration.checkpoint_receiver import needs_checkpoint_transfer, why_not_transferable
 from esnode.migration.counters import MigrationCounters
@@ -22,7 +23,6 @@ from esnode.migration.outbound import (
     OutboundMigration,
 )
 from esnode.migration.ownership import departure_of
-from esnode.migration.peers import MigrationPeers
 from esnode.migration.replicas import ReplacementJobs, may_overlap
 from esnode.workloads.dependencies import JobRefused
 from esnode.workloads.ids import JobId, make_job_id

@@ -18,8 +18,8 @@ from cluster.rack.migration.ownership import (
     read_ownership_token,
 )
 from cluster.rack.migration.source import MigrationSource
+from esnode.federation.peers import MigrationPeers
 from esnode.migration.job_wire import JobTooLarge, decode_job, encode_job
-from esnode.migration.peers import MigrationPeers
 from esnode.workloads.ids import JobId
 from esnode.workloads.job import Job, Phase
 from esnode.workloads.records import (

@@ -4,6 +4,7 @@ After a reboot, a node starts none of its earlier jobs until a peer confirms tha
 reclaimed. Otherwise a job could run twice.
 """
 
+import math
 from collections.abc import Callable, Sequence
 from dataclasses import field
 from pathlib import Path
@@ -16,11 +17,12 @@ from cluster.base.durable import StorageError
 from cluster.base.errors import Malformed
 from cluster.base.files import CredentialsError, replace_file
 from cluster.base.ids import NodeId
-from cluster.base.structs import dataclass
+from cluster.base.structs import dataclass, replace
 from cluster.rack.migration.commands import Reclaim
 from cluster.rack.migration.messages import REASON_CHARACTERS_MAX, printable
 from cluster.rack.migration.ownership import read_epoch, read_job
-from esnode.migration.peers import MigrationPeers, PeerNode, PeerRequestFailed
+from esnode.federation.fanout import ask_peers
+from esnode.federation.peers import MigrationPeers, PeerNode, PeerRequestFailed
 from esnode.runtime.timer import sleep_aligned
 from esnode.workloads.ids import JobId
 from esnode.workloads.job import HELD, InvalidJobTransition, Job, Phase
@@ -131,21 +133,18 @@ class OwnershipMonitor:
 
     async def whereabouts(self, job: JobId) -> dict[NodeId, PeerJobRecord | str]:
         """Return each peer's record of a job, or its RPC error."""
-        found: dict[NodeId, PeerJobRecord | str] = {}
-
-        async def ask(one: PeerNode) -> None:
-            try:
-                rows = await self.ask(one, [job])
-            except PeerRequestFailed as failed:
-                found[one.node_id] = str(failed)
-                return
-            none = PeerJobRecord(job=job, epoch=0, phase="", reclaimed_epoch=0)
-            found[one.node_id] = rows[0] if rows else none
-
-        async with trio.open_nursery() as nursery:
-            for one in self.neighbours.others():
-                nursery.start_soon(ask, one)
-        return {node_id: found[node_id] for node_id in sorted(found)}
+        # A reclaim relies on silence, so ask every peer, even one declared failed, without haste.
+        peers = [replace(peer, is_here=True) for peer in self.neighbours.others()]
+        unknown = PeerJobRecord(job=job, epoch=0, phase="", reclaimed_epoch=0)
+        results = await ask_peers(
+            self.neighbours, peers, OWNERSHIP_RPC, encode_document((_FORMAT, (job,))),
+            lambda reply: next(iter(_read(reply)), unknown),
+            node_seconds=math.inf, all_seconds=math.inf, concurrency=len(peers),
+        )  # fmt: skip
+        return {
+            node: str(result) if isinstance(result, PeerRequestFailed) else result
+            for node, result in sorted(results.items())
+        }
 
     async def _is_clear(self) -> bool:
         """Return whether the ownership recorded in the journal can be trusted."""

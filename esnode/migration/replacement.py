@@ -18,7 +18,7 @@ from cluster.base.ids import KEY_ID_BYTES, NodeId
 from cluster.base.structs import dataclass
 from cluster.rack.migration.messages import printable
 from cluster.rack.migration.ownership import read_job
-from esnode.migration.peers import MigrationPeers, PeerRequestFailed
+from esnode.federation.peers import MigrationPeers, PeerRequestFailed
 from esnode.migration.replicas import (
     FailedReplacement,
     ReplacementJobs,

@@ -8,6 +8,7 @@ from cluster.base.ids import NodeId
 from cluster.base.structs import dataclass
 from cluster.rack.conditions import Condition, ConditionKind
 from cluster.rack.migration.destination import InboundReservation
+from esnode.federation.peers import MigrationPeers, PeerNode
 from esnode.inputs.names import fold_name
 from esnode.migration.blocked import BlockedJobs
 from esnode.migration.checkpoint_receiver import CheckpointReceiver
@@ -19,7 +20,6 @@ from esnode.migration.listing import JobLister
 from esnode.migration.node_selection import NodeOption
 from esnode.migration.outbound import OutboundMigration
 from esnode.migration.outbound_manager import OutboundManager
-from esnode.migration.peers import MigrationPeers, PeerNode
 from esnode.migration.reclaim import OwnershipMonitor
 from esnode.migration.replacement import Replacer
 from esnode.runtime.documents import Document

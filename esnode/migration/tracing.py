@@ -1,7 +1,7 @@
 """Locates a migrated job by following its chain of destinations."""
 
 from cluster.base.structs import dataclass
-from esnode.migration.peers import PeerNode, PeerRequestFailed
+from esnode.federation.peers import PeerNode, PeerRequestFailed
 from esnode.migration.reclaim import OwnershipMonitor
 from esnode.workloads.job import Job, Phase
 

@@ -3,12 +3,11 @@
 from collections.abc import Iterator, Mapping
 
 import msgspec
-import trio
 
 from cluster.base.structs import dataclass
 from cluster.gossip.effects import MemberStatus
-from cluster.gossip.view import MemberView
-from esnode.migration.peers import PeerRequestFailed
+from esnode.federation.fanout import ask_peers
+from esnode.federation.peers import PeerNode, PeerRequestFailed
 from esnode.policy.dependencies import STATUS_RPC
 from esnode.policy.engine import PolicyEngine
 from esnode.policy.store import Revision, Source
@@ -51,30 +50,31 @@ async def drift_document(engine: PolicyEngine) -> Document:
     """Query every member, unless the cluster never had a profile."""
     own, host = await encode_summary(engine), engine.deps.cluster.host
     wanted = engine.store.latest(Source.CLUSTER)
-    limiter = trio.CapacityLimiter(CONCURRENT_REQUESTS)
     rows: dict[str, Document] = {}
-
-    async def query(member: MemberView) -> None:
-        try:
-            async with limiter:
-                reply = await engine.deps.migration.neighbours.ask(member.node_id, STATUS_RPC, b"")
-            rows[member.name] = _compare(reply, wanted)
-        except PeerRequestFailed as error:
-            advice = "; upgrade the agent" if error.is_refused else ""
-            state = "unsupported" if error.is_refused else "unreachable"
-            rows[member.name] = _row(state, f"{error}{advice}")
-
     if host is not None and any(item.source is Source.CLUSTER for item in engine.store.revisions):
-        with trio.move_on_after(TIMEOUT_SECONDS):
-            async with trio.open_nursery() as nursery:
-                for member in host.view().gossip.members:
-                    if member.status is not MemberStatus.LEFT:
-                        rows[member.name] = _row("unreachable", "no response")
-                    if member.is_here:
-                        nursery.start_soon(query, member)
+        peers = [
+            PeerNode(node_id=one.node_id, name=one.name, rack=one.rack, is_here=one.is_here)
+            for one in host.view().gossip.members
+            if one.status is not MemberStatus.LEFT
+        ]
+        results = await ask_peers(
+            engine.deps.migration.neighbours, peers, STATUS_RPC, b"",
+            lambda reply: _compare(reply, wanted),
+            node_seconds=TIMEOUT_SECONDS, all_seconds=TIMEOUT_SECONDS,
+            concurrency=CONCURRENT_REQUESTS,
+        )  # fmt: skip
+        for peer in sorted(peers, key=lambda peer: peer.is_here):  # a live node's name wins
+            result = results[peer.node_id]
+            rows[peer.name] = _failed(result) if isinstance(result, PeerRequestFailed) else result
         rows[host.keys.identity.name] = _compare(own, wanted)
     nodes = [{"name": name} | rows[name] for name in sorted(rows)]
     return {"schema": "esnode.policy_drift/1", "nodes": nodes}
+
+
+def _failed(error: PeerRequestFailed) -> Document:
+    if error.is_refused:
+        return _row("unsupported", f"{error}; upgrade the agent")
+    return _row("unreachable", str(error))
 
 
 def _compare(reply: bytes, wanted: Mapping[str, Revision]) -> Document:

@@ -16,8 +16,8 @@ from esnode.control.guardrails.types import (
     Skip,
     Ticket,
 )
+from esnode.federation.peers import MigrationPeers
 from esnode.migration.evictions import Evictions
-from esnode.migration.peers import MigrationPeers
 from esnode.schedulers.model import Backend, SchedulerError
 
 

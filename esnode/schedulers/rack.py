@@ -8,10 +8,10 @@ import random
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 
-from msgspec import Struct
+from msgspec import Struct, json
 
-from esnode.migration.fanout import UNSUPPORTED, ask_all
-from esnode.migration.peers import MigrationPeers
+from esnode.federation.fanout import ask_all, ask_peers
+from esnode.federation.peers import MigrationPeers, PeerRequestFailed
 from esnode.schedulers.decisions import drain_limit
 from esnode.schedulers.model import SchedulerError
 
@@ -50,9 +50,13 @@ class RackCoordinator:
         if peers.has_others() and (reason := peers.why_not_now()):
             raise SchedulerError(f"cannot check the rack's drain limit: {reason}")
         rack = [peer for peer in peers.others() if own and peer.rack == own.rack]
-        replies, errors = await ask_all(peers, rack, RPC, b"", NodeReport)
-        drained = [peer.name for peer, report in replies if report.counts_as_drained]
-        drained += [f"{name} (no reply)" for name, error in errors.items() if error != UNSUPPORTED]
+        results = await ask_peers(peers, rack, RPC, b"", json.Decoder(NodeReport).decode)
+        drained = []
+        for peer in rack:
+            if isinstance(result := results[peer.node_id], PeerRequestFailed):
+                drained += [] if result.is_refused else [f"{peer.name} (no reply)"]
+            elif result.counts_as_drained:
+                drained.append(peer.name)
         limit = drain_limit(len(rack) + 1, self._ratio)
         if len(drained) >= limit:
             raise SchedulerError(

@@ -8,11 +8,11 @@ import structlog
 import trio
 
 from cluster.identity.chains import NodeIdentity
+from cluster.rack.conditions import Condition, ConditionKind
 from cluster.rack.migration.messages import printable
 from cluster.rack.migration.policy import Cause
 from esnode.control.guardrails.types import Mode
-from cluster.rack.conditions import Condition, ConditionKind
-from esnode.migration.fanout import json_parts
+from esnode.federation.fanout import json_parts
 from esnode.readings.snapshot import Snapshot
 from esnode.runtime.clock import unix_seconds
 from esnode.runtime.state_file import StateFile

@@ -17,7 +17,7 @@ from esnode.control.calibration import CalibrationError
 from esnode.control.claimed_limits import ClaimedLimits
 from esnode.control.executor import ActionExecutor
 from esnode.control.guardrails.rules import EVERYTHING
-from esnode.migration.peers import MigrationPeers
+from esnode.federation.peers import MigrationPeers
 from esnode.migration.service import why_closed
 from esnode.power.cap_writer import CapWriter
 from esnode.power.controller import PowerController

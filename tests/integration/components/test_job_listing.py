@@ -8,8 +8,9 @@ import trio
 from trio.testing import MockClock
 
 from cluster.base.ids import NodeId
-from esnode.migration.listing import ALL_SECONDS, AT_ONCE, NODE_SECONDS, JobLister
-from esnode.migration.peers import PeerNode, PeerRequestFailed
+from esnode.federation.fanout import AT_ONCE
+from esnode.federation.peers import PeerNode, PeerRequestFailed
+from esnode.migration.listing import ALL_SECONDS, NODE_SECONDS, JobLister
 from esnode.workloads.document import JobView
 from esnode.workloads.state import JobTable
 from tests.support.builders.job_records import JOB, OTHER, submitted

@@ -10,8 +10,8 @@ import trio
 
 from cluster.base.ids import NodeId
 from cluster.rack.migration.commands import Reclaim, WorkloadCommands
+from esnode.federation.peers import PeerNode
 from esnode.migration import reclaim
-from esnode.migration.peers import PeerNode
 from esnode.migration.reclaim import ASKED_JOBS_MAX, OwnershipMonitor
 from esnode.workloads.ids import JobId
 from esnode.workloads.state import JobTable

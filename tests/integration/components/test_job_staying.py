@@ -8,8 +8,8 @@ import pytest
 from cluster.base.errors import Malformed
 from cluster.base.ids import NodeId
 from cluster.rack.migration.policy import BlockedMigration, Cause
+from esnode.federation.peers import PeerNode, PeerRequestFailed
 from esnode.migration.blocked import BlockedJob, BlockedJobs
-from esnode.migration.peers import PeerNode, PeerRequestFailed
 from esnode.workloads.state import JobTable
 from tests.support.builders.job_records import JOB, submitted
 

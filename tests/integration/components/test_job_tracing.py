@@ -6,7 +6,7 @@ from typing import Any
 
 from cluster.base.ids import NodeId
 from cluster.rack.migration.commands import WorkloadCommands
-from esnode.migration.peers import PeerNode, PeerRequestFailed
+from esnode.federation.peers import PeerNode, PeerRequestFailed
 from esnode.migration.reclaim import OwnershipMonitor
 from esnode.migration.tracing import trace
 from esnode.workloads.records import HandedOver, Released

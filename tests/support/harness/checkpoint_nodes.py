@@ -15,12 +15,12 @@ from cluster.base.ids import NodeId
 from cluster.rack.migration.destination import FetchCheckpoint
 from cluster.rack.migration.effects import Checkpoint
 from cluster.rack.migration.messages import Stage
+from esnode.federation.peers import PeerRequestFailed
 from esnode.migration.checkpoint_receiver import CheckpointReceiver
 from esnode.migration.checkpoint_sender import CheckpointSender
 from esnode.migration.checkpoints.blocking import DiskThreadPool
 from esnode.migration.checkpoints.server import CheckpointServer
 from esnode.migration.checkpoints.staging import StagingArea
-from esnode.migration.peers import PeerRequestFailed
 from esnode.runtime.clock import unix_seconds
 from esnode.workloads.ids import JobId, make_job_id
 from esnode.workloads.job import Job, Owner

@@ -15,7 +15,7 @@ from esnode.api.jobs import REFUSED
 from esnode.cli import cli
 from esnode.cli.job import migrate, submit, views
 from esnode.client import AgentEndpoint
-from esnode.migration.cluster_peers import RPC_TIMEOUT_SECONDS
+from esnode.federation.cluster_peers import RPC_TIMEOUT_SECONDS
 from esnode.runtime.clock import unix_seconds
 from esnode.workloads import ids
 from tests.support.fakes.agent_api import Answer, PretendedAgent, pretended_agent

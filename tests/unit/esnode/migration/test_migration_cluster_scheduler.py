@@ -11,10 +11,10 @@ import trio.testing
 
 from cluster.base.ids import NodeId
 from cluster.rack.model import NodeState
+from esnode.federation.peers import PeerNode, PeerRequestFailed
 from esnode.migration import cluster_scheduler
 from esnode.migration.cluster_scheduler import ClusterScheduler
 from esnode.migration.machine_wire import encode_machine
-from esnode.migration.peers import PeerNode, PeerRequestFailed
 from esnode.workloads.dependencies import JobRefused
 from esnode.workloads.scheduler.machine import NodeCapacity
 from esnode.workloads.spec import JobSpec

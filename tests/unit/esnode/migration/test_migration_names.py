@@ -6,7 +6,7 @@ from typing import Any
 import pytest
 
 from cluster.base.ids import NodeId
-from esnode.migration.peers import PeerNode
+from esnode.federation.peers import PeerNode
 from esnode.migration.service import MigrationService
 from esnode.workloads.dependencies import JobRefused
 

@@ -2,13 +2,13 @@
 
 from cluster.base.ids import NodeId
 from cluster.rack.model import NodeState
+from esnode.federation.peers import PeerNode
 from esnode.migration.node_selection import (
     QUERIED_NODES_MAX,
     TRIGGER_INTERVAL_SECONDS,
     FreeGpus,
     candidates,
 )
-from esnode.migration.peers import PeerNode
 from tests.support.builders.placing_places import need
 
 OWN = PeerNode(node_id=NodeId(b"\x00" * 16), name="own", rack="r0")

@@ -12,9 +12,9 @@ import trio
 
 from cluster.base.codec import decode_document, encode_document
 from cluster.base.ids import NodeId
+from esnode.federation.peers import PeerRequestFailed
 from esnode.migration.outbound import CheckpointProvider
 from esnode.migration.outbound_manager import OutboundManager
-from esnode.migration.peers import PeerRequestFailed
 from esnode.migration.replacement import ReplacementStage, Replacer
 from esnode.migration.replicas import ReplacementJobs
 from esnode.workloads.dependencies import JobRefused

@@ -12,13 +12,13 @@ from cluster.base.structs import replace
 from esnode.config import KEYS, Config
 from esnode.config.scheduler_keys import foreign_job_classes
 from esnode.config.values import BadValue
+from esnode.federation.peers import PeerNode, PeerRequestFailed
 from esnode.migration.listing_wire import (
     ListedJob,
     decode_job_list,
     encode_job_list,
     merge_job_lists,
 )
-from esnode.migration.peers import PeerNode, PeerRequestFailed
 from esnode.schedulers import decisions
 from esnode.schedulers.decisions import Conditions
 from esnode.schedulers.model import Cause, SchedulerError, SchedulerJob

@@ -1,4 +1,4 @@
-"""Implements the migration peer interface on top of gossip, certificates and streams."""
+"""Implements the peer client on top of gossip, certificates and streams."""
 
 import socket
 from pathlib import Path
@@ -25,8 +25,8 @@ from cluster.rack.model import RackState
 from cluster.rack.wire import decode_rack_state
 from cluster.transport.connection import StreamFailed, StreamRefused
 from cluster.transport.tls import node_id_of
+from esnode.federation.peers import PeerNode, PeerRequestFailed
 from esnode.federation.service import ClusterService, NotInCluster
-from esnode.migration.peers import PeerNode, PeerRequestFailed
 
 if TYPE_CHECKING:
     from cluster.identity.operator_records import SignedRecord

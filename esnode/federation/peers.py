@@ -1,4 +1,4 @@
-"""The cluster interface used by migration. Do not cache results: membership can change."""
+"""The agent's client for its peers. Do not cache results: membership can change."""
 
 from typing import Protocol
 
@@ -12,10 +12,12 @@ from cluster.rack.model import NodeState
 class PeerRequestFailed(Exception):
     """A peer RPC failed or was refused."""
 
-    def __init__(self, line: str, *, is_refused: bool = False) -> None:
+    def __init__(self, line: str, *, is_refused: bool = False, code: str = "") -> None:
         super().__init__(line)
         self.is_refused = is_refused
         """The peer responded with a refusal."""
+        self.code = code
+        """``down``, ``timed out`` or ``invalid reply``; empty for any other failure."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -1,0 +1,86 @@
+"""Sends one read-only request to many peers, with deadlines."""
+
+from collections.abc import Callable, Sequence
+from functools import partial
+from typing import TypeVar
+
+import msgspec
+import trio
+
+from cluster.base.errors import Malformed
+from cluster.base.ids import NodeId
+from cluster.transport.stream_frames import BODY_BYTES_MAX
+from esnode.federation.peers import MigrationPeers, PeerNode, PeerRequestFailed
+
+T = TypeVar("T")
+
+NODE_SECONDS = 4.0
+ALL_SECONDS = 15.0
+AT_ONCE = 16
+UNSUPPORTED = "needs an upgrade"
+"""The error for a peer that is up and does not serve the request."""
+_DECODE_ERRORS = (Malformed, msgspec.DecodeError, ValueError, ArithmeticError, RecursionError)
+
+
+async def ask_peers(
+    cluster: MigrationPeers,
+    peers: Sequence[PeerNode],
+    kind: str,
+    body: bytes,
+    decode: Callable[[bytes], T],
+    *,
+    node_seconds: float = NODE_SECONDS,
+    all_seconds: float = ALL_SECONDS,
+    concurrency: int = AT_ONCE,
+) -> dict[NodeId, T | PeerRequestFailed]:
+    """Return each peer's decoded reply or failure, in order. Peers that are down are not asked."""
+    late = PeerRequestFailed("not queried before the timeout", code="timed out")
+    down = PeerRequestFailed("the node is down or has left", code="down")
+    silent = PeerRequestFailed(
+        f"no answer within {min(node_seconds, all_seconds):g} s", code="timed out"
+    )
+    results: dict[NodeId, T | PeerRequestFailed] = {
+        peer.node_id: late if peer.is_here else down for peer in peers
+    }
+    waiting = [peer.node_id for peer in reversed(peers) if peer.is_here]
+
+    async def ask_waiting() -> None:
+        while waiting:
+            node = waiting.pop()
+            results[node] = silent
+            with trio.move_on_after(node_seconds):
+                try:
+                    results[node] = decode(await cluster.ask(node, kind, body))
+                except PeerRequestFailed as failure:
+                    results[node] = failure
+                except _DECODE_ERRORS as error:
+                    message = f"invalid response: {error}"
+                    results[node] = PeerRequestFailed(message, code="invalid reply")
+
+    with trio.move_on_after(all_seconds):
+        async with trio.open_nursery() as nursery:
+            for _ in range(min(concurrency, len(waiting))):
+                nursery.start_soon(ask_waiting)
+    return results
+
+
+async def ask_all(
+    cluster: MigrationPeers, peers: Sequence[PeerNode], kind: str, body: bytes, reply_type: type[T]
+) -> tuple[list[tuple[PeerNode, T]], dict[str, str]]:
+    """Return the decoded JSON replies, and the reason for each missing reply by node name."""
+    decode: Callable[[bytes], T] = partial(msgspec.json.decode, type=reply_type)
+    results = await ask_peers(cluster, peers, kind, body, decode)
+    replies, errors = [], {}
+    for peer in peers:
+        if isinstance(result := results[peer.node_id], PeerRequestFailed):
+            reason = UNSUPPORTED if result.is_refused else result.code or str(result)
+            errors[cluster.name_of(peer.node_id)] = reason
+        else:
+            replies.append((peer, result))
+    return replies, errors
+
+
+def json_parts(reply: object) -> list[bytes]:
+    """Encode a reply as JSON, split into stream frames."""
+    data = msgspec.json.encode(reply)
+    return [data[start : start + BODY_BYTES_MAX] for start in range(0, len(data), BODY_BYTES_MAX)]
