@@ -58,7 +58,8 @@ def make_scheduler(
             folder=folder,
             backend=backend,
             executor=executor,
-            monitor=monitor or ConditionMonitor(
+            monitor=monitor
+            or ConditionMonitor(
                 neighbours=peers,
                 heat=heat,
                 power=power,
