@@ -89,8 +89,10 @@ def watts(value: float, units: Units = Units.AUTO) -> str:
             return _three_figures(value)
 
 
-def long_watts(value: float, units: Units = Units.AUTO) -> str:
-    """Format watts with the unit symbol."""
+def long_watts(value: object, units: Units = Units.AUTO) -> str:
+    """Format watts with the unit symbol, or ``-`` if they are unknown."""
+    if (value := figure(value)) is None:
+        return UNKNOWN
     if units is Units.WATTS or (units is Units.AUTO and abs(value) < 1000):
         return f"{value:,.0f} W"
     if units is Units.KILOWATTS:

@@ -9,7 +9,7 @@ from collections.abc import Sequence
 from cluster.base.structs import dataclass
 from esnode.display.cluster_text import Painter, Units, cut, plain
 from esnode.display.columns import ALWAYS, Column, Row
-from esnode.display.text import COLUMN_GAP, UNKNOWN, table_row
+from esnode.display.text import COLUMN_GAP, UNKNOWN, table
 
 _NAME_CHARACTERS_MIN = 8
 
@@ -57,14 +57,13 @@ def lay_out(
     cells = {column.name: [column.write(row, look.units) for row in rows] for column in columns}
     widths = fit_columns(columns, cells, look.width, is_fixed=is_fixed)
     kept = [column for column in columns if column.name in widths]
-    lines = []
-    if look.has_header:
-        lines.append(_line(kept, widths, [column.name for column in kept]))
-    for i in range(len(rows)):
-        texts = [cut(cells[column.name][i], widths[column.name]) for column in kept]
-        lines.append(_line(kept, widths, texts, look.paint))
+    texts = [[cut(cells[c.name][i], widths[c.name]) for c in kept] for i in range(len(rows))]
+    right = [i for i, column in enumerate(kept) if column.is_right]
+    states = [i for i, column in enumerate(kept) if column.name.lower() == "state"]
+    paint = dict.fromkeys(states, lambda state: look.paint(state, state))
+    text = table([column.name for column in kept], texts, right, paint=paint)
     left_out = tuple(column.name for column in columns if column not in kept)
-    return Table(text="\n".join(lines), left_out=left_out)
+    return Table(text=text if look.has_header else text.partition("\n")[2], left_out=left_out)
 
 
 def fit_columns(
@@ -119,17 +118,3 @@ def _widths(
             own = widths[column.name]
             widths[column.name] = max(min(own, least), own - excess)
     return widths
-
-
-def _line(
-    columns: Sequence[Column],
-    widths: dict[str, int],
-    texts: Sequence[str],
-    paint: Painter = plain,
-) -> str:
-    cells = [
-        paint(text, text) if column.name.lower() == "state" else text
-        for column, text in zip(columns, texts, strict=True)
-    ]
-    right = [i for i, column in enumerate(columns) if column.is_right]
-    return table_row(cells, [widths[column.name] for column in columns], right)

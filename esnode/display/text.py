@@ -4,7 +4,7 @@ Text may come from other users or nodes, so control characters are replaced befo
 """
 
 import sys
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Any
 
 import click
@@ -52,16 +52,19 @@ def table(
     rows: Sequence[Sequence[str]],
     right: Sequence[int] = (),
     widest: Mapping[int, int] | None = None,
+    paint: Mapping[int, Callable[[str], str]] | None = None,
 ) -> str:
     """Render aligned columns; those in `right` are right-aligned.
 
     A cell longer than its column's entry in `widest` overflows instead of widening the column.
+    `paint` colours the cells of some columns.
     """
     rows = [[one_line(cell) for cell in row] for row in rows]
     widths = []
     for i, name in enumerate(header):
         most = (widest or {}).get(i, sys.maxsize)
         widths.append(max(len(name), *(len(row[i]) for row in rows if len(row[i]) <= most), 0))
+    rows = [[(paint or {}).get(i, str)(cell) for i, cell in enumerate(row)] for row in rows]
     return "\n".join(table_row(row, widths, right) for row in (header, *rows))
 
 

@@ -5,7 +5,7 @@ import json
 import shutil
 import sys
 import time
-from collections.abc import Sequence
+from functools import partial
 from typing import TYPE_CHECKING, Any
 
 import click
@@ -24,8 +24,10 @@ from esnode.cli.shared.text import (
     size,
     table,
 )
+from esnode.display import fields
 from esnode.display.cluster_text import Units, cut
-from esnode.display.jobs import JOB_COLUMNS, SHORT, job_reason
+from esnode.display.jobs import JOB_COLUMNS, job_reason
+from esnode.display.table import TableStyle, lay_out
 from esnode.runtime.clock import unix_seconds
 
 if TYPE_CHECKING:
@@ -35,6 +37,28 @@ HEADER = tuple(column.name for column in JOB_COLUMNS)
 RIGHT = (4, 5)
 """Right-aligned columns."""
 TOP_SECONDS = 2.0
+
+
+def _kilojoules(joules: float | None) -> str:
+    return UNKNOWN if joules is None else number(joules / 1000, " kJ", 1)
+
+
+_GPUS = fields.numeric("GPUS", lambda row: len(row["gpus"]))
+_USAGE = (
+    fields.byte_size("MEMORY", "memory_bytes"),
+    fields.watts("WATTS", "power_watts"),
+    fields.numeric("ENERGY", "energy_joules", _kilojoules),
+    fields.numeric("TOKENS", "tokens"),
+    fields.numeric("TOK/J", "tokens_per_joule", partial(number, digits=2)),
+)
+_CPU = fields.ratio("CPU", "cpu_ratio", write=partial(number, unit=" %"))
+_TOP_COLUMNS = (*JOB_COLUMNS[:3], _GPUS, _CPU, *_USAGE)
+_OTHER_COLUMNS = (
+    fields.text("OTHER WORKLOADS", "line"),
+    _GPUS,
+    fields.numeric("PIDS", lambda row: len(row["pids"])),
+    *_USAGE,
+)
 
 
 @click.command(name="list")
@@ -141,15 +165,13 @@ def _top(endpoint: "AgentEndpoint", *, is_live: bool) -> None:
         now = unix_seconds()
         document = fetch_jobs(endpoint)
         jobs = [one for one in document["jobs"] if one["state"] in LIVE_STATES]
-        rows = [_top_row(one, before.get(one["id"]), now) for one in jobs]
+        rows = [one | {"cpu_ratio": _cpu_ratio(one, before.get(one["id"]), now)} for one in jobs]
         before = {
             one["id"]: (one["cpu_seconds"], now) for one in jobs if one["cpu_seconds"] is not None
         }
-        header = (
-            "JOB", "NAME", "STATE", "GPUS", "CPU", "MEMORY", "WATTS", "ENERGY", "TOKENS", "TOK/J",
-        )  # fmt: skip
-        text = table(header, rows, right=(3, 4, 5, 6, 7, 8, 9)) if rows else "no running jobs"
-        text += _others_text(document.get("others", ()))
+        text = lay_out(rows, _TOP_COLUMNS, TableStyle()).text if rows else "no running jobs"
+        if others := document.get("others"):  # GPU workloads that esnode does not manage
+            text += "\n\n" + lay_out(others, _OTHER_COLUMNS, TableStyle()).text
         if not is_live:
             echo(text)
             return
@@ -166,49 +188,12 @@ def job_row(job: dict[str, Any], why: str) -> tuple[str, ...]:
     return (*(column.write(job, Units.AUTO) for column in JOB_COLUMNS[:-1]), why)
 
 
-def _top_row(
-    job: dict[str, Any], before: tuple[float, float] | None, now: float
-) -> tuple[str, ...]:
-    cpu = UNKNOWN
+def _cpu_ratio(job: dict[str, Any], before: tuple[float, float] | None, now: float) -> float | None:
     if before is None and job["started_at"] is not None:  # first sample: average since start
         before = (0.0, datetime.datetime.fromisoformat(job["started_at"]).timestamp())
-    if before is not None and job["cpu_seconds"] is not None and now > before[1]:
-        cpu = number((job["cpu_seconds"] - before[0]) / (now - before[1]) * 100, " %")
-    return (
-        job["id"][-SHORT:],
-        job["name"],
-        job["state"],
-        str(len(job["gpus"])),
-        cpu,
-        size(job["memory_bytes"]),
-        number(job["power_watts"], " W"),
-        _kilojoules(job["energy_joules"]),
-        number(job["tokens"]),
-        number(job["tokens_per_joule"], "", 2),
-    )
-
-
-def _others_text(others: Sequence[dict[str, Any]]) -> str:
-    """Render the GPU workloads that esnode does not manage; empty if there are none."""
-    rows = [
-        (
-            one["line"],
-            str(len(one["gpus"])),
-            str(len(one["pids"])),
-            size(one["memory_bytes"]),
-            number(one["power_watts"], " W"),
-            _kilojoules(one["energy_joules"]),
-            number(one["tokens"]),
-            number(one["tokens_per_joule"], "", 2),
-        )
-        for one in others
-    ]
-    header = ("OTHER WORKLOADS", "GPUS", "PIDS", "MEMORY", "WATTS", "ENERGY", "TOKENS", "TOK/J")
-    return "\n\n" + table(header, rows, right=(1, 2, 3, 4, 5, 6, 7)) if rows else ""
-
-
-def _kilojoules(joules: float | None) -> str:
-    return UNKNOWN if joules is None else number(joules / 1000, " kJ", 1)
+    if before is None or job["cpu_seconds"] is None or now <= before[1]:
+        return None
+    return float(job["cpu_seconds"] - before[0]) / (now - before[1])
 
 
 def _facts(job: dict[str, Any]) -> list[tuple[str, str]]:

@@ -30,16 +30,12 @@ def render_meters(document: Document, look: TableStyle) -> str:
     return "\n".join((*lines, "", figures(facts, right=(), indent=" "))).rstrip()
 
 
-def _watts(value: float | None, look: TableStyle) -> str:
-    return UNKNOWN if value is None else long_watts(value, look.units)
-
-
 def _row(meter: Document, look: TableStyle) -> tuple[str, ...]:
     readers = meter["readers"]
     return (
         cell_text(meter["id"]),
         cell_text(meter["role"]),
-        _watts(meter["watts"], look),
+        long_watts(meter["watts"], look.units),
         cell_text(meter["state"]).replace("_", " "),
         short_duration(meter["age_seconds"]),
         cell_text(", ".join(readers)) if len(readers) <= 3 else f"{len(readers)} nodes",
@@ -48,23 +44,23 @@ def _row(meter: Document, look: TableStyle) -> tuple[str, ...]:
 
 def _rack_facts(rack: Document, look: TableStyle) -> list[tuple[str, str, str]]:
     missing, static = rack["nodes_missing_count"], rack["static_watts"]
-    unaccounted = _watts(rack["unaccounted_watts"], look)
+    unaccounted = long_watts(rack["unaccounted_watts"], look.units)
     return [
         (
             "metered",
-            _watts(rack["watts"], look),
+            long_watts(rack["watts"], look.units),
             cell_text(rack["reason"] or "sum of the rack's meters"),
         ),
         (
             "nodes' sum",
-            _watts(rack["nodes_watts"], look),
+            long_watts(rack["nodes_watts"], look.units),
             f"without {missing} not reporting" if missing else "",
         ),
         (
             "unaccounted",
             f"at most {unaccounted}" if missing and unaccounted != UNKNOWN else unaccounted,
             "metered less the nodes' sum"
-            + (f" and {_watts(static, look)} of static loads" if static else ""),
+            + (f" and {long_watts(static, look.units)} of static loads" if static else ""),
         ),
     ]
 
@@ -72,6 +68,9 @@ def _rack_facts(rack: Document, look: TableStyle) -> list[tuple[str, str, str]]:
 def _pue_fact(pue: Document, look: TableStyle) -> tuple[str, str, str]:
     if pue["ratio"] is None:
         return "PUE", UNKNOWN, cell_text(pue["reason"])
-    facility, it = _watts(pue["facility_watts"], look), _watts(pue["it_watts"], look)
+    facility, it = (
+        long_watts(pue["facility_watts"], look.units),
+        long_watts(pue["it_watts"], look.units),
+    )
     source = "IT meters" if pue["it_source"] == "meters" else "this cluster"
     return "PUE", f"{pue['ratio']:.2f}", f"facility {facility}, {source} {it}"

@@ -6,7 +6,8 @@ from datetime import UTC, datetime
 from pathlib import Path
 
 from esnode.cli.shared.text import at_width, table
-from esnode.display.columns import ALWAYS, Column
+from esnode.display import fields
+from esnode.display.columns import ALWAYS
 from esnode.display.table import TableStyle, lay_out, with_left_out
 from esnode.drivers.simulated.changes import boot_id
 from esnode.drivers.simulated.codec import HistoryLine, describe_event
@@ -31,6 +32,10 @@ SHOW_COLUMNS = {
 }
 """Column priorities; the lowest is hidden first on a narrow screen."""
 LEFT_COLUMNS = {"NAME", "THROTTLE", "FAULTS", "TIME (UTC)", "CAUSE", "CHANGE"}
+_COLUMNS = [
+    fields.text(name, name, is_right=name not in LEFT_COLUMNS, keeps=priority)
+    for name, priority in SHOW_COLUMNS.items()
+]
 
 
 def align(columns: Sequence[str], rows: Sequence[Sequence[str]]) -> list[str]:
@@ -51,18 +56,8 @@ def show_text(machine: Machine, width: int | None) -> str:
         dict(zip(SHOW_COLUMNS, _show_row(gpu, truth.at_seconds), strict=True)) for gpu in truth.gpus
     ]
     look = TableStyle(width=width)
-    gpus = lay_out(rows, [_column(name) for name in SHOW_COLUMNS], look)
+    gpus = lay_out(rows, _COLUMNS, look)
     return f"{at_width(head, width)}\n{with_left_out(gpus, look)}"
-
-
-def _column(name: str) -> Column:
-    return Column(
-        name=name,
-        write=lambda row, _: str(row[name]),
-        read=lambda row: str(row[name]),
-        is_right=name not in LEFT_COLUMNS,
-        keeps=SHOW_COLUMNS[name],
-    )
 
 
 def _show_row(gpu: GpuTruth, now_seconds: float) -> tuple[str, ...]:
