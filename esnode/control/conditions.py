@@ -9,7 +9,7 @@ from dataclasses import field
 from itertools import chain
 
 from cluster.base.structs import dataclass, replace
-from cluster.rack.conditions import Condition, ConditionKind
+from cluster.rack.conditions import KIND_TRAITS, Condition, ConditionKind
 from cluster.rack.migration.policy import NodeConditions
 from esnode.control.cooling.monitor import ThermalMonitor
 from esnode.control.status_conditions import gpu_names
@@ -35,7 +35,7 @@ class ConditionMonitor:
     work: WorkloadManager
     clock: Callable[[], float]
     conditions: tuple[Condition, ...] = ()
-    """Most severe first."""
+    """Most severe first, then in the order of their kinds."""
     _short_since: float | None = field(default=None)
     _gate_closed_since: float | None = field(default=None)
 
@@ -51,7 +51,7 @@ class ConditionMonitor:
                 key = new.kind, new.subject
                 current[key] = replace(new, since_unix_seconds=since.get(key, now))
         finally:
-            self.conditions = tuple(sorted(current.values(), key=lambda found: found.rank))
+            self.conditions = tuple(sorted(current.values(), key=_importance))
 
     def look(self) -> NodeConditions:
         """Return the inputs of migrations and drains. Reads afresh, so it is never outdated."""
@@ -122,6 +122,10 @@ class ConditionMonitor:
             elif reading.is_remap_pending and gpu.has_new_ecc_errors:
                 found[gpu.uuid] = f"GPU {gpu.uuid}: uncorrected memory errors; reset required"
         return found
+
+
+def _importance(condition: Condition) -> tuple[int, int]:
+    return condition.rank, list(KIND_TRAITS).index(condition.kind)
 
 
 def _since(before: float | None, now: float, *, holds: bool) -> float | None:
