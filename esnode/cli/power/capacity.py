@@ -37,6 +37,9 @@ if TYPE_CHECKING:
 )
 @click.option("--budget", metavar="WATTS", help="Assume this budget instead of the rack's.")
 @click.option(
+    "--peak", metavar="WATTS", help="Assume this peak. Default: the rack's, or none with --budget."
+)
+@click.option(
     "--since",
     type=parse_since,
     default="7d",
@@ -53,6 +56,7 @@ def capacity(
     rack: str | None,
     added: int | None,
     budget: str | None,
+    peak: str | None,
     since: float,
     as_json: bool,
 ) -> None:
@@ -73,6 +77,7 @@ def capacity(
     from esnode.power.capacity.rack import node_slots
 
     watts = None if budget is None else watts_option("--budget", budget)
+    peak_watts = None if peak is None else watts_option("--peak", peak)
     if since > (now := unix_seconds()):
         fail("--since is in the future; pass an age such as 7d", code=EXIT_USAGE)
     endpoint = query_endpoint(ctx)
@@ -88,7 +93,9 @@ def capacity(
         if watts is None:
             if domain is None:
                 fail(f"rack {rack} has no power budget; pass --budget WATTS", code=EXIT_USAGE)
-            watts = int(domain["budget_watts"])
+            watts, peak_watts = int(domain["budget_watts"]), peak_watts or domain.get("peak_watts")
+        if peak_watts is not None and peak_watts <= watts:
+            fail(f"--peak must be above the budget of {watts:,} W", code=EXIT_USAGE)
         wanted = {slot.node_id for slot in node_slots(layout)}
         period_ms = (max(0, int(1000 * since)), int(1000 * now))
         members = [one for one in machines if one.node_id in wanted]
@@ -98,7 +105,7 @@ def capacity(
         fail(
             f"no node of rack {rack} reports GPUs with a power limit", *reasons, code=EXIT_DEGRADED
         )
-    document = describe_capacity(rack, layout, watts, readings, added)
+    document = describe_capacity(rack, layout, watts, peak_watts, readings, added)
     echo(json.dumps(document, indent=2) if as_json else render_capacity(document))
 
 

@@ -12,6 +12,7 @@ from esnode.cli.shared.text import UNKNOWN, table
 from esnode.power.capacity.rack import (
     Demands,
     at_full_load,
+    is_metered,
     node_slots,
     predict_rack,
     with_room_for,
@@ -26,6 +27,7 @@ def describe_capacity(
     rack: str,
     layout: Layout,
     budget_watts: int,
+    peak_watts: int | None,
     readings: Mapping[NodeId, NodeReading],
     added: int | None,
 ) -> dict[str, Any]:
@@ -50,10 +52,15 @@ def describe_capacity(
         "schema": "esnode.power_capacity/1",
         "rack": rack,
         "budget_watts": budget_watts,
+        "peak_watts": peak_watts,
+        "is_peak_usable": None if peak_watts is None else is_metered(demands),
         "added_nodes_max": max(fitting, default=None),
         "is_full_load_assumed": is_idle,
         "demand": [_describe_node(one) for one in nodes],
-        "rows": [_row(layout, budget_watts, demands, one) for one in spread(counts, _ROWS_MAX)],
+        "rows": [
+            _row(layout, budget_watts, peak_watts, demands, one)
+            for one in spread(counts, _ROWS_MAX)
+        ],
     }
 
 
@@ -71,14 +78,19 @@ def _describe_node(reading: NodeReading) -> dict[str, Any]:
     }
 
 
-def _row(layout: Layout, budget_watts: int, demands: Demands, added: int) -> dict[str, Any]:
+def _row(
+    layout: Layout, budget_watts: int, peak_watts: int | None, demands: Demands, added: int
+) -> dict[str, Any]:
     nodes = len(node_slots(layout)) + added
     missing = max(0, with_room_for(layout, added).lowest_budget_watts - budget_watts)
     speed = watts = full_speed = None
     if not missing:
-        expected = predict_rack(layout, budget_watts, demands, added)
+        expected, full = (
+            predict_rack(layout, budget_watts, load, added, peak_watts)
+            for load in (demands, at_full_load(demands))
+        )
         speed, watts = expected.speed_ratio, expected.gpu_watts
-        full_speed = predict_rack(layout, budget_watts, at_full_load(demands), added).speed_ratio
+        full_speed = full.speed_ratio
     return {
         "nodes": nodes,
         "added_nodes": added,
@@ -113,10 +125,11 @@ def render_capacity(document: Mapping[str, Any]) -> str:
         ]
         for row in rows
     ]
+    peak = f", peak {document['peak_watts']:,} W" if document["peak_watts"] else ""
     head = ["NODES", "ADDED", "GPU WATTS", "SPEED", "TOTAL WORK", "SPEED IF ALL BUSY", ""]
     return "\n\n".join(
         [
-            f"CAPACITY of rack {document['rack']} at {document['budget_watts']:,} W",
+            f"CAPACITY of rack {document['rack']} at {document['budget_watts']:,} W{peak}",
             table(head, cells, right=range(6)),
             "SPEED is relative to no caps. TOTAL WORK is nodes x speed.\n"
             "Added nodes are assumed to have the same hardware and load as the existing ones.",
@@ -139,6 +152,8 @@ def _demand_lines(document: Mapping[str, Any]) -> list[str]:
         lines.append(f"{basis} {sentence_list(names)}: {reason}.")
     if document["is_full_load_assumed"]:
         lines.append("! The GPUs were idle, so full load is assumed instead.")
+    if document["is_peak_usable"] is False:
+        lines.append("! The peak is ignored, because not every node has a power meter.")
     capped = [
         f"{one['node']} ({_percent(max(0.01, one['estimated_ratio']))} of samples)"
         for one in nodes

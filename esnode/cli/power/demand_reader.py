@@ -12,13 +12,14 @@ from cluster.base.structs import dataclass
 from esnode.cli.shared.options import parsing_response
 from esnode.client import AgentEndpoint, AgentRefused, AgentUnreachable, request_document
 from esnode.power.admin.inventory import InventoryNode
-from esnode.power.capacity.demand import GpuSample, estimate_demand
-from esnode.power.capacity.model import GpuDemand, NodeDemand
+from esnode.power.capacity.demand import GpuSample, estimate_demand, fit_meter
+from esnode.power.capacity.model import GpuDemand, MeterLine, NodeDemand
 from esnode.power.capacity.sampling import WINDOW_MS, Recording, align, choose_windows
 
 _DRAW, _LIMIT = "esnode_gpu_power_watts", "esnode_gpu_power_limit_watts"
 _THROTTLE = "esnode_gpu_clocks_event_reason"
-_METRICS = f'{_DRAW},{_LIMIT},{_THROTTLE}{{reason="sw_power_cap"}}'
+_METER = "esnode_node_power_watts"
+_METRICS = f'{_METER},{_DRAW},{_LIMIT},{_THROTTLE}{{reason="sw_power_cap"}}'
 _ALWAYS_RECORDED = "esnode_agent_build_info"
 _HISTORY_TIMEOUT_SECONDS = 60.0
 _THREADS = 8
@@ -46,6 +47,8 @@ class _Node:
     cap: dict[str, Any] = field(default_factory=dict)
     gpus: list[dict[str, Any]] = field(default_factory=list)
     recording: Recording = field(default_factory=dict)
+    metered: dict[int, float] = field(default_factory=dict)
+    """The node's recorded draw."""
     error: str = ""
     history_error: str = "no history in this period"
 
@@ -140,7 +143,9 @@ def _read_windows(node: _Node, windows: Sequence[int]) -> None:
     with suppress(AgentRefused, AgentUnreachable):  # a part of the history would be biased
         for start_ms in windows:
             for one in _history(node, _METRICS, start_ms, start_ms + WINDOW_MS - 1):
-                values.setdefault((one["name"], one["labels"]["uuid"]), {}).update(one["points"])
+                key = one["name"], one["labels"].get("uuid", "")
+                values.setdefault(key, {}).update(one["points"])
+        node.metered = values.get((_METER, ""), {})
         for gpu in node.gpus:
             draws, limits, throttles = (
                 values.get((name, gpu["device"]), {}) for name in (_DRAW, _LIMIT, _THROTTLE)
@@ -149,6 +154,18 @@ def _read_windows(node: _Node, windows: Sequence[int]) -> None:
                 at: GpuSample(draw, limits.get(at, gpu["maximum_watts"]), bool(throttles.get(at)))
                 for at, draw in draws.items()
             }
+
+
+def _meter_line(node: _Node) -> MeterLine | None:
+    if node.machine.draw_watts is None or node.machine.is_draw_estimated:
+        return None
+    gpus = node.recording.values()
+    pairs = [
+        (sum(samples[at].draw_watts for samples in gpus), watts)
+        for at, watts in node.metered.items()
+        if all(at in samples for samples in gpus)
+    ] or [(sum(gpu["draw_watts"] for gpu in node.gpus), node.machine.draw_watts)]
+    return fit_meter(*zip(*pairs, strict=True))
 
 
 def _reading(node: _Node, recorded: dict[str, list[GpuSample]], steps: int) -> NodeReading:
@@ -170,7 +187,12 @@ def _reading(node: _Node, recorded: dict[str, list[GpuSample]], steps: int) -> N
     times = [at for samples in node.recording.values() for at in samples]
     return NodeReading(
         name=node.machine.name,
-        demand=NodeDemand(floor_watts=node.cap["lowest_watts"], gpus=tuple(gpus), **node.cap),
+        demand=NodeDemand(
+            floor_watts=node.cap["lowest_watts"],
+            gpus=tuple(gpus),
+            meter=_meter_line(node),
+            **node.cap,
+        ),
         source="history" if times else "present",
         reason="" if times else node.history_error,
         capped_ratio=capped / (steps * len(gpus)) if gpus else None,

@@ -1,7 +1,7 @@
 """The part of a preview that shows GPU watts and the expected slowdown."""
 
-from collections.abc import Callable, Sequence
-from functools import partial
+from collections.abc import Sequence
+from typing import NamedTuple
 
 from cluster.base.structs import replace
 from cluster.rack.ledger.domain_config import DomainConfig
@@ -14,10 +14,19 @@ from esnode.power.admin.genesis import GenesisPlan
 from esnode.power.admin.inventory import InventoryNode
 from esnode.power.admin.layout_changes import ChangePlan
 from esnode.power.capacity.model import Prediction
-from esnode.power.capacity.rack import at_full_load, empty_slot_count, node_slots, predict_rack
+from esnode.power.capacity.rack import (
+    Demands,
+    at_full_load,
+    empty_slot_count,
+    node_slots,
+    predict_rack,
+)
 
-_Setting = tuple[Layout, int]
-"""Slots and a budget."""
+
+class _Setting(NamedTuple):
+    layout: Layout
+    budget_watts: int
+    peak_watts: int | None = None
 
 
 def genesis_slowdown(
@@ -25,23 +34,31 @@ def genesis_slowdown(
 ) -> str:
     """Describe the effect of a rack's first budget."""
     layout = Layout(margin_ppm=plan.founded.margin_ppm, slots=plan.founded.slots)
-    return _describe(socket, machines, None, (layout, plan.founded.budget_watts))
+    return _describe(socket, machines, None, _Setting(layout, plan.founded.budget_watts))
 
 
 def budget_slowdown(
-    socket: AgentEndpoint, machines: Sequence[InventoryNode], config: DomainConfig, watts: int
+    socket: AgentEndpoint,
+    machines: Sequence[InventoryNode],
+    config: DomainConfig,
+    watts: int,
+    peak_watts: int | None = None,
 ) -> str:
     """Describe the effect of a new budget."""
     layout = _occupied(config.layout, config)
-    return _describe(socket, machines, (layout, config.budget_watts), (layout, watts))
+    before = _Setting(layout, config.budget_watts)
+    return _describe(socket, machines, before, _Setting(layout, watts, peak_watts))
 
 
 def change_slowdown(
     socket: AgentEndpoint, machines: Sequence[InventoryNode], config: DomainConfig, plan: ChangePlan
 ) -> str:
     """Describe the effect of a change to slots or margin."""
-    before, after = (_occupied(layout, config) for layout in (plan.before, plan.after))
-    return _describe(socket, machines, (before, plan.budget_watts), (after, plan.budget_watts))
+    before, after = (
+        _Setting(_occupied(layout, config), plan.budget_watts)
+        for layout in (plan.before, plan.after)
+    )
+    return _describe(socket, machines, before, after)
 
 
 def _occupied(layout: Layout, config: DomainConfig) -> Layout:
@@ -57,21 +74,18 @@ def _describe(
     before: _Setting | None,
     after: _Setting,
 ) -> str:
-    wanted = {slot.node_id for slot in node_slots(after[0])}
+    wanted = {slot.node_id for slot in node_slots(after.layout)}
     readings = read_demand(socket, socket, (one for one in machines if one.node_id in wanted))
     present = {node_id: one.demand for node_id, one in readings.items() if one.demand}
     if not any(node.gpus for node in present.values()):
         return "GPU watts and slowdown are unknown: no node reports GPUs with a power limit."
-    full = at_full_load(present)
-    rows = [
-        _row("present load", before, after, partial(predict_rack, demands=present)),
-        _row(
-            "all GPUs busy" + (", empty slots filled" if empty_slot_count(after[0]) else ""),
-            before,
-            after,
-            lambda layout, watts: predict_rack(layout, watts, full, empty_slot_count(layout)),
-        ),
-    ]
+    full = "all GPUs busy" + (", empty slots filled" if empty_slot_count(after.layout) else "")
+    rows = []
+    for label, is_full in (("present load", False), (full, True)):
+        old, new = (_cells(_predict(one, present, is_full)) for one in (before or after, after))
+        rows.append(
+            [label, *(b if a == b else f"{b} (was {a})" for a, b in zip(old, new, strict=True))]
+        )
     lines = [table(["EXPECTED", "WATTS PER GPU", "SLOWDOWN"], rows)]
     if capped := [one.name for one in readings.values() if one.capped_ratio]:
         lines.append(f"Present demand is estimated for the capped GPUs of {sentence_list(capped)}.")
@@ -80,15 +94,12 @@ def _describe(
     return "\n".join(lines)
 
 
-def _row(
-    label: str,
-    before: _Setting | None,
-    after: _Setting,
-    predict: Callable[[Layout, int], Prediction],
-) -> list[str]:
-    new = _cells(predict(*after))
-    old = new if before is None else _cells(predict(*before))
-    return [label, *(b if a == b else f"{b} (was {a})" for a, b in zip(old, new, strict=True))]
+def _predict(setting: _Setting, demands: Demands, is_full: bool) -> Prediction:
+    layout, budget_watts, peak_watts = setting
+    if is_full:
+        demands = at_full_load(demands)
+    added = empty_slot_count(layout) if is_full else 0
+    return predict_rack(layout, budget_watts, demands, added, peak_watts)
 
 
 def _cells(prediction: Prediction) -> tuple[str, str]:

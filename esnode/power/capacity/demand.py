@@ -4,13 +4,19 @@ The draw of a capped GPU is only a lower bound on its demand.
 """
 
 from collections.abc import Sequence
+from statistics import fmean, linear_regression, pstdev
 from typing import NamedTuple
+
+from esnode.power.capacity.model import MeterLine
 
 BUSY_RATIO = 0.9
 """Assumed demand of a capped GPU that was never seen uncapped, as a part of its maximum limit."""
 _AT_LIMIT_RATIO = 0.97
 _ASSUMPTION_WEIGHT = 3
 """How many uncapped samples the assumption counts as."""
+_SLOPE_DEFAULT, _SLOPE_MIN, _SLOPE_MAX = 1.25, 1.0, 1.6
+"""Inlet watts per GPU watt. The default fits the BMC readings of two air-cooled 8 x H100 nodes."""
+_SPREAD_RATIO_MIN = 0.1
 
 
 class GpuSample(NamedTuple):
@@ -41,3 +47,11 @@ def estimate_demand(samples: Sequence[GpuSample], highest_watts: float) -> list[
         count += 1
         mean += (demand[at] - mean) / count
     return demand
+
+
+def fit_meter(gpu_watts: Sequence[float], node_watts: Sequence[float]) -> MeterLine:
+    """Fit simultaneous readings. A steady load does not reveal the slope, so a default applies."""
+    slope = _SLOPE_DEFAULT
+    if pstdev(gpu_watts) > _SPREAD_RATIO_MIN * fmean(gpu_watts):
+        slope = min(_SLOPE_MAX, max(_SLOPE_MIN, linear_regression(gpu_watts, node_watts).slope))
+    return MeterLine(fmean(node_watts) - slope * fmean(gpu_watts), slope)

@@ -1,6 +1,9 @@
 """Replays per-GPU demand against a rack's slots and budget."""
 
 from collections.abc import Sequence
+from math import inf
+from statistics import fmean
+from typing import NamedTuple
 
 from cluster.base.structs import dataclass
 from esnode.readings.interpolation import interpolate
@@ -26,6 +29,13 @@ class GpuDemand:
     demand_watts: Sequence[float]
 
 
+class MeterLine(NamedTuple):
+    """A node's metered draw as a linear function of the draw of its GPUs."""
+
+    base_watts: float
+    slope: float
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class NodeDemand:
     """A node's range of caps at the inlet, and its GPUs."""
@@ -34,6 +44,8 @@ class NodeDemand:
     lowest_watts: float
     highest_watts: float
     gpus: tuple[GpuDemand, ...]
+    meter: MeterLine | None = None
+    """None if the node has no power meter."""
 
     @property
     def gpu_range_watts(self) -> float:
@@ -51,20 +63,29 @@ class Prediction:
     """Mean draw of the working GPUs, weighted by their work."""
 
 
-def predict(nodes: Sequence[NodeDemand], shared_watts: float) -> Prediction:
-    """Predict the speed of nodes that trade `shared_watts` above their floors."""
+def predict(
+    nodes: Sequence[NodeDemand], shared_watts: float, metered_watts: float = inf
+) -> Prediction:
+    """Predict the speed of nodes that trade `shared_watts` above their floors.
+
+    Under a peak, `metered_watts` also bounds the total of the nodes' meters.
+    """
     gpus = [gpu for node in nodes for gpu in node.gpus]
     bases = [_limit_at_floor(node, gpu) for node in nodes for gpu in node.gpus]
     node_range = sum(node.highest_watts - node.lowest_watts for node in nodes if node.gpus)
     if node_range <= 0:
         return Prediction(speed_ratio=None, gpu_watts=None)
     pool = shared_watts * sum(node.gpu_range_watts for node in nodes) / node_range
+    meters = [node.meter for node in nodes if node.meter]
+    metered_pool = metered_watts - sum(meter.base_watts for meter in meters)
+    metered_pool /= fmean(meter.slope for meter in meters) if meters else 1.0
     wanted = done = drawn = 0.0
     for demands in zip(*(gpu.demand_watts for gpu in gpus), strict=True):
         level = _water_level([d - base for d, base in zip(demands, bases, strict=True)], pool)
+        ceiling = _water_level(demands, metered_pool) if metered_pool < inf else inf
         for gpu, demand, base in zip(gpus, demands, bases, strict=True):
             if (work := demand - _IDLE_RATIO * gpu.highest_watts) > 0:
-                draw = min(demand, base + level)
+                draw = min(demand, base + level, max(gpu.lowest_watts, ceiling))
                 wanted += work
                 done += work * interpolate(_SPEED_CURVE, draw / demand)
                 drawn += work * draw
@@ -86,4 +107,4 @@ def _water_level(needs: Sequence[float], pool: float) -> float:
         if need * (len(ordered) - served) > pool:
             return pool / (len(ordered) - served)
         pool -= need
-    return float("inf")
+    return inf

@@ -43,13 +43,29 @@ def at_full_load(demands: Demands) -> Demands:
     }
 
 
-def predict_rack(layout: Layout, budget_watts: int, demands: Demands, added: int = 0) -> Prediction:
-    """Predict the speed of a rack with `added` more nodes."""
+def is_metered(demands: Demands) -> bool:
+    """Whether every node has a meter, which it needs to use a peak."""
+    return all(node.meter for node in demands.values())
+
+
+def predict_rack(
+    layout: Layout,
+    budget_watts: int,
+    demands: Demands,
+    added: int = 0,
+    peak_watts: int | None = None,
+) -> Prediction:
+    """Predict the speed of a rack with `added` more nodes. A peak counts only if `is_metered`."""
     slots = node_slots(layout)
     known = [
         replace(demands[slot.node_id], floor_watts=slot.floor_watts)
         for slot in slots
         if slot.node_id is not None and slot.node_id in demands
     ]
-    shared = with_room_for(layout, added).shared_watts(budget_watts)
-    return predict(known, shared * len(known) / (len(slots) + added))
+    grown, part = with_room_for(layout, added), len(known) / (len(slots) + added)
+    if peak_watts is None or not is_metered(demands):
+        return predict(known, part * grown.shared_watts(budget_watts))
+    empty = [slot for slot in grown.slots if slot.node_id is None and not slot.is_static]
+    floors = sum(slot.floor_watts for slot in (*slots, *empty[:added]))
+    metered_watts = grown.shared_watts(budget_watts) + floors
+    return predict(known, part * grown.shared_watts(peak_watts), part * metered_watts)

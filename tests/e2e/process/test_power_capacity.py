@@ -68,6 +68,12 @@ def test_capacity_replays_history_from_any_node(rack, asked):
     assert last["missing_watts"] == pytest.approx(7 * rack.floor_watts / 0.97 - 7500, abs=1)
 
 
+def test_capacity_with_a_peak_predicts_more_speed(rack):
+    strict, peaked = rack.capacity()["rows"][0], rack.capacity("--peak=5.1kW")
+    assert peaked["is_peak_usable"]
+    assert strict["speed_ratio"] < peaked["rows"][0]["speed_ratio"] < 1
+
+
 def test_capacity_text_names_its_sources(rack):
     text = rack.run("power", "capacity", "--add=1")
     assert "Recorded demand of 2/3 nodes" in text
@@ -93,6 +99,7 @@ def test_capacity_over_tcp_assumes_average_demand_for_other_nodes(rack):
     [
         ("r09", "known racks: r01, r02"),
         ("--budget=x", "--budget"),
+        ("--peak=1kW", "above the budget"),
         ("--since=2999-01-01", "future"),
     ],
 )

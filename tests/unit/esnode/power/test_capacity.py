@@ -4,10 +4,11 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from cluster.base.structs import replace
 from cluster.rack.ledger.commands import Slot
 from cluster.rack.ledger.layout import Layout
-from esnode.power.capacity.demand import GpuSample, estimate_demand
-from esnode.power.capacity.model import GpuDemand, NodeDemand, predict
+from esnode.power.capacity.demand import GpuSample, estimate_demand, fit_meter
+from esnode.power.capacity.model import GpuDemand, MeterLine, NodeDemand, predict
 from esnode.power.capacity.rack import predict_rack, with_room_for
 from esnode.power.capacity.sampling import WINDOW_MS, align, choose_windows
 from tests.support.builders.cluster_known import node_id
@@ -80,6 +81,26 @@ def test_added_node_takes_an_empty_slot_before_a_new_floor():
 def test_unreadable_node_counts_as_an_average_node():
     rack = layout(node_id(1), node_id(2))
     assert predict_rack(rack, 2500, {node_id(1): node(700)}).gpu_watts == pytest.approx(400)
+
+
+@pytest.mark.parametrize(
+    ("meter", "peak_watts", "gpu_watts"),
+    [
+        pytest.param(MeterLine(500, 1.5), 2000, 500, id="the meter binds"),
+        pytest.param(MeterLine(500, 1.5), 1300, 440, id="the peak binds"),
+        pytest.param(None, 2000, 400, id="no meter"),
+    ],
+)
+def test_peak_raises_limits_until_the_meter_shows_the_budget(meter, peak_watts, gpu_watts):
+    demands = {node_id(1): replace(node(700), meter=meter)}
+    prediction = predict_rack(layout(node_id(1)), 1250, demands, peak_watts=peak_watts)
+    assert prediction.gpu_watts == pytest.approx(gpu_watts)
+
+
+def test_meter_slope_is_fitted_only_if_the_load_varied():
+    assert fit_meter([1000, 3000], [2100, 4300]) == pytest.approx((1000, 1.1))
+    assert fit_meter([2000, 2020], [3600, 3425]) == pytest.approx((1000, 1.25))
+    assert fit_meter([2000], [3500]) == (1000, 1.25)
 
 
 def test_windows_span_the_recorded_time_and_skip_outages():
