@@ -1,6 +1,6 @@
 """Reads the GPU demand of a rack's nodes: recorded if a node has history, otherwise present."""
 
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from dataclasses import field
@@ -12,14 +12,20 @@ from cluster.base.structs import dataclass
 from esnode.cli.shared.options import parsing_response
 from esnode.client import AgentEndpoint, AgentRefused, AgentUnreachable, request_document
 from esnode.power.admin.inventory import InventoryNode
-from esnode.power.capacity.demand import GpuSample, estimate_demand, fit_meter
+from esnode.power.capacity.demand import GpuSample, demand_steps, fit_meter
 from esnode.power.capacity.model import GpuDemand, MeterLine, NodeDemand
-from esnode.power.capacity.sampling import WINDOW_MS, Recording, align, choose_windows
+from esnode.power.capacity.sampling import (
+    WINDOW_MS,
+    Recording,
+    choose_instants,
+    choose_windows,
+    resample,
+)
 
 _DRAW, _LIMIT = "esnode_gpu_power_watts", "esnode_gpu_power_limit_watts"
 _THROTTLE = "esnode_gpu_clocks_event_reason"
-_METER = "esnode_node_power_watts"
-_METRICS = f'{_METER},{_DRAW},{_LIMIT},{_THROTTLE}{{reason="sw_power_cap"}}'
+_METER, _JOB = "esnode_node_power_watts", "esnode_gpu_job_info"
+_METRICS = f'{_METER},{_JOB},{_DRAW},{_LIMIT},{_THROTTLE}{{reason="sw_power_cap"}}'
 _ALWAYS_RECORDED = "esnode_agent_build_info"
 _HISTORY_TIMEOUT_SECONDS = 60.0
 _THREADS = 8
@@ -70,12 +76,8 @@ def read_demand(
             windows = choose_windows(at for found in times.values() for at in found)
             recorders = [node for node in readable if times[id(node)]]
             list(pool.map(lambda node: _read_windows(node, windows), recorders))
-    series = align([node.recording for node in nodes])
-    steps = max((len(samples) for node in series for samples in node.values()), default=1)
-    return {
-        node.machine.node_id: _reading(node, recorded, steps)
-        for node, recorded in zip(nodes, series, strict=True)
-    }
+    instants = choose_instants(node.recording for node in nodes) or [0]
+    return {node.machine.node_id: _reading(node, instants) for node in nodes}
 
 
 def _getter(
@@ -140,20 +142,37 @@ def _recorded_times(node: _Node, from_ms: int, to_ms: int) -> list[int]:
 
 def _read_windows(node: _Node, windows: Sequence[int]) -> None:
     values: dict[tuple[str, str], dict[int, float]] = {}
+    jobs: dict[tuple[str, int], str] = {}
     with suppress(AgentRefused, AgentUnreachable):  # a part of the history would be biased
         for start_ms in windows:
             for one in _history(node, _METRICS, start_ms, start_ms + WINDOW_MS - 1):
                 key = one["name"], one["labels"].get("uuid", "")
                 values.setdefault(key, {}).update(one["points"])
+                if one["name"] == _JOB:
+                    job = _job_key(node.machine, one["labels"])
+                    jobs |= {(key[1], at): job for at, _ in one["points"]}
         node.metered = values.get((_METER, ""), {})
         for gpu in node.gpus:
             draws, limits, throttles = (
                 values.get((name, gpu["device"]), {}) for name in (_DRAW, _LIMIT, _THROTTLE)
             )
             node.recording[gpu["device"]] = {
-                at: GpuSample(draw, limits.get(at, gpu["maximum_watts"]), bool(throttles.get(at)))
+                at: GpuSample(
+                    draw,
+                    limits.get(at, gpu["maximum_watts"]),
+                    bool(throttles.get(at)),
+                    jobs.get((gpu["device"], at), ""),
+                )
                 for at, draw in draws.items()
             }
+
+
+def _job_key(machine: InventoryNode, labels: Mapping[str, str]) -> str:
+    """Identify a job within the rack. A systemd unit may run unrelated work on each GPU."""
+    kind, job = labels.get("kind"), labels.get("job_id", "")
+    if kind in ("slurm", "hpc"):
+        return job
+    return "" if kind == "systemd" else f"{machine.name}/{kind}/{job}/{labels.get('pod', '')}"
 
 
 def _meter_line(node: _Node) -> MeterLine | None:
@@ -168,20 +187,20 @@ def _meter_line(node: _Node) -> MeterLine | None:
     return fit_meter(*zip(*pairs, strict=True))
 
 
-def _reading(node: _Node, recorded: dict[str, list[GpuSample]], steps: int) -> NodeReading:
+def _reading(node: _Node, instants: Sequence[int]) -> NodeReading:
     if node.error:
         return NodeReading(name=node.machine.name, reason=node.error)
     gpus, capped = [], 0
     for gpu in node.gpus:
         highest = gpu["maximum_watts"]
         present = GpuSample(gpu["draw_watts"], gpu.get("limit_watts") or highest)
-        samples = recorded.get(gpu["device"]) or [present] * steps
+        samples = resample(node.recording.get(gpu["device"]) or {0: present}, instants)
         capped += sum(sample.is_capped(highest) for sample in samples)
         gpus.append(
             GpuDemand(
                 lowest_watts=gpu["minimum_watts"],
                 highest_watts=highest,
-                demand_watts=estimate_demand(samples, highest),
+                steps=demand_steps(samples, instants, highest),
             )
         )
     times = [at for samples in node.recording.values() for at in samples]
@@ -195,6 +214,6 @@ def _reading(node: _Node, recorded: dict[str, list[GpuSample]], steps: int) -> N
         ),
         source="history" if times else "present",
         reason="" if times else node.history_error,
-        capped_ratio=capped / (steps * len(gpus)) if gpus else None,
+        capped_ratio=capped / (len(instants) * len(gpus)) if gpus else None,
         period_ms=(min(times), max(times)) if times else None,
     )

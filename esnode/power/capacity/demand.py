@@ -3,17 +3,21 @@
 The draw of a capped GPU is only a lower bound on its demand.
 """
 
+from bisect import bisect_left
 from collections.abc import Sequence
 from statistics import fmean, linear_regression, pstdev
 from typing import NamedTuple
 
-from esnode.power.capacity.model import MeterLine
+from esnode.power.capacity.model import DemandStep, MeterLine
 
 BUSY_RATIO = 0.9
 """Assumed demand of a capped GPU that was never seen uncapped, as a part of its maximum limit."""
 _AT_LIMIT_RATIO = 0.97
 _ASSUMPTION_WEIGHT = 3
 """How many uncapped samples the assumption counts as."""
+_MEMORY_MS = 16_000
+"""Limits are assumed to follow the highest demand of this period. Fitted to the agent's allocation
+with `tests.benchmarks.capacity`."""
 _SLOPE_DEFAULT, _SLOPE_MIN, _SLOPE_MAX = 1.25, 1.0, 1.6
 """Inlet watts per GPU watt. The default fits the BMC readings of two air-cooled 8 x H100 nodes."""
 _SPREAD_RATIO_MIN = 0.1
@@ -26,6 +30,7 @@ class GpuSample(NamedTuple):
     limit_watts: float
     is_throttled: bool = False
     """The driver reports that the power limit lowers the clocks."""
+    job: str = ""
 
     def is_capped(self, highest_watts: float) -> bool:
         """Whether the GPU would have drawn more at its maximum limit."""
@@ -47,6 +52,17 @@ def estimate_demand(samples: Sequence[GpuSample], highest_watts: float) -> list[
         count += 1
         mean += (demand[at] - mean) / count
     return demand
+
+
+def demand_steps(
+    samples: Sequence[GpuSample], times_ms: Sequence[int], highest_watts: float
+) -> list[DemandStep]:
+    """Turn a GPU's samples, at ascending times, into input for the model."""
+    demand, steps = estimate_demand(samples, highest_watts), []
+    for at, (watts, sample) in enumerate(zip(demand, samples, strict=True)):
+        earlier = demand[bisect_left(times_ms, times_ms[at] - _MEMORY_MS) : at]
+        steps.append(DemandStep(watts, max(earlier, default=watts), sample.job))
+    return steps
 
 
 def fit_meter(gpu_watts: Sequence[float], node_watts: Sequence[float]) -> MeterLine:

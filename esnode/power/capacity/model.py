@@ -20,13 +20,24 @@ _IDLE_RATIO = 0.193
 """Draw below this part of a GPU's maximum limit does no work: 135 W on an H100."""
 
 
+class DemandStep(NamedTuple):
+    """One GPU at one instant."""
+
+    watts: float
+    """The draw without a cap."""
+    expected_watts: float
+    """What the agent would plan for. Limits follow this, so they lag behind the demand."""
+    job: str = ""
+    """GPUs of one job run at the pace of the slowest. Empty for an independent GPU."""
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class GpuDemand:
-    """A GPU's range of limits, and what it would draw uncapped at each step."""
+    """A GPU's range of limits, and its demand over time."""
 
     lowest_watts: float
     highest_watts: float
-    demand_watts: Sequence[float]
+    steps: Sequence[DemandStep]
 
 
 class MeterLine(NamedTuple):
@@ -80,18 +91,37 @@ def predict(
     metered_pool = metered_watts - sum(meter.base_watts for meter in meters)
     metered_pool /= fmean(meter.slope for meter in meters) if meters else 1.0
     wanted = done = drawn = 0.0
-    for demands in zip(*(gpu.demand_watts for gpu in gpus), strict=True):
-        level = _water_level([d - base for d, base in zip(demands, bases, strict=True)], pool)
-        ceiling = _water_level(demands, metered_pool) if metered_pool < inf else inf
-        for gpu, demand, base in zip(gpus, demands, bases, strict=True):
-            if (work := demand - _IDLE_RATIO * gpu.highest_watts) > 0:
-                draw = min(demand, base + level, max(gpu.lowest_watts, ceiling))
-                wanted += work
-                done += work * interpolate(_SPEED_CURVE, draw / demand)
+    for steps in zip(*(gpu.steps for gpu in gpus), strict=True):
+        limits = _allocate(gpus, bases, steps, pool)
+        draws = [min(step.watts, limit) for step, limit in zip(steps, limits, strict=True)]
+        ceiling = _water_level(draws, metered_pool) if metered_pool < inf else inf
+        jobs: dict[str | int, tuple[float, float]] = {}
+        for at, (gpu, step) in enumerate(zip(gpus, steps, strict=True)):
+            if (work := step.watts - _IDLE_RATIO * gpu.highest_watts) > 0:
+                draw = min(draws[at], max(gpu.lowest_watts, ceiling))
+                total, served = jobs.get(step.job or at, (0.0, 1.0))
+                jobs[step.job or at] = total + work, min(served, draw / step.watts)
                 drawn += work * draw
+        for work, served in jobs.values():
+            wanted += work
+            done += work * interpolate(_SPEED_CURVE, served)
     if not wanted:
         return Prediction(speed_ratio=None, gpu_watts=None)
     return Prediction(speed_ratio=done / wanted, gpu_watts=drawn / wanted)
+
+
+def _allocate(
+    gpus: Sequence[GpuDemand], bases: Sequence[float], steps: Sequence[DemandStep], pool: float
+) -> list[float]:
+    """Return limits that meet the expected demand fairly, and then share what is left."""
+    limits = list(bases)
+    for targets in ([step.expected_watts for step in steps], [gpu.highest_watts for gpu in gpus]):
+        needs = [max(0.0, target - limit) for target, limit in zip(targets, limits, strict=True)]
+        level = _water_level(needs, pool)
+        limits = [limit + min(need, level) for limit, need in zip(limits, needs, strict=True)]
+        if (pool := pool - sum(needs)) <= 0:
+            break
+    return limits
 
 
 def _limit_at_floor(node: NodeDemand, gpu: GpuDemand) -> float:

@@ -10,7 +10,7 @@ from cluster.base.ids import NodeId
 from cluster.base.structs import replace
 from cluster.rack.ledger.commands import Slot
 from cluster.rack.ledger.layout import Layout
-from esnode.power.capacity.model import NodeDemand, Prediction, predict
+from esnode.power.capacity.model import DemandStep, NodeDemand, Prediction, predict
 
 Demands = Mapping[NodeId, NodeDemand]
 
@@ -37,7 +37,11 @@ def at_full_load(demands: Demands) -> Demands:
     """Return the same nodes with every GPU demanding its maximum."""
     return {
         node_id: replace(
-            node, gpus=tuple(replace(gpu, demand_watts=(gpu.highest_watts,)) for gpu in node.gpus)
+            node,
+            gpus=tuple(
+                replace(gpu, steps=(DemandStep(gpu.highest_watts, gpu.highest_watts),))
+                for gpu in node.gpus
+            ),
         )
         for node_id, node in demands.items()
     }

@@ -12,7 +12,7 @@ Recording = dict[str, dict[int, GpuSample]]
 
 WINDOW_MS = 120_000
 _WINDOWS_MAX = 32
-_STEPS_MAX = 600
+_STEP_MS_MIN = 4500
 _MATCH_MS = 60_000
 """Power is read at least this often."""
 
@@ -26,27 +26,27 @@ def spread(values: Sequence[T], count: int) -> list[T]:
 
 def choose_windows(recorded_ms: Iterable[int]) -> list[int]:
     """Return the starts of disjoint windows that are spread over the recorded times."""
-    starts: list[int] = []
-    for at in sorted(recorded_ms):
-        if not starts or at >= starts[-1] + WINDOW_MS:
-            starts.append(at)
-    return spread(starts, _WINDOWS_MAX)
+    return spread(_spaced(recorded_ms, WINDOW_MS), _WINDOWS_MAX)
 
 
-def align(recordings: Sequence[Recording]) -> list[dict[str, list[GpuSample]]]:
-    """Resample all GPUs at the same instants. GPUs without samples are left out.
+def choose_instants(recordings: Iterable[Recording]) -> list[int]:
+    """Return recorded times, about 5 s apart at the closest."""
+    return _spaced((at for node in recordings for gpu in node.values() for at in gpu), _STEP_MS_MIN)
 
-    A gap is filled with the GPU's samples from other times, so that it does not count as idle.
+
+def _spaced(times: Iterable[int], gap: int) -> list[int]:
+    kept: list[int] = []
+    for at in sorted(set(times)):
+        if not kept or at >= kept[-1] + gap:
+            kept.append(at)
+    return kept
+
+
+def resample(samples: dict[int, GpuSample], instants: Sequence[int]) -> list[GpuSample]:
+    """Return the nearest sample at each instant.
+
+    A gap is filled with samples from other times, so that it does not count as idle.
     """
-    times = {at for node in recordings for samples in node.values() for at in samples}
-    instants = spread(sorted(times), _STEPS_MAX)
-    return [
-        {gpu: _resample(samples, instants) for gpu, samples in node.items() if samples}
-        for node in recordings
-    ]
-
-
-def _resample(samples: dict[int, GpuSample], instants: Sequence[int]) -> list[GpuSample]:
     times, found = sorted(samples), []
     for step, instant in enumerate(instants):
         after = bisect_left(times, instant)

@@ -7,16 +7,18 @@ from hypothesis import strategies as st
 from cluster.base.structs import replace
 from cluster.rack.ledger.commands import Slot
 from cluster.rack.ledger.layout import Layout
-from esnode.power.capacity.demand import GpuSample, estimate_demand, fit_meter
-from esnode.power.capacity.model import GpuDemand, MeterLine, NodeDemand, predict
+from esnode.cli.power.demand_reader import _job_key
+from esnode.power.admin.inventory import InventoryNode
+from esnode.power.capacity.demand import GpuSample, demand_steps, estimate_demand, fit_meter
+from esnode.power.capacity.model import DemandStep, GpuDemand, MeterLine, NodeDemand, predict
 from esnode.power.capacity.rack import predict_rack, with_room_for
-from esnode.power.capacity.sampling import WINDOW_MS, align, choose_windows
+from esnode.power.capacity.sampling import WINDOW_MS, choose_instants, choose_windows, resample
 from tests.support.builders.cluster_known import node_id
 
 
 def node(*demand, floor_watts=1000):
     """One GPU behind a power supply that is 80 % efficient."""
-    gpu = GpuDemand(lowest_watts=200, highest_watts=700, demand_watts=demand)
+    gpu = GpuDemand(lowest_watts=200, highest_watts=700, steps=[DemandStep(w, w) for w in demand])
     return NodeDemand(floor_watts=floor_watts, lowest_watts=1000, highest_watts=1625, gpus=(gpu,))
 
 
@@ -111,10 +113,40 @@ def test_windows_span_the_recorded_time_and_skip_outages():
     assert sum(at < day for at in windows) == sum(at >= 6 * day for at in windows) == 16
 
 
-def test_alignment_keeps_simultaneous_bursts_and_fills_gaps_with_own_samples():
+def test_instants_are_shared_and_gaps_are_filled_with_own_samples():
     busy, idle = GpuSample(600, 700), GpuSample(70, 700)
-    first = {"a": {0: busy, 5000: idle, 900_000: idle}}
-    late = {"b": {900_100: busy}, "lost": {}}
-    one, two, three = align([first, {"c": {100: busy, 5100: idle, 900_100: idle}}, late])
-    assert one["a"] == two["c"] == [busy, busy, idle, idle, idle, idle]
-    assert three == {"b": [busy] * 6}
+    first, second = {0: busy, 5000: idle, 900_000: idle}, {100: busy, 5100: idle, 900_100: idle}
+    instants = choose_instants([{"a": first}, {"b": second, "lost": {}}])
+    assert instants == [0, 5000, 900_000]
+    assert resample(first, instants) == resample(second, instants) == [busy, idle, idle]
+    assert resample({900_100: busy}, instants) == [busy] * 3
+
+
+def test_expected_demand_is_the_recent_peak_and_does_not_cross_a_gap():
+    samples = [GpuSample(watts, 700) for watts in (600, 70, 70, 70, 70, 500, 300)]
+    steps = demand_steps(samples, [*range(0, 30_000, 5000), 900_000], 700)
+    assert [step.expected_watts for step in steps] == [600, 600, 600, 600, 70, 70, 300]
+
+
+def with_step(*step):
+    return replace(node(0), gpus=(replace(node(0).gpus[0], steps=[DemandStep(*step)]),))
+
+
+def test_unexpected_burst_runs_at_the_limit_that_was_left():
+    assert predict([with_step(700, 70), with_step(70, 700)], 750).gpu_watts == pytest.approx(300)
+
+
+def test_job_runs_at_the_pace_of_its_slowest_gpu():
+    def speed(job):
+        return predict([with_step(700, 700, job), with_step(400, 400, job)], 500).speed_ratio
+
+    assert speed("gang") == pytest.approx(0.665, abs=0.001)
+    assert speed("") > 0.75
+
+
+@pytest.mark.parametrize(
+    ("kind", "keys"), [("slurm", 1), ("hpc", 1), ("kubernetes", 2), ("systemd", 0)]
+)
+def test_only_scheduler_job_ids_join_gpus_of_different_nodes(kind, keys):
+    nodes = (InventoryNode(node_id=node_id(1), name=name, rack="r", state="alive") for name in "ab")
+    assert len({_job_key(one, {"kind": kind, "job_id": "7"}) for one in nodes} - {""}) == keys
