@@ -189,9 +189,12 @@ def distribute_surplus(
         for one in running
     ]
     none = [[0] * len(room) for room in rooms]
-    filled = water_fill(
-        left, [one.claim(*bounds) for one, *bounds in zip(running, none, rooms, strict=True)]
-    )
+    # Headroom serves load that has not started, so the present gain does not count.
+    claims = [
+        ShareClaim(PRIORITY_WEIGHTS[one.priority] * len(room), 0, sum(room))
+        for one, room in zip(running, rooms, strict=True)
+    ]
+    filled = water_fill(left, claims)
     for one, part, low, high in zip(running, filled, none, rooms, strict=True):
         split_among_members(one, part, low, high, owned)
     left -= sum(filled)

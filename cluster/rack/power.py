@@ -8,6 +8,7 @@ from collections.abc import Iterable, Mapping
 
 from cluster.base.ids import NodeId
 from cluster.base.signatures import Signer, Verifier
+from cluster.base.structs import replace
 from cluster.rack import actuator as hardware
 from cluster.rack.actuator import Actuator
 from cluster.rack.ledger.closing_statements import PublicKeyOf
@@ -146,6 +147,13 @@ class RackPower:
         return any(part.is_short for part in self._parts.values())
 
     @property
+    def fair_watts(self) -> float | None:
+        """The cap that a fully busy node of this priority would get; None if no node is short."""
+        levels = [part.level_watts for part in self._parts.values() if part.level_watts is not None]
+        weight = replace(self._wants, gain_ratio=1.0).weight
+        return min(levels) * weight if levels else None
+
+    @property
     def is_throttled(self) -> bool:
         """Whether an emergency cut is in force."""
         return any(part.emergency.deadline() is not None for part in self._parts.values())
@@ -219,7 +227,7 @@ class RackPower:
     def want(self, wants: PowerDemand, now: float) -> list[Effect]:
         """Update local demand, announcing significant changes immediately."""
         step = abs(wants.demand_watts - self._told_demand_watts)
-        is_urgent = step > deadband_watts(wants) or wants.priority != self._wants.priority
+        is_urgent = step > deadband_watts(wants) or wants.weight != self._wants.weight
         self._wants = wants
         for part in self._parts.values():
             part.ledger.want(wants)

@@ -73,6 +73,8 @@ class PowerDomain:
         self.charter: DomainConfig | None = None
         self.cover_watts = 0
         self.is_short = False
+        self.level_watts: float | None = None
+        """The allocation per unit of weight of the nodes that are short; None if none is."""
         own = ledger.book
         self.emergency = EmergencyThrottle(
             own.node_id, first_stamp=own.incarnation + 1 << 32, rng=rng
@@ -278,6 +280,9 @@ class PowerDomain:
             return
         budget = book.version.watts
         self.find_short(now)
+        self.level_watts = self.market.level_watts(
+            row, book.members, budget, now, last_in=book.last_in
+        )
         if row.is_refusing and self._rng.random() > PROBE_RATIO:
             return
         least = now - GROWING_RATIO * settle_seconds

@@ -137,10 +137,9 @@ class Rebalancer:
         if len(rows) < 2:
             return ()
         held = holdings(rows, me, last_in)
-        wants = {
-            node: bounded_wants(row.wants, budget_watts, len(members)) for node, row in rows.items()
-        }
-        aims = self._aims(sum(held.values()), wants, budget_watts)
+        if held[me] > own_row.shares:
+            return ()  # giving now would lower the cap below the target until the rest arrives
+        aims = self._aims(rows, held, len(members), budget_watts)
         donors, takers = _sides(rows, held, aims, budget_watts)
         if me not in donors or not takers:
             return ()
@@ -155,10 +154,40 @@ class Rebalancer:
                 gifts.append(ProposedTransfer(to=to, shares=shares))
         return tuple(gifts)
 
+    def level_watts(
+        self,
+        own_row: AccountReport,
+        members: Sequence[NodeId],
+        budget_watts: int,
+        now: float,
+        *,
+        last_in: Mapping[NodeId, int],
+    ) -> float | None:
+        """Return the target per unit of weight of the nodes that are short; None if none is."""
+        rows = self._partners(own_row, members, now)
+        aims = self._aims(
+            rows, holdings(rows, own_row.node_id, last_in), len(members), budget_watts
+        )
+        short = [
+            (watts, row.wants.weight)
+            for node_id, row in rows.items()
+            if (watts := watts_of(aims[node_id], budget_watts)) + 1
+            < min(row.wants.demand_watts, row.wants.maximum_watts)
+        ]
+        return sum(one for one, _ in short) / sum(one for _, one in short) if short else None
+
     def _aims(
-        self, total_shares: int, wants: Mapping[NodeId, PowerDemand], budget_watts: int
+        self,
+        rows: Mapping[NodeId, AccountReport],
+        held: Mapping[NodeId, int],
+        members_count: int,
+        budget_watts: int,
     ) -> Mapping[NodeId, int]:
-        question = (total_shares, wants, budget_watts)
+        wants = {
+            node: bounded_wants(row.wants, budget_watts, members_count)
+            for node, row in rows.items()
+        }
+        question = (sum(held.values()), wants, budget_watts)
         if self._aimed is None or self._aimed[0] != question:
             self._aimed = question, self._aim(*question)
         return self._aimed[1]

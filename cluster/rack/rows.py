@@ -6,7 +6,7 @@ from cluster.rack.units import BudgetVersion, Epoch
 
 PRIORITY_WEIGHTS = (8, 4, 2, 1)
 """By priority class: 0 is served first."""
-GAIN_RATIO_MIN = 0.5
+GAIN_RATIO_MIN = 0.02
 GAIN_RATIO_MAX = 2.0
 STAMP_BITS = 32
 """Width of the counter in a report's stamp, below the incarnation."""
@@ -42,7 +42,7 @@ class PowerDemand:
     priority: int = 1
     """Priority class of the most important job: 0 (highest) to 3."""
     gain_ratio: float = 1.0
-    """Relative performance per watt, from `GAIN_RATIO_MIN` to `GAIN_RATIO_MAX`."""
+    """Relative benefit of more power, from `GAIN_RATIO_MIN` to `GAIN_RATIO_MAX`; 1 if fully busy."""
     gang: str = ""
     """Shared by nodes that run one synchronous job; empty for none."""
 

@@ -4,7 +4,7 @@ import csv
 import gzip
 import io
 import zlib
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import TypeVar
 
@@ -15,6 +15,7 @@ from esnode.inputs.errors import BadDocument
 from esnode.inputs.limits import check_size
 
 Row = TypeVar("Row", bound=msgspec.Struct)
+_Parsed = TypeVar("_Parsed")
 
 TABLE_BYTES_MAX = 64 << 20
 _UNKNOWN = ("", "nan", "na", "n/a", "[n/a]", "[not supported]")
@@ -23,12 +24,17 @@ _UNKNOWN = ("", "nan", "na", "n/a", "[n/a]", "[not supported]")
 
 def read_table(path: Path, kind: type[Row]) -> list[Row]:
     """Return at least one row, ignoring columns that `kind` lacks. Raises `BadDocument`."""
+    return parse_table(path, lambda lines: _convert(lines, kind))
+
+
+def parse_table(path: Path, parse: Callable[[Iterator[list[str]]], _Parsed]) -> _Parsed:
+    """Pass the cells of each non-empty line to `parse`, and add the line number to its errors."""
     text = _read_text(path)
     delimiter = max(",;\t", key=text.lstrip().partition("\n")[0].count)
     reader = csv.reader(io.StringIO(text), delimiter=delimiter, skipinitialspace=True)
     lines = ([cell.strip() for cell in line] for line in reader)
     try:
-        return _convert(filter(any, lines), kind)
+        return parse(filter(any, lines))
     except (csv.Error, msgspec.ValidationError, BadDocument) as error:
         cause = str(error).replace(" - at `$.", " in column `")
         raise BadDocument(f"line {reader.line_num or 1}: {cause}") from None

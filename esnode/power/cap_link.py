@@ -5,18 +5,20 @@ The core counts watts above the slot's floor; the writer counts watts at the inl
 
 from collections.abc import Callable
 
-from cluster.base.structs import dataclass
+from cluster.base.structs import dataclass, replace
 from cluster.rack.actuator import Actuator
 from cluster.rack.power import RackPower
 from cluster.rack.power_effects import Effect, SetCap
 from esnode.power.cap_writer import CapWriter
+from esnode.power.demand_estimator import NodeDemandEstimator
+from esnode.readings.snapshot import Snapshot
 
 REBALANCE_SECONDS = 1.0
 
 
 @dataclass(slots=True, kw_only=True, eq=False)
 class CapLink:
-    """Writes the core's caps, and reports what the hardware enforces."""
+    """Writes the core's caps, and reports the node's demand and what the hardware enforces."""
 
     writer: CapWriter
     power: RackPower
@@ -27,9 +29,16 @@ class CapLink:
     has_rebooted: Callable[[], bool] = lambda: False
     on_poll: Callable[[], None] = lambda: None
     on_write: Callable[[SetCap, int | None, int | None], None] = lambda request, before, after: None
+    estimator: NodeDemandEstimator | None = None
+    """None if the caller reports the demand."""
+    has_older_peers: Callable[[], bool] = lambda: False
+    """Older agents weigh gains differently, so peers would disagree about the targets."""
     pending: SetCap | None = None
     """The request that the next step writes."""
     _rebalanced_seconds: float = 0.0
+    _reported_revision: int | None = None
+    """The forecast behind the last demand report; None before the first snapshot."""
+    _arranged_revision: int = 0
 
     async def start(self) -> None:
         """Report the cap that was in force before this run."""
@@ -45,15 +54,39 @@ class CapLink:
         elif not self.has_rebooted():
             await self._poll()
 
+    def observe(self, snapshot: Snapshot) -> tuple[str, ...]:
+        """Process a telemetry snapshot, report the demand, and return new alarms."""
+        assert self.estimator is not None
+        now = self.clock()
+        is_settled = self.actuator.view(now).is_settled
+        alarms = self.estimator.take(snapshot, self.writer.devices, is_settled=is_settled, now=now)
+        self._report_demand(self.estimator)
+        return alarms
+
+    def _report_demand(self, estimator: NodeDemandEstimator) -> None:
+        devices, now = self.writer.devices, self.clock()
+        self._reported_revision = devices.draws.forecast_revision
+        wants = estimator.wants(
+            devices, self.floor_watts, now=now, fair_watts=self.power.fair_watts
+        )
+        if self.has_older_peers():
+            wants = replace(wants, gain_ratio=1.0)
+        self.execute(self.power.want(wants, now))
+
     async def _poll(self) -> None:
         begun = self.clock()
         self._report(await self.writer.look(), begun)
         devices, now = self.writer.devices, self.clock()
-        is_due = devices.is_raise_waiting or now - self._rebalanced_seconds >= REBALANCE_SECONDS
+        revision = devices.draws.forecast_revision
+        is_due = (
+            devices.is_raise_waiting
+            or revision != self._arranged_revision
+            or now - self._rebalanced_seconds >= REBALANCE_SECONDS
+        )
         if devices.cap_watts is None:  # otherwise claims alone could raise limits
             devices.cap_watts = devices.in_force_watts
         elif is_due and self.pending is None:
-            self._rebalanced_seconds = now
+            self._rebalanced_seconds, self._arranged_revision = now, revision
             await self.writer.arrange("rebalancing under the same cap")
 
     async def _write(self, request: SetCap) -> None:
@@ -77,6 +110,9 @@ class CapLink:
         in_force, now = self._above_floor(in_force_watts), self.clock()
         drawn = self._above_floor(self.writer.devices.drawn_watts(now))
         self.execute(self.power.observed(in_force, now, begun=begun, drawn_watts=drawn))
+        revision = self.writer.devices.draws.forecast_revision
+        if self.estimator is not None and self._reported_revision not in (None, revision):
+            self._report_demand(self.estimator)  # without waiting for the next snapshot
         self.on_poll()
 
     def _above_floor(self, watts: int | None) -> int | None:

@@ -1,20 +1,29 @@
-"""Estimates this node's power demand from telemetry."""
+"""Turns the devices' demand forecasts into the node's report to its rack.
 
-from collections.abc import Callable
+The rack divides power in proportion to each node's gain, up to its demand. Every node values watts
+alike, so the result approximates a split of the whole rack's power over all its devices.
+"""
 
-from cluster.rack.demand import DemandTracker, PowerSample
-from cluster.rack.rows import PowerDemand
+from collections.abc import Callable, Iterable
+from math import ceil, exp
+
+from cluster.rack.rows import GAIN_RATIO_MIN, PowerDemand
 from esnode.power.devices import PowerDevices
-from esnode.power.limits.split import maximum_watts
+from esnode.power.limits.forecast import marginal_value
+from esnode.power.limits.split import NodePart, limit_at_value, maximum_watts
 from esnode.power.loads import (
     NodeDraw,
     UncappedLoadSampler,
     device_loads,
     gpus_without_limit,
-    held_back_watts,
     node_draw,
 )
 from esnode.readings.snapshot import Snapshot
+
+_LEVEL_SECONDS = 4.0
+_LEVEL_RATIO_MIN = 0.15
+"""Near the lowest limits, the gain would be a ratio of two tiny numbers."""
+_CHANGE_RATIO = 0.025
 
 
 class NodeDemandEstimator:
@@ -23,7 +32,9 @@ class NodeDemandEstimator:
     def __init__(self, priority: int = 1, promised_watts: Callable[[], int] = lambda: 0) -> None:
         self.power_class: Callable[[], tuple[int, str]] = lambda: (priority, "")
         """Returns the node's priority and gang. Must not block."""
-        self._demand = DemandTracker()
+        self._level: tuple[float, float] | None = None
+        self._reported = (0, 1.0)
+        """The last demand and gain."""
         self._learning = UncappedLoadSampler()
         self.promised_watts = promised_watts
         """Power reserved for jobs above the devices' minimum limits."""
@@ -55,44 +66,68 @@ class NodeDemandEstimator:
         self.draw = node_draw(snapshot, watts, devices.rest, devices.efficiency)
         return lines
 
-    def _cap_in_use_watts(self, devices: PowerDevices) -> float | None:
-        """Return the cap that the devices' current draw needs.
-
-        A cap reserves the bound of the uncapped load, however little the meter shows. A demand
-        based on the metered draw would therefore be met while the devices are still throttled.
-        """
-        names = [part.range.device for part in devices.parts()]
-        devices_watts = devices.draws.newest_watts(names)
-        if devices_watts is None or self.draw.watts is None:
-            return self.draw.watts
-        return devices.efficiency.wall_watts(devices_watts + devices.chassis.rest_watts)
-
     def wants(
-        self, devices: PowerDevices, floor_watts: int, *, is_short: bool, now: float
+        self,
+        devices: PowerDevices,
+        floor_watts: int,
+        *,
+        is_short: bool = False,
+        now: float,
+        fair_watts: float | None = None,
     ) -> PowerDemand:
-        """Return the demand to report to the rack, in watts above the slot's floor."""
-        usable_watts = maximum_watts(devices.parts(), devices.chassis)  # under current claims
-        maximum = max(0, usable_watts - floor_watts)
-        parts = devices.parts()
-        loads = devices.draws.loads(part.range.device for part in parts)
-        room = held_back_watts(loads, parts, devices.efficiency)
-        load = PowerSample(
-            draw_watts=self._cap_in_use_watts(devices),
-            cap_watts=devices.cap_watts,
-            is_capped=None if room is None else room > 0,
-            room_watts=room or 0.0,
-            floor_watts=floor_watts,
-            maximum_watts=maximum,
-        )
-        estimate = self._demand.read(load, now, is_any_short=is_short)
+        """Return the demand to report to the rack, in watts above the slot's floor.
+
+        `fair_watts` is what a fully busy node would get; None if power is not scarce. The gain is
+        the part of that which pays on this node. `is_short` is no longer used.
+        """
+        parts, chassis = devices.parts(), devices.chassis
+        maximum = max(0, maximum_watts(parts, chassis) - floor_watts)  # under current claims
+
+        def above_floor(limits: Iterable[float]) -> float:
+            cap_watts = chassis.efficiency.wall_watts(sum(limits) + chassis.rest_watts)
+            return min(maximum, max(0.0, cap_watts - floor_watts))
+
+        level = self._smooth_level(1.0 if fair_watts is None else fair_watts / (maximum or 1), now)
+        lowest = sum(limit_at_value(part, marginal_value(0.0)) for part in parts)
+        highest = sum(part.range.maximum_watts for part in parts)
+        busy = lowest + level * (highest - lowest)
+        value = marginal_value(busy / (highest or 1))
+        paying = above_floor(limit_at_value(part, value) for part in parts)
+        likely = above_floor(map(_likely_watts, parts))
+        gain = min(1.0, paying / (above_floor((busy,)) or 1.0))
+        demand, gain = self._steady(max(likely, paying), gain, maximum)
         promised = self.promised_watts()
         minimum = min(maximum, max(0, devices.lowest_watts + promised - floor_watts))
-        demand = estimate.demand_watts
         priority, gang = self.power_class()
         return PowerDemand(
             demand_watts=max(demand, minimum) if promised else demand,
             minimum_watts=minimum,
             maximum_watts=maximum,
             priority=priority,
+            gain_ratio=gain,
             gang=gang,
         )
+
+    def _smooth_level(self, ratio: float, now: float) -> float:
+        """Average the fair allocation, as a fraction of the range: it depends on reported gains."""
+        ratio = min(1.0, max(_LEVEL_RATIO_MIN, ratio))
+        before, at = self._level or (ratio, now)
+        self._level = (ratio + (before - ratio) * exp((at - now) / _LEVEL_SECONDS), now)
+        return self._level[0]
+
+    def _steady(self, demand_watts: float, gain: float, maximum: int) -> tuple[int, float]:
+        """Keep the last reported values until they change notably or reach an end of the range."""
+        demand, gain = ceil(demand_watts), 1.0 if gain > 1 - _CHANGE_RATIO else round(gain, 2)
+        old_demand, old_gain = self._reported
+        if 0 < demand < maximum and abs(demand - old_demand) < _CHANGE_RATIO * maximum:
+            demand = min(old_demand, maximum)
+        if gain < 1.0 and abs(gain - old_gain) < 2 * _CHANGE_RATIO:
+            gain = old_gain
+        self._reported = demand, max(GAIN_RATIO_MIN, gain)
+        return self._reported
+
+
+def _likely_watts(part: NodePart) -> float:
+    if part.demand_watts is None or not part.is_settable:
+        return part.range.maximum_watts
+    return min(max(part.demand_watts, part.range.minimum_watts), part.range.maximum_watts)

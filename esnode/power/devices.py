@@ -27,6 +27,9 @@ from esnode.power.limits.uncapped_load import UncappedLoadEstimator
 from esnode.power.uncapped_load import EFFICIENCY, UncappedLoadBound
 from esnode.readings.limits import EnforcedLimit, Limit, LimitOutcome, LimitRange, LimitRefused
 
+_STEP_WATTS_MIN = 25
+"""The smallest partial raise that is worth a write."""
+
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class DeviceView:
@@ -63,6 +66,8 @@ class PowerDevices:
         self._ranges: dict[str, LimitRange] = {}
         self._limits: dict[str, EnforcedLimit] = {}
         self._peaks: dict[str, list[tuple[float, int]]] = {}
+        self._reductions: dict[str, list[tuple[float, int]]] = {}
+        """(settle deadline, watts) of accepted reductions that have not been read back yet."""
         self.draws = DrawTracker(settle_seconds)
         self._refusals: dict[str, LimitRefused] = {}
         self._raises = RejectedRaises()
@@ -99,6 +104,7 @@ class PowerDevices:
         """Record discovery results. Devices are never dropped: lost ones may still draw power."""
         self._lost = lost or {}
         self._ranges = self._ranges | {one.device: one for one in ranges}
+        self.draws.track(self._ranges.values())
         if self._ranges:
             self._besides.count_gpus(sum(one.kind == "gpu" for one in self._ranges.values()))
 
@@ -190,10 +196,15 @@ class PowerDevices:
         """Record polled limits and return new findings about external writers."""
         known = [one for one in limits if one.device in self._ranges]
         for one in known:
-            self._note_peak(one.device, self.may_show(one.device), now)
+            self._note_current(one.device, now)
             if was_lowered_unconfirmed(self._limits.get(one.device), one):
                 self.lowered_seconds = now
             self._limits[one.device] = one
+            self._reductions[one.device] = [
+                reduction
+                for reduction in self._reductions.get(one.device, [])
+                if self.pending_lower_watts(one.device) and reduction[1] < (one.shows_watts or 0)
+            ]
             self.draws.obedience.limited(one.device, one.shows_watts, now)
         self.draws.seen(known, now)
         return self.foreign.judge(known, now)
@@ -202,7 +213,7 @@ class PowerDevices:
         """Record limits about to be written. Raises count from this moment."""
         for limit in limits:
             self._note_peak(limit.device, limit.watts, now)
-            self._note_peak(limit.device, self.may_show(limit.device), now)
+            self._note_current(limit.device, now)
             self.foreign.asked(limit.device, limit.watts)
 
     def answered(self, outcomes: Iterable[LimitOutcome], now: float) -> None:
@@ -210,10 +221,11 @@ class PowerDevices:
         for outcome in outcomes:
             device, before = outcome.device, self._limits.get(outcome.device)
             shows = self.may_show(device)
-            self._note_peak(device, shows, now)  # the old limit may have applied until now
+            self._note_current(device, now)  # the old limit may have applied until now
             is_raise = shows is not None and outcome.asked_watts > shows
             if isinstance(outcome, LimitRefused):
                 self._refusals[device] = outcome
+                self._reductions.pop(device, None)
                 self.foreign.refused(outcome)
                 if is_raise:
                     self._raises.refused(device, now, is_postponed=outcome.is_postponed)
@@ -227,6 +239,7 @@ class PowerDevices:
                     )
                 if is_lowering:
                     self.lowered_seconds = now
+                self._note_accepted(device, outcome.asked_watts, is_lowering=is_lowering, now=now)
                 if is_raise:
                     self._raises.took(device)
                 requested = outcome.asked_watts
@@ -268,6 +281,7 @@ class PowerDevices:
             - sum(self._peak(part.range.device, now) for part in settable)
         )
         wanted: list[Limit] = []
+        raises: list[Limit] = []
         for part, limit in zip(settable, split(self.cap_watts, parts, chassis), strict=True):
             shows = self.may_show(limit.device)
             if shows is not None and limit.watts >= shows:
@@ -277,18 +291,34 @@ class PowerDevices:
                     limit = replace(limit, watts=min(shows + TRY_WATTS, part.range.maximum_watts))
             if shows is None:
                 wanted.append(self._set_unseen(limit, room + self._peak(limit.device, now)))
-            elif limit.watts < shows:
+            elif limit.watts == self._settling_watts(limit.device, now):
+                continue  # already accepted
+            elif limit.watts < shows or self._settling_watts(limit.device, now) and limit.watts == shows:
                 wanted.append(limit)
             elif limit.watts == shows and self.foreign.ours_watts(limit.device) is None:
                 wanted.append(limit)  # rewrite a pre-existing limit to take ownership
             elif limit.watts > shows:
-                more = max(0, limit.watts - self._peak(limit.device, now))
-                if more > room:  # even within its own peak: others may be at theirs
-                    self.is_raise_waiting = True
-                    continue
-                room -= more
-                wanted.append(limit)
-        return (*wanted, *self._lowered_again(self.cap_watts))
+                raises.append(limit)
+        return (*wanted, *self._fit(raises, room, now), *self._lowered_again(self.cap_watts))
+
+    def _fit(self, raises: list[Limit], room_watts: int, now: float) -> list[Limit]:
+        """Scale raises to the watts that have settled, so that a job's GPUs rise together."""
+        peaks = [self._peak(limit.device, now) for limit in raises]
+        extras = [max(0, limit.watts - peak) for limit, peak in zip(raises, peaks, strict=True)]
+        if sum(extras) <= room_watts or not raises:
+            return raises
+        self.is_raise_waiting = True
+        if room_watts < 0:  # not even within a device's own peak: others may be at theirs
+            return []
+        scaled = (
+            replace(limit, watts=min(limit.watts, peak + extra * room_watts // sum(extras)))
+            for limit, peak, extra in zip(raises, peaks, extras, strict=True)
+        )
+        return [
+            limit
+            for limit, full in zip(scaled, raises, strict=True)
+            if limit == full or limit.watts - (self.may_show(limit.device) or 0) >= _STEP_WATTS_MIN
+        ]
 
     def _set_unseen(self, limit: Limit, room_watts: int) -> Limit:
         """For an unreadable device, exceed our last limit only if there is headroom."""
@@ -331,10 +361,10 @@ class PowerDevices:
         self, limits: LimitRange, *, is_free: bool = False, is_obeyed: bool = False
     ) -> NodePart:
         device = limits.device
-        load = self.draws.newest(device)
+        curve = self.draws.curve(device)
         refused = self._refusals.get(device)
         is_locked = limits.kind == "cpu" and refused is not None and not refused.is_postponed
-        demand = None if load is None or load.is_capped else load.draw_watts
+        demand = None if curve is None else curve.likely_watts
         if (self.foreign.is_given_up(device) and not is_obeyed) or is_locked:
             found = max(limits.minimum_watts, self._enforced(device) or limits.maximum_watts)
             raised = self.foreign.raised_watts(device)  # may be set again at any moment
@@ -350,6 +380,8 @@ class PowerDevices:
             is_settable=True,
             enforced_watts=self.may_show(device),
             weight=self.weights.get(device, 1),
+            curve=curve,
+            requested_watts=self.pending_lower_watts(device),
         )
 
     def _claims_on(self, device: str, *, is_free: bool = False) -> list[LimitClaim]:
@@ -391,6 +423,24 @@ class PowerDevices:
         if limit is None or limit.requested_watts is None or limit.enforced_watts is None:
             return None
         return limit.requested_watts if limit.requested_watts < limit.enforced_watts else None
+
+    def _note_accepted(self, device: str, watts: int, *, is_lowering: bool, now: float) -> None:
+        earlier = self._reductions.pop(device, [])
+        if is_lowering:
+            lower = [one for one in earlier if one[1] >= watts]
+            self._reductions[device] = [*lower, (now + self.settle_seconds, watts)]
+
+    def _settling_watts(self, device: str, now: float) -> int | None:
+        """Return the accepted lower limit, unless the device is late in applying it."""
+        reductions = self._reductions.get(device)
+        return reductions[-1][1] if reductions and now <= reductions[0][0] else None
+
+    def _note_current(self, device: str, now: float) -> None:
+        """Count the current limit for one more settle time.
+
+        A limit settles from the write that replaced it, unless the read-back comes late.
+        """
+        self._note_peak(device, self._settling_watts(device, now) or self.may_show(device), now)
 
     def _note_peak(self, device: str, watts: int | None, now: float) -> None:
         if watts is None:

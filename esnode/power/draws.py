@@ -8,8 +8,9 @@ from collections.abc import Iterable, Mapping, Sequence
 
 from cluster.base.structs import dataclass
 from esnode.power.limits.compliance import ComplianceMonitor
+from esnode.power.limits.forecast import DemandCurve, DemandForecast
 from esnode.power.limits.settling import SettleTimeTracker
-from esnode.readings.limits import EnforcedLimit
+from esnode.readings.limits import EnforcedLimit, LimitRange
 from esnode.readings.totals import sum_if_complete
 
 POLL_AGE_SECONDS_MAX = 2.0
@@ -19,7 +20,9 @@ PEAK_SECONDS = 0.3
 seconds to regain.
 """
 SIGNIFICANT_CHANGE_WATTS = 25.0
-"""A larger change in draw triggers an immediate demand update."""
+"""The smallest change in draw that `has_news` reports."""
+_AT_LIMIT_RATIO = 0.95
+"""Without a throttle flag, a draw this close to the limit counts as throttled."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -46,12 +49,40 @@ class DrawTracker:
         """Loads as last reported by `has_news`."""
         self._lines: list[str] = []
         self._now_seconds = 0.0
+        self._forecasts: dict[str, DemandForecast] = {}
+        self._limits: dict[str, int | None] = {}
+        self.forecast_revision = 0
+        """Increases whenever a device's demand curve changes."""
+
+    def track(self, ranges: Iterable[LimitRange]) -> None:
+        """Forecast the demand of these devices."""
+        for limits in ranges:
+            known = self._forecasts.get(limits.device)
+            if known is None or known.range != limits:
+                self._forecasts[limits.device] = DemandForecast(limits)
+
+    def curve(self, device: str) -> DemandCurve | None:
+        """Return a device's demand forecast; None while its draw is unknown."""
+        load, forecast = self.told.get(device), self._forecasts.get(device)
+        is_known = self._is_looked(device) or (load is not None and load.draw_watts is not None)
+        return forecast.curve if forecast is not None and is_known else None
+
+    def _forecast(self, device: str, load: DeviceLoad, now: float) -> None:
+        forecast, limit = self._forecasts.get(device), self._limits.get(device)
+        if forecast is None or load.draw_watts is None:
+            return
+        is_throttled = load.is_capped
+        if is_throttled is None:
+            is_throttled = limit is not None and load.draw_watts >= _AT_LIMIT_RATIO * limit
+        if forecast.observe(load.draw_watts, is_throttled=is_throttled, now=now):
+            self.forecast_revision += 1
 
     def seen(self, limits: Iterable[EnforcedLimit], now: float) -> None:
         """Record draws from a limit poll."""
         self._now_seconds = now
         draws: dict[str, tuple[float, float]] = {}
         for one in limits:
+            self._limits[one.device] = one.enforced_watts
             if one.draw_watts is not None:
                 load = DeviceLoad(
                     draw_watts=float(one.draw_watts), is_capped=one.is_held_back, age_seconds=0.0
@@ -63,6 +94,7 @@ class DrawTracker:
                 ]
                 self._looked[one.device] = [*recent, (load, now)]
                 draws[one.device] = (float(one.draw_watts), 0.0)
+                self._forecast(one.device, load, now)
         self._judge(draws, now)
 
     def loaded(self, loads: Mapping[str, DeviceLoad], now: float) -> tuple[str, ...]:
@@ -76,6 +108,9 @@ class DrawTracker:
             and not self._is_looked(device)
         }
         self._judge(draws, now)
+        for device, load in loads.items():
+            if not self._is_looked(device):
+                self._forecast(device, load, now)
         lines, self._lines = tuple(self._lines), []
         return lines
 

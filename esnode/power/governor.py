@@ -37,7 +37,6 @@ from cluster.rack.units import PowerDomainId
 from esnode.power.cap_link import REBALANCE_SECONDS, CapLink
 from esnode.power.cap_writer import CapWriter
 from esnode.power.dependencies import PowerDependencies, log
-from esnode.power.draws import PEAK_SECONDS
 from esnode.power.ledger_audit import describe_entry
 from esnode.power.metering import rack_reading
 from esnode.power.offline import OfflineHost
@@ -48,6 +47,8 @@ from esnode.readings.snapshot import Snapshot
 POWER_CHANNEL = 1
 """Application channel for power messages."""
 POLL_SECONDS = 0.2
+DECIDE_SECONDS = 0.2
+"""Delay before rebalancing, so that the nodes of one job have all reported a change."""
 COPY_SECONDS = 0.01
 INBOX_MAX = 2000
 STEP_SECONDS_MIN = 0.001
@@ -84,9 +85,6 @@ class PowerGovernor:
         self._has_news = trio.Event()
         self._is_log_new = True
         self._wake = trio.Event()
-        self._was_short = False
-        self._is_known = False
-        """Whether this governor has received a snapshot."""
         self._has_order = trio.Event()
         self._scope = trio.CancelScope()
         self._nursery: trio.Nursery | None = None
@@ -108,7 +106,7 @@ class PowerGovernor:
             verifier=CachingVerifier(Ed25519Verifier()),
             public_key_of=self._public_key_of,
             rng=random.Random(means.rng.getrandbits(64)),
-            decide_seconds=PEAK_SECONDS + POLL_SECONDS,  # long enough to see falling demand
+            decide_seconds=DECIDE_SECONDS,
         )
         self._link = CapLink(
             writer=hardware,
@@ -118,7 +116,7 @@ class PowerGovernor:
             clock=means.clock,
             execute=self._do,
             has_rebooted=self._has_restarted,
-            on_poll=self._hear_devices,
+            estimator=means.wishes,
             on_write=self._audit_write,
         )
 
@@ -171,7 +169,6 @@ class PowerGovernor:
                     await self._wake.wait()
                 continue
             self._do(self.power.advance(now))
-            self._let_go()
             await trio.sleep(STEP_SECONDS_MIN)
 
     async def _keep_cap(self) -> None:
@@ -200,11 +197,6 @@ class PowerGovernor:
         self._deps.gate.close(NOT_SET, is_governed=True)
         self._scope.cancel()
         return True
-
-    def _hear_devices(self) -> None:
-        """Report a load change without waiting for the next snapshot."""
-        if self._hardware.devices.draws.has_news():
-            self._want()
 
     def hear_message(self, delivered: Deliver) -> None:
         """Queue a power message from a peer."""
@@ -265,7 +257,6 @@ class PowerGovernor:
             if row is not None and row.node_id == delivered.sender:
                 self._deps.heard.hear_row(currency, row, now)
             self._do(self.power.receive(delivered.sender, currency, message, now))
-            self._let_go()
 
     @contextmanager
     def _guarded(self, sender: str) -> Iterator[None]:
@@ -283,12 +274,8 @@ class PowerGovernor:
     def tick(self, snapshot: Snapshot, rows: Rows) -> None:
         """Process the latest snapshot and peer ledger rows. Called every second."""
         deps, now = self._deps, self._deps.clock()
-        view = self.actuator.view(now)
-        devices = self._hardware.devices
-        for line in deps.wishes.take(snapshot, devices, is_settled=view.is_settled, now=now):
+        for line in self._link.observe(snapshot):
             deps.alarm(line, is_standing=True)
-        self._is_known = True
-        self._want()
         for currency, row in rows:
             with self._guarded(row.node_id.short):
                 self._do(self.power.hear_rows([(currency, row)], now))
@@ -297,22 +284,6 @@ class PowerGovernor:
             self._do(self.power.measured(self._currency, reading.watts, reading.age_seconds, now))
         total = deps.meters.rack
         self._do(self.power.metered(total.draw() if total else None, now))
-
-    def _let_go(self) -> None:
-        """Release power held for a stalled job as soon as any node is short."""
-        was_short, self._was_short = self._was_short, self.power.is_short
-        if self._was_short and not was_short:
-            self._want()
-
-    def _want(self) -> None:
-        """Report this node's demand, once a snapshot is available."""
-        if not self._is_known:
-            return
-        devices, now = self._hardware.devices, self._deps.clock()
-        wants = self._deps.wishes.wants(
-            devices, self.floor_watts, is_short=self.power.is_short, now=now
-        )
-        self._do(self.power.want(wants, now))
 
     def _do(self, effects: list[Effect]) -> None:
         for effect in effects:

@@ -5,6 +5,7 @@ Only threads, sleeps and the journal's file are replaced.
 
 import random
 import types
+from abc import ABC, abstractmethod
 from collections.abc import Callable, Coroutine, Generator, Mapping
 from pathlib import Path
 from typing import TypeVar
@@ -14,6 +15,7 @@ from cluster.rack.power import RackPower
 from cluster.rack.power_effects import SetCap
 from esnode.drivers.base import DeviceFault
 from esnode.drivers.calls import DeviceCalls
+from esnode.drivers.limits.base import LimitDevices
 from esnode.power.cap_link import CapLink
 from esnode.power.cap_writer import CapWriter
 from esnode.power.devices import PowerDevices
@@ -45,7 +47,8 @@ REPLY_SECONDS_MAX = 0.002
 
 
 @types.coroutine
-def _sleep(seconds: float) -> Generator[float, None, None]:
+def virtual_sleep(seconds: float) -> Generator[float, None, None]:
+    """Suspend a task that a `CappingNode` runs."""
     yield seconds
 
 
@@ -70,28 +73,37 @@ class _UnreliableJournal(Journal):
             raise JournalFailed("no space left on device")
 
 
-class _VirtualWriter(CapWriter):
+class _NoJournal(Journal):
+    def append(self, entry: Mapping[str, object]) -> None:
+        pass
+
+
+class VirtualWriter(CapWriter):
     """Delays requests and replies, so that concurrent calls overtake each other as threads do."""
 
     def __init__(
-        self, driver: GpuDriver, chance: random.Random, clock: Callable[[], float]
+        self,
+        driver: LimitDevices,
+        devices: PowerDevices,
+        chance: random.Random,
+        clock: Callable[[], float],
+        journal: Journal | None = None,
     ) -> None:
         setter = PowerSetter(
-            [driver], _UnreliableJournal(chance), wall_seconds=clock, make_calls=_InlineCalls
+            [driver], journal or _NoJournal(Path()), wall_seconds=clock, make_calls=_InlineCalls
         )
-        devices = PowerDevices(settle_seconds=SETTLE_SECONDS, rest_watts=REST_WATTS)
         super().__init__(setter, devices, clock=clock, tell=lambda notice: None)
         self._chance = chance
 
     async def _sleep(self, seconds: float) -> None:
-        await _sleep(seconds)
+        await virtual_sleep(seconds)
 
     async def _call_setter(self, request: Request) -> Reply:
         if isinstance(request, SetLimits):
             self._check_claims(request)
-        await _sleep(self._chance.uniform(*CALL_SECONDS))
+        await virtual_sleep(self._chance.uniform(*CALL_SECONDS))
         reply = self._setter.ask(request)
-        await _sleep(self._chance.uniform(0, REPLY_SECONDS_MAX))
+        await virtual_sleep(self._chance.uniform(0, REPLY_SECONDS_MAX))
         return reply
 
     def _check_claims(self, request: SetLimits) -> None:
@@ -107,16 +119,20 @@ class _VirtualWriter(CapWriter):
             raise RuntimeError(f"the agent mistook its own write for another program's: {finding}")
 
 
-class GpuNode(PowerNode):
-    """An agent on a `GpuMachine`, with thermal and policy controllers that act at random."""
+class CappingNode(PowerNode, ABC):
+    """An agent whose own code splits its cap over GPUs and writes their limits."""
 
-    machine: GpuMachine
+    @abstractmethod
+    def _make_writer(self) -> VirtualWriter: ...
+
+    @abstractmethod
+    def _start_controllers(self, link: CapLink) -> None:
+        """Start other tasks, once the devices are discovered."""
 
     def _attach(self, power: RackPower, actuator: Actuator) -> None:
-        driver = GpuDriver(self.machine, self._world, self._chance)
         life = self._life
         self._link = CapLink(
-            writer=_VirtualWriter(driver, self._chance, lambda: self.now),
+            writer=self._make_writer(),
             power=power,
             actuator=actuator,
             floor_watts=FLOOR_WATTS + self.floor_offset_watts,
@@ -140,17 +156,35 @@ class GpuNode(PowerNode):
 
     async def _enforce(self, link: CapLink) -> None:
         await link.writer.discover()
+        self._start_controllers(link)
+        await link.start()
+        while True:
+            await virtual_sleep(POLL_SECONDS if link.pending is None else CALL_SECONDS[0])
+            await link.step()
+
+
+class GpuNode(CappingNode):
+    """An agent on a `GpuMachine`, with thermal and policy controllers that act at random."""
+
+    machine: GpuMachine
+
+    def _make_writer(self) -> VirtualWriter:
+        return VirtualWriter(
+            GpuDriver(self.machine, self._world, self._chance),
+            PowerDevices(settle_seconds=SETTLE_SECONDS, rest_watts=REST_WATTS),
+            self._chance,
+            lambda: self.now,
+            _UnreliableJournal(self._chance),
+        )
+
+    def _start_controllers(self, link: CapLink) -> None:
         for source in (ClaimSource.THERMAL, ClaimSource.POLICY):
             self._resume(self._claim(link.writer, source))
         self._resume(self._disturb())
-        await link.start()
-        while True:
-            await _sleep(POLL_SECONDS if link.pending is None else CALL_SECONDS[0])
-            await link.step()
 
     async def _claim(self, writer: CapWriter, source: ClaimSource) -> None:
         while True:
-            await _sleep(self._chance.expovariate(1 / CHANGE_SECONDS))
+            await virtual_sleep(self._chance.expovariate(1 / CHANGE_SECONDS))
             limits = {gpu: self._random_limit() for gpu in self.machine.gpus}
             claims = {
                 gpu: LimitClaim(source=source, watts=watts)
@@ -162,7 +196,7 @@ class GpuNode(PowerNode):
 
     async def _disturb(self) -> None:
         while True:
-            await _sleep(self._chance.expovariate(1 / CHANGE_SECONDS))
+            await virtual_sleep(self._chance.expovariate(1 / CHANGE_SECONDS))
             gpu = self._chance.choice(list(self.machine.gpus.values()))
             gpu.load_ratio = self._chance.uniform(0.0, 2.0)
             gpu.bmc_watts = self._random_limit() or GPU_WATTS_MAX

@@ -69,6 +69,8 @@ class Network(Protocol):
 class PowerNode:
     """A simulated agent in one rack slot."""
 
+    _settle_seconds = SETTLE_SECONDS
+
     def __init__(
         self,
         *,
@@ -150,7 +152,7 @@ class PowerNode:
             maximum_watts=self._above_floor(self.machine.maximum_watts),
             is_gate_open=self.machine.is_gate_open,
             now=self.now,
-            settle_seconds=SETTLE_SECONDS,
+            settle_seconds=self._settle_seconds,
         )
         self.power = self._make(
             own=self.node_id,

@@ -44,6 +44,8 @@ class SimulatedOperator:
         *,
         static_watts: int = 0,
         feed_watts: int | None = None,
+        floor_watts: int = FLOOR_WATTS,
+        margin_ppm: int = 0,
     ) -> None:
         """Create the rack's power domain, and a second one if `feed_watts` is set.
 
@@ -57,12 +59,12 @@ class SimulatedOperator:
         """Static loads and idle machines plugged in since genesis, by slot."""
         self.floor_offsets: dict[str, int] = {}
         """Committed floors relative to `FLOOR_WATTS`, by slot."""
-        self._margin_ppm = 0
+        self._margin_ppm = margin_ppm
         self._budgets = {0: budget_watts}
         holders = [node_id for node_id in slots.values() if node_id is not None]
         each, rest = divmod(SHARES_TOTAL, len(holders))
         static = Slot(name="static", floor_watts=static_watts, is_static=True)
-        self.floors_watts = FLOOR_WATTS * len(slots) + static_watts
+        self.floors_watts = floor_watts * len(slots) + static_watts
         budgets = {CURRENCY: budget_watts}
         if feed_watts is not None:
             budgets[FEED] = feed_watts
@@ -70,10 +72,10 @@ class SimulatedOperator:
             founded = GenesisCommand(
                 currency=currency,
                 budget_watts=watts,
-                margin_ppm=0,
+                margin_ppm=margin_ppm,
                 slots=(
                     *(
-                        Slot(name=name, floor_watts=FLOOR_WATTS, node_id=node_id)
+                        Slot(name=name, floor_watts=floor_watts, node_id=node_id)
                         for name, node_id in slots.items()
                     ),
                     *((static,) if static_watts else ()),

@@ -3,14 +3,16 @@
 A cap is in whole watts at the inlet. It covers the limits of settable devices, the maximum of other
 devices, uncapped load (fans, NICs, memory, drives) and power supply losses.
 
-The split is weighted max-min fair: every device gets its minimum, then all rise to their demand,
-then to their maximum as burst headroom. The total never exceeds a cap of at least `floor_watts`.
+Every device gets its minimum. Further watts go where the forecast values them most, and the rest
+is burst headroom. Devices of different priority, or without any forecast, rise to their demand by
+weighted max-min fairness instead. The total never exceeds a cap of at least `floor_watts`.
 Changes below `DEADBAND_RATIO` of the range are skipped unless the cap needs them.
 """
 
 from collections.abc import Sequence
 
 from cluster.base.structs import dataclass
+from esnode.power.limits.forecast import DemandCurve, marginal_value
 from esnode.power.limits.supply import Efficiency, round_up
 from esnode.readings.limits import Limit, LimitRange
 
@@ -21,6 +23,9 @@ eight limits blocks the driver for 160 ms.
 
 _LEVELS_PER_WATT = 1000
 """Resolution of the water-level search; the remainder is distributed watt by watt."""
+_VALUE_BISECTIONS = 12
+_FINE_DEADBAND_RATIO = 0.006
+"""Applies once any limit must change, so that the GPUs of one job keep equal limits."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -45,6 +50,10 @@ class NodePart:
     """None if unknown."""
     weight: int = 1
     """Relative share under contention."""
+    curve: DemandCurve | None = None
+    """The demand forecast; None without readings."""
+    requested_watts: int | None = None
+    """A lower limit that the device has accepted but does not enforce yet."""
 
 
 def bound_watts(parts: Sequence[NodePart], chassis: Chassis) -> int | None:
@@ -83,13 +92,46 @@ def split(cap_watts: int, parts: Sequence[NodePart], chassis: Chassis) -> tuple[
     available = load - chassis.rest_watts - static
     lowest = [_lowest(part) for part in settable]
     weights = [part.weight for part in settable]
-    needed = _fill(available, lowest, [_needed(part) for part in settable], weights)
+    is_by_value = len(set(weights)) == 1 and any(part.curve for part in settable)
+    demand = _by_value(available, settable) if is_by_value else list(map(_needed, settable))
+    needed = _fill(available, lowest, demand, weights)
     wanted = _fill(available, needed, [part.range.maximum_watts for part in settable], weights)
-    watts = _apply_deadband(available, settable, wanted)
+    watts = _apply_deadband(available, settable, wanted, DEADBAND_RATIO)
+    if is_by_value and watts != list(map(_current, settable)):
+        watts = _apply_deadband(available, settable, wanted, _FINE_DEADBAND_RATIO)
     return tuple(
         Limit(device=part.range.device, watts=one)
         for part, one in zip(settable, watts, strict=True)
     )
+
+
+def limit_at_value(part: NodePart, value: float) -> float:
+    """Return the highest limit at which a watt is worth more than `value` to this device."""
+    if not part.is_settable:
+        return part.range.maximum_watts
+    lowest, highest = part.range.minimum_watts, part.range.maximum_watts
+    curve = part.curve or DemandCurve.saturated(lowest, highest)
+    return min(max(curve.watts_at(value), lowest), highest)
+
+
+def _by_value(available: int, parts: Sequence[NodePart]) -> list[int]:
+    """Return limits at which one more watt is worth the same to every device.
+
+    They are rounded up, and may slightly exceed `available`.
+    """
+    low, high = 0.0, 1.0
+    if sum(limit_at_value(part, 0.0) for part in parts) > available:
+        for _ in range(_VALUE_BISECTIONS):
+            middle = (low + high) / 2
+            if sum(limit_at_value(part, marginal_value(middle)) for part in parts) > available:
+                high = middle
+            else:
+                low = middle
+    return [round_up(limit_at_value(part, marginal_value(high))) for part in parts]
+
+
+def _current(part: NodePart) -> int | None:
+    return part.requested_watts or part.enforced_watts
 
 
 def _lowest(part: NodePart) -> int:
@@ -130,10 +172,12 @@ def _fill(
     return filled
 
 
-def _apply_deadband(available: int, parts: Sequence[NodePart], wanted: Sequence[int]) -> list[int]:
+def _apply_deadband(
+    available: int, parts: Sequence[NodePart], wanted: Sequence[int], ratio: float
+) -> list[int]:
     """Skip changes within the deadband where the cap allows."""
     watts = [
-        target if (kept := _keepable(part, target)) is None else kept
+        target if (kept := _keepable(part, target, ratio)) is None else kept
         for part, target in zip(parts, wanted, strict=True)
     ]
     excess = sum(watts) - available
@@ -146,10 +190,10 @@ def _apply_deadband(available: int, parts: Sequence[NodePart], wanted: Sequence[
     return watts
 
 
-def _keepable(part: NodePart, target: int) -> int | None:
-    """Return the enforced limit if it is in range and within the deadband of the target."""
-    enforced, limits = part.enforced_watts, part.range
+def _keepable(part: NodePart, target: int, ratio: float) -> int | None:
+    """Return the current limit if it is in range and within the deadband of the target."""
+    enforced, limits = _current(part), part.range
     if enforced is None or not limits.minimum_watts <= enforced <= limits.maximum_watts:
         return None
-    deadband = DEADBAND_RATIO * (limits.maximum_watts - limits.minimum_watts)
+    deadband = ratio * (limits.maximum_watts - limits.minimum_watts)
     return enforced if abs(target - enforced) < deadband else None

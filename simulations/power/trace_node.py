@@ -1,0 +1,130 @@
+"""A simulated agent on H100s that play a demand trace.
+
+The agent's own estimator, ledger, split and setter run with default settings. They see what real
+sensors show: each GPU's draw and throttle flag, and the node's meter. They never see the demand.
+"""
+
+import math
+from collections.abc import Callable, Sequence
+
+from cluster.rack.actuator import SETTLE_SECONDS
+from esnode.drivers.limits.base import FoundDevices
+from esnode.drivers.simulated.parts import H100
+from esnode.power.cap_link import CapLink
+from esnode.power.demand_estimator import NodeDemandEstimator
+from esnode.power.devices import PowerDevices
+from esnode.readings.gpu import SW_POWER_CAP, GpuIdentity, GpuReading
+from esnode.readings.limits import EnforcedLimit, LimitRange
+from esnode.readings.snapshot import GpuState, NodePower, PowerState, Snapshot
+from simulations.power.gpu_node import CappingNode, VirtualWriter, virtual_sleep
+from simulations.world import World
+
+_METER_BASE_WATTS_PER_GPU = 1450 / 8
+_METER_SLOPE = 1.25
+_SNAPSHOT_SECONDS = 1.0
+_SNAPSHOT_AGE_SECONDS = 0.5
+"""Collection and the tick are not aligned."""
+
+
+def inlet_watts(gpu_watts: float, gpus: int) -> float:
+    """Return the metered draw: a line fitted to the BMC readings of two 8 x H100 nodes."""
+    return _METER_BASE_WATTS_PER_GPU * gpus + _METER_SLOPE * gpu_watts
+
+
+class TraceGpus:
+    """The `LimitDevices` back end of one node. A limit applies after the H100's settle time."""
+
+    name = "gpu"
+
+    def __init__(self, world: World, count: int, demand: Callable[[], Sequence[float]]) -> None:
+        self._world, self._demand = world, demand
+        self._index = {f"gpu{index}": index for index in range(count)}
+        self._requested = [H100.limit_max_watts] * count
+        self.limits_watts = list(self._requested)
+        """The limits in force."""
+        self.writes_total = 0
+        self.has_meter = True
+
+    def discover(self) -> FoundDevices:
+        """List the GPUs."""
+        return FoundDevices(devices=tuple(self._index))
+
+    def limit_range(self, device: str) -> LimitRange:
+        """Return a GPU's limit range."""
+        return LimitRange(
+            device=device,
+            kind="gpu",
+            minimum_watts=H100.limit_min_watts,
+            maximum_watts=H100.limit_max_watts,
+        )
+
+    def enforced(self, device: str) -> EnforcedLimit:
+        """Read a GPU's limits, draw and throttle flag."""
+        index = self._index[device]
+        demand, limit = self._demand()[index], self.limits_watts[index]
+        return EnforcedLimit(
+            device=device,
+            enforced_watts=limit,
+            requested_watts=self._requested[index],
+            draw_watts=math.ceil(min(demand, limit)),
+            is_held_back=demand > limit,
+        )
+
+    def set_limit(self, device: str, watts: int) -> None:
+        """Accept a limit."""
+        index = self._index[device]
+        self._requested[index] = watts
+        self.writes_total += 1
+        self._world.after(H100.settle_seconds, self.limits_watts.__setitem__, index, watts)
+
+    def snapshot(self, now: float) -> Snapshot:
+        """Return what the telemetry collectors would read."""
+        readings = list(map(self.enforced, self._index))
+        gpus = tuple(
+            GpuState(
+                uuid=one.device,
+                is_up=True,
+                age_seconds=_SNAPSHOT_AGE_SECONDS,
+                reading=GpuReading(
+                    identity=GpuIdentity(uuid=one.device, index=at, name=H100.name, vendor="nvidia"),
+                    power_instant_watts=one.draw_watts,
+                    throttle_reasons=(SW_POWER_CAP,) if one.is_held_back else (),
+                ),
+            )
+            for at, one in enumerate(readings)
+        )
+        meter = NodePower(
+            power_watts=inlet_watts(sum(one.draw_watts or 0 for one in readings), len(readings)),
+            source="simulated",
+            is_estimated=False,
+            age_seconds=_SNAPSHOT_AGE_SECONDS,
+        )
+        power = PowerState(node=meter if self.has_meter else None)
+        return Snapshot(taken_at_seconds=now, sequence=0, gpus=gpus, power=power)
+
+
+class TraceNode(CappingNode):
+    """An agent that has to estimate its demand."""
+
+    _settle_seconds = SETTLE_SECONDS
+    gpus: TraceGpus
+
+    def push_wants(self) -> None:
+        """Do nothing: the estimator reports the demand."""
+
+    def _make_writer(self) -> VirtualWriter:
+        devices = PowerDevices(settle_seconds=SETTLE_SECONDS, rest_watts=None)
+        return VirtualWriter(self.gpus, devices, self._chance, lambda: self.now)
+
+    def _start_controllers(self, link: CapLink) -> None:
+        link.estimator = NodeDemandEstimator()
+        link.estimator.power_class = lambda: (1, self.gang)
+        self._resume(self._tick(link))
+
+    async def _tick(self, link: CapLink) -> None:
+        await virtual_sleep(self._chance.uniform(0, _SNAPSHOT_SECONDS))
+        while True:
+            snapshot = self.gpus.snapshot(self.now)
+            await virtual_sleep(_SNAPSHOT_AGE_SECONDS)
+            self.alarms += link.observe(snapshot)
+            await virtual_sleep(_SNAPSHOT_SECONDS - _SNAPSHOT_AGE_SECONDS)

@@ -1,0 +1,118 @@
+"""A rack of `TraceNode`s on a healthy network."""
+
+import zlib
+from collections import Counter
+from collections.abc import Callable, Sequence
+from functools import partial
+
+from cluster.base.ids import NodeId
+from cluster.base.signatures import KeyedHashKeyring
+from cluster.rack.ledger.messages import decode_message, encode_message
+from cluster.rack.power import RackPower
+from esnode.drivers.simulated.demand_traces import DemandTrace
+from esnode.drivers.simulated.parts import H100
+from esnode.power.admin.genesis_file import MARGIN_PPM_DEFAULT
+from esnode.power.governor import DECIDE_SECONDS
+from esnode.power.limits.supply import round_up
+from esnode.power.uncapped_load import EFFICIENCY, REST_BASE_WATTS, REST_PER_GPU_WATTS
+from simulations.power.machine import Machine
+from simulations.power.node import Datagram
+from simulations.power.operator import FLOOR_WATTS, SimulatedOperator
+from simulations.power.site import LATENCY_SECONDS
+from simulations.power.trace_node import TraceGpus, TraceNode
+from simulations.world import World
+
+_START_SECONDS = 8.0
+"""The rack idles until its first caps have settled and the gate would let work start."""
+
+
+def node_watts(gpus: int, limit_watts: float) -> float:
+    """Return the cap of a node whose GPUs all have this limit, with default settings."""
+    return EFFICIENCY.wall_watts(REST_BASE_WATTS + gpus * (REST_PER_GPU_WATTS + limit_watts))
+
+
+class TraceRack:
+    """Plays a trace whose nodes have equally many GPUs."""
+
+    def __init__(
+        self, trace: DemandTrace, budget_watts: int, *, peak_watts: int | None = None, seed: int = 1
+    ) -> None:
+        self.world = World(seed)
+        self._trace, self._columns = trace, trace.nodes
+        self._chance = self.world.chance("network")
+        keys = KeyedHashKeyring()
+        signers = {name: keys.new_signer(self._chance.randbytes) for name in self._columns}
+        public_keys = {NodeId.of_public_key(one.public_key): one.public_key for one in signers.values()}
+        gpus = len(trace.columns) // len(self._columns)
+        operator = SimulatedOperator(
+            budget_watts,
+            {f"u{place:02}": node_id for place, node_id in enumerate(public_keys)},
+            floor_watts=round_up(node_watts(gpus, H100.limit_min_watts)),
+            margin_ppm=MARGIN_PPM_DEFAULT,
+        )
+        if peak_watts is not None:
+            operator.set_budget(budget_watts, peak_watts=peak_watts)
+        self.nodes: dict[NodeId, TraceNode] = {}
+        for (name, signer), slot in zip(signers.items(), operator.slots, strict=True):
+            chance = self.world.chance(f"node {slot}")
+            machine = Machine(self.world, chance, on_change=lambda _: None)
+            machine.become(2 * round_up(node_watts(gpus, H100.limit_max_watts)) - FLOOR_WATTS)
+            node = TraceNode(
+                name=name,
+                slot=slot,
+                signer=signer,
+                verifier=keys,
+                world=self.world,
+                network=self,
+                machine=machine,
+                desk=operator,
+                chance=chance,
+                on_disk=lambda *_: None,
+                public_key_of=public_keys.get,
+                make=partial(RackPower, decide_seconds=DECIDE_SECONDS),
+            )
+            node.gpus = TraceGpus(self.world, gpus, partial(self._demand, self._columns[name]))
+            node.gang = self._gang(name)
+            node.peers = partial(list, [one for one in public_keys if one != node.node_id])
+            node.records_kept_count = operator.count
+            self.nodes[node.node_id] = node
+        for node in self.nodes.values():
+            node.start()
+
+    def _demand(self, columns: Sequence[int]) -> list[float]:
+        if self.world.now < _START_SECONDS:
+            return [H100.idle_watts] * len(columns)
+        row = self._trace.row_at(self.world.now - _START_SECONDS)
+        return [row[column] for column in columns]
+
+    def _gang(self, node: str) -> str:
+        """Return the node's largest job that also runs elsewhere, as a scheduler declares it."""
+        columns = self._trace.columns
+        elsewhere = {column.job for column in columns if column.node != node}
+        jobs = Counter(one.job for one in columns if one.node == node and one.job in elsewhere)
+        return f"{zlib.crc32(jobs.most_common(1)[0][0].encode()):08x}" if jobs else ""
+
+    def at(self, elapsed_seconds: float, action: Callable[[], None]) -> None:
+        """Schedule an action, relative to the first row of the trace."""
+        self.world.at(_START_SECONDS + elapsed_seconds, action)
+
+    def send(self, sender: NodeId, to: NodeId, datagram: Datagram) -> None:
+        """Deliver a datagram, through the wire format."""
+        if isinstance(datagram, tuple):
+            datagram = decode_message(encode_message(*datagram))
+        delay = self._chance.uniform(*LATENCY_SECONDS)
+        self.world.after(delay, self.nodes[to].receive, sender, datagram)
+
+    def play(self, progress: Callable[[float], None] = lambda seconds: None) -> list[list[int]]:
+        """Run the trace, and return the limits in force at each of its rows."""
+        rows = []
+        for at in self._trace.seconds:
+            elapsed = at - self._trace.seconds[0]
+            self.world.run_until(_START_SECONDS + elapsed)
+            row = [0] * len(self._trace.columns)
+            for node in self.nodes.values():
+                for column, watts in zip(self._columns[node.name], node.gpus.limits_watts, strict=True):
+                    row[column] = watts
+            rows.append(row)
+            progress(elapsed)
+        return rows

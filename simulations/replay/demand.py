@@ -1,0 +1,104 @@
+"""Runs the agent's power allocation on a demand trace, beside static and clairvoyant limits."""
+
+import argparse
+import math
+from collections.abc import Callable
+from pathlib import Path
+
+from cluster.rack.ledger.commands import MILLION, SLOTS_MAX
+from cluster.rack.units import WATTS_MAX
+from esnode.drivers.simulated.demand_traces import (
+    DemandTrace,
+    read_demand_trace,
+    write_demand_trace,
+)
+from esnode.drivers.simulated.parts import H100
+from esnode.inputs.errors import BadDocument, BadValue
+from esnode.inputs.quantities import parse_watts
+from esnode.power.admin.genesis_file import MARGIN_PPM_DEFAULT
+from simulations.driver import Progress
+from simulations.power.trace_rack import TraceRack, node_watts
+from simulations.replay import demand_score as score
+
+
+def add_arguments(parser: argparse.ArgumentParser) -> None:
+    """Add the options of this replay."""
+    option = parser.add_argument
+    option("--budget", type=_watts, required=True, metavar="WATTS", help="such as 25000 or 25kW")
+    option("--peak", type=_watts, metavar="WATTS", help="make the budget continuous, under a peak")
+    option("--limits", type=Path, metavar="OUT.csv", help="write the limits in force, like FILE")
+    option("--seed", type=int, default=1)
+
+
+def replay(options: argparse.Namespace) -> dict[str, object]:
+    """Replay the file under the budget."""
+    trace = read_demand_trace(options.file)
+    if options.limits is not None and options.limits.resolve() == options.file.resolve():
+        raise BadDocument("--limits would overwrite this trace; name another file")
+    progress = Progress("replay")
+    result, limits = evaluate(trace, options.budget, options.peak, options.seed, progress.show)
+    if options.limits is not None:
+        try:
+            write_demand_trace(options.limits, trace, limits)
+        except OSError as error:
+            raise BadDocument(f"cannot write {options.limits}: {error.strerror}") from None
+    return result
+
+
+def evaluate(
+    trace: DemandTrace,
+    budget_watts: int,
+    peak_watts: int | None = None,
+    seed: int = 1,
+    progress: Callable[[float], None] = lambda seconds: None,
+) -> tuple[dict[str, object], list[list[int]]]:
+    """Return the scores and the limits in force. Raises `BadDocument` for unusable input."""
+    _check(trace, budget_watts, peak_watts)
+    rack = TraceRack(trace, budget_watts, peak_watts=peak_watts, seed=seed)
+    limits = rack.play(progress)
+    minute_watts = score.highest_minute_watts(trace, limits)
+    baselines = {
+        "static": score.static_limits,
+        "clairvoyant": score.clairvoyant_limits,
+        "tuned_static": score.tuned_static_limits,
+    }
+    return {
+        "work_percent": score.work_percent(trace, limits),
+        **{
+            f"{name}_work_percent": score.work_percent(trace, baseline(trace, budget_watts))
+            for name, baseline in baselines.items()
+        },
+        "budget_watts": budget_watts,
+        "peak_watts": peak_watts,
+        "highest_limits_watts": max(map(sum, limits)),
+        "allowed_limits_watts": math.floor(score.pool_watts(trace, peak_watts or budget_watts)),
+        "highest_minute_ratio": None if minute_watts is None else minute_watts / budget_watts,
+        "transfers": sum(node.credited_total for node in rack.nodes.values()),
+        "limit_writes": sum(node.gpus.writes_total for node in rack.nodes.values()),
+    }, limits
+
+
+def _check(trace: DemandTrace, budget_watts: int, peak_watts: int | None) -> None:
+    sizes = sorted({len(columns) for columns in trace.nodes.values()})
+    if len(sizes) > 1 or len(trace.nodes) > SLOTS_MAX:
+        raise BadDocument(f"a rack has at most {SLOTS_MAX} nodes, all with the same number of GPUs")
+    if trace.seconds[-1] - trace.seconds[0] < score.WARM_UP_SECONDS:
+        raise BadDocument(f"must last longer than the warm-up of {score.WARM_UP_SECONDS:g} s")
+    if trace.seconds[-1] - trace.seconds[0] > 7 * 86_400:
+        raise BadDocument("lasts more than 7 days; the first column must be in seconds")
+    floors = len(trace.nodes) * math.ceil(node_watts(sizes[0], H100.limit_min_watts))
+    lowest = math.ceil(floors * MILLION / (MILLION - MARGIN_PPM_DEFAULT))
+    if budget_watts < lowest:
+        raise BadDocument(f"its {len(trace.nodes)} nodes need a --budget of at least {lowest} W")
+    if peak_watts is not None and peak_watts <= budget_watts:
+        raise BadDocument(f"--peak must be above the --budget of {budget_watts} W")
+
+
+def _watts(text: str) -> int:
+    try:
+        watts = int(parse_watts(text))
+    except BadValue as error:
+        raise argparse.ArgumentTypeError(f"{text!r} {error}") from None
+    if watts > WATTS_MAX:
+        raise argparse.ArgumentTypeError(f"{text!r} is above {WATTS_MAX} W")
+    return watts

@@ -1,0 +1,102 @@
+"""Scores GPU power limits against a demand trace, and computes the limits of the baselines.
+
+Demand is open loop: a limit neither stretches a burst nor builds a queue.
+"""
+
+from collections.abc import Iterable, Iterator, Sequence
+from itertools import accumulate, repeat
+
+from cluster.rack.ledger.commands import MILLION
+from esnode.drivers.simulated.demand_traces import DemandTrace
+from esnode.drivers.simulated.parts import H100
+from esnode.power.admin.genesis_file import MARGIN_PPM_DEFAULT
+from esnode.power.uncapped_load import EFFICIENCY
+from esnode.readings.interpolation import interpolate
+from simulations.power.trace_node import inlet_watts
+from simulations.power.trace_rack import node_watts
+
+WARM_UP_SECONDS = 10.0
+"""The start of a trace is not scored."""
+_IDLE_WATTS = 135
+"""Work is weighted by the demand above this."""
+_SPEED = (
+    (0.17, 0.0),
+    (0.384, 0.249),
+    (0.455, 0.509),
+    (0.553, 0.633),
+    (0.652, 0.803),
+    (0.748, 0.912),
+    (0.848, 0.967),
+    (0.929, 0.98),
+    (1.0, 1.0),
+)
+"""Speed at a fraction of the uncapped draw. Source: binned means of the A40 and V100 sweeps of
+Zeus (ML.ENERGY, NSDI 2023).
+"""
+_USABLE_RATIO = 1 - MARGIN_PPM_DEFAULT / MILLION
+
+Limits = Iterable[Sequence[float]]
+
+
+def pool_watts(trace: DemandTrace, budget_watts: int) -> float:
+    """Return what the GPU limits may total if the caps stay within the budget."""
+    nodes = len(trace.nodes)
+    uncapped_watts = nodes * node_watts(len(trace.columns) // nodes, 0)
+    return (budget_watts * _USABLE_RATIO - uncapped_watts) / EFFICIENCY.wall_watts(1)
+
+
+def static_limits(trace: DemandTrace, budget_watts: int) -> Limits:
+    """One equal limit for every GPU, with the same guarantee."""
+    return _equal(trace, pool_watts(trace, budget_watts))
+
+
+def tuned_static_limits(trace: DemandTrace, budget_watts: int) -> Limits:
+    """The equal limit at which a fully busy rack meters its budget less the margin."""
+    spare_watts = budget_watts * _USABLE_RATIO - inlet_watts(0, len(trace.columns))
+    return _equal(trace, spare_watts / inlet_watts(1, 0))
+
+
+def _equal(trace: DemandTrace, total_watts: float) -> Limits:
+    count = len(trace.columns)
+    return repeat([min(H100.limit_max_watts, total_watts / count)] * count, len(trace.rows))
+
+
+def clairvoyant_limits(trace: DemandTrace, budget_watts: int) -> Iterator[Sequence[float]]:
+    """Max-min fair limits that follow the true demand without delay."""
+    pool = pool_watts(trace, budget_watts)
+    for row in trace.rows:
+        left, level = pool, float(H100.limit_max_watts)
+        for served, watts in enumerate(sorted(max(one, H100.limit_min_watts) for one in row)):
+            if watts * (len(row) - served) > left:
+                level = min(level, left / (len(row) - served))
+                break
+            left -= watts
+        yield [level] * len(row)
+
+
+def work_percent(trace: DemandTrace, limits: Limits) -> float | None:
+    """Return the work done, in percent of uncapped; None if the trace has no work."""
+    jobs: dict[str, list[int]] = {}
+    for number, column in enumerate(trace.columns):
+        jobs.setdefault(column.job, []).append(number)
+    done = possible = 0.0
+    for at, demand, limit in zip(trace.seconds, trace.rows, limits, strict=True):
+        if at - trace.seconds[0] < WARM_UP_SECONDS - 1e-9:
+            continue
+        for gpus in jobs.values():
+            if weight := sum(max(0.0, demand[gpu] - _IDLE_WATTS) for gpu in gpus):
+                slowest = min(limit[gpu] / max(demand[gpu], 1.0) for gpu in gpus)
+                done += weight * interpolate(_SPEED, slowest)
+                possible += weight
+    return 100 * done / possible if possible else None
+
+
+def highest_minute_watts(trace: DemandTrace, limits: Limits) -> float | None:
+    """Return the highest mean metered draw of any 60 s; None if the trace is shorter."""
+    draws = (
+        inlet_watts(sum(map(min, demand, limit)), len(demand))
+        for demand, limit in zip(trace.rows, limits, strict=True)
+    )
+    totals, rows = list(accumulate(draws, initial=0.0)), max(1, round(60 / trace.step_seconds))
+    means = ((end - start) / rows for start, end in zip(totals, totals[rows:], strict=False))
+    return max(means, default=None)
