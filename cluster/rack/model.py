@@ -6,6 +6,7 @@ from cluster.base.ids import RackId
 from cluster.base.structs import dataclass
 from cluster.rack.conditions import Condition
 from cluster.rack.meter import MeterReport
+from cluster.rack.regulator import BudgetControl
 from cluster.rack.rows import AccountReport
 from cluster.rack.units import PowerDomainId
 
@@ -107,6 +108,8 @@ class NodeState:
     metrics_endpoint: MetricsEndpoint | None = None
     meters: tuple[MeterReport, ...] = ()
     """The rack meters that this node is configured to read."""
+    budget_control: BudgetControl | None = None
+    """None if the agent is too old to support a peak."""
     conditions: tuple[Condition, ...] = ()
     """As many as fit. Agents before 0.3.0 send only `flags`."""
     omitted_condition_count: int = 0
@@ -149,6 +152,8 @@ class RackBudgetSummary:
     """Power allocated to unreachable nodes and unavailable to others."""
     grade: str = ""
     """Enforcement grade ``A``, ``B`` or ``C``; empty without a budget."""
+    peak_watts: float | None = None
+    """If set, this bounds the caps, and the budget bounds the mean draw."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -4,13 +4,14 @@ A node has one ledger per power domain (rack, feed, row); its cap is the lowest 
 """
 
 import random
-from collections.abc import Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping
 
 from cluster.base.ids import NodeId
 from cluster.base.signatures import Signer, Verifier
 from cluster.base.structs import replace
 from cluster.rack import actuator as hardware
 from cluster.rack.actuator import Actuator
+from cluster.rack.continuous_budget import scaled_demand
 from cluster.rack.ledger.closing_statements import PublicKeyOf
 from cluster.rack.ledger.domain_config import DomainConfig
 from cluster.rack.ledger.ledger import Ledger
@@ -20,6 +21,7 @@ from cluster.rack.meter import MeteredDraw
 from cluster.rack.power_domain import PowerDomain, row_of
 from cluster.rack.power_effects import Constraint, Effect, EntryPersisted, PowerView, SetCap
 from cluster.rack.rebalancing import deadband_watts
+from cluster.rack.regulator import BudgetControl, MeanRegulator
 from cluster.rack.rows import NO_DEMAND, AccountReport, PowerDemand
 from cluster.rack.units import PowerDomainId
 
@@ -74,6 +76,12 @@ class RackPower:
         """The demand in the last urgent announcement."""
         self._effects: list[Effect] = []
         self._patience_seconds = decide_seconds
+        self._regulator = MeanRegulator()
+        self._floor_watts = 0
+        self._reported = NO_DEMAND
+        """The demand as peers see it; under a peak it includes the allowance that it needs."""
+        self.older_peers: Collection[NodeId] = ()
+        """Members whose agents ignore a peak. The driver keeps this current."""
 
     def start(self, now: float) -> list[Effect]:
         """Start a new incarnation of each persisted ledger."""
@@ -116,6 +124,7 @@ class RackPower:
                 self._trade(now)
             for part in self._parts.values():
                 part.cover(now)
+                part.divide_budget(self.older_peers, now)
         self._take_hardware(self._actuator.advance(now))
         return self._settle(now)
 
@@ -139,6 +148,8 @@ class RackPower:
             ),
             is_short=self.is_short,
             is_parked=self._is_outside,
+            budget_control=self.budget_control(now),
+            allowance_watts=self._allowance_watts(),
         )
 
     @property
@@ -146,12 +157,22 @@ class RackPower:
         """Whether any node in the rack has unmet demand."""
         return any(part.is_short for part in self._parts.values())
 
-    @property
-    def fair_watts(self) -> float | None:
-        """The cap that a fully busy node of this priority would get; None if no node is short."""
-        levels = [part.level_watts for part in self._parts.values() if part.level_watts is not None]
+    def fair_watts(self, now: float) -> float | None:
+        """Return the cap that a fully busy node would get here; None if no node is short."""
         weight = replace(self._wants, gain_ratio=1.0).weight
-        return min(levels) * weight if levels else None
+        caps = []
+        for part in self._parts.values():
+            if part.level_watts is not None:
+                caps.append(round(part.level_watts * weight))
+                if part is self._peak_domain:
+                    allowance = int(part.allowance_ratio * (self._floor_watts + caps[-1]))
+                    slack = self._regulator.busy_slack_watts(allowance, now)
+                    caps.append(max(0, allowance + slack - self._floor_watts))
+        return min(caps, default=None)
+
+    def budget_control(self, now: float) -> BudgetControl:
+        """Return what keeps this node within its part of the rack's budget."""
+        return BudgetControl.CAP if self._peak_domain is None else self._regulator.control(now)
 
     @property
     def is_throttled(self) -> bool:
@@ -204,6 +225,10 @@ class RackPower:
                     continue
                 self._begin(currency, now)
             self._parts[currency].hear_charter(charter, now, is_kept=are_kept)
+            self._parts[currency].divide_budget(self.older_peers, now)
+            if currency == self._rack_currency:
+                floors = (one.floor_watts for one in charter.slots if one.node_id == self._own)
+                self._floor_watts = next(floors, 0)
         if was_outside and not self._is_outside and self._actuator.view(now).is_gate_open:
             self._effects.append(hardware.GateOpened())
         return self._settle(now)
@@ -226,17 +251,55 @@ class RackPower:
 
     def want(self, wants: PowerDemand, now: float) -> list[Effect]:
         """Update local demand, announcing significant changes immediately."""
-        step = abs(wants.demand_watts - self._told_demand_watts)
-        is_urgent = step > deadband_watts(wants) or wants.weight != self._wants.weight
         self._wants = wants
+        self._report_demand(now)
+        return self._settle(now)
+
+    def _report_demand(self, now: float) -> None:
+        wants, regulated = self._wants, self._peak_domain
+        reported = wants
+        if regulated is not None:
+            allowance = self._allowance_watts() or 0
+            reported = scaled_demand(
+                wants,
+                floor_watts=self._floor_watts,
+                slack_watts=self._regulator.slack_watts(allowance, now),
+                busy_slack_watts=self._regulator.busy_slack_watts(allowance, now),
+                ratio=regulated.allowance_ratio,
+            )
+        step = abs(reported.demand_watts - self._told_demand_watts)
+        is_urgent = step > deadband_watts(reported) or reported.weight != self._reported.weight
+        self._reported = reported
         for part in self._parts.values():
-            part.ledger.want(wants)
+            part.ledger.want(reported if part is regulated else wants)
             if is_urgent:
                 part.announce(now, is_urgent=True)
         if is_urgent:
-            self._told_demand_watts = wants.demand_watts
+            self._told_demand_watts = reported.demand_watts
             self._decide_soon(now)
+
+    def node_metered(self, draw_watts: float | None, now: float) -> list[Effect]:
+        """Handle this node's total draw, once a second; None if its meter cannot be trusted."""
+        allowance, in_force = self._allowance_watts(), self._actuator.view(now).in_force_watts
+        if draw_watts is None or allowance is None or in_force is None:
+            self._regulator.lose_meter()
+        else:
+            self._regulator.observe(draw_watts, self._floor_watts + in_force, allowance, now)
+        self._report_demand(now)
         return self._settle(now)
+
+    @property
+    def _peak_domain(self) -> PowerDomain | None:
+        """The rack's domain, if it has a peak."""
+        part = self._parts.get(self._rack_currency)
+        return part if part and part.charter and part.charter.peak_watts else None
+
+    def _allowance_watts(self) -> int | None:
+        """Return this node's part of the continuous budget, at the inlet; None without a peak."""
+        part = self._peak_domain
+        if part is None:
+            return None
+        return int(part.allowance_ratio * (self._floor_watts + part.ceiling_watts(self._wants)))
 
     def is_witness(self, currency: PowerDomainId, now: float) -> bool:
         """Whether this node should read the rack meter."""
@@ -312,6 +375,10 @@ class RackPower:
             (part.ceiling_watts(self._wants), f"shares of {currency}")
             for currency, part in self._parts.items()
         ]
+        if (allowance := self._allowance_watts()) is not None:
+            cap = allowance + self._regulator.slack_watts(allowance, now)
+            reason = f"the continuous budget of {self._rack_currency}"
+            claims.append((max(0, cap - self._floor_watts), reason))
         if self._is_outside:
             claims.append((0, f"not a member of {self._rack_currency}"))
         if self._constraint is not None:

@@ -3,10 +3,12 @@
 import math
 import random
 from collections import Counter
-from collections.abc import Iterable
+from collections.abc import Container, Iterable
 
 from cluster.base.ids import NodeId
+from cluster.base.structs import replace
 from cluster.rack.conservation import ConservationMonitor
+from cluster.rack.continuous_budget import OverloadWindow, allowance_ratio
 from cluster.rack.emergency import (
     MEASURED_RATIO_MAX,
     BroadcastEmergency,
@@ -29,7 +31,7 @@ from cluster.rack.power_effects import (
     PowerAlarm,
     SendMessage,
 )
-from cluster.rack.rebalancing import Rebalancer
+from cluster.rack.rebalancing import GRACE_SECONDS, Rebalancer, holdings
 from cluster.rack.rows import PRIORITY_WEIGHTS, AccountReport, PowerDemand
 from cluster.rack.units import PowerDomainId, watts_of
 
@@ -51,6 +53,8 @@ METER_LAG_SECONDS = 3.0
 """Time, beyond the settle time, for a cap change to show in a rack meter."""
 COVER_SETTLE_SECONDS = 1.0
 """Settle time included in `GRACE_SECONDS`; slower hardware extends the grace period."""
+_RATIO_STEP_MIN = 0.005
+"""Minimum increase of the allowance ratio worth a cap write. Decreases always apply."""
 
 
 class PowerDomain:
@@ -75,6 +79,10 @@ class PowerDomain:
         self.is_short = False
         self.level_watts: float | None = None
         """The allocation per unit of weight of the nodes that are short; None if none is."""
+        self.allowance_ratio = 1.0
+        """Under a peak: the node's part of the continuous budget, divided by its highest cap."""
+        self._started_seconds = now
+        self._reported, self._metered = OverloadWindow(), OverloadWindow()
         own = ledger.book
         self.emergency = EmergencyThrottle(
             own.node_id, first_stamp=own.incarnation + 1 << 32, rng=rng
@@ -172,7 +180,7 @@ class PowerDomain:
 
     def _is_planned_excess(self, charter: DomainConfig, watts: float | None, now: float) -> bool:
         """Whether a reading was within the budget before a cut that is still taking effect."""
-        limit_watts = MEASURED_RATIO_MAX * charter.budget_watts
+        limit_watts = MEASURED_RATIO_MAX * charter.limit_watts
         return watts is not None and any(
             now < until and watts <= limit_watts + before - charter.version.watts
             for until, before in self._superseded
@@ -212,17 +220,20 @@ class PowerDomain:
 
     def measured(self, watts: float | None, age_seconds: float, now: float) -> None:
         """Handle a rack meter reading."""
-        if self.charter is not None and not self._is_planned_excess(self.charter, watts, now):
-            self._take_emergency(
-                self.emergency.measured(
-                    watts,
-                    age_seconds,
-                    self.charter.budget_watts,
-                    now,
-                    budget_watts=self.charter.version.watts,
-                    is_only_reader=len(self._readers(now)) == 1,
-                )
+        charter = self.charter
+        if charter is None or watts is None or self._is_planned_excess(charter, watts, now):
+            return
+        watts, limit_watts = self._reported.compare(charter, watts, now)
+        self._take_emergency(
+            self.emergency.measured(
+                watts,
+                age_seconds,
+                limit_watts,
+                now,
+                budget_watts=charter.version.watts,
+                is_only_reader=len(self._readers(now)) == 1,
             )
+        )
 
     def metered(self, draw: MeteredDraw | None, now: float) -> None:
         """Handle the result of the rack's independent meters. Only witnesses broadcast a cut."""
@@ -230,9 +241,13 @@ class PowerDomain:
             return
         if draw and self._is_planned_excess(self.charter, draw.watts, now - draw.age_seconds):
             draw = MeteredDraw(watts=None, is_lost=True)  # neither deepen nor release a cut
+        limit_watts = self.charter.limit_watts
+        if draw and draw.watts is not None:
+            watts, limit_watts = self._metered.compare(self.charter, draw.watts, now)
+            draw = replace(draw, watts=watts)
         effects = self.emergency.metered(
             draw,
-            self.charter.budget_watts,
+            limit_watts,
             now,
             budget_watts=self.charter.version.watts,
             lag_seconds=self._settle_seconds + METER_LAG_SECONDS,
@@ -279,6 +294,12 @@ class PowerDomain:
         if row is None or not ledger.may_trade:
             return
         budget = book.version.watts
+        if ledger.view().reserved_shares and self.market.is_below_target(
+            row, book.members, budget, now, last_in=book.last_in
+        ):
+            self.take(ledger.withdraw(now))
+            self.announce(now, is_urgent=True)
+            row = ledger.row(now) or row
         self.find_short(now)
         self.level_watts = self.market.level_watts(
             row, book.members, budget, now, last_in=book.last_in
@@ -337,6 +358,22 @@ class PowerDomain:
         )
         if watts == 0 or watts > self.cover_watts or self.cover_watts - watts > COVER_WATTS_MIN:
             self.cover_watts = watts
+
+    def divide_budget(self, older_peers: Container[NodeId], now: float) -> None:
+        """Update `allowance_ratio`. Silent, refusing and older nodes count at their caps."""
+        config, book, own = self.charter, self.ledger.book, self.ledger.row(now)
+        if config is None or config.peak_watts is None or own is None:
+            self.allowance_ratio = 1.0
+            return
+        rows = self.market.partners(own, book.members, now)
+        regulating = holdings(rows, own.node_id, book.last_in)
+        if now - self._started_seconds < GRACE_SECONDS:  # peers have had no time to report
+            regulating = dict.fromkeys(config.holders, 0)
+        ratio = allowance_ratio(
+            config, {node: shares for node, shares in regulating.items() if node not in older_peers}
+        )
+        if not 0 <= ratio - self.allowance_ratio < _RATIO_STEP_MIN:
+            self.allowance_ratio = ratio
 
     def announce_soon(self, now: float) -> None:
         """Schedule a rate-limited account report."""

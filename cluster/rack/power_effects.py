@@ -8,6 +8,7 @@ from cluster.rack.actuator import ActuatorView, GateClosed, GateOpened, Hardware
 from cluster.rack.ledger.ledger import LedgerView
 from cluster.rack.ledger.messages import Message
 from cluster.rack.ledger.state import LedgerEntry
+from cluster.rack.regulator import BudgetControl
 from cluster.rack.rows import PowerDemand
 from cluster.rack.units import PowerDomainId
 
@@ -104,3 +105,6 @@ class PowerView:
     """Whether any node in the rack has unmet demand."""
     is_parked: bool
     """Whether the rack has a budget that does not include this node."""
+    budget_control: BudgetControl = BudgetControl.CAP
+    allowance_watts: int | None = None
+    """Under a peak: the mean draw that this node may have, including its floor."""

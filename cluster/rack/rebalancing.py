@@ -133,7 +133,7 @@ class Rebalancer:
         me = own_row.node_id
         if own_row.is_frozen or budget_watts <= 0 or me not in members:
             return ()
-        rows = self._partners(own_row, members, now)
+        rows = self.partners(own_row, members, now)
         if len(rows) < 2:
             return ()
         held = holdings(rows, me, last_in)
@@ -154,6 +154,24 @@ class Rebalancer:
                 gifts.append(ProposedTransfer(to=to, shares=shares))
         return tuple(gifts)
 
+    def is_below_target(
+        self,
+        own_row: AccountReport,
+        members: Sequence[NodeId],
+        budget_watts: int,
+        now: float,
+        *,
+        last_in: Mapping[NodeId, int],
+    ) -> bool:
+        """Whether the local node would need shares back after its transfers."""
+        me, rows = own_row.node_id, self.partners(own_row, members, now)
+        held = holdings(rows, me, last_in)
+        aim = self._aims(rows, held, len(members), budget_watts)[me]
+        lacking = min(watts_of(aim, budget_watts), own_row.wants.demand_watts) - watts_of(
+            held[me], budget_watts
+        )
+        return lacking > burst_deadband_watts(own_row.wants)
+
     def level_watts(
         self,
         own_row: AccountReport,
@@ -164,7 +182,7 @@ class Rebalancer:
         last_in: Mapping[NodeId, int],
     ) -> float | None:
         """Return the target per unit of weight of the nodes that are short; None if none is."""
-        rows = self._partners(own_row, members, now)
+        rows = self.partners(own_row, members, now)
         aims = self._aims(
             rows, holdings(rows, own_row.node_id, last_in), len(members), budget_watts
         )
@@ -202,7 +220,7 @@ class Rebalancer:
         last_in: Mapping[NodeId, int],
     ) -> dict[NodeId, int]:
         """Return each live node's unmet demand, omitting shortfalls within half a deadband."""
-        rows = self._partners(own_row, members, now)
+        rows = self.partners(own_row, members, now)
         held = holdings(rows, own_row.node_id, last_in)
         short: dict[NodeId, int] = {}
         for node_id, row in rows.items():
@@ -259,7 +277,7 @@ class Rebalancer:
         part = max(0, lacking) * (at_worst - newest.watts) * held[own_row.node_id]
         return -(-part // (SHARES_TOTAL * all_held))
 
-    def _partners(
+    def partners(
         self, own_row: AccountReport, members: Sequence[NodeId], now: float
     ) -> dict[NodeId, AccountReport]:
         """Return the reports of this node and of live, same-epoch nodes able to transfer."""

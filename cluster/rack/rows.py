@@ -42,7 +42,7 @@ class PowerDemand:
     priority: int = 1
     """Priority class of the most important job: 0 (highest) to 3."""
     gain_ratio: float = 1.0
-    """Relative benefit of more power, from `GAIN_RATIO_MIN` to `GAIN_RATIO_MAX`; 1 if fully busy."""
+    """Benefit of more power, from `GAIN_RATIO_MIN` to `GAIN_RATIO_MAX`; 1 if fully busy."""
     gang: str = ""
     """Shared by nodes that run one synchronous job; empty for none."""
 

@@ -33,6 +33,7 @@ from cluster.rack.model import (
     RackState,
     Total,
 )
+from cluster.rack.regulator import BudgetControl
 from cluster.rack.rows import AccountReport
 from cluster.rack.units import PowerDomainId
 
@@ -47,6 +48,11 @@ _ROWS_MAX = 8
 _CHANGES_MAX = 8
 _WAITING_AT = 25
 """Field index of the counts of non-running jobs."""
+_CONTROLS: dict[BudgetControl | None, int] = {
+    BudgetControl.CAP: 1,
+    BudgetControl.METER: 2,
+    BudgetControl.EXCEEDED: 3,
+}
 _Value = TypeVar("_Value")
 
 
@@ -89,6 +95,7 @@ def encode_node_state(state: NodeState) -> bytes:
         state.acknowledged_changes[:_CHANGES_MAX],
         _encode_endpoint(state.metrics_endpoint),
         tuple(map(_encode_meter, state.meters[:RACK_METERS_MAX])),
+        _CONTROLS.get(state.budget_control),
     )
     if state.conditions or state.omitted_condition_count:
         room = STATE_BYTES_MAX - len(encode_document((*fields, *later)))
@@ -129,6 +136,7 @@ def decode_node_state(data: bytes) -> NodeState:
         acknowledged_changes=later.array(_read_text, _CHANGES_MAX),
         metrics_endpoint=_decode_endpoint(later.next()),
         meters=_decode_meters(later.next()),
+        budget_control=_decode_control(later.next()),
     )
     conditions, omitted_count = decode_conditions(later.next())
     return replace(state, conditions=conditions, omitted_condition_count=omitted_count)
@@ -154,6 +162,7 @@ def encode_rack_state(state: RackState) -> bytes:
         _cut(state.power.grade),
         state.jobs.running,
         _encode_waiting(state.jobs),
+        _scale(state.power.peak_watts, _TENTHS),
     )
     return encode_document((*fields, *_trim_defaults(later)))
 
@@ -175,11 +184,11 @@ def decode_rack_state(data: bytes) -> RackState:
     )
     # Older versions omit these fields.
     stranded_watts, grade = fields.scaled(_TENTHS), fields.text()
-    return replace(
-        state,
-        power=replace(state.power, stranded_watts=stranded_watts, grade=grade),
-        jobs=_decode_jobs(fields.count(), fields.next()),
+    jobs = _decode_jobs(fields.count(), fields.next())
+    power = replace(
+        state.power, stranded_watts=stranded_watts, grade=grade, peak_watts=fields.scaled(_TENTHS)
     )
+    return replace(state, power=power, jobs=jobs)
 
 
 class _Fields:
@@ -282,6 +291,10 @@ def _trim_defaults(later: tuple[Value, ...]) -> tuple[Value, ...]:
     while end and (later[end - 1] in (None, (), "") or later[end - 1] is False):  # keep 0
         end -= 1
     return later[:end]
+
+
+def _decode_control(value: Value) -> BudgetControl | None:
+    return next((control for control, code in _CONTROLS.items() if code == value), None)
 
 
 def _encode_endpoint(endpoint: MetricsEndpoint | None) -> Value:

@@ -83,7 +83,8 @@ def _describe_power_command(kind: str, body: bytes, call: NodeNameLookup) -> str
             return f"power budget of {currency} was created with {watts:,} W and {len(slots)} slots"
         case BudgetSet(currency=currency, budget_watts=watts, settles=settles):
             settled = ", which resolves a fork of the operator log" if settles else ""
-            return f"the budget of {currency} is {watts:,} W{settled}"
+            peak = "" if decree.peak_watts is None else f" with a peak of {decree.peak_watts:,} W"
+            return f"the budget of {currency} is {watts:,} W{peak}{settled}"
         case JoinCommand(currency=currency, node_id=node_id, slot=slot):
             return f"node {call(node_id)} was assigned to slot {slot} of {currency}"
         case RetireCommand(currency=currency, out=out, rank=rank, evidence=evidence):

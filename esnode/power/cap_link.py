@@ -4,6 +4,7 @@ The core counts watts above the slot's floor; the writer counts watts at the inl
 """
 
 from collections.abc import Callable
+from dataclasses import field
 
 from cluster.base.structs import dataclass, replace
 from cluster.rack.actuator import Actuator
@@ -11,6 +12,7 @@ from cluster.rack.power import RackPower
 from cluster.rack.power_effects import Effect, SetCap
 from esnode.power.cap_writer import CapWriter
 from esnode.power.demand_estimator import NodeDemandEstimator
+from esnode.power.node_meter import NodeMeterCheck
 from esnode.readings.snapshot import Snapshot
 
 REBALANCE_SECONDS = 1.0
@@ -31,8 +33,7 @@ class CapLink:
     on_write: Callable[[SetCap, int | None, int | None], None] = lambda request, before, after: None
     estimator: NodeDemandEstimator | None = None
     """None if the caller reports the demand."""
-    has_older_peers: Callable[[], bool] = lambda: False
-    """Older agents weigh gains differently, so peers would disagree about the targets."""
+    meter: NodeMeterCheck = field(default_factory=NodeMeterCheck)
     pending: SetCap | None = None
     """The request that the next step writes."""
     _rebalanced_seconds: float = 0.0
@@ -61,15 +62,20 @@ class CapLink:
         is_settled = self.actuator.view(now).is_settled
         alarms = self.estimator.take(snapshot, self.writer.devices, is_settled=is_settled, now=now)
         self._report_demand(self.estimator)
+        devices = self.writer.devices
+        draw = self.meter.read(
+            snapshot.power.node, devices.devices_watts, devices.highest_watts, now
+        )
+        self.execute(self.power.node_metered(draw, now))
         return alarms
 
     def _report_demand(self, estimator: NodeDemandEstimator) -> None:
         devices, now = self.writer.devices, self.clock()
         self._reported_revision = devices.draws.forecast_revision
         wants = estimator.wants(
-            devices, self.floor_watts, now=now, fair_watts=self.power.fair_watts
+            devices, self.floor_watts, now=now, fair_watts=self.power.fair_watts(now)
         )
-        if self.has_older_peers():
+        if self.power.older_peers:  # they would compute other targets from a gain
             wants = replace(wants, gain_ratio=1.0)
         self.execute(self.power.want(wants, now))
 

@@ -15,6 +15,7 @@ from cluster.membership.peer import Effect, OperatorRecordAccepted
 from cluster.node.host import ClusterHost
 from cluster.rack.ledger.state import LedgerState
 from cluster.rack.model import NodeState
+from cluster.rack.regulator import BudgetControl
 from cluster.rack.units import PowerDomainId
 from esnode.power.audit import sync_gate_file
 from esnode.power.cap_writer import CapWriter
@@ -167,6 +168,7 @@ class PowerController:
             self._with_bounds(state),
             is_power_unset=bool(self.unset_reason),
             supports_layout_changes=True,
+            budget_control=governed.power.budget_control(now) if governed else BudgetControl.CAP,
             meters=self.means.meters.reports,
         )
         if governed is not None:

@@ -293,7 +293,9 @@ class PowerDevices:
                 wanted.append(self._set_unseen(limit, room + self._peak(limit.device, now)))
             elif limit.watts == self._settling_watts(limit.device, now):
                 continue  # already accepted
-            elif limit.watts < shows or self._settling_watts(limit.device, now) and limit.watts == shows:
+            elif limit.watts < shows or (
+                self._settling_watts(limit.device, now) and limit.watts == shows
+            ):
                 wanted.append(limit)
             elif limit.watts == shows and self.foreign.ours_watts(limit.device) is None:
                 wanted.append(limit)  # rewrite a pre-existing limit to take ownership

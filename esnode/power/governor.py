@@ -33,6 +33,7 @@ from cluster.rack.power_effects import (
     SendMessage,
     SetCap,
 )
+from cluster.rack.regulator import BudgetControl
 from cluster.rack.units import PowerDomainId
 from esnode.power.cap_link import REBALANCE_SECONDS, CapLink
 from esnode.power.cap_writer import CapWriter
@@ -274,7 +275,10 @@ class PowerGovernor:
     def tick(self, snapshot: Snapshot, rows: Rows) -> None:
         """Process the latest snapshot and peer ledger rows. Called every second."""
         deps, now = self._deps, self._deps.clock()
+        self.power.older_peers = deps.heard.older_peers()
         for line in self._link.observe(snapshot):
+            deps.alarm(line, is_standing=True)
+        if line := self._budget_alarm(now):
             deps.alarm(line, is_standing=True)
         for currency, row in rows:
             with self._guarded(row.node_id.short):
@@ -284,6 +288,23 @@ class PowerGovernor:
             self._do(self.power.measured(self._currency, reading.watts, reading.age_seconds, now))
         total = deps.meters.rack
         self._do(self.power.metered(total.draw() if total else None, now))
+
+    def _budget_alarm(self, now: float) -> str:
+        """Say why this node does not hold its part of a continuous budget by its meter."""
+        config, control = (
+            self._deps.heard.charters.get(self._currency),
+            self.power.budget_control(now),
+        )
+        if config is None or config.peak_watts is None:
+            return ""
+        if control is BudgetControl.EXCEEDED:
+            return (
+                "this node draws more than its part of the continuous budget and cannot lower its "
+                "cap enough: restart silent agents, raise the budget or stop work"
+            )
+        if problem := self._link.meter.problem:
+            return f"the node meter cannot be used, so the cap stays within the budget: {problem}"
+        return ""
 
     def _do(self, effects: list[Effect]) -> None:
         for effect in effects:

@@ -103,6 +103,15 @@ class RackStateCache:
             for node_id, (name, state, at) in self._mates.items()
         }
 
+    def older_peers(self) -> frozenset[NodeId]:
+        """Return the budget's members whose agents know neither peaks nor demand forecasts."""
+        holders = {one for config in self.charters.values() for one in config.holders}
+        return frozenset(
+            node_id
+            for node_id, (_, state, _) in self._mates.items()
+            if state.budget_control is None and node_id in holders
+        )
+
     @property
     def has_meters(self) -> bool:
         """Whether any member has reported a rack meter."""

@@ -15,6 +15,7 @@ FAULT_EVERY_SECONDS = 6.0
 CRASH, REBOOT, STICK = 0.45, 0.60, 0.65
 """Cumulative fault probabilities; the remainder are demand changes."""
 REPLACED_RATIO = 0.6
+_IDLE_SECONDS, _SATURATED_SECONDS = 15.0, 65.0
 
 
 @dataclass(slots=True)
@@ -45,7 +46,34 @@ class PowerChaos:
         site.world.at(chance.uniform(10, end * 0.5), site.join)
         LayoutChanges(site, end + CALM_SECONDS / 2).schedule()
         site.world.at(1.0, self._look, end)
+        if site.minutes is not None:
+            for _ in range(len(site.machines)):
+                site.world.at(chance.uniform(5, end), self._toggle_meter)
         site.run_until(SECONDS)
+        if site.minutes is not None:
+            self._saturate()
+
+    def _saturate(self) -> None:
+        """Load every machine at once, just after most agents or all meters have failed.
+
+        An idle rack has the highest caps, so this is the hardest minute for a continuous budget.
+        """
+        site, are_meters_lost = self.site, self.site.world.seed % 2 == 0
+        for machine in site.machines:
+            machine.has_meter, machine.is_stuck = True, False
+        self._load(0.0)
+        site.run_for(_IDLE_SECONDS)
+        for place, node in enumerate(site.living):
+            node.machine.has_meter = not are_meters_lost
+            if place % 3 and not are_meters_lost:
+                site.crash(node, _SATURATED_SECONDS)
+        self._load(1.0)
+        site.run_for(_SATURATED_SECONDS + 1)
+
+    def _load(self, ratio: float) -> None:
+        for node in self.site.living:
+            node.machine.demand_watts = int(ratio * node.machine.maximum_watts)
+            node.push_wants()
 
     def _plan_faults(self, end: float) -> None:
         chance = self.site.chance
@@ -66,6 +94,11 @@ class PowerChaos:
         else:
             node.machine.demand_watts = int(site.chance.uniform(0, 1) * node.machine.maximum_watts)
             node.push_wants()
+
+    def _toggle_meter(self) -> None:
+        machine = self.site.chance.choice(self.site.machines)
+        machine.has_meter = not machine.has_meter
+        self.site.counts["meter faults"] += not machine.has_meter
 
     def _plan_deaths(self, end: float) -> None:
         chance = self.site.chance

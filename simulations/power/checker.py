@@ -34,7 +34,7 @@ class Violation:
 
     at_seconds: float
     promise: str
-    """``caps``, ``node``, ``minted`` or ``lost``."""
+    """``caps``, ``node``, ``minted``, ``lost`` or ``minute``."""
     detail: str
 
 
@@ -154,9 +154,9 @@ class Checker:
             self._least_watts = self._desk.room_watts(self._desk.count)
             self._dirty.update({key: owner.machine for key, owner in self._owners.items()})
 
-    def allowed_watts(self) -> int:
-        """Return the largest budget that a powered member may still be using."""
-        behind = min(
+    def oldest_sequence(self) -> int:
+        """Return the record of the oldest budget that a powered member may still be using."""
+        return min(
             (
                 min(account.complied_sequence, account.version_sequence)
                 for node_id, account in self.accounts.items()
@@ -166,6 +166,10 @@ class Checker:
             ),
             default=0,
         )
+
+    def allowed_watts(self) -> int:
+        """Return the largest budget that a powered member may still be using."""
+        behind = self.oldest_sequence()
         if self._charter.changed_layout is not None:
             return self._desk.room_watts(behind)
         newest = self._charter.version

@@ -10,6 +10,8 @@ MAXIMUM_WATTS = 4000
 CALL_SECONDS = (0.005, 0.03)
 FAILURE_RATIO = 0.01
 SETTLE_SECONDS = (0.05, 0.5)
+_BASE_WATTS = 1500
+"""What the machine really draws of its floor."""
 
 
 class Machine:
@@ -30,6 +32,7 @@ class Machine:
         self.is_on = True
         self.is_stuck = False
         """If set, limit changes are silently ignored."""
+        self.has_meter = True
         self.demand_watts = 0
         self.uncapped_watts = 0
         """Draw that no limit controls, such as fans or an unknown load."""
@@ -53,6 +56,11 @@ class Machine:
         if not self.is_on:
             return 0
         return min(self.demand_watts, self.bound_watts) + self.uncapped_watts
+
+    @property
+    def inlet_watts(self) -> int:
+        """The whole machine's draw. Unlike the other figures, it is not relative to the floor."""
+        return _BASE_WATTS + self.draw_watts if self.is_on else 0
 
     def set_limit(self, watts: int, done: Callable[[int], None]) -> None:
         """Set the limit. An increase applies immediately, a decrease after a settling time.

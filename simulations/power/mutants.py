@@ -2,6 +2,7 @@
 
 from collections.abc import Callable, Mapping
 from functools import partial
+from math import inf
 
 from cluster.base.ids import NodeId
 from cluster.base.structs import dataclass, replace
@@ -13,7 +14,7 @@ from cluster.rack.power import RackPower
 from cluster.rack.power_effects import Effect as PowerEffect
 from cluster.rack.units import PowerDomainId
 from simulations.power.baselines import FormulaPower, LeasePower
-from simulations.power.runs import MakeSite
+from simulations.power.runs import PEAK_RATIO, MakeSite
 from simulations.power.site import Site
 
 REFUND_SECONDS = 5.0
@@ -104,6 +105,21 @@ class RefundingPower(EagerPower):
     """Uses `RefundingLedger`."""
 
     ledger_class = RefundingLedger
+
+
+class _TrustingPower(RackPower):
+    """Counts silent nodes at their allowance instead of their cap."""
+
+    def _begin(self, currency: PowerDomainId, now: float) -> None:
+        super()._begin(currency, now)
+        self._parts[currency]._started_seconds = inf  # the grace after a start never ends
+
+
+class _MeterlessPower(RackPower):
+    """Takes a missing meter reading for 0 W."""
+
+    def node_metered(self, draw_watts: float | None, now: float) -> list[PowerEffect]:
+        return super().node_metered(draw_watts or 0.0, now)
 
 
 @dataclass(slots=True)
@@ -205,6 +221,16 @@ MUTANTS: Mapping[str, Mutant] = {
             name="admit-before-lowering",
             summary="a node acknowledges a slot or margin change before its cap is lowered",
             make=partial(Site, make=EarlyAckPower),
+        ),
+        Mutant(
+            name="trust-silent-nodes",
+            summary="under a peak, a silent node counts at its allowance instead of its cap",
+            make=partial(Site, make=_TrustingPower, peak_ratio=PEAK_RATIO),
+        ),
+        Mutant(
+            name="lost-meter-reads-zero",
+            summary="under a peak, a node without a meter keeps raising its cap",
+            make=partial(Site, make=_MeterlessPower, peak_ratio=PEAK_RATIO),
         ),
         Mutant(
             name="no-boot-gate",

@@ -277,8 +277,14 @@ class PowerNode:
             now = self.now + 1e-9
             self._carry_out(self.power.observed(self._above_floor(self.machine.limit_watts), now))
 
+    def _read_own_meter(self) -> None:
+        if self.power is not None and self._desk.has_peak:
+            watts = self.machine.inlet_watts if self.machine.has_meter else None
+            self._carry_out(self.power.node_metered(watts, self.now))
+
     def _gossip(self) -> None:
         self._look()
+        self._read_own_meter()
         if self.power is not None:
             heard = [(currency, row) for (currency, _), row in self.rows.items()]
             news = RowGossip((*self.power.rows(self.now), *heard), self.records_count)

@@ -34,6 +34,11 @@ def floor_offset_watts(charter: DomainConfig, node_id: NodeId) -> int:
     return next(floors, FLOOR_WATTS) - FLOOR_WATTS
 
 
+def _largest_since(budgets: Mapping[int, int], sequence: int) -> int:
+    first = max(at for at in budgets if at <= sequence)
+    return max(watts for at, watts in budgets.items() if at >= first)
+
+
 class SimulatedOperator:
     """An operator log. A node that has received N records applies `charters(N)`."""
 
@@ -61,6 +66,8 @@ class SimulatedOperator:
         """Committed floors relative to `FLOOR_WATTS`, by slot."""
         self._margin_ppm = margin_ppm
         self._budgets = {0: budget_watts}
+        """What the caps may total, by sequence number."""
+        self._continuous = {0: budget_watts}
         holders = [node_id for node_id in slots.values() if node_id is not None]
         each, rest = divmod(SHARES_TOTAL, len(holders))
         static = Slot(name="static", floor_watts=static_watts, is_static=True)
@@ -92,6 +99,11 @@ class SimulatedOperator:
         return len(self.records)
 
     @property
+    def has_peak(self) -> bool:
+        """Whether any budget had a peak."""
+        return self._budgets != self._continuous
+
+    @property
     def charter(self) -> DomainConfig:
         """The rack's latest domain configuration."""
         return self.charter_of(CURRENCY)
@@ -110,11 +122,15 @@ class SimulatedOperator:
             self._charters[key] = read_domain_configs(heard)
         return self._charters[key]
 
-    def set_budget(self, budget_watts: int, currency: PowerDomainId = CURRENCY) -> None:
+    def set_budget(
+        self, budget_watts: int, currency: PowerDomainId = CURRENCY, peak_watts: int | None = None
+    ) -> None:
         """Sign another budget."""
-        self._sign(BudgetSet(currency=currency, budget_watts=budget_watts))
+        self._sign(BudgetSet(currency=currency, budget_watts=budget_watts, peak_watts=peak_watts))
         if currency == CURRENCY:
-            self._budgets[self.records[-1].record.sequence] = budget_watts
+            sequence = self.records[-1].record.sequence
+            self._budgets[sequence] = peak_watts or budget_watts
+            self._continuous[sequence] = budget_watts
 
     def prepare(self, change: ChangePrepared) -> str:
         """Sign the first phase of a layout change and return its ID."""
@@ -141,8 +157,11 @@ class SimulatedOperator:
 
     def largest_budget_watts(self, sequence: int = 0) -> int:
         """The largest budget that has applied since this record."""
-        first = max(at for at in self._budgets if at <= sequence)
-        return max(watts for at, watts in self._budgets.items() if at >= first)
+        return _largest_since(self._budgets, sequence)
+
+    def largest_continuous_watts(self, sequence: int) -> int:
+        """Like `largest_budget_watts`, ignoring peaks."""
+        return _largest_since(self._continuous, sequence)
 
     def room_watts(self, sequence: int) -> int:
         """Return the budget left for machines after the committed margin and loads."""

@@ -7,6 +7,9 @@ from cluster.base.structs import dataclass
 from simulations.power.outcome import Figure
 from simulations.power.site import Site
 
+PEAK_RATIO = 1.25
+"""A breaker's rating divided by its continuous load."""
+
 
 class MakeSite(Protocol):
     """A rack factory: `Site` or a mutant of it."""
@@ -23,6 +26,7 @@ class MakeSite(Protocol):
         static_watts: int = ...,
         feed_ratio: float | None = ...,
         has_gpus: bool = ...,
+        peak_ratio: float | None = ...,
     ) -> Site:
         """Create and start a rack."""
         ...

@@ -21,7 +21,7 @@ from simulations.power.operator import FEED, FLOOR_WATTS
 from simulations.power.outcome import Figure, Outcome
 from simulations.power.partition import TwoOperators
 from simulations.power.rollbacks import DiskRollbacks, is_held
-from simulations.power.runs import Played, Run
+from simulations.power.runs import PEAK_RATIO, Played, Run
 from simulations.power.site import Site
 
 STEP_SECONDS = 0.05
@@ -109,6 +109,14 @@ def run_mixed(run: Run) -> Played:
 def run_gpus(run: Run) -> Played:
     """Run chaos with the real per-GPU split, arbiter and setter, and imperfect sensors."""
     return run_chaos(replace(run, make=partial(run.make, has_gpus=True)))
+
+
+def run_peak(run: Run) -> Played:
+    """Run chaos with failing meters, under a continuous budget with a peak 25 % above it."""
+    site, figures = run_chaos(replace(run, make=partial(run.make, peak_ratio=PEAK_RATIO)))
+    assert site.minutes is not None
+    del figures["not_in_force_ratio"], figures["unserved_ratio"]  # these assume strict shares
+    return site, figures | {"highest_minute_ratio": round(site.minutes.highest_ratio, 4)}
 
 
 def run_two_operators(run: Run) -> Played:
@@ -383,6 +391,7 @@ SCENARIOS: Mapping[str, Scenario] = {
     for name, tell in (
         ("chaos", run_chaos),
         ("chaos-gpus", run_gpus),
+        ("chaos-peak", run_peak),
         ("overlap", run_overlap),
         ("shift", run_shift),
         ("cut", run_cut),

@@ -14,6 +14,7 @@ from simulations.power.checker import Checker
 from simulations.power.gpu_machine import GpuMachine
 from simulations.power.gpu_node import GpuNode
 from simulations.power.machine import MAXIMUM_WATTS, Machine
+from simulations.power.minute_checker import MinuteChecker
 from simulations.power.node import Datagram, PowerNode
 from simulations.power.operator import CURRENCY, FLOOR_WATTS, SimulatedOperator
 from simulations.world import World
@@ -52,12 +53,13 @@ class Site:
         ignores_gate: bool = False,
         world: World | None = None,
         has_gpus: bool = False,
+        peak_ratio: float | None = None,
     ) -> None:
         """Start a rack whose machines cycle through `maximum_watts`.
 
         `feed_ratio` adds a second feed with that fraction of the budget. Pass `world` to share
         virtual time with another simulation. With `has_gpus`, the agent's own code splits each cap
-        over GPUs and writes their limits.
+        over GPUs and writes their limits. `peak_ratio` gives every budget a peak.
         """
         self.world = world or World(seed)
         self.chance = self.world.chance("faults")
@@ -97,6 +99,9 @@ class Site:
         self.desk = SimulatedOperator(
             self.dynamic_watts + floors, slots, static_watts=static_watts, feed_watts=feed_watts
         )
+        self._peak_ratio = peak_ratio
+        if peak_ratio is not None:
+            self._sign_budget(self.dynamic_watts, CURRENCY)
         self.checkers = {
             currency: Checker(self.desk, lambda: self.world.now, currency)
             for currency in self.desk.charters(self.desk.count)
@@ -104,6 +109,9 @@ class Site:
         self.checker = self.checkers[CURRENCY]
         self._budgets_changed()
         self.machines = [self._make_machine(place, kind) for place, kind in enumerate(kinds)]
+        self.minutes = None
+        if peak_ratio is not None:
+            self.minutes = MinuteChecker(self.world, self.desk, self.checker, self.machines)
         self._fill(signers, slots)
         for node in self.nodes.values():
             node.start()
@@ -273,8 +281,12 @@ class Site:
 
     def set_budget(self, dynamic_watts: float, currency: PowerDomainId = CURRENCY) -> None:
         """Sign a budget and deliver it to two nodes."""
-        self.desk.set_budget(int(dynamic_watts) + self.desk.floors_watts, currency)
+        self._sign_budget(dynamic_watts, currency)
         self.publish()
+
+    def _sign_budget(self, dynamic_watts: float, currency: PowerDomainId) -> None:
+        watts, ratio = int(dynamic_watts) + self.desk.floors_watts, self._peak_ratio
+        self.desk.set_budget(watts, currency, None if ratio is None else int(ratio * watts))
 
     def install(self, slot: str) -> None:
         """Put a machine into a newly committed slot, and join it."""

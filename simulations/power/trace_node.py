@@ -86,7 +86,9 @@ class TraceGpus:
                 is_up=True,
                 age_seconds=_SNAPSHOT_AGE_SECONDS,
                 reading=GpuReading(
-                    identity=GpuIdentity(uuid=one.device, index=at, name=H100.name, vendor="nvidia"),
+                    identity=GpuIdentity(
+                        uuid=one.device, index=at, name=H100.name, vendor="nvidia"
+                    ),
                     power_instant_watts=one.draw_watts,
                     throttle_reasons=(SW_POWER_CAP,) if one.is_held_back else (),
                 ),
@@ -111,6 +113,9 @@ class TraceNode(CappingNode):
 
     def push_wants(self) -> None:
         """Do nothing: the estimator reports the demand."""
+
+    def _read_own_meter(self) -> None:
+        """Do nothing: snapshots carry the meter."""
 
     def _make_writer(self) -> VirtualWriter:
         devices = PowerDevices(settle_seconds=SETTLE_SECONDS, rest_watts=None)

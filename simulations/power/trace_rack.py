@@ -42,7 +42,9 @@ class TraceRack:
         self._chance = self.world.chance("network")
         keys = KeyedHashKeyring()
         signers = {name: keys.new_signer(self._chance.randbytes) for name in self._columns}
-        public_keys = {NodeId.of_public_key(one.public_key): one.public_key for one in signers.values()}
+        public_keys = {
+            NodeId.of_public_key(one.public_key): one.public_key for one in signers.values()
+        }
         gpus = len(trace.columns) // len(self._columns)
         operator = SimulatedOperator(
             budget_watts,
@@ -111,7 +113,9 @@ class TraceRack:
             self.world.run_until(_START_SECONDS + elapsed)
             row = [0] * len(self._trace.columns)
             for node in self.nodes.values():
-                for column, watts in zip(self._columns[node.name], node.gpus.limits_watts, strict=True):
+                for column, watts in zip(
+                    self._columns[node.name], node.gpus.limits_watts, strict=True
+                ):
                     row[column] = watts
             rows.append(row)
             progress(elapsed)

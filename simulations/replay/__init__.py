@@ -9,7 +9,12 @@ from esnode.inputs.errors import BadDocument
 from simulations.driver import OK, USAGE, Parser, emit
 from simulations.replay import demand, node_faults, power_curves, telemetry
 
-REPLAYS = {"demand": demand, "power-curves": power_curves, "telemetry": telemetry, "node-faults": node_faults}
+REPLAYS = {
+    "demand": demand,
+    "power-curves": power_curves,
+    "telemetry": telemetry,
+    "node-faults": node_faults,
+}
 """Each module has `add_arguments(parser)` and `replay(options)`."""
 
 

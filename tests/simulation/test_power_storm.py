@@ -45,6 +45,15 @@ def test_disks_that_are_set_back_and_a_liar_break_no_budget(seed: int) -> None:
     assert outcome.figures["held_by_a_lie_total"] == 0
 
 
+@pytest.mark.parametrize("seed", [1, 2, *later(range(3, 12))])
+def test_continuous_budget_holds_through_crashes_and_lost_meters(seed):
+    outcome = play(RunRequest(scenario="chaos-peak", nodes=6, seed=seed, loss_ratio=0.2))
+
+    assert outcome.violations == ()
+    assert outcome.figures["meter_faults_total"] > 0
+    assert outcome.figures["highest_minute_ratio"] > 0.8
+
+
 def test_the_chaos_run_commits_layout_changes():
     # Several seeds, because a dead node blocks changes for the rest of its run.
     runs = [play(RunRequest(scenario="chaos", nodes=6, seed=n, loss_ratio=0.2)) for n in (1, 2, 3)]
@@ -70,4 +79,4 @@ def test_a_mistake_is_caught(mistake: str) -> None:
 
     kinds = {one.promise for one in outcome.violations}
     assert kinds
-    assert kinds <= {"caps", "node", "minted", "lost"}  # and no error of the code
+    assert kinds <= {"caps", "node", "minted", "lost", "minute"}  # and no error of the code

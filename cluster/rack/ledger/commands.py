@@ -18,7 +18,8 @@ JOIN = "power-join"
 RETIRE = "power-retire"
 PREPARE = "power-prepare"
 FINISH = "power-finish"
-KINDS = (GENESIS, BUDGET, JOIN, RETIRE, PREPARE, FINISH)
+_PEAK = "power-peak"
+KINDS = (GENESIS, BUDGET, JOIN, RETIRE, PREPARE, FINISH, _PEAK)
 MILLION = 1_000_000
 MARGIN_PPM_MAX = 500_000
 SLOTS_MAX = 200
@@ -72,6 +73,8 @@ class BudgetSet:
     budget_watts: int
     settles: tuple[bytes, ...] = field(default=(), repr=False)
     """Head hashes of the log branches that this record overrides."""
+    peak_watts: int | None = None
+    """If set, caps may total this much, and the budget bounds the mean draw of each minute."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -172,8 +175,10 @@ def check_power_command(decree: PowerCommand) -> None:
     match decree:
         case GenesisCommand():
             _check_founded(decree)
-        case BudgetSet(budget_watts=watts):
+        case BudgetSet(budget_watts=watts, peak_watts=peak):
             _check_watts(watts, "the budget")
+            if peak is not None and not watts < peak <= WATTS_MAX:
+                raise Malformed(f"the peak must be above the budget, and at most {WATTS_MAX} W")
         case JoinCommand(epoch=epoch):
             _check_epoch(epoch)
         case RetireCommand():
@@ -263,8 +268,11 @@ def encode_power_command(decree: PowerCommand) -> tuple[str, bytes]:
             slots = _encode_slots(decree.slots)
             body: Document = (decree.currency, decree.budget_watts, decree.margin_ppm, slots)
             return GENESIS, encode_document((*body, decree.shares))
-        case BudgetSet():
-            return BUDGET, encode_document((decree.currency, decree.budget_watts, decree.settles))
+        case BudgetSet(peak_watts=peak):
+            body = (decree.currency, decree.budget_watts, decree.settles)
+            if peak is None:
+                return BUDGET, encode_document(body)
+            return _PEAK, encode_document((*body, peak))
         case JoinCommand():
             body = (decree.currency, decree.node_id, decree.slot, decree.epoch)
             return JOIN, encode_document(body)
@@ -302,6 +310,10 @@ def _decode(kind: str, document: Document) -> PowerCommand:
         case "power-budget", (str() as name, int() as budget, settles):
             hashes = tuple(_read_hash(one) for one in read_array(settles))
             return BudgetSet(currency=read_domain_id(name), budget_watts=budget, settles=hashes)
+        case "power-peak", (name, budget, settles, int() as peak):
+            command = _decode(BUDGET, (name, budget, settles))
+            assert isinstance(command, BudgetSet)
+            return replace(command, peak_watts=peak)
         case "power-join", (str() as name, bytes() as node_id, str() as slot, epoch):
             return JoinCommand(
                 currency=read_domain_id(name),

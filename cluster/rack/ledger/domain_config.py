@@ -45,7 +45,7 @@ class DomainConfig:
 
     founded: GenesisCommand
     version: BudgetVersion
-    """The current budget's dynamic part."""
+    """The dynamic part of the current budget, or of the peak if there is one."""
     budget_watts: int
     """The total budget, including margin and floors."""
     budgets: tuple[BudgetVersion, ...]
@@ -60,6 +60,13 @@ class DomainConfig:
     """Slot assignments made after genesis."""
     changed_layout: Layout | None = None
     """None until the first change to slots or margin is prepared."""
+    peak_watts: int | None = None
+    """If set, this bounds the caps, and the budget bounds the mean draw."""
+
+    @property
+    def limit_watts(self) -> int:
+        """What the caps may total, including the margin."""
+        return self.peak_watts or self.budget_watts
 
     @property
     def layout(self) -> Layout:
@@ -198,6 +205,7 @@ def _read_domain_config(
         is_contested=len(founders) > 1,
         placed=places.placed,
         changed_layout=places.layout if is_changed else None,
+        peak_watts=budgets.peak_watts,
     )
 
 
@@ -319,20 +327,24 @@ class _Budgets:
     ) -> None:
         """`layouts` has the layout after each record, by the hash of the record."""
         self._watts = {founding.hash: founded.budget_watts}
+        limits = dict(self._watts)
         self._settles: dict[bytes, tuple[bytes, ...]] = {founding.hash: ()}
         for signed, one in decreed:
             if isinstance(one, BudgetSet):
                 self._watts[signed.hash] = one.budget_watts
+                limits[signed.hash] = one.peak_watts or one.budget_watts
                 self._settles[signed.hash] = one.settles
         self._branches = branches
         deciding = self._deciding() or [founding.hash]
         self.budget_watts = min(self._watts[hash_] for hash_ in deciding)
+        limit_watts = min(limits[hash_] for hash_ in deciding)
+        self.peak_watts = limit_watts if limit_watts > self.budget_watts else None
         sequence = max(self._sequence(hash_) for hash_ in deciding)
         self.all_ever: list[BudgetVersion] = []
         watts = founded.budget_watts
         for signed, one in decreed:
             if signed.hash in self._watts:
-                at, watts = self._sequence(signed.hash), self._watts[signed.hash]
+                at, watts = self._sequence(signed.hash), limits[signed.hash]
             elif isinstance(one, ChangePrepared | ChangeFinished):
                 at = signed.record.sequence
                 sequence = max(sequence, at)
@@ -342,7 +354,7 @@ class _Budgets:
             self.all_ever.append(BudgetVersion(sequence=at, watts=shared))
         self.in_force = BudgetVersion(
             sequence=sequence,
-            watts=layouts[decreed[-1][0].hash].shared_watts(self.budget_watts),
+            watts=layouts[decreed[-1][0].hash].shared_watts(limit_watts),
             is_unanimous=len(deciding) == 1,
         )
         self.contradiction = ""

@@ -234,6 +234,11 @@ class Ledger:
         is_begun = self.may_trade and self._transfers.give(to, shares)
         return is_begun, self._go_on(now)
 
+    def withdraw(self, now: float) -> list[Effect]:
+        """Cancel reservations that are no longer wanted. Nothing has been debited or sent yet."""
+        self._account.reserved.clear()
+        return self._go_on(now)
+
     def bounded(self, bound_watts: int | None, now: float) -> list[Effect]:
         """Update the highest cap above the floor that may affect the draw (None if unknown).
 

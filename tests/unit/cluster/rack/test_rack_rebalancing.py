@@ -174,24 +174,24 @@ def test_an_older_credit_does_not_hide_a_promise() -> None:
 @pytest.mark.parametrize(
     ("last_in", "expected"),
     [
-        pytest.param({}, {3: 1000.0}, id="under way: what comes in counts as owned"),
-        pytest.param({2: 1}, {}, id="credited already: it is in the own row"),
+        pytest.param({}, {}, id="shares are in transit to the node"),
+        pytest.param({2: 1}, {3: 1000.0}, id="they are credited and counted once"),
     ],
 )
-def test_promises_to_oneself_are_compared_with_what_one_credited(
+def test_node_gives_only_after_incoming_transfers_are_credited(
     last_in: dict[int, int], expected: dict[int, float]
 ) -> None:
-    own = row(1, 1000, 1000)
+    own = row(1, 2000, 1000)
     giver = row(2, 1000, 1000, promises=(promise(1, 1000),))
 
     assert gifts(own, giver, row(3, 1000, 2000), last_in=last_in) == expected
 
 
-def test_nobody_gives_what_has_not_arrived_yet() -> None:
+def test_transfers_do_not_cross() -> None:
     own = row(1, 300, 0)
     giver = row(2, 1000, 1000, promises=(promise(1, 1000),))
 
-    assert gifts(own, giver, row(3, 1000, 2000)) == {3: 300.0}
+    assert gifts(own, giver, row(3, 1000, 2000)) == {}
 
 
 def test_who_has_a_transfer_of_ours_under_way_gets_no_second_one() -> None:

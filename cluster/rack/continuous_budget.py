@@ -1,0 +1,74 @@
+"""Divides a continuous budget in proportion to the caps that the ledger allows under a peak.
+
+A node's allowance is its highest cap times one ratio. Shares are conserved, so the allowances never
+total more than the budget, and no message is needed. A node that cannot be relied on to regulate
+counts at its highest cap, as do static loads and empty slots; that lowers the ratio for the others.
+"""
+
+from collections import deque
+from collections.abc import Mapping
+from math import ceil
+
+from cluster.base.ids import NodeId
+from cluster.base.structs import replace
+from cluster.rack.ledger.domain_config import DomainConfig
+from cluster.rack.rows import PowerDemand
+from cluster.rack.units import EMERGENCY_RATIO, SHARES_TOTAL, watts_of
+
+_RATIO_MIN = 0.05
+_MEAN_SECONDS = 40.0
+"""Long enough that tolerated debt does not trigger the backstop."""
+_MEAN_SECONDS_MIN = 30.0
+
+
+def allowance_ratio(config: DomainConfig, regulating: Mapping[NodeId, int]) -> float:
+    """Return allowance divided by highest cap, given the shares of the nodes that regulate."""
+    floors = sum(slot.floor_watts for slot in config.slots if slot.node_id in regulating)
+    is_complete = all(node_id in regulating for node_id in config.holders)
+    shares = SHARES_TOTAL if is_complete else min(SHARES_TOTAL, sum(regulating.values()))
+    caps_watts = floors + watts_of(shares, config.version.watts)
+    excess_watts = config.version.watts - config.layout.spare_watts(config.budget_watts)
+    return max(_RATIO_MIN, 1.0 - excess_watts / max(1, caps_watts))
+
+
+def scaled_demand(
+    wants: PowerDemand, *, floor_watts: int, slack_watts: int, busy_slack_watts: int, ratio: float
+) -> PowerDemand:
+    """Convert the caps that a node needs into shares whose allowance permits those caps.
+
+    The minimum thereby covers a node's lowest draw, or its floor if it has no meter.
+    """
+
+    def needed(watts: int, slack: int) -> int:
+        return max(watts, ceil((floor_watts + watts - slack) / ratio) - floor_watts)
+
+    return replace(
+        wants,
+        demand_watts=needed(wants.demand_watts, busy_slack_watts),
+        minimum_watts=needed(wants.minimum_watts, slack_watts),
+        maximum_watts=needed(wants.maximum_watts, busy_slack_watts),
+    )
+
+
+class OverloadWindow:
+    """Decides which limit a rack's reading is compared with, for emergency throttling."""
+
+    def __init__(self) -> None:
+        self._readings: deque[tuple[float, float]] = deque()
+        self._version = 0
+
+    def compare(self, config: DomainConfig, watts: float, now: float) -> tuple[float, int]:
+        """Return a draw and its limit: the reading and the peak, or its mean and the budget."""
+        if config.peak_watts is None:
+            return watts, config.budget_watts
+        readings = self._readings
+        if config.version.sequence != self._version:
+            self._version = config.version.sequence
+            readings.clear()
+        readings.append((now, watts))
+        while now - readings[0][0] > _MEAN_SECONDS:
+            readings.popleft()
+        if watts > EMERGENCY_RATIO * config.peak_watts or now - readings[0][0] < _MEAN_SECONDS_MIN:
+            return watts, config.peak_watts
+        mean = sum(one for _, one in readings) / len(readings)
+        return min(watts, mean), config.budget_watts

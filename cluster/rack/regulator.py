@@ -1,0 +1,103 @@
+"""Holds a node's mean draw within its allowance, by feedback on the node's own meter.
+
+Under a peak, the ledger bounds the caps by the peak. Each node's *allowance* is its part of the
+continuous budget, and the allowances total at most that budget. A cap overstates the draw, because
+it reserves the most that fans, CPUs and idle GPUs could use. The regulator therefore adds *slack*
+to the allowance while the meter shows room, and removes it when the node overdraws. Overdrawn
+energy is *debt*, and is repaid by drawing less; unused energy is not saved up. So in any period,
+the node uses at most its allowance plus its largest debt.
+
+Without a meter there is no slack, and the cap alone bounds the draw. Watts are at the inlet.
+"""
+
+from enum import StrEnum
+from math import exp, inf
+
+_READING_SECONDS_MAX = 5.0
+"""Readings arrive every second; without them the slack expires."""
+_SLACK_RATIO_MAX = 0.3
+"""Bounds the overdraw when an idle node becomes busy, however high the peak is."""
+_DEBT_SECONDS = 0.2
+"""Debt is measured in seconds of the allowance. This much is tolerated."""
+_EXCEEDED_SECONDS = 1.8
+"""3 % of a minute, the default margin."""
+_DEBT_SECONDS_MAX = 6.0
+_REPAY_SECONDS = 15.0
+_MEAN_SECONDS = 3.0
+_RESPONSE_SECONDS = 2.5
+"""Time for a new cap to show in the meter."""
+_ROOM_RATIO_MIN = 0.012
+"""Less unused allowance is not worth a write."""
+_RAISE_GAIN = 0.7
+"""Below 1, because fans and supplies add to every watt that a GPU draws."""
+
+
+class BudgetControl(StrEnum):
+    """How a node keeps its part of the rack's budget."""
+
+    CAP = "cap"
+    """Its cap is within its part: the rack has no peak, or the node has no usable meter."""
+    METER = "meter"
+    """Its cap may be higher, and feedback holds its mean draw."""
+    EXCEEDED = "exceeded"
+    """It draws more than its part, and cannot lower its cap enough."""
+
+
+class MeanRegulator:
+    """Decides how far one node's cap may exceed its allowance."""
+
+    def __init__(self) -> None:
+        self._slack_watts = 0.0
+        self._busy_slack_watts = 0
+        self._debt_joules = 0.0
+        self._error_watts = 0.0
+        """The mean of draw minus allowance."""
+        self._allowance_watts = 0
+        self._read_seconds = self._changed_seconds = self._lowered_seconds = -inf
+
+    def control(self, now: float) -> BudgetControl:
+        """Return what bounds the node's mean draw."""
+        if now - self._read_seconds > _READING_SECONDS_MAX:
+            return BudgetControl.CAP
+        is_exceeded = self._debt_joules > _EXCEEDED_SECONDS * self._allowance_watts
+        return BudgetControl.EXCEEDED if is_exceeded else BudgetControl.METER
+
+    def slack_watts(self, allowance_watts: int, now: float) -> int:
+        """Return what may be added to the allowance to give the cap; negative to repay debt."""
+        if self.control(now) is BudgetControl.CAP:
+            return 0
+        return int(min(self._slack_watts, _SLACK_RATIO_MAX * allowance_watts))
+
+    def busy_slack_watts(self, allowance_watts: int, now: float) -> int:
+        """Return the slack to expect under full load: that of the last overdraw."""
+        return min(self._busy_slack_watts, self.slack_watts(allowance_watts, now))
+
+    def lose_meter(self) -> None:
+        """Drop the slack at once."""
+        self._read_seconds = -inf
+
+    def observe(self, draw_watts: float, cap_watts: int, allowance_watts: int, now: float) -> None:
+        """Handle a meter reading, taken while `cap_watts` was in force."""
+        elapsed, error = now - self._read_seconds, draw_watts - allowance_watts
+        if elapsed > _READING_SECONDS_MAX:
+            elapsed, self._slack_watts, self._error_watts = 0.0, 0.0, error
+            self._changed_seconds = now
+        self._read_seconds, self._allowance_watts = now, allowance_watts
+        debt = max(0.0, self._debt_joules + error * elapsed)
+        self._debt_joules = debt = min(debt, _DEBT_SECONDS_MAX * allowance_watts)
+        self._error_watts = error + (self._error_watts - error) * exp(-elapsed / _MEAN_SECONDS)
+        slack, repay_watts = self.slack_watts(allowance_watts, now), debt / _REPAY_SECONDS
+        if debt > _DEBT_SECONDS * allowance_watts:
+            lower = cap_watts - draw_watts - repay_watts
+            is_repaying = error < -repay_watts / 2
+            if (
+                lower < slack
+                and not is_repaying
+                and now - self._lowered_seconds >= _RESPONSE_SECONDS
+            ):
+                self._slack_watts, self._busy_slack_watts = lower, int(cap_watts - draw_watts)
+                self._changed_seconds = self._lowered_seconds = now
+        elif now - self._changed_seconds >= _RESPONSE_SECONDS:
+            room_watts = -max(self._error_watts, error) - repay_watts
+            if room_watts > _ROOM_RATIO_MIN * allowance_watts:
+                self._slack_watts, self._changed_seconds = slack + _RAISE_GAIN * room_watts, now

@@ -1,0 +1,65 @@
+"""Checks the node's meter against its devices' draw before feedback may rely on it. No I/O."""
+
+from collections import deque
+from math import inf
+
+from esnode.power.loads import METER_SECONDS_MAX
+from esnode.readings.snapshot import NodePower
+
+_HIGHEST_RATIO = 1.5
+_STUCK_RATIO = 0.1
+"""A meter that ignores a change of this part of its reading is stuck."""
+_DISTRUST_SECONDS = 60.0
+"""A faulty meter looks plausible again as soon as the cap is lowered."""
+
+
+class NodeMeterCheck:
+    """Yields the metered draw only while the meter is fresh and plausible."""
+
+    def __init__(self) -> None:
+        self._devices: deque[tuple[float, float]] = deque()
+        """(time, device draw), as far back as a meter may lag."""
+        self._last: tuple[float, float, float] | None = None
+        """When the reading last changed, its value, and the device draw at that time."""
+        self._distrusted = (-inf, "")
+        self.problem = ""
+        """Why the meter cannot be used; otherwise empty."""
+
+    def read(
+        self, meter: NodePower | None, devices_watts: float | None, highest_watts: int, now: float
+    ) -> float | None:
+        """Return the draw, corrected by the devices' change since the meter's last update."""
+        if meter is None or meter.is_estimated:
+            self.problem = "the node has no power meter, or it does not answer"
+        elif meter.age_seconds > METER_SECONDS_MAX:
+            self.problem = f"its last reading is older than {METER_SECONDS_MAX:.0f} s"
+        elif devices_watts is None:
+            self.problem = "it cannot be checked while a device's draw is unknown"
+        else:
+            watts = meter.power_watts
+            change = self._change(watts, devices_watts, now)
+            if fault := self._fault(watts, highest_watts, now):
+                self._distrusted = (now + _DISTRUST_SECONDS, fault)
+            self.problem = self._distrusted[1] if now < self._distrusted[0] else ""
+            return None if self.problem else max(watts + change, devices_watts)
+        return None
+
+    def _change(self, watts: float, devices_watts: float, now: float) -> float:
+        self._devices.append((now, devices_watts))
+        while len(self._devices) > 1 and now - self._devices[1][0] > METER_SECONDS_MAX:
+            self._devices.popleft()
+        if self._last is None or self._last[1] != watts:
+            self._last = (now, watts, devices_watts)
+        return devices_watts - self._last[2]
+
+    def _fault(self, watts: float, highest_watts: int, now: float) -> str:
+        assert self._last is not None
+        if watts > _HIGHEST_RATIO * highest_watts:
+            return "it shows more than the node can draw"
+        if watts < min(one for _, one in self._devices):
+            return "it shows less than the devices alone draw"
+        changed_seconds, _, before = self._last
+        moved = min(abs(one - before) for _, one in self._devices)
+        if now - changed_seconds > METER_SECONDS_MAX and moved > _STUCK_RATIO * watts:
+            return "its reading does not follow the devices' draw"
+        return ""

@@ -1,0 +1,54 @@
+"""Checks a continuous budget against the machines' true draw: the mean of every 60 s."""
+
+from collections import deque
+
+from simulations.power.checker import Checker
+from simulations.power.machine import Machine
+from simulations.power.operator import FLOOR_WATTS, SimulatedOperator
+from simulations.world import World
+
+_STEP_SECONDS = 0.25
+_SAMPLES = round(60 / _STEP_SECONDS)
+_MARGIN_RATIO = 0.03
+"""The default margin. The simulated rack is configured without one."""
+
+
+class MinuteChecker:
+    """Accuses the rack if a minute's mean draw exceeds the budget although it could have been held.
+
+    It cannot be held while the machines that nothing controls, plus the others at their lowest
+    limits, draw more. Such a moment is allowed that draw.
+    """
+
+    def __init__(
+        self, world: World, operator: SimulatedOperator, checker: Checker, machines: list[Machine]
+    ) -> None:
+        self._world, self._operator, self._checker = world, operator, checker
+        self._machines = machines
+        self._samples: deque[tuple[int, int]] = deque(maxlen=_SAMPLES)
+        self.highest_ratio = 0.0
+        """The highest mean draw of a minute, divided by what was allowed."""
+        world.after(_STEP_SECONDS, self._sample)
+
+    def _sample(self) -> None:
+        self._world.after(_STEP_SECONDS, self._sample)
+        operator, nodes = self._operator, self._checker.nodes.values()
+        controlled = {
+            id(node.machine): node for node in nodes if node.is_up and not node.machine.is_stuck
+        }
+        draw = lowest = sum(
+            watts for slot, watts in operator.added_watts.items() if slot not in operator.slots
+        )
+        for machine in self._machines:
+            draw += machine.inlet_watts
+            node = controlled.get(id(machine))
+            floor = None if node is None else FLOOR_WATTS + node.floor_offset_watts
+            lowest += machine.inlet_watts if floor is None else min(floor, machine.inlet_watts)
+        budget = operator.largest_continuous_watts(self._checker.oldest_sequence())
+        self._samples.append((draw, max(budget, lowest)))
+        if len(self._samples) == _SAMPLES:
+            drawn, allowed = (sum(values) / _SAMPLES for values in zip(*self._samples, strict=True))
+            self.highest_ratio = max(self.highest_ratio, drawn / allowed)
+            if drawn * (1 - _MARGIN_RATIO) > allowed:
+                detail = f"the last minute's mean is {drawn:.0f} W, {allowed:.0f} W allowed"
+                self._checker.accuse("minute", detail)
