@@ -19,7 +19,6 @@ from esnode.cli.shared.text import (
     table,
 )
 
-
 _SOURCE_KINDS = ("failed_source", "stalled_source")
 
 

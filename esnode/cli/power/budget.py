@@ -114,7 +114,7 @@ def set_(
         machines=look.machines,
         settles=look.other_ends,
     )
-    slowdown = budget_slowdown(speaks.door, look.machines, charter, wanted)
+    slowdown = budget_slowdown(speaks.door, look.machines, charter, plan)
     echo(preview_budget(plan, look.names, slowdown), err=as_json or not dry_run)
     if dry_run:
         return

@@ -10,6 +10,7 @@ from esnode.cli.power.demand_reader import read_demand
 from esnode.cli.power.text import sentence_list
 from esnode.cli.shared.text import UNKNOWN, table
 from esnode.client import AgentEndpoint
+from esnode.power.admin.budgets import BudgetPlan
 from esnode.power.admin.genesis import GenesisPlan
 from esnode.power.admin.inventory import InventoryNode
 from esnode.power.admin.layout_changes import ChangePlan
@@ -18,6 +19,7 @@ from esnode.power.capacity.rack import (
     Demands,
     at_full_load,
     empty_slot_count,
+    is_metered,
     node_slots,
     predict_rack,
 )
@@ -41,13 +43,13 @@ def budget_slowdown(
     socket: AgentEndpoint,
     machines: Sequence[InventoryNode],
     config: DomainConfig,
-    watts: int,
-    peak_watts: int | None = None,
+    plan: BudgetPlan,
 ) -> str:
     """Describe the effect of a new budget."""
     layout = _occupied(config.layout, config)
-    before = _Setting(layout, config.budget_watts)
-    return _describe(socket, machines, before, _Setting(layout, watts, peak_watts))
+    before = _Setting(layout, config.budget_watts, config.peak_watts)
+    after = _Setting(layout, plan.new_watts, plan.decree.peak_watts)
+    return _describe(socket, machines, before, after)
 
 
 def change_slowdown(
@@ -55,7 +57,7 @@ def change_slowdown(
 ) -> str:
     """Describe the effect of a change to slots or margin."""
     before, after = (
-        _Setting(_occupied(layout, config), plan.budget_watts)
+        _Setting(_occupied(layout, config), plan.budget_watts, config.peak_watts)
         for layout in (plan.before, plan.after)
     )
     return _describe(socket, machines, before, after)
@@ -89,6 +91,8 @@ def _describe(
     lines = [table(["EXPECTED", "WATTS PER GPU", "SLOWDOWN"], rows)]
     if capped := [one.name for one in readings.values() if one.capped_ratio]:
         lines.append(f"Present demand is estimated for the capped GPUs of {sentence_list(capped)}.")
+    if after.peak_watts and not is_metered(present):
+        lines.append("The prediction ignores the peak, because not every node has a power meter.")
     if unread := len(wanted) - len(present):
         lines.append(f"Average demand is assumed for {unread} unreadable of {len(wanted)} nodes.")
     return "\n".join(lines)
