@@ -12,12 +12,13 @@ import ssl
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
 from pathlib import Path
-from typing import Any
+from typing import Any, cast
 
 import httpx
 
 from cluster.base.structs import dataclass
 from esnode.config.values import BadValue, parse_url, without_credentials
+from esnode.readings.schemas.status import NodeStatus
 from esnode.runtime.clock import monotonic_seconds
 from esnode.runtime.http_deadline import DeadlineTransport
 from esnode.runtime.tls import client_context
@@ -108,13 +109,14 @@ def fetch(base_url: str, path: str, **headers: str) -> httpx.Response:
     return response
 
 
-def fetch_status(base_url: str) -> dict[str, Any]:
+def fetch_status(base_url: str) -> NodeStatus:
     """Fetch the node's status document.
 
     Raises:
         AgentUnreachable, AgentRefused: as `fetch`, or the server is not an agent.
     """
-    return _read_document(url_endpoint(base_url), fetch(base_url, "/status"), "esnode.status/")
+    response = fetch(base_url, "/status")
+    return cast("NodeStatus", _read_document(url_endpoint(base_url), response, "esnode.status/"))
 
 
 def request_document(

@@ -7,11 +7,11 @@ from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import field
 
 from cluster.base.structs import dataclass
+from cluster.rack.conditions import Condition
 from esnode import __version__
 from esnode.api.snapshot_cache import CachedSnapshot, SnapshotCache
 from esnode.api.status import describe
 from esnode.config import Config
-from cluster.rack.conditions import Condition
 from esnode.metrics import (
     AgentStats,
     ClusterStats,
@@ -164,7 +164,8 @@ class SnapshotPublisher:
             event_clients=self._board.event_clients,
             controller_failures_total=tuple(((name,), count) for name, count in failures),
             conditions=tuple(
-                ((found.kind, found.severity.value, found.subject), 1) for found in counts.conditions
+                ((found.kind, found.severity.value, found.subject), 1)
+                for found in counts.conditions
             ),
             controllers_failing=tuple(
                 ((name,), name in counts.failing_controllers) for name, _ in failures

@@ -18,6 +18,7 @@ from esnode.cli.shared.text import (
     size,
     table,
 )
+from esnode.readings.schemas.status import NodeStatus
 
 _SOURCE_KINDS = ("failed_source", "stalled_source")
 
@@ -51,11 +52,11 @@ def status(ctx: click.Context, as_json: bool) -> None:
         sys.exit(EXIT_DEGRADED)
 
 
-def _has_warning(document: dict[str, Any]) -> bool:
+def _has_warning(document: NodeStatus) -> bool:
     return any(found["severity"] != "info" for found in document.get("conditions", ()))
 
 
-def render(document: dict[str, Any], *, is_colored: bool) -> str:
+def render(document: NodeStatus, *, is_colored: bool) -> str:
     """Render the status screen."""
     document = sanitize_document(document)  # tags and remote documents are untrusted
 
@@ -70,7 +71,7 @@ def render(document: dict[str, Any], *, is_colored: bool) -> str:
     return "\n\n".join(part for part in parts if part)
 
 
-def _summary(document: dict[str, Any], paint: Any) -> str:
+def _summary(document: NodeStatus, paint: Any) -> str:
     score = document["degradation_score"]
     if not document["healthy"]:
         word, color = "NOT HEALTHY", "red"
@@ -88,8 +89,9 @@ def _summary(document: dict[str, Any], paint: Any) -> str:
     return f"{head}\n{tags}" if tags else head
 
 
-def _machine(document: dict[str, Any]) -> str:
-    loads = " ".join(number(document[f"load_avg_{minutes}m"], digits=2) for minutes in (1, 5, 15))
+def _machine(document: NodeStatus) -> str:
+    averages = document["load_avg_1m"], document["load_avg_5m"], document["load_avg_15m"]
+    loads = " ".join(number(load, digits=2) for load in averages)
     node = document["node_power"]
     power = UNKNOWN
     if node:
@@ -101,8 +103,10 @@ def _machine(document: dict[str, Any]) -> str:
         power += f"  envelope {envelope:,.0f} W {word}"
     app = document["app"]
     used, total = size(document["mem_used_bytes"]), size(document["mem_total_bytes"])
-    root_used, root = (size(document[f"disk_root_{what}_bytes"]) for what in ("used", "total"))
-    received, sent = (size(document[f"net_{way}_bytes_per_sec"]) for way in ("rx", "tx"))
+    root_used, root = map(
+        size, (document["disk_root_used_bytes"], document["disk_root_total_bytes"])
+    )
+    received, sent = size(document["net_rx_bytes_per_sec"]), size(document["net_tx_bytes_per_sec"])
     busy, cores = number(document["cpu_util_percent"], " %"), document["cpu_cores"] or UNKNOWN
     rows = [
         ("CPU", f"{busy} of {cores} cores, load {loads}"),
@@ -119,7 +123,7 @@ def _machine(document: dict[str, Any]) -> str:
     return "\n".join(f"{name:<9}{text}" for name, text in rows)
 
 
-def _gpus(document: dict[str, Any], paint: Any) -> str:
+def _gpus(document: NodeStatus, paint: Any) -> str:
     rows = []
     for gpu in document["gpus"]:
         if not gpu["up"]:
@@ -150,7 +154,7 @@ def _gpus(document: dict[str, Any], paint: Any) -> str:
     return "\n".join(lines)
 
 
-def _instances(document: dict[str, Any]) -> str:
+def _instances(document: NodeStatus) -> str:
     """Render the MIG instances; empty if there are none."""
     rows = []
     for gpu in document["gpus"]:
@@ -166,7 +170,7 @@ def _instances(document: dict[str, Any]) -> str:
     return table(["MIG", "Profile", "Util", "Memory", "UUID"], rows, right=(2, 3)) if rows else ""
 
 
-def _links(document: dict[str, Any]) -> list[str]:
+def _links(document: NodeStatus) -> list[str]:
     """One line for each GPU whose NVLinks are not all up."""
     return [
         f"! GPU {gpu['gpu']}: {links['active']} of {links['links']} NVLinks are up"
@@ -175,7 +179,7 @@ def _links(document: dict[str, Any]) -> list[str]:
     ]
 
 
-def _others(document: dict[str, Any]) -> str:
+def _others(document: NodeStatus) -> str:
     """List the GPU workloads that esnode does not manage."""
     gpus_of: dict[str, list[str]] = {}
     for gpu in document["gpus"]:
@@ -183,8 +187,8 @@ def _others(document: dict[str, Any]) -> str:
             keeper = process.get("keeper")
             if keeper is not None and keeper["kind"] != "esnode":
                 indices = gpus_of.setdefault(f"{keeper['kind']} {keeper['name']}", [])
-                if gpu["gpu"] not in indices:
-                    indices.append(gpu["gpu"])
+                if (index := gpu["gpu"] or UNKNOWN) not in indices:
+                    indices.append(index)
     lines = (f"{name} on GPU {', '.join(indices)}" for name, indices in sorted(gpus_of.items()))
     return "; ".join(lines)
 
@@ -195,7 +199,7 @@ def _throttle(reasons: list[str] | None) -> str:
     return ", ".join(reason for reason in reasons if reason != "gpu_idle") or "none"
 
 
-def _problem_lines(document: dict[str, Any], paint: Any) -> list[str]:
+def _problem_lines(document: NodeStatus, paint: Any) -> list[str]:
     # Include the index, which is all that the GPU table shows.
     names = {
         gpu["uuid"]: f"GPU {gpu['gpu']} ({gpu['uuid']})" for gpu in document["gpus"] if gpu["gpu"]
@@ -220,15 +224,15 @@ def _problem_lines(document: dict[str, Any], paint: Any) -> list[str]:
         for gpu in down.values()
     ]
     told = {f"gpu:{gpu['gpu']}" for gpu in down.values()}
-    driver = document.get("gpu_driver") or {}
+    driver = document.get("gpu_driver")
     lines += [
         paint(f"! {lost['what']}: {lost['reason']}", "red")
-        for lost in driver.get("lost", ())
+        for lost in (driver.get("lost", ()) if driver else ())
         if lost["what"] not in told
     ]
     lines += [
         paint(f"! gpu_{entry['what'].replace(':', ' entry ', 1)}: {entry['reason']}", "yellow")
-        for entry in driver.get("absent", ())
+        for entry in (driver.get("absent", ()) if driver else ())
         if entry["what"].startswith("visible_devices:")
     ]
     for source in document["sources"]:

@@ -3,10 +3,11 @@
 from collections import defaultdict, deque
 from dataclasses import dataclass, field
 from math import inf
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, cast
 
 from esnode.console.intents import Route
 from esnode.display.node_overview import REFRESH_SECONDS
+from esnode.readings.schemas.status import NodeStatus
 
 Document = dict[str, Any]
 SAMPLES_MAX = 300
@@ -143,6 +144,6 @@ class View:
         return self.get(query)
 
     @property
-    def status(self) -> Document:
+    def status(self) -> NodeStatus:
         """The status of the open node. May raise `Unavailable`."""
-        return self.require(self.of_node(STATUS))
+        return cast("NodeStatus", self.require(self.of_node(STATUS)))

@@ -7,7 +7,7 @@ _WITH_WORD = r"(?i:\bgpu )?"
 _UNKNOWN = re.compile(_WITH_WORD + r"\b(GPU-[0-9a-f]{8})[0-9a-f-]{8,}")
 
 
-def named_gpus(text: str, indices: Mapping[str, int | None]) -> str:
+def named_gpus(text: str, indices: Mapping[str, int | str | None]) -> str:
     """Replace local GPU UUIDs with ``GPU <index>`` and abbreviate all others."""
     for uuid, index in indices.items():
         if index is not None:

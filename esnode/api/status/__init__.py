@@ -10,6 +10,15 @@ from esnode import __version__
 from esnode.api.status.gpu import describe_absence, describe_driver, describe_gpu
 from esnode.metrics.host import swap_used_bytes, used_bytes
 from esnode.readings.sample import SourceStatus
+from esnode.readings.schemas.status import (
+    AbsentValue,
+    AppStatus,
+    CollectorStatus,
+    HealthFields,
+    HostFields,
+    PowerFields,
+    SnapshotStatus,
+)
 from esnode.readings.snapshot import GpuJob, GroupUse, Snapshot
 from esnode.runtime.documents import Document
 
@@ -28,7 +37,7 @@ def describe(
     unix_seconds: float,
     uptime_seconds: float | None,
     dropped_series: Mapping[str, int] = MappingProxyType({}),
-) -> Document:
+) -> SnapshotStatus:
     """Return the document. `dropped_series` counts series over the limit, by metric family."""
     return {
         "schema": SCHEMA,
@@ -77,7 +86,7 @@ def _errors(snapshot: Snapshot, unix_seconds: float) -> list[Document]:
     return errors[:10]
 
 
-def _host(snapshot: Snapshot) -> Document:
+def _host(snapshot: Snapshot) -> HostFields:
     cpu, memory = snapshot.cpu, snapshot.memory
     usage = snapshot.cpu_usage.utilization_ratio
     root = next((fs for fs in snapshot.filesystems if fs.mount.mountpoint == "/"), None)
@@ -121,7 +130,7 @@ def _host(snapshot: Snapshot) -> Document:
     }
 
 
-def _power(snapshot: Snapshot) -> Document:
+def _power(snapshot: Snapshot) -> PowerFields:
     power = snapshot.power
     node = power.node
     return {
@@ -150,7 +159,7 @@ def _power(snapshot: Snapshot) -> Document:
     }
 
 
-def _health(snapshot: Snapshot) -> Document:
+def _health(snapshot: Snapshot) -> HealthFields:
     health = snapshot.health
     return {
         "degradation_score": health.score,
@@ -171,7 +180,7 @@ def _any_raised(snapshot: Snapshot, part: object, *kinds: str) -> bool | None:
     return None if part is None else any(snapshot.health.has(kind) for kind in kinds)
 
 
-def _app(snapshot: Snapshot) -> Document:
+def _app(snapshot: Snapshot) -> AppStatus:
     app = snapshot.app
     return {
         "tokens_per_sec": app.tokens_per_second,
@@ -269,7 +278,7 @@ def _work(use: GroupUse) -> Document:
     }
 
 
-def _source(status: SourceStatus, now: float) -> Document:
+def _source(status: SourceStatus, now: float) -> CollectorStatus:
     last = status.last_success_at_seconds
     since = status.stalled_since_seconds
     return {
@@ -286,7 +295,7 @@ def _source(status: SourceStatus, now: float) -> Document:
     }
 
 
-def _absences(snapshot: Snapshot) -> dict[str, list[Document]]:
+def _absences(snapshot: Snapshot) -> dict[str, list[AbsentValue]]:
     """The capability map: what each collector cannot provide here, and why."""
     parts = (
         ("cpu", snapshot.cpu),

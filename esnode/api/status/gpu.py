@@ -3,16 +3,17 @@
 from esnode.api.status.gpu_detail import absences_of, describe_detail
 from esnode.readings.gpu import GpuInventory, GpuReading
 from esnode.readings.host import Absence
+from esnode.readings.schemas.status import AbsentValue, GpuDriver, GpuStatus
 from esnode.readings.snapshot import GpuState, Snapshot
 from esnode.runtime.documents import Document
 
 
-def describe_absence(absence: Absence) -> Document:
+def describe_absence(absence: Absence) -> AbsentValue:
     """Describe a missing value and the reason."""
     return {"what": absence.what, "reason": absence.reason}
 
 
-def describe_driver(snapshot: Snapshot) -> Document | None:
+def describe_driver(snapshot: Snapshot) -> GpuDriver | None:
     """Describe the GPU driver, including devices that it lists but cannot open."""
     inventory = snapshot.gpu_inventory
     if inventory is None:
@@ -36,10 +37,10 @@ def _megahertz(hertz: float | None) -> float | None:
     return None if hertz is None else hertz / 1e6
 
 
-def describe_gpu(state: GpuState, inventory: GpuInventory | None) -> Document:
+def describe_gpu(state: GpuState, inventory: GpuInventory | None) -> GpuStatus:
     """One GPU, with the predecessor's field names where it had them."""
     reading = state.reading
-    document: Document = {
+    document: GpuStatus = {
         "uuid": state.uuid,
         "gpu": None if state.index is None else str(state.index),
         "up": state.is_up,
@@ -86,7 +87,7 @@ def describe_gpu(state: GpuState, inventory: GpuInventory | None) -> Document:
             describe_absence(absence) for absence in (*reading.absent, *absences_of(state.detail))
         ],
     }
-    return document | describe_detail(state.detail)
+    return {**document, **describe_detail(state.detail)}
 
 
 def _identity(reading: GpuReading, inventory: GpuInventory | None) -> Document:

@@ -2,12 +2,13 @@
 
 from esnode.readings.gpu_detail import ACTIVE, GpuDetail, GpuInstance, GpuLink
 from esnode.readings.host import Absence
+from esnode.readings.schemas.status import GpuDetailFields
 from esnode.telemetry.derive.gpu_detail import link_bytes
 
 Document = dict[str, object]
 
 
-def describe_detail(told: GpuDetail | None) -> Document:
+def describe_detail(told: GpuDetail | None) -> GpuDetailFields:
     """Return the detail fields of a GPU; they are null before the first slow reading."""
     if told is None:
         return {"activity": None, "pcie": None, "nvlink": None, "fabric": None, "mig_tree": None}

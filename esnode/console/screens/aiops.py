@@ -3,12 +3,13 @@
 from esnode.console.graphics import bar
 from esnode.console.panels import Page
 from esnode.console.screens.common import few, with_gpu_indices
-from esnode.console.store import EVENTS, Document, View
+from esnode.console.store import EVENTS, View
 from esnode.console.table import Table
 from esnode.console.theme import GREEN, LEVELS, level_of
 from esnode.display import fields
 from esnode.display.cluster_text import cell_text
 from esnode.display.columns import ALWAYS, Row
+from esnode.readings.schemas.status import NodeStatus
 
 
 def _next_step(incident: Row) -> str:
@@ -49,7 +50,7 @@ _FAULTS = (
 )
 
 
-def _why_off(status: Document) -> str:
+def _why_off(status: NodeStatus) -> str:
     if "rca_events" not in status:
         return "This agent is too old to report this; upgrade it."
     return "AIOps is off (enable_aiops = false)." if status["rca_events"] is None else ""
@@ -79,7 +80,7 @@ def page(view: View) -> Page:
     return [[causes], [_risks(status)], [faults]]
 
 
-def _risks(status: Document) -> Table:
+def _risks(status: NodeStatus) -> Table:
     risks = sorted(status.get("risk_assessments") or (), key=lambda row: -(row["risk_score"] or 0))
     factors = [f"GPU {row['index']}: {factor}" for row in risks[:1] for factor in row["factors"]]
     return Table(

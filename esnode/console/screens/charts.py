@@ -4,14 +4,15 @@ from collections import defaultdict
 from collections.abc import Callable
 from functools import partial
 from statistics import fmean
-from typing import NamedTuple
+from typing import NamedTuple, cast
 
 from esnode.console.panels import Chart
-from esnode.console.store import STATUS, Document, Query, Store, View
+from esnode.console.store import STATUS, Query, Store, View
 from esnode.console.theme import SERIES
 from esnode.display.cluster_text import figure, find, long_watts
 from esnode.display.fields import byte_rate
 from esnode.display.text import UNKNOWN, number, size
+from esnode.readings.schemas.status import NodeStatus
 
 HOUR, DAY = 3600, 86400
 RANGES = (0, DAY, HOUR)
@@ -31,13 +32,13 @@ class Signal(NamedTuple):
     per_gpu: Combine | None = None
     """Combines the values of all GPUs."""
 
-    def read(self, status: Document) -> float | None:
+    def read(self, status: NodeStatus) -> float | None:
         """Return the current value."""
         if self.per_gpu is None:
             return figure(status.get(self.field))
         return over_gpus(status, self.field, self.per_gpu)
 
-    def text(self, status: Document) -> str:
+    def text(self, status: NodeStatus) -> str:
         """Format the current value."""
         return UNKNOWN if (value := self.read(status)) is None else self.write(value)
 
@@ -54,15 +55,15 @@ SENT = Signal("Tx", "net_tx_bytes_per_sec", byte_rate)
 _SIGNALS = (CPU, MEMORY, NODE_DRAW, GPU_UTIL, GPU_DRAW, GPU_HEAT, TOKENS, RECEIVED, SENT)
 
 
-def over_gpus(status: Document, field: str, combine: Combine) -> float | None:
+def over_gpus(status: NodeStatus, field: str, combine: Combine) -> float | None:
     """Combine a field over the GPUs that report it."""
-    known = [gpu[field] for gpu in status["gpus"] if gpu.get(field) is not None]
+    known = [value for gpu in status["gpus"] if (value := figure(gpu.get(field))) is not None]
     return combine(known) if known else None
 
 
 def sample_status(store: Store) -> None:
     """Record the connected node's values, so that charts fill while other screens are open."""
-    if status := store.entries[STATUS].document:
+    if status := cast("NodeStatus | None", store.entries[STATUS].document):
         for signal in _SIGNALS:
             store.sample(STATUS, signal.title, signal.read(status))
         for gpu in status["gpus"]:
@@ -87,7 +88,7 @@ def history(view: View, signal: Signal, seconds: int, points: int = 120) -> list
     return [combine(buckets[at]) if at in buckets else None for at in range(count)]
 
 
-def _top(signal: Signal, status: Document) -> float | None:
+def _top(signal: Signal, status: NodeStatus) -> float | None:
     if signal is GPU_DRAW:
         return max(
             (find(gpu, "power_limit", "max_watts") or 0 for gpu in status["gpus"]), default=0

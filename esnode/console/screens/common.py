@@ -3,11 +3,11 @@
 from rich.segment import Segment
 
 from esnode.console.graphics import Graphic, gauge
-from esnode.console.store import Document
 from esnode.console.theme import MUTED, Line, level_of, marked, span
-from esnode.display.cluster_text import cell_text, find
+from esnode.display.cluster_text import cell_text, figure, find
 from esnode.display.gpu_names import named_gpus
 from esnode.display.text import UNKNOWN, number, size
+from esnode.readings.schemas.status import NodeStatus
 
 Notes = list[tuple[str, str]]
 _NOTES_MAX = 3
@@ -18,16 +18,21 @@ def state(name: object) -> Segment:
     return marked(cell_text(name), level_of(name))
 
 
-def health(status: Document) -> Graphic:
+def health(status: NodeStatus) -> Graphic:
     """Show whether disk, network and swap are degraded."""
     line: Line = []
-    for part in ("disk", "network", "swap"):
-        word = {None: UNKNOWN, True: "DEGRADED", False: "OK"}[status[f"{part}_degraded"]]
+    parts = {
+        "disk": status["disk_degraded"],
+        "network": status["network_degraded"],
+        "swap": status["swap_degraded"],
+    }
+    for part, is_degraded in parts.items():
+        word = {None: UNKNOWN, True: "DEGRADED", False: "OK"}[is_degraded]
         line += [span(f"{part} ", MUTED), state(word), span("  ")]
     return lambda _: line[:-1]
 
 
-def degradation(status: Document) -> Segment:
+def degradation(status: NodeStatus) -> Segment:
     """Show the degradation score, and the conditions that make the node degraded."""
     problems = [found for found in status.get("conditions", ()) if found["severity"] != "info"]
     kinds = [flag["kind"] for flag in status["degradation_flags"]]
@@ -36,19 +41,19 @@ def degradation(status: Document) -> Segment:
     return marked(text, problems[0]["severity"] if problems else "warning" if flags else "ok")
 
 
-def usage(status: Document, name: str) -> Graphic:
+def usage(status: NodeStatus, name: str) -> Graphic:
     """Show used of total bytes."""
-    used, total = status[f"{name}_used_bytes"], status[f"{name}_total_bytes"]
+    used, total = (figure(status.get(f"{name}_{part}_bytes")) for part in ("used", "total"))
     return gauge(used, total, "none" if total == 0 else f"{size(used)}/{size(total)}")
 
 
-def node_draw(status: Document) -> str:
+def node_draw(status: NodeStatus) -> str:
     """Format the node's draw, marking an estimate."""
     mark = "~" if find(status, "node_power", "estimated") else ""
     return mark + number(status["node_power_watts"], " W")
 
 
-def with_gpu_indices(status: Document, text: str) -> str:
+def with_gpu_indices(status: NodeStatus, text: str) -> str:
     """Replace GPU UUIDs in a message."""
     return named_gpus(text, {gpu["uuid"]: gpu["gpu"] for gpu in status["gpus"]})
 

@@ -1,17 +1,19 @@
 """The Overview and Network & Disk screens."""
 
+from collections.abc import Sequence
 from itertools import groupby
 
 from esnode.console.graphics import bar, gauge
 from esnode.console.panels import Fact, Facts, Page
 from esnode.console.screens import charts, gpu
 from esnode.console.screens.common import degradation, health, usage
-from esnode.console.store import Document, View
+from esnode.console.store import View
 from esnode.console.table import Table
 from esnode.display import fields
 from esnode.display.cluster_text import cell_text
 from esnode.display.columns import ALWAYS, Row
 from esnode.display.text import UNKNOWN, duration, number, size
+from esnode.readings.schemas.status import NodeStatus
 
 SPIKE_RATIO = 1.2
 """Without a power envelope, a spike exceeds the day's mean draw by this factor."""
@@ -32,8 +34,9 @@ def overview(view: View) -> Page:
     ]
 
 
-def _host(status: Document) -> list[Fact]:
-    loads = " ".join(number(status[f"load_avg_{minutes}m"], "", 2) for minutes in (1, 5, 15))
+def _host(status: NodeStatus) -> list[Fact]:
+    averages = status["load_avg_1m"], status["load_avg_5m"], status["load_avg_15m"]
+    loads = " ".join(number(load, "", 2) for load in averages)
     cpu = f"{charts.CPU.text(status)} of {number(status['cpu_cores'])} cores"
     return [
         ("CPU", gauge(status["cpu_util_percent"], 100, cpu)),
@@ -48,12 +51,12 @@ def _host(status: Document) -> list[Fact]:
     ]
 
 
-def _traffic(status: Document) -> str:
+def _traffic(status: NodeStatus) -> str:
     rx, tx = charts.RECEIVED.text(status), charts.SENT.text(status)
     return f"{cell_text(status['primary_nic'])}  Rx {rx}  Tx {tx}"
 
 
-def _io(status: Document) -> str:
+def _io(status: NodeStatus) -> str:
     latencies = [disk["latency_seconds"] for disk in status["disks"]]
     worst = max((1000 * seconds for seconds in latencies if seconds is not None), default=None)
     drops = number(status["net_drops_per_sec"], "/s", 1)
@@ -63,7 +66,7 @@ def _io(status: Document) -> str:
 def _power(view: View) -> list[Fact]:
     status = view.status
     used, total = (charts.over_gpus(status, f"memory_{n}_bytes", sum) for n in ("used", "total"))
-    up = sum(device["up"] for device in status["gpus"])
+    up = sum(device["up"] is True for device in status["gpus"])
     gpus = f"{up}/{len(status['gpus'])} up, avg draw {charts.GPU_DRAW.text(status)}"
     busy = charts.GPU_UTIL
     return [
@@ -87,10 +90,10 @@ def _spikes(view: View) -> str:
     return f"{count} above {limit:,.0f} W, peak {max(known):,.0f} W"
 
 
-def _temperatures(status: Document) -> str:
+def _temperatures(status: NodeStatus) -> str:
     bmc = status.get("bmc_temperatures", [])
 
-    def hottest(sensors: list[Row], *words: str) -> str:
+    def hottest(sensors: Sequence[Row], *words: str) -> str:
         named = (row for row in sensors if any(word in row["sensor"].lower() for word in words))
         known = (row["celsius"] for row in named if row["celsius"] is not None)
         return charts.as_celsius(max(known, default=None))

@@ -10,6 +10,7 @@ from esnode.display import fields
 from esnode.display.columns import ALWAYS, Row
 from esnode.display.jobs import LIVE_STATES
 from esnode.display.text import UNKNOWN
+from esnode.readings.schemas.status import GpuStatus
 
 _DEVICES = (gpu.INDEX, *gpu.LOAD, fields.text("STATE", "state"), fields.prose("JOBS", "jobs"))
 _FEATURES = (
@@ -68,7 +69,7 @@ def _autonomy(control: Document) -> str:
     return "OFF"
 
 
-def _device(device: Document, running: list[Row], control: Document) -> Row:
+def _device(device: GpuStatus, running: list[Row], control: Document) -> Row:
     jobs = ", ".join(job["name"] for job in running if device["uuid"] in job["gpus"])
     busy = device.get("util_percent")
     state = "active" if jobs or busy else None if busy is None else "standby"

@@ -57,6 +57,11 @@ def line_of(lines, text):
     return " ".join(next(line for line in lines if text in line).split())
 
 
+def test_overview_counts_a_gpu_that_was_not_read_yet(backend):
+    backend.documents["/status"]["gpus"][0]["up"] = None
+    assert "1/2 up" in line_of(drawn(backend, "overview"), "avg draw")
+
+
 @on_asyncio
 async def test_arrows_digits_help_mouse_and_quit(backend):
     async with piloted(backend, (80, 24)) as console:

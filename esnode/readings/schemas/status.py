@@ -1,0 +1,208 @@
+"""`GET /status` (`esnode.status/1`). An unknown value is null, never 0."""
+
+from typing import TypedDict
+
+from esnode.readings.schemas import TableRow
+
+
+class AbsentValue(TypedDict):
+    """A value that this machine cannot provide."""
+
+    what: str
+    reason: str
+
+
+class GpuDriver(TypedDict):
+    """The GPU driver, and the devices that it lists but cannot open."""
+
+    driver: str
+    driver_version: str | None
+    library_version: str | None
+    cuda_version: str | None
+    found: int
+    lost: list[AbsentValue]
+    absent: list[AbsentValue]
+
+
+class GpuPowerLimit(TypedDict):
+    """A GPU's power limit and its range."""
+
+    default_watts: float | None
+    min_watts: float | None
+    max_watts: float | None
+    requested_watts: float | None
+    enforced_watts: float | None
+
+
+class GpuDetailFields(TypedDict, total=False):
+    """The slowly polled part of `GpuStatus`."""
+
+    activity: dict[str, float] | None
+    pcie: TableRow | None
+    nvlink: TableRow | None
+    fabric: TableRow | None
+    neighbours: dict[str, TableRow]
+    scope_power_watts: dict[str, float]
+    remap_banks: dict[str, int]
+    page_retirement_pending: bool | None
+    mig_tree: list[TableRow] | None
+
+
+class GpuStatus(GpuDetailFields, total=False):
+    """One GPU. Without a reading it has only the first five keys."""
+
+    uuid: str
+    gpu: str | None
+    up: bool | None
+    reason: str
+    age_seconds: float | None
+    name: str
+    vendor: str
+    identity: TableRow
+    topo: dict[str, int | None]
+    health: TableRow
+    temperature_celsius: float | None
+    memory_temperature_celsius: float | None
+    temperature_margin_celsius: float | None
+    power_watts: float | None
+    power_average_watts: float | None
+    power_instant_watts: float | None
+    power_limit: GpuPowerLimit
+    energy_joules_total: float | None
+    energy_source: str | None
+    util_percent: float | None
+    memory_total_bytes: int | None
+    memory_used_bytes: int | None
+    fan_percent: float | None
+    clock_sm_mhz: float | None
+    clock_mem_mhz: float | None
+    thermal_throttle: bool | None
+    power_throttle: bool | None
+    process_count: int | None
+    processes: list[TableRow] | None
+    absent: list[AbsentValue]
+
+
+class HostFields(TypedDict):
+    """CPU, memory, root disk and busiest network interface."""
+
+    load_avg_1m: float | None
+    load_avg_5m: float | None
+    load_avg_15m: float | None
+    cpu_cores: int | None
+    cpu_util_percent: float | None
+    cpu_temperatures: list[TableRow]
+    bmc_temperatures: list[TableRow]
+    mem_total_bytes: int | None
+    mem_used_bytes: int | None
+    mem_free_bytes: int | None
+    mem_available_bytes: int | None
+    swap_total_bytes: int | None
+    swap_used_bytes: int | None
+    disk_root_total_bytes: int | None
+    disk_root_used_bytes: int | None
+    primary_nic: str | None
+    net_rx_bytes_per_sec: float | None
+    net_tx_bytes_per_sec: float | None
+    net_drops_per_sec: float | None
+    tcp_retransmission_ratio: float | None
+
+
+class NodeDraw(TypedDict):
+    """The node's power draw."""
+
+    watts: float
+    source: str
+    estimated: bool
+    age_seconds: float
+
+
+class PowerFields(TypedDict):
+    """Power and energy of the node."""
+
+    node_power_watts: float | None
+    node_power: NodeDraw | None
+    node_energy_joules_total: float | None
+    node_power_envelope_watts: float | None
+    node_power_envelope_exceeded: bool | None
+    cpu_package_power_watts: list[TableRow]
+
+
+class DegradationFlag(TypedDict):
+    """One active degradation."""
+
+    kind: str
+    subject: str
+    detail: str
+
+
+class HealthFields(TypedDict):
+    """Degradation of the node."""
+
+    degradation_score: int | None
+    degradation_flags: list[DegradationFlag]
+    disk_degraded: bool | None
+    network_degraded: bool | None
+    swap_degraded: bool | None
+
+
+class AppStatus(TypedDict):
+    """Throughput of the inference servers."""
+
+    tokens_per_sec: float | None
+    tokens_per_joule: float | None
+    cost_per_million_tokens: float | None
+    carbon_grams_per_token: float | None
+    window_seconds: float | None
+    endpoints: list[TableRow]
+
+
+class CollectorStatus(TypedDict):
+    """One collector and target."""
+
+    collector: str
+    target: str
+    state: str
+    reason: str
+    age_seconds: float | None
+    duration_seconds: float | None
+    stalled_seconds: float | None
+    interval_seconds: float
+    errors_total: int
+    stalls_total: int
+
+
+class SnapshotStatus(HostFields, PowerFields, HealthFields):
+    """The part of the document that derives from a snapshot."""
+
+    schema: str
+    agent_version: str
+    hostname: str
+    tags: dict[str, str]
+    healthy: bool
+    uptime_seconds: float | None
+    last_scrape_unix_ms: int
+    last_errors: list[TableRow]
+    gpu_driver: GpuDriver | None
+    gpus: list[GpuStatus]
+    app_tokens_per_sec: float | None
+    app_tokens_per_watt: float | None
+    app: AppStatus
+    filesystems: list[TableRow]
+    network_interfaces: list[TableRow]
+    disks: list[TableRow]
+    numa_nodes: list[TableRow]
+    gpu_jobs: list[TableRow]
+    work: list[TableRow]
+    sources: list[CollectorStatus]
+    absent: dict[str, list[AbsentValue]]
+    dropped_series: dict[str, int]
+
+
+class NodeStatus(SnapshotStatus, total=False):
+    """The whole document, with the keys that controllers add."""
+
+    conditions: list[TableRow]
+    history: TableRow | None
+    rca_events: list[TableRow] | None
+    risk_assessments: list[TableRow] | None
