@@ -1,12 +1,13 @@
 """JSON responses."""
 
 import json
+from collections.abc import Mapping
 
 from esnode.api.web import Response
 from esnode.runtime.documents import Document
 
 
-def json_response(document: Document | list[Document], code: int = 200) -> Response:
+def json_response(document: Mapping[str, object] | list[Document], code: int = 200) -> Response:
     """Return a JSON response."""
     body = json.dumps(document, separators=(",", ":"), allow_nan=False) + "\n"
     return Response(body, code, media_type="application/json")

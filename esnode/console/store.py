@@ -7,6 +7,7 @@ from typing import Any, NamedTuple, cast
 
 from esnode.console.intents import Route
 from esnode.display.node_overview import REFRESH_SECONDS
+from esnode.readings.schemas.cluster import ClusterStatus
 from esnode.readings.schemas.status import NodeStatus
 
 Document = dict[str, Any]
@@ -147,3 +148,12 @@ class View:
     def status(self) -> NodeStatus:
         """The status of the open node. May raise `Unavailable`."""
         return cast("NodeStatus", self.require(self.of_node(STATUS)))
+
+    @property
+    def cluster(self) -> ClusterStatus | None:
+        """The cluster as the connected agent sees it; None if there is no document."""
+        return cast("ClusterStatus | None", self.get(CLUSTER) or None)
+
+    def require_cluster(self) -> ClusterStatus:
+        """Return the cluster's document, or raise `Unavailable`."""
+        return cast("ClusterStatus", self.require(CLUSTER))

@@ -29,6 +29,7 @@ from esnode.federation.status_rows import (
 from esnode.federation.status_warnings import ClusterFaults, find_warnings
 from esnode.power.headroom import unclaimed_watts
 from esnode.power.status import BudgetConsumers
+from esnode.readings.schemas.cluster import ClusterStatus, ClusterWarning
 from esnode.readings.totals import sum_if_complete
 from esnode.runtime.documents import Document
 from esnode.runtime.times import utc_text
@@ -102,13 +103,15 @@ def disagreements(
     return tuple(itertools.islice(differing, DISAGREEMENTS_MAX))
 
 
-def describe_cluster(known: ClusterSnapshot, views: Sequence[RemoteView] | None = None) -> Document:
+def describe_cluster(
+    known: ClusterSnapshot, views: Sequence[RemoteView] | None = None
+) -> ClusterStatus:
     """Build the cluster status document, including other members' `views` if given."""
     rows = node_rows(known)
     racks = rack_rows(known, rows)
     warnings = find_warnings(rows, racks, known.troubles, own=known.own)
     counts = tuple(sorted(Counter(row.status for row in rows).items()))
-    document: Document = {
+    document: ClusterStatus = {
         "schema": SCHEMA,
         "generated_at": utc_text(known.now_unix_seconds),
         "asked": {
@@ -178,7 +181,7 @@ def describe_one_rack(known: ClusterSnapshot, rack: RackId) -> Document | None:
 
 
 def cluster_state(
-    rows: Sequence[NodeRow], warnings: Sequence[Document], *, is_unanswered: bool
+    rows: Sequence[NodeRow], warnings: Sequence[ClusterWarning], *, is_unanswered: bool
 ) -> str:
     """Return ``healthy``, ``degraded`` or ``isolated``.
 
@@ -313,7 +316,7 @@ def _describe_other(view: RemoteView, names: Mapping[NodeId, str]) -> Document:
     }
 
 
-def _versions(rows: Sequence[NodeRow], racks: Sequence[RackRow]) -> Document:
+def _versions(rows: Sequence[NodeRow], racks: Sequence[RackRow]) -> dict[str, int]:
     """Count nodes by agent version, using rack summaries where node states are missing."""
     versions = Counter(row.state.agent_version for row in rows if row.state is not None)
     for rack in racks:

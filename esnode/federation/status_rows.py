@@ -15,6 +15,7 @@ from cluster.identity.validity import certificate_status
 from cluster.rack.model import JobCounts, NodeState, RackBudgetSummary, RackState, Total, count_of
 from cluster.rack.summary import ObservedNode, summarise
 from esnode.federation.condition_flags import OVERHEATING, THERMAL_SLOWDOWN, conditions_of
+from esnode.readings.schemas.cluster import MemberStatus, PowerTotals, Quantity, RackStatus
 from esnode.runtime.documents import Document
 from esnode.runtime.times import utc_text
 
@@ -80,7 +81,7 @@ def quantity(
     age_seconds: float | None = None,
     source: str | None = None,
     is_estimated: bool = False,
-) -> Document:
+) -> Quantity:
     """Serialize a value with its age, its source and whether it is estimated."""
     if value is None:
         return {"value": None, "age_seconds": None, "source": None, "estimated": False}
@@ -122,7 +123,7 @@ def member_row(
     )
 
 
-def describe_node(row: NodeRow, *, now_unix_seconds: float) -> Document:
+def describe_node(row: NodeRow, *, now_unix_seconds: float) -> MemberStatus:
     """Serialize a node row."""
     state, age = row.state, row.state_age_seconds
     power_age = _sum_ages(age, None if state is None else state.power_draw_age_seconds)
@@ -239,7 +240,7 @@ def build_rack_row(
     )
 
 
-def describe_rack(row: RackRow) -> Document:
+def describe_rack(row: RackRow) -> RackStatus:
     """Serialize a rack row."""
     state = row.state
     return {
@@ -278,7 +279,7 @@ def rack_state(state: RackState) -> str:
     return "degraded" if is_troubled or is_over or state.power.grade == "C" else "ok"
 
 
-def describe_counts(counts: tuple[tuple[str, int], ...]) -> Document:
+def describe_counts(counts: tuple[tuple[str, int], ...]) -> dict[str, int]:
     """Serialize node counts by state. The total excludes nodes that left or were removed."""
     total = sum(count_of(counts, name) for name in (*LIVE_STATES, "failed"))
     return {"total": total, **{name: count_of(counts, name) for name in STATES}}
@@ -293,7 +294,7 @@ def describe_power(
     away_count: int = 0,
     unmetered_watts: int = 0,
     unclaimed_watts: float | None = None,
-) -> Document:
+) -> PowerTotals:
     """Serialize rack or cluster power totals. Partial sums are marked as estimated."""
     nodes_count = sum(count_of(counts, name) for name in (*LIVE_STATES, "failed")) + away_count
     headroom, budget_watts = None, power.budget_watts
@@ -315,7 +316,7 @@ def describe_power(
     }
 
 
-def describe_jobs(jobs: JobCounts) -> Document:
+def describe_jobs(jobs: JobCounts) -> dict[str, int | None]:
     """Serialize job counts; `held` jobs are owned by unreachable nodes."""
     return {
         "running": jobs.running,
@@ -325,7 +326,9 @@ def describe_jobs(jobs: JobCounts) -> Document:
     }
 
 
-def describe_gpus(total: int | None, busy: int | None, healthy: int | None) -> Document:
+def describe_gpus(
+    total: int | None, busy: int | None, healthy: int | None
+) -> dict[str, int | None]:
     """Serialize rack or cluster GPU counts."""
     return {
         "total": total,
@@ -335,7 +338,7 @@ def describe_gpus(total: int | None, busy: int | None, healthy: int | None) -> D
     }
 
 
-def _describe_total(total: Total, nodes_count: int) -> Document:
+def _describe_total(total: Total, nodes_count: int) -> Quantity:
     is_part = total.known_count < nodes_count
     source = f"nodes {total.known_count}/{nodes_count}" if is_part else "nodes"
     return quantity(

@@ -17,7 +17,7 @@ from esnode.federation.condition_flags import (
     controller_advice,
 )
 from esnode.federation.status_rows import LIVE_STATES, STALE_SECONDS, NodeRow, RackRow, rack_state
-from esnode.runtime.documents import Document
+from esnode.readings.schemas.cluster import ClusterWarning
 
 RESTART_SECONDS = 60.0
 """An agent restart or upgrade is expected to finish within this time."""
@@ -47,7 +47,7 @@ class ClusterFaults:
 
 def find_warnings(
     rows: Sequence[NodeRow], racks: Sequence[RackRow], troubles: ClusterFaults, *, own: NodeIdentity
-) -> list[Document]:
+) -> list[ClusterWarning]:
     """Return all warnings, most severe first."""
     found = [
         *_local_warnings(troubles, own),
@@ -64,7 +64,7 @@ def find_warnings(
 
 def _warning(
     code: str, severity: str, subject: str, text: str, since_seconds: float | None = None
-) -> Document:
+) -> ClusterWarning:
     return {
         "code": code,
         "severity": severity,
@@ -74,7 +74,7 @@ def _warning(
     }
 
 
-def _local_warnings(troubles: ClusterFaults, own: NodeIdentity) -> Iterator[Document]:
+def _local_warnings(troubles: ClusterFaults, own: NodeIdentity) -> Iterator[ClusterWarning]:
     if troubles.is_contested:
         text = (
             "another machine is using this node's key (a cloned disk?): stop one of them, then "
@@ -103,7 +103,7 @@ def _local_warnings(troubles: ClusterFaults, own: NodeIdentity) -> Iterator[Docu
         yield _warning("identity", "warning", "cluster", line)
 
 
-def _rack_warnings(racks: Sequence[RackRow]) -> Iterator[Document]:
+def _rack_warnings(racks: Sequence[RackRow]) -> Iterator[ClusterWarning]:
     for rack in racks:
         if rack_state(rack.state) == "dark":
             text = "no node of this rack is reachable"
@@ -124,7 +124,7 @@ def _rack_warnings(racks: Sequence[RackRow]) -> Iterator[Document]:
             yield _warning("rack-unprotected", "warning", rack.rack, text)
 
 
-def _node_warnings(rows: Sequence[NodeRow]) -> Iterator[Document]:
+def _node_warnings(rows: Sequence[NodeRow]) -> Iterator[ClusterWarning]:
     for row in rows:
         since = row.status_age_seconds
         match row.status:
@@ -147,7 +147,9 @@ def _node_warnings(rows: Sequence[NodeRow]) -> Iterator[Document]:
                 pass
 
 
-def _condition_warnings(rows: Sequence[NodeRow], now_unix_seconds: float) -> Iterator[Document]:
+def _condition_warnings(
+    rows: Sequence[NodeRow], now_unix_seconds: float
+) -> Iterator[ClusterWarning]:
     """Yield one warning per node and kind of condition, with the age of the oldest."""
     for row in rows:
         if row.state is None or row.status not in LIVE_STATES:
@@ -166,7 +168,7 @@ def _condition_warnings(rows: Sequence[NodeRow], now_unix_seconds: float) -> Ite
 
 def _group_warning(
     group: Sequence[Condition], node: str, state: NodeState, age: float | None
-) -> Document:
+) -> ClusterWarning:
     first, severity = group[0], group[0].severity.value
     if first.kind in (OBSERVE, RATE_LIMITED):
         return _warning("controller-observing", severity, node, controller_advice(first.flag), age)
@@ -213,7 +215,7 @@ def _is_stale(row: NodeRow) -> bool:
     return age is not None and age > STALE_SECONDS
 
 
-def _name_warnings(rows: Sequence[NodeRow], troubles: ClusterFaults) -> Iterator[Document]:
+def _name_warnings(rows: Sequence[NodeRow], troubles: ClusterFaults) -> Iterator[ClusterWarning]:
     """Warn about keys that share a node name: a reimaged machine or a name conflict."""
     status = {row.node_id: row.status for row in rows}
     for name, node_ids in sorted(troubles.shared_names.items()):
@@ -233,7 +235,9 @@ def _name_warnings(rows: Sequence[NodeRow], troubles: ClusterFaults) -> Iterator
             yield _warning("name-reused", "info", name, text)
 
 
-def _certificate_warnings(rows: Sequence[NodeRow], troubles: ClusterFaults) -> Iterator[Document]:
+def _certificate_warnings(
+    rows: Sequence[NodeRow], troubles: ClusterFaults
+) -> Iterator[ClusterWarning]:
     severities = {
         Validity.ENDING: "info",
         Validity.ENDED: "warning",
@@ -248,7 +252,7 @@ def _certificate_warnings(rows: Sequence[NodeRow], troubles: ClusterFaults) -> I
             yield _warning(code, severities[standing.validity], row.name, standing.alarm)
 
 
-def _version_warnings(rows: Sequence[NodeRow]) -> Iterator[Document]:
+def _version_warnings(rows: Sequence[NodeRow]) -> Iterator[ClusterWarning]:
     """Agents more than one minor version apart are not tested together."""
     versions = dict.fromkeys(row.state.agent_version for row in rows if row.state is not None)
     known = {parsed: text for text in versions if (parsed := _minor(text)) is not None}

@@ -38,6 +38,7 @@ from esnode.federation.status import (
 from esnode.federation.status_warnings import ClusterFaults
 from esnode.power.status_rack import slots_of
 from esnode.power.status_remote import RemoteNodeReport, describe_remote_rack_power
+from esnode.readings.schemas.cluster import ClusterStatus
 from esnode.runtime.clock import unix_seconds
 from esnode.runtime.documents import Document
 
@@ -79,7 +80,7 @@ class ClusterView:
         self._asking = trio.Lock()
         self._places = trio.CapacityLimiter(CONCURRENT_REQUESTS_MAX)
 
-    async def document(self, *, is_everybody_asked: bool = False) -> Document:
+    async def document(self, *, is_everybody_asked: bool = False) -> ClusterStatus:
         """Return the cluster status document, or raise `NotInCluster`."""
         known = await self._know()
         views = await self._ask_everybody() if is_everybody_asked else None

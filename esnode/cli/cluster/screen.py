@@ -3,7 +3,6 @@
 import re
 from collections.abc import Sequence
 from dataclasses import field
-from typing import Any
 
 from cluster.base.structs import dataclass
 from esnode.cli.shared.text import UNKNOWN, at_width
@@ -21,6 +20,7 @@ from esnode.display.cluster_text import (
 from esnode.display.columns import NODE_COLUMNS, RACK_COLUMNS, Column, Row
 from esnode.display.filter import Condition, SortOrder, sort_rows
 from esnode.display.table import TableStyle, choose_columns, lay_out, with_left_out
+from esnode.readings.schemas.cluster import ClusterStatus, ClusterSummary, ClusterWarning
 
 STATES = ("alive", "degraded", "suspect", "failed", "left", "removed")
 _INDENT = " " * len(" power  ")
@@ -44,7 +44,7 @@ class StatusOptions:
         return RACK_COLUMNS if self.parts == ("racks",) else NODE_COLUMNS
 
 
-def render(document: dict[str, Any], wish: StatusOptions) -> str:
+def render(document: ClusterStatus, wish: StatusOptions) -> str:
     """Render the status screen."""
     blocks = []
     if "summary" in wish.parts:
@@ -81,7 +81,7 @@ def table_of(
     return with_left_out(table, wish.look)
 
 
-def summary(document: dict[str, Any], look: TableStyle) -> str:
+def summary(document: ClusterStatus, look: TableStyle) -> str:
     """Render the cluster summary."""
     cluster = document["cluster"]
     state = cell_text(cluster["state"])
@@ -105,7 +105,7 @@ def summary(document: dict[str, Any], look: TableStyle) -> str:
     return at_width("\n".join(lines), look.width)
 
 
-def _view(cluster: dict[str, Any]) -> str:
+def _view(cluster: ClusterSummary) -> str:
     digest = cell_text(find(cluster, "view", "digest"))[:8]
     agreeing, asked = find(cluster, "view", "agreeing"), find(cluster, "view", "asked")
     if figure(asked) is None or figure(agreeing) is None:
@@ -113,19 +113,19 @@ def _view(cluster: dict[str, Any]) -> str:
     return f"view {digest}, agreed by {count(agreeing)} of {count(asked)}"
 
 
-def _nodes(cluster: dict[str, Any]) -> str:
+def _nodes(cluster: ClusterSummary) -> str:
     counts = cluster["nodes"]
     parts = [f"{count(counts.get(state))} {state}" for state in STATES if figure(counts.get(state))]
     return f"{count(counts.get('total'))}: {', '.join(parts) or UNKNOWN}"
 
 
-def _versions(cluster: dict[str, Any]) -> str:
+def _versions(cluster: ClusterSummary) -> str:
     known = cluster.get("versions") or {}
     most_first = sorted(known.items(), key=lambda item: (-(figure(item[1]) or 0.0), item[0]))
     return ", ".join(f"{cell_text(version)} ×{count(nodes)}" for version, nodes in most_first)  # noqa: RUF001
 
 
-def _power(document: dict[str, Any], look: TableStyle) -> str:
+def _power(document: ClusterStatus, look: TableStyle) -> str:
     power = document["cluster"].get("power") or {}
 
     def shown(name: str) -> str:
@@ -162,7 +162,7 @@ def _power(document: dict[str, Any], look: TableStyle) -> str:
     return _folded(parts, look.width)
 
 
-def _capped_racks(document: dict[str, Any], look: TableStyle) -> str:
+def _capped_racks(document: ClusterStatus, look: TableStyle) -> str:
     """Draw against caps over the racks in which every cap is known; empty if there are none."""
     racks = [
         (draw, cap, find(rack, "power", "draw_watts", "estimated"))
@@ -192,7 +192,7 @@ def _folded(parts: Sequence[str], width: int | None) -> str:
     return f"\n{_INDENT}".join(lines)
 
 
-def _gpus(cluster: dict[str, Any]) -> str:
+def _gpus(cluster: ClusterSummary) -> str:
     gpus = cluster.get("gpus") or {}
     if figure(gpus.get("total")) is None:
         return UNKNOWN
@@ -200,7 +200,7 @@ def _gpus(cluster: dict[str, Any]) -> str:
     return f"{count(gpus['total'])}: {', '.join(parts)}"
 
 
-def _work(cluster: dict[str, Any]) -> str:
+def _work(cluster: ClusterSummary) -> str:
     """Format the job counts; empty if no agent reports any."""
     jobs = cluster.get("jobs") or {}
     names = ("running", "migrating", "held", "queued")
@@ -209,10 +209,10 @@ def _work(cluster: dict[str, Any]) -> str:
     return ", ".join(f"{count(jobs.get(name))} {name}" for name in names)
 
 
-def warnings(given: Sequence[dict[str, Any]], look: TableStyle) -> str:
+def warnings(given: Sequence[ClusterWarning], look: TableStyle) -> str:
     """Render the warnings, most severe first."""
 
-    def order(warning: dict[str, Any]) -> tuple[int, str]:
+    def order(warning: ClusterWarning) -> tuple[int, str]:
         return _SEVERITIES.get(str(warning.get("severity")), 1), str(warning.get("subject"))
 
     lines = []
@@ -229,7 +229,7 @@ def warnings(given: Sequence[dict[str, Any]], look: TableStyle) -> str:
     return at_width("\n".join(lines), look.width)
 
 
-def views(document: dict[str, Any], look: TableStyle) -> str:
+def views(document: ClusterStatus, look: TableStyle) -> str:
     """Render the differences between each member's view and the local one."""
     given = document["views"]
     answered = [view for view in given if view.get("answered")]

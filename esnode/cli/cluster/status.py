@@ -6,7 +6,7 @@ import sys
 import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING, Any, TypeVar, cast
 
 import click
 
@@ -26,6 +26,7 @@ from esnode.runtime.clock import monotonic_seconds
 
 if TYPE_CHECKING:
     from esnode.client import AgentEndpoint
+    from esnode.readings.schemas.cluster import ClusterStatus
 
 SCHEMA = "esnode.cluster_status/"
 WATCH_SECONDS_MIN = 0.2
@@ -122,7 +123,7 @@ def status(
         if node is not None:
             found = find_node(document, node)
             return render_node(found, units=wish.look.units, paint=wish.look.paint)
-        return render(document, _at_width(wish, width))
+        return render(cast("ClusterStatus", document), _at_width(wish, width))
 
     if watch is not None:
         interval = max(WATCH_SECONDS_MIN, seconds_of("--watch", watch))

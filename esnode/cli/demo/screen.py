@@ -6,7 +6,7 @@ import secrets
 import sys
 import time
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING, Any, cast
 
 import click
 
@@ -24,6 +24,9 @@ from esnode.cli.shared.text import echo, echo_colored, terminal_width
 from esnode.display.cluster_text import colored, plain
 from esnode.display.table import TableStyle
 from esnode.runtime.clock import monotonic_seconds
+
+if TYPE_CHECKING:
+    from esnode.readings.schemas.cluster import ClusterStatus
 
 EVENTS_SHOWN = 8
 FOLLOW_SECONDS = 8.0
@@ -96,7 +99,7 @@ def _show_once(
     if wish.as_json:
         echo(json.dumps(document, indent=2))
         return exit_code(document, None)
-    echo_colored(render(document, StatusOptions(look=look)))
+    echo_colored(render(cast("ClusterStatus", document), StatusOptions(look=look)))
     for one in seen:
         echo_colored(f"\n{_rack_text(one, look)}\n{_verdict_text(one, look)}")
     is_over = racks is not None and _conclude(racks)
@@ -170,7 +173,9 @@ def _draw(
 def _cluster_text(document: dict[str, Any], look: TableStyle, *, has_budget: bool) -> str:
     """Render the cluster status, without the node table if rack tables show the nodes."""
     wish = StatusOptions(look=look)
-    return render(document, replace(wish, parts=("summary",)) if has_budget else wish)
+    return render(
+        cast("ClusterStatus", document), replace(wish, parts=("summary",)) if has_budget else wish
+    )
 
 
 def _rack_text(one: DemoRackState, look: TableStyle) -> str:

@@ -12,7 +12,7 @@ import sys
 import time
 from collections.abc import Callable
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING, Any, cast
 
 from cluster.rack.migration.policy import STEADY_SECONDS
 from esnode.cli.cluster.screen import warnings
@@ -29,6 +29,9 @@ from esnode.drivers.simulated.machine import CoolingSet
 from esnode.drivers.simulated.store import Store, StoreFailed
 from esnode.runtime.clock import monotonic_seconds, unix_seconds
 from esnode.workloads.ids import make_job_id
+
+if TYPE_CHECKING:
+    from esnode.readings.schemas.cluster import ClusterWarning
 
 STEP_TIMEOUT_SECONDS = 120.0
 FAILED_FAN_RATIO = 0.2
@@ -202,7 +205,8 @@ class _Tour:
 
         reported = self._wait(warning, "the GPU did not overheat")
         self._say("`esnode cluster status` reports:", f"{machine.name}: {reported['text']}")
-        echo(f"\n{warnings([reported], TableStyle(width=terminal_width()))}\n")
+        text = warnings([cast("ClusterWarning", reported)], TableStyle(width=terminal_width()))
+        echo(f"\n{text}\n")
 
     def _show_alerts(self, machine: DemoNode) -> None:
         for rule in (machine.ask("/v1/policy", "esnode.policy_status/") or {}).get("rules", ()):

@@ -66,7 +66,7 @@ def page(view: View) -> Page:
 
 
 def _membership(view: View) -> list[Fact]:
-    cluster = view.get(CLUSTER)
+    cluster = view.cluster
     if not cluster:
         is_alone = view.store.entries[CLUSTER].error_code == "no-cluster"
         return [("Mode", "STANDALONE" if is_alone else "-"), ("Cluster", view.why_missing(CLUSTER))]

@@ -1,15 +1,18 @@
 """The Racks & Nodes screen, and the page of one node."""
 
+from collections.abc import Mapping
+
 from esnode.console.graphics import Graphic, bar, gauge
 from esnode.console.intents import Route, RowKey, RunCommand, Subject
 from esnode.console.panels import Fact, Facts, Message, Page
 from esnode.console.screens import charts, gpu, jobs
-from esnode.console.store import CLUSTER, STATUS, Document, Unavailable, View
+from esnode.console.store import STATUS, Unavailable, View
 from esnode.console.table import Table
 from esnode.console.theme import level_of, marked
 from esnode.display import fields
 from esnode.display.cluster_text import count, find, long_watts, quantity
 from esnode.display.columns import NODE_COLUMNS, RACK_COLUMNS, Row
+from esnode.readings.schemas.cluster import ClusterSummary
 
 _WARNINGS = (fields.text("SUBJECT", "subject"), fields.prose("WARNING", "text"))
 
@@ -56,7 +59,7 @@ def _power_bar(row: Row) -> Graphic:
 
 def page(view: View) -> Page:
     """All racks and nodes, or those of the rack that the user has opened."""
-    cluster = view.require(CLUSTER)
+    cluster = view.require_cluster()
     racks, nodes = cluster["racks"], cluster["nodes"]
     if opened := view.route.subject:
         racks = [rack for rack in racks if rack["id"] == opened.id]
@@ -82,20 +85,22 @@ def page(view: View) -> Page:
     ]
 
 
-def _summary(cluster: Document) -> Facts:
-    def counts(part: str) -> str:
-        known = {name: n for name, n in (cluster[part] or {}).items() if n is not None}
+def _summary(cluster: ClusterSummary) -> Facts:
+    def counts(part: Mapping[str, int | None] | None) -> str:
+        known = {name: n for name, n in (part or {}).items() if n is not None}
         shown = [f"{count(n)} {name}" for name, n in known.items() if n and name != "total"]
         return ", ".join(shown) or ("none" if known else "-")
 
-    draw, budget = (
-        quantity(cluster["power"][f"{n}_watts"], long_watts) for n in ("draw", "budget")
-    )
+    draw = quantity(cluster["power"]["draw_watts"], long_watts)
+    budget = quantity(cluster["power"]["budget_watts"], long_watts)
     scale = watts_of(cluster, "budget")
     text = f"{draw} of {budget}" if scale else f"{draw}, no cluster-wide budget"
     facts: list[Fact] = [
-        ("Nodes", marked(f"{cluster['state']}: {counts('nodes')}", level_of(cluster["state"]))),
-        ("Work", f"GPUs: {counts('gpus')}   Jobs: {counts('jobs')}"),
+        (
+            "Nodes",
+            marked(f"{cluster['state']}: {counts(cluster['nodes'])}", level_of(cluster["state"])),
+        ),
+        ("Work", f"GPUs: {counts(cluster['gpus'])}   Jobs: {counts(cluster['jobs'])}"),
         ("Power", gauge(watts_of(cluster, "draw"), scale, text, warns=False)),
     ]
     return Facts(f"Cluster {cluster['name']}", facts)
@@ -105,7 +110,7 @@ def node_page(view: View) -> Page:
     """One node: what the cluster knows of it and, if it responds, its own details."""
     subject = view.route.node or view.route.subject
     assert subject is not None
-    nodes = [node for node in view.require(CLUSTER)["nodes"] if node["id"] == subject.id]
+    nodes = [node for node in view.require_cluster()["nodes"] if node["id"] == subject.id]
     if not nodes:
         raise Unavailable(f"{subject.name} is no longer a member of the cluster.")
     caption = "1 to 8 now show this node"

@@ -69,7 +69,7 @@ def _change(view: View, query: Query, key: str, cap: float | None) -> float | No
 
 def page(view: View) -> Page:
     """The own rack's budget above the tree of all racks. A standalone node shows its devices."""
-    cluster, notes = view.get(CLUSTER), list[str]()
+    cluster, notes = view.cluster, list[str]()
     if not cluster:
         rows = list(_devices(view, "", "", theme.ACCENT, notes))
         return [[_table(rows, [view.why_missing(CLUSTER), *notes])]]
@@ -135,7 +135,7 @@ def _rack(rack: Row, *, is_open: bool) -> Document:
 def _nodes(view: View, rack: str, notes: list[str]) -> Iterator[Document]:
     slots = {slot["node_id"]: slot for slot in _budget(view, rack).get("slots", ())}
     colors = _colors(view, rack)
-    nodes = [node for node in view.get(CLUSTER)["nodes"] if node["rack"] == rack]
+    nodes = [node for node in view.require_cluster()["nodes"] if node["rack"] == rack]
     for node in nodes:
         slot, style = slots.get(node["id"], {}), colors.get(node["id"], theme.ACCENT)
         is_open = (len(nodes) <= EXPANDED_NODES_MAX) != (node["id"] in view.toggled)

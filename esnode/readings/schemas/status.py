@@ -2,6 +2,7 @@
 
 from typing import TypedDict
 
+from cluster.rack.conditions import ConditionDocument
 from esnode.readings.schemas import TableRow
 
 
@@ -202,7 +203,7 @@ class SnapshotStatus(HostFields, PowerFields, HealthFields):
 class NodeStatus(SnapshotStatus, total=False):
     """The whole document, with the keys that controllers add."""
 
-    conditions: list[TableRow]
+    conditions: list[ConditionDocument]
     history: TableRow | None
     rca_events: list[TableRow] | None
     risk_assessments: list[TableRow] | None

@@ -1,0 +1,115 @@
+"""`GET /v1/cluster` (`esnode.cluster_status/1`)."""
+
+from typing import NotRequired, TypedDict
+
+from cluster.rack.conditions import ConditionDocument
+from esnode.readings.schemas import TableRow
+
+
+class Quantity(TypedDict):
+    """A value with its age and source; all null if it is unknown."""
+
+    value: float | None
+    age_seconds: float | None
+    source: str | None
+    estimated: bool
+
+
+class PowerTotals(TypedDict):
+    """The power of a rack or the cluster."""
+
+    budget_watts: Quantity
+    cap_watts: Quantity
+    draw_watts: Quantity
+    headroom_watts: Quantity
+    usable_watts: Quantity
+    reserved_watts: Quantity
+    stranded_watts: Quantity
+    grade: str | None
+
+
+class MemberIdentity(TypedDict):
+    """A node's ID, name and rack."""
+
+    id: str
+    name: str
+    rack: str
+
+
+class MemberStatus(MemberIdentity):
+    """One node."""
+
+    state: str
+    is_asked: bool
+    last_heard_seconds: float | None
+    state_seconds: float | None
+    address: str | None
+    observed_address: str | None
+    version: str | None
+    epoch: int | None
+    sequence: int | None
+    power: dict[str, Quantity]
+    gpus: TableRow
+    cpu_utilization_ratio: Quantity
+    memory_used_ratio: Quantity
+    jobs: dict[str, int | None]
+    score: int | None
+    flags: list[str]
+    conditions: list[ConditionDocument] | None
+    omitted_condition_count: int | None
+    accusers: list[str]
+    flaps_ratio: float
+    round_trip_seconds: float | None
+    certificate: TableRow | None
+
+
+class GroupTotals(TypedDict):
+    """The fields that a rack and the cluster share."""
+
+    id: str
+    state: str
+    nodes: dict[str, int]
+    power: PowerTotals
+    gpus: dict[str, int | None]
+    jobs: dict[str, int | None]
+
+
+class RackStatus(GroupTotals):
+    """One rack."""
+
+    speaker: str | None
+    source: str
+    age_seconds: float | None
+    temperature_max_celsius: Quantity
+
+
+class ClusterSummary(GroupTotals):
+    """The whole cluster."""
+
+    name: str
+    view: TableRow
+    versions: dict[str, int]
+
+
+class ClusterWarning(TypedDict):
+    """A problem of a node, a rack or the cluster."""
+
+    code: str
+    severity: str
+    subject: str
+    text: str
+    since_seconds: float | None
+
+
+class ClusterStatus(TypedDict):
+    """The whole document. `views` needs `?view=all`."""
+
+    schema: str
+    generated_at: str
+    asked: MemberIdentity
+    cluster: ClusterSummary
+    racks: list[RackStatus]
+    nodes: list[MemberStatus]
+    waiting: list[TableRow]
+    warnings: list[ClusterWarning]
+    views: NotRequired[list[TableRow]]
