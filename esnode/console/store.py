@@ -8,6 +8,7 @@ from typing import Any, NamedTuple, cast
 from esnode.console.intents import Route
 from esnode.display.node_overview import REFRESH_SECONDS
 from esnode.readings.schemas.cluster import ClusterStatus
+from esnode.readings.schemas.power import NodePowerStatus
 from esnode.readings.schemas.status import NodeStatus
 
 Document = dict[str, Any]
@@ -157,3 +158,7 @@ class View:
     def require_cluster(self) -> ClusterStatus:
         """Return the cluster's document, or raise `Unavailable`."""
         return cast("ClusterStatus", self.require(CLUSTER))
+
+    def power(self, query: Query = POWER) -> NodePowerStatus | None:
+        """Return a node's power document; None if there is none."""
+        return cast("NodePowerStatus | None", self.get(query) or None)

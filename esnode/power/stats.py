@@ -2,6 +2,7 @@
 
 from collections import Counter
 from collections.abc import Callable, Mapping
+from typing import Literal
 
 from cluster.rack.ledger.domain_config import DomainConfig
 from cluster.rack.units import PowerDomainId
@@ -10,7 +11,7 @@ from esnode.power.controller import PowerController
 from esnode.power.status import PowerStatus
 from esnode.power.status_rack import describe_domain, grade, stranded_watts
 from esnode.power.view import power_status_of
-from esnode.runtime.documents import Document
+from esnode.readings.schemas.power import DomainStatus
 
 GRADES = ("A", "B", "C")
 
@@ -63,19 +64,19 @@ def _each(known: PowerStatus, read: Callable[[DomainConfig], int | None]) -> tup
     )
 
 
-def _totals(domains: Mapping[PowerDomainId, Document], key: str) -> tuple[Sample, ...]:
+def _totals(
+    domains: Mapping[PowerDomainId, DomainStatus], key: Literal["caps_watts", "draw_watts"]
+) -> tuple[Sample, ...]:
     return tuple(
         ((currency,), watts)
         for currency, domain in domains.items()
-        if isinstance(watts := domain[key], int | float)
+        if (watts := domain[key]) is not None
     )
 
 
-def _slots(domains: Mapping[PowerDomainId, Document]) -> tuple[Sample, ...]:
+def _slots(domains: Mapping[PowerDomainId, DomainStatus]) -> tuple[Sample, ...]:
     samples: list[Sample] = []
     for currency, domain in domains.items():
-        described = domain["slots"]
-        assert isinstance(described, list)
-        counts = Counter(str(slot["state"]) for slot in described)
+        counts = Counter(slot["state"] for slot in domain["slots"])
         samples += [((currency, state), count) for state, count in sorted(counts.items())]
     return tuple(samples)

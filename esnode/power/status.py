@@ -18,6 +18,7 @@ from esnode.power.limits.settling import ObservedSettleTime
 from esnode.power.meters.rack_total import RackTotal
 from esnode.readings.limits import LimitRange
 from esnode.readings.meters import MeterStatus, Pue
+from esnode.readings.schemas.power import CapStatus, DeviceStatus
 from esnode.runtime.documents import Document
 
 SCHEMA = "esnode.power/1"
@@ -126,7 +127,7 @@ class PowerStatus:
         return self.floor_watts + dynamic_watts
 
 
-def describe_cap(known: PowerStatus) -> Document:
+def describe_cap(known: PowerStatus) -> CapStatus:
     """Return this node's cap as JSON."""
     view = known.view
     actuator = None if view is None else view.actuator
@@ -180,10 +181,10 @@ def settle_alarm(known: PowerStatus) -> str:
     )
 
 
-def describe_devices(known: PowerStatus) -> list[Document]:
+def describe_devices(known: PowerStatus) -> list[DeviceStatus]:
     """Return this node's devices as JSON."""
     counts: dict[str, int] = {}
-    described: list[Document] = []
+    described: list[DeviceStatus] = []
     for fact in known.devices:
         kind = fact.range.kind
         index = counts[kind] = counts.get(kind, -1) + 1

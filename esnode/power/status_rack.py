@@ -1,5 +1,6 @@
 """The rack's part of the power status document: configuration and node reports by slot."""
 
+from collections.abc import Iterable
 from typing import Any
 
 from msgspec import to_builtins
@@ -30,13 +31,14 @@ from esnode.power.status import (
     settle_alarm,
     whole,
 )
+from esnode.readings.schemas.power import DomainStatus, NodePowerStatus, SlotStatus
 from esnode.runtime.documents import Document
 
 FRESH_SECONDS = 10.0
 """Older node reports are stale."""
 
 
-def describe_power(known: PowerStatus) -> Document:
+def describe_power(known: PowerStatus) -> NodePowerStatus:
     """Build the power status document."""
     return {
         "schema": SCHEMA,
@@ -55,7 +57,7 @@ def describe_power(known: PowerStatus) -> Document:
     }
 
 
-def describe_domain(known: PowerStatus, currency: PowerDomainId) -> Document:
+def describe_domain(known: PowerStatus, currency: PowerDomainId) -> DomainStatus:
     """Return one power domain as JSON."""
     charter = known.charters[currency]
     ledger = known.ledger(currency)
@@ -79,7 +81,7 @@ def describe_domain(known: PowerStatus, currency: PowerDomainId) -> Document:
         *(() if ledger is None else ledger.alarms),
         *(_pending_line(currency, change) for change in pending),
     )
-    document: Document = {
+    document: DomainStatus = {
         "currency": currency,
         "grade": graded.grade,
         "grade_reason": grade_reason(graded),
@@ -251,7 +253,7 @@ def _fact(known: PowerStatus, charter: DomainConfig, slot: Slot) -> SlotObservat
 
 def _describe_slot(
     known: PowerStatus, charter: DomainConfig, slot: Slot, graded: EnforcementStatus
-) -> Document:
+) -> SlotStatus:
     fact, mate = _row(known, charter, slot.node_id), _peer_report(known, slot.node_id)
     state, why = _state(known, charter, slot, graded)
     is_fixed = state in ("static", "empty", "off")
@@ -350,5 +352,5 @@ def _is_out(charter: DomainConfig, slot: Slot) -> bool:
     return any(slot.node_id in record.out for record in charter.retired)
 
 
-def _total(values: list[object]) -> int:
-    return sum(value for value in values if isinstance(value, int))
+def _total(values: Iterable[int | None]) -> int:
+    return sum(filter(None, values))

@@ -27,6 +27,7 @@ from esnode.runtime.clock import monotonic_seconds
 
 if TYPE_CHECKING:
     from esnode.readings.schemas.cluster import ClusterStatus
+    from esnode.readings.schemas.power import NodePowerStatus
 
 EVENTS_SHOWN = 8
 FOLLOW_SECONDS = 8.0
@@ -184,7 +185,7 @@ def _rack_text(one: DemoRackState, look: TableStyle) -> str:
     return (
         "no agent in this rack responds"
         if one.document is None
-        else render_power(one.document, look)
+        else render_power(cast("NodePowerStatus", one.document), look)
     )
 
 

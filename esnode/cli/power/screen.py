@@ -21,13 +21,14 @@ from esnode.display.cluster_text import (
 from esnode.display.columns import ALWAYS, Column, Row
 from esnode.display.power import GRADE_WORDS, STATE_WORDS, headroom_parts
 from esnode.display.table import TableStyle, lay_out, with_left_out
+from esnode.readings.schemas.power import DomainStatus, NodePowerStatus
 
 UNSURE_STATES = ("starting", "unavailable")
 """States in which a node does not know whether its rack has a budget."""
 EMPTY_WORDS = {"static": "static load", "empty": "empty"}
 
 
-def render(document: Mapping[str, Any], look: TableStyle, *, has_gpus: bool = False) -> str:
+def render(document: NodePowerStatus, look: TableStyle, *, has_gpus: bool = False) -> str:
     """Render the power status screen."""
     blocks = [_own(document, look)]
     for one in document["currencies"]:
@@ -44,9 +45,9 @@ def render(document: Mapping[str, Any], look: TableStyle, *, has_gpus: bool = Fa
     return at_width("\n\n".join(block for block in blocks if block), look.width)
 
 
-def _own(document: Mapping[str, Any], look: TableStyle) -> str:
+def _own(document: NodePowerStatus, look: TableStyle) -> str:
     """Render the state of the queried node."""
-    cap = document.get("cap") or {}
+    cap = document["cap"]
     state = str(document["state"])
     gate = document["gate"]
     is_governed = state not in ("ungoverned", "unavailable")
@@ -56,7 +57,7 @@ def _own(document: Mapping[str, Any], look: TableStyle) -> str:
         f"NODE {cell_text(document['node'])}  {look.paint(state, STATE_WORDS.get(state, state))}",
     ]
     if is_governed:
-        draw, in_force = (_watts(cap.get(key), look) for key in ("draw_watts", "in_force_watts"))
+        draw, in_force = _watts(cap["draw_watts"], look), _watts(cap["in_force_watts"], look)
         reason = f" ({cell_text(cap['reason'])})" if cap.get("reason") else ""
         parts.append(f"draws {draw} of {in_force}{reason}")
         parts.append(
@@ -75,7 +76,7 @@ def _own(document: Mapping[str, Any], look: TableStyle) -> str:
     return f"{line}\n {cell_text(detail)}" if is_news else line
 
 
-def _summary(one: Mapping[str, Any], look: TableStyle, meter: Mapping[str, Any] | None) -> str:
+def _summary(one: DomainStatus, look: TableStyle, meter: Mapping[str, Any] | None) -> str:
     """Render the budget and totals of a power domain."""
     grade = str(one["grade"])
     shown = look.paint(f"grade {grade}", GRADE_WORDS.get(grade, "warning"))
@@ -239,7 +240,7 @@ SLOT_COLUMNS: tuple[Column, ...] = (
 )
 
 
-def _slots(one: Mapping[str, Any], look: TableStyle) -> str:
+def _slots(one: DomainStatus, look: TableStyle) -> str:
     painted = TableStyle(
         width=look.width,
         units=look.units,
@@ -262,6 +263,8 @@ def _set_by(row: Row) -> str:
     if row.get("is_given_up"):
         return "given up"
     said = cell_text(row.get("set_by"))
+    if said == "esnode" and row.get("limited_by"):
+        said += f" ({cell_text(row['limited_by'])})"
     return f"{said}, refusing" if row.get("is_refusing") is True else said
 
 

@@ -5,7 +5,7 @@ import sys
 import time
 from collections.abc import Callable
 from functools import partial
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, cast
 from urllib.parse import quote
 
 import click
@@ -22,6 +22,7 @@ from esnode.runtime.clock import monotonic_seconds
 
 if TYPE_CHECKING:
     from esnode.client import AgentEndpoint
+    from esnode.readings.schemas.power import NodePowerStatus
 
 BAD_STATES = ("parked", "quarantined", "unavailable")
 
@@ -66,7 +67,7 @@ def status(
         with parsing_response(endpoint.shown):
             if "asked_rack" in document:
                 return render_other_rack(document["rack"], str(document["asked_rack"]), look)
-            return render(document, look, has_gpus=has_gpus)
+            return render(cast("NodePowerStatus", document), look, has_gpus=has_gpus)
 
     if watch is not None:
         interval = max(WATCH_SECONDS_MIN, seconds_of("--watch", watch))

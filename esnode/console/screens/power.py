@@ -1,6 +1,6 @@
 """The Rack Power screen: budgets, caps and draw, from rack to node to GPU."""
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from functools import partial
 from urllib.parse import quote
 
@@ -21,6 +21,7 @@ from esnode.display.cluster_text import STALE_AFTER_SECONDS, long_watts, quantit
 from esnode.display.columns import ALWAYS, Column, Row
 from esnode.display.power import GRADE_WORDS, STATE_WORDS, headroom_parts
 from esnode.display.text import number
+from esnode.readings.schemas.power import DomainStatus, SlotStatus
 
 EXPANDED_NODES_MAX = 4
 """In a rack of up to this size, the nodes' GPUs are shown from the start."""
@@ -56,9 +57,13 @@ def _rack_query(rack: str) -> Query:
     return Query(f"/v1/racks/{quote(rack)}/power", "esnode.power_rack/")
 
 
-def _budget(view: View, rack: str) -> Document:
-    domains = view.get(_rack_query(rack)).get("currencies", ())
-    return next((domain for domain in domains if domain["currency"] == f"rack:{rack}"), {})
+def _budget(view: View, rack: str) -> DomainStatus | None:
+    domains: list[DomainStatus] = view.get(_rack_query(rack)).get("currencies", [])
+    return next((domain for domain in domains if domain["currency"] == f"rack:{rack}"), None)
+
+
+def _slots(view: View, rack: str) -> list[SlotStatus]:
+    return budget["slots"] if (budget := _budget(view, rack)) else []
 
 
 def _change(view: View, query: Query, key: str, cap: float | None) -> float | None:
@@ -133,7 +138,7 @@ def _rack(rack: Row, *, is_open: bool) -> Document:
 
 
 def _nodes(view: View, rack: str, notes: list[str]) -> Iterator[Document]:
-    slots = {slot["node_id"]: slot for slot in _budget(view, rack).get("slots", ())}
+    slots: dict[str | None, Row] = {slot["node_id"]: slot for slot in _slots(view, rack)}
     colors = _colors(view, rack)
     nodes = [node for node in view.require_cluster()["nodes"] if node["rack"] == rack]
     for node in nodes:
@@ -165,12 +170,13 @@ def _devices(
     view: View, node: str, prefix: str, style: Style, notes: list[str]
 ) -> Iterator[Document]:
     query = POWER._replace(node=node)
-    power = view.get(query)
+    power = view.power(query)
     if error := view.store.entries[query].error:
         notes.append(error)
     if not power or (error and node):
         return
-    for device in power["devices"] or _uncapped(view.get(STATUS._replace(node=node))):
+    devices: Iterable[Row] = power["devices"] or _uncapped(view.get(STATUS._replace(node=node)))
+    for device in devices:
         is_refusing = device.get("is_refusing") or device.get("is_given_up")
         yield {
             "id": (node, device["device"]),
@@ -209,8 +215,8 @@ def _set_by(device: Row, *, has_budget: bool) -> str | None:
     return device.get("limited_by", "esnode") or ("node cap" if has_budget else "esnode")
 
 
-def _colors(view: View, rack: str) -> dict[str, Style]:
-    slots = enumerate(_budget(view, rack).get("slots", ()))
+def _colors(view: View, rack: str) -> dict[str | None, Style]:
+    slots = enumerate(_slots(view, rack))
     return {slot["node_id"]: theme.SERIES[at % len(theme.SERIES)] for at, slot in slots}
 
 
@@ -233,14 +239,15 @@ def _summary(view: View, rack: str) -> Facts:
     return Facts(title, facts, caption=caption)
 
 
-def _headroom_facts(budget: Document) -> Iterator[Fact]:
+def _headroom_facts(budget: DomainStatus) -> Iterator[Fact]:
     if parts := headroom_parts(budget):
         usable, *reserves = (f"{name} {watts:,} W" for name, watts, _ in parts)
         yield "Headroom", usable + (f"; reserved: {', '.join(reserves)}" if reserves else "")
 
 
 def _meter_facts(view: View) -> Iterator[Fact]:
-    power = view.get(POWER)
+    if (power := view.power()) is None:
+        return
     total, pue = power.get("rack_meter"), power.get("pue")
     if total and total["watts"] is None:
         yield "Metered", marked(f"unknown: {total['reason']}", "warning")
@@ -254,7 +261,7 @@ def _meter_facts(view: View) -> Iterator[Fact]:
         yield "PUE", f"{pue['ratio']:.2f}" if pue["ratio"] else f"unknown: {pue['reason']}"
 
 
-def _shares(budget: Document, width: int, *, is_legend: bool) -> Line:
+def _shares(budget: DomainStatus, width: int, *, is_legend: bool) -> Line:
     """Draw the budget as one bar with a section per slot. The borders move as power does."""
     caps = [s["cap_watts"] or s["share_watts"] or s["floor_watts"] for s in budget["slots"]]
     scale = width / max(budget["budget_watts"], sum(caps))

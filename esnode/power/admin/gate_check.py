@@ -1,5 +1,6 @@
 """Decides from a power status document whether work may start on the node."""
 
+from collections.abc import Mapping
 from typing import Any
 
 FREE_STATES = ("ungoverned", "observing", "static")
@@ -8,7 +9,7 @@ UNSURE_STATES = ("starting", "unavailable")
 """States in which the hardware limits are unknown, so the gate counts as closed."""
 
 
-def evaluate_gate(document: dict[str, Any]) -> tuple[bool, str]:
+def evaluate_gate(document: Mapping[str, Any]) -> tuple[bool, str]:
     """Return whether a power document shows an open gate, and the reason."""
     from esnode.power.admin.inventory import is_outside
 
@@ -27,7 +28,7 @@ def evaluate_gate(document: dict[str, Any]) -> tuple[bool, str]:
     return True, f"open: {state}"
 
 
-def _has_capped_slot(document: dict[str, Any]) -> bool:
+def _has_capped_slot(document: Mapping[str, Any]) -> bool:
     """Whether a budget relies on this node to enforce a cap."""
     return any(
         slot["node"] == document["node"] and slot["state"] == "missing"

@@ -1,9 +1,11 @@
 """`GET /v1/cluster` (`esnode.cluster_status/1`)."""
 
-from typing import NotRequired, TypedDict
+from typing import TYPE_CHECKING, NotRequired, TypedDict
 
-from cluster.rack.conditions import ConditionDocument
 from esnode.readings.schemas import TableRow
+
+if TYPE_CHECKING:
+    from cluster.rack.conditions import ConditionDocument
 
 
 class Quantity(TypedDict):
@@ -55,7 +57,7 @@ class MemberStatus(MemberIdentity):
     jobs: dict[str, int | None]
     score: int | None
     flags: list[str]
-    conditions: list[ConditionDocument] | None
+    conditions: list["ConditionDocument"] | None
     omitted_condition_count: int | None
     accusers: list[str]
     flaps_ratio: float

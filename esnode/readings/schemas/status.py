@@ -1,9 +1,11 @@
 """`GET /status` (`esnode.status/1`). An unknown value is null, never 0."""
 
-from typing import TypedDict
+from typing import TYPE_CHECKING, TypedDict
 
-from cluster.rack.conditions import ConditionDocument
 from esnode.readings.schemas import TableRow
+
+if TYPE_CHECKING:
+    from cluster.rack.conditions import ConditionDocument
 
 
 class AbsentValue(TypedDict):
@@ -203,7 +205,7 @@ class SnapshotStatus(HostFields, PowerFields, HealthFields):
 class NodeStatus(SnapshotStatus, total=False):
     """The whole document, with the keys that controllers add."""
 
-    conditions: list[ConditionDocument]
+    conditions: list["ConditionDocument"]
     history: TableRow | None
     rca_events: list[TableRow] | None
     risk_assessments: list[TableRow] | None

@@ -161,6 +161,9 @@ def test_devices_are_shown_on_request() -> None:
     assert "gpu 0    350    500     200      700  esnode    GPU-0" in shown
     assert "gpu 1    350      -     200      700  given up  GPU-1" in shown
 
+    claimed = [devices[0] | {"limited_by": "policy"}]
+    assert "esnode (policy)" in render(document() | {"devices": claimed}, WIDE, has_gpus=True)
+
 
 def test_what_other_machines_say_does_not_steer_the_terminal() -> None:
     shown = render(document(grade_reason="\x1b[2Jnice") | {"alarms": ["a\nb\x07"]}, WIDE)

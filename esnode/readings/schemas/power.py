@@ -1,0 +1,120 @@
+"""`GET /v1/power` (`esnode.power/1`). Watts are at the node's inlet, except those of devices."""
+
+from typing import NotRequired, TypedDict
+
+from esnode.readings.schemas import TableRow
+
+
+class GateStatus(TypedDict):
+    """Whether work may start."""
+
+    is_open: bool
+    reason: str
+
+
+class CapStatus(TypedDict):
+    """The node's cap."""
+
+    floor_watts: int | None
+    lowest_watts: int | None
+    highest_watts: int | None
+    wanted_watts: int | None
+    in_force_watts: int | None
+    bound_watts: int | None
+    bound_source: str | None
+    draw_watts: int | None
+    draw_source: str | None
+    demand_watts: int | None
+    reason: str
+    cover_watts: int
+    throttle_watts: int
+    settle_seconds: float
+    settle_seen: TableRow | None
+    is_settled: bool
+    is_refusing: bool
+
+
+class DeviceStatus(TypedDict):
+    """A GPU or CPU package that has a power limit."""
+
+    device: str
+    kind: str
+    index: int
+    minimum_watts: int
+    maximum_watts: int
+    limit_watts: int | None
+    draw_watts: int | None
+    set_by: str
+    limited_by: str | None
+    is_given_up: bool
+    is_refusing: bool
+    refusal: str
+
+
+class SlotStatus(TypedDict):
+    """One slot of a power domain."""
+
+    slot: str
+    node: str | None
+    node_id: str | None
+    floor_watts: int
+    is_static: bool
+    state: str
+    share_watts: int | None
+    cap_watts: int | None
+    draw_watts: int | None
+    demand_watts: int | None
+    minimum_watts: int | None
+    priority: int | None
+    gang: str | None
+    version: int | None
+    epoch: list[int] | None
+    is_behind: bool
+    age_seconds: float | None
+    why: str
+
+
+class DomainStatus(TypedDict):
+    """A power domain: a rack, feed or row with a budget."""
+
+    currency: str
+    grade: str
+    grade_reason: str
+    missing_slots: list[str]
+    outside_nodes: list[str]
+    budget_watts: int
+    margin_ratio: float
+    floors_watts: int
+    shared_watts: int
+    version: int
+    is_unanimous: bool
+    epoch: list[int] | None
+    closing: TableRow | None
+    caps_watts: int | None
+    draw_watts: int | None
+    metered_watts: int | None
+    draw_known_count: int
+    stranded_watts: int | None
+    alarms: list[str]
+    slots: list[SlotStatus]
+    pending_changes: list[TableRow]
+    layout_support: dict[str, bool]
+    headroom: NotRequired[TableRow | None]
+
+
+class NodePowerStatus(TypedDict):
+    """The whole document."""
+
+    schema: str
+    node: str
+    rack: str
+    state: str
+    detail: str
+    gate: GateStatus
+    cap: CapStatus
+    devices: list[DeviceStatus]
+    currencies: list[DomainStatus]
+    alarms: list[str]
+    meters: list[TableRow]
+    rack_meter: TableRow | None
+    pue: TableRow | None
