@@ -440,6 +440,9 @@ NAMES: dict[str, dict[str, str]] = {
         "order_rejoin": "request_rejoin",
         "waiting_line": "approval_hint",
     },
+    "esnode.cli.job.views": {
+        "SHORT": "esnode.display.jobs:SHORT",
+    },
     "esnode.display.filter": {
         "Order": "SortOrder",
     },

@@ -1,6 +1,12 @@
 """Formats the figures of the efficiency report."""
 
-from esnode.display.columns import Row
+from collections.abc import Callable
+from functools import partial
+from typing import Any
+
+from cluster.base.structs import replace
+from esnode.display import fields
+from esnode.display.columns import Column, Row
 from esnode.display.text import UNKNOWN, duration, number
 
 
@@ -27,3 +33,20 @@ def joules_text(joules: float | None) -> str:
 def time_text(figure: Row | None) -> str:
     """Format a figure in seconds."""
     return duration(figure and figure["value"])
+
+
+def _column(name: str, key: str, write: Callable[[Any], str], **options: Any) -> Column:
+    column = fields.numeric(name, f"{key}.value", **options)
+    return replace(column, write=lambda row, _: write(row.get(key)))
+
+
+_percent_text = partial(figure_text, unit="%", digits=1, scale=100)
+WORKLOAD_COLUMNS = (
+    _column("DRAW", "power_watts", partial(figure_text, unit=" W", digits=0)),
+    _column("ENERGY", "energy_joules", energy_text),
+    _column("CAPPED", "capped_seconds", time_text, keeps=3),
+    _column("TOK/J", "tokens_per_joule", partial(figure_text, unit="", digits=2)),
+    _column("SAVED", "saved_joules", energy_text),
+    _column("SLOWDOWN", "slowdown_ratio", _percent_text, scale=100, keeps=5),
+)
+"""A workload's figures, in `esnode efficiency` and the console."""

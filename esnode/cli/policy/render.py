@@ -6,7 +6,8 @@ from itertools import groupby
 from typing import Any
 
 from esnode.cli.shared.text import echo
-from esnode.display.efficiency import energy_text, figure_text, time_text
+from esnode.display.cluster_text import Units
+from esnode.display.efficiency import WORKLOAD_COLUMNS, energy_text, figure_text
 from esnode.display.text import UNKNOWN, duration, labelled, number, sanitize_document, table
 
 Json = dict[str, Any]
@@ -101,15 +102,13 @@ def efficiency_sections(report: Json) -> Iterator[str]:
             ("Tokens per joule", figure_text(node["tokens_per_joule"], "", 2)),
         ]
     )
-    rows = [
-        [job["name"] or job["id"], str(len(job["gpus"])), figure_text(job["power_watts"], " W", 0),
-         energy_text(job["energy_joules"]), time_text(job.get("capped_seconds")),
-         figure_text(job["tokens_per_joule"], "", 2),
-         energy_text(job["saved_joules"]), figure_text(job["saved_ratio"], "%", 1, 100),
-         figure_text(job["slowdown_ratio"], "%", 1, 100),
-         (job["detail"] or job["optimizer"]) if job["is_running"] else "job ended"]
-        for job in jobs
-    ]  # fmt: skip
+    rows = []
+    for job in jobs:
+        *figures, slowdown = (column.write(job, Units.AUTO) for column in WORKLOAD_COLUMNS)
+        saved = figure_text(job["saved_ratio"], "%", 1, 100)
+        state = (job["detail"] or job["optimizer"]) if job["is_running"] else "job ended"
+        name, gpu_count = job["name"] or job["id"], str(len(job["gpus"]))
+        rows.append([name, gpu_count, *figures, saved, slowdown, state])
     header = "JOB GPUS DRAW GPU_ENERGY CAPPED TOKENS/J SAVED PER_UNIT SLOWDOWN OPTIMIZER"
     yield _table(header, rows, *range(1, 9)) or "No jobs are using the GPUs."
     yield "~ is estimated, - is unknown, and all else is measured. Savings include the host."

@@ -3,9 +3,11 @@
 from collections.abc import Mapping, Sequence
 from typing import Any
 
+from cluster.base.structs import replace
 from esnode.cli.power.meter_screen import render_meters
 from esnode.cli.power.text import figures, name_or
 from esnode.cli.shared.text import UNKNOWN, at_width
+from esnode.display import fields
 from esnode.display.cluster_text import (
     Units,
     cell_text,
@@ -15,7 +17,6 @@ from esnode.display.cluster_text import (
     long_watts,
     percent,
     quantity,
-    short_duration,
     watts,
 )
 from esnode.display.columns import ALWAYS, Column, Row
@@ -57,7 +58,10 @@ def _own(document: NodePowerStatus, look: TableStyle) -> str:
         f"NODE {cell_text(document['node'])}  {look.paint(state, STATE_WORDS.get(state, state))}",
     ]
     if is_governed:
-        draw, in_force = _watts(cap["draw_watts"], look), _watts(cap["in_force_watts"], look)
+        draw, in_force = (
+            long_watts(cap["draw_watts"], look.units),
+            long_watts(cap["in_force_watts"], look.units),
+        )
         reason = f" ({cell_text(cap['reason'])})" if cap.get("reason") else ""
         parts.append(f"draws {draw} of {in_force}{reason}")
         parts.append(
@@ -71,7 +75,8 @@ def _own(document: NodePowerStatus, look: TableStyle) -> str:
         line = "\n ".join(parts)
     if withheld := figure(cap.get("throttle_watts")):
         throttle = look.paint("emergency throttle", "warning")
-        line += f"\n {throttle}: cap lowered by {_watts(withheld, look)} after a rack overload"
+        amount = long_watts(withheld, look.units)
+        line += f"\n {throttle}: cap lowered by {amount} after a rack overload"
     is_news = detail and detail != cap.get("reason")
     return f"{line}\n {cell_text(detail)}" if is_news else line
 
@@ -101,29 +106,32 @@ def _summary(one: DomainStatus, look: TableStyle, meter: Mapping[str, Any] | Non
     headroom = _headroom(draw, budget, slots, look, is_part=is_part or meter is not None)
     basis = "budget less draw and static loads"
     if budget is not None and (metered := figure(one.get("metered_watts"))) is not None:
-        headroom, basis = _watts(budget - metered, look), "budget less metered draw"
+        headroom, basis = long_watts(budget - metered, look.units), "budget less metered draw"
     facts = [
         (
             "budget",
-            _watts(budget, look),
+            long_watts(budget, look.units),
             f"from operator log record {count(one.get('version'))}{agreed}",
         ),
         (
             "shared",
-            _watts(one.get("shared_watts"), look),
-            f"after {words} margin and {_watts(one.get('floors_watts'), look)} of floors",
+            long_watts(one.get("shared_watts"), look.units),
+            f"after {words} margin and {long_watts(one.get('floors_watts'), look.units)} of floors",
         ),
-        ("caps", _watts(one.get("caps_watts"), look), "in force, static loads included"),
+        ("caps", long_watts(one.get("caps_watts"), look.units), "in force, static loads included"),
         (
             "draw",
             _draw(draw, budget, look, is_part=is_part),
             f"{count(one.get('draw_known_count'))}/{len(telling)} nodes reporting",
         ),
         ("headroom", headroom, basis),
-        *((f"  {name}", _watts(part, look), why) for name, part, why in headroom_parts(one)),
+        *(
+            (f"  {name}", long_watts(part, look.units), why)
+            for name, part, why in headroom_parts(one)
+        ),
         (
             "stranded",
-            _watts(one.get("stranded_watts"), look),
+            long_watts(one.get("stranded_watts"), look.units),
             "held by unreachable nodes",
         ),
     ]
@@ -146,7 +154,7 @@ def _draw(draw: float | None, budget: float | None, look: TableStyle, *, is_part
         return UNKNOWN
     mark = "~" if is_part else ""
     share = f" ({percent(draw / budget)} %)" if budget else ""
-    return f"{mark}{_watts(draw, look)}{share}"
+    return f"{mark}{long_watts(draw, look.units)}{share}"
 
 
 def _headroom(
@@ -165,24 +173,18 @@ def _headroom(
         for slot in slots
         if slot["state"] == "static" and figure(slot.get("draw_watts")) is None
     ]
-    return f"{'at most ' if is_part else ''}{_watts(budget - draw - sum(unmeasured), look)}"
-
-
-def _watts(value: object, look: TableStyle) -> str:
-    amount = figure(value)
-    return UNKNOWN if amount is None else long_watts(amount, look.units)
-
-
-def _watts_column(name: str, key: str, *, keeps: int) -> Column:
-    return Column(
-        name=name,
-        write=lambda row, units: (
-            UNKNOWN if (w := figure(row.get(key))) is None else watts(w, units)
-        ),
-        read=lambda row: figure(row.get(key)),
-        is_right=True,
-        keeps=keeps,
+    return (
+        f"{'at most ' if is_part else ''}{long_watts(budget - draw - sum(unmeasured), look.units)}"
     )
+
+
+def _watts_column(name: str, field: fields.Field, *, keeps: int) -> Column:
+    column = fields.numeric(name, field, keeps=keeps)
+
+    def write(row: Row, units: Units) -> str:
+        return UNKNOWN if (amount := figure(column.read(row))) is None else watts(amount, units)
+
+    return replace(column, write=write)
 
 
 def _who(row: Row) -> str:
@@ -204,39 +206,16 @@ def _state(row: Row) -> str:
 
 
 SLOT_COLUMNS: tuple[Column, ...] = (
-    Column(
-        name="SLOT",
-        write=lambda row, _: cell_text(row.get("slot")),
-        read=lambda row: str(row.get("slot")),
-        keeps=ALWAYS,
-    ),
-    Column(name="NODE", write=lambda row, _: _who(row), read=_who, keeps=16),
+    fields.text("SLOT", "slot", keeps=ALWAYS),
+    fields.text("NODE", _who, keeps=16),
     _watts_column("DRAW", "draw_watts", keeps=15),
     _watts_column("CAP", "cap_watts", keeps=17),
-    Column(
-        name="SHARE",
-        write=lambda row, units: UNKNOWN if (w := _share(row)) is None else watts(w, units),
-        read=lambda row: _share(row),
-        is_right=True,
-        keeps=13,
-    ),
+    _watts_column("SHARE", _share, keeps=13),
     _watts_column("DEMAND", "demand_watts", keeps=12),
     _watts_column("FLOOR", "floor_watts", keeps=6),
-    Column(
-        name="PRIO",
-        write=lambda row, _: count(row.get("priority")),
-        read=lambda row: figure(row.get("priority")),
-        is_right=True,
-        keeps=8,
-    ),
-    Column(name="STATE", write=lambda row, _: _state(row), read=_state, keeps=ALWAYS),
-    Column(
-        name="AGE",
-        write=lambda row, _: short_duration(row.get("age_seconds")),
-        read=lambda row: figure(row.get("age_seconds")),
-        is_right=True,
-        keeps=9,
-    ),
+    fields.numeric("PRIO", "priority", keeps=8),
+    fields.text("STATE", _state, keeps=ALWAYS),
+    fields.seconds("AGE", "age_seconds", keeps=9),
 )
 
 
@@ -279,19 +258,8 @@ DEVICE_COLUMNS: tuple[Column, ...] = (
     _watts_column("LIMIT", "limit_watts", keeps=17),
     _watts_column("LOWEST", "minimum_watts", keeps=10),
     _watts_column("HIGHEST", "maximum_watts", keeps=10),
-    Column(
-        name="SET BY",
-        write=lambda row, _: _set_by(row),
-        read=lambda row: str(row.get("set_by")),
-        keeps=14,
-    ),
-    Column(
-        name="ID",
-        write=lambda row, _: cell_text(row.get("device")),
-        read=lambda row: str(row.get("device")),
-        is_flexible=True,
-        keeps=5,
-    ),
+    fields.text("SET BY", _set_by, keeps=14),
+    fields.text("ID", "device", is_flexible=True, keeps=5),
 )
 
 

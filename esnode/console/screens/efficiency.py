@@ -1,10 +1,5 @@
 """The Efficiency & MCP screen: work per unit of energy, policies and savings."""
 
-from collections.abc import Callable
-from functools import partial
-from typing import Any
-
-from cluster.base.structs import replace
 from esnode.console.graphics import gauge
 from esnode.console.panels import Fact, Facts, Page
 from esnode.console.screens import charts
@@ -14,31 +9,14 @@ from esnode.console.table import Table
 from esnode.console.theme import level_of
 from esnode.display import fields
 from esnode.display.cluster_text import find
-from esnode.display.columns import ALWAYS, Column
-from esnode.display.efficiency import energy_text, figure_text, time_text
+from esnode.display.columns import ALWAYS
+from esnode.display.efficiency import WORKLOAD_COLUMNS, energy_text
 from esnode.display.text import number
-
-
-def _column(name: str, key: str, write: Callable[[Any], str], **options: Any) -> Column:
-    column = fields.numeric(name, f"{key}.value", **options)
-    return replace(column, write=lambda row, _: write(row.get(key)))
-
 
 _WORKLOADS = (
     fields.text("WORKLOAD", "name", keeps=ALWAYS),
     fields.text("KIND", "kind", keeps=2),
-    _column("DRAW", "power_watts", partial(figure_text, unit=" W", digits=0)),
-    _column("ENERGY", "energy_joules", energy_text),
-    _column("CAPPED", "capped_seconds", time_text, keeps=3),
-    _column("TOK/J", "tokens_per_joule", partial(figure_text, unit="", digits=2)),
-    _column("SAVED", "saved_joules", energy_text),
-    _column(
-        "SLOWDOWN",
-        "slowdown_ratio",
-        partial(figure_text, unit="%", digits=1, scale=100),
-        scale=100,
-        keeps=5,
-    ),
+    *WORKLOAD_COLUMNS,
     fields.watts("CAP", "limit_watts", keeps=3),
     fields.text("OPTIMIZER", "optimizer", keeps=4),
     fields.prose("DETAIL", "detail", keeps=1),
