@@ -6,7 +6,13 @@ import pytest
 
 from tests.support.builders.profiles import ALWAYS, policy
 from tests.support.harness.agents import running_agent, wait_until
-from tests.support.harness.policy_agents import FLAGS, apply, esnode, wait_for_limits
+from tests.support.harness.policy_agents import (
+    FLAGS,
+    apply,
+    esnode,
+    wait_for_limits,
+    wait_for_status,
+)
 
 pytestmark = pytest.mark.process
 
@@ -45,6 +51,29 @@ def test_advisory_failures_are_reported_and_limits_are_still_written(tmp_path):
         (tmp_path / "failing").unlink()
         timeline = agent.state_dir / "timeline.jsonl"
         wait_until(lambda: "policy" in timeline.read_text(), seconds=90, why="timeline restart")
+
+
+def test_restarted_policy_controller_keeps_and_then_restores_its_limits(tmp_path):
+    methods = (
+        "esnode.policy.engine:PolicyEngine.run",
+        "esnode.control.calibration.service:Calibrator._restore",
+    )
+    with failing_agent(tmp_path, *methods) as agent:
+        apply(agent, policy(ALWAYS, "throttle_power", limit_watts=500))
+        wait_for_limits(agent, 500, 500)
+
+    (tmp_path / "failing").touch()
+    with failing_agent(tmp_path, *methods) as agent:
+        wait_until(
+            lambda: failing_controllers(agent) == {"policy", "calibration"},
+            seconds=60,
+            why="failures",
+        )
+        wait_for_limits(agent, 500, 500)
+        (tmp_path / "failing").unlink()
+        wait_for_status(agent, "firing")
+        esnode(agent, "policy", "delete", "test", "-y")
+        wait_for_limits(agent, 700, 700)
 
 
 def test_critical_failure_ends_the_agent(tmp_path):

@@ -229,7 +229,7 @@ async def test_a_budget_that_is_spent_ends_in_observing_and_an_alarm(tmp_path, m
     assert any("switched to observe mode" in line for line in hall.told)
 
 
-@pytest.mark.parametrize("content", ['{"schema": "esno', '{"schema": "esnode.heat/9"}', "[]"])
+@pytest.mark.parametrize("content", ['{"schema": "esno', '{"schema": "other/1"}', "[]"])
 async def test_a_torn_memory_is_one_line_and_no_gpu_gets_work_before_it_is_read(
     hall, mock_clock, content
 ):
