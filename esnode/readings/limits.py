@@ -82,15 +82,13 @@ class LimitRefused:
     """Operator-facing cause and remedy."""
     is_postponed: bool = False
     """The write was not attempted because another step must complete first."""
-    may_have_applied: bool | None = None
-    """The call failed without a rejection. None in the reply of an older setter."""
+    may_have_applied: bool = False
+    """The call failed without a rejection. An older setter sends only `RESULT_UNKNOWN`."""
 
     @property
     def is_result_unknown(self) -> bool:
         """Whether the device may have accepted the write although the call failed."""
-        if self.may_have_applied is None:
-            return self.reason.startswith(RESULT_UNKNOWN)
-        return self.may_have_applied
+        return self.may_have_applied or self.reason.startswith(RESULT_UNKNOWN)
 
 
 LimitOutcome = LimitWritten | LimitRefused

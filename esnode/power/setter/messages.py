@@ -258,7 +258,7 @@ def _read_outcome(item: Document) -> LimitOutcome:
             enforced_watts=_optional_watts(item, 3),
             reason=_text(item, 4, TEXT_MAX),
             is_postponed=_optional_truth(item, 5) or False,
-            may_have_applied=_optional_truth(item, 6),
+            may_have_applied=_optional_truth(item, 6) or False,
         )
     raise Malformed("unknown outcome kind")
 
