@@ -482,9 +482,9 @@ NAMES: dict[str, dict[str, str]] = {
         "sign_right": "sign_ownership_token",
     },
     "cluster.rack.migration.policy": {
+        "Cause": "MigrationCause",
         "Condition": "NodeConditions",
         "Held": "BlockedMigration",
-        "MigrationCause": "Cause",
         "Mover": "MigrationCandidate",
         "Proposal": "MigrationProposal",
     },

@@ -2,7 +2,7 @@
 
 import trio
 
-from cluster.rack.migration.policy import Cause
+from cluster.rack.migration.causes import Cause
 from esnode.api.jobs import authorize
 from esnode.api.request_body import BadRequest, json_body, optional_string, required_string
 from esnode.api.responses import error_response, json_response

@@ -6,7 +6,7 @@ An operator's drain is audited but needs no authorization.
 from collections.abc import Callable, Iterable
 
 from cluster.rack.migration.effects import MigrationStep
-from cluster.rack.migration.policy import Cause
+from cluster.rack.migration.policy import MigrationCause
 from cluster.rack.migration.policy import MigrationProposal as Wish
 from esnode.control.executor import ActionExecutor
 from esnode.control.guardrails.types import (
@@ -39,14 +39,14 @@ class EvictionAuthorizer:
 
     async def ask(self, wish: Wish, job: Job, to: str) -> JobActionPermit:
         """Request a permit to migrate the job to node `to`."""
-        if wish.cause is Cause.DRAIN:
+        if wish.cause is MigrationCause.DRAIN:
             line = f"job {job.id} ({job.name}) is migrating to {to}: {wish.evidence}"
             await self._acting.note(line, target=f"job {job.id}")
             return JobActionPermit()
         verdict = await self._acting.judge(self._proposal(wish, job, to))
         if isinstance(verdict, Execute):
             self._tickets[verdict.ticket.id] = verdict.ticket
-            if wish.cause is Cause.HEAT:
+            if wish.cause is MigrationCause.HOT:
                 self._on_heat_evacuation(job.gpus)
             return JobActionPermit(ticket=verdict.ticket.id)
         return JobActionPermit(why_not=self._acting.rules_line(MIGRATION.name) or verdict.line)
@@ -79,7 +79,7 @@ class EvictionAuthorizer:
             value=wish.evidence,
             age_seconds=0.0,
             interval_seconds=self._interval_seconds,
-            source={Cause.HEAT: "thermal monitor", Cause.SHORTAGE: "rack power"}.get(
+            source={MigrationCause.HOT: "thermal monitor", MigrationCause.SHORT: "rack power"}.get(
                 wish.cause, "GPU telemetry"
             ),
         )

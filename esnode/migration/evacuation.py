@@ -12,10 +12,11 @@ import structlog
 import trio
 
 from cluster.base.ids import NodeId
+from cluster.rack.migration.causes import Cause
 from cluster.rack.migration.effects import MigrationStep
 from cluster.rack.migration.policy import (
     BlockedMigration,
-    Cause,
+    EvictionRequest,
     MigrationCandidate,
     MigrationProposal,
     NodeConditions,
@@ -92,7 +93,8 @@ class Evacuator:
         async with trio.open_nursery() as self._nursery:
             while True:
                 proposals = propose(self.condition(), [self._describe(j) for j in self._jobs()])
-                self.held = await self.evictions.request_all(self, proposals)
+                refused = await self.evictions.request_all(self, proposals)
+                self.held = tuple(request.as_blocked(reason) for request, reason in refused)
                 await sleep_aligned(POLL_SECONDS)
 
     def load(self) -> BackendLoad:
@@ -106,7 +108,7 @@ class Evacuator:
         ]
         return BackendLoad(len(self._jobs()), self.mover.leaving_count, moved)
 
-    def candidate(self, proposal: MigrationProposal) -> MigrationCandidate:
+    def candidate(self, proposal: EvictionRequest) -> MigrationCandidate:
         """Describe the job, with any reason that it cannot move."""
         job = self.work.book.get(JobId(proposal.job))
         if job is None or job.spec is None:
@@ -117,7 +119,7 @@ class Evacuator:
         """Return the delay after a failed `start`."""
         return RETRY_SECONDS * max(1.0, len(self.held) / _SEARCHES_PER_RETRY)
 
-    async def start(self, proposal: MigrationProposal, authorize: Authorize | None) -> Outcome:
+    async def start(self, proposal: EvictionRequest, authorize: Authorize | None) -> Outcome:
         """Start a migration to the best peer, or raise `EvictionRefused`."""
         job, cause = self.work.book.get(JobId(proposal.job)), proposal.cause
         assert job is not None
@@ -125,7 +127,9 @@ class Evacuator:
         destination, permit = await self._destination(job, cause), JobActionPermit()
         if authorize:
             await authorize()
-        elif (permit := await self.rules.ask(proposal, job, destination.name)).why_not:
+        elif (
+            permit := await self.rules.ask(proposal.as_proposal(), job, destination.name)
+        ).why_not:
             raise EvictionRefused(permit.why_not)
         try:
             move = await self.mover.begin(

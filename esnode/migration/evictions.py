@@ -15,10 +15,8 @@ import trio
 from cluster.base.structs import replace
 from cluster.rack.migration.policy import (
     STEADY_SECONDS,
-    BlockedMigration,
-    Cause,
+    EvictionRequest,
     MigrationCandidate,
-    MigrationProposal,
     NodeConditions,
     why_blocked,
 )
@@ -34,7 +32,7 @@ Outcome = Callable[[], Awaitable[tuple[bool, str]]]
 
 
 class EvictionRefused(Exception):
-    """A migration did not start. The message says why."""
+    """A migration did not start, with the reason. The message says why."""
 
 
 class BackendLoad(NamedTuple):
@@ -52,13 +50,13 @@ class MigrationBackend(Protocol):
     def load(self) -> BackendLoad:
         """Count the jobs and migrations."""
 
-    def candidate(self, proposal: MigrationProposal) -> MigrationCandidate:
+    def candidate(self, proposal: EvictionRequest) -> MigrationCandidate:
         """Describe the job, with any reason that it cannot move. Does no I/O."""
 
     def retry_seconds(self) -> float:
         """Return the delay after a failed `start`."""
 
-    async def start(self, proposal: MigrationProposal, authorize: Authorize | None) -> Outcome:
+    async def start(self, proposal: EvictionRequest, authorize: Authorize | None) -> Outcome:
         """Find a destination and start the migration, or raise `EvictionRefused`.
 
         Without `authorize`, the migration controller's guardrails decide.
@@ -79,7 +77,7 @@ class Evictions:
         self._conditions, self._has_peers = conditions, has_peers
         self._clock, self._unix_clock = clock, unix_clock
         self._lock = trio.Lock()
-        self._refusals: dict[tuple[str, Cause], tuple[float, str]] = {}
+        self._refusals: dict[tuple[str, str], tuple[float, str]] = {}
         """The time of the next attempt, and why the last one failed."""
 
     @property
@@ -87,7 +85,7 @@ class Evictions:
         """The number of migrations from this node."""
         return sum(backend.load().active_count for backend in self.backends)
 
-    def check(self, backend: MigrationBackend, proposal: MigrationProposal) -> None:
+    def check(self, backend: MigrationBackend, proposal: EvictionRequest) -> None:
         """Raise `EvictionRefused` if the job cannot move or a limit holds it back."""
         if reason := self._checker(backend)(proposal):
             raise EvictionRefused(reason)
@@ -95,7 +93,7 @@ class Evictions:
     async def request(
         self,
         backend: MigrationBackend,
-        proposal: MigrationProposal,
+        proposal: EvictionRequest,
         authorize: Authorize | None = None,
     ) -> Outcome:
         """Start a migration, or raise `EvictionRefused`."""
@@ -109,9 +107,9 @@ class Evictions:
                 raise
 
     async def request_all(
-        self, backend: MigrationBackend, proposals: Sequence[MigrationProposal]
-    ) -> tuple[BlockedMigration, ...]:
-        """Request the migrations in order; return those that did not start."""
+        self, backend: MigrationBackend, proposals: Sequence[EvictionRequest]
+    ) -> tuple[tuple[EvictionRequest, str], ...]:
+        """Request the migrations in order; return those that did not start, with the reason."""
         blocked, attempts, check = [], 0, None
         for proposal in proposals:
             check = check or self._checker(backend)
@@ -125,10 +123,10 @@ class Evictions:
                     continue
                 except EvictionRefused as refusal:
                     reason = str(refusal)
-            blocked.append(BlockedMigration(job=proposal.job, cause=proposal.cause, reason=reason))
+            blocked.append((proposal, reason))
         return tuple(blocked)
 
-    def _checker(self, backend: MigrationBackend) -> Callable[[MigrationProposal], str]:
+    def _checker(self, backend: MigrationBackend) -> Callable[[EvictionRequest], str]:
         """Read the node's state once, to check any number of proposals."""
         now, conditions = self._clock(), self._conditions()
         if not self._has_peers():  # Slurm and Kubernetes need no esnode cluster
@@ -137,7 +135,7 @@ class Evictions:
         moves_at = [at + offset for load in loads for at in load.moved_unix_seconds]
         self._refusals = {key: entry for key, entry in self._refusals.items() if entry[0] > now}
 
-        def check(proposal: MigrationProposal) -> str:
+        def check(proposal: EvictionRequest) -> str:
             _, last_refusal = self._refusals.get((proposal.job, proposal.cause), (now, ""))
             reason = why_blocked(
                 conditions,

@@ -6,7 +6,8 @@ from collections.abc import Iterable
 
 import trio
 
-from cluster.rack.migration.policy import Cause, MigrationProposal
+from cluster.rack.migration.causes import Cause
+from cluster.rack.migration.policy import EvictionRequest
 from esnode.migration.evictions import EvictionRefused, MigrationBackend
 from esnode.policy.authorizer import READ_BACK_SECONDS, NotDone, PolicyAuthorizer, wait_for
 from esnode.policy.dependencies import PolicyDependencies
@@ -63,7 +64,7 @@ class JobActions:
         self, rule: Rule, gpu: GpuFacts, backend: MigrationBackend, job_id: str, name: str
     ) -> str:
         evictions = self._deps.migration.evacuator.evictions
-        proposal = MigrationProposal(job=job_id, cause=Cause.POLICY, evidence=rule.id)
+        proposal = EvictionRequest(job=job_id, cause=Cause.POLICY, evidence=rule.id)
         ticket = None
 
         async def authorize() -> None:

@@ -5,7 +5,8 @@ from collections.abc import Collection, Mapping, Sequence
 
 from msgspec import Struct, field
 
-from cluster.rack.migration.policy import Cause, MigrationCandidate, NodeConditions, cause_of
+from cluster.rack.migration.causes import Cause
+from cluster.rack.migration.policy import MigrationCandidate, NodeConditions, cause_of
 from esnode.schedulers.model import Headroom, Reason, SchedulerJob
 
 HEADROOM_LOW_RATIO, HEADROOM_HIGH_RATIO = 0.02, 0.15

@@ -4,7 +4,8 @@ from collections.abc import Iterable
 from contextlib import nullcontext
 from functools import partial
 
-from cluster.rack.migration.policy import Cause, MigrationCandidate, MigrationProposal
+from cluster.rack.migration.causes import Cause
+from cluster.rack.migration.policy import EvictionRequest, MigrationCandidate
 from esnode.control.guardrails.types import MIGRATION
 from esnode.migration.evictions import Authorize, BackendLoad, EvictionRefused, Evictions, Outcome
 from esnode.runtime.clock import unix_seconds
@@ -57,13 +58,15 @@ class Evacuator:
             if one.step is not Step.FAILED
         }
         proposals = [
-            MigrationProposal(job=entry.job.id, cause=reason.cause, evidence=reason.detail)
+            EvictionRequest(job=entry.job.id, cause=reason.cause, evidence=reason.detail)
             for entry in entries
             if (entry.job.id, entry.job.attempt) not in leaving
             and (reason := migration_reason(entry.job, entry.gpus, conditions))
         ]
         blocked = await self._evictions.request_all(self, proposals)
-        self.blocked = {one.job: f"not migrated ({one.cause}): {one.reason}" for one in blocked}
+        self.blocked = {
+            request.job: f"not migrated ({request.cause}): {reason}" for request, reason in blocked
+        }
 
     def load(self) -> BackendLoad:
         """Count the jobs and migrations."""
@@ -74,7 +77,7 @@ class Evacuator:
         ]
         return BackendLoad(len(self._jobs), len(self._migrator.active), moved)
 
-    def candidate(self, proposal: MigrationProposal) -> MigrationCandidate:
+    def candidate(self, proposal: EvictionRequest) -> MigrationCandidate:
         """Describe the job. Its earlier migrations are unknown, so `Migrator` has a cooldown."""
         try:
             self._check(proposal)
@@ -82,7 +85,7 @@ class Evacuator:
             return MigrationCandidate(job=proposal.job, why_fixed=str(error))
         return MigrationCandidate(job=proposal.job)
 
-    def _check(self, proposal: MigrationProposal) -> None:
+    def _check(self, proposal: EvictionRequest) -> None:
         if proposal.job not in self._jobs:
             raise SchedulerError(self._deps.blocked() or "the scheduler has not listed the job")
         self._migrator.check(self._jobs[proposal.job], proposal.cause)
@@ -95,7 +98,7 @@ class Evacuator:
         """Return the delay after a failed `start`."""
         return RETRY_POLLS * self._deps.config.scheduler_interval
 
-    async def start(self, proposal: MigrationProposal, authorize: Authorize | None) -> Outcome:
+    async def start(self, proposal: EvictionRequest, authorize: Authorize | None) -> Outcome:
         """Start a migration if another node has room, or raise `EvictionRefused`."""
         deps, job, ticket = self._deps, self._jobs[proposal.job], None
         reason = Reason(proposal.cause, proposal.evidence)

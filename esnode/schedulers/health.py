@@ -1,6 +1,6 @@
 """Reads the node's conditions and its rack's power headroom, ignoring brief changes."""
 
-from cluster.rack.migration.policy import Cause
+from cluster.rack.migration.causes import Cause
 from cluster.rack.units import watts_of
 from esnode.migration.service import drain_reason_of
 from esnode.power.admin.gate_check import evaluate_gate

@@ -2,7 +2,7 @@
 
 import trio
 
-from cluster.rack.migration.policy import Cause
+from cluster.rack.migration.causes import Cause
 from esnode.control.guardrails.types import MIGRATION, POLICY, SCHEDULER, ActionResult, Ticket
 from esnode.runtime.clock import unix_seconds
 from esnode.runtime.state_file import StateFile

@@ -6,7 +6,7 @@ from typing import Protocol
 
 from msgspec import Struct, field, structs
 
-from cluster.rack.migration.policy import Cause
+from cluster.rack.migration.causes import Cause
 
 
 class SchedulerError(Exception):

@@ -4,7 +4,7 @@ from collections.abc import Awaitable, Callable
 from contextlib import nullcontext
 from functools import partial
 
-from cluster.rack.migration.policy import Cause
+from cluster.rack.migration.causes import Cause
 from esnode.control.guardrails.types import SCHEDULER, ActionResult, Mode
 from esnode.schedulers.decisions import Conditions, drain_reason
 from esnode.schedulers.dependencies import SchedulerDependencies

@@ -9,8 +9,8 @@ import trio
 
 from cluster.identity.chains import NodeIdentity
 from cluster.rack.conditions import Condition, ConditionKind
+from cluster.rack.migration.causes import Cause
 from cluster.rack.migration.messages import printable
-from cluster.rack.migration.policy import Cause
 from esnode.control.guardrails.types import Mode
 from esnode.federation.fanout import json_parts
 from esnode.readings.snapshot import Snapshot

@@ -1,7 +1,7 @@
 """Reports of the scheduler integration: its status document, job rows and node conditions."""
 
+from cluster.rack.migration.causes import Cause
 from cluster.rack.migration.messages import printable
-from cluster.rack.migration.policy import Cause
 from esnode.migration.drain_plan import DrainStep
 from esnode.migration.listing_wire import ListedJob, describe_listed
 from esnode.runtime.documents import Document

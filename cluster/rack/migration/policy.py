@@ -9,9 +9,10 @@ only after lasting much longer than a migration would.
 
 from collections.abc import Mapping, Sequence
 from dataclasses import field
-from enum import StrEnum
+from enum import IntEnum
 
 from cluster.base.structs import dataclass
+from cluster.rack.migration import causes
 
 OUTGOING_MAX = 1
 """Concurrent outbound migrations per node."""
@@ -35,40 +36,27 @@ HORIZON_SECONDS = 1800.0
 """Assumed remaining duration of a shortfall; an estimate."""
 
 
-class Cause(StrEnum):
-    """Why a job migrates or a node is drained. Sorts most urgent first.
+class MigrationCause(IntEnum):
+    """The causes that node conditions give an esnode job to migrate, most urgent first."""
 
-    The values are stored, and appear in Slurm's drain reasons and in Kubernetes taints.
-    """
-
-    DRAIN = "cluster-drain"
-    FAULT = "gpu-fault"
-    HEAT = "overheating"
-    GATE = "power-gate"
-    SHORTAGE = "power-shortage"
-    POLICY = "policy"
-    OPERATOR = "operator"
-    FAILING, HOT, SHORT = FAULT, HEAT, SHORTAGE  # the names in `MigrationCause`, an `IntEnum`
+    DRAIN = 1
+    FAILING = 2
+    HOT = 3
+    SHORT = 4
 
     @property
     def word(self) -> str:
-        """The label used in the metrics and audit logs of esnode jobs."""
-        return _WORDS.get(self, self.value)
-
-    def __int__(self) -> int:
-        return [*_WORDS, *Cause].index(self) + 1
-
-    @classmethod
-    def _missing_(cls, value: object) -> "Cause | None":
-        return next((cause for cause in _WORDS if int(cause) == value), None)
+        """The label used in metrics and audit logs."""
+        return _CAUSES[self].word
 
 
-_WORDS = {
-    Cause.DRAIN: "drain",
-    Cause.FAULT: "failing",
-    Cause.HEAT: "thermal",
-    Cause.SHORTAGE: "power",
+_CAUSES = {
+    MigrationCause.DRAIN: causes.Cause.DRAIN,
+    MigrationCause.FAILING: causes.Cause.FAULT,
+    MigrationCause.HOT: causes.Cause.HEAT,
+    MigrationCause.SHORT: causes.Cause.SHORTAGE,
 }
+_MIGRATION_CAUSES = {cause: migration_cause for migration_cause, cause in _CAUSES.items()}
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -117,7 +105,7 @@ class MigrationProposal:
     """A job to migrate now."""
 
     job: str
-    cause: Cause
+    cause: MigrationCause
     evidence: str
 
 
@@ -126,8 +114,26 @@ class BlockedMigration:
     """A job that should migrate but is blocked."""
 
     job: str
-    cause: Cause
+    cause: MigrationCause
     reason: str
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class EvictionRequest:
+    """A request to move an esnode job, a Slurm job or a pod, for any cause."""
+
+    job: str
+    cause: causes.Cause
+    evidence: str
+
+    def as_proposal(self) -> MigrationProposal:
+        """Convert a request that `propose` returned."""
+        cause = _MIGRATION_CAUSES[self.cause]
+        return MigrationProposal(job=self.job, cause=cause, evidence=self.evidence)
+
+    def as_blocked(self, reason: str) -> BlockedMigration:
+        """Convert a request that `propose` returned and that was refused."""
+        return BlockedMigration(job=self.job, cause=_MIGRATION_CAUSES[self.cause], reason=reason)
 
 
 def decide(
@@ -145,51 +151,56 @@ def decide(
     by_id = {job.job: job for job in jobs}
     proposals: list[MigrationProposal] = []
     blocked: list[BlockedMigration] = []
-    for proposal in propose(condition, jobs):
+    for request in propose(condition, jobs):
         if reason := why_blocked(
             condition,
-            by_id[proposal.job],
-            proposal.cause,
+            by_id[request.job],
+            request.cause,
             moves_at_seconds=moves_at_seconds,
             outgoing_count=outgoing_count + len(proposals),
             job_count=len(jobs),
             now=now,
         ):
-            blocked.append(BlockedMigration(job=proposal.job, cause=proposal.cause, reason=reason))
+            blocked.append(request.as_blocked(reason))
         else:
-            proposals.append(proposal)
+            proposals.append(request.as_proposal())
     return tuple(proposals), tuple(blocked)
 
 
 def propose(
     conditions: NodeConditions, jobs: Sequence[MigrationCandidate]
-) -> list[MigrationProposal]:
+) -> list[EvictionRequest]:
     """Return the jobs that should leave: by cause, then running jobs, then least progress lost."""
-    proposals = [
-        MigrationProposal(job=job.job, cause=found[0], evidence=found[1])
+    requests = [
+        EvictionRequest(job=job.job, cause=found[0], evidence=found[1])
         for job in sorted(jobs, key=lambda job: (not job.is_running, _lost(job), job.job))
         if (found := cause_of(conditions, job))
     ]
-    return sorted(proposals, key=lambda proposal: proposal.cause)
+    return sorted(requests, key=lambda request: request.cause)
 
 
-def cause_of(conditions: NodeConditions, job: MigrationCandidate) -> tuple[Cause, str] | None:
+def cause_of(
+    conditions: NodeConditions, job: MigrationCandidate
+) -> tuple[causes.Cause, str] | None:
     """Return the most urgent reason for a job to leave, with its evidence."""
     if conditions.drain_reason:
-        return Cause.DRAIN, conditions.drain_reason
-    for cause, affected in ((Cause.FAULT, conditions.failing), (Cause.HEAT, conditions.hot)):
+        return causes.Cause.DRAIN, conditions.drain_reason
+    for cause, affected in (
+        (causes.Cause.FAULT, conditions.failing),
+        (causes.Cause.HEAT, conditions.hot),
+    ):
         for gpu in job.gpus:
             if gpu in affected:
                 return cause, affected[gpu]
     if conditions.short_since_seconds is not None and job.is_running and job.gpus:
-        return Cause.SHORTAGE, conditions.short_line
+        return causes.Cause.SHORTAGE, conditions.short_line
     return None
 
 
 def why_blocked(
     conditions: NodeConditions,
     job: MigrationCandidate,
-    cause: Cause,
+    cause: causes.Cause,
     *,
     moves_at_seconds: Sequence[float],
     outgoing_count: int,
@@ -235,10 +246,10 @@ def _lost(job: MigrationCandidate) -> tuple[float, int]:
     return job.work_seconds_lost * max(1, len(job.gpus)), job.priority
 
 
-def _why_not_now(condition: NodeConditions, cause: Cause) -> str:
+def _why_not_now(condition: NodeConditions, cause: causes.Cause) -> str:
     if condition.why_alone:
         return condition.why_alone
-    if condition.steady_seconds < STEADY_SECONDS and cause is not Cause.DRAIN:
+    if condition.steady_seconds < STEADY_SECONDS and cause is not causes.Cause.DRAIN:
         return f"cluster membership changed {condition.steady_seconds:.0f} s ago"
     if condition.mates_moving_count >= RACK_OUTGOING_MAX:
         return f"{condition.mates_moving_count} other nodes of the rack are moving jobs"
@@ -247,7 +258,7 @@ def _why_not_now(condition: NodeConditions, cause: Cause) -> str:
 
 def _why_damped(
     job: MigrationCandidate,
-    cause: Cause,
+    cause: causes.Cause,
     moves_at_seconds: Sequence[float],
     jobs_count: int,
     now: float,
@@ -257,12 +268,12 @@ def _why_damped(
     A drain has no limit. Leaving a hot or failing GPU has only the daily limit, which stops a job
     that overheats every GPU from touring the cluster.
     """
-    if cause is Cause.DRAIN:
+    if cause is causes.Cause.DRAIN:
         return ""
     today = sum(1 for at in job.moved_at_seconds if now - at < DAY_SECONDS)
     if today >= DAY_MAX:
         return f"the job was moved {today} times within a day, which is the limit"
-    if cause in (Cause.HEAT, Cause.FAULT):
+    if cause in (causes.Cause.HEAT, causes.Cause.FAULT):
         return ""
     last = max(job.moved_at_seconds, default=None)
     if last is not None and now - last < COOL_DOWN_SECONDS:

@@ -7,7 +7,7 @@ import pytest
 
 from cluster.base.errors import Malformed
 from cluster.base.ids import NodeId
-from cluster.rack.migration.policy import BlockedMigration, Cause
+from cluster.rack.migration.policy import BlockedMigration, MigrationCause
 from esnode.federation.peers import PeerNode, PeerRequestFailed
 from esnode.migration.blocked import BlockedJob, BlockedJobs
 from esnode.workloads.state import JobTable
@@ -25,7 +25,7 @@ def staying(node: NodeId, answer: Any = None) -> BlockedJobs:
     own = PeerNode(node_id=node, name="n", rack="r")
     neighbours: Any = SimpleNamespace(own=lambda: own, ask=ask)
     work: Any = SimpleNamespace(book=JobTable([submitted()]))
-    held = BlockedMigration(job=JOB, cause=Cause.DRAIN, reason=STAY.reason)
+    held = BlockedMigration(job=JOB, cause=MigrationCause.DRAIN, reason=STAY.reason)
     return BlockedJobs(work=work, held=lambda: (held,), neighbours=neighbours)
 
 

@@ -8,8 +8,8 @@ import pytest
 from cluster.rack.migration.policy import (
     COOL_DOWN_SECONDS,
     DAY_MAX,
-    Cause,
     MigrationCandidate,
+    MigrationCause,
     NodeConditions,
     decide,
     why_not_worth,
@@ -69,7 +69,9 @@ def test_the_most_pressing_cause_is_the_one_that_is_told() -> None:
     condition = replace(STEADY, hot={"g0": "hot"}, failing={"g0": "rows"}, short_line="short")
     proposals, _ = decide(condition, JOBS, (), 0, NOW)
 
-    assert [(one.job, one.cause, one.evidence) for one in proposals] == [("a", Cause.FAULT, "rows")]
+    assert [(one.job, one.cause, one.evidence) for one in proposals] == [
+        ("a", MigrationCause.FAILING, "rows")
+    ]
 
 
 def test_a_shortage_moves_running_jobs_with_gpus_alone() -> None:

@@ -4,12 +4,8 @@ import msgspec
 import pytest
 import trio
 
-from cluster.rack.migration.policy import (
-    Cause,
-    MigrationCandidate,
-    MigrationProposal,
-    NodeConditions,
-)
+from cluster.rack.migration.causes import Cause
+from cluster.rack.migration.policy import EvictionRequest, MigrationCandidate, NodeConditions
 from esnode.migration.evictions import BackendLoad, EvictionRefused, Evictions
 from esnode.schedulers.model import Reason
 
@@ -47,7 +43,7 @@ def make_evictions(*backends, conditions=STEADY, has_peers=True):
 
 
 def proposals(jobs, cause=Cause.POLICY):
-    return [MigrationProposal(job=job, cause=cause, evidence="") for job in jobs]
+    return [EvictionRequest(job=job, cause=cause, evidence="") for job in jobs]
 
 
 async def test_concurrent_requests_to_two_back_ends_start_one_migration(autojump_clock):
@@ -86,7 +82,7 @@ async def test_job_without_a_destination_does_not_block_the_next(autojump_clock)
     backend = Backend(without_room="a")
     blocked = await make_evictions(backend).request_all(backend, proposals("abc", Cause.DRAIN))
     assert backend.active == ["b"]
-    assert [(one.job, one.reason) for one in blocked] == [
+    assert [(request.job, reason) for request, reason in blocked] == [
         ("a", "no room"),
         ("c", "another job is migrating from this node"),
     ]
@@ -102,10 +98,9 @@ async def test_searches_are_bounded_per_pass_and_repeated_after_the_delay(autoju
         assert "".join(backend.searches) == expected
 
 
-def test_cause_keeps_its_labels_numbers_and_order():
-    causes = [Cause.DRAIN, Cause.FAILING, Cause.HOT, Cause.SHORT]
+def test_cause_keeps_its_labels_and_order():
+    causes = [Cause.DRAIN, Cause.FAULT, Cause.HEAT, Cause.SHORTAGE]
     assert [cause.word for cause in causes] == ["drain", "failing", "thermal", "power"]
-    assert [int(cause) for cause in causes] == [1, 2, 3, 4]
-    assert sorted(causes) == causes == [Cause(number) for number in (1, 2, 3, 4)]
+    assert sorted(causes) == causes
     stored = b'{"cause":"overheating","detail":""}'
     assert msgspec.json.encode(msgspec.json.decode(stored, type=Reason)) == stored
