@@ -27,7 +27,7 @@ def read(content: bytes) -> LoadedLog:
         return RecordLog(path, "test", "look at it").load(may_lose_records=True)
 
 
-def test_a_byte_that_changes_costs_the_record_that_it_was_in_and_no_other() -> None:
+def test_corrupt_byte_loses_only_its_own_record() -> None:
     whole = HEADER + frame(RECORDS)
     owners = [None] * len(HEADER) + [
         number for number, one in enumerate(RECORDS) for _ in range(len(one) + 8)
@@ -66,7 +66,7 @@ def damage(draw: st.DrawFn) -> tuple[list[bytes], bytes]:
 
 @settings(max_examples=300, deadline=None)
 @given(damage())
-def test_every_record_that_damage_spared_is_kept_and_nothing_damaged_is_believed(
+def test_recovery_returns_all_intact_records_and_no_corrupt_ones(
     case: tuple[list[bytes], bytes],
 ) -> None:
     records, content = case
@@ -86,7 +86,7 @@ def test_every_record_that_damage_spared_is_kept_and_nothing_damaged_is_believed
 
 
 @pytest.mark.parametrize("fill", [b"\0", b"\0\x0f", b"\0\0\0\1"])
-def test_the_search_behind_damage_ends_also_where_everything_looks_like_a_record(
+def test_record_search_terminates_on_data_full_of_false_headers(
     fill: bytes,
 ) -> None:
     hole = fill * (4_000_000 // len(fill))

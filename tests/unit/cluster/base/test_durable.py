@@ -28,7 +28,7 @@ def read_again(path: Path) -> tuple[tuple[bytes, ...], int]:
     return kept.records, kept.cut_bytes
 
 
-def test_records_come_back_in_their_order(tmp_path: Path) -> None:
+def test_log_returns_records_in_append_order(tmp_path: Path) -> None:
     log = log_at(tmp_path, b"one", b"")
     log.append([b"three" * 1000])
 
@@ -39,7 +39,7 @@ def test_records_come_back_in_their_order(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     "at", [pytest.param(0, id="length"), pytest.param(5, id="check"), pytest.param(9, id="record")]
 )
-def test_damage_with_whole_records_behind_it_is_no_torn_tail(tmp_path: Path, at: int) -> None:
+def test_corruption_before_intact_records_is_not_a_torn_tail(tmp_path: Path, at: int) -> None:
     log_at(tmp_path, b"first", b"second", b"third")
     path = tmp_path / "it.log"
     whole = path.read_bytes()
@@ -55,7 +55,7 @@ def test_damage_with_whole_records_behind_it_is_no_torn_tail(tmp_path: Path, at:
     assert read_again(tmp_path)[0] == (b"first", b"third")  # where each stands by itself
 
 
-def test_a_mended_log_holds_the_whole_records_and_the_damaged_file_is_kept(tmp_path: Path) -> None:
+def test_log_repair_keeps_intact_records_and_saves_the_damaged_file(tmp_path: Path) -> None:
     log_at(tmp_path, b"first", b"second", b"third")
     path = tmp_path / "it.log"
     damaged = path.read_bytes().replace(b"second", b"sEcond")
@@ -75,7 +75,7 @@ def test_a_mended_log_holds_the_whole_records_and_the_damaged_file_is_kept(tmp_p
     assert (tmp_path / "it.log.damaged").read_bytes().startswith(damaged)
 
 
-def test_a_torn_tail_alone_is_cut_also_where_nothing_may_be_lost(tmp_path: Path) -> None:
+def test_torn_tail_is_truncated_even_in_strict_mode(tmp_path: Path) -> None:
     log_at(tmp_path, b"first", b"second")
     path = tmp_path / "it.log"
     path.write_bytes(path.read_bytes()[:-2])
@@ -85,11 +85,11 @@ def test_a_torn_tail_alone_is_cut_also_where_nothing_may_be_lost(tmp_path: Path)
     assert (kept.records, kept.cut_bytes) == ((b"first",), 12)
 
 
-def test_a_log_that_was_never_written_holds_nothing(tmp_path: Path) -> None:
+def test_new_log_is_empty(tmp_path: Path) -> None:
     assert read_again(tmp_path) == ((), 0)
 
 
-def test_every_torn_tail_is_cut_and_kept_and_appending_goes_on(tmp_path: Path) -> None:
+def test_torn_tail_is_truncated_and_saved_and_appends_continue(tmp_path: Path) -> None:
     log_at(tmp_path, b"first", b"second")
     whole = (tmp_path / "it.log").read_bytes()
     begin = len(whole) - len(b"second") - 8
@@ -106,7 +106,7 @@ def test_every_torn_tail_is_cut_and_kept_and_appending_goes_on(tmp_path: Path) -
 
 
 @pytest.mark.parametrize("offset", [0, 4, 9])
-def test_a_flipped_bit_cuts_from_there(tmp_path: Path, offset: int) -> None:
+def test_bit_flip_truncates_the_log_at_the_corrupt_record(tmp_path: Path, offset: int) -> None:
     log_at(tmp_path, b"first", b"second")
     path = tmp_path / "it.log"
     content = bytearray(path.read_bytes())
@@ -117,7 +117,7 @@ def test_a_flipped_bit_cuts_from_there(tmp_path: Path, offset: int) -> None:
 
 
 @pytest.mark.parametrize("length", range(1, 14))
-def test_a_log_torn_in_its_first_line_begins_anew(tmp_path: Path, length: int) -> None:
+def test_log_with_torn_header_starts_empty(tmp_path: Path, length: int) -> None:
     log_at(tmp_path, b"first")
     path = tmp_path / "it.log"
     path.write_bytes(path.read_bytes()[:length])
@@ -137,7 +137,7 @@ def test_a_log_torn_in_its_first_line_begins_anew(tmp_path: Path, length: int) -
         pytest.param(b"#!/bin/sh\necho hello, this is a script\n", "move it away", id="foreign"),
     ],
 )
-def test_a_file_that_is_not_ours_is_refused_and_left_alone(
+def test_foreign_file_is_rejected_and_left_unchanged(
     tmp_path: Path, content: bytes, says: str
 ) -> None:
     (tmp_path / "it.log").write_bytes(content)
@@ -150,7 +150,7 @@ def test_a_file_that_is_not_ours_is_refused_and_left_alone(
 
 @pytest.mark.parametrize("may_lose_records", [True, False])
 @pytest.mark.parametrize("content", [bytes(300), b"esnode test 2\n", b"\x7fELF" * 20])
-def test_whoever_is_told_to_move_a_log_away_is_told_what_that_costs(
+def test_unreadable_log_error_explains_what_removal_loses(
     tmp_path: Path, content: bytes, may_lose_records: bool
 ) -> None:
     (tmp_path / "it.log").write_bytes(content)
@@ -159,7 +159,7 @@ def test_whoever_is_told_to_move_a_log_away_is_told_what_that_costs(
         open_log(tmp_path / "it.log").load(may_lose_records=may_lose_records)
 
 
-def test_a_disk_that_refuses_leaves_the_log_as_it_was(
+def test_failed_write_leaves_the_log_unchanged(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     log = log_at(tmp_path, b"first")
@@ -176,7 +176,7 @@ def test_a_disk_that_refuses_leaves_the_log_as_it_was(
     assert read_again(tmp_path) == ((b"first", b"third"), 0)
 
 
-def test_all_records_are_replaced_at_once(tmp_path: Path) -> None:
+def test_replace_swaps_all_records_atomically(tmp_path: Path) -> None:
     log = log_at(tmp_path, b"old", b"older")
 
     log.replace([b"new"])
@@ -185,7 +185,7 @@ def test_all_records_are_replaced_at_once(tmp_path: Path) -> None:
     assert [one for one in read_again(tmp_path)[0] if one] == [b"new", b"newer"]
 
 
-def test_an_epoch_is_the_highest_that_was_written_whole(tmp_path: Path) -> None:
+def test_epoch_file_returns_the_highest_complete_write(tmp_path: Path) -> None:
     epoch = EpochFile(tmp_path / "epoch")
     assert epoch.read() == 0
 
@@ -195,7 +195,7 @@ def test_an_epoch_is_the_highest_that_was_written_whole(tmp_path: Path) -> None:
         assert EpochFile(tmp_path / "epoch").read() == number
 
 
-def test_whatever_is_torn_in_one_slot_the_other_one_holds(tmp_path: Path) -> None:
+def test_epoch_file_survives_a_torn_write_in_one_slot(tmp_path: Path) -> None:
     path = tmp_path / "epoch"
     for number in (6, 7):
         EpochFile(path).write(number)
@@ -210,7 +210,7 @@ def test_whatever_is_torn_in_one_slot_the_other_one_holds(tmp_path: Path) -> Non
 
 
 @pytest.mark.parametrize("content", [b"", b"7\n", b"\0" * 128, bytes(range(128))])
-def test_an_epoch_that_is_gone_is_known_to_be(tmp_path: Path, content: bytes) -> None:
+def test_epoch_file_detects_a_lost_epoch(tmp_path: Path, content: bytes) -> None:
     path = tmp_path / "epoch"
     path.write_bytes(content)
 
@@ -230,7 +230,7 @@ def test_the_epoch_file_never_grows_after_its_first_write(tmp_path: Path) -> Non
     assert (tmp_path / "epoch").stat().st_size == size
 
 
-def test_records_after_a_replacement_whose_name_did_not_reach_the_disk_are_kept(
+def test_appends_after_a_replace_with_failed_directory_sync_persist(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     log = log_at(tmp_path, *[b"x" * 50 for _ in range(40)])
@@ -254,7 +254,7 @@ def test_records_after_a_replacement_whose_name_did_not_reach_the_disk_are_kept(
 
 
 @pytest.mark.parametrize("left_bytes", [0, 5, 14, 20], ids=("empty", "torn", "header", "record"))
-def test_a_log_without_a_record_has_lost_them(tmp_path: Path, left_bytes: int) -> None:
+def test_log_with_no_valid_record_reports_data_loss(tmp_path: Path, left_bytes: int) -> None:
     log_at(tmp_path, b"one", b"two")
     path = tmp_path / "it.log"
     path.write_bytes(path.read_bytes()[:left_bytes])
@@ -266,7 +266,7 @@ def test_a_log_without_a_record_has_lost_them(tmp_path: Path, left_bytes: int) -
     assert read_again(tmp_path)[0] == ()  # where others have them
 
 
-def test_a_log_that_could_not_begin_holds_nothing(
+def test_log_is_empty_after_failed_initialization(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def refuse(folder: Path) -> None:
@@ -284,7 +284,7 @@ def test_a_log_that_could_not_begin_holds_nothing(
     assert read_again(tmp_path)[0] == (b"one",)
 
 
-def test_a_hole_of_zeros_is_no_row_of_records(tmp_path: Path) -> None:
+def test_zeroed_region_is_not_parsed_as_records(tmp_path: Path) -> None:
     log_at(tmp_path, b"one")
     path = next(tmp_path.iterdir())
     with path.open("ab") as file:
@@ -296,7 +296,7 @@ def test_a_hole_of_zeros_is_no_row_of_records(tmp_path: Path) -> None:
     assert cut_bytes == 392
 
 
-def test_nothing_is_written_beyond_the_end_of_a_file_that_became_shorter(tmp_path: Path) -> None:
+def test_append_to_an_externally_truncated_file_raises(tmp_path: Path) -> None:
     log = log_at(tmp_path, b"one", b"two")
     path = next(tmp_path.iterdir())
     path.write_bytes(path.read_bytes()[:30])

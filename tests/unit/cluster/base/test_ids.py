@@ -27,12 +27,12 @@ def test_a_node_id_is_the_first_half_of_the_hash_of_its_key() -> None:
     assert repr(node_id) == "NodeId(630dcd29...)"
 
 
-def test_an_id_is_read_back_from_what_was_written() -> None:
+def test_node_id_round_trips() -> None:
     assert NodeId.parse(f" {WRITTEN.upper()} ") == NodeId.of_public_key(PUBLIC_KEY)
     assert NodeId.from_wire(bytes.fromhex(WRITTEN)) == NodeId.of_public_key(PUBLIC_KEY)
 
 
-def test_ids_are_ordered_as_they_are_written() -> None:
+def test_node_ids_sort_like_their_hex_form() -> None:
     ids = [NodeId(bytes([number]) * 16) for number in (200, 3, 90)]
 
     assert [one.short for one in sorted(ids)] == ["03030303", "5a5a5a5a", "c8c8c8c8"]
@@ -58,7 +58,7 @@ def test_ids_are_ordered_as_they_are_written() -> None:
         ),
     ],
 )
-def test_what_is_no_id_is_said_in_one_line(kind: type[NodeId], text: str, line: str) -> None:
+def test_invalid_node_id_gives_one_line_error(kind: type[NodeId], text: str, line: str) -> None:
     with pytest.raises(Malformed) as caught:
         kind.parse(text)
 
@@ -66,12 +66,12 @@ def test_what_is_no_id_is_said_in_one_line(kind: type[NodeId], text: str, line: 
 
 
 @pytest.mark.parametrize("value", [b"", b"x" * 15, b"x" * 17, "x" * 16, None, 7])
-def test_what_a_peer_sends_as_an_id_is_checked(value: object) -> None:
+def test_malformed_node_id_from_a_peer_is_rejected(value: object) -> None:
     with pytest.raises(Malformed):
         NodeId.from_wire(value)
 
 
-def test_an_id_of_a_wrong_length_is_a_bug_of_ours() -> None:
+def test_node_id_of_wrong_length_raises_misuse() -> None:
     with pytest.raises(Misuse):
         NodeId(b"short")
     with pytest.raises(Misuse):
@@ -79,7 +79,7 @@ def test_an_id_of_a_wrong_length_is_a_bug_of_ours() -> None:
 
 
 @pytest.mark.parametrize("name", ["gpu-17", "a", "7", "gpu-17.hall-2.example", "x" * 63])
-def test_a_node_name_is_labels_as_in_dns(name: str) -> None:
+def test_node_name_accepts_dns_labels(name: str) -> None:
     assert parse_node_name(name) == name
 
 
@@ -117,7 +117,7 @@ def test_a_node_name_is_labels_as_in_dns(name: str) -> None:
         ),
     ],
 )
-def test_what_is_no_node_name_is_said_in_one_line(name: str, line: str) -> None:
+def test_invalid_node_name_gives_one_line_error(name: str, line: str) -> None:
     with pytest.raises(Malformed) as caught:
         parse_node_name(name)
 
@@ -125,25 +125,25 @@ def test_what_is_no_node_name_is_said_in_one_line(name: str, line: str) -> None:
 
 
 @pytest.mark.parametrize("text", ["-a", "a-", "a.b", "ä", "a b", "r" * 33, "r01\n", ""])
-def test_a_rack_and_a_cluster_are_one_label(text: str) -> None:
+def test_rack_and_cluster_names_must_be_one_dns_label(text: str) -> None:
     for parse in (parse_rack, parse_cluster_name):
         with pytest.raises(Malformed):
             parse(text)
 
 
 @pytest.mark.parametrize("prefix", ["", "gpu", "gpu-", "gpu-17.", "hall-2.gpu-"])
-def test_a_prefix_is_how_a_name_may_begin(prefix: str) -> None:
+def test_valid_prefix_can_start_a_node_name(prefix: str) -> None:
     assert parse_name_prefix(prefix) == prefix
     assert parse_node_name(f"{prefix}x").startswith(prefix)
 
 
 @pytest.mark.parametrize("prefix", ["-", ".", "a..", "a.-", "a-.b", "A", "x" * 63])
-def test_a_prefix_with_which_no_name_begins_is_refused(prefix: str) -> None:
+def test_invalid_node_name_prefix_is_rejected(prefix: str) -> None:
     with pytest.raises(Malformed):
         parse_name_prefix(prefix)
 
 
-def test_roles_are_sorted_and_kept_even_where_unknown() -> None:
+def test_parse_roles_sorts_and_keeps_unknown_roles() -> None:
     assert parse_roles("work, power,work,later-role") == ("later-role", "power", "work")
     assert parse_roles("") == ()
 
@@ -151,6 +151,6 @@ def test_roles_are_sorted_and_kept_even_where_unknown() -> None:
 @pytest.mark.parametrize(
     "text", ["a,,b", "Power", "7a", "a" * 25, ",".join(f"role-{n}" for n in range(9))]
 )
-def test_what_is_no_list_of_roles_is_refused(text: str) -> None:
+def test_invalid_role_list_is_rejected(text: str) -> None:
     with pytest.raises(Malformed):
         parse_roles(text)

@@ -34,7 +34,7 @@ def declare(kind: Any) -> tuple[type[Any], type[Any]]:
 
 
 @pytest.mark.parametrize("kind", KINDS)
-def test_instances_are_compared_told_and_changed_alike(kind: Any) -> None:
+def test_struct_equality_repr_and_replace_match_dataclass(kind: Any) -> None:
     key, spare = declare(kind)
     one = key(name="a", secret=b"s3cret")
 
@@ -51,7 +51,7 @@ def test_instances_are_compared_told_and_changed_alike(kind: Any) -> None:
 
 
 @pytest.mark.parametrize("kind", KINDS)
-def test_fields_say_the_same_of_themselves(kind: Any) -> None:
+def test_struct_field_metadata_matches_dataclass(kind: Any) -> None:
     _, spare = declare(kind)
 
     told = [
@@ -79,7 +79,7 @@ def test_fields_say_the_same_of_themselves(kind: Any) -> None:
         pytest.param(lambda key: key(name="a", other=1), id="unknown"),
     ],
 )
-def test_what_does_not_fit_is_refused(kind: Any, wrong: Callable[[type[Any]], object]) -> None:
+def test_struct_rejects_invalid_arguments(kind: Any, wrong: Callable[[type[Any]], object]) -> None:
     key, _ = declare(kind)
 
     with pytest.raises(TypeError):
@@ -87,7 +87,7 @@ def test_what_does_not_fit_is_refused(kind: Any, wrong: Callable[[type[Any]], ob
 
 
 @pytest.mark.parametrize("kind", KINDS)
-def test_what_may_change_has_no_hash_unless_it_is_compared_by_identity(kind: Any) -> None:
+def test_mutable_struct_is_unhashable_unless_compared_by_identity(kind: Any) -> None:
     @kind.dataclass(slots=True)
     class Count:
         value: int = 0
@@ -109,7 +109,7 @@ def test_what_may_change_has_no_hash_unless_it_is_compared_by_identity(kind: Any
 @pytest.mark.parametrize(
     "option", [{"init": False}, {"compare": False}], ids=["no argument", "not compared"]
 )
-def test_what_a_struct_cannot_do_is_refused_where_it_is_declared(option: dict[str, Any]) -> None:
+def test_unsupported_struct_options_fail_at_declaration(option: dict[str, Any]) -> None:
     with pytest.raises(
         TypeError, match="Odd\\.value: init=False and compare=False need the standard dataclass"
     ):
@@ -119,7 +119,7 @@ def test_what_a_struct_cannot_do_is_refused_where_it_is_declared(option: dict[st
             value: int = dataclasses.field(default=0, **option)
 
 
-def test_who_inherits_from_a_class_that_is_not_made_for_it_is_told_what_to_do() -> None:
+def test_struct_with_unsupported_base_class_gives_helpful_error() -> None:
     @structs.dataclass(frozen=True, slots=True, kw_only=True)
     class Leaf:
         value: int = 0

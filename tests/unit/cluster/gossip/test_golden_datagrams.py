@@ -24,17 +24,17 @@ PUBLIC_KEYS = {
 
 
 @every_case
-def test_this_version_writes_the_pinned_bytes(case: Golden) -> None:
+def test_encoding_matches_golden_bytes(case: Golden) -> None:
     assert case.encoded == read()[case.name], "the wire has changed; see tests/compat/golden"
 
 
 @every_case
-def test_the_pinned_bytes_are_read_as_what_they_say(case: Golden) -> None:
+def test_golden_bytes_decode_to_expected_values(case: Golden) -> None:
     assert case.decode(read()[case.name]) == case.value
 
 
 @every_case
-def test_whoever_has_only_the_document_reads_the_same(case: Golden) -> None:
+def test_independent_decoder_from_protocol_doc_reads_golden_bytes(case: Golden) -> None:
     data = read()[case.name]
 
     match case.name.partition("-")[0]:
@@ -52,11 +52,11 @@ def test_whoever_has_only_the_document_reads_the_same(case: Golden) -> None:
     assert plain == case.plain
 
 
-def test_the_file_is_as_it_would_be_written() -> None:
+def test_golden_file_is_up_to_date() -> None:
     assert PATH.read_text(encoding="utf-8") == write(), "run `python -m tests.compat.golden`"
 
 
-def test_every_tag_and_every_kind_is_pinned() -> None:
+def test_golden_file_covers_every_tag_and_kind() -> None:
     pinned = read()
 
     tags = {reader.read_array(data)[0] for name, data in pinned.items() if "message-" in name}
@@ -69,7 +69,7 @@ def test_every_tag_and_every_kind_is_pinned() -> None:
     assert frames == {"hello", "request", "part", "end", "fault"}
 
 
-def test_one_other_bit_is_no_longer_signed() -> None:
+def test_bit_flip_invalidates_the_signature() -> None:
     for at in (0, 20, 60, len(SIGNED) - 1):
         damaged = bytearray(SIGNED)
         damaged[at] ^= 1
@@ -80,11 +80,11 @@ def test_one_other_bit_is_no_longer_signed() -> None:
             )
 
 
-def test_a_datagram_of_another_cluster_is_told_by_its_head() -> None:
+def test_datagram_of_another_cluster_is_dropped_by_header() -> None:
     assert parse_envelope(SIGNED, ClusterId(bytes(16))) is DropReason.CLUSTER
 
 
-def test_the_hash_of_an_entry_is_the_one_of_the_document() -> None:
+def test_entry_hash_matches_protocol_doc() -> None:
     content = STATEMENTS[StatementKind.MEMBER].encoded[:-64]
 
     content_hash = _blake(content)
@@ -94,7 +94,7 @@ def test_the_hash_of_an_entry_is_the_one_of_the_document() -> None:
     assert entry_hash(A, held) == int.from_bytes(_blake(bytes(A), content_hash), "big")
 
 
-def test_the_hash_of_certificates_and_the_marks_of_papers_are_those_of_the_document() -> None:
+def test_certificate_and_membership_record_hashes_match_protocol_doc() -> None:
     both = CHAIN.node_der + CHAIN.issuer_der
 
     assert CHAIN.hash == hashlib.sha256(both).digest()[:16]

@@ -29,7 +29,7 @@ from tests.support.harness.gossip_stories import joined
 OTHER_CLUSTER = ClusterId(b"some-other-one!!")
 
 
-def test_a_record_that_a_member_forges_for_another_changes_nothing() -> None:
+def test_forged_member_record_is_rejected() -> None:
     fleet = joined(6)
     victim, thief, observer = fleet.nodes[1], fleet.nodes[2], fleet.nodes[3]
     record = MemberRecord(
@@ -64,7 +64,7 @@ def test_a_member_cannot_raise_the_version_of_another_by_accusing_it() -> None:
     assert view_of(fleet, victim).version == Version(epoch=1, sequence=1)
 
 
-def test_one_liar_makes_nobody_fail() -> None:
+def test_one_false_accuser_cannot_mark_a_node_failed() -> None:
     fleet = joined(10)
     liar, victim = fleet.nodes[2], fleet.nodes[1]
 
@@ -80,7 +80,7 @@ def test_one_liar_makes_nobody_fail() -> None:
     }
 
 
-def test_an_accusation_is_answered_by_the_accused_with_a_higher_version() -> None:
+def test_suspected_node_refutes_with_a_higher_version() -> None:
     fleet = joined(10)
     liar, victim = fleet.nodes[2], fleet.nodes[1]
     before = view_of(fleet, victim).version
@@ -98,7 +98,7 @@ def test_an_accusation_is_answered_by_the_accused_with_a_higher_version() -> Non
     )
 
 
-def test_whoever_accuses_more_than_half_is_not_heard_any_more() -> None:
+def test_member_accusing_over_half_the_cluster_is_ignored() -> None:
     fleet = joined(10)
     liar, observer = fleet.nodes[2], fleet.nodes[5]
     lies: list[Message] = [
@@ -116,7 +116,7 @@ def test_whoever_accuses_more_than_half_is_not_heard_any_more() -> None:
     assert len(suspects) == 5
 
 
-def test_a_repeated_datagram_is_refused_before_its_signature_is_looked_at() -> None:
+def test_replayed_datagram_is_dropped_before_signature_check() -> None:
     fleet = joined(3)
     observer = fleet.nodes[0]
     taken: list[bytes] = []
@@ -134,7 +134,7 @@ def test_a_repeated_datagram_is_refused_before_its_signature_is_looked_at() -> N
     assert view_of(fleet, observer).checks_total == before
 
 
-def test_an_observer_that_restarts_cannot_be_fed_the_past() -> None:
+def test_restarted_observer_rejects_replayed_datagrams() -> None:
     fleet = joined(4)
     observer, subject = fleet.nodes[0], fleet.nodes[1]
     old = member_record(subject, Version(epoch=1, sequence=1))
@@ -151,7 +151,7 @@ def test_an_observer_that_restarts_cannot_be_fed_the_past() -> None:
     assert view_of(fleet, observer).get(subject.node_id) is None
 
 
-def test_an_application_message_is_delivered_once_and_never_from_a_recording() -> None:
+def test_application_message_is_delivered_once_despite_replay() -> None:
     fleet = joined(4)
     sender, observer = fleet.nodes[1], fleet.nodes[0]
     taken: list[bytes] = []
@@ -180,7 +180,7 @@ def test_an_application_message_is_delivered_once_and_never_from_a_recording() -
     assert [one.message for one in observer.told.delivered] == [message]
 
 
-def test_two_contents_under_one_version_are_proof_quarantined_and_told_to_all() -> None:
+def test_equivocating_member_is_quarantined_cluster_wide() -> None:
     fleet = joined(6)
     twin = fleet.nodes[1]
     version = Version(epoch=1, sequence=2)
@@ -220,7 +220,7 @@ def test_a_record_that_contradicts_its_certificate_is_dropped() -> None:
     assert observer.told.rejected[DropReason.CONTRADICTS_CERTIFICATE] == 1
 
 
-def test_a_removed_node_is_ignored_at_once_and_by_all_within_a_second() -> None:
+def test_removal_reaches_all_nodes_within_a_second() -> None:
     fleet = joined(50)
     bad = fleet.nodes[4]
     others = [node for node in fleet.nodes if node is not bad]
@@ -240,7 +240,7 @@ def test_a_removed_node_is_ignored_at_once_and_by_all_within_a_second() -> None:
     assert len({view_of(fleet, node).digest for node in others}) == 1
 
 
-def test_a_node_that_was_cut_off_when_one_was_removed_is_told_when_it_is_back() -> None:
+def test_partitioned_node_learns_of_a_removal_after_reconnecting() -> None:
     fleet = joined(10)
     lone, bad = fleet.nodes[7], fleet.nodes[4]
     record = b"an operator's record"
@@ -271,7 +271,7 @@ def test_a_node_that_was_cut_off_when_one_was_removed_is_told_when_it_is_back() 
         pytest.param(datagram([], NodeId(bytes(16))), DropReason.UNKNOWN, id="a-stranger"),
     ],
 )
-def test_what_is_not_ours_is_dropped_without_a_look_at_any_signature(
+def test_foreign_datagram_is_dropped_without_signature_check(
     data: bytes, reason: DropReason
 ) -> None:
     fleet = joined(2)
@@ -283,7 +283,7 @@ def test_what_is_not_ours_is_dropped_without_a_look_at_any_signature(
     assert view_of(fleet, fleet.nodes[0]).checks_total == before
 
 
-def test_a_question_under_no_signature_is_not_answered() -> None:
+def test_unsigned_request_is_not_answered() -> None:
     fleet = joined(2)
     node, other = fleet.nodes
     ping = Ping(nonce=1, target=node.node_id, view_digest=0)
@@ -293,7 +293,7 @@ def test_a_question_under_no_signature_is_not_answered() -> None:
     assert node.told.rejected[DropReason.NOT_ALLOWED] == 1
 
 
-def test_a_flood_of_junk_costs_a_bounded_number_of_checks_and_others_are_still_heard() -> None:
+def test_junk_flood_costs_bounded_checks_and_members_stay_alive() -> None:
     fleet = joined(3)
     node, other = fleet.nodes[0], fleet.nodes[1]
     chance = random.Random(5)
@@ -312,7 +312,7 @@ def test_a_flood_of_junk_costs_a_bounded_number_of_checks_and_others_are_still_h
     assert status_of(fleet, node, other) is MemberStatus.ALIVE
 
 
-def test_evidence_of_a_refusal_counts_only_where_it_was_asked_for() -> None:
+def test_unsolicited_connection_refused_evidence_is_ignored() -> None:
     fleet = joined(3)
     node = fleet.nodes[0]
 
@@ -324,7 +324,7 @@ def test_evidence_of_a_refusal_counts_only_where_it_was_asked_for() -> None:
     assert changes_to(fleet, MemberStatus.SUSPECT) == []
 
 
-def test_a_certificate_for_ourselves_from_elsewhere_is_passed_over() -> None:
+def test_gossiped_certificate_for_own_node_is_ignored() -> None:
     fleet = joined(2)
     node = fleet.nodes[0]
     other = MemberIdentity(

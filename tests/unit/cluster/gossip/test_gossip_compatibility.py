@@ -89,7 +89,7 @@ def test_an_entry_with_more_fields_is_read(message: DigestPage | StateDigest, pl
     assert decode_message(with_longer_items(encode_message(full), place)) == full
 
 
-def test_a_ping_of_a_version_that_did_not_know_the_bare_kind_is_read() -> None:
+def test_ping_from_older_version_without_bare_field_is_decoded() -> None:
     ping = cases.PING
     fields = (1, ping.nonce, bytes(ping.target), ping.view_digest)
 
@@ -120,7 +120,7 @@ def test_the_body_of_a_statement_with_more_fields_is_read(
     assert read(again.body) == read(encode_document(body))
 
 
-def test_evidence_of_a_later_version_counts_for_no_more_than_silence() -> None:
+def test_unknown_evidence_kind_is_treated_as_silence() -> None:
     *fields, _ = cases.BODIES[StatementKind.SUSPECT]
 
     assert read_claim(encode_document((*fields, 7))).evidence is Evidence.SILENCE
@@ -136,13 +136,13 @@ def test_a_frame_with_more_fields_is_read(frame: object, says: str, plain: Value
 @pytest.mark.parametrize(
     "paper", [stream_cases.CHAIN, stream_cases.TOGETHER[0], stream_cases.RECORD], ids=type
 )
-def test_a_paper_with_more_fields_is_read(paper: object) -> None:
+def test_membership_record_with_extra_fields_is_decoded(paper: object) -> None:
     encoded = encode_membership_record(paper)  # type: ignore[arg-type]  # each is a paper
 
     assert decode_membership_record(extended(encoded)) == paper
 
 
-def test_an_admission_of_one_alone_is_read_with_more_fields_behind_its_empty_branches() -> None:
+def test_single_admission_with_empty_proof_and_extra_fields_is_decoded() -> None:
     alone = decode_document(encode_membership_record(stream_cases.ADMISSION))
 
     assert (
@@ -162,13 +162,13 @@ def test_an_admission_of_one_alone_is_read_with_more_fields_behind_its_empty_bra
         ),
     ],
 )
-def test_what_is_told_with_more_fields_is_read(
+def test_state_with_extra_fields_is_decoded(
     encoded: bytes, decode: Callable[[bytes], object]
 ) -> None:
     assert decode(extended(encoded)) == decode(encoded)
 
 
-def test_a_gpu_and_a_sum_with_more_fields_are_read() -> None:
+def test_gpu_and_aggregate_with_extra_fields_are_decoded() -> None:
     state = encode_node_state(stream_cases.NODE_STATE)
     rack = encode_rack_state(stream_cases.RACK_STATE)
     fields = list(decode_document(rack))
@@ -178,7 +178,7 @@ def test_a_gpu_and_a_sum_with_more_fields_are_read() -> None:
     assert decode_rack_state(encode_document(fields)) == stream_cases.RACK_STATE
 
 
-def test_a_state_of_an_earlier_version_leaves_unknown_what_it_lacks() -> None:
+def test_fields_missing_from_older_state_are_unknown() -> None:
     state = decode_node_state(encode_document((1, "0.1.9", 12)))
 
     assert state.agent_version == "0.1.9"
@@ -187,13 +187,13 @@ def test_a_state_of_an_earlier_version_leaves_unknown_what_it_lacks() -> None:
     assert state.gpus == ()
 
 
-def test_a_request_for_papers_with_more_fields_is_read() -> None:
+def test_membership_request_with_extra_fields_is_decoded() -> None:
     request = next(one for one in stream_cases.stream_cases() if one.name == "papers-request")
 
     assert decode_request(extended(request.encoded)) == request.value
 
 
-def test_what_is_wholly_unknown_is_passed_over_and_what_is_beside_it_is_read() -> None:
+def test_unknown_message_kinds_are_skipped() -> None:
     unknown_statement = bytes([99]) + bytes(110)
     payload = join_messages(
         [
@@ -210,13 +210,13 @@ def test_what_is_wholly_unknown_is_passed_over_and_what_is_beside_it_is_read() -
     assert decode_frame(encode_document((1, "gossip-about", b"x"))) is None
 
 
-def test_another_format_is_refused_and_not_guessed_at() -> None:
+def test_unknown_format_version_is_rejected() -> None:
     for decode in (decode_report, decode_node_state, decode_rack_state, decode_request):
         with pytest.raises(Malformed):
             decode(encode_document((2, "something", b"else")))
 
 
-def test_a_member_whose_record_says_more_is_a_member_and_its_bytes_are_passed_on() -> None:
+def test_member_record_with_extra_fields_is_accepted_and_relayed_intact() -> None:
     """What a relay does not understand still has its origin's signature when it arrives."""
     fleet = joined(4)
     later, observer = fleet.nodes[1], fleet.nodes[0]

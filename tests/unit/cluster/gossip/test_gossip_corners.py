@@ -17,7 +17,7 @@ from tests.support.harness.gossip_stories import joined
 
 
 @pytest.mark.parametrize("seed", range(1, 7))
-def test_whoever_joins_knows_at_once_who_has_failed_before(seed: int) -> None:
+def test_joining_node_learns_earlier_failures_immediately(seed: int) -> None:
     fleet = Fleet(12, seed=seed)
     late, dead = fleet.nodes[11], fleet.nodes[4]
     for node in fleet.nodes[:11]:
@@ -33,7 +33,7 @@ def test_whoever_joins_knows_at_once_who_has_failed_before(seed: int) -> None:
 
 
 @pytest.mark.parametrize("seed", [1, 2, 3])
-def test_all_give_a_silent_node_up_at_nearly_the_same_moment(seed: int) -> None:
+def test_all_nodes_mark_a_silent_node_failed_at_nearly_the_same_time(seed: int) -> None:
     fleet = joined(30, seed=seed)
 
     faults.crash(fleet.nodes[7], is_host_up=False)
@@ -45,7 +45,7 @@ def test_all_give_a_silent_node_up_at_nearly_the_same_moment(seed: int) -> None:
 
 
 @pytest.mark.parametrize("seed", [1, 2])
-def test_a_fifth_that_dies_at_once_is_given_up_by_all_within_nine_seconds(seed: int) -> None:
+def test_crash_of_a_fifth_of_nodes_is_detected_within_nine_seconds(seed: int) -> None:
     fleet = Fleet(50, seed=seed)
     fleet.begin_old()
     fleet.run_for(3.0)
@@ -60,7 +60,7 @@ def test_a_fifth_that_dies_at_once_is_given_up_by_all_within_nine_seconds(seed: 
     assert min(moments) >= 5.5
 
 
-def test_two_machines_with_one_key_outdo_each_other_ever_more_slowly() -> None:
+def test_two_nodes_with_one_key_back_off_epoch_increases() -> None:
     fleet = joined(8)
     original = fleet.nodes[3]
     twin = faults.clone(fleet, original, Address("10.99.0.1:7947"))
@@ -78,7 +78,7 @@ def test_two_machines_with_one_key_outdo_each_other_ever_more_slowly() -> None:
     assert given_up <= {original.node_id}
 
 
-def test_who_was_accused_by_one_that_nobody_could_hear_is_told_of_it_afterwards() -> None:
+def test_node_learns_of_an_accusation_made_during_a_partition() -> None:
     fleet = joined(10)
     mute = fleet.nodes[4]
     fleet.network.put(mute.address, 1)
@@ -93,7 +93,7 @@ def test_who_was_accused_by_one_that_nobody_could_hear_is_told_of_it_afterwards(
     assert healed
 
 
-def test_a_node_that_slept_says_so_at_once_even_if_its_own_side_wakes_it_first() -> None:
+def test_paused_node_announces_itself_immediately_on_resume() -> None:
     fleet = joined(10)
     sleeper = fleet.nodes[4]
     faults.pause(sleeper)
@@ -106,7 +106,7 @@ def test_a_node_that_slept_says_so_at_once_even_if_its_own_side_wakes_it_first()
     assert fleet.run_for(0.3, until=AllSee(fleet, fleet.nodes))
 
 
-def test_a_half_that_is_gone_makes_nobody_believe_that_it_is_unwell_itself() -> None:
+def test_losing_half_the_cluster_barely_affects_local_health_score() -> None:
     fleet = joined(20)
 
     faults.cut_off(fleet, fleet.nodes[10:])
@@ -116,7 +116,7 @@ def test_a_half_that_is_gone_makes_nobody_believe_that_it_is_unwell_itself() -> 
     assert max(scores) <= 2
 
 
-def test_whoever_comes_late_misses_nobody_who_left_before() -> None:
+def test_late_joiner_does_not_report_departed_nodes_as_missing() -> None:
     fleet = Fleet(8)
     late, gone, *others = fleet.nodes[::-1]
     for node in (gone, *others):
@@ -137,7 +137,7 @@ def test_whoever_comes_late_misses_nobody_who_left_before() -> None:
     assert {status_of(fleet, node, gone) for node in (late, *others)} == {None}
 
 
-def test_who_does_not_come_back_after_all_others_began_anew_is_missed() -> None:
+def test_node_absent_after_full_cluster_restart_is_reported_missing() -> None:
     fleet = joined(8)
     missing, gone, *back = fleet.nodes[::-1]
     fleet.ask(gone, lambda core, now: core.leave(now))
@@ -162,7 +162,7 @@ def test_who_does_not_come_back_after_all_others_began_anew_is_missed() -> None:
     assert all(len(view_of(fleet, node).members) == len(back) for node in back)
 
 
-def test_one_that_restarts_again_and_again_looks_degraded() -> None:
+def test_crash_looping_node_is_shown_degraded() -> None:
     fleet = joined(6)
     node = fleet.nodes[2]
 
@@ -175,7 +175,7 @@ def test_one_that_restarts_again_and_again_looks_degraded() -> None:
 
 
 @pytest.mark.parametrize("is_old", [False, True], ids=["joined", "old"])
-def test_who_was_removed_is_shown_for_a_while_and_then_forgotten(is_old: bool) -> None:
+def test_removed_member_is_listed_temporarily_then_dropped(is_old: bool) -> None:
     fleet = Fleet(4)
     if is_old:
         fleet.begin_old()
@@ -200,7 +200,7 @@ def test_who_was_removed_is_shown_for_a_while_and_then_forgotten(is_old: bool) -
     assert len(view_of(fleet, observer).members) == 3
 
 
-def test_nobody_asks_twice_or_through_others_while_all_arrive() -> None:
+def test_no_retries_or_indirect_probes_without_packet_loss() -> None:
     fleet = Fleet(10, has_papers=True)
     asked: list[float] = []
 
@@ -225,7 +225,7 @@ def test_nobody_asks_twice_or_through_others_while_all_arrive() -> None:
     )
 
 
-def test_fifty_that_share_a_machine_too_slow_for_them_find_together_and_accuse_nobody() -> None:
+def test_fifty_cpu_starved_nodes_converge_without_suspicion() -> None:
     fleet = Fleet(50, has_papers=True, has_states=False)
     faults.share_cpu(fleet, fleet.nodes, cores_count=2, datagram_seconds=0.0025)
 
@@ -236,7 +236,7 @@ def test_fifty_that_share_a_machine_too_slow_for_them_find_together_and_accuse_n
     assert changes_to(fleet, MemberStatus.SUSPECT) == []
 
 
-def test_who_is_behind_with_reading_accuses_nobody_until_it_has_caught_up() -> None:
+def test_node_with_receive_backlog_defers_suspicion() -> None:
     fleet = joined(2)
     behind, gone = fleet.nodes
     faults.crash(gone, is_host_up=False)

@@ -72,7 +72,7 @@ class Street:
         return looked_at
 
 
-def test_a_member_at_a_hundred_ports_does_not_make_a_node_deaf_to_the_others() -> None:
+def test_flood_from_many_ports_does_not_block_other_members() -> None:
     street = Street(10)
     thief, *honest = street.members
     ports = [Address(f"10.9.9.9:{port}") for port in range(1000, 1100)]
@@ -86,7 +86,7 @@ def test_a_member_at_a_hundred_ports_does_not_make_a_node_deaf_to_the_others() -
     assert [street.heard[one] for one in honest] == [5 * SECONDS] * 9
 
 
-def test_where_the_addresses_of_all_members_are_forged_each_is_still_heard() -> None:
+def test_members_are_still_received_when_all_addresses_are_spoofed() -> None:
     street = Street(100)
     for one in street.members:
         street.knock(one, 0.0)
@@ -99,7 +99,7 @@ def test_where_the_addresses_of_all_members_are_forged_each_is_still_heard() -> 
     assert street.heard.total() >= 5 * SECONDS * 100 / 3
 
 
-def test_who_passes_on_what_a_member_signed_does_not_make_it_a_stranger() -> None:
+def test_relayed_datagram_does_not_untrust_its_signers_address() -> None:
     street = Street(10)
     victim = street.members[1]
     street.knock(victim, 0.0)
@@ -111,7 +111,7 @@ def test_who_passes_on_what_a_member_signed_does_not_make_it_a_stranger() -> Non
     assert street.heard[victim] == 5 * SECONDS
 
 
-def test_a_member_that_forges_where_it_is_does_not_make_others_strangers() -> None:
+def test_member_spoofing_its_address_does_not_block_others() -> None:
     street = Street(10)
     thief, victim = street.members[:2]
     for one in street.members:

@@ -75,7 +75,7 @@ SILENT, REFUSED = Evidence.SILENCE, Evidence.REFUSED
         pytest.param(doubt(own=REFUSED), 1, None, 101.0, id="one-of-one-observer-does"),
     ],
 )
-def test_when_doubt_ends(
+def test_suspicion_deadline_matches_expected_values(
     suspicion: Suspicion, others_count: int, heard_seconds: float | None, expected: float | None
 ) -> None:
     ends = ends_seconds(
@@ -89,13 +89,13 @@ def test_when_doubt_ends(
     assert ends == (None if expected is None else pytest.approx(expected))
 
 
-def test_each_confirmation_shortens_doubt_and_the_first_the_most() -> None:
+def test_confirmations_shorten_suspicion_timeout_with_diminishing_effect() -> None:
     seconds = [suspicion_seconds(count, SETTINGS, possible=9) for count in range(4)]
 
     assert seconds == [12.0, pytest.approx(7.962, abs=0.001), 5.6, 5.6]
 
 
-def test_an_accuser_counts_once_and_its_better_evidence_replaces_the_other() -> None:
+def test_accuser_counts_once_with_its_strongest_evidence() -> None:
     suspicion = doubt(a=SILENT)
 
     again = suspicion.accuse(A, SILENT, 101.0)
@@ -107,7 +107,7 @@ def test_an_accuser_counts_once_and_its_better_evidence_replaces_the_other() -> 
     assert suspicion.refused_seconds == 102.0
 
 
-def test_missing_nacks_speak_against_oneself_and_answers_for_one() -> None:
+def test_missed_nacks_worsen_local_health_and_acks_improve_it() -> None:
     health = LocalHealth(score_max=7)
 
     health.probe_failed(helpers_asked_count=3, nacks_count=3)
@@ -128,11 +128,11 @@ def test_missing_nacks_speak_against_oneself_and_answers_for_one() -> None:
     ("members_count", "expected"),
     [pytest.param(1, 4, id="two"), pytest.param(9, 4, id="ten"), pytest.param(50, 8, id="51")],
 )
-def test_how_often_news_is_repeated(members_count: int, expected: int) -> None:
+def test_retransmit_limit_depends_on_cluster_size(members_count: int, expected: int) -> None:
     assert retransmit_limit(members_count, 4) == expected
 
 
-def test_news_is_repeated_as_often_as_asked_and_everything_has_its_turn() -> None:
+def test_broadcast_queue_sends_each_item_up_to_retransmit_limit() -> None:
     news = BroadcastQueue()
     for number in range(6):
         news.add((number,), bytes([number]) * 98, BroadcastPriority.MEMBER, 2)
@@ -148,7 +148,7 @@ def test_news_is_repeated_as_often_as_asked_and_everything_has_its_turn() -> Non
     assert not news
 
 
-def test_what_is_urgent_goes_first_but_leaves_the_others_their_share() -> None:
+def test_urgent_broadcasts_go_first_without_starving_others() -> None:
     news = BroadcastQueue()
     for number in range(20):
         news.add(("claim", number), b"c" * 98, BroadcastPriority.CLAIM, 9)
@@ -160,7 +160,7 @@ def test_what_is_urgent_goes_first_but_leaves_the_others_their_share() -> None:
     assert [said.count(one) // 98 for one in (b"c", b"m", b"s")] == [5, 3, 2]
 
 
-def test_what_a_class_does_not_need_the_others_take() -> None:
+def test_unused_broadcast_quota_goes_to_other_classes() -> None:
     news = BroadcastQueue()
     for number in range(20):
         news.add((number,), b"s" * 98, BroadcastPriority.SUMMARY, 9)
@@ -168,7 +168,7 @@ def test_what_a_class_does_not_need_the_others_take() -> None:
     assert len(news.fill(1000)) == 10
 
 
-def test_an_item_larger_than_the_share_of_its_class_has_its_turn_all_the_same() -> None:
+def test_broadcast_larger_than_its_class_quota_is_still_sent() -> None:
     news = BroadcastQueue()
     news.add(("record",), b"r" * 800, BroadcastPriority.CLAIM, 1)
     for number in range(20):
@@ -179,7 +179,7 @@ def test_an_item_larger_than_the_share_of_its_class_has_its_turn_all_the_same() 
     assert (said.count(b"r"), said.count(b"m") // 98) == (800, 1)
 
 
-def test_newer_news_takes_the_place_of_the_older() -> None:
+def test_newer_broadcast_replaces_older() -> None:
     news = BroadcastQueue()
     news.add(("a",), b"old", BroadcastPriority.CLAIM, 5)
     news.add(("a",), b"new", BroadcastPriority.MEMBER, 5)
@@ -200,7 +200,7 @@ def member(status: MemberStatus = MemberStatus.ALIVE, number: int = 1, rack: str
     )
 
 
-def test_an_alive_member_that_is_often_doubted_looks_degraded_and_recovers() -> None:
+def test_often_suspected_member_is_shown_degraded_then_recovers() -> None:
     one = member()
     for moment in (0.0, 10.0, 20.0):
         one.flaps.add(moment, SETTINGS.flap_half_life_seconds)
@@ -212,7 +212,7 @@ def test_an_alive_member_that_is_often_doubted_looks_degraded_and_recovers() -> 
 @pytest.mark.parametrize(
     "status", [s for s in MemberStatus if s not in (MemberStatus.ALIVE, MemberStatus.DEGRADED)]
 )
-def test_degraded_never_hides_what_is_worse(status: MemberStatus) -> None:
+def test_degraded_status_never_masks_a_worse_status(status: MemberStatus) -> None:
     one = member(status)
     one.misses_count, one.is_quarantined = 9, True
 
@@ -226,7 +226,7 @@ def test_a_flap_counts_half_after_its_half_life() -> None:
     assert flaps.score(60.0, 60.0) == pytest.approx(0.5)
 
 
-def test_the_time_to_wait_for_a_peer_follows_its_answers_between_bounds() -> None:
+def test_probe_timeout_tracks_round_trip_time_within_bounds() -> None:
     trips = RttEstimator()
     before = trips.timeout_seconds(SETTINGS)
     for _ in range(50):
@@ -239,7 +239,7 @@ def test_the_time_to_wait_for_a_peer_follows_its_answers_between_bounds() -> Non
     assert trips.timeout_seconds(SETTINGS) == 0.2
 
 
-def test_heads_are_of_the_newest_and_keep_those_of_whoever_was_not_heard_again() -> None:
+def test_high_water_marks_keep_newest_version_and_silent_members() -> None:
     members = MemberList(OWN, RackId("r01"))
     members.add(member(number=1))
     high, low = Version(epoch=7, sequence=1), Version(epoch=1, sequence=0)
@@ -283,7 +283,7 @@ class Gate:
         return None if isinstance(opened, Envelope) else opened
 
 
-def test_reordered_datagrams_pass_and_repeated_or_ancient_ones_do_not() -> None:
+def test_replay_window_accepts_reordering_and_rejects_duplicate_or_old() -> None:
     gate = Gate()
 
     answers = [gate.knock(sequence) for sequence in (5, 3, 4, 3, 100, 37, 36, 100)]
@@ -292,7 +292,7 @@ def test_reordered_datagrams_pass_and_repeated_or_ancient_ones_do_not() -> None:
     assert answers == [None, None, None, late, None, None, late, late]
 
 
-def test_a_later_life_opens_a_new_window_and_an_earlier_one_is_refused() -> None:
+def test_replay_window_resets_on_newer_epoch_and_rejects_older() -> None:
     gate = Gate()
 
     answers = [gate.knock(9, epoch=2), gate.knock(1, epoch=3), gate.knock(10, epoch=2)]
@@ -300,7 +300,7 @@ def test_a_later_life_opens_a_new_window_and_an_earlier_one_is_refused() -> None
     assert answers == [None, None, DropReason.REPLAYED]
 
 
-def test_what_came_before_a_sender_answered_is_not_taken_afterwards() -> None:
+def test_datagram_older_than_senders_first_reply_is_rejected() -> None:
     gate = Gate()
     gate.knock(10)
 
@@ -310,7 +310,7 @@ def test_what_came_before_a_sender_answered_is_not_taken_afterwards() -> None:
     assert [gate.knock(9), gate.knock(11)] == [DropReason.REPLAYED, None]
 
 
-def test_a_flood_from_everywhere_does_not_silence_those_whose_signatures_held() -> None:
+def test_flood_does_not_block_previously_verified_senders() -> None:
     gate = Gate()
     stranger = [Address(f"10.{number // 250}.{number % 250}.9:7") for number in range(300)]
     assert gate.knock(1) is None
@@ -321,7 +321,7 @@ def test_a_flood_from_everywhere_does_not_silence_those_whose_signatures_held() 
     assert gate.knock(2) is None
 
 
-def test_a_signature_for_one_cluster_is_worth_nothing_in_another() -> None:
+def test_signature_is_invalid_in_another_cluster() -> None:
     keyring = KeyedHashKeyring()
     signer = keyring.new_signer(random.Random(1).randbytes)
     made = sign_statement(StatementKind.STATE, FIRST, (b"x",), cluster_id=CLUSTER, signer=signer)
@@ -337,7 +337,7 @@ def test_a_signature_for_one_cluster_is_worth_nothing_in_another() -> None:
     assert read_statement(made.encoded) == made
 
 
-def test_a_statement_that_fits_in_no_datagram_is_a_bug_of_ours() -> None:
+def test_oversized_statement_raises_misuse() -> None:
     signer = KeyedHashKeyring().new_signer(random.Random(1).randbytes)
 
     with pytest.raises(Misuse, match="too large"):
@@ -355,7 +355,7 @@ def test_fields_of_a_later_version_are_passed_over_and_missing_ones_have_default
     assert later == earlier == ping
 
 
-def test_a_message_of_a_later_version_hides_none_of_the_others() -> None:
+def test_unknown_message_does_not_hide_others_in_the_payload() -> None:
     payload = join_messages(
         [
             encode_message(Nack(nonce=1)),
@@ -367,5 +367,5 @@ def test_a_message_of_a_later_version_hides_none_of_the_others() -> None:
     assert decode_payload(payload) == (Nack(nonce=1), Ack(nonce=2, view_digest=3))
 
 
-def test_the_envelope_leaves_the_room_that_the_document_promises() -> None:
+def test_payload_limit_matches_protocol_doc() -> None:
     assert PAYLOAD_BYTES_MAX == 1400 - 49 - 64

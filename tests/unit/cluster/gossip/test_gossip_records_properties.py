@@ -114,9 +114,7 @@ def test_merging_is_commutative_associative_and_idempotent(
 
 
 @given(st.lists(st.builds(said, small, small, st.integers(0, 2)), max_size=12), st.randoms())
-def test_the_digest_is_the_same_whatever_the_order(
-    some: list[Statement], chance: random.Random
-) -> None:
+def test_digest_is_order_independent(some: list[Statement], chance: random.Random) -> None:
     there, back = StatementTable(), StatementTable()
 
     for one in some:
@@ -132,7 +130,7 @@ def test_the_digest_is_the_same_whatever_the_order(
 
 
 @given(st.lists(messages, max_size=4))
-def test_what_is_encoded_is_decoded_to_the_same(some: list[Ping]) -> None:
+def test_payload_round_trips(some: list[Ping]) -> None:
     payload = join_messages(encode_message(one) for one in some)
 
     assert decode_payload(payload) == tuple(some)
@@ -140,7 +138,7 @@ def test_what_is_encoded_is_decoded_to_the_same(some: list[Ping]) -> None:
 
 @given(st.binary(max_size=400))
 @settings(max_examples=300)
-def test_any_payload_is_messages_or_one_error(data: bytes) -> None:
+def test_arbitrary_payload_decodes_or_raises_malformed(data: bytes) -> None:
     for payload in (data, b"\x01\x01" + len(data).to_bytes(2, "big") + data):
         try:
             decode_payload(payload)
@@ -150,7 +148,7 @@ def test_any_payload_is_messages_or_one_error(data: bytes) -> None:
 
 @given(st.lists(messages, min_size=1, max_size=2), st.data())
 @settings(max_examples=300)
-def test_a_damaged_payload_is_messages_or_one_error(some: list[Ping], data: st.DataObject) -> None:
+def test_corrupt_payload_decodes_or_raises_malformed(some: list[Ping], data: st.DataObject) -> None:
     payload = bytearray(join_messages(encode_message(one) for one in some))
     place = data.draw(st.integers(0, len(payload) - 1))
     payload[place] = data.draw(st.integers(0, 255))
@@ -164,7 +162,7 @@ def test_a_damaged_payload_is_messages_or_one_error(some: list[Ping], data: st.D
 
 @given(st.binary(max_size=300))
 @settings(max_examples=300)
-def test_any_body_is_read_or_one_error(data: bytes) -> None:
+def test_arbitrary_statement_body_decodes_or_raises_malformed(data: bytes) -> None:
     for read in (read_claim, read_member, read_summary, read_statement):
         try:
             read(data)
@@ -173,7 +171,7 @@ def test_any_body_is_read_or_one_error(data: bytes) -> None:
 
 
 @given(st.binary(max_size=1500))
-def test_any_datagram_is_an_envelope_or_a_reason(data: bytes) -> None:
+def test_arbitrary_datagram_yields_envelope_or_drop_reason(data: bytes) -> None:
     for datagram in (data, b"\xe1" + bytes(CLUSTER) + data, b"\xe2" + bytes(CLUSTER) + data):
         seen = parse_envelope(datagram, CLUSTER)
 
@@ -181,9 +179,7 @@ def test_any_datagram_is_an_envelope_or_a_reason(data: bytes) -> None:
 
 
 @given(st.binary(min_size=1, max_size=200), versions, st.booleans())
-def test_an_envelope_is_read_as_it_was_sealed(
-    payload: bytes, version: Version, is_signed: bool
-) -> None:
+def test_envelope_round_trips(payload: bytes, version: Version, is_signed: bool) -> None:
     sender = NodeId.of_public_key(SIGNERS[0].public_key)
 
     datagram = seal(
@@ -201,9 +197,7 @@ def test_an_envelope_is_read_as_it_was_sealed(
 
 
 @given(node_ids, versions, st.sampled_from(Evidence))
-def test_a_claim_is_read_as_it_was_made(
-    subject: NodeId, version: Version, evidence: Evidence
-) -> None:
+def test_claim_round_trips(subject: NodeId, version: Version, evidence: Evidence) -> None:
     claim = Claim(subject=subject, subject_version=version, evidence=evidence)
 
     made = sign_statement(
@@ -213,7 +207,7 @@ def test_a_claim_is_read_as_it_was_made(
     assert read_claim(made.body) == claim
 
 
-def test_a_member_record_is_read_as_it_was_made() -> None:
+def test_member_record_round_trips() -> None:
     record = MemberRecord(
         name=NodeName("gpu-01"),
         rack=RackId("r01"),

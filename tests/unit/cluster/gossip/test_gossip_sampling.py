@@ -32,7 +32,7 @@ ROLLS = [pytest.param(shared, id="shared"), pytest.param(own, id="own")]
 
 
 @pytest.mark.parametrize("make", ROLLS)
-def test_who_is_struck_off_is_not_drawn_and_may_come_back(
+def test_removed_peer_is_not_sampled_until_readded(
     make: Callable[[int], IndexedNodeSet],
 ) -> None:
     roll = make(5)
@@ -53,7 +53,7 @@ def test_who_is_struck_off_is_not_drawn_and_may_come_back(
 
 @pytest.mark.parametrize("make", ROLLS)
 @pytest.mark.parametrize("count", [1, 2, 3, 8, 200])
-def test_the_drawn_are_different_as_many_as_there_are_and_never_who_is_left_out(
+def test_sample_is_distinct_and_omits_excluded_peers(
     make: Callable[[int], IndexedNodeSet], count: int
 ) -> None:
     roll = make(100)
@@ -68,7 +68,7 @@ def test_the_drawn_are_different_as_many_as_there_are_and_never_who_is_left_out(
 
 
 @pytest.mark.parametrize("make", ROLLS)
-def test_everybody_is_drawn_equally_often(make: Callable[[int], IndexedNodeSet]) -> None:
+def test_peer_sampling_is_uniform(make: Callable[[int], IndexedNodeSet]) -> None:
     roll = make(40)
     rng = random.Random(6)
 
@@ -81,7 +81,7 @@ def test_everybody_is_drawn_equally_often(make: Callable[[int], IndexedNodeSet])
 
 
 @pytest.mark.parametrize("make", ROLLS)
-def test_each_has_one_turn_before_anybody_has_two(make: Callable[[int], IndexedNodeSet]) -> None:
+def test_round_robin_visits_each_peer_once_per_round(make: Callable[[int], IndexedNodeSet]) -> None:
     roll = make(30)
     turns = ShuffledRoundRobin(roll, random.Random(7))
 
@@ -92,7 +92,7 @@ def test_each_has_one_turn_before_anybody_has_two(make: Callable[[int], IndexedN
 
 
 @pytest.mark.parametrize("make", ROLLS)
-def test_who_comes_during_a_round_has_a_turn_in_it_and_who_goes_has_none(
+def test_round_includes_added_peers_and_skips_removed_peers(
     make: Callable[[int], IndexedNodeSet],
 ) -> None:
     roll = make(10)
@@ -110,7 +110,7 @@ def test_who_comes_during_a_round_has_a_turn_in_it_and_who_goes_has_none(
     assert len({*first, *rest}) == 10
 
 
-def test_a_roll_that_most_have_left_is_written_anew_and_turns_go_on() -> None:
+def test_peer_list_is_compacted_after_many_removals() -> None:
     roll = own(200)
     turns = ShuffledRoundRobin(roll, random.Random(9))
     for _ in range(50):
@@ -124,7 +124,7 @@ def test_a_roll_that_most_have_left_is_written_anew_and_turns_go_on() -> None:
     assert roll.places_count < 60
 
 
-def test_nobody_has_a_turn_on_an_empty_roll() -> None:
+def test_empty_peer_list_yields_no_peer() -> None:
     roll = own(1)
     turns = ShuffledRoundRobin(roll, random.Random(1))
     roll.strike(ids(0)[0])
@@ -137,7 +137,7 @@ def life(epoch: int) -> Version:
     return Version(epoch=epoch, sequence=1)
 
 
-def test_a_forgotten_life_is_outlived_at_once_and_the_newest_of_several() -> None:
+def test_epoch_jumps_past_the_highest_forgotten_incarnation_at_once() -> None:
     rebirth = IncarnationBackoff()
 
     rebirth.hear(life(4))
@@ -148,7 +148,7 @@ def test_a_forgotten_life_is_outlived_at_once_and_the_newest_of_several() -> Non
     assert not rebirth.is_contested(10.0)
 
 
-def test_whoever_is_outdone_again_and_again_waits_longer_each_time() -> None:
+def test_repeated_epoch_conflicts_increase_backoff() -> None:
     rebirth = IncarnationBackoff()
     moments = []
 
@@ -164,7 +164,7 @@ def test_whoever_is_outdone_again_and_again_waits_longer_each_time() -> None:
     assert not rebirth.is_contested(2000.0)  # the other machine is off by now
 
 
-def test_after_a_long_calm_it_counts_as_the_first_time_again() -> None:
+def test_epoch_conflict_backoff_resets_after_quiet_period() -> None:
     rebirth = IncarnationBackoff()
     for moment in (0.0, 0.1, 5.0):
         rebirth.hear(life(1))

@@ -19,7 +19,7 @@ LATER = later(range(3, 21))
 
 
 @pytest.mark.parametrize("seed", [*SOON, *LATER])
-def test_fifty_that_start_at_once_all_see_all_within_three_seconds(seed: int) -> None:
+def test_fifty_nodes_converge_within_three_seconds(seed: int) -> None:
     fleet = Fleet(50, seed=seed)
 
     fleet.start_all()
@@ -30,7 +30,7 @@ def test_fifty_that_start_at_once_all_see_all_within_three_seconds(seed: int) ->
     assert changes_to(fleet, MemberStatus.FAILED) == []
 
 
-def test_nodes_with_real_keys_find_together_and_notice_a_crash() -> None:
+def test_nodes_with_real_keys_converge_and_detect_a_crash() -> None:
     fleet = Fleet(8, has_real_keys=True)
     fleet.start_all()
     fleet.run_for(2.0)
@@ -44,7 +44,7 @@ def test_nodes_with_real_keys_find_together_and_notice_a_crash() -> None:
 
 
 @pytest.mark.parametrize("seed", [*SOON, *LATER])
-def test_a_crash_whose_host_refuses_is_known_within_three_seconds(seed: int) -> None:
+def test_crash_with_connection_refused_is_detected_within_three_seconds(seed: int) -> None:
     fleet = joined(50, seed=seed)
     victim = fleet.nodes[7]
 
@@ -59,7 +59,7 @@ def test_a_crash_whose_host_refuses_is_known_within_three_seconds(seed: int) -> 
 
 
 @pytest.mark.parametrize("seed", [*SOON, *LATER])
-def test_a_silent_host_is_doubted_soon_and_given_up_after_five_and_a_half_seconds(
+def test_silent_host_is_suspected_then_failed_after_timeout(
     seed: int,
 ) -> None:
     fleet = joined(50, seed=seed)
@@ -84,7 +84,7 @@ def test_a_silent_host_is_doubted_soon_and_given_up_after_five_and_a_half_second
         pytest.param(0.25, 120.0, id="25-percent-for-120-s", marks=pytest.mark.slow),
     ],
 )
-def test_lost_datagrams_make_nobody_fail(loss_ratio: float, seconds: float) -> None:
+def test_packet_loss_marks_no_node_failed(loss_ratio: float, seconds: float) -> None:
     fleet = joined(50)
 
     fleet.network.change(loss_ratio=loss_ratio)
@@ -94,7 +94,7 @@ def test_lost_datagrams_make_nobody_fail(loss_ratio: float, seconds: float) -> N
 
 
 @pytest.mark.parametrize("seed", [*SOON, *LATER])
-def test_nodes_paused_for_five_seconds_are_doubted_not_given_up_and_heal_at_once(
+def test_five_second_pause_causes_suspicion_but_no_failure(
     seed: int,
 ) -> None:
     fleet = joined(50, seed=seed)
@@ -116,7 +116,7 @@ def test_nodes_paused_for_five_seconds_are_doubted_not_given_up_and_heal_at_once
     assert all(len(node.told.pauses_seconds) == 1 for node in paused)
 
 
-def test_one_that_is_stopped_nine_tenths_of_the_time_never_looks_well() -> None:
+def test_mostly_paused_node_is_never_shown_healthy() -> None:
     fleet = joined(10)
     node = fleet.nodes[4]
     shown = []
@@ -132,7 +132,7 @@ def test_one_that_is_stopped_nine_tenths_of_the_time_never_looks_well() -> None:
     assert changes_to(fleet, MemberStatus.FAILED) == []
 
 
-def test_a_rack_that_goes_dark_is_given_up_whole_and_nobody_else() -> None:
+def test_rack_outage_marks_only_that_racks_nodes_failed() -> None:
     fleet = joined(50)
     dark = fleet.nodes[10:20]
 
@@ -147,7 +147,7 @@ def test_a_rack_that_goes_dark_is_given_up_whole_and_nobody_else() -> None:
     assert {node_id for _, _, node_id in failed} == {node.node_id for node in dark}
 
 
-def test_a_whole_cluster_that_restarts_finds_together_with_what_it_kept() -> None:
+def test_full_cluster_restart_converges_from_persisted_state() -> None:
     fleet = joined(12)
     fleet.run_for(35.0)
     for node in fleet.nodes:
@@ -161,7 +161,7 @@ def test_a_whole_cluster_that_restarts_finds_together_with_what_it_kept() -> Non
     assert {len(node.heads) for node in fleet.nodes} == {11}
 
 
-def test_both_sides_of_a_cut_give_each_other_up_and_find_together_again() -> None:
+def test_partition_marks_other_side_failed_then_heals() -> None:
     fleet = joined(20)
 
     faults.cut_off(fleet, fleet.nodes[10:])
@@ -176,7 +176,7 @@ def test_both_sides_of_a_cut_give_each_other_up_and_find_together_again() -> Non
     assert healed
 
 
-def test_an_isolated_node_knows_that_it_is_and_persuades_nobody() -> None:
+def test_isolated_node_detects_isolation_and_its_accusations_are_ignored() -> None:
     fleet = joined(10)
     lone = fleet.nodes[4]
 
@@ -191,7 +191,7 @@ def test_an_isolated_node_knows_that_it_is_and_persuades_nobody() -> None:
     assert given_up == {lone.node_id}
 
 
-def test_who_reaches_nobody_after_a_restart_knows_that_it_is_isolated() -> None:
+def test_restarted_node_with_no_reachable_peer_reports_isolation() -> None:
     fleet = joined(5)
     lone, others = fleet.nodes[0], fleet.nodes[1:]
 
@@ -209,7 +209,7 @@ def test_who_reaches_nobody_after_a_restart_knows_that_it_is_isolated() -> None:
     assert not any(view_of(fleet, one).is_isolated for one in others)
 
 
-def test_whom_all_others_have_left_is_not_isolated() -> None:
+def test_last_node_is_not_isolated_after_graceful_leaves() -> None:
     fleet = joined(3)
     lone, others = fleet.nodes[0], fleet.nodes[1:]
 
@@ -226,7 +226,7 @@ def test_whom_all_others_have_left_is_not_isolated() -> None:
     assert not view_of(fleet, lone).is_isolated
 
 
-def test_a_quick_restart_is_the_same_member_and_never_failed() -> None:
+def test_quick_restart_keeps_membership_without_failure() -> None:
     fleet = joined(10)
     node = fleet.nodes[4]
 
@@ -243,7 +243,7 @@ def test_a_quick_restart_is_the_same_member_and_never_failed() -> None:
     assert member.version.epoch == 2
 
 
-def test_a_node_whose_disk_was_set_back_outlives_its_forgotten_life() -> None:
+def test_node_with_rolled_back_disk_takes_a_higher_epoch() -> None:
     fleet = joined(10)
     node = fleet.nodes[4]
     for _ in range(3):
@@ -260,7 +260,7 @@ def test_a_node_whose_disk_was_set_back_outlives_its_forgotten_life() -> None:
     assert AllSee(fleet, fleet.nodes)()
 
 
-def test_a_member_that_moves_is_found_at_once() -> None:
+def test_member_address_change_is_detected_immediately() -> None:
     fleet = joined(10)
     node = fleet.nodes[4]
 
@@ -282,7 +282,7 @@ def test_a_member_that_moves_is_found_at_once() -> None:
     assert told[-1] == "moved"
 
 
-def test_one_that_leaves_is_seen_to_have_left_and_stops_when_its_peers_know() -> None:
+def test_leaving_node_is_marked_left_and_exits_once_peers_know() -> None:
     fleet = joined(20)
     node = fleet.nodes[4]
     fleet.network.change(loss_ratio=0.1)
@@ -299,7 +299,7 @@ def test_one_that_leaves_is_seen_to_have_left_and_stops_when_its_peers_know() ->
     assert changes_to(fleet, MemberStatus.FAILED) == []
 
 
-def test_one_that_joins_later_agrees_with_the_others_about_who_has_left() -> None:
+def test_late_joiner_learns_which_nodes_left() -> None:
     fleet = Fleet(12)
     late = fleet.nodes[11]
     for node in fleet.nodes[:11]:
@@ -318,7 +318,7 @@ def test_one_that_joins_later_agrees_with_the_others_about_who_has_left() -> Non
     assert sees_all(late, fleet.running)
 
 
-def test_one_that_joins_later_soon_knows_who_has_failed() -> None:
+def test_late_joiner_learns_which_nodes_failed() -> None:
     fleet = Fleet(12)
     late, dead = fleet.nodes[11], fleet.nodes[4]
     for node in fleet.nodes[:11]:
@@ -333,7 +333,7 @@ def test_one_that_joins_later_soon_knows_who_has_failed() -> None:
     assert known
 
 
-def test_states_reach_the_rack_and_only_the_rack_though_datagrams_are_lost() -> None:
+def test_node_state_spreads_only_within_its_rack_despite_packet_loss() -> None:
     fleet = joined(20)
 
     fleet.network.change(loss_ratio=0.1)
@@ -371,7 +371,7 @@ def test_a_rack_is_summarised_by_its_live_node_of_lowest_id() -> None:
     assert view_of(fleet, second).is_speaker
 
 
-def test_the_same_seed_gives_the_same_trace_whatever_the_hashes_of_texts() -> None:
+def test_same_seed_gives_same_trace_for_any_python_hash_seed() -> None:
     here = run_eventful(7)
 
     elsewhere = [

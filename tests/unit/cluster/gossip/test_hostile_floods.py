@@ -24,7 +24,7 @@ def under(signature: bytes, real: SignedRecord) -> SignedRecord:
 @pytest.mark.parametrize(
     "signature", [pytest.param(bytes(64), id="lower"), pytest.param(b"\xff" * 64, id="higher")]
 )
-def test_a_record_that_stands_does_not_come_again_under_a_false_signature(
+def test_accepted_record_resent_with_forged_signature_is_ignored(
     signature: bytes,
 ) -> None:
     club = Club()
@@ -40,7 +40,7 @@ def test_a_record_that_stands_does_not_come_again_under_a_false_signature(
     assert club.roster.judge_record(real) is None
 
 
-def test_a_false_signature_that_comes_first_does_not_keep_the_true_one_out() -> None:
+def test_forged_signature_does_not_block_the_valid_record() -> None:
     club = Club()
     club.roster.learn([club.introduce_operator()])
     real = club.say(GONE)
@@ -54,7 +54,7 @@ def test_a_false_signature_that_comes_first_does_not_keep_the_true_one_out() -> 
     ]
 
 
-def test_a_flood_of_false_records_is_judged_twenty_times_a_second() -> None:
+def test_forged_record_verification_is_rate_limited() -> None:
     fleet = joined(3)
     node, other = fleet.nodes[0], fleet.nodes[1]
     chance = random.Random(3)
@@ -66,7 +66,7 @@ def test_a_flood_of_false_records_is_judged_twenty_times_a_second() -> None:
     assert node.told.rejected[DropReason.BUDGET] == 2000 - 64
 
 
-def test_a_member_that_contradicts_itself_without_end_is_repeated_only_as_it_did_last() -> None:
+def test_repeated_equivocation_rebroadcasts_only_the_latest_proof() -> None:
     fleet = joined(3)
     node, twin = fleet.nodes[0], fleet.nodes[1]
     faults.cut_off(fleet, [node])

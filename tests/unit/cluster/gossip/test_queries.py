@@ -6,7 +6,7 @@ from simulations.fleet import Fleet
 from simulations.observations import view_of
 
 
-def test_parts_say_what_the_whole_view_says() -> None:
+def test_partial_queries_match_the_full_view() -> None:
     fleet = Fleet(12, rack_size=4)
     fleet.start_all()
     fleet.run_for(3.0)

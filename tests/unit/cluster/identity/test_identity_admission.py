@@ -41,7 +41,7 @@ from tests.support.builders.identity_admissions import (
 VERIFIER = Ed25519Verifier()
 
 
-def test_an_admission_is_read_back_from_its_bytes() -> None:
+def test_admission_round_trips() -> None:
     record = FOUNDED.record
 
     assert decode_admission(encode_admission(record)) == record
@@ -59,18 +59,18 @@ def test_an_admission_is_read_back_from_its_bytes() -> None:
         pytest.param(encode_admission(replace(FOUNDED.record, uses=0)), id="no-use"),
     ],
 )
-def test_what_is_no_admission_is_refused(payload: bytes) -> None:
+def test_malformed_admission_is_rejected(payload: bytes) -> None:
     with pytest.raises(Malformed):
         decode_admission(payload)
 
 
 @pytest.mark.parametrize("serial", [1, 255, 256, 2**127 + 1, 2**159 - 1])
-def test_a_serial_is_read_back_from_its_bytes(serial: int) -> None:
+def test_serial_round_trips(serial: int) -> None:
     assert decode_serial(encode_serial(serial)) == serial
 
 
 @pytest.mark.parametrize("data", [b"", b"\0", b"\0\1", b"x" * 21])
-def test_what_is_no_serial_is_refused(data: bytes) -> None:
+def test_malformed_serial_is_rejected(data: bytes) -> None:
     with pytest.raises(Malformed):
         decode_serial(data)
 
@@ -98,7 +98,7 @@ def test_what_is_no_serial_is_refused(data: bytes) -> None:
         ),
     ],
 )
-def test_an_admission_is_worth_its_signature(
+def test_admission_requires_a_valid_signature(
     change: dict[str, object], cluster_id: ClusterId, signer: NodeKeys, rule: ValidationRule | None
 ) -> None:
     admission = SignedAdmission(
@@ -137,7 +137,7 @@ def rule_of(decision: AdmissionRecord | MayAdmit | ValidationFailure) -> Validat
     return decision.rule
 
 
-def test_an_invite_admits_until_its_end_and_not_a_second_longer() -> None:
+def test_invite_admits_only_until_expiry() -> None:
     invite = LAB.invite(ttl_seconds=DAY)
     node = LAB.join(invite, "gpu-02").identity
 
@@ -149,7 +149,7 @@ def test_an_invite_admits_until_its_end_and_not_a_second_longer() -> None:
     assert rule_of(decide(node, now=NOW - DAY)) is ValidationRule.LIFETIME
 
 
-def test_an_invite_admits_as_many_as_it_says() -> None:
+def test_invite_admits_only_up_to_its_use_limit() -> None:
     invite = LAB.invite(uses=2)
     first, second, third = (LAB.join(invite, f"gpu-1{number}") for number in range(3))
     one, two = admit(first, by=FOUNDER), admit(second, by=FOUNDER, at=NOW + 1, uses=2)
@@ -159,7 +159,7 @@ def test_an_invite_admits_as_many_as_it_says() -> None:
     assert rule_of(decide(third.identity, one, two, opened=(invite,))) is ValidationRule.USES_SPENT
 
 
-def test_a_node_that_is_in_stays_in_when_it_comes_again() -> None:
+def test_admitted_node_can_rejoin() -> None:
     invite = LAB.invite(uses=1)
     node = LAB.join(invite, "gpu-02")
     admission = admit(node, by=FOUNDER)
@@ -182,7 +182,7 @@ def test_an_invite_with_approval_waits_for_an_operator() -> None:
     )
 
 
-def test_what_is_revoked_is_not_admitted() -> None:
+def test_revoked_node_or_invite_is_not_admitted() -> None:
     invite = LAB.invite()
     node = LAB.join(invite, "gpu-02").identity
 
@@ -193,7 +193,7 @@ def test_what_is_revoked_is_not_admitted() -> None:
     assert rule_of(by_invite) is ValidationRule.REVOKED
 
 
-def test_a_delegated_issuer_renews_members_and_admits_nobody() -> None:
+def test_delegated_issuer_can_renew_but_not_admit() -> None:
     issuer = delegate_issuer(
         LAB.keys, (R01, R02), now_unix_seconds=NOW, random_bytes=LAB.random_bytes
     )

@@ -19,7 +19,7 @@ from tests.support.builders.identity_admissions import (
 )
 
 
-def test_uses_exceeded_by_two_members_at_once_go_to_the_earliest() -> None:
+def test_concurrent_invite_overuse_keeps_the_earliest_admissions() -> None:
     invite = LAB.invite(uses=2)
     other_invite = LAB.invite()
     other = LAB.join(other_invite, "gpu-09")
@@ -55,7 +55,7 @@ def test_two_admissions_of_one_second_are_ordered_by_id() -> None:
     assert len(settlement.flagged) == 3
 
 
-def test_an_operator_s_approval_lifts_a_flag_and_pushes_nobody_out() -> None:
+def test_operator_approval_clears_a_flag_without_evicting_others() -> None:
     invite = LAB.invite(uses=1)
     first, second = LAB.join(invite, "gpu-10"), LAB.join(invite, "gpu-11")
     records = (FOUNDED, admit(first, by=FOUNDER, at=NOW + 5), admit(second, by=FOUNDER, at=NOW + 9))
@@ -76,9 +76,7 @@ def test_an_operator_s_approval_lifts_a_flag_and_pushes_nobody_out() -> None:
         pytest.param(NOW - DAY, ValidationRule.LIFETIME, id="before-the-invite"),
     ],
 )
-def test_an_admission_outside_of_the_invite_s_time_is_flagged(
-    at: int, rule: ValidationRule
-) -> None:
+def test_admission_outside_invite_validity_is_flagged(at: int, rule: ValidationRule) -> None:
     invite = LAB.invite()
     node = LAB.join(invite, "gpu-10")
 
@@ -89,7 +87,7 @@ def test_an_admission_outside_of_the_invite_s_time_is_flagged(
     assert flags(settlement) == [("gpu-10", rule)]
 
 
-def test_whoever_was_never_let_in_lets_nobody_in() -> None:
+def test_unadmitted_node_cannot_admit_others() -> None:
     invite = LAB.invite()
     thief, friend = LAB.join(invite, "gpu-10"), LAB.join(invite, "gpu-11")
     records = (FOUNDED, admit(thief, by=thief), admit(friend, by=thief))
@@ -122,7 +120,7 @@ def test_a_node_that_two_members_admit_takes_one_use() -> None:
     assert flags(settlement) == []
 
 
-def test_a_stranger_s_earlier_record_takes_nothing_from_a_member() -> None:
+def test_earlier_admission_by_a_nonmember_does_not_displace_a_member() -> None:
     invite = LAB.invite()
     member, thief = LAB.join(invite, "gpu-10"), LAB.join(invite, "gpu-11")
     records = (
@@ -159,7 +157,7 @@ def test_an_admission_that_its_invite_does_not_cover_is_flagged(
     assert flags(settlement) == [("gpu-10", rule)]
 
 
-def test_approval_invites_stand_only_with_the_operator_s_word() -> None:
+def test_approval_invite_needs_operator_approval() -> None:
     invite = LAB.invite(needs_approval=True)
     node = LAB.join(invite, "gpu-10")
     admissions = Admissions().merge((FOUNDED, admit(node, by=FOUNDER, at=NOW + 1)))
@@ -172,7 +170,7 @@ def test_approval_invites_stand_only_with_the_operator_s_word() -> None:
     assert names(with_it) == ["gpu-01", "gpu-10"]
 
 
-def test_a_reimaged_node_is_two_keys_of_one_name() -> None:
+def test_reimaged_node_is_reported_as_duplicate_name() -> None:
     invite = LAB.invite()
     before, after = LAB.join(invite, "gpu-10"), LAB.join(invite, "gpu-10")
     records = (FOUNDED, admit(after, by=FOUNDER, at=NOW + 9), admit(before, by=FOUNDER, at=NOW + 1))
@@ -186,7 +184,7 @@ def test_a_reimaged_node_is_two_keys_of_one_name() -> None:
     assert settlement.shared_names(forgotten=word) == {}
 
 
-def test_a_node_that_comes_by_a_fresh_invite_keeps_its_id() -> None:
+def test_node_rejoining_with_a_new_invite_keeps_its_id() -> None:
     invite, fresh = LAB.invite(uses=1), LAB.invite(uses=1)
     node = LAB.join(invite, "gpu-10")
     records = (

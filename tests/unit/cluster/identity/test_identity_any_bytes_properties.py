@@ -86,7 +86,7 @@ def test_a_changed_authority_is_unreadable_or_refused(data: bytes) -> None:
 
 @settings(max_examples=200, deadline=None)
 @given(data=st.one_of(mutations(CHAIN_PEM), mutations(KEY_PEM), st.binary()))
-def test_a_changed_file_is_unreadable_or_read(data: bytes) -> None:
+def test_corrupt_credential_file_loads_or_gives_one_line_error(data: bytes) -> None:
     for parse in (read_certificates_pem, Ed25519Signer.from_pem):
         _, line = attempt(parse, data)
         assert "\n" not in line
@@ -117,7 +117,7 @@ TOKEN = format_token(
         mutations(TOKEN.encode()).map(lambda data: data.decode(errors="replace")),
     )
 )
-def test_any_text_is_a_token_or_one_line(text: str) -> None:
+def test_arbitrary_text_parses_as_token_or_gives_one_line_error(text: str) -> None:
     token, line = attempt(parse_token, text)
 
     assert len(line.splitlines()) == 1
@@ -127,7 +127,7 @@ def test_any_text_is_a_token_or_one_line(text: str) -> None:
 
 @settings(max_examples=100, deadline=None)
 @given(authority=mutations(LAB.root.der), invite=mutations(NODE.chain[1].der))
-def test_a_token_with_changed_certificates_opens_not(authority: bytes, invite: bytes) -> None:
+def test_token_with_altered_certificates_is_rejected(authority: bytes, invite: bytes) -> None:
     for authority_der, invite_der in (
         (authority, NODE.chain[1].der),
         (LAB.root.der, invite),
@@ -162,7 +162,7 @@ def depth(value: object) -> int:
 
 @settings(max_examples=200, deadline=None)
 @given(document=st.lists(VALUES, max_size=6).map(tuple).filter(lambda value: depth(value) <= 4))
-def test_a_document_has_one_encoding_and_reads_back(document: tuple[object, ...]) -> None:
+def test_document_encoding_is_canonical(document: tuple[object, ...]) -> None:
     data = encode_document(document)
 
     assert decode_document(data) == document
@@ -178,11 +178,11 @@ def test_any_bytes_are_a_document_or_refused(data: bytes) -> None:
 
 @settings(max_examples=200, deadline=None)
 @given(text=st.text())
-def test_any_text_is_a_name_or_one_line(text: str) -> None:
+def test_arbitrary_text_parses_as_name_or_gives_one_line_error(text: str) -> None:
     for parse in (parse_node_name, parse_rack, parse_roles, NodeId.parse):
         _, line = attempt(parse, text)
         assert len(line.splitlines()) == 1
 
 
-def test_the_unchanged_chain_is_a_node() -> None:
+def test_unmodified_chain_validates_as_node() -> None:
     assert isinstance(validate_node(NODE.chain, LAB.keys.authority, VERIFIER), NodeIdentity)

@@ -50,14 +50,14 @@ SETTLEMENT = AdmissionResults(
 )
 
 
-def test_the_newest_that_stands_comes_first_and_older_ones_stand_as_well() -> None:
+def test_valid_certificates_are_returned_newest_first() -> None:
     standing, reason = valid_identities([FIRST, RENEWED], Revocations(), SETTLEMENT)
 
     assert (standing, reason) == ((RENEWED, FIRST), None)
 
 
 @pytest.mark.parametrize("removed", [RENEWED, FIRST], ids=["the newest", "the oldest"])
-def test_a_removal_takes_older_certificates_and_renewals_that_rest_on_them(
+def test_removal_invalidates_older_certificates_and_their_renewals(
     removed: NodeIdentity,
 ) -> None:
     removals = Revocations(removals=frozenset({(removed.node_id, removed.serial)}))
@@ -71,7 +71,7 @@ def test_a_removal_takes_older_certificates_and_renewals_that_rest_on_them(
     assert again == (INVITED_AGAIN,)
 
 
-def test_what_a_revoked_issuer_made_does_not_count_and_the_one_before_does() -> None:
+def test_revoked_issuer_falls_back_to_the_previous_certificate() -> None:
     revoked = Revocations(serials=frozenset({ISSUER_SERIAL}))
 
     assert valid_identities([FIRST, RENEWED], revoked, SETTLEMENT) == ((FIRST,), None)

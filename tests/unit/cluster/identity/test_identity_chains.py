@@ -54,14 +54,14 @@ def judge(case: ChainCase) -> NodeIdentity | ValidationFailure:
 
 
 @pytest.mark.parametrize("case", [pytest.param(case, id=case.id) for case in GOOD])
-def test_a_chain_that_keeps_the_rules_is_a_node(case: ChainCase) -> None:
+def test_valid_chain_yields_node_identity(case: ChainCase) -> None:
     assert isinstance(judge(case), NodeIdentity)
 
 
 @pytest.mark.parametrize(
     "case", [pytest.param(case, id=case.id) for case in (*BAD_PATHS, *BAD_CHAINS)]
 )
-def test_a_chain_that_breaks_a_rule_is_refused_by_it(case: ChainCase) -> None:
+def test_invalid_chain_is_rejected_with_the_violated_rule(case: ChainCase) -> None:
     judged = judge(case)
 
     assert isinstance(judged, ValidationFailure)
@@ -70,7 +70,7 @@ def test_a_chain_that_breaks_a_rule_is_refused_by_it(case: ChainCase) -> None:
 
 
 @pytest.mark.parametrize("case", [pytest.param(case, id=case.id) for case in ALL_CASES])
-def test_the_path_alone_is_refused_where_its_own_rules_are_broken(case: ChainCase) -> None:
+def test_path_validation_rejects_only_path_violations(case: ChainCase) -> None:
     chain, root = case.build()
 
     refused = check_path(chain, root, VERIFIER)
@@ -78,7 +78,7 @@ def test_the_path_alone_is_refused_where_its_own_rules_are_broken(case: ChainCas
     assert (refused is not None) == (case in BAD_PATHS)
 
 
-def test_a_node_is_what_its_certificate_says() -> None:
+def test_node_identity_matches_its_certificate() -> None:
     lab = Lab()
     invite = lab.invite(R01, roles=(WORK, POWER), uses=3)
 
@@ -141,7 +141,7 @@ OTHER_FORM = GeneralName(form="uri", value="")
         ),
     ],
 )
-def test_a_certificate_that_says_one_thing_more_or_less_is_refused(
+def test_certificate_with_extra_or_missing_attribute_is_rejected(
     changed: str, change: dict[str, object], rule: ValidationRule
 ) -> None:
     # What is changed are the facts, so that every signature still holds.
@@ -160,7 +160,7 @@ def test_a_certificate_that_says_one_thing_more_or_less_is_refused(
     assert judged.rule is rule
 
 
-def test_an_authority_must_name_its_own_key_as_its_issuer_s() -> None:
+def test_authority_key_identifier_must_match_its_own_key() -> None:
     judged = validate_authority(replace(Lab().root, authority_key_id=None), VERIFIER)
 
     assert isinstance(judged, ValidationFailure)
@@ -204,7 +204,7 @@ def test_an_invite_of_another_cluster_is_refused() -> None:
         pytest.param({"serial": 1 << 159}, ValidationRule.PROFILE, id="long-serial"),
     ],
 )
-def test_an_authority_that_is_not_made_as_ours_is_refused(
+def test_authority_with_wrong_profile_is_rejected(
     change: dict[str, object], rule: ValidationRule
 ) -> None:
     lab = Lab()
@@ -262,7 +262,7 @@ def test_an_operator_of_another_cluster_is_refused() -> None:
     assert judged.rule is ValidationRule.FOREIGN_AUTHORITY
 
 
-def test_a_node_is_no_operator_and_an_operator_no_issuer() -> None:
+def test_certificate_kinds_are_not_interchangeable() -> None:
     lab = Lab()
     signer = lab.new_signer()
     plan = operator_template(
@@ -279,7 +279,7 @@ def test_a_node_is_no_operator_and_an_operator_no_issuer() -> None:
     assert (as_operator.rule, as_issuer.rule) == (ValidationRule.KIND, ValidationRule.KIND)
 
 
-def test_a_delegated_issuer_may_be_for_several_racks_but_for_no_other() -> None:
+def test_delegated_issuer_is_limited_to_its_racks() -> None:
     lab = Lab()
     signer, node_signer = lab.new_signer(), lab.new_signer()
     plan = issuer_template(

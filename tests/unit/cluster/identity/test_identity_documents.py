@@ -9,13 +9,13 @@ from cluster.base.errors import Malformed, Misuse
 DOCUMENT = (1, "kind", b"\x00\xff", None, True, (2, ("x", -7)), 2**63)
 
 
-def test_a_document_has_these_bytes() -> None:
+def test_document_encodes_to_golden_bytes() -> None:
     assert encode_document((1, "kind", b"\x00\xff", None, True, (2,))).hex() == (
         "96" "01" "a46b696e64" "c40200ff" "c0" "c3" "9102"
     )  # fmt: skip
 
 
-def test_a_document_is_read_back() -> None:
+def test_document_round_trips() -> None:
     assert decode_document(encode_document(DOCUMENT)) == DOCUMENT
 
 
@@ -42,7 +42,7 @@ def test_a_document_is_read_back() -> None:
         pytest.param(msgpack.packb([b"x" * 70_000]), id="too-large"),
     ],
 )
-def test_bytes_that_are_not_the_one_encoding_are_refused(data: bytes) -> None:
+def test_noncanonical_encoding_is_rejected(data: bytes) -> None:
     with pytest.raises(Malformed):
         decode_document(data)
 
@@ -58,6 +58,6 @@ def test_bytes_that_are_not_the_one_encoding_are_refused(data: bytes) -> None:
         pytest.param(("\ud800",), id="half-a-character"),
     ],
 )
-def test_what_has_no_single_encoding_is_a_bug_of_ours(document: tuple[object, ...]) -> None:
+def test_value_without_canonical_encoding_raises_misuse(document: tuple[object, ...]) -> None:
     with pytest.raises(Misuse):
         encode_document(document)

@@ -41,7 +41,7 @@ def test_a_reimaged_node_keeps_its_name_and_gets_another_id() -> None:
     assert before.identity.node_id != after.identity.node_id
 
 
-def test_a_node_lives_no_longer_than_its_invite() -> None:
+def test_node_certificate_expires_no_later_than_its_invite() -> None:
     lab = Lab()
 
     node = lab.join(lab.invite(lifetime_days=10, ttl_seconds=9 * DAY), "gpu-17", now=NOW + 5 * DAY)
@@ -58,7 +58,7 @@ def test_a_node_lives_no_longer_than_its_invite() -> None:
         pytest.param("gpu-1", NOW - DAY, ValidationRule.LIFETIME, id="a-clock-that-is-behind"),
     ],
 )
-def test_joining_is_refused_at_once_where_others_would_refuse_later(
+def test_join_fails_early_on_a_chain_that_peers_would_reject(
     name: str, now: int, rule: ValidationRule
 ) -> None:
     lab = Lab()
@@ -125,7 +125,7 @@ def test_a_delegated_issuer_renews_only_within_its_racks_and_roles() -> None:
     assert ask(replace(plain, rack=R02)) is ValidationRule.NAME_CONSTRAINT
 
 
-def test_a_delegated_issuer_s_key_makes_no_invite() -> None:
+def test_delegated_issuer_cannot_create_invites() -> None:
     lab = Lab()
     issuer = delegate_issuer(lab.keys, (R01,), now_unix_seconds=NOW, random_bytes=lab.random_bytes)
     token = issue_invite(
@@ -149,7 +149,7 @@ def test_a_delegated_issuer_s_key_makes_no_invite() -> None:
         pytest.param({"name_prefix": "NOT A PREFIX"}, id="a-prefix-that-was-not-parsed"),
     ],
 )
-def test_an_invite_that_makes_no_sense_is_a_bug_of_ours(wish: dict[str, object]) -> None:
+def test_invalid_invite_parameters_raise_misuse(wish: dict[str, object]) -> None:
     lab = Lab()
 
     with pytest.raises(Misuse):

@@ -52,17 +52,17 @@ def private(values: dict[str, str]) -> dict[str, PrivateExtension]:
     }
 
 
-def test_an_invite_s_terms_have_these_bytes() -> None:
+def test_invite_terms_encode_to_golden_bytes() -> None:
     assert written(FULL) == FULL_BYTES
 
 
-def test_terms_are_read_back_and_what_others_say_is_passed_over() -> None:
+def test_terms_round_trip_and_ignore_unknown_extensions() -> None:
     later = {"8": "0500", "99.1": "ffff"}
 
     assert read_terms(private({**FULL_BYTES, **later})) == FULL
 
 
-def test_what_is_at_its_default_is_not_written() -> None:
+def test_default_terms_are_not_encoded() -> None:
     assert written(CertificateTerms(kind=CertificateKind.NODE)) == {"1": "0c046e6f6465"}
 
 
@@ -129,7 +129,7 @@ def test_what_is_at_its_default_is_not_written() -> None:
         ),
     ],
 )
-def test_terms_that_cannot_be_are_said_in_one_line(values: dict[str, str], line: str) -> None:
+def test_invalid_terms_give_one_line_error(values: dict[str, str], line: str) -> None:
     with pytest.raises(Malformed) as caught:
         read_terms(private(values))
 
@@ -146,24 +146,24 @@ def test_terms_that_cannot_be_are_said_in_one_line(values: dict[str, str], line:
         (2**31, "02050080000000"),
     ],
 )
-def test_numbers_have_their_shortest_form(number: int, encoded: str) -> None:
+def test_der_integers_use_minimal_encoding(number: int, encoded: str) -> None:
     assert der.encode_number(number).hex() == encoded
     assert der.decode_number(bytes.fromhex(encoded)) == number
 
 
-def test_a_text_of_more_than_127_bytes_has_a_longer_length() -> None:
+def test_der_text_over_127_bytes_uses_long_form_length() -> None:
     assert der.encode_text("x" * 200)[:3].hex() == "0c81c8"
     assert der.decode_text(der.encode_text("x" * 200)) == "x" * 200
 
 
-def test_what_cannot_be_written_is_a_bug_of_ours() -> None:
+def test_unencodable_der_value_raises_misuse() -> None:
     with pytest.raises(Misuse):
         der.encode_number(-1)
     with pytest.raises(Misuse):
         der.encode_text("x" * 256)
 
 
-def test_name_and_rack_are_one_dns_name() -> None:
+def test_node_and_rack_round_trip_as_dns_name() -> None:
     name, rack = parse_node_name("gpu-17.hall-2"), RackId("r01")
 
     assert rack_domain(rack) == "rack-r01.esnode.invalid"
@@ -186,13 +186,13 @@ def test_name_and_rack_are_one_dns_name() -> None:
         "gpu.rack-r01.esnode.example",
     ],
 )
-def test_what_is_no_node_s_name_is_refused(domain: str) -> None:
+def test_invalid_node_dns_name_is_rejected(domain: str) -> None:
     with pytest.raises(Malformed):
         parse_node_domain(domain)
 
 
 @pytest.mark.parametrize("domain", ["", "esnode.invalid", "r01.esnode.invalid", "rack-r01.org"])
-def test_what_is_no_rack_s_name_is_refused(domain: str) -> None:
+def test_invalid_rack_dns_name_is_rejected(domain: str) -> None:
     with pytest.raises(Malformed):
         parse_rack_domain(domain)
 
@@ -210,5 +210,5 @@ def test_what_is_no_rack_s_name_is_refused(domain: str) -> None:
         ("anything", "", True),
     ],
 )
-def test_what_lies_below_a_domain(name: str, domain: str, is_below: bool) -> None:
+def test_is_in_subtree_matches_subdomains(name: str, domain: str, is_below: bool) -> None:
     assert is_in_subtree(name, domain) is is_below

@@ -47,14 +47,14 @@ def folder(tmp_path: Path) -> Path:
     return folder
 
 
-def test_folders_lie_where_operators_look_for_them() -> None:
+def test_credential_directories_have_documented_paths() -> None:
     home = Path("/home/alice/.config")
 
     assert authority_folder(home, parse_cluster_name("lab")) == home / "esnode" / "lab"
     assert node_folder(Path("/var/lib/esnode")) == Path("/var/lib/esnode/identity")
 
 
-def test_a_node_is_itself_after_a_restart(folder: Path) -> None:
+def test_node_identity_survives_restart(folder: Path) -> None:
     loaded = load_node(folder)
 
     assert loaded.identity == NODE.identity
@@ -63,7 +63,7 @@ def test_a_node_is_itself_after_a_restart(folder: Path) -> None:
     assert loaded.seeds == NODE.seeds
 
 
-def test_nobody_else_reads_what_was_saved(folder: Path) -> None:
+def test_credential_files_are_owner_only(folder: Path) -> None:
     assert mode(folder) == 0o700
     assert {path.name: mode(path) for path in folder.iterdir()} == {
         "node.key": 0o600,
@@ -82,7 +82,7 @@ def test_an_identity_is_not_overwritten(folder: Path) -> None:
     assert [path.name for path in folder.parent.iterdir()] == ["identity"]
 
 
-def test_an_operator_keeps_both_keys_and_may_take_either_away(tmp_path: Path) -> None:
+def test_operator_credentials_load_with_or_without_authority_keys(tmp_path: Path) -> None:
     folder = authority_folder(tmp_path, parse_cluster_name("lab"))
     save_operator(folder, LAB.keys, OPERATOR)
 
@@ -125,7 +125,7 @@ def test_a_renewal_of_another_key_is_refused(folder: Path) -> None:
         save_renewal(folder, LAB.join(LAB.invite(), "gpu-17"))
 
 
-def test_a_node_without_its_list_of_seeds_is_still_itself(folder: Path) -> None:
+def test_node_identity_loads_without_seeds_file(folder: Path) -> None:
     (folder / "seeds").unlink()
 
     loaded = load_node(folder)
@@ -234,7 +234,7 @@ def make_pipe(folder: Path) -> None:
         ),
     ],
 )
-def test_a_torn_foreign_or_open_file_is_said_in_one_line(
+def test_truncated_foreign_or_exposed_file_gives_one_line_error(
     damage: Callable[[Path], object], line: str, folder: Path
 ) -> None:
     damage(folder)
@@ -256,7 +256,7 @@ def test_a_file_of_another_user_is_refused(folder: Path) -> None:
         read_file(folder / "node.key", owner=lambda: asking)
 
 
-def test_a_folder_that_is_a_file_is_said_in_one_line(tmp_path: Path) -> None:
+def test_file_in_place_of_identity_directory_gives_one_line_error(tmp_path: Path) -> None:
     path = tmp_path / "identity"
     path.write_text("")
 
@@ -266,7 +266,7 @@ def test_a_folder_that_is_a_file_is_said_in_one_line(tmp_path: Path) -> None:
         create_folder(path, {"a": b"a"})
 
 
-def test_what_a_killed_run_left_does_not_matter(folder: Path) -> None:
+def test_leftover_temporary_file_is_harmless(folder: Path) -> None:
     (folder / ".node.crt.new").write_bytes(b"half a certif")
     (folder.parent / ".identity-abc123").mkdir()
 
@@ -276,7 +276,7 @@ def test_what_a_killed_run_left_does_not_matter(folder: Path) -> None:
     assert not (folder / ".node.crt.new").exists()
 
 
-def test_a_disk_that_refuses_is_said_in_one_line_and_nothing_is_left(tmp_path: Path) -> None:
+def test_disk_failure_gives_one_line_error_and_leaves_no_files(tmp_path: Path) -> None:
     (tmp_path / "state").write_text("a file where a folder should be")
 
     with pytest.raises(CredentialsError) as caught:
@@ -286,17 +286,17 @@ def test_a_disk_that_refuses_is_said_in_one_line_and_nothing_is_left(tmp_path: P
     assert [path.name for path in tmp_path.iterdir()] == ["state"]
 
 
-def test_a_failed_write_leaves_no_half_folder(tmp_path: Path) -> None:
+def test_failed_write_leaves_no_partial_directory(tmp_path: Path) -> None:
     with pytest.raises(CredentialsError):
         create_folder(tmp_path / "identity", {"good": b"x", "no/such/folder": b"y"})
 
     assert list(tmp_path.iterdir()) == []
 
 
-def test_an_optional_file_may_be_away(tmp_path: Path) -> None:
+def test_missing_optional_file_returns_none(tmp_path: Path) -> None:
     assert read_optional_file(tmp_path / "authority.key") is None
 
 
-def test_a_certificate_that_has_ended_still_loads(folder: Path) -> None:
+def test_expired_certificate_still_loads(folder: Path) -> None:
     # Loading knows no time: an old certificate takes roles away, it does not stop the node.
     assert load_node(folder).identity.window.end_unix_seconds < NOW + 9999 * DAY

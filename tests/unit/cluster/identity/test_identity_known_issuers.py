@@ -40,7 +40,7 @@ def trusted(root: ParsedCertificate) -> TrustedAuthority:
     return authority
 
 
-def test_the_second_node_of_an_invite_costs_one_signature_and_not_two() -> None:
+def test_cached_invite_needs_one_signature_check_per_node() -> None:
     lab = Lab()
     invite = lab.invite()
     first, second = lab.join(invite, "gpu-01"), lab.join(invite, "gpu-02")
@@ -59,7 +59,7 @@ def test_the_second_node_of_an_invite_costs_one_signature_and_not_two() -> None:
 @pytest.mark.parametrize(
     "case", [pytest.param(case, id=case.id) for case in (*GOOD, *BAD_PATHS, *BAD_CHAINS)]
 )
-def test_whatever_is_known_changes_no_judgement(case: ChainCase) -> None:
+def test_issuer_cache_does_not_change_validation_result(case: ChainCase) -> None:
     chain, root = case.build()
     authority = trusted(root)
     known = IssuerCache(authority)
@@ -99,7 +99,7 @@ def test_a_leaf_that_the_known_invite_did_not_sign_is_refused() -> None:
         pytest.param({"signature": bytes(64)}, ValidationRule.SIGNATURE, id="another-signature"),
     ],
 )
-def test_other_facts_under_the_bytes_of_a_known_invite_are_not_known(
+def test_issuer_cache_misses_when_parsed_fields_differ(
     change: dict[str, object], rule: ValidationRule
 ) -> None:
     (leaf, invite), root = planned()
@@ -113,7 +113,7 @@ def test_other_facts_under_the_bytes_of_a_known_invite_are_not_known(
     assert refused.rule is rule
 
 
-def test_what_is_known_of_one_authority_is_nothing_to_another() -> None:
+def test_issuer_cache_is_scoped_to_one_authority() -> None:
     ours, theirs = Lab(seed=1), Lab(seed=2)
     keys = ours.join(ours.invite(), "gpu-01")
     known = IssuerCache(ours.keys.authority)
@@ -125,7 +125,7 @@ def test_what_is_known_of_one_authority_is_nothing_to_another() -> None:
     assert refused.rule is ValidationRule.FOREIGN_AUTHORITY
 
 
-def test_a_refused_chain_makes_no_issuer_known() -> None:
+def test_rejected_chain_is_not_cached() -> None:
     (leaf, invite), root = planned()
     authority = trusted(root)
     known = IssuerCache(authority)
@@ -135,7 +135,7 @@ def test_a_refused_chain_makes_no_issuer_known() -> None:
     assert known.get(invite) is None
 
 
-def test_what_is_known_is_bounded() -> None:
+def test_issuer_cache_is_bounded() -> None:
     lab = Lab()
     authority = lab.keys.authority
     keys = lab.join(lab.invite(), "gpu-01")
@@ -149,7 +149,7 @@ def test_what_is_known_is_bounded() -> None:
     assert known.get(keys.chain[1]) is None
 
 
-def test_a_revoked_invite_lets_nobody_in_although_it_is_known() -> None:
+def test_revoked_invite_is_rejected_despite_cache() -> None:
     club = Club()
     invite = club.lab.invite()
     first, late = club.lab.join(invite, "n2"), club.lab.join(invite, "n3")
@@ -164,7 +164,7 @@ def test_a_revoked_invite_lets_nobody_in_although_it_is_known() -> None:
     assert club.roster.identity_of(first.identity.node_id) is not None
 
 
-def test_an_invite_that_has_ended_lets_nobody_in_although_it_is_known() -> None:
+def test_expired_invite_is_rejected_despite_cache() -> None:
     club = Club()
     invite = club.lab.invite()
     first, late = club.lab.join(invite, "n2"), club.lab.join(invite, "n3")
@@ -176,7 +176,7 @@ def test_an_invite_that_has_ended_lets_nobody_in_although_it_is_known() -> None:
     assert refused.rule is ValidationRule.ADMISSION_ENDED
 
 
-def test_a_chain_is_judged_the_same_however_often_it_is_shown() -> None:
+def test_repeated_chain_validation_gives_the_same_result() -> None:
     lab = Lab()
     keys = lab.join(lab.invite(), "gpu-01")
     judge = make_chain_validator(lab.join(lab.invite(), "gpu-02"))

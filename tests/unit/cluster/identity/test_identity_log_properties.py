@@ -69,7 +69,9 @@ def read(records: list[SignedRecord]) -> object:
 
 @settings(max_examples=150, deadline=None)
 @given(records=trees(), seed=st.integers(0, 1000))
-def test_the_order_of_arrival_does_not_matter(records: list[SignedRecord], seed: int) -> None:
+def test_operator_log_is_independent_of_arrival_order(
+    records: list[SignedRecord], seed: int
+) -> None:
     shuffled = random.Random(seed).sample(records, len(records))
 
     assert read(shuffled) == read(records)
@@ -78,7 +80,7 @@ def test_the_order_of_arrival_does_not_matter(records: list[SignedRecord], seed:
 
 @settings(max_examples=150, deadline=None)
 @given(records=trees())
-def test_every_record_is_somewhere_and_only_once(records: list[SignedRecord]) -> None:
+def test_every_record_is_classified_exactly_once(records: list[SignedRecord]) -> None:
     log = read_log(
         records, AUTHORITY, verifier=Ed25519Verifier(), read_certificate=read_certificate
     )
@@ -92,7 +94,7 @@ def test_every_record_is_somewhere_and_only_once(records: list[SignedRecord]) ->
 
 @settings(max_examples=150, deadline=None)
 @given(records=trees(), count=st.integers(0, 8))
-def test_what_withdraws_trust_stays_withdrawn_as_records_arrive(
+def test_revocations_persist_as_more_records_arrive(
     records: list[SignedRecord], count: int
 ) -> None:
     verifier = Ed25519Verifier()

@@ -71,7 +71,7 @@ SETS = st.lists(admissions(), max_size=12)
 
 @settings(max_examples=300, deadline=None)
 @given(one=SETS, two=SETS, three=SETS)
-def test_admissions_merge_in_any_order_and_any_number_of_times(
+def test_admission_merge_is_order_independent_and_idempotent(
     one: list[SignedAdmission], two: list[SignedAdmission], three: list[SignedAdmission]
 ) -> None:
     a, b, c = (Admissions().merge(records) for records in (one, two, three))
@@ -84,7 +84,7 @@ def test_admissions_merge_in_any_order_and_any_number_of_times(
 
 @settings(max_examples=300, deadline=None)
 @given(records=SETS, approved=st.frozensets(st.tuples(st.sampled_from(NODES), st.just(LIMITED))))
-def test_what_stands_keeps_the_invites(
+def test_accepted_admissions_respect_invite_limits(
     records: list[SignedAdmission], approved: frozenset[tuple[NodeId, int]]
 ) -> None:
     merged = Admissions().merge(records)
@@ -114,7 +114,7 @@ def _check_uses(settlement: AdmissionResults, approved: frozenset[tuple[NodeId, 
 
 @settings(max_examples=200, deadline=None)
 @given(records=SETS, word=st.tuples(st.sampled_from(NODES), st.just(LIMITED)))
-def test_an_approval_lets_nobody_fall_out_of_an_invite(
+def test_approval_never_invalidates_another_admission(
     records: list[SignedAdmission], word: tuple[NodeId, int]
 ) -> None:
     merged = Admissions().merge(records)
@@ -145,7 +145,7 @@ LOGS = st.lists(operator_records(), max_size=8)
 
 @settings(max_examples=200, deadline=None)
 @given(one=LOGS, two=LOGS, three=LOGS)
-def test_operator_records_gather_in_any_order_and_any_number_of_times(
+def test_operator_record_merge_is_order_independent_and_idempotent(
     one: list[SignedRecord], two: list[SignedRecord], three: list[SignedRecord]
 ) -> None:
     assert merge_records(one, two) == merge_records(two, one)

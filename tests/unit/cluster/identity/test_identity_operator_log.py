@@ -88,7 +88,7 @@ STATEMENTS = [
 
 
 @pytest.mark.parametrize("statement", STATEMENTS)
-def test_a_record_is_read_back_from_its_bytes(statement: OperatorStatement) -> None:
+def test_operator_record_round_trips(statement: OperatorStatement) -> None:
     signed = say(statement, FIRST)
 
     assert decode_record(encode_record(signed.record)) == signed.record
@@ -122,7 +122,7 @@ def body(kind: str, content: bytes) -> bytes:
         ),
     ],
 )
-def test_what_is_no_record_is_refused(payload: bytes) -> None:
+def test_malformed_operator_record_is_rejected(payload: bytes) -> None:
     with pytest.raises(Malformed):
         decode_record(payload)
 
@@ -132,7 +132,7 @@ def test_a_signature_of_a_wrong_length_is_refused() -> None:
         read_signed_record(FIRST.payload, b"abc")
 
 
-def test_a_record_is_worth_nothing_elsewhere_or_altered() -> None:
+def test_altered_or_foreign_cluster_record_is_rejected() -> None:
     key = ALICE.signer.public_key
     altered = replace(FIRST, payload=SECOND.payload, record=SECOND.record)
 
@@ -167,7 +167,7 @@ def test_a_log_is_read_in_its_order_whatever_the_order_of_arrival() -> None:
     assert logs[0].revocations.node_ids == {NODE}
 
 
-def test_what_follows_from_each_kind() -> None:
+def test_each_record_kind_has_its_effect_on_the_log() -> None:
     two = say(NodeApproved(node_id=NODE, invite_serial=5), FIRST)
     three = say(NodeRemoved(node_id=NODE, serial=6), two)
     four = say(CertificateRevoked(serial=7), three)
@@ -183,7 +183,7 @@ def test_what_follows_from_each_kind() -> None:
     assert log.records[-1].record.statement == OpaqueCommand(kind="budget", body=b"watts")
 
 
-def test_two_records_after_one_are_a_fork_and_both_stand() -> None:
+def test_forked_log_keeps_both_records() -> None:
     here = say(NodeRevoked(node_id=NODE), SECOND)
     there = say(NodeRemoved(node_id=NODE, serial=6), SECOND, BOB.signer)
 
@@ -198,7 +198,7 @@ def test_two_records_after_one_are_a_fork_and_both_stand() -> None:
     assert log.revocations.removals == {(NODE, 6)}
 
 
-def test_a_record_whose_predecessor_is_missing_waits_unless_it_withdraws_trust() -> None:
+def test_record_without_predecessor_waits_unless_it_is_a_revocation() -> None:
     second = say(NodeApproved(node_id=NODE, invite_serial=5), FIRST)
     third = say(NodeApproved(node_id=NODE, invite_serial=6), second)
     fourth = say(NodeRevoked(node_id=NODE), third)
@@ -211,7 +211,7 @@ def test_a_record_whose_predecessor_is_missing_waits_unless_it_withdraws_trust()
     assert log.revocations.node_ids == {NODE}
 
 
-def test_nobody_else_writes_into_the_log() -> None:
+def test_records_from_unknown_or_foreign_operators_are_rejected() -> None:
     other = Lab(seed=9)
     mallory = new_operator("mallory", other)
     stranger = say(NodeRevoked(node_id=NODE), FIRST, LAB.new_signer())
@@ -230,7 +230,7 @@ def test_nobody_else_writes_into_the_log() -> None:
     )
 
 
-def test_a_record_in_a_wrong_place_is_refused() -> None:
+def test_record_with_wrong_sequence_number_is_rejected() -> None:
     wrong = sign_record(replace(SECOND.record, sequence=5), ALICE.signer)
 
     log = read(FIRST, wrong)
@@ -240,7 +240,7 @@ def test_a_record_in_a_wrong_place_is_refused() -> None:
 
 
 @pytest.mark.parametrize("written", [NOW - 3601, NOW + 1826 * 86_400 + 1])
-def test_a_record_of_a_time_when_its_operator_was_none_is_refused(written: int) -> None:
+def test_record_outside_operator_certificate_validity_is_rejected(written: int) -> None:
     record = replace(SECOND.record, written_unix_seconds=written)
 
     log = read(FIRST, sign_record(record, ALICE.signer))
@@ -273,7 +273,7 @@ def test_a_void_revocation_keeps_its_place_once_its_operator_becomes_known() -> 
     assert BOB.operator.serial not in log.revocations.serials
 
 
-def test_what_follows_a_revoked_operators_word_stands() -> None:
+def test_valid_record_after_a_revoked_operators_record_is_accepted() -> None:
     revocation = say(CertificateRevoked(serial=ALICE.operator.serial), SECOND, LAB.keys.signer)
     unaware = say(NodeRevoked(node_id=NODE), SECOND)
     by_bob = say(NodeApproved(node_id=NODE, invite_serial=5), unaware, BOB.signer)
@@ -285,7 +285,7 @@ def test_what_follows_a_revoked_operators_word_stands() -> None:
     assert log.approved == {(NODE, 5)}
 
 
-def test_of_a_revoked_operator_only_what_came_before_stands() -> None:
+def test_revoked_operator_keeps_only_earlier_records() -> None:
     before = say(NodeApproved(node_id=NODE, invite_serial=5), SECOND)
     revocation = say(
         CertificateRevoked(serial=ALICE.operator.serial, note="stolen"), before, LAB.keys.signer
@@ -304,5 +304,5 @@ def test_of_a_revoked_operator_only_what_came_before_stands() -> None:
     assert ALICE.operator.serial in log.revocations.serials
 
 
-def test_records_that_several_members_know_are_gathered_once() -> None:
+def test_merge_records_removes_duplicates() -> None:
     assert merge_records((SECOND, FIRST), (FIRST,), ()) == (FIRST, SECOND)

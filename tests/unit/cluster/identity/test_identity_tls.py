@@ -68,7 +68,7 @@ async def shake_hands(
     return seen[0], met
 
 
-async def test_nodes_meet_where_python_cannot_choose_the_way_to_exchange_keys(
+async def test_tls_handshake_works_without_key_exchange_group_selection(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def refuse(_context: ssl.SSLContext, _name: str) -> None:
@@ -85,7 +85,7 @@ async def test_nodes_meet_where_python_cannot_choose_the_way_to_exchange_keys(
     assert seen == (two.identity.node_id, one.identity.node_id)
 
 
-async def test_two_nodes_of_one_cluster_meet_and_see_each_other_s_keys(tmp_path: Path) -> None:
+async def test_tls_handshake_identifies_both_nodes(tmp_path: Path) -> None:
     one, two = LAB.join(LAB.invite(), "gpu-01"), LAB.join(LAB.invite("r02"), "gpu-02")
 
     seen = await shake_hands(
@@ -127,7 +127,7 @@ async def test_a_peer_without_a_certificate_is_refused(tmp_path: Path) -> None:
         await shake_hands(server_context(ours, LAB.keys.authority), anonymous)
 
 
-async def test_an_operator_s_certificate_is_no_node_s(tmp_path: Path) -> None:
+async def test_tls_rejects_operator_certificate_as_node(tmp_path: Path) -> None:
     ours = folder_of(LAB.join(LAB.invite(), "gpu-01"), tmp_path)
     operator = add_operator(
         LAB.keys, parse_node_name("alice"), now_unix_seconds=NOW, random_bytes=LAB.random_bytes
@@ -147,7 +147,7 @@ async def test_an_operator_s_certificate_is_no_node_s(tmp_path: Path) -> None:
     "now",
     [pytest.param(1_000_000_000, id="ended-in-2001"), pytest.param(4_000_000_000, id="of-2096")],
 )
-async def test_tls_does_not_look_at_the_clock(now: int, tmp_path: Path) -> None:
+async def test_tls_handshake_ignores_certificate_dates(now: int, tmp_path: Path) -> None:
     old = Lab(seed=3, now=now)
     invite = old.invite(lifetime_days=1)
     one, two = old.join(invite, "gpu-01"), old.join(invite, "gpu-02")
@@ -160,7 +160,7 @@ async def test_tls_does_not_look_at_the_clock(now: int, tmp_path: Path) -> None:
     assert seen == (two.identity.node_id, one.identity.node_id)
 
 
-def test_a_peer_without_a_certificate_is_nobody() -> None:
+def test_peer_identity_without_certificate_raises_malformed() -> None:
     with pytest.raises(Malformed, match="peer sent no certificate"):
         node_id_of(None)
 
@@ -172,7 +172,7 @@ def test_a_peer_without_a_certificate_is_nobody() -> None:
         pytest.param(b"torn", "cannot be used", id="torn"),
     ],
 )
-def test_what_tls_cannot_use_is_said_in_one_line(
+def test_unusable_tls_credentials_give_one_line_error(
     content: bytes | None, line: str, tmp_path: Path
 ) -> None:
     folder = folder_of(LAB.join(LAB.invite(), "gpu-01"), tmp_path)

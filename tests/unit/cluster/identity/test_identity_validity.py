@@ -18,7 +18,7 @@ NODE = LAB.join(LAB.invite(lifetime_days=100), "gpu-17").identity
 BEGIN, END = NODE.window.begin_unix_seconds, NODE.window.end_unix_seconds
 
 
-def test_the_window_is_the_invite_s_and_begins_an_hour_ago() -> None:
+def test_validity_starts_an_hour_early_and_ends_with_the_invite() -> None:
     assert (BEGIN, END) == (NOW - HOUR, NOW + 100 * DAY)
 
 
@@ -61,7 +61,7 @@ def test_the_window_is_the_invite_s_and_begins_an_hour_ago() -> None:
         ),
     ],
 )
-def test_roles_are_in_force_while_the_certificate_is(
+def test_roles_apply_only_while_the_certificate_is_valid(
     now: int, validity: Validity, roles: tuple[str, ...], alarm: str | None
 ) -> None:
     standing = certificate_status(NODE, now)
@@ -100,7 +100,7 @@ def test_roles_are_in_force_while_the_certificate_is(
         ),
     ],
 )
-def test_what_operators_withdraw_is_refused(
+def test_revoked_identity_is_rejected(
     revocations: Revocations, rule: ValidationRule | None
 ) -> None:
     refused = check_revocation(NODE, revocations)

@@ -26,7 +26,7 @@ def new_token(lab: Lab | None = None, **wish: object) -> InviteToken:
     )
 
 
-def test_a_token_is_one_line_that_reads_back() -> None:
+def test_token_is_one_line_and_round_trips() -> None:
     token = new_token()
 
     text = format_token(token)
@@ -38,7 +38,7 @@ def test_a_token_is_one_line_that_reads_back() -> None:
     assert parse_token(text) == token
 
 
-def test_what_mail_does_to_a_token_does_no_harm() -> None:
+def test_token_survives_email_line_wrapping() -> None:
     text = format_token(new_token())
     mailed = "\r\n  ".join(text[at : at + 72] for at in range(0, len(text), 72))
 
@@ -101,7 +101,7 @@ TEXT = format_token(new_token())
         ),
     ],
 )
-def test_a_token_that_did_not_arrive_whole_is_said_in_one_line(text: str, line: str) -> None:
+def test_truncated_token_gives_one_line_error(text: str, line: str) -> None:
     with pytest.raises(Malformed) as caught:
         parse_token(text)
 
@@ -109,7 +109,7 @@ def test_a_token_that_did_not_arrive_whole_is_said_in_one_line(text: str, line: 
 
 
 @pytest.mark.parametrize("seed", ["a:1", "ab:1", "abc:1"])
-def test_a_character_that_is_missing_anywhere_is_told_as_such(seed: str) -> None:
+def test_token_with_a_missing_character_is_reported_as_truncated(seed: str) -> None:
     text = format_token(replace(new_token(), seeds=(seed,)))
 
     for at in range(len(text) // 2, len(text)):
@@ -118,7 +118,7 @@ def test_a_character_that_is_missing_anywhere_is_told_as_such(seed: str) -> None
 
 
 @pytest.mark.parametrize("seed", ["a:1", "ab:1", "abc:1"])
-def test_the_last_character_counts_even_where_no_byte_needs_all_of_it(seed: str) -> None:
+def test_token_with_altered_last_character_is_rejected(seed: str) -> None:
     text = format_token(replace(new_token(), seeds=(seed,)))
     others = set(string.ascii_letters + string.digits + "-_") - {text[-1]}
 
@@ -138,7 +138,7 @@ def test_the_last_character_counts_even_where_no_byte_needs_all_of_it(seed: str)
         pytest.param((1, "invite", b"a", b"i"), id="too-little"),
     ],
 )
-def test_a_token_that_holds_something_else_is_refused(document: tuple[Any, ...]) -> None:
+def test_token_with_invalid_content_is_rejected(document: tuple[Any, ...]) -> None:
     data = encode_document(document)
     head = len(data).to_bytes(2, "big") + hashlib.sha256(data).digest()[:8]
     text = "esnode-invite-1." + base64.urlsafe_b64encode(head + data).decode().rstrip("=")
@@ -182,13 +182,13 @@ def test_a_token_of_two_clusters_is_refused() -> None:
         pytest.param("[FE80::1]:65535", "[fe80::1]:65535", id="ipv6"),
     ],
 )
-def test_a_seed_is_a_host_and_a_port(text: str, seed: str) -> None:
+def test_seed_parses_as_host_and_port(text: str, seed: str) -> None:
     assert parse_seed(text) == seed
 
 
 @pytest.mark.parametrize(
     "text", ["", "gpu-01", "gpu-01:", ":7947", "gpu-01:0", "gpu-01:65536", "fe80::1:7947", "a b:1"]
 )
-def test_what_is_no_seed_is_refused(text: str) -> None:
+def test_invalid_seed_is_rejected(text: str) -> None:
     with pytest.raises(Malformed, match="is not HOST:PORT"):
         parse_seed(text)

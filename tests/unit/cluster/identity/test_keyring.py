@@ -39,7 +39,7 @@ def keyed_hash_pair() -> tuple[Signer, Signer, Verifier]:
     return keyring.new_signer(dice), keyring.new_signer(dice), keyring
 
 
-def test_ed25519_is_that_of_the_standard() -> None:
+def test_ed25519_matches_standard_test_vector() -> None:
     signer = Ed25519Signer.from_seed(SEED)
 
     assert signer.public_key.hex() == PUBLIC
@@ -47,7 +47,9 @@ def test_ed25519_is_that_of_the_standard() -> None:
 
 
 @pytest.mark.parametrize("pair", [ed25519_pair, keyed_hash_pair])
-def test_only_the_holder_of_a_key_signs_for_it(pair: type[tuple[Signer, Signer, Verifier]]) -> None:
+def test_signature_verifies_only_with_the_signers_key(
+    pair: type[tuple[Signer, Signer, Verifier]],
+) -> None:
     one, other, verifier = pair()
     signature = one.sign(b"message")
 
@@ -65,7 +67,7 @@ def test_only_the_holder_of_a_key_signs_for_it(pair: type[tuple[Signer, Signer, 
     assert not verify(b"\xff" * 32, signature, b"message")
 
 
-def test_two_simulated_nodes_of_one_stream_of_randomness_are_a_bug() -> None:
+def test_duplicate_simulated_secret_raises_misuse() -> None:
     keyring = KeyedHashKeyring()
     keyring.new_signer(random.Random(1).randbytes)
 
@@ -73,7 +75,7 @@ def test_two_simulated_nodes_of_one_stream_of_randomness_are_a_bug() -> None:
         keyring.new_signer(random.Random(1).randbytes)
 
 
-def test_no_two_purposes_sign_the_same_bytes() -> None:
+def test_signature_purposes_have_distinct_prefixes() -> None:
     wrapped = [purpose.wrap(b"payload") for purpose in Purpose]
 
     assert len(set(wrapped)) == len(wrapped)
@@ -84,14 +86,14 @@ def test_no_two_purposes_sign_the_same_bytes() -> None:
     assert not any(a != b and b.startswith(a) for a in heads for b in heads)
 
 
-def test_a_key_goes_through_pem_and_seed_and_is_the_same() -> None:
+def test_key_round_trips_through_pem_and_seed() -> None:
     signer = Lab().new_signer()
 
     assert Ed25519Signer.from_pem(signer.to_pem()).public_key == signer.public_key
     assert Ed25519Signer.from_seed(signer.to_seed()).public_key == signer.public_key
 
 
-def test_a_key_is_never_shown() -> None:
+def test_signer_repr_hides_the_private_key() -> None:
     signer = Lab().new_signer()
     stand_in = KeyedHashKeyring().new_signer(random.Random(1).randbytes)
 
@@ -129,7 +131,7 @@ def ec_key(password: bytes | None) -> bytes:
         ),
     ],
 )
-def test_what_is_no_key_is_said_in_one_line(pem: bytes, line: str) -> None:
+def test_invalid_key_gives_one_line_error(pem: bytes, line: str) -> None:
     with pytest.raises(Malformed) as caught:
         Ed25519Signer.from_pem(pem)
 
@@ -143,7 +145,7 @@ def test_a_seed_of_a_wrong_length_is_refused_without_being_quoted() -> None:
     assert str(caught.value) == "private key has 6 bytes, expected 32"
 
 
-def test_certificates_go_through_pem_and_are_the_same() -> None:
+def test_certificates_round_trip_through_pem() -> None:
     lab = Lab()
     node = lab.join(lab.invite(), "gpu-17")
 
@@ -152,7 +154,7 @@ def test_certificates_go_through_pem_and_are_the_same() -> None:
     assert read == node.chain
 
 
-def test_a_certificate_says_what_was_planned() -> None:
+def test_certificate_matches_its_template() -> None:
     lab = Lab()
     signer = lab.new_signer()
     plan = lab.node_plan(signer)
@@ -173,7 +175,7 @@ def test_a_certificate_says_what_was_planned() -> None:
     assert facts.unknown_critical == ()
 
 
-def test_an_algorithm_that_differs_within_the_certificate_is_seen() -> None:
+def test_mismatched_signature_algorithms_are_detected() -> None:
     der = bytearray(Lab().root.der)
     # The second of the two places, which is not signed: id-Ed25519 becomes id-X25519.
     at = bytes(der).rindex(bytes.fromhex("2b6570"))
@@ -200,19 +202,19 @@ def test_the_same_randomness_and_time_give_the_same_certificates() -> None:
         ),
     ],
 )
-def test_what_is_no_certificate_is_said_in_one_line(data: bytes, line: str) -> None:
+def test_invalid_certificate_gives_one_line_error(data: bytes, line: str) -> None:
     with pytest.raises(Malformed) as caught:
         read_certificate(data)
 
     assert str(caught.value) == line
 
 
-def test_a_file_without_certificates_is_said_in_one_line() -> None:
+def test_pem_file_without_certificates_gives_one_line_error() -> None:
     with pytest.raises(Malformed, match="not certificates in PEM"):
         read_certificates_pem(b"hello\n")
 
 
-def test_a_plan_that_is_no_certificate_is_a_bug_of_ours() -> None:
+def test_invalid_certificate_template_raises_misuse() -> None:
     lab = Lab()
     plan = lab.node_plan(lab.new_signer())
     wrong = type(plan)(
@@ -226,7 +228,7 @@ def test_a_plan_that_is_no_certificate_is_a_bug_of_ours() -> None:
         lab.keys.signer.issue(wrong, lab.root)
 
 
-def test_a_far_away_time_can_be_written() -> None:
+def test_certificate_supports_distant_expiry() -> None:
     lab = Lab()
 
     assert lab.root.window.end_unix_seconds == NOW + 7305 * 86_400

@@ -35,7 +35,7 @@ def nodes_of_one_invite(*names: str, seed: int = 1, prefix: str = "") -> list[No
     ]
 
 
-def test_a_certificate_like_others_that_its_issuer_did_not_sign_is_refused() -> None:
+def test_lookalike_certificate_with_bad_issuer_signature_is_rejected() -> None:
     first, second = nodes_of_one_invite("gpu-1", "gpu-2")
     judge = make_chain_validator(first)
     judge(chain_of(first))

@@ -46,9 +46,7 @@ def invented(number: int) -> dict[str, object]:
     return {"node_id": NodeId(number.to_bytes(16)), "name": NodeName(f"x{number}")}
 
 
-def test_nobody_spends_the_uses_of_an_invite_on_nodes_that_never_were(
-    club: Club, liar: NodeKeys
-) -> None:
+def test_fake_admissions_do_not_consume_invite_uses(club: Club, liar: NodeKeys) -> None:
     honest = club.newcomer("n2", uses=2)
     club.admit(honest, now=NOW + 60)
 
@@ -58,7 +56,7 @@ def test_nobody_spends_the_uses_of_an_invite_on_nodes_that_never_were(
     assert club.roster.standing_alarms() == ()
 
 
-def test_admissions_of_invented_nodes_leave_nothing_behind(club: Club, liar: NodeKeys) -> None:
+def test_fake_admissions_are_not_stored(club: Club, liar: NodeKeys) -> None:
     marks = club.roster.marks()
 
     for batch in range(30):
@@ -68,9 +66,7 @@ def test_admissions_of_invented_nodes_leave_nothing_behind(club: Club, liar: Nod
     assert club.roster.marks() == marks
 
 
-def test_of_one_member_about_one_node_only_a_few_admissions_are_kept(
-    club: Club, liar: NodeKeys
-) -> None:
+def test_admissions_per_member_and_node_are_bounded(club: Club, liar: NodeKeys) -> None:
     honest = club.newcomer("n2")
     club.admit(honest)
     before = len(club.roster.marks())
@@ -81,9 +77,7 @@ def test_of_one_member_about_one_node_only_a_few_admissions_are_kept(
     assert len(club.roster.marks()) == before + admission_store.SAME_MAX
 
 
-def test_a_flood_of_admissions_that_wait_keeps_no_honest_one_out(
-    club: Club, liar: NodeKeys
-) -> None:
+def test_pending_admission_flood_does_not_block_a_valid_node(club: Club, liar: NodeKeys) -> None:
     other = roster_of(liar)
     other.learn([word(liar, liar, **invented(number)) for number in range(3000)])
 
@@ -96,7 +90,7 @@ def test_a_flood_of_admissions_that_wait_keeps_no_honest_one_out(
     ("name", "rack"),
     [pytest.param("n9", R01, id="another-name"), pytest.param("n2", R02, id="another-rack")],
 )
-def test_nobody_gives_a_member_another_name_or_rack(
+def test_member_cannot_change_another_members_name_or_rack(
     club: Club, liar: NodeKeys, name: str, rack: RackId
 ) -> None:
     honest = club.newcomer("n2")
@@ -133,7 +127,7 @@ def test_certificates_of_one_node_by_one_invite_are_bounded(club: Club) -> None:
     assert held.serial == fresh.identity.serial
 
 
-def test_a_long_log_is_learned_at_once_as_one_by_one(club: Club) -> None:
+def test_batch_and_incremental_log_import_agree(club: Club) -> None:
     records = [club.introduce_operator()]
     records += [club.say(NodeRevoked(node_id=NodeId(bytes([n]) * 16))) for n in range(1, 30)]
     slow = Club().roster

@@ -9,7 +9,7 @@ DOCUMENTS = st.lists(st.binary(max_size=80), min_size=1, max_size=70)
 
 
 @given(DOCUMENTS)
-def test_each_document_leads_to_the_root(documents: list[bytes]) -> None:
+def test_merkle_proof_of_each_document_yields_the_root(documents: list[bytes]) -> None:
     root, branches = build_tree(documents)
 
     assert all(root_from_proof(*one) == root for one in zip(documents, branches, strict=True))
@@ -17,7 +17,7 @@ def test_each_document_leads_to_the_root(documents: list[bytes]) -> None:
 
 
 @given(DOCUMENTS, st.binary(max_size=80), st.data())
-def test_no_other_document_leads_there(
+def test_merkle_proof_fails_for_other_documents(
     documents: list[bytes], other: bytes, data: st.DataObject
 ) -> None:
     root, branches = build_tree(documents)
@@ -28,7 +28,7 @@ def test_no_other_document_leads_there(
     )
 
 
-def test_a_branch_does_not_pass_for_a_document() -> None:
+def test_inner_merkle_node_is_not_accepted_as_a_leaf() -> None:
     root, branches = build_tree([b"a", b"b", b"c", b"d"])
     (beside_a, inner), (beside_b, _) = branches[0], branches[1]
 

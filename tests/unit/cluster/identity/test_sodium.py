@@ -33,7 +33,7 @@ def is_good_by_openssl(public_key: bytes, signature: bytes, message: bytes) -> b
     return True
 
 
-def test_a_good_signature_is_seen_on_the_short_way() -> None:
+def test_libsodium_verifies_a_valid_signature() -> None:
     signer = Ed25519Signer.generate(random.Random(1).randbytes)
     signature = signer.sign(MESSAGE)
 
@@ -41,7 +41,7 @@ def test_a_good_signature_is_seen_on_the_short_way() -> None:
     assert not sodium.is_good(public_key=signer.public_key, signature=signature, message=b"else")
 
 
-def test_what_the_quick_library_accepts_openssl_accepts() -> None:
+def test_signature_accepted_by_libsodium_is_accepted_by_openssl() -> None:
     dice = random.Random(2)
     signer = Ed25519Signer.generate(dice.randbytes)
     good = signer.sign(MESSAGE)
@@ -66,6 +66,6 @@ def test_what_the_quick_library_accepts_openssl_accepts() -> None:
 
 
 @pytest.mark.parametrize("length", [0, 31, 33, 64])
-def test_a_key_or_signature_of_another_length_is_none(length: int) -> None:
+def test_key_or_signature_of_wrong_length_is_rejected(length: int) -> None:
     assert not sodium.is_good(public_key=bytes(length), signature=bytes(64), message=MESSAGE)
     assert not sodium.is_good(public_key=bytes(32), signature=bytes(length + 1), message=MESSAGE)

@@ -5,7 +5,7 @@ import pytest
 from cluster.membership.sync_scheduler import HOLD_SECONDS, QUIET_SECONDS, JoinBatchTimer
 
 
-def test_who_comes_first_waits_for_the_quiet_since_it_may_not_be_alone() -> None:
+def test_first_join_waits_for_the_quiet_period() -> None:
     crowd = JoinBatchTimer()
 
     until = crowd.arrive(100.0)
@@ -14,7 +14,7 @@ def test_who_comes_first_waits_for_the_quiet_since_it_may_not_be_alone() -> None
     assert crowd.wait_seconds(until, 100.0 + QUIET_SECONDS) == 0.0
 
 
-def test_who_comes_soon_after_another_waits_for_the_quiet() -> None:
+def test_closely_following_join_waits_for_the_quiet_period() -> None:
     crowd = JoinBatchTimer()
     crowd.arrive(100.0)
 
@@ -25,7 +25,7 @@ def test_who_comes_soon_after_another_waits_for_the_quiet() -> None:
     assert crowd.wait_seconds(until, 100.2 + QUIET_SECONDS) == 0.0
 
 
-def test_each_newcomer_makes_those_before_it_wait_on() -> None:
+def test_each_join_extends_the_quiet_period() -> None:
     crowd = JoinBatchTimer()
     crowd.arrive(100.0)
     until = crowd.arrive(100.05)
@@ -35,7 +35,7 @@ def test_each_newcomer_makes_those_before_it_wait_on() -> None:
     assert crowd.wait_seconds(until, 100.15) == pytest.approx(QUIET_SECONDS - 0.05)
 
 
-def test_a_stream_of_newcomers_holds_no_answer_for_ever() -> None:
+def test_continuous_joins_wait_at_most_the_hold_time() -> None:
     crowd = JoinBatchTimer()
     crowd.arrive(100.0)
     until = crowd.arrive(100.01)

@@ -9,14 +9,14 @@ def turns(comparing: LogSyncTimer, until: int) -> list[int]:
     return [now for now in range(until) if comparing.take_turn(float(now))]
 
 
-def test_a_node_compares_now_and_then() -> None:
+def test_operator_log_sync_runs_periodically() -> None:
     comparing = LogSyncTimer(random.Random(1))
     comparing.start(0.0)
 
     assert 5 <= len(turns(comparing, 120)) <= 8
 
 
-def test_who_has_lost_papers_asks_at_once_and_until_somebody_answers() -> None:
+def test_node_with_lost_records_syncs_at_once_and_retries() -> None:
     comparing = LogSyncTimer(random.Random(1))
     comparing.has_lost_papers = True
     comparing.start(0.0)

@@ -21,7 +21,7 @@ from tests.support.builders.identities import DAY, HOUR, NOW
 from tests.support.builders.rosters import Club, names, roster_of, tell, welcome
 
 
-def test_a_founder_admits_itself_and_nobody_else_does() -> None:
+def test_only_the_founder_can_admit_itself() -> None:
     club = Club()
     other = roster_of(club.newcomer("n2"))
 
@@ -31,7 +31,7 @@ def test_a_founder_admits_itself_and_nobody_else_does() -> None:
     assert not other.is_own_in
 
 
-def test_a_newcomer_is_countersigned_and_hears_that_it_is_in() -> None:
+def test_joining_node_is_countersigned_and_learns_of_its_admission() -> None:
     club = Club()
     keys = club.newcomer("n2")
     mine = roster_of(keys)
@@ -45,7 +45,7 @@ def test_a_newcomer_is_countersigned_and_hears_that_it_is_in() -> None:
     assert names(mine) == ["n1", "n2"]
 
 
-def test_who_is_in_already_costs_no_second_admission() -> None:
+def test_rejoin_creates_no_second_admission() -> None:
     club = Club()
     keys = club.newcomer("n2", uses=1)
     club.admit(keys)
@@ -56,7 +56,7 @@ def test_who_is_in_already_costs_no_second_admission() -> None:
     assert club.roster.marks() == before
 
 
-def test_a_third_member_learns_of_a_newcomer_with_all_who_admitted_it() -> None:
+def test_third_member_learns_a_new_node_with_its_admission_chain() -> None:
     club = Club()
     second, third = club.newcomer("n2"), club.newcomer("n3")
     club.admit(second)
@@ -71,7 +71,7 @@ def test_a_third_member_learns_of_a_newcomer_with_all_who_admitted_it() -> None:
     assert "n3" in names(fresh)
 
 
-def test_papers_mean_the_same_in_whatever_order_they_come() -> None:
+def test_roster_is_independent_of_record_order() -> None:
     club = Club()
     for name in ("n2", "n3"):
         club.admit(club.newcomer(name))
@@ -93,7 +93,7 @@ def test_papers_mean_the_same_in_whatever_order_they_come() -> None:
         pytest.param({"needs_approval": True}, 0, ValidationRule.AWAITS_APPROVAL, id="waits"),
     ],
 )
-def test_a_newcomer_whose_invite_does_not_allow_it_stays_out(
+def test_node_not_allowed_by_its_invite_is_not_admitted(
     wish: dict[str, object], later_seconds: int, rule: ValidationRule
 ) -> None:
     club = Club()
@@ -106,7 +106,7 @@ def test_a_newcomer_whose_invite_does_not_allow_it_stays_out(
     assert names(club.roster) == ["n1"]
 
 
-def test_an_invite_brings_as_many_as_it_says() -> None:
+def test_invite_admits_only_up_to_its_use_limit() -> None:
     club = Club()
     invite = club.lab.invite(uses=2)
     members = [club.lab.join(invite, f"n{number}") for number in range(2, 5)]
@@ -118,7 +118,7 @@ def test_an_invite_brings_as_many_as_it_says() -> None:
     assert outcomes[2].rule is ValidationRule.USES_SPENT
 
 
-def test_an_operator_lets_in_who_waits() -> None:
+def test_operator_approval_admits_a_pending_node() -> None:
     club = Club()
     keys = club.newcomer("n2", needs_approval=True)
     welcome(club.roster, keys)
@@ -134,7 +134,7 @@ def test_an_operator_lets_in_who_waits() -> None:
 
 
 @pytest.mark.parametrize("kind", ["revoked", "removed", "certificate"])
-def test_a_withdrawn_node_is_out_and_is_told_why(kind: str) -> None:
+def test_removed_node_is_excluded_with_a_reason(kind: str) -> None:
     club = Club()
     keys = club.newcomer("n2")
     club.admit(keys)
@@ -199,7 +199,7 @@ def test_a_node_may_be_revoked_before_anybody_has_seen_its_certificate() -> None
     assert refused is not None
 
 
-def test_a_record_of_nobody_does_not_stand() -> None:
+def test_record_from_unknown_operator_is_ignored() -> None:
     club = Club()
     keys = club.newcomer("n2")
     club.admit(keys)
@@ -213,7 +213,7 @@ def test_a_record_of_nobody_does_not_stand() -> None:
     assert names(club.roster) == ["n1", "n2"]
 
 
-def test_a_newcomer_reads_past_a_revocation_that_has_become_void() -> None:
+def test_new_node_reads_the_log_past_a_void_revocation() -> None:
     """The log goes on behind it, for those who were there and for who comes later."""
     club = Club()
     bob = add_operator(
@@ -244,7 +244,7 @@ def test_a_newcomer_reads_past_a_revocation_that_has_become_void() -> None:
     assert late.log.waiting == ()
 
 
-def test_a_renewed_certificate_takes_the_place_of_the_one_before() -> None:
+def test_renewed_certificate_replaces_the_previous_one() -> None:
     from cluster.identity.enrolment import renew
 
     club = Club()
@@ -261,7 +261,7 @@ def test_a_renewed_certificate_takes_the_place_of_the_one_before() -> None:
     assert held.serial == renewed.identity.serial
 
 
-def test_two_keys_under_one_name_are_shown_until_an_operator_says_otherwise() -> None:
+def test_duplicate_node_name_is_reported_until_an_operator_resolves_it() -> None:
     club = Club()
     first, second = club.newcomer("n2"), club.newcomer("n2")
     club.admit(first, NOW)
@@ -276,7 +276,7 @@ def test_two_keys_under_one_name_are_shown_until_an_operator_says_otherwise() ->
     assert club.roster.settlement.shared_names(club.roster.log.forgotten) == {}
 
 
-def test_junk_is_passed_over_and_the_rest_is_learned() -> None:
+def test_malformed_records_are_skipped_and_the_rest_imported() -> None:
     club = Club()
     keys = club.newcomer("n2")
     club.admit(keys)
@@ -290,7 +290,7 @@ def test_junk_is_passed_over_and_the_rest_is_learned() -> None:
         fresh.welcome([Chain(node_der=b"x", issuer_der=b"y")], now_unix_seconds=NOW)
 
 
-def test_a_chain_of_another_cluster_is_nobody() -> None:
+def test_chain_of_another_cluster_is_rejected() -> None:
     club, other = Club(seed=1), Club(seed=2)
     stranger = other.newcomer("n2")
 
@@ -300,7 +300,7 @@ def test_a_chain_of_another_cluster_is_nobody() -> None:
     assert names(club.roster) == ["n1"]
 
 
-def test_who_is_asked_asks_back_for_what_the_asker_has_and_it_lacks() -> None:
+def test_sync_responder_requests_the_records_it_lacks() -> None:
     club = Club()
     members = [club.newcomer(f"n{number}") for number in range(2, 90)]
     for keys in members:
@@ -316,7 +316,7 @@ def test_who_is_asked_asks_back_for_what_the_asker_has_and_it_lacks() -> None:
     assert read_wanted(club.roster.give(())) == ()
 
 
-def test_who_was_let_in_beyond_an_invite_on_one_side_of_a_cut_is_out_once_both_are_known() -> None:
+def test_invite_overuse_during_partition_is_revoked_after_merge() -> None:
     club = Club()
     second = club.newcomer("n2")
     club.admit(second)

@@ -12,7 +12,7 @@ from tests.support.builders.identities import NOW
 from tests.support.builders.rosters import Club, names, roster_of
 
 
-def test_a_crowd_is_let_in_as_if_one_after_the_other() -> None:
+def test_batch_admission_matches_sequential_admission() -> None:
     club = Club()
     invite = club.lab.invite(uses=2)
     limited = [chain_of(club.lab.join(invite, f"n{number}")) for number in range(2, 5)]
@@ -29,7 +29,7 @@ def test_a_crowd_is_let_in_as_if_one_after_the_other() -> None:
     assert len({one.signature for one in admissions}) == 1
 
 
-def test_of_a_key_with_two_names_in_one_crowd_the_first_counts_for_everybody() -> None:
+def test_key_with_two_names_in_one_batch_keeps_the_first() -> None:
     club = Club()
     invite = club.lab.invite()
 
@@ -48,7 +48,7 @@ def test_of_a_key_with_two_names_in_one_crowd_the_first_counts_for_everybody() -
     assert names(club.roster) == names(told) == ["aa", "n1"]
 
 
-def test_what_was_signed_together_is_worth_nothing_in_other_company() -> None:
+def test_batch_signature_is_invalid_for_other_admissions() -> None:
     club = Club()
     newcomers = [club.newcomer(f"n{number}") for number in range(2, 6)]
     club.roster.welcome(map(chain_of, newcomers), now_unix_seconds=NOW)

@@ -90,7 +90,7 @@ def roster(lab: Lab) -> Roster:
 @pytest.mark.parametrize("is_victims_invite", [False, True])
 @pytest.mark.parametrize("is_victims_serial", [False, True])
 @pytest.mark.parametrize("begin", [NOW - 10, NOW + 10, NOW + 600 * 86_400])
-def test_a_member_stays_who_it_is_whatever_others_sign_for_its_key(
+def test_certificate_forged_for_a_members_key_does_not_change_identity(
     lab: Lab, roster: Roster, is_victims_invite: bool, is_victims_serial: bool, begin: int
 ) -> None:
     victim = lab.victim.identity
@@ -108,7 +108,7 @@ def test_a_member_stays_who_it_is_whatever_others_sign_for_its_key(
     assert roster.identity_by(chain_of(lab.victim)) == victim
 
 
-def test_an_invite_that_is_misused_keeps_nobody_out(lab: Lab, roster: Roster) -> None:
+def test_misused_invite_does_not_block_valid_nodes(lab: Lab, roster: Roster) -> None:
     for _ in range(UNADMITTED_MAX + 10):
         roster.learn([chain_of(lab.join(lab.used, "stranger"))])
 
@@ -132,7 +132,7 @@ def test_an_invite_that_is_misused_keeps_nobody_out(lab: Lab, roster: Roster) ->
     assert roster.identity_of(late.identity.node_id) == late.identity
 
 
-def test_a_member_is_asked_which_of_its_certificates_is_its_own(lab: Lab) -> None:
+def test_conflicting_certificates_are_resolved_by_asking_the_member(lab: Lab) -> None:
     def peer_of(keys: NodeKeys, address: str) -> Peer:
         peer = make_peer(
             keys,

@@ -19,13 +19,13 @@ from tests.fuzz.peers import Peers
 BIG = bytes(5000)
 
 
-def test_a_question_shows_what_fits_the_first_papers_first() -> None:
+def test_sync_request_offers_records_in_order_up_to_size_limit() -> None:
     asked = build_sync_request((), marks=(), papers=(b"own", BIG, BIG + b"2", BIG + b"3", b"last"))
 
     assert asked.offered == (b"own", BIG, BIG + b"2")
 
 
-def test_papers_that_are_sent_on_take_as_many_requests_as_they_need() -> None:
+def test_pushed_records_are_split_across_requests() -> None:
     node_id = next(iter(Peers(1, seed=1).nodes.values())).keys.identity.node_id
     papers = [bytes([number]) * 10_000 for number in range(9)] + [b"x"] * (OFFER_MAX + 1)
 
@@ -37,7 +37,7 @@ def test_papers_that_are_sent_on_take_as_many_requests_as_they_need() -> None:
     assert build_push_requests([], node_id) == []
 
 
-def test_a_newcomer_is_told_what_everybody_said_and_who_they_are_in_one_answer() -> None:
+def test_sync_response_carries_statements_and_membership_records() -> None:
     peers = Peers(4, seed=1)
     peers.run_for(3.0)
     founder, *others = peers.nodes.values()
@@ -50,7 +50,7 @@ def test_a_newcomer_is_told_what_everybody_said_and_who_they_are_in_one_answer()
     assert len(decode_membership_records(parts)) == 8  # certificates and an admission of each
 
 
-def test_what_is_damaged_or_of_a_later_version_drops_only_itself() -> None:
+def test_corrupt_or_newer_item_is_dropped_alone() -> None:
     longer = encode_document((1, "statement", b"s", "a later field"))
     parts = (
         wrap_statement(b"s1"),

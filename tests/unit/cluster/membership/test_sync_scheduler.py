@@ -23,13 +23,13 @@ TELLING = StartSync(ask=ASK, offered=(b"a paper",))
         pytest.param(OF_ONE, EVERYTHING, False, id="more-than-is-being-asked"),
     ],
 )
-def test_a_wish_is_dropped_only_where_what_runs_will_grant_it(
+def test_sync_request_is_skipped_if_a_running_sync_covers_it(
     running: StartSync, wish: StartSync, is_granted: bool
 ) -> None:
     assert is_covered_by(running, wish) is is_granted
 
 
-def test_strangers_wait_for_the_answer_that_may_bring_them_but_not_for_ever() -> None:
+def test_unknown_peer_sync_waits_for_a_running_sync_with_timeout() -> None:
     other = Address("10.0.0.2:7947")
     stranger = StartSync(ask=other, node_ids=(SOMEBODY,))
     running = {ASK: EVERYTHING}

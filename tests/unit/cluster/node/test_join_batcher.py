@@ -38,7 +38,7 @@ class Door:
         return refused
 
 
-async def test_a_crowd_is_let_in_together_and_each_is_told_its_own_verdict(
+async def test_batched_joins_each_get_their_own_result(
     autojump_clock: trio.testing.MockClock,
 ) -> None:
     door, refused = Door(), dict[int, ValidationFailure | None]()
@@ -55,7 +55,7 @@ async def test_a_crowd_is_let_in_together_and_each_is_told_its_own_verdict(
     assert refused == {11: None, 12: None, 13: NOBODY, 14: None}
 
 
-async def test_more_than_are_let_in_at_once_come_in_turn(
+async def test_joins_beyond_batch_size_go_in_later_batches(
     autojump_clock: trio.testing.MockClock,
 ) -> None:
     door = Door()
@@ -68,7 +68,7 @@ async def test_more_than_are_let_in_at_once_come_in_turn(
     assert len(door.met_at) == 130
 
 
-async def test_whoever_brings_many_papers_keeps_nobody_long(
+async def test_joins_with_many_records_use_smaller_batches(
     autojump_clock: trio.testing.MockClock,
 ) -> None:
     door = Door()
@@ -80,7 +80,7 @@ async def test_whoever_brings_many_papers_keeps_nobody_long(
     assert [len(crowd) for crowd in door.crowds] == [4, 4, 2]
 
 
-async def test_nobody_waits_longer_than_the_longest_for_those_who_keep_coming(
+async def test_join_wait_is_bounded_under_continuous_arrivals(
     autojump_clock: trio.testing.MockClock,
 ) -> None:
     door, began = Door(), trio.current_time()
@@ -94,7 +94,7 @@ async def test_nobody_waits_longer_than_the_longest_for_those_who_keep_coming(
     assert len(door.met_at) == 100
 
 
-async def test_whoever_hangs_up_is_not_let_in_and_keeps_nobody(
+async def test_disconnected_joiner_is_dropped_from_the_batch(
     autojump_clock: trio.testing.MockClock,
 ) -> None:
     door = Door()
@@ -107,7 +107,9 @@ async def test_whoever_hangs_up_is_not_let_in_and_keeps_nobody(
     assert door.crowds == [[1]]
 
 
-async def test_nobody_waits_where_room_runs_short(autojump_clock: trio.testing.MockClock) -> None:
+async def test_batch_is_not_delayed_near_connection_limit(
+    autojump_clock: trio.testing.MockClock,
+) -> None:
     door, began = Door(), trio.current_time()
     door.has_room = False
 

@@ -33,11 +33,11 @@ def head(node_id: NodeId, epoch: int) -> HighWaterMark:
     )
 
 
-def test_each_life_has_a_higher_epoch(tmp_path: Path) -> None:
+def test_each_restart_increments_the_epoch(tmp_path: Path) -> None:
     assert [ClusterStateStore(tmp_path).begin(OWN).epoch for _ in range(3)] == [1, 2, 3]
 
 
-def test_what_was_kept_comes_back(tmp_path: Path) -> None:
+def test_persisted_state_is_restored(tmp_path: Path) -> None:
     club = Club()
     club.admit(club.newcomer("n2"))
     club.roster.learn([club.introduce_operator()])
@@ -56,7 +56,7 @@ def test_what_was_kept_comes_back(tmp_path: Path) -> None:
     assert remembered.notes == ()
 
 
-def test_who_has_left_is_not_waited_for_in_the_next_life(tmp_path: Path) -> None:
+def test_departed_member_is_not_awaited_after_restart(tmp_path: Path) -> None:
     keeping = ClusterStateStore(tmp_path)
     keeping.begin(OWN)
     gone = replace(head(OTHER, 4), has_left=True)
@@ -66,7 +66,7 @@ def test_who_has_left_is_not_waited_for_in_the_next_life(tmp_path: Path) -> None
     assert ClusterStateStore(tmp_path).begin(OWN).heads == {OTHER: gone}
 
 
-def test_a_lost_epoch_goes_on_from_what_the_heads_remember(tmp_path: Path) -> None:
+def test_lost_epoch_is_recovered_from_high_water_marks(tmp_path: Path) -> None:
     keeping = ClusterStateStore(tmp_path)
     keeping.begin(OWN)
     keeping.keep_heads([head(OWN, 41)], {})
@@ -78,7 +78,7 @@ def test_a_lost_epoch_goes_on_from_what_the_heads_remember(tmp_path: Path) -> No
     assert any("damaged" in note for note in remembered.notes)
 
 
-def test_a_damaged_end_of_the_roster_is_told_and_the_rest_is_used(tmp_path: Path) -> None:
+def test_damaged_roster_tail_is_reported_and_the_rest_loaded(tmp_path: Path) -> None:
     club = Club()
     club.admit(club.newcomer("n2"))
     keeping = ClusterStateStore(tmp_path)
@@ -93,7 +93,7 @@ def test_a_damaged_end_of_the_roster_is_told_and_the_rest_is_used(tmp_path: Path
     assert any("truncated a damaged tail" in note for note in remembered.notes)
 
 
-def test_a_revocation_behind_a_damaged_order_stands_after_a_restart(tmp_path: Path) -> None:
+def test_revocation_after_a_corrupt_record_survives_restart(tmp_path: Path) -> None:
     club = Club()
     thief = club.newcomer("n2")
     club.admit(thief)
@@ -126,7 +126,7 @@ def test_a_revocation_behind_a_damaged_order_stands_after_a_restart(tmp_path: Pa
     )
 
 
-def test_a_torn_write_of_papers_is_no_loss(tmp_path: Path) -> None:
+def test_torn_record_write_is_not_reported_as_data_loss(tmp_path: Path) -> None:
     club = Club()
     ClusterStateStore(tmp_path).keep_papers([club.introduce_operator()])
     path = tmp_path / OPERATOR_LOG
@@ -138,14 +138,14 @@ def test_a_torn_write_of_papers_is_no_loss(tmp_path: Path) -> None:
     assert remembered.is_cut
 
 
-def test_without_an_epoch_on_disk_nothing_begins(tmp_path: Path) -> None:
+def test_startup_fails_if_the_epoch_cannot_be_persisted(tmp_path: Path) -> None:
     (tmp_path / EPOCH).mkdir()
 
     with pytest.raises(StorageError, match="epoch"):
         ClusterStateStore(tmp_path).begin(OWN)
 
 
-def test_another_cluster_finds_nothing_of_the_one_before(tmp_path: Path) -> None:
+def test_state_is_reset_for_a_different_cluster(tmp_path: Path) -> None:
     keeping = ClusterStateStore(tmp_path)
     keeping.begin(OWN)
     keeping.keep_heads([head(OTHER, 4)], {})

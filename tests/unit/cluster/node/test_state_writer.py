@@ -18,7 +18,7 @@ def papers() -> tuple[MembershipRecord, ...]:
     return decode_membership_records(club.roster.give(()))
 
 
-async def test_what_one_file_has_taken_is_not_written_again_because_the_other_refuses(
+async def test_failure_of_one_file_does_not_rewrite_the_other(
     tmp_path: Path, autojump_clock: trio.testing.MockClock
 ) -> None:
     keeping = ClusterStateStore(tmp_path)
@@ -38,7 +38,7 @@ async def test_what_one_file_has_taken_is_not_written_again_because_the_other_re
     assert len(lines) == 1
 
 
-async def test_kept_means_on_disk(tmp_path: Path) -> None:
+async def test_flush_returns_only_after_records_are_on_disk(tmp_path: Path) -> None:
     writing = ClusterStateWriter(ClusterStateStore(tmp_path), lambda _: None)
     async with trio.open_nursery() as nursery:
         nursery.start_soon(writing.run)
@@ -52,7 +52,7 @@ async def test_kept_means_on_disk(tmp_path: Path) -> None:
         nursery.cancel_scope.cancel()
 
 
-async def test_what_a_crowd_brings_waits_for_company_unless_somebody_waits_for_it(
+async def test_writes_are_batched_unless_a_caller_waits(
     tmp_path: Path,
 ) -> None:
     club = Club()

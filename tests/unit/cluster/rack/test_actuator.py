@@ -15,7 +15,7 @@ from cluster.rack.actuator import (
 from tests.support.harness.actuator_bench import MAXIMUM, look, made, settled, writes
 
 
-def test_nothing_is_known_before_the_hardware_was_looked_at() -> None:
+def test_draw_bound_is_unknown_before_first_read() -> None:
     actuator = made()
 
     assert actuator.bound_watts(0.0) is None
@@ -23,7 +23,7 @@ def test_nothing_is_known_before_the_hardware_was_looked_at() -> None:
     assert actuator.bound_watts(0.0) is None
 
 
-def test_a_new_life_reckons_with_the_highest_cap_until_a_settle_time_has_passed() -> None:
+def test_restart_assumes_maximum_cap_until_settle_time_passes() -> None:
     actuator = made(is_gate_open=True, now=5.0)
 
     actuator.observed(500, 5.0)
@@ -35,7 +35,7 @@ def test_a_new_life_reckons_with_the_highest_cap_until_a_settle_time_has_passed(
     assert actuator.bound_watts(7.0) == 500
 
 
-def test_a_raise_counts_from_the_call_on() -> None:
+def test_cap_increase_counts_as_soon_as_it_is_requested() -> None:
     actuator = settled(500)
 
     effects = actuator.want(900, 10.0)
@@ -44,7 +44,7 @@ def test_a_raise_counts_from_the_call_on() -> None:
     assert actuator.bound_watts(10.0) == 900
 
 
-def test_a_lowering_counts_only_once_it_has_settled() -> None:
+def test_cap_decrease_counts_only_after_settling() -> None:
     actuator = settled(900)
 
     effects = actuator.want(500, 10.0)
@@ -68,9 +68,7 @@ def test_a_lowering_counts_only_once_it_has_settled() -> None:
         pytest.param(None, 13.3, id="nobody knows when"),
     ],
 )
-def test_hardware_that_reads_back_late_settles_since_it_took_the_limit(
-    taken_at: float | None, settled_at: float
-) -> None:
+def test_settle_time_starts_at_delayed_read_back(taken_at: float | None, settled_at: float) -> None:
     actuator = settled(900)
     actuator.want(500, 9.2)
     look(actuator, 900, 10.2)
@@ -84,7 +82,7 @@ def test_hardware_that_reads_back_late_settles_since_it_took_the_limit(
     assert actuator.bound_watts(settled_at + 0.01) == 500
 
 
-def test_a_lowering_that_has_settled_counts_only_after_a_look_that_began_after_that() -> None:
+def test_cap_decrease_counts_only_after_a_read_following_settle_time() -> None:
     actuator = settled(900)
     actuator.want(500, 10.0)
     actuator.written(500, 10.1)
@@ -98,7 +96,7 @@ def test_a_lowering_that_has_settled_counts_only_after_a_look_that_began_after_t
     assert actuator.bound_watts(13.1) == 500
 
 
-def test_whoever_was_halted_or_hangs_in_a_look_knows_nothing() -> None:
+def test_cap_is_unknown_after_a_pause_or_hung_read() -> None:
     actuator = settled(900)
     actuator.want(500, 10.0)
     actuator.written(500, 10.1)
@@ -112,7 +110,7 @@ def test_whoever_was_halted_or_hangs_in_a_look_knows_nothing() -> None:
 @pytest.mark.parametrize(
     "found", [pytest.param(500, id="as it was"), pytest.param(MAXIMUM, id="reset meanwhile")]
 )
-def test_what_was_not_looked_at_for_long_may_have_been_anything_until_just_now(found: int) -> None:
+def test_read_gap_restarts_the_settle_time(found: int) -> None:
     actuator = settled(500)
 
     effects = actuator.observed(found, 60.0)
@@ -127,7 +125,7 @@ def test_what_was_not_looked_at_for_long_may_have_been_anything_until_just_now(f
     assert actuator.bound_watts(62.3) == 500
 
 
-def test_the_gate_closes_when_the_hardware_has_forgotten_its_cap_and_opens_once_it_holds() -> None:
+def test_gate_closes_on_lost_cap_and_reopens_once_restored() -> None:
     actuator = settled(500)
     actuator.want(600, 10.0)
     actuator.written(600, 10.1)
@@ -143,7 +141,7 @@ def test_the_gate_closes_when_the_hardware_has_forgotten_its_cap_and_opens_once_
     assert GateOpened() in after
 
 
-def test_a_raise_that_was_asked_for_may_show_late_although_the_read_back_denies_it() -> None:
+def test_requested_increase_counts_even_if_read_back_is_lower() -> None:
     actuator = settled(500)
     actuator.want(900, 10.0)
 
@@ -157,7 +155,7 @@ def test_a_raise_that_was_asked_for_may_show_late_although_the_read_back_denies_
     assert actuator.bound_watts(12.2) == 500
 
 
-def test_a_read_back_that_says_nothing_leaves_what_was_before_and_then_nothing() -> None:
+def test_empty_read_back_keeps_previous_cap_then_becomes_unknown() -> None:
     actuator = settled(900)
     actuator.want(500, 10.0)
 
@@ -168,7 +166,7 @@ def test_a_read_back_that_says_nothing_leaves_what_was_before_and_then_nothing()
     assert writes(effects) == [500]
 
 
-def test_one_write_at_a_time_and_then_what_is_wanted_by_then() -> None:
+def test_writes_are_serialized_and_use_the_latest_target() -> None:
     actuator = settled(900)
     actuator.want(500, 10.0)
 
@@ -179,20 +177,20 @@ def test_one_write_at_a_time_and_then_what_is_wanted_by_then() -> None:
     assert writes(after) == [300]
 
 
-def test_a_small_raise_is_not_worth_a_write_and_a_small_lowering_is() -> None:
+def test_small_increase_is_skipped_but_small_decrease_is_written() -> None:
     actuator = settled(500)
 
     assert actuator.want(500 + RAISE_WATTS_MIN - 1, 10.0) == []
     assert writes(actuator.want(499, 10.0)) == [499]
 
 
-def test_nobody_gets_more_than_the_hardware_can_draw() -> None:
+def test_cap_is_clamped_to_hardware_maximum() -> None:
     actuator = settled(500)
 
     assert writes(actuator.want(10 * MAXIMUM, 10.0)) == [MAXIMUM]
 
 
-def test_after_four_tries_the_hardware_counts_as_refusing() -> None:
+def test_hardware_is_marked_refusing_after_four_failed_writes() -> None:
     actuator = settled(900)
     actuator.want(500, 10.0)
 
@@ -204,7 +202,7 @@ def test_after_four_tries_the_hardware_counts_as_refusing() -> None:
     assert actuator.bound_watts(10.5) == 900
 
 
-def test_refusing_hardware_is_asked_more_and_more_seldom_and_for_ever() -> None:
+def test_refused_write_is_retried_indefinitely_with_backoff() -> None:
     actuator = settled(900)
     actuator.want(500, 10.0)
     now = 10.0
@@ -227,7 +225,7 @@ def test_refusing_hardware_is_asked_more_and_more_seldom_and_for_ever() -> None:
     assert [round(one, 1) for one in waits] == [0.3, 0.6, 1.2, 2.4, 4.8, 5.0, 5.0]
 
 
-def test_hardware_that_obeys_again_is_not_refusing() -> None:
+def test_successful_write_clears_refusing_state() -> None:
     actuator = settled(900)
     actuator.want(500, 10.0)
     for _ in range(TRIES_MAX):
@@ -241,7 +239,7 @@ def test_hardware_that_obeys_again_is_not_refusing() -> None:
     assert actuator.bound_watts(13.2) == 500
 
 
-def test_a_lowering_does_not_wait_for_the_retry_of_another() -> None:
+def test_new_decrease_skips_pending_retry_delay() -> None:
     actuator = settled(900)
     actuator.want(500, 10.0)
     for _ in range(TRIES_MAX):
@@ -250,7 +248,7 @@ def test_a_lowering_does_not_wait_for_the_retry_of_another() -> None:
     assert writes(actuator.want(400, 10.01)) == [400]
 
 
-def test_hardware_that_takes_no_higher_cap_is_not_asked_without_a_pause() -> None:
+def test_rejected_increase_is_retried_with_delay() -> None:
     actuator = settled(500)
     actuator.want(900, 10.0)
 
@@ -262,7 +260,7 @@ def test_hardware_that_takes_no_higher_cap_is_not_asked_without_a_pause() -> Non
     assert not actuator.is_refusing
 
 
-def test_somebody_else_who_raises_the_cap_is_overruled_and_counts() -> None:
+def test_external_cap_increase_is_counted_and_reverted() -> None:
     actuator = settled(500)
 
     effects = actuator.observed(800, 10.0)
@@ -271,7 +269,7 @@ def test_somebody_else_who_raises_the_cap_is_overruled_and_counts() -> None:
     assert actuator.bound_watts(10.0) == 800
 
 
-def test_a_look_during_a_write_says_nothing() -> None:
+def test_read_during_a_write_does_not_lower_the_bound() -> None:
     actuator = settled(900)
     actuator.want(500, 10.0)
 
@@ -279,7 +277,7 @@ def test_a_look_during_a_write_says_nothing() -> None:
     assert actuator.bound_watts(10.02) == 900
 
 
-def test_looks_during_a_long_write_keep_what_is_in_force_known_and_the_gate_open() -> None:
+def test_reads_during_a_slow_write_keep_cap_known_and_gate_open() -> None:
     actuator = settled(900)
     actuator.want(500, 10.0)
 
@@ -297,7 +295,7 @@ def test_looks_during_a_long_write_keep_what_is_in_force_known_and_the_gate_open
 @pytest.mark.parametrize(
     "found", [pytest.param(None, id="nothing"), pytest.param(MAXIMUM, id="more than was known")]
 )
-def test_a_look_during_a_write_that_finds_something_else_vouches_for_nothing(
+def test_unexpected_cap_read_during_a_write_closes_the_gate(
     found: int | None,
 ) -> None:
     actuator = settled(900)

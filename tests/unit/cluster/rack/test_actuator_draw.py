@@ -10,7 +10,7 @@ from cluster.rack.actuator import (
 from tests.support.harness.actuator_bench import SETTLE, look, settled
 
 
-def test_a_draw_above_the_cap_bounds_like_a_cap_until_it_is_seen_to_have_fallen() -> None:
+def test_draw_above_cap_raises_the_bound_until_it_falls() -> None:
     actuator = settled(1000)
     actuator.want(600, 10.0)
     actuator.written(600, 10.1)
@@ -24,7 +24,7 @@ def test_a_draw_above_the_cap_bounds_like_a_cap_until_it_is_seen_to_have_fallen(
     assert (settled_bound, drawn_bound, actuator.bound_watts(12.5)) == (600, 900, 600)
 
 
-def test_hardware_that_goes_on_drawing_more_than_its_cap_refuses_and_shuts_the_gate() -> None:
+def test_sustained_draw_above_cap_marks_refusing_and_closes_the_gate() -> None:
     actuator = settled(1000)
     actuator.want(600, 10.0)
     effects = actuator.written(600, 10.1)

@@ -20,7 +20,7 @@ def test_the_gate_opens_only_once_the_cap_is_set_and_has_settled() -> None:
     ]  # fmt: skip
 
 
-def test_the_gate_stays_closed_while_nobody_has_said_what_is_wanted() -> None:
+def test_gate_stays_closed_without_a_target_cap() -> None:
     actuator = made()
     actuator.observed(100, 0.0)
 
@@ -45,7 +45,7 @@ def test_the_gate_closes_when_the_cap_cannot_be_brought_down(read: int | None, w
     assert words in closed[0].reason
 
 
-def test_the_gate_does_not_flap_when_what_was_refused_is_wanted_no_more() -> None:
+def test_gate_does_not_flap_when_a_refused_target_is_withdrawn() -> None:
     actuator = settled(900)
     actuator.want(500, 10.0)
     for _ in range(TRIES_MAX):
@@ -59,7 +59,7 @@ def test_the_gate_does_not_flap_when_what_was_refused_is_wanted_no_more() -> Non
     assert [one for one in effects if isinstance(one, GateOpened | GateClosed)] == [GateOpened()]
 
 
-def test_a_view_says_all_of_it() -> None:
+def test_actuator_view_reports_full_state() -> None:
     actuator = settled(900)
     actuator.want(500, 10.0)
     actuator.written(500, 10.1)
@@ -76,7 +76,7 @@ def test_a_view_says_all_of_it() -> None:
     ("watts", "is_shut"),
     [pytest.param(900, False, id="our own"), pytest.param(950, True, id="somebody else's")],
 )
-def test_a_raise_that_shows_after_a_lowering_shuts_the_gate_unless_it_is_our_own_and_late(
+def test_unexpected_increase_closes_gate_unless_it_is_own_late_write(
     watts: int, is_shut: bool
 ) -> None:
     actuator = settled(500)

@@ -17,7 +17,7 @@ def cut(bench: Bench, dynamic_watts: int = 1500) -> BenchNode:
     return node
 
 
-def test_a_node_that_no_record_names_owns_nothing() -> None:
+def test_nonmember_has_zero_allowance() -> None:
     bench = Bench(strangers=1)
     node = bench.strangers[0]
     node.start()
@@ -30,7 +30,7 @@ def test_a_node_that_no_record_names_owns_nothing() -> None:
     assert node.ledger.allowance_watts == 0
 
 
-def test_compliance_counts_what_is_set_aside_for_others() -> None:
+def test_compliance_includes_shares_reserved_for_transfer() -> None:
     bench = Bench()
     node, taker, _ = bench.begin()
     node.give(taker, 10**8)
@@ -45,7 +45,7 @@ def test_compliance_counts_what_is_set_aside_for_others() -> None:
     assert Complied in node.written
 
 
-def test_a_version_that_is_not_on_disk_is_not_complied_with() -> None:
+def test_compliance_waits_until_the_budget_is_persisted() -> None:
     bench = Bench()
     bench.begin()
     node = cut(bench)
@@ -55,7 +55,7 @@ def test_a_version_that_is_not_on_disk_is_not_complied_with() -> None:
     assert node.written == [BudgetTaken]
 
 
-def test_an_older_version_changes_nothing() -> None:
+def test_older_budget_version_is_ignored() -> None:
     bench = Bench()
     bench.begin()
     node = cut(bench)
@@ -77,7 +77,7 @@ def test_a_budget_below_the_floors_leaves_nothing_to_share() -> None:
     assert bench.nodes[0].ledger.allowance_watts == 0
 
 
-def test_a_crash_between_hearing_and_keeping_loses_nothing_but_time() -> None:
+def test_crash_before_persisting_a_budget_recovers_it_later() -> None:
     bench = Bench()
     bench.begin()
     node = cut(bench)
@@ -89,7 +89,7 @@ def test_a_crash_between_hearing_and_keeping_loses_nothing_but_time() -> None:
     assert node.ledger.allowance_watts == 500
 
 
-def test_a_newcomer_begins_with_nothing_and_can_be_given_something() -> None:
+def test_new_member_starts_at_zero_and_can_receive_shares() -> None:
     bench = Bench(strangers=1)
     giver, *_ = bench.begin()
     newcomer = bench.strangers[0]
@@ -109,7 +109,7 @@ def test_a_newcomer_begins_with_nothing_and_can_be_given_something() -> None:
     assert newcomer.ledger.allowance_watts == 300
 
 
-def test_a_grant_of_somebody_who_is_not_known_as_a_member_yet_waits() -> None:
+def test_grant_from_unknown_member_is_deferred() -> None:
     bench = Bench(strangers=1)
     giver, other, _ = bench.begin()
     newcomer = bench.strangers[0]

@@ -123,25 +123,25 @@ WORDS = st.sampled_from(
 
 
 @given(ENTRIES)
-def test_an_entry_comes_back_from_disk(entry: LedgerEntry) -> None:
+def test_ledger_entry_round_trips(entry: LedgerEntry) -> None:
     assert decode_entry(encode_entry(entry)) == entry
 
 
 @given(MESSAGES)
-def test_a_message_comes_back_from_the_wire(message: Message) -> None:
+def test_ledger_message_round_trips(message: Message) -> None:
     currency = PowerDomainId("rack:r01")
 
     assert decode_message(encode_message(currency, message)) == (currency, message)
 
 
 @given(st.binary(max_size=200) | st.lists(VALUES, max_size=12).map(encode_document))
-def test_any_bytes_are_read_or_refused_in_one_line(data: bytes) -> None:
+def test_arbitrary_bytes_decode_or_give_one_line_error(data: bytes) -> None:
     for read in (decode_entry, decode_message, *(_decree_of(kind) for kind in KINDS)):
         _read_or_refused(read, data)
 
 
 @given(WORDS, st.lists(VALUES, max_size=8))
-def test_what_almost_is_one_is_read_or_refused(word: str, values: list[object]) -> None:
+def test_near_valid_documents_decode_or_are_rejected(word: str, values: list[object]) -> None:
     for data in (
         encode_document((1, word, *values)),  # type: ignore[arg-type]  # any values
         encode_document((1, "rack:r01", word, *values)),  # type: ignore[arg-type]  # any values

@@ -24,7 +24,7 @@ def retire_third(bench: Bench) -> tuple[BenchNode, BenchNode]:
     return first, second
 
 
-def test_all_end_in_the_same_epoch_with_the_whole() -> None:
+def test_retirement_moves_all_nodes_to_one_epoch_with_all_shares() -> None:
     bench = Bench()
     bench.begin()
     first, second = retire_third(bench)
@@ -37,7 +37,7 @@ def test_all_end_in_the_same_epoch_with_the_whole() -> None:
     assert first.ledger.may_trade
 
 
-def test_a_last_word_is_on_disk_before_anybody_hears_it() -> None:
+def test_closing_statement_is_persisted_before_broadcast() -> None:
     bench = Bench()
     bench.begin()
 
@@ -51,7 +51,7 @@ def test_a_last_word_is_on_disk_before_anybody_hears_it() -> None:
     assert len(first.messages(ClosingMessage)) == 1
 
 
-def test_freezing_waits_for_what_is_on_its_way_to_disk() -> None:
+def test_freeze_waits_for_pending_writes() -> None:
     bench = Bench()
     first, second, third = bench.begin()
     first.give(second, TENTH)
@@ -66,7 +66,7 @@ def test_freezing_waits_for_what_is_on_its_way_to_disk() -> None:
     assert isinstance(first.log[-1], Froze)
 
 
-def test_a_gift_that_is_not_written_down_is_given_up() -> None:
+def test_unpersisted_transfer_is_abandoned_on_retirement() -> None:
     bench = Bench()
     first, second, third = bench.begin()
     first.give(second, TENTH)
@@ -79,7 +79,7 @@ def test_a_gift_that_is_not_written_down_is_given_up() -> None:
     assert not first.give(second, TENTH)
 
 
-def test_nothing_is_credited_once_a_retirement_is_heard_of() -> None:
+def test_no_credits_are_accepted_after_a_retirement_arrives() -> None:
     bench = Bench()
     first, second, third = bench.begin()
     first.give(second, TENTH)
@@ -95,7 +95,7 @@ def test_nothing_is_credited_once_a_retirement_is_heard_of() -> None:
     assert second.waiting == []
 
 
-def test_what_was_on_its_way_comes_back_to_its_giver() -> None:
+def test_in_flight_transfer_is_refunded_to_the_sender() -> None:
     bench = Bench()
     first, second, _ = bench.begin()
     second.give(first, TENTH)
@@ -111,7 +111,7 @@ def test_what_was_on_its_way_comes_back_to_its_giver() -> None:
     assert dict(second.book.outbox) == {}
 
 
-def test_a_late_grant_of_the_old_epoch_is_worth_nothing() -> None:
+def test_late_grant_from_old_epoch_is_ignored() -> None:
     bench = Bench()
     first, second, _ = bench.begin()
     second.give(first, TENTH)
@@ -129,7 +129,7 @@ def test_a_late_grant_of_the_old_epoch_is_worth_nothing() -> None:
     assert first.book.own_shares == owned
 
 
-def test_a_last_word_is_said_again_each_second_until_the_epoch_ends() -> None:
+def test_closing_statement_is_resent_each_second_until_epoch_ends() -> None:
     bench = Bench()
     bench.begin()
     first, _ = retire_third(bench)
@@ -145,7 +145,7 @@ def test_a_last_word_is_said_again_each_second_until_the_epoch_ends() -> None:
     assert first.ledger.deadline() == pytest.approx(first.now + 1.0)
 
 
-def test_one_absent_signer_keeps_everybody_where_they_are() -> None:
+def test_absent_signer_blocks_the_epoch_change() -> None:
     bench = Bench()
     bench.begin()
     first, second = retire_third(bench)
@@ -159,7 +159,7 @@ def test_one_absent_signer_keeps_everybody_where_they_are() -> None:
     assert first.ledger.allowance_watts == 1000
 
 
-def test_a_signer_that_crashed_after_it_finished_helps_those_behind() -> None:
+def test_restarted_signer_helps_lagging_nodes_finish_the_epoch() -> None:
     bench = Bench()
     bench.begin()
     first, second = retire_third(bench)
@@ -182,7 +182,7 @@ def test_a_signer_that_crashed_after_it_finished_helps_those_behind() -> None:
     assert second.book.epoch == Epoch(2, 0)
 
 
-def test_words_of_an_epoch_that_is_on_its_way_to_disk_do_not_count_as_lost_books() -> None:
+def test_messages_of_an_epoch_being_persisted_do_not_cause_quarantine() -> None:
     bench = Bench()
     first, second, _ = bench.begin()
     first.give(second, TENTH)
@@ -232,7 +232,7 @@ def test_a_signer_of_a_lower_rank_makes_all_finish_that_rank() -> None:
     assert second.book.epoch == Epoch(2, 0)
 
 
-def test_a_second_death_before_anybody_finished_is_closed_by_the_higher_rank() -> None:
+def test_second_failure_during_closing_is_resolved_by_higher_rank() -> None:
     bench = Bench(4)
     first, second, third, fourth = bench.begin()
     bench.desk.retire(FIRST_EPOCH, fourth.id, None)
@@ -266,7 +266,7 @@ def test_two_retirements_of_one_rank_are_not_signed() -> None:
     assert "contradict each other" in first.alarms[0]
 
 
-def test_a_retirement_that_forgets_a_member_is_not_signed() -> None:
+def test_retirement_omitting_a_member_is_not_signed() -> None:
     bench = Bench()
     first, second, third = bench.begin()
     record = RetireCommand(
@@ -286,7 +286,7 @@ def test_a_retirement_that_forgets_a_member_is_not_signed() -> None:
     assert "omits" in second.alarms[0]
 
 
-def test_a_node_that_is_retired_while_it_runs_holds_nothing_any_more() -> None:
+def test_running_node_loses_all_shares_when_retired() -> None:
     bench = Bench()
     *_, third = bench.begin()
     bench.desk.retire(FIRST_EPOCH, third.id, None)
@@ -297,7 +297,7 @@ def test_a_node_that_is_retired_while_it_runs_holds_nothing_any_more() -> None:
     assert "retired" in third.alarms[0]
 
 
-def test_a_newcomer_signs_too_and_gets_what_is_left() -> None:
+def test_new_member_signs_and_receives_the_remaining_shares() -> None:
     bench = Bench(strangers=1)
     first, second, third = bench.begin()
     newcomer = bench.strangers[0]

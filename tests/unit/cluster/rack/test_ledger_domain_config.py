@@ -30,14 +30,14 @@ from tests.support.harness.ledger_bench import (
 )
 
 
-def test_what_can_be_shared_is_the_budget_less_margin_and_floors() -> None:
+def test_shareable_watts_are_budget_minus_margin_and_floors() -> None:
     log = OperatorsLog()
     log.sign(replace(genesis(), margin_ppm=30_000))
 
     assert (log.charter.budget_watts, log.charter.version.watts) == (1300, 961)
 
 
-def test_the_last_budget_holds() -> None:
+def test_latest_budget_applies() -> None:
     log = founded_log()
     log.sign(budget(600))
     log.sign(budget(800))
@@ -46,7 +46,7 @@ def test_the_last_budget_holds() -> None:
     assert [one.watts for one in log.charter.budgets] == [1000, 600, 800, 800]
 
 
-def test_where_the_log_forks_the_lowest_budget_holds_until_it_is_settled() -> None:
+def test_forked_log_uses_the_lowest_budget_until_resolved() -> None:
     log = founded_log()
     [founding] = log.records
     high = log.sign(budget(900), after=founding)
@@ -85,7 +85,7 @@ def test_of_two_budgets_under_one_number_the_lower_replaces_the_higher() -> None
     assert not alone.replaces(log.charter.version)
 
 
-def test_a_second_genesis_is_ignored_and_told() -> None:
+def test_second_genesis_is_ignored_with_alarm() -> None:
     log = founded_log()
     log.sign(genesis({D: SHARES_TOTAL}))
 
@@ -93,7 +93,7 @@ def test_a_second_genesis_is_ignored_and_told() -> None:
     assert log.charter.alarms == ("operator record 2: a second genesis is ignored",)
 
 
-def test_who_joins_is_a_member_of_the_epoch_that_the_record_names() -> None:
+def test_joining_node_is_member_of_the_epoch_in_its_record() -> None:
     log = founded_log()
     log.sign(JoinCommand(currency=CURRENCY, node_id=D, slot="u2", epoch=FIRST_EPOCH))
 
@@ -108,7 +108,7 @@ def test_who_joins_is_a_member_of_the_epoch_that_the_record_names() -> None:
         pytest.param("u2", True, "its epoch was closed", id="after the retirement"),
     ],
 )
-def test_a_join_that_cannot_be_is_ignored_and_told(slot: str, is_closed: bool, words: str) -> None:
+def test_invalid_join_is_ignored_with_alarm(slot: str, is_closed: bool, words: str) -> None:
     log = founded_log()
     if is_closed:
         log.sign(_retired((C,)))
@@ -123,7 +123,7 @@ def _retired(out: tuple[NodeId, ...], **rest: object) -> RetireCommand:
     return replace(record, **rest)  # type: ignore[arg-type]  # a table's fields
 
 
-def test_after_a_retirement_those_who_sign_are_the_members() -> None:
+def test_signers_are_the_members_after_a_retirement() -> None:
     log = founded_log()
     log.sign(_retired((C,), added=((D, "u2"),)))
 
@@ -169,9 +169,7 @@ _SLOTS = genesis().slots
         pytest.param(_retired((C,), members=(A, A, C)), "named twice", id="a member twice"),
     ],
 )
-def test_what_does_not_add_up_can_neither_be_signed_nor_obeyed(
-    decree: PowerCommand, words: str
-) -> None:
+def test_inconsistent_power_command_is_rejected(decree: PowerCommand, words: str) -> None:
     with pytest.raises(Malformed, match=words):
         encode_power_command(decree)
 
@@ -189,11 +187,11 @@ def test_what_does_not_add_up_can_neither_be_signed_nor_obeyed(
         ),
     ],
 )
-def test_a_decree_comes_back_from_its_bytes(decree: PowerCommand) -> None:
+def test_power_command_round_trips(decree: PowerCommand) -> None:
     assert decode_power_command(*encode_power_command(decree)) == decree
 
 
-def test_records_that_cannot_be_read_are_passed_over() -> None:
+def test_unreadable_records_are_skipped() -> None:
     log = founded_log()
     damaged = log.sign(budget(600))
     statement = replace(damaged.record.statement, body=b"\x93\x01\x02\x03")  # type: ignore[arg-type]  # an `Other`

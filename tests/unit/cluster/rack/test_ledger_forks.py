@@ -58,7 +58,7 @@ def test_shares_of_two_geneses_are_never_both_in_force() -> None:
     assert all("superseded genesis" in node.alarms[-1] for node in held)
 
 
-def test_nobody_opens_an_account_while_two_geneses_stand() -> None:
+def test_no_account_opens_while_two_genesis_records_conflict() -> None:
     fork = Fork()
     node = BenchNode(A)
 
@@ -67,7 +67,7 @@ def test_nobody_opens_an_account_while_two_geneses_stand() -> None:
     assert not node.ledger.book.is_open
 
 
-def test_a_budget_that_makes_a_branch_void_settles_which_genesis_counts() -> None:
+def test_budget_that_voids_a_branch_resolves_the_genesis_conflict() -> None:
     fork = Fork()
     settled = fork.log.sign(budget(900, settles=[fork.high]), after=fork.low)
     node, other = BenchNode(A), BenchNode(B)
@@ -92,7 +92,7 @@ def test_a_second_genesis_after_the_first_is_ignored() -> None:
     assert "a second genesis is ignored" in log.charter.alarms[0]
 
 
-def test_of_two_that_join_one_slot_the_first_stands_in_it() -> None:
+def test_first_of_two_joins_gets_the_slot() -> None:
     log = OperatorsLog()
     founded = genesis()
     log.sign(founded)
@@ -106,7 +106,7 @@ def test_of_two_that_join_one_slot_the_first_stands_in_it() -> None:
     assert "slot u0 is not free" in charter.alarms[0]
 
 
-def test_a_member_that_stands_in_no_slot_may_draw_nothing_above_a_floor() -> None:
+def test_member_without_a_slot_is_limited_to_the_floor() -> None:
     log = founded_log()
     log.sign(JoinCommand(currency=CURRENCY, node_id=D, slot="u0", epoch=FIRST_EPOCH))
     node = BenchNode(D)
@@ -118,7 +118,7 @@ def test_a_member_that_stands_in_no_slot_may_draw_nothing_above_a_floor() -> Non
     assert not log.charter.has_slot(D)
 
 
-def test_a_slot_that_was_given_up_is_free_for_the_next() -> None:
+def test_released_slot_can_be_reused() -> None:
     log = founded_log()
     log.sign(
         RetireCommand(
@@ -145,7 +145,7 @@ def test_a_slot_that_was_given_up_is_free_for_the_next() -> None:
     assert [slot.node_id for slot in log.charter.slots] == [A, B, E]
 
 
-def test_a_newcomer_for_a_slot_that_is_not_free_stands_in_none() -> None:
+def test_join_to_an_occupied_slot_gets_no_slot() -> None:
     log = founded_log()
     log.sign(
         RetireCommand(
@@ -163,7 +163,7 @@ def test_a_newcomer_for_a_slot_that_is_not_free_stands_in_none() -> None:
     assert not log.charter.has_slot(E)
 
 
-def test_a_budget_below_the_floors_is_told() -> None:
+def test_budget_below_the_floors_raises_alarm() -> None:
     log = founded_log()
     log.sign(BudgetSet(currency=CURRENCY, budget_watts=200))
 

@@ -65,7 +65,7 @@ def switch_of(bench: Bench, node: BenchNode, rank: int) -> SwitchMessage:
 @pytest.mark.parametrize(
     "kind", [pytest.param("stated", id="a last word"), pytest.param("switched", id="a switch")]
 )
-def test_a_word_about_what_is_no_currency_is_refused_where_it_is_read(kind: str) -> None:
+def test_message_with_invalid_power_domain_is_rejected_on_decode(kind: str) -> None:
     fields: tuple[object, ...] = (bytes(16), (1, 0), 0, bytes(16))
     words = {
         "stated": ("closing-statement", "x" * 60, *fields, 0, (), (0, 0, 0)),
@@ -77,7 +77,7 @@ def test_a_word_about_what_is_no_currency_is_refused_where_it_is_read(kind: str)
         decode_message(encode_document((1, CURRENCY, kind, payload, bytes(64))))
 
 
-def test_words_about_another_currency_are_ignored() -> None:
+def test_messages_for_another_power_domain_are_ignored() -> None:
     bench = Bench()
     first, second, third = bench.begin()
     bench.desk.retire(FIRST_EPOCH, third.id, None)
@@ -92,7 +92,7 @@ def test_words_about_another_currency_are_ignored() -> None:
     assert first.written == []
 
 
-def test_nobody_gives_what_its_own_row_does_not_promise() -> None:
+def test_grant_not_backed_by_senders_gossiped_row_is_rejected() -> None:
     bench = Bench()
     taker, other, giver = bench.begin()
     grant = Grant(epoch=FIRST_EPOCH, sequence=1, shares=6 * TENTH, row=row_of(giver))
@@ -104,7 +104,7 @@ def test_nobody_gives_what_its_own_row_does_not_promise() -> None:
     assert giver.id.short in taker.alarms[0]
 
 
-def test_nobody_gives_more_than_is_left_beside_the_own_and_the_takers_shares() -> None:
+def test_grant_exceeding_the_remaining_shares_is_rejected() -> None:
     bench = Bench()
     taker, _, giver = bench.begin()
     promise = PendingTransfer(to=taker.id, sequence=1, shares=4 * TENTH)
@@ -115,7 +115,7 @@ def test_nobody_gives_more_than_is_left_beside_the_own_and_the_takers_shares() -
     assert taker.waiting == []
 
 
-def test_two_words_of_one_node_under_one_record_stop_all_who_hear_of_them() -> None:
+def test_conflicting_closing_statements_halt_all_receivers() -> None:
     bench = Bench(4)
     first, second, hostile, fourth = bench.begin()
     bench.desk.retire(FIRST_EPOCH, fourth.id, None)
@@ -137,7 +137,7 @@ def test_two_words_of_one_node_under_one_record_stop_all_who_hear_of_them() -> N
         assert "conflicting closing statements" in node.alarms[-1]
 
 
-def test_a_second_word_is_passed_on_like_the_first() -> None:
+def test_conflicting_closing_statement_is_relayed() -> None:
     bench = Bench(4)
     first, second, hostile, fourth = bench.begin()
     bench.desk.retire(FIRST_EPOCH, fourth.id, None)
@@ -153,7 +153,7 @@ def test_a_second_word_is_passed_on_like_the_first() -> None:
     assert sorted(dict.fromkeys(relayed)) == [0, 1]
 
 
-def test_another_last_word_under_the_own_signature_proves_an_old_copy() -> None:
+def test_unknown_own_closing_statement_proves_a_rollback() -> None:
     bench = Bench(4)
     first, second, _, fourth = bench.begin()
     bench.desk.retire(FIRST_EPOCH, fourth.id, None)
@@ -166,7 +166,7 @@ def test_another_last_word_under_the_own_signature_proves_an_old_copy() -> None:
     assert {one.signed.statement.own_shares for one in first.messages(ClosingMessage)} == {7}
 
 
-def test_a_bare_row_of_the_next_epoch_makes_nobody_finish_a_lower_rank() -> None:
+def test_next_epoch_row_alone_does_not_finish_a_lower_rank() -> None:
     bench = Bench(4)
     first, second, hostile, fourth = bench.begin()
     bench.desk.retire(FIRST_EPOCH, fourth.id, None)
@@ -186,7 +186,7 @@ def test_a_bare_row_of_the_next_epoch_makes_nobody_finish_a_lower_rank() -> None
     assert "Switched" not in written[1:]
 
 
-def test_who_says_that_it_ended_an_epoch_in_two_ways_is_not_followed() -> None:
+def test_peer_claiming_two_epoch_outcomes_is_not_followed() -> None:
     bench = Bench(4)
     first, second, hostile, fourth = bench.begin()
     for _ in range(3):
@@ -201,7 +201,7 @@ def test_who_says_that_it_ended_an_epoch_in_two_ways_is_not_followed() -> None:
     assert second.book.epoch == first.book.epoch
 
 
-def test_words_for_records_that_nobody_knows_take_a_bounded_room() -> None:
+def test_statements_for_unknown_records_use_bounded_memory() -> None:
     bench = Bench()
     node, hostile, third = bench.begin()
     bench.desk.retire(FIRST_EPOCH, third.id, None)
@@ -221,7 +221,7 @@ def test_words_for_records_that_nobody_knows_take_a_bounded_room() -> None:
     assert node.view.absent == ()
 
 
-def test_words_of_those_who_are_not_asked_are_ignored() -> None:
+def test_closing_statements_from_nonsigners_are_ignored() -> None:
     bench = Bench(strangers=1)
     node, _, third = bench.begin()
     stranger = bench.strangers[0]
@@ -236,7 +236,7 @@ def test_words_of_those_who_are_not_asked_are_ignored() -> None:
     assert node.said == []
 
 
-def test_a_last_word_of_a_whole_rack_fits_into_a_datagram() -> None:
+def test_full_rack_closing_statement_fits_one_datagram() -> None:
     chance = random.Random(1)
     statement = ClosingStatement(
         node_id=Bench().nodes[0].id,
@@ -255,7 +255,7 @@ def test_a_last_word_of_a_whole_rack_fits_into_a_datagram() -> None:
     assert len(encode_message(CURRENCY, ClosingMessage(signed=signed))) <= 1200
 
 
-def test_no_more_transfers_are_open_than_a_last_word_has_room_for() -> None:
+def test_open_transfers_are_limited_by_closing_statement_size() -> None:
     bench = Bench(30)
     giver, *others = bench.begin()
 

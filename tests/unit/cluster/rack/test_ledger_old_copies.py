@@ -51,7 +51,7 @@ def allowed_watts(bench: Bench) -> int:
     return sum(node.ledger.allowance_watts for node in bench.nodes)
 
 
-def test_a_disk_that_was_set_back_is_found_out_by_the_one_who_was_given_something() -> None:
+def test_disk_rollback_is_detected_by_a_grant_recipient() -> None:
     bench = Bench()
     giver, taker, _ = bench.begin()
     set_back(bench, giver, taker)
@@ -64,7 +64,7 @@ def test_a_disk_that_was_set_back_is_found_out_by_the_one_who_was_given_somethin
     assert not giver.give(taker, TENTH)
 
 
-def test_nothing_is_given_before_all_that_are_alive_have_answered() -> None:
+def test_transfers_wait_for_rollback_replies_from_all_live_peers() -> None:
     bench = Bench()
     node, other, _ = bench.begin()
     begin_again(bench, node)
@@ -76,7 +76,7 @@ def test_nothing_is_given_before_all_that_are_alive_have_answered() -> None:
     assert (early, later) == (False, True)
 
 
-def test_a_node_that_nobody_answers_goes_on_after_some_seconds() -> None:
+def test_rollback_check_times_out_without_replies() -> None:
     node, other, third = Bench().begin()
     begin_again(node.bench, node)
     node.receive(other, AccountUpdate(row=row_of(other)))
@@ -92,7 +92,7 @@ def test_a_node_that_nobody_answers_goes_on_after_some_seconds() -> None:
     assert node.give(third, TENTH)
 
 
-def test_those_who_are_silent_are_not_waited_for_longer_than_a_second() -> None:
+def test_rollback_check_waits_at_most_a_second_for_silent_peers() -> None:
     node, other, third = Bench().begin()
     begin_again(node.bench, node)
     ask = node.messages(RollbackQuery)[0]
@@ -107,14 +107,14 @@ def test_those_who_are_silent_are_not_waited_for_longer_than_a_second() -> None:
     assert node.give(third, TENTH)
 
 
-def test_the_first_life_of_a_new_book_asks_nobody() -> None:
+def test_new_ledger_skips_the_rollback_query() -> None:
     node, *_ = Bench().begin()
 
     assert not node.ledger.is_asking
     assert node.messages(RollbackQuery) == []
 
 
-def test_a_claim_is_forgotten_when_its_witness_says_otherwise() -> None:
+def test_rollback_claim_is_cleared_when_the_witness_retracts() -> None:
     node, other, _ = Bench().begin()
     begin_again(node.bench, node)
     node.receive(
@@ -131,7 +131,7 @@ def test_a_claim_is_forgotten_when_its_witness_says_otherwise() -> None:
     assert node.view.quarantine == ""
 
 
-def test_two_witnesses_are_believed_for_good() -> None:
+def test_two_rollback_witnesses_cause_permanent_quarantine() -> None:
     node, other, third = Bench().begin()
     begin_again(node.bench, node)
 
@@ -149,7 +149,7 @@ def test_two_witnesses_are_believed_for_good() -> None:
     assert "old copy" in node.view.quarantine
 
 
-def test_one_row_lowers_nobody_who_was_confirmed_in_this_life() -> None:
+def test_single_peer_row_cannot_quarantine_a_confirmed_node() -> None:
     bench = Bench()
     node, liar, third = bench.begin()
     begin_again(bench, node)
@@ -165,7 +165,7 @@ def test_one_row_lowers_nobody_who_was_confirmed_in_this_life() -> None:
     assert node.give(third, TENTH)
 
 
-def test_a_gap_in_grants_of_a_liar_lowers_nobody_either() -> None:
+def test_false_grant_sequence_gap_does_not_quarantine_the_receiver() -> None:
     bench = Bench()
     node, liar, _ = bench.begin()
 
@@ -175,7 +175,7 @@ def test_a_gap_in_grants_of_a_liar_lowers_nobody_either() -> None:
     assert liar.id.short in node.alarms[0]
 
 
-def test_memory_and_disk_that_were_set_back_together_are_found_out_when_gossip_doubts() -> None:
+def test_snapshot_rollback_is_detected_after_gossip_suspicion() -> None:
     bench = Bench()
     giver, taker, _ = bench.begin()
     set_back(bench, giver, taker)
@@ -191,7 +191,7 @@ def test_memory_and_disk_that_were_set_back_together_are_found_out_when_gossip_d
     assert giver.ledger.allowance_watts == 0
 
 
-def test_a_later_life_that_others_have_heard_of_is_a_claim_too() -> None:
+def test_higher_incarnation_seen_by_peers_counts_as_rollback_claim() -> None:
     bench = Bench()
     node, other, _ = bench.begin()
     old = list(node.log)
@@ -207,7 +207,7 @@ def test_a_later_life_that_others_have_heard_of_is_a_claim_too() -> None:
     assert "incarnation 4" in node.alarms[-1]
 
 
-def test_a_receipt_names_the_last_transfer_and_not_the_one_that_came_again() -> None:
+def test_receipt_for_duplicate_grant_names_the_latest_transfer() -> None:
     bench = Bench()
     giver, taker, _ = bench.begin()
     first = None
@@ -223,7 +223,7 @@ def test_a_receipt_names_the_last_transfer_and_not_the_one_that_came_again() -> 
     assert [one.sequence for one in taker.messages(Receipt)] == [2]
 
 
-def test_a_book_that_is_not_believed_sends_nothing() -> None:
+def test_quarantined_ledger_sends_no_grants() -> None:
     bench = Bench()
     giver, taker, third = bench.begin()
     giver.give(taker, TENTH)
@@ -242,7 +242,7 @@ def test_a_book_that_is_not_believed_sends_nothing() -> None:
     assert giver.messages(Grant) == []
 
 
-def test_a_witness_that_is_retired_counts_no_more() -> None:
+def test_retired_rollback_witness_is_ignored() -> None:
     bench = Bench(4)
     node, liar, *others = bench.begin()
     begin_again(bench, node)
@@ -261,7 +261,7 @@ def test_a_witness_that_is_retired_counts_no_more() -> None:
     assert sum(one.book.own_shares for one in (node, *others)) == SHARES_TOTAL
 
 
-def test_a_newcomer_that_has_lost_its_book_is_not_opened_anew() -> None:
+def test_joined_node_with_lost_ledger_does_not_reopen_its_account() -> None:
     bench = Bench(strangers=1)
     bench.begin()
     newcomer = bench.strangers[0]

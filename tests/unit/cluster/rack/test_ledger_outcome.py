@@ -43,14 +43,14 @@ def stated(
     )
 
 
-def test_what_the_retired_held_goes_to_the_first_survivor() -> None:
+def test_retired_shares_go_to_the_first_survivor() -> None:
     outcome = settle_epoch(retired_of(), {A: stated(A, THIRD), B: stated(B, THIRD)})
 
     assert outcome.epoch == Epoch(2, 0)
     assert dict(outcome.own_shares) == {A: SHARES_TOTAL - THIRD, B: THIRD}
 
 
-def test_what_the_retired_held_goes_to_the_newcomers_alike() -> None:
+def test_retired_shares_are_split_equally_among_new_members() -> None:
     record = retired_of(added=((D, "u3"),))
     words = {A: stated(A, THIRD), B: stated(B, THIRD), D: stated(D, 0)}
 
@@ -60,7 +60,7 @@ def test_what_the_retired_held_goes_to_the_newcomers_alike() -> None:
     assert outcome.own_shares[D] == SHARES_TOTAL - 2 * THIRD
 
 
-def test_what_had_not_arrived_at_another_signer_goes_back() -> None:
+def test_uncredited_transfer_returns_to_the_sender() -> None:
     words = {A: stated(A, THIRD - 100, outbox=((1, 4, 100),)), B: stated(B, THIRD)}
 
     outcome = settle_epoch(retired_of(rank=3), words)
@@ -70,7 +70,7 @@ def test_what_had_not_arrived_at_another_signer_goes_back() -> None:
     assert outcome.own_shares[B] == THIRD
 
 
-def test_what_had_arrived_at_another_signer_stays_there() -> None:
+def test_credited_transfer_stays_with_the_receiver() -> None:
     words = {
         A: stated(A, THIRD - 100, outbox=((1, 4, 100),)),
         B: stated(B, THIRD + 100, last_in=(4, 0, 0)),
@@ -81,7 +81,7 @@ def test_what_had_arrived_at_another_signer_stays_there() -> None:
     assert outcome.own_shares[B] == THIRD + 100
 
 
-def test_what_was_sent_to_a_retired_node_is_never_refunded() -> None:
+def test_transfer_to_a_retired_node_is_never_refunded() -> None:
     words = {B: stated(B, THIRD - 100, outbox=((2, 1, 100),)), A: stated(A, THIRD)}
 
     outcome = settle_epoch(retired_of(), words)
@@ -89,7 +89,7 @@ def test_what_was_sent_to_a_retired_node_is_never_refunded() -> None:
     assert outcome.own_shares[B] == THIRD - 100
 
 
-def test_statements_that_hold_too_much_give_nothing_out() -> None:
+def test_closing_statements_exceeding_total_shares_are_rejected() -> None:
     words = {A: stated(A, SHARES_TOTAL), B: stated(B, 1)}
 
     with pytest.raises(Malformed, match="exceed the total by 1 shares"):

@@ -87,7 +87,7 @@ def test_a_node_that_lost_the_record_of_a_higher_rank_finishes_no_lower_one() ->
         pytest.param(2, b"x" * 16, id="another record of the rank"),
     ],
 )
-def test_a_book_takes_no_last_word_that_does_not_follow(rank: int, digest: bytes) -> None:
+def test_ledger_rejects_out_of_order_closing_statement(rank: int, digest: bytes) -> None:
     book = LedgerState(node_id=Bench().nodes[0].id, currency=CURRENCY, epoch=FIRST_EPOCH)
     book = apply_entry(book, Froze(frozen=Frozen(rank=2, digest=bytes(16))))
 
@@ -109,7 +109,7 @@ def test_nothing_is_signed_before_the_operators_record_is_on_disk() -> None:
     assert first.written == [Froze]
 
 
-def test_a_record_of_a_rank_that_was_signed_otherwise_is_not_signed() -> None:
+def test_conflicting_record_of_an_already_signed_rank_is_not_signed() -> None:
     bench = Bench()
     first, _, third = bench.begin()
     record = bench.desk.retire(FIRST_EPOCH, third.id, None)
@@ -126,7 +126,7 @@ def test_a_record_of_a_rank_that_was_signed_otherwise_is_not_signed() -> None:
     assert "sign a retirement of rank" in first.alarms[-1]
 
 
-def test_who_has_finished_one_of_two_records_of_a_rank_is_followed() -> None:
+def test_node_follows_peer_that_finished_one_of_two_same_rank_records() -> None:
     bench = Bench(4)
     first, second, third, fourth = bench.begin()
     record = bench.desk.retire(FIRST_EPOCH, fourth.id, None)
@@ -153,7 +153,7 @@ def test_who_has_finished_one_of_two_records_of_a_rank_is_followed() -> None:
     assert total([first, second, third]) == SHARES_TOTAL
 
 
-def test_the_twentieth_record_of_an_epoch_ends_it_as_well_as_the_first() -> None:
+def test_retirement_of_rank_twenty_still_closes_the_epoch() -> None:
     bench = Bench(4)
     first, second, absent, fourth = bench.begin()
     del fourth.ledger
@@ -172,7 +172,7 @@ def test_the_twentieth_record_of_an_epoch_ends_it_as_well_as_the_first() -> None
     assert total([first, second, absent]) == SHARES_TOTAL
 
 
-def test_a_record_that_forgets_somebody_who_is_owed_is_told_and_not_signed() -> None:
+def test_record_omitting_a_creditor_raises_alarm_and_is_not_signed() -> None:
     bench = Bench(4)
     first, second, third, fourth = bench.begin()
     first.give(second, 10**8)
@@ -196,7 +196,7 @@ def test_a_record_that_forgets_somebody_who_is_owed_is_told_and_not_signed() -> 
     assert "does not name" in first.alarms[-1]
 
 
-def test_a_newcomer_that_goes_at_once_is_asked_for_no_last_word() -> None:
+def test_new_member_retired_at_once_is_not_a_signer() -> None:
     bench = Bench(strangers=1)
     first, second, third = bench.nodes
     newcomer = bench.strangers[0]

@@ -47,14 +47,14 @@ def _receipt(node: BenchNode, sequence: int) -> Receipt:
     return Receipt(epoch=FIRST_EPOCH, sequence=sequence, row=row)
 
 
-def test_a_life_is_written_down_before_anything_is_said() -> None:
+def test_incarnation_is_persisted_before_any_message_is_sent() -> None:
     node = BenchNode(A)
 
     assert [keep.entry for keep in node.waiting] == [Started(incarnation=1)]
     assert node.said == []
 
 
-def test_genesis_opens_the_account_of_whoever_it_names() -> None:
+def test_genesis_opens_accounts_only_for_listed_nodes() -> None:
     log = founded_log()
     named, stranger = opened(A, log), opened(D, log)
 
@@ -63,7 +63,7 @@ def test_genesis_opens_the_account_of_whoever_it_names() -> None:
     assert stranger.ledger.allowance_watts == 0
 
 
-def test_the_allowance_falls_at_the_moment_of_a_gift_and_before_any_disk_or_wire() -> None:
+def test_allowance_drops_before_a_transfer_is_persisted_or_sent() -> None:
     giver = opened(A, founded_log())
 
     assert giver.give(B, 200)
@@ -83,7 +83,7 @@ def test_nothing_is_debited_while_a_higher_cap_may_still_show_in_the_draw() -> N
     assert [type(keep.entry) for keep in giver.waiting] == [Debited]
 
 
-def test_hardware_that_cannot_be_read_is_never_low_enough() -> None:
+def test_unreadable_hardware_blocks_the_debit() -> None:
     giver = opened(A, founded_log())
     giver.give(B, 200)
 
@@ -92,7 +92,7 @@ def test_hardware_that_cannot_be_read_is_never_low_enough() -> None:
     assert giver.waiting == []
 
 
-def test_a_grant_leaves_only_when_its_debit_is_on_disk() -> None:
+def test_grant_is_sent_only_after_the_debit_is_persisted() -> None:
     giver = opened(A, founded_log())
     giver.give(B, 200)
     giver.bound(300)
@@ -103,7 +103,7 @@ def test_a_grant_leaves_only_when_its_debit_is_on_disk() -> None:
     assert [(to, type(message)) for to, message in giver.said] == [(B, Grant)]
 
 
-def test_between_debit_and_disk_the_shares_are_nobodys_to_spend() -> None:
+def test_shares_pending_debit_cannot_be_spent_again() -> None:
     giver = opened(A, founded_log())
     giver.give(B, 200)
     giver.bound(300)
@@ -113,7 +113,7 @@ def test_between_debit_and_disk_the_shares_are_nobodys_to_spend() -> None:
     assert not giver.give(C, 301)
 
 
-def test_hardware_that_refuses_gives_nothing_away() -> None:
+def test_refused_cap_decrease_blocks_the_transfer() -> None:
     giver = opened(A, founded_log())
     giver.give(B, 200)
 
@@ -143,18 +143,18 @@ def test_one_transfer_at_a_time_goes_from_one_node_to_another() -> None:
     "watts",
     [pytest.param(501, id="more than is owned"), pytest.param(0, id="nothing")],
 )
-def test_what_cannot_be_given_is_not_begun(watts: int) -> None:
+def test_invalid_transfer_amount_is_rejected(watts: int) -> None:
     assert not opened(A, founded_log()).give(B, watts)
 
 
-def test_nobody_gives_to_itself_or_to_a_stranger() -> None:
+def test_transfer_to_self_or_nonmember_is_rejected() -> None:
     giver = opened(A, founded_log())
 
     assert not giver.give(A, 10)
     assert not giver.give(D, 10)
 
 
-def test_a_credit_counts_and_is_acknowledged_only_from_disk_on() -> None:
+def test_credit_counts_and_is_acknowledged_only_once_persisted() -> None:
     log = founded_log()
     giver, taker = opened(A, log), opened(B, log)
 
@@ -198,7 +198,7 @@ def test_a_restart_between_credit_and_receipt_credits_nothing_twice() -> None:
     assert again.own_watts == 500
 
 
-def test_a_giver_that_restarts_sends_its_grant_again_once_its_hardware_is_known_to_obey() -> None:
+def test_restarted_sender_resends_grant_once_its_cap_is_confirmed() -> None:
     giver = opened(A, founded_log())
     giver.give(B, 200)
     giver.bound(300)
@@ -218,7 +218,7 @@ def test_a_giver_that_restarts_sends_its_grant_again_once_its_hardware_is_known_
     assert [(to, type(message)) for to, message in again.drain()] == [(B, Grant)]
 
 
-def test_a_receipt_lets_the_giver_forget_and_nothing_else_does() -> None:
+def test_only_a_receipt_clears_the_outbox() -> None:
     log = founded_log()
     giver, taker = opened(A, log), opened(B, log)
     giver.give(B, 200)
@@ -235,7 +235,7 @@ def test_a_receipt_lets_the_giver_forget_and_nothing_else_does() -> None:
     assert giver.own_watts == 300
 
 
-def test_a_whole_transfer_moves_watts_and_loses_none() -> None:
+def test_completed_transfer_conserves_watts() -> None:
     log = founded_log()
     giver, taker = opened(A, log), opened(B, log)
     giver.give(B, 200)
@@ -261,7 +261,7 @@ def test_a_grant_counts_only_from_the_member_that_signed_it(sender: object) -> N
     assert taker.waiting == []
 
 
-def test_more_shares_than_there_are_is_nobodys_to_give() -> None:
+def test_grant_exceeding_total_shares_is_rejected() -> None:
     log = founded_log()
     giver, taker = opened(A, log), opened(B, log)
 
@@ -271,7 +271,7 @@ def test_more_shares_than_there_are_is_nobodys_to_give() -> None:
     assert "more shares than its account or the power domain holds" in taker.alarms[0]
 
 
-def test_a_grant_of_another_epoch_is_not_heard() -> None:
+def test_grant_of_another_epoch_is_ignored() -> None:
     log = founded_log()
     giver, taker = opened(A, log), opened(B, log)
     old = _grant(giver, 1, 200)
@@ -289,7 +289,7 @@ def test_a_grant_of_another_epoch_is_not_heard() -> None:
         pytest.param("grant", id="by a gap in what it gives"),
     ],
 )
-def test_a_peer_that_remembers_more_than_this_book_holds_it_at_its_floor(way: str) -> None:
+def test_rollback_reported_by_a_peer_holds_the_node_at_its_floor(way: str) -> None:
     log = founded_log()
     node, peer = opened(B, log).restart(), opened(A, log)
     node.obey(log)
@@ -310,7 +310,7 @@ def test_a_peer_that_remembers_more_than_this_book_holds_it_at_its_floor(way: st
     assert not node.give(A, 10)
 
 
-def test_a_missing_book_of_a_node_with_shares_is_not_opened_anew() -> None:
+def test_lost_ledger_of_a_share_owner_is_not_reopened() -> None:
     node = BenchNode(A, may_found=False)
 
     node.obey(founded_log())
@@ -343,7 +343,7 @@ def test_a_higher_budget_raises_nothing_before_it_is_on_disk() -> None:
     assert node.ledger.allowance_watts == 1000
 
 
-def test_compliance_is_told_only_once_the_hardware_is_low() -> None:
+def test_compliance_is_reported_only_after_the_cap_is_lowered() -> None:
     log = founded_log()
     node = opened(A, log)
     before = node.ledger.book.complied
@@ -361,7 +361,7 @@ def test_compliance_is_told_only_once_the_hardware_is_low() -> None:
     assert node.ledger.book.complied.watts == 600
 
 
-def test_a_disk_that_does_not_answer_changes_nothing_but_the_pace() -> None:
+def test_stalled_disk_only_delays_transfers() -> None:
     log = founded_log()
     giver = opened(A, log)
     giver.give(B, 200)

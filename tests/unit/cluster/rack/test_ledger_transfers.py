@@ -58,7 +58,7 @@ def test_a_grant_is_sent_again_until_it_is_acknowledged() -> None:
     assert giver.ledger.deadline() is None
 
 
-def test_a_receipt_makes_the_giver_forget_the_debt() -> None:
+def test_receipt_clears_the_senders_outbox() -> None:
     bench = Bench()
     bench.begin()
     giver, taker, grant = given(bench)
@@ -75,7 +75,7 @@ def test_a_receipt_makes_the_giver_forget_the_debt() -> None:
     assert giver.book.out_sequences == {taker.id: 1}
 
 
-def test_hardware_that_was_asked_for_nothing_is_refusing_too() -> None:
+def test_hardware_can_be_marked_refusing_without_a_transfer() -> None:
     node, *_ = Bench().begin()
 
     node.take(node.ledger.refused(node.now))
@@ -83,7 +83,7 @@ def test_hardware_that_was_asked_for_nothing_is_refusing_too() -> None:
     assert node.view.is_refusing
 
 
-def test_a_refusal_is_forgotten_when_nothing_is_asked_any_more() -> None:
+def test_refusing_flag_clears_when_no_decrease_is_pending() -> None:
     node, *_ = Bench().begin()
     node.take(node.ledger.refused(node.now))
 
@@ -92,7 +92,7 @@ def test_a_refusal_is_forgotten_when_nothing_is_asked_any_more() -> None:
     assert not node.view.is_refusing
 
 
-def test_a_quarantined_node_takes_nothing_and_still_acknowledges_what_it_has() -> None:
+def test_quarantined_node_rejects_new_grants_but_acknowledges_old_ones() -> None:
     bench = Bench()
     bench.begin()
     giver, taker, grant = given(bench)
@@ -116,7 +116,7 @@ def test_a_quarantined_node_takes_nothing_and_still_acknowledges_what_it_has() -
     [pytest.param({"epoch": Epoch(2, 0)}, id="a later epoch"),
      pytest.param({"shares": 0}, id="nothing in it")],
 )  # fmt: skip
-def test_a_grant_that_is_none_is_ignored(change: dict[str, object]) -> None:
+def test_invalid_grant_is_ignored(change: dict[str, object]) -> None:
     bench = Bench()
     bench.begin()
     giver, taker, grant = given(bench)
@@ -126,7 +126,7 @@ def test_a_grant_that_is_none_is_ignored(change: dict[str, object]) -> None:
     assert (taker.waiting, taker.said, taker.alarms) == ([], [], [])
 
 
-def test_strangers_cannot_give_and_nobody_can_speak_for_another() -> None:
+def test_grants_from_nonmembers_or_impersonators_are_ignored() -> None:
     bench = Bench(strangers=1)
     _, taker, other = bench.begin()
     _, _, grant = given(bench)
@@ -137,7 +137,7 @@ def test_strangers_cannot_give_and_nobody_can_speak_for_another() -> None:
     assert (taker.waiting, taker.said) == ([], [])
 
 
-def test_a_giver_that_dies_before_the_debit_is_on_disk_has_given_nothing() -> None:
+def test_sender_crash_before_persisted_debit_transfers_nothing() -> None:
     giver, taker, _ = Bench().begin()
     giver.give(taker, TENTH)
     giver.is_low()
@@ -151,7 +151,7 @@ def test_a_giver_that_dies_before_the_debit_is_on_disk_has_given_nothing() -> No
     assert giver.messages(Grant) == []
 
 
-def test_each_life_has_a_number_of_its_own_and_rows_go_on_counting() -> None:
+def test_incarnation_and_row_stamp_increase_across_restarts() -> None:
     node, *_ = Bench().begin()
     before = node.ledger.row(node.now)
 
@@ -166,7 +166,7 @@ def test_each_life_has_a_number_of_its_own_and_rows_go_on_counting() -> None:
     assert after.stamp > before.stamp
 
 
-def test_a_promise_is_told_until_it_is_acknowledged_and_a_credit_for_some_seconds() -> None:
+def test_row_lists_promises_until_acknowledged_and_credits_briefly() -> None:
     bench = Bench()
     bench.begin()
     giver, taker, grant = given(bench)
@@ -188,7 +188,7 @@ def test_a_promise_is_told_until_it_is_acknowledged_and_a_credit_for_some_second
     assert (done.promises, later.credits) == ((), ())
 
 
-def test_whatever_is_done_the_shares_stay_the_whole() -> None:
+def test_random_operations_conserve_total_shares() -> None:
     bench = Bench()
     one, two, three = bench.begin()
     for giver, taker, shares in ((one, two, 3), (two, three, 5), (three, one, 7), (one, three, 9)):

@@ -63,7 +63,7 @@ def commit(epoch: int, by: int = 0) -> Commit:
     )
 
 
-def test_while_a_place_is_kept_for_one_giver_another_cannot_give_that_job() -> None:
+def test_reservation_blocks_the_same_job_from_another_source() -> None:
     taker = arrivals(Node())
     asked = Reserve(job=JOB, epoch=4, decision="d", work=b"work")
 
@@ -77,7 +77,7 @@ def test_while_a_place_is_kept_for_one_giver_another_cannot_give_that_job() -> N
     assert given.record is not None
 
 
-def test_a_place_that_is_kept_for_a_node_that_died_is_free_for_the_next_owner() -> None:
+def test_reservation_of_a_dead_source_passes_to_the_next_owner() -> None:
     node = Node()
     taker = arrivals(node)
     taker.receive(Reserve(job=JOB, epoch=4, decision="d", work=b"work"), GIVER, 0.0)
@@ -90,7 +90,7 @@ def test_a_place_that_is_kept_for_a_node_that_died_is_free_for_the_next_owner() 
     assert isinstance(taker.receive(next_one, OTHER, 2.0).reply, Reserved)
 
 
-def test_a_job_that_is_on_its_way_from_here_comes_back_from_nobody_but_its_taker() -> None:
+def test_outgoing_job_can_return_only_from_its_destination() -> None:
     passed = JobOwnership(standing=OwnershipStatus.PASSED, epoch=5, came_epoch=1, passed_to=GIVER)
 
     stolen = arrivals(Node(on_disk=passed)).receive(commit(900, by=1), OTHER, 0.0)
@@ -104,14 +104,14 @@ def test_a_job_that_is_on_its_way_from_here_comes_back_from_nobody_but_its_taker
     assert isinstance(later.reply, Accepted)
 
 
-def test_a_right_that_an_operator_has_made_void_is_worth_nothing() -> None:
+def test_ownership_token_voided_by_operator_is_superseded() -> None:
     answer = arrivals(Node(decreed=1005)).receive(commit(4), GIVER, 0.0)
 
     assert answer.record is None
     assert answer.reply == Superseded(job=JOB, epoch=4, later_epoch=1005)
 
 
-def test_a_place_that_nobody_asks_for_again_is_given_up() -> None:
+def test_unrenewed_reservation_expires() -> None:
     node = Node()
     taker = arrivals(node)
     taker.receive(Reserve(job=JOB, epoch=4, decision="d", work=b"work"), GIVER, 0.0)

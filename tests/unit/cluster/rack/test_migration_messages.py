@@ -88,7 +88,7 @@ MESSAGES: tuple[Message, ...] = (
 
 
 @pytest.mark.parametrize("message", MESSAGES, ids=lambda one: type(one).__name__)
-def test_a_message_is_read_as_it_was_said_and_fields_of_later_versions_are_passed_over(
+def test_message_round_trips_and_ignores_extra_fields(
     message: Message,
 ) -> None:
     data = encode_message(message)
@@ -100,20 +100,20 @@ def test_a_message_is_read_as_it_was_said_and_fields_of_later_versions_are_passe
 
 
 @given(st.binary(max_size=300))
-def test_any_bytes_are_a_message_or_malformed(data: bytes) -> None:
+def test_arbitrary_bytes_decode_or_raise_malformed(data: bytes) -> None:
     with contextlib.suppress(Malformed):
         decode_message(data)
 
 
 @given(st.sampled_from(MESSAGES), st.integers(0, 400), st.integers(1, 255))
-def test_a_damaged_message_is_a_message_or_malformed(message: Message, at: int, by: int) -> None:
+def test_corrupt_message_decodes_or_raises_malformed(message: Message, at: int, by: int) -> None:
     data = bytearray(encode_message(message))
     data[at % len(data)] ^= by
     with contextlib.suppress(Malformed):
         decode_message(bytes(data))
 
 
-def test_what_is_too_large_is_refused_and_a_long_reason_is_cut() -> None:
+def test_oversized_fields_are_rejected_and_long_reason_is_truncated() -> None:
     large = replace(MESSAGES[0], work=b"x" * (WORK_BYTES_MAX + 1))  # type: ignore[call-arg]
     long = Refused(job=JOB, epoch=4, reason="x" * 5000)
 
@@ -124,14 +124,14 @@ def test_what_is_too_large_is_refused_and_a_long_reason_is_cut() -> None:
     assert len(found.reason) == REASON_CHARACTERS_MAX
 
 
-def test_a_reason_cannot_write_more_lines_than_one() -> None:
+def test_control_characters_in_a_reason_are_replaced() -> None:
     found = decode_message(encode_message(Refused(job=JOB, epoch=4, reason="no\nroot: yes\x1b[2J")))
 
     assert isinstance(found, Refused)
     assert found.reason == "no?root: yes?[2J"
 
 
-def test_a_right_is_its_givers_alone() -> None:
+def test_ownership_token_verifies_only_with_the_source_key() -> None:
     other = Ed25519Signer.generate(lambda size: b"\x08" * size)
     verifier = Ed25519Verifier()
     read = read_ownership_token(SIGNED.encoded)
@@ -154,7 +154,7 @@ def test_a_right_is_its_givers_alone() -> None:
     ],
     ids=["drain", "undrain", "reclaim"],
 )
-def test_what_an_operator_says_of_work_is_read_as_it_was_said(decree: Drain | Reclaim) -> None:
+def test_operator_workload_command_round_trips(decree: Drain | Reclaim) -> None:
     kind, body = encode_workload_command(decree)
 
     assert decode_workload_command(kind, body) == decree

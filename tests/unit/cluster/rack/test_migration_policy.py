@@ -44,7 +44,7 @@ def why_held(
     return held[0].reason
 
 
-def test_nobody_leaves_a_node_that_is_well() -> None:
+def test_healthy_node_migrates_no_jobs() -> None:
     assert decide(STEADY, JOBS, (), 0, NOW) == ((), ())
 
 
@@ -52,7 +52,7 @@ def test_only_the_job_on_the_hot_gpu_leaves() -> None:
     assert leaving(replace(STEADY, hot={"g1": "hot"})) == "b"
 
 
-def test_one_job_at_a_time_leaves_a_drained_node_and_the_one_that_loses_least_goes_first() -> None:
+def test_drain_migrates_one_job_at_a_time_cheapest_first() -> None:
     jobs = (
         MigrationCandidate(job="a", gpus=("g0",), work_seconds_lost=500.0),
         MigrationCandidate(job="b", gpus=("g1",), work_seconds_lost=10.0),
@@ -65,7 +65,7 @@ def test_one_job_at_a_time_leaves_a_drained_node_and_the_one_that_loses_least_go
     assert why_held(drained, *jobs, out=1) == "another job is migrating from this node"
 
 
-def test_the_most_pressing_cause_is_the_one_that_is_told() -> None:
+def test_proposal_reports_the_most_urgent_cause() -> None:
     condition = replace(STEADY, hot={"g0": "hot"}, failing={"g0": "rows"}, short_line="short")
     proposals, _ = decide(condition, JOBS, (), 0, NOW)
 
@@ -74,7 +74,7 @@ def test_the_most_pressing_cause_is_the_one_that_is_told() -> None:
     ]
 
 
-def test_a_shortage_moves_running_jobs_with_gpus_alone() -> None:
+def test_power_shortage_migrates_only_running_gpu_jobs() -> None:
     condition = replace(STEADY, short_since_seconds=0.0, short_line="short")
 
     assert leaving(condition, MigrationCandidate(job="a")) == ""
@@ -91,9 +91,7 @@ def test_a_shortage_moves_running_jobs_with_gpus_alone() -> None:
     ],
     ids=["alone", "unsteady", "others move"],
 )
-def test_nothing_leaves_while_the_cluster_is_not_to_be_relied_on(
-    condition: dict[str, Any], words: str
-) -> None:
+def test_unstable_cluster_blocks_migration(condition: dict[str, Any], words: str) -> None:
     found = replace(STEADY, hot={"g0": "hot"}, **condition)
 
     assert leaving(found) == ""
@@ -109,7 +107,7 @@ def test_nothing_leaves_while_the_cluster_is_not_to_be_relied_on(
     ],
     ids=["just now", "too often", "node's hour"],
 )
-def test_a_job_is_not_sent_to_and_fro_and_a_drain_is_an_order(
+def test_cooldown_blocks_repeat_migration_except_for_drain(
     moved: tuple[float, ...], moves: tuple[float, ...], words: str
 ) -> None:
     job = MigrationCandidate(job="a", gpus=("g0",), moved_at_seconds=moved)
@@ -147,7 +145,7 @@ def test_a_job_that_cannot_be_moved_says_why() -> None:
     ],
     ids=["too short", "speed here unknown", "speed there unknown", "little gain", "worth it"],
 )
-def test_leaving_for_power_has_to_pay(
+def test_power_migration_requires_benefit_above_cost(
     speed_here: float | None, speed_there: float | None, short_seconds: float, words: str
 ) -> None:
     found = why_not_worth(
@@ -161,7 +159,7 @@ def test_leaving_for_power_has_to_pay(
     assert bool(words) == bool(found)
 
 
-def test_a_move_that_throws_away_hours_of_work_does_not_pay() -> None:
+def test_migration_losing_hours_of_work_is_not_proposed() -> None:
     job = MigrationCandidate(job="a", move_seconds=30.0, work_seconds_lost=7200.0)
 
     found = why_not_worth(speed_here=1.0, speed_there=1.5, job=job, short_seconds=600.0)

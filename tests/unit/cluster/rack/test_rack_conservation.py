@@ -23,18 +23,18 @@ def each_second(seconds: int, *rows: AccountReport) -> list[tuple[float, list[Ac
     return [(float(second), list(rows)) for second in range(seconds)]
 
 
-def test_the_whole_is_not_too_much() -> None:
+def test_exact_share_total_reports_no_excess() -> None:
     assert set(told(*each_second(40, row(1, 5000), row(2, 3000), row(3, 2000)))) == {0}
 
 
-def test_more_than_the_whole_is_told_once_it_is_sure() -> None:
+def test_share_excess_is_reported_once_confirmed() -> None:
     found = told(*each_second(40, row(1, 5000), row(2, 3000), row(3, 2500)))
 
     assert set(found[: int(SURE_SECONDS)]) == {0}
     assert found[-1] == 500
 
 
-def test_a_gift_that_one_side_has_not_told_yet_is_not_too_much() -> None:
+def test_transfer_reported_by_one_side_is_not_excess() -> None:
     before, after = row(1, 5000), row(1, 4000, promises=(promise(2, 1000),))
     rounds = each_second(20, before, row(2, 3000), row(3, 2000))
     rounds += [(20.0 + second, [row(2, 4000), row(3, 2000)]) for second in range(6)]
@@ -43,7 +43,7 @@ def test_a_gift_that_one_side_has_not_told_yet_is_not_too_much() -> None:
     assert set(told(*rounds)) == {0}
 
 
-def test_watts_that_are_passed_round_all_the_time_are_not_too_much() -> None:
+def test_continuous_transfers_are_not_excess() -> None:
     rounds = []
     for second in range(60):
         shift = 1000 if second % 2 else 0
@@ -54,7 +54,7 @@ def test_watts_that_are_passed_round_all_the_time_are_not_too_much() -> None:
     assert set(told(*rounds)) == {0}
 
 
-def test_what_was_sent_to_somebody_who_is_silent_counts() -> None:
+def test_transfer_to_a_silent_node_counts_toward_the_total() -> None:
     giving = row(1, 6000, promises=(promise(3, 2000),))
 
     assert told(*each_second(40, giving, row(2, 2500)))[-1] == 500
@@ -66,5 +66,5 @@ def test_an_account_of_another_epoch_does_not_count() -> None:
     assert set(told(*each_second(40, row(1, 5000), row(2, 3000), other))) == {0}
 
 
-def test_who_is_no_member_does_not_count() -> None:
+def test_nonmember_shares_are_not_counted() -> None:
     assert set(told(*each_second(40, row(1, 5000), row(2, 5000), row(4, 5000)))) == {0}

@@ -46,7 +46,7 @@ def test_demand_is_never_above_what_the_hardware_can_draw() -> None:
     assert demands((0.0, drawing(9000.0))) == [4000]
 
 
-def test_what_is_not_known_is_the_most_and_says_so() -> None:
+def test_unknown_draw_gives_maximum_demand_marked_estimated() -> None:
     demand = DemandTracker()
 
     unknown = demand.read(replace(IDLE, draw_watts=None), 0.0, is_any_short=False)
@@ -56,7 +56,7 @@ def test_what_is_not_known_is_the_most_and_says_so() -> None:
     assert known == DemandEstimate(demand_watts=1050, is_estimated=False)
 
 
-def test_what_devices_could_draw_that_are_held_back_is_asked_for_at_once_and_no_more() -> None:
+def test_throttled_devices_add_their_potential_draw_to_demand() -> None:
     more = replace(HELD_BACK, draw_watts=4000.0, cap_watts=4000.0, room_watts=500.0)
 
     asked = demands((0.0, IDLE), (0.1, HELD_BACK), (1.0, HELD_BACK), (2.0, more))
@@ -71,20 +71,20 @@ def test_a_node_near_its_cap_asks_for_more_by_steps_and_at_a_limited_rate() -> N
     assert asked == [1313, 1641, 2051, 2564, 3205, 4000, 4000, 4000]
 
 
-def test_a_node_that_owns_nothing_asks_for_something() -> None:
+def test_node_with_zero_allocation_has_nonzero_demand() -> None:
     load = replace(IDLE, draw_watts=2000.0, cap_watts=2000.0, is_capped=None)
 
     assert demands((0.0, load), (1.0, load)) == [40, 80]
 
 
-def test_a_faster_reader_asks_for_no_more_a_second() -> None:
+def test_demand_growth_rate_is_independent_of_sampling_rate() -> None:
     asked = demands(*((tenth / 10, NEAR_CAP) for tenth in range(11)))
 
     assert asked[0] == 1313
     assert asked[10] == 1313 + 800
 
 
-def test_a_fall_waits_and_then_goes_by_degrees() -> None:
+def test_demand_decays_gradually_after_a_hold_time() -> None:
     busy, quiet = drawing(5000.0), drawing(3000.0)
 
     felt = demands(
@@ -100,7 +100,7 @@ def test_a_fall_waits_and_then_goes_by_degrees() -> None:
     assert felt == [3150, 3150, 3150, 2555, 2129, 1050]
 
 
-def test_a_new_peak_begins_the_wait_anew() -> None:
+def test_new_peak_restarts_the_hold_time() -> None:
     busy, quiet = drawing(5000.0), drawing(3000.0)
 
     felt = demands((0.0, busy), (9.0, quiet), (9.5, busy), (19.0, quiet), (19.6, quiet))
@@ -108,13 +108,13 @@ def test_a_new_peak_begins_the_wait_anew() -> None:
     assert felt == [3150, 3150, 3150, 3150, 2770]
 
 
-def test_nobody_holds_back_what_another_lacks() -> None:
+def test_hold_time_is_skipped_while_a_peer_is_short_of_power() -> None:
     felt = demands((0.0, drawing(5000.0)), (0.1, IDLE), is_any_short=True)
 
     assert felt == [3150, 1050]
 
 
-def test_a_draw_has_time_to_follow_a_cap_that_was_raised_also_while_another_lacks() -> None:
+def test_raised_cap_gets_a_grace_period_even_during_shortage() -> None:
     raised = replace(HELD_BACK, is_capped=False, room_watts=0.0, cap_watts=4500.0)
 
     felt = demands(
@@ -128,7 +128,7 @@ def test_a_draw_has_time_to_follow_a_cap_that_was_raised_also_while_another_lack
     assert felt == [2550, 2550, 2550, 1050]
 
 
-def test_smaller_hardware_has_less_demand_at_once() -> None:
+def test_lower_hardware_maximum_reduces_demand_immediately() -> None:
     smaller = replace(drawing(3000.0), maximum_watts=2000)
 
     assert demands((0.0, drawing(5000.0)), (1.0, smaller)) == [3150, 2000]

@@ -61,7 +61,7 @@ def cut(emergency: EmergencyThrottle, now: float = NOW) -> int:
         pytest.param(99_000.0, MEASUREMENT_AGE_SECONDS_MAX + 0.1, id="long ago"),
     ],
 )
-def test_what_is_not_seen_to_be_too_much_is_none(watts: float | None, age_seconds: float) -> None:
+def test_no_emergency_without_measured_overdraw(watts: float | None, age_seconds: float) -> None:
     emergency = new()
 
     assert measure(emergency, watts, age_seconds=age_seconds) == []
@@ -71,7 +71,7 @@ def test_what_is_not_seen_to_be_too_much_is_none(watts: float | None, age_second
     assert emergency.deadline() is None
 
 
-def test_the_excess_and_something_on_top_is_cut_here_and_proclaimed() -> None:
+def test_overdraw_throttles_by_excess_plus_margin_and_is_broadcast() -> None:
     emergency = new()
 
     effects = emergency.measured(41_800.0, 0.0, BUDGET_TOTAL_WATTS, NOW, budget_watts=DYNAMIC_WATTS)
@@ -86,7 +86,7 @@ def test_the_excess_and_something_on_top_is_cut_here_and_proclaimed() -> None:
     assert emergency.throttle_watts(2000, 1) == 230
 
 
-def test_whoever_hears_of_it_cuts_alike() -> None:
+def test_peers_apply_the_broadcast_throttle() -> None:
     emergency = new()
 
     effects = emergency.receive(message(115_000), NOW)
@@ -112,7 +112,7 @@ def test_whoever_hears_of_it_cuts_alike() -> None:
         pytest.param(message(-5, stamp=2), id="less than none"),
     ],
 )
-def test_nothing_is_cut_twice_for_one_excess(later: EmergencyMessage) -> None:
+def test_same_overdraw_is_not_throttled_twice(later: EmergencyMessage) -> None:
     emergency = new()
     emergency.receive(message(115_000), NOW)
 
@@ -121,7 +121,7 @@ def test_nothing_is_cut_twice_for_one_excess(later: EmergencyMessage) -> None:
     assert cut(emergency) == 115_000
 
 
-def test_more_is_cut_while_it_is_still_too_much() -> None:
+def test_throttle_increases_while_overdraw_persists() -> None:
     emergency = new()
     measure(emergency, 41_800.0)
 
@@ -138,7 +138,7 @@ def test_more_is_cut_while_it_is_still_too_much() -> None:
         pytest.param(1.0, 0.4, [230_000], id="taken after it"),
     ],
 )
-def test_a_measurement_from_before_the_cut_is_no_reason_for_another(
+def test_measurement_older_than_the_throttle_is_ignored(
     after_seconds: float, age_seconds: float, expected: list[int]
 ) -> None:
     emergency = new()
@@ -149,7 +149,7 @@ def test_a_measurement_from_before_the_cut_is_no_reason_for_another(
     assert again == expected
 
 
-def test_a_witness_adds_to_what_another_one_has_cut() -> None:
+def test_second_observer_adds_to_the_existing_throttle() -> None:
     emergency = new()
     emergency.receive(message(200_000), NOW)
 
