@@ -156,7 +156,7 @@ def test_second_observer_adds_to_the_existing_throttle() -> None:
     assert measure(emergency, 41_800.0, NOW + 1) == [315_000]
 
 
-def test_one_witness_alone_gets_no_more_than_half() -> None:
+def test_single_observer_can_throttle_at_most_half() -> None:
     emergency = new()
 
     emergency.receive(message(900_000), NOW)
@@ -172,7 +172,7 @@ def test_one_witness_alone_gets_no_more_than_half() -> None:
         pytest.param(WITNESS_SECONDS + 0.1, 500_000, id="one of them long ago"),
     ],
 )
-def test_two_witnesses_get_what_both_want(after_seconds: float, expected: int) -> None:
+def test_two_observers_can_throttle_beyond_half(after_seconds: float, expected: int) -> None:
     emergency = new()
     emergency.receive(message(900_000), NOW)
 
@@ -184,7 +184,7 @@ def test_two_witnesses_get_what_both_want(after_seconds: float, expected: int) -
     )
 
 
-def test_an_impossible_cut_is_all_there_is() -> None:
+def test_throttle_is_clamped_to_the_available_watts() -> None:
     emergency = new()
     emergency.receive(message(9 * MILLION), NOW)
     emergency.receive(message(9 * MILLION, witness=3), NOW)
@@ -193,14 +193,14 @@ def test_an_impossible_cut_is_all_there_is() -> None:
     assert emergency.throttle_watts(-5, 1) == 0
 
 
-def test_without_a_dynamic_budget_all_is_proclaimed() -> None:
+def test_zero_dynamic_budget_broadcasts_a_full_throttle() -> None:
     effects = new().measured(41_800.0, 0.0, BUDGET_TOTAL_WATTS, NOW, budget_watts=0)
 
     assert isinstance(effects[0], BroadcastEmergency)
     assert effects[0].message.cut_parts_per_million == MILLION
 
 
-def test_a_cut_is_held_and_then_let_go_by_degrees() -> None:
+def test_throttle_is_held_then_released_gradually() -> None:
     emergency = new()
     emergency.receive(message(100_000), NOW)
     steps, held = [], []
@@ -220,7 +220,7 @@ def test_a_cut_is_held_and_then_let_go_by_degrees() -> None:
     assert emergency.advance(now + 100) == []
 
 
-def test_another_alarm_holds_the_cut_for_longer() -> None:
+def test_repeated_overdraw_extends_the_hold() -> None:
     emergency = new()
     emergency.receive(message(100_000), NOW)
 
@@ -250,7 +250,7 @@ def speak(
     "every_seconds",
     [pytest.param(1, id="each second"), pytest.param(75, id="as seldom as holds the cut")],
 )
-def test_one_witness_alone_holds_nothing_for_ever(every_seconds: int) -> None:
+def test_single_observer_throttle_eventually_decays(every_seconds: int) -> None:
     emergency = new()
 
     disputed = speak(emergency, range(0, 1000, every_seconds))
@@ -260,7 +260,7 @@ def test_one_witness_alone_holds_nothing_for_ever(every_seconds: int) -> None:
     assert cut(emergency) < 500_000
 
 
-def test_two_witnesses_that_agree_hold_a_cut_for_as_long_as_they_measure_it() -> None:
+def test_two_observers_sustain_the_throttle_while_overdraw_lasts() -> None:
     emergency = new()
     disputed: list[UnconfirmedOverload] = []
     for second in range(2 * int(ALONE_SECONDS_MAX)):
@@ -271,7 +271,7 @@ def test_two_witnesses_that_agree_hold_a_cut_for_as_long_as_they_measure_it() ->
     assert cut(emergency) == 500_000
 
 
-def test_who_was_not_believed_alone_is_believed_again_after_a_rest() -> None:
+def test_distrusted_observer_is_trusted_again_after_a_pause() -> None:
     emergency = new()
     speak(emergency, range(500))
 
@@ -293,7 +293,7 @@ def test_who_was_not_believed_alone_is_believed_again_after_a_rest() -> None:
         pytest.param(0.1, [1, 1, 1, 1, 1], [0.1] * 4, id="classes of another version"),
     ],
 )
-def test_lower_classes_give_more_and_all_together_give_the_cut(
+def test_lower_priorities_are_throttled_more_and_total_matches(
     cut_ratio: float, watts_by_class: list[int], expected: list[float]
 ) -> None:
     ratios = [class_cut_ratio(cut_ratio, priority, watts_by_class) for priority in range(4)]
@@ -301,7 +301,7 @@ def test_lower_classes_give_more_and_all_together_give_the_cut(
     assert ratios == pytest.approx(expected)
 
 
-def test_a_class_that_nobody_knows_is_the_nearest_one() -> None:
+def test_out_of_range_priority_uses_the_nearest_class() -> None:
     watts_by_class = (1000, 1000, 1000, 1000)
 
     assert class_cut_ratio(0.1, 9, watts_by_class) == class_cut_ratio(0.1, 3, watts_by_class)

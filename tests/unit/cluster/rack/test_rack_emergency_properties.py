@@ -29,7 +29,7 @@ events = some.lists(
 
 
 @given(events, some.integers(0, 2**32))
-def test_an_emergency_only_ever_lowers(
+def test_emergency_never_raises_a_cap(
     story: list[tuple[float, EmergencyMessage | float | None]], seed: int
 ) -> None:
     emergency, now = EmergencyThrottle(node(1), first_stamp=0, rng=Random(seed)), 0.0
@@ -52,7 +52,7 @@ def test_an_emergency_only_ever_lowers(
 
 
 @given(some.lists(messages, max_size=12))
-def test_the_same_messages_again_change_nothing(heard: list[EmergencyMessage]) -> None:
+def test_duplicate_emergency_messages_are_idempotent(heard: list[EmergencyMessage]) -> None:
     emergency = EmergencyThrottle(node(1), first_stamp=0, rng=Random(1))
     for message in heard:
         emergency.receive(message, 0.0)
@@ -65,7 +65,7 @@ def test_the_same_messages_again_change_nothing(heard: list[EmergencyMessage]) -
 
 
 @given(events)
-def test_one_liar_takes_half_at_most(
+def test_one_false_observer_throttles_at_most_half(
     story: list[tuple[float, EmergencyMessage | float | None]],
 ) -> None:
     emergency, now = EmergencyThrottle(node(1), first_stamp=0, rng=Random(1)), 0.0
@@ -79,7 +79,7 @@ def test_one_liar_takes_half_at_most(
 
 
 @given(events, some.integers(0, 2**32))
-def test_every_cut_comes_to_an_end(
+def test_every_throttle_is_eventually_released(
     story: list[tuple[float, EmergencyMessage | float | None]], seed: int
 ) -> None:
     emergency, now = EmergencyThrottle(node(1), first_stamp=0, rng=Random(seed)), 0.0
@@ -101,9 +101,7 @@ def test_every_cut_comes_to_an_end(
 
 
 @given(some.floats(0.0, 1.0), some.lists(some.integers(0, 50_000), min_size=4, max_size=4))
-def test_all_classes_together_give_what_is_to_be_cut(
-    cut_ratio: float, watts_by_class: list[int]
-) -> None:
+def test_class_throttles_sum_to_the_total(cut_ratio: float, watts_by_class: list[int]) -> None:
     ratios = [class_cut_ratio(cut_ratio, priority, watts_by_class) for priority in range(4)]
 
     given_watts = sum(watts * ratio for watts, ratio in zip(watts_by_class, ratios, strict=True))
@@ -123,7 +121,7 @@ loads = some.builds(
 
 
 @given(some.lists(some.tuples(some.floats(0.0, 20.0), loads, some.booleans()), max_size=25))
-def test_demand_covers_what_is_drawn_and_is_within_the_hardware(
+def test_demand_is_between_draw_and_hardware_maximum(
     story: list[tuple[float, PowerSample, bool]],
 ) -> None:
     demand, now = DemandTracker(), 0.0

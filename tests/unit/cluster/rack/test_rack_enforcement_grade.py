@@ -48,7 +48,7 @@ UNKNOWN = SlotObservation(slot="u04", node_id=None, floor_watts=2000)
         pytest.param(replace(OFF, floor_watts=None), "proven_off", id="off draws nothing"),
     ],
 )
-def test_a_slot_counts_by_what_is_proven_of_it(fact: SlotObservation, expected: SlotState) -> None:
+def test_slot_state_follows_from_its_evidence(fact: SlotObservation, expected: SlotState) -> None:
     assert slot_state(fact) == expected
 
 
@@ -67,7 +67,7 @@ def test_a_slot_counts_by_what_is_proven_of_it(fact: SlotObservation, expected: 
         pytest.param([ENFORCING], None, True, "C", (), id="no budget"),
     ],
 )
-def test_a_rack_is_as_safe_as_its_slots(
+def test_rack_grade_follows_its_weakest_slot(
     slots: list[SlotObservation],
     newest: BudgetVersion | None,
     is_rack_metered: bool,
@@ -86,7 +86,7 @@ def test_slots_are_named_in_order() -> None:
     assert judged.missing == ("u00", "u04")
 
 
-def test_who_has_not_followed_a_new_budget_is_named() -> None:
+def test_slots_behind_on_a_new_budget_are_listed() -> None:
     newest = BudgetVersion(sequence=2, watts=7_000)
 
     judged = grade_enforcement([ENFORCING, replace(ENFORCING, slot="u09", complied=newest)], newest)
@@ -102,7 +102,7 @@ def test_who_has_not_followed_a_new_budget_is_named() -> None:
         pytest.param(SILENT_SECONDS + 1, True, "A", ("u01",), id="and metered by somebody else"),
     ],
 )
-def test_who_was_not_heard_for_long_is_named_and_measured_by_nobody(
+def test_silent_slots_are_listed_and_lower_the_grade(
     age_seconds: float, is_rack_metered: bool, grade: str, silent: tuple[str, ...]
 ) -> None:
     fact = replace(ENFORCING, row_age_seconds=age_seconds)
@@ -112,19 +112,19 @@ def test_who_was_not_heard_for_long_is_named_and_measured_by_nobody(
     assert (judged.grade, judged.silent) == (grade, silent)
 
 
-def test_who_cannot_read_its_cap_is_named_and_ends_the_claim_to_be_measured() -> None:
+def test_slot_with_unreadable_cap_is_listed_and_gives_grade_b() -> None:
     judged = grade_enforcement([replace(ENFORCING, is_unread=True), SWITCH], BUDGET)
 
     assert (judged.grade, judged.missing, judged.unread) == ("B", (), ("u01",))
 
 
-def test_a_budget_below_the_floors_bounds_nothing() -> None:
+def test_budget_below_the_floors_gives_grade_c() -> None:
     judged = grade_enforcement([ENFORCING, SWITCH], BUDGET, is_below_floors=True)
 
     assert (judged.grade, judged.missing, judged.is_below_floors) == ("C", (), True)
 
 
-def test_a_machine_in_no_slot_leaves_the_rack_unprotected_and_is_named() -> None:
+def test_node_without_a_slot_is_listed_and_rack_is_unprotected() -> None:
     judged = grade_enforcement([ENFORCING, SWITCH], BUDGET, outside=("gpu-09", "gpu-07"))
 
     assert (judged.grade, judged.missing) == ("C", ())

@@ -33,7 +33,7 @@ def targets_in_watts(total_watts: int, claimed: dict[int, PowerDemand]) -> dict[
         pytest.param(7, [(1, 3, 3), (1, 0, 9)], (3, 4), id="one that cannot move"),
     ],
 )
-def test_a_common_level_fills_everybody_within_the_own_bounds(
+def test_water_fill_respects_each_claims_bounds(
     total: int, claims: list[tuple[int, int, int]], expected: tuple[int, ...]
 ) -> None:
     assert water_fill(total, [ShareClaim(*claim) for claim in claims]) == expected
@@ -79,7 +79,7 @@ def test_a_minimum_of_a_low_class_comes_before_demand_of_a_high_one() -> None:
     assert aims == {1: 3000.0, 2: 2000.0}
 
 
-def test_what_no_hardware_could_draw_is_held_evenly() -> None:
+def test_shares_beyond_hardware_limits_are_spread_evenly() -> None:
     aims = targets_in_watts(
         9000, {1: wants(0, maximum_watts=1000), 2: wants(500, maximum_watts=2000)}
     )
@@ -87,7 +87,7 @@ def test_what_no_hardware_could_draw_is_held_evenly() -> None:
     assert aims == {1: 4000.0, 2: 5000.0}
 
 
-def test_nobody_is_served_above_what_its_hardware_can_draw() -> None:
+def test_allocation_does_not_exceed_hardware_maximum() -> None:
     aims = targets_in_watts(
         3000, {1: wants(4000, maximum_watts=1000), 2: wants(4000, maximum_watts=4000)}
     )
@@ -109,7 +109,7 @@ def test_all_ranks_of_a_gang_are_equally_satisfied() -> None:
     assert aims == {1: 1500.0, 2: 2500.0, 3: 1000.0}
 
 
-def test_a_gang_weighs_as_much_as_its_ranks() -> None:
+def test_gang_weight_is_the_sum_of_its_ranks() -> None:
     aims = targets_in_watts(
         6000, {1: wants(4000, gang="a"), 2: wants(4000, gang="a"), 3: wants(4000)}
     )
@@ -117,7 +117,7 @@ def test_a_gang_weighs_as_much_as_its_ranks() -> None:
     assert aims == {1: 2000.0, 2: 2000.0, 3: 2000.0}
 
 
-def test_burst_room_of_a_gang_is_in_one_ratio_too() -> None:
+def test_gang_burst_headroom_is_split_in_equal_ratio() -> None:
     aims = targets_in_watts(
         3000,
         {
@@ -129,7 +129,7 @@ def test_burst_room_of_a_gang_is_in_one_ratio_too() -> None:
     assert aims == {1: 600.0, 2: 2400.0}
 
 
-def test_everybody_runs_while_the_minima_fit() -> None:
+def test_no_node_is_parked_while_minimums_fit() -> None:
     claimed = {node(n): wants(3000, minimum_watts=2500, priority=n) for n in range(4)}
 
     assert parked(SHARES_TOTAL, claimed, BUDGET.watts) == ()
@@ -159,7 +159,7 @@ def test_a_gang_is_parked_as_a_whole() -> None:
     assert parked(watts(8000), claimed, BUDGET.watts) == (node(1), node(3))
 
 
-def test_a_parked_node_leaves_its_watts_to_those_who_run() -> None:
+def test_parked_nodes_watts_go_to_running_nodes() -> None:
     aims = targets_in_watts(
         5000,
         {
@@ -172,7 +172,7 @@ def test_a_parked_node_leaves_its_watts_to_those_who_run() -> None:
     assert aims == {1: 500.0, 2: 4500.0}
 
 
-def test_half_a_minimum_is_given_to_nobody() -> None:
+def test_partial_minimum_is_never_allocated() -> None:
     aims = targets_in_watts(
         4000, {n: wants(2500, minimum_watts=2500, priority=2) for n in (1, 2, 3)}
     )
@@ -180,7 +180,7 @@ def test_half_a_minimum_is_given_to_nobody() -> None:
     assert aims == {1: 0.0, 2: 0.0, 3: 4000.0}
 
 
-def test_wants_out_of_range_are_bent_and_harm_nobody() -> None:
+def test_out_of_range_demand_is_clamped() -> None:
     aims = targets_in_watts(
         4000,
         {

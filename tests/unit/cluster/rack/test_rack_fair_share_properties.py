@@ -49,14 +49,14 @@ shares = some.integers(0, SHARES_TOTAL)
 
 
 @given(totals, claims)
-def test_a_fill_comes_to_the_total_exactly(total: int, claimed: list[ShareClaim]) -> None:
+def test_water_fill_sums_to_the_total(total: int, claimed: list[ShareClaim]) -> None:
     parts = water_fill(total, claimed)
 
     assert sum(parts) == min(total, sum(claim.high for claim in claimed))
 
 
 @given(totals, claims)
-def test_a_fill_keeps_everybody_within_bounds(total: int, claimed: list[ShareClaim]) -> None:
+def test_water_fill_keeps_claims_within_bounds(total: int, claimed: list[ShareClaim]) -> None:
     parts = water_fill(total, claimed)
 
     is_enough = sum(claim.low for claim in claimed) <= total
@@ -66,9 +66,7 @@ def test_a_fill_keeps_everybody_within_bounds(total: int, claimed: list[ShareCla
 
 
 @given(totals, claims)
-def test_nobody_is_above_the_level_of_one_who_could_take_more(
-    total: int, claimed: list[ShareClaim]
-) -> None:
+def test_water_fill_is_max_min_fair(total: int, claimed: list[ShareClaim]) -> None:
     if sum(claim.low for claim in claimed) > total:
         return
     parts = water_fill(total, claimed)
@@ -85,7 +83,7 @@ def test_nobody_is_above_the_level_of_one_who_could_take_more(
 
 
 @given(totals, claims, some.randoms(use_true_random=False))
-def test_a_fill_does_not_depend_on_the_order(
+def test_water_fill_is_order_independent(
     total: int, claimed: list[ShareClaim], rng: Random
 ) -> None:
     order = list(range(len(claimed)))
@@ -98,7 +96,9 @@ def test_a_fill_does_not_depend_on_the_order(
 
 
 @given(totals, claims, some.integers(0, 10**9))
-def test_more_to_share_is_less_for_nobody(total: int, claimed: list[ShareClaim], more: int) -> None:
+def test_water_fill_is_monotonic_in_the_total(
+    total: int, claimed: list[ShareClaim], more: int
+) -> None:
     before, after = water_fill(total, claimed), water_fill(total + more, claimed)
 
     assert all(late >= early - 1 for early, late in zip(before, after, strict=True))
@@ -115,7 +115,7 @@ def test_a_split_is_exact_and_in_proportion(total: int, weights: list[int]) -> N
 
 
 @given(shares, racks, budgets)
-def test_a_target_gives_away_what_there_is(
+def test_targets_allocate_all_shares(
     total: int, wanted: dict[NodeId, PowerDemand], budget_watts: int
 ) -> None:
     aims = target(total, wanted, budget_watts)
@@ -140,7 +140,7 @@ def test_every_node_computes_the_same_target(
 
 
 @given(shares, racks, budgets, some.integers(1, 3000))
-def test_who_wants_more_gets_no_less_of_what_is_needed(
+def test_higher_demand_never_lowers_the_needed_allocation(
     total: int, wanted: dict[NodeId, PowerDemand], budget_watts: int, more_watts: int
 ) -> None:
     def alone(extra_watts: int) -> PowerDemand:
@@ -173,7 +173,7 @@ def test_ranks_of_a_gang_differ_by_rounding_alone(
 
 
 @given(shares, racks, budgets, some.lists(curves, min_size=10, max_size=10))
-def test_the_other_target_keeps_the_same_bounds(
+def test_throughput_target_keeps_the_same_bounds(
     total: int, wanted: dict[NodeId, PowerDemand], budget_watts: int, fitted: list[Curve]
 ) -> None:
     by_node = dict(zip(wanted, fitted, strict=False))
@@ -193,7 +193,7 @@ def test_the_other_target_keeps_the_same_bounds(
     some.dictionaries(some.integers(1, 20), amounts, max_size=10),
     some.dictionaries(some.integers(21, 40), amounts, max_size=10),
 )
-def test_a_pairing_moves_what_fits_in_few_transfers(
+def test_matching_moves_the_surplus_in_few_transfers(
     donors: dict[int, int], takers: dict[int, int]
 ) -> None:
     spare = {node(n): amount for n, amount in donors.items()}
@@ -223,7 +223,7 @@ def filled_by_floats(total: float, claimed: list[ShareClaim]) -> list[float]:
 
 
 @given(totals, claims.filter(bool))
-def test_a_fill_is_that_of_a_slower_rule(total: int, claimed: list[ShareClaim]) -> None:
+def test_water_fill_matches_float_reference(total: int, claimed: list[ShareClaim]) -> None:
     if not sum(claim.low for claim in claimed) <= total:
         return
 

@@ -22,7 +22,7 @@ def market_of(*rows: AccountReport) -> Rebalancer:
 @pytest.mark.parametrize(
     "watts", [pytest.param(2**60, id="more than any"), pytest.param(10_001, id="a little more")]
 )
-def test_a_budget_that_nobody_decreed_lowers_nobody(watts: int) -> None:
+def test_row_with_unknown_budget_version_lowers_no_cap(watts: int) -> None:
     hostile = row(2, 2500, version=BudgetVersion(sequence=0, watts=watts))
     market = market_of(hostile, row(3, 2500), row(4, 2500))
 
@@ -33,7 +33,7 @@ def test_a_budget_that_nobody_decreed_lowers_nobody(watts: int) -> None:
     assert lowered == 0
 
 
-def test_who_names_no_decreed_budget_is_counted_at_the_largest_that_was() -> None:
+def test_row_without_valid_budget_counts_at_the_largest_budget() -> None:
     cut = BudgetVersion(sequence=2, watts=9_000)
     hostile = row(2, 2500, version=BudgetVersion(sequence=0, watts=2**60))
     others = [row(number, 2500, version=cut) for number in (1, 3, 4)]
@@ -58,7 +58,7 @@ def test_who_names_no_decreed_budget_is_counted_at_the_largest_that_was() -> Non
         pytest.param(wants(100, minimum_watts=500, maximum_watts=300), (100, 300, 300), id="odd"),
     ],
 )
-def test_nobody_wants_more_than_there_is_or_most_of_it_before_all_others(
+def test_peer_demand_and_minimum_are_clamped(
     said: PowerDemand, counted: tuple[int, int, int]
 ) -> None:
     bounded = bounded_wants(said, BUDGET.watts, 10)
@@ -66,7 +66,7 @@ def test_nobody_wants_more_than_there_is_or_most_of_it_before_all_others(
     assert (bounded.demand_watts, bounded.minimum_watts, bounded.maximum_watts) == counted
 
 
-def test_one_row_parks_nobody() -> None:
+def test_one_false_row_cannot_park_other_nodes() -> None:
     greedy = replace(
         row(2, 0), wants=wants(2**62, minimum_watts=2**62, maximum_watts=2**62, priority=0)
     )

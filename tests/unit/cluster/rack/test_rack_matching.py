@@ -23,7 +23,7 @@ from tests.support.builders.rack_rows import node
         pytest.param({1: 0, 3: 4}, {2: 0, 4: 4}, [(3, 4, 4)], id="nothing is no transfer"),
     ],
 )
-def test_donors_and_takers_are_paired_as_they_lie_beside_each_other(
+def test_donors_and_receivers_are_paired_in_order(
     donors: dict[int, int], takers: dict[int, int], expected: list[tuple[int, int, int]]
 ) -> None:
     transfers = pair(

@@ -9,7 +9,7 @@ def _draw(watts: float | None, age_seconds: float | None = 0.5, **rest: bool) ->
     return NodeDraw(watts=watts, age_seconds=age_seconds, **rest)
 
 
-def test_the_sum_of_nodes_adds_what_was_decreed_for_loads_without_an_agent() -> None:
+def test_rack_draw_includes_configured_unmetered_load() -> None:
     reading = sum_of_nodes([_draw(1000.0), _draw(500.0, 2.0)], static_watts=300)
 
     assert (reading.watts, reading.age_seconds, reading.missing_count) == (1800.0, 2.0, 0)
@@ -24,20 +24,20 @@ def test_the_sum_of_nodes_adds_what_was_decreed_for_loads_without_an_agent() -> 
         pytest.param(_draw(700.0, 6.0), id="too old"),
     ],
 )
-def test_a_node_that_did_not_tell_is_missing_and_not_zero(silent: NodeDraw) -> None:
+def test_nonreporting_node_is_missing_not_zero(silent: NodeDraw) -> None:
     reading = sum_of_nodes([_draw(1000.0), silent], static_watts=0)
 
     assert (reading.watts, reading.missing_count) == (1000.0, 1)
 
 
-def test_nobody_who_tells_is_an_unknown_draw() -> None:
+def test_rack_draw_is_unknown_without_reports() -> None:
     reading = sum_of_nodes([_draw(None), _draw(None)], static_watts=300)
 
     assert reading.watts is None
     assert not reading.is_usable
 
 
-def test_estimates_make_the_sum_less_accurate_by_their_part() -> None:
+def test_estimated_draws_reduce_accuracy_proportionally() -> None:
     metered = sum_of_nodes([_draw(1000.0)], static_watts=0)
     mixed = sum_of_nodes([_draw(1000.0), _draw(1000.0, is_estimated=True)], static_watts=0)
 
@@ -59,7 +59,7 @@ def _metered(watts: float | None) -> MeterReading:
         pytest.param(None, False, id="no answer"),
     ],
 )
-def test_a_meter_is_believed_within_what_the_slots_can_draw(
+def test_meter_reading_above_slot_capacity_is_implausible(
     watts: float | None, is_usable: bool
 ) -> None:
     assert check_plausible(_metered(watts), most_watts=12_000).is_usable is is_usable

@@ -40,7 +40,7 @@ class Rack:
 
 
 @pytest.mark.parametrize("period", [1, 2, 30])
-def test_a_lasting_load_is_cut_once_and_released_only_as_it_goes(period):
+def test_sustained_overload_is_throttled_once_and_released_as_it_ends(period):
     rack = Rack(period)
 
     assert set(rack.run(1000, 2250)) == {0, 2300}

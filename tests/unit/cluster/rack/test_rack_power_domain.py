@@ -60,7 +60,7 @@ class Bench:
         pytest.param(NodeId(bytes(16)), (), False, id="no member"),
     ],
 )
-def test_only_those_whose_turn_it_is_to_read_the_meter_are_followed(
+def test_only_designated_meter_readers_can_trigger_a_throttle(
     witness: NodeId, silent: tuple[NodeId, ...], is_followed: bool
 ) -> None:
     own = FIRST if witness != FIRST else THIRD
@@ -82,7 +82,7 @@ def test_only_those_whose_turn_it_is_to_read_the_meter_are_followed(
         pytest.param(True, False, id="another reads the meter and says nothing"),
     ],
 )
-def test_the_only_member_that_is_alive_believes_its_meter_for_as_long_as_it_is_too_much(
+def test_sole_live_member_trusts_its_meter_while_overdraw_lasts(
     is_another_alive: bool, is_believed: bool
 ) -> None:
     bench = Bench(FIRST)
@@ -101,7 +101,7 @@ def test_the_only_member_that_is_alive_believes_its_meter_for_as_long_as_it_is_t
     assert any(isinstance(one, PowerAlarm) for one in bench.effects) != is_believed
 
 
-def test_accounts_that_add_up_to_too_much_are_told_for_as_long_as_they_do() -> None:
+def test_share_excess_alarm_lasts_as_long_as_the_excess() -> None:
     bench = Bench(A)
     honest = opened(B, bench.log).ledger.row(NOW)
     assert honest is not None
@@ -122,7 +122,7 @@ def test_accounts_that_add_up_to_too_much_are_told_for_as_long_as_they_do() -> N
     assert not any(told[50:])
 
 
-def test_the_cover_for_the_silent_lags_by_no_watt_and_is_given_back_by_degrees() -> None:
+def test_cover_for_silent_nodes_rises_at_once_and_falls_gradually() -> None:
     bench = Bench(A)  # it owns a half, and hears nobody
 
     covers = [
@@ -143,7 +143,7 @@ def test_the_cover_for_the_silent_lags_by_no_watt_and_is_given_back_by_degrees()
         pytest.param(0.97, 30, True, id="the cut never took effect"),
     ],
 )
-def test_a_planned_cut_has_time_to_take_effect(ratio, seconds, is_emergency):
+def test_budget_cut_has_a_grace_period_before_emergency(ratio, seconds, is_emergency):
     bench = Bench(FIRST)
     before = bench.part.charter.budget_watts
     bench.cut_to(bench.part.charter.version.watts // 2, NOW)

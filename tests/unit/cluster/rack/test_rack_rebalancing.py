@@ -58,15 +58,15 @@ def gifts(
     return {int.from_bytes(gift.to, "big"): gift.shares / SHARES_PER_WATT for gift in given}
 
 
-def test_what_one_does_not_need_goes_to_whom_it_lacks() -> None:
+def test_surplus_goes_to_the_node_with_a_deficit() -> None:
     assert gifts(row(1, 3000, 1000), row(2, 1000, 3000)) == {2: 2000.0}
 
 
-def test_who_lacks_gives_nothing() -> None:
+def test_node_with_a_deficit_transfers_nothing() -> None:
     assert gifts(row(2, 1000, 3000), row(1, 3000, 1000)) == {}
 
 
-def test_every_donor_gives_its_own_part() -> None:
+def test_each_donor_transfers_its_own_part() -> None:
     rows = [row(1, 1500, 500), row(2, 1500, 500), row(3, 0, 1500), row(4, 0, 500)]
 
     given = [gifts(rows[i], *rows[:i], *rows[i + 1 :]) for i in range(4)]
@@ -97,7 +97,7 @@ def test_nothing_is_planned_with_a_node_that_fell_silent() -> None:
     assert too_late == ()
 
 
-def test_the_same_row_again_does_not_keep_a_node_alive() -> None:
+def test_duplicate_row_does_not_refresh_its_age() -> None:
     heard = market(row(2, 1000, 3000, stamp=7))
 
     assert not heard.hear(row(2, 1000, 3000, stamp=7), NOW + 5)
@@ -108,7 +108,7 @@ def test_the_same_row_again_does_not_keep_a_node_alive() -> None:
     assert heard.row(node(2)) == row(2, 1000, 3000, stamp=7)
 
 
-def test_a_newer_row_replaces_what_was_known() -> None:
+def test_newer_row_replaces_the_older() -> None:
     heard = market(row(2, 1000, 3000, stamp=7))
 
     assert heard.hear(row(2, 2000, 3000, stamp=8), NOW + 5)
@@ -126,18 +126,18 @@ def test_a_forgotten_node_is_unknown() -> None:
     assert heard.age_seconds(node(2), NOW) is None
 
 
-def test_who_is_no_member_gets_nothing() -> None:
+def test_nonmember_receives_no_transfer() -> None:
     own, other = row(1, 3000, 1000), row(2, 1000, 3000)
 
     assert gifts(own, other, members=(node(1),)) == {}
     assert gifts(own, other, members=(node(2), node(3))) == {}
 
 
-def test_a_frozen_node_starts_nothing() -> None:
+def test_frozen_node_starts_no_transfer() -> None:
     assert gifts(row(1, 3000, 1000, is_frozen=True), row(2, 1000, 3000)) == {}
 
 
-def test_a_node_that_refused_may_still_ask_what_it_should_give() -> None:
+def test_refusing_node_still_plans_transfers() -> None:
     assert gifts(row(1, 3000, 1000, is_refusing=True), row(2, 1000, 3000)) == {2: 2000.0}
 
 
@@ -147,7 +147,7 @@ def test_without_a_budget_nothing_moves() -> None:
     assert given == ()
 
 
-def test_what_others_promised_already_is_not_given_again() -> None:
+def test_deficit_covered_by_a_promise_is_not_filled_twice() -> None:
     own = row(1, 1100, 1000)
     giver = row(2, 1000, 1000, promises=(promise(3, 1000),))
 
@@ -194,7 +194,7 @@ def test_transfers_do_not_cross() -> None:
     assert gifts(own, giver, row(3, 1000, 2000)) == {}
 
 
-def test_who_has_a_transfer_of_ours_under_way_gets_no_second_one() -> None:
+def test_pending_transfer_blocks_a_second_to_the_same_peer() -> None:
     own = row(1, 3000, 1000, promises=(promise(2, 100),))
 
     assert gifts(own, row(2, 1000, 2000), row(3, 1000, 2000)) == {3: 1000.0}
@@ -209,7 +209,7 @@ def test_who_has_a_transfer_of_ours_under_way_gets_no_second_one() -> None:
         pytest.param(61, [20, 20, 21], {4: 21.0}, id="one taker outside its half"),
     ],
 )
-def test_small_differences_are_left_alone(
+def test_differences_within_the_deadband_cause_no_transfer(
     spare: int, lacking: list[int], expected: dict[int, float]
 ) -> None:
     takers = [row(n, 1000, 1000 + lacks) for n, lacks in enumerate(lacking, 2)]
@@ -226,7 +226,7 @@ def test_small_differences_are_left_alone(
         pytest.param(10_200, 102, 510, id="a large node"),
     ],
 )
-def test_a_deadband_is_a_part_of_the_range(maximum_watts: int, need: int, burst: int) -> None:
+def test_deadband_scales_with_the_power_range(maximum_watts: int, need: int, burst: int) -> None:
     range_of = wants(0, maximum_watts=maximum_watts)
 
     assert (deadband_watts(range_of), burst_deadband_watts(range_of)) == (need, burst)
@@ -239,7 +239,7 @@ def test_a_deadband_is_a_part_of_the_range(maximum_watts: int, need: int, burst:
         pytest.param(201, {2: 201.0}, id="outside of it"),
     ],
 )
-def test_burst_room_moves_only_where_much_of_it_is_misplaced(
+def test_burst_headroom_moves_only_beyond_its_deadband(
     too_much: int, expected: dict[int, float]
 ) -> None:
     assert gifts(row(1, 2000 + too_much, 500), row(2, 2000 - too_much, 500)) == expected
@@ -252,13 +252,13 @@ def test_burst_room_moves_only_where_much_of_it_is_misplaced(
         pytest.param(115, {3: 100.0, 4: 15.0}, id="fifteen"),
     ],
 )
-def test_a_transfer_is_worth_fifteen_watts_at_least(spare: int, expected: dict[int, float]) -> None:
+def test_transfers_below_fifteen_watts_are_skipped(spare: int, expected: dict[int, float]) -> None:
     own, second = row(1, 1000 + spare, 1000), row(2, 1200 - spare, 1000)
 
     assert gifts(own, second, row(3, 1000, 1100), row(4, 1000, 1100)) == expected
 
 
-def test_short_are_all_who_lack_of_their_demand_even_if_there_is_no_more() -> None:
+def test_shortage_lists_every_node_below_its_demand() -> None:
     own, rest = row(1, 1000, 3000), (row(2, 1000, 1020), row(3, 1000, 1021), row(4, 500, 0))
 
     short = market(*rest).short_watts(own, nodes(5), BUDGET.watts, NOW, last_in={})
@@ -266,7 +266,7 @@ def test_short_are_all_who_lack_of_their_demand_even_if_there_is_no_more() -> No
     assert short == {node(1): 2000, node(3): 21}
 
 
-def test_another_aim_makes_another_market() -> None:
+def test_custom_target_function_changes_the_transfers() -> None:
     curves = {node(1): Curve(knee_ratio=0.25)}
     heard = Rebalancer(partial(throughput_target, curves=curves))
     heard.hear(row(2, 1500, 4000), NOW)
@@ -293,22 +293,22 @@ def current(number: int, own_watts: int) -> AccountReport:
     return row(number, own_watts, version=SMALLER)
 
 
-def test_nobody_covers_while_everybody_has_confirmed() -> None:
+def test_no_cover_is_needed_once_all_nodes_confirm_the_budget() -> None:
     assert covered(*(current(n, 2500) for n in (1, 2, 3, 4))) == 0
 
 
-def test_those_who_confirmed_make_up_for_one_who_did_not() -> None:
+def test_confirmed_nodes_cover_for_an_unconfirmed_node() -> None:
     # The fourth may draw 2500 instead of 1750; of the 750, a third each.
     assert covered(current(1, 2500), current(2, 2500), current(3, 2500), row(4, 2500)) == 250
 
 
-def test_who_holds_more_lowers_more() -> None:
+def test_cover_is_proportional_to_shares_held() -> None:
     rows = (current(2, 1500), current(3, 1500), row(4, 2500))
 
     assert covered(current(1, 4500), *rows) == 450
 
 
-def test_who_was_never_heard_is_counted_at_the_largest_budget_known() -> None:
+def test_never_seen_node_counts_at_the_largest_known_budget() -> None:
     larger = BudgetVersion(sequence=0, watts=13_000)
     rows = (current(1, 2500), current(2, 2500), current(3, 2500))
 
@@ -316,7 +316,7 @@ def test_who_was_never_heard_is_counted_at_the_largest_budget_known() -> None:
     assert covered(*rows, versions=(SMALLER, larger, BUDGET)) == 500
 
 
-def test_a_silent_node_may_have_passed_through_every_budget_since() -> None:
+def test_silent_node_counts_at_the_highest_intermediate_budget() -> None:
     raised = BudgetVersion(sequence=2, watts=13_000)
     cut = BudgetVersion(sequence=3, watts=7_000)
     rows = [row(n, 2500, version=cut) for n in (1, 2, 3)]
@@ -340,25 +340,25 @@ def test_a_live_node_has_a_moment_to_confirm(
     assert covered(*rows, known_for_seconds=known_for_seconds, now=NOW + age_seconds) == expected
 
 
-def test_shares_on_their_way_between_the_confirmed_are_confirmed() -> None:
+def test_shares_in_transit_between_confirmed_nodes_need_no_cover() -> None:
     giver = row(2, 1500, version=SMALLER, promises=(promise(3, 1000),))
 
     assert covered(current(1, 2500), giver, current(3, 2500), current(4, 2500)) == 0
 
 
-def test_a_raise_is_covered_by_nobody() -> None:
+def test_budget_increase_needs_no_cover() -> None:
     raised = BudgetVersion(sequence=2, watts=12_000)
     own = row(1, 2500, version=raised)
 
     assert covered(own, row(2, 2500), versions=(BUDGET, raised)) == 0
 
 
-def test_without_a_version_or_a_share_there_is_nothing_to_cover_with() -> None:
+def test_cover_is_zero_without_budget_version_or_shares() -> None:
     assert covered(current(1, 2500), versions=()) == 0
     assert covered(current(1, 0)) == 0
 
 
-def test_part_of_a_watt_is_lowered_as_a_whole_one() -> None:
+def test_cover_rounds_up_to_whole_watts() -> None:
     # 749.7 over three.
     rows = (current(2, 2500), current(3, 2501), row(4, 2499))
 

@@ -85,7 +85,7 @@ def settled(
 
 
 @given(racks())
-def test_nobody_gives_more_than_it_has_or_to_itself(rows: list[AccountReport]) -> None:
+def test_node_never_transfers_to_itself_or_more_than_it_holds(rows: list[AccountReport]) -> None:
     given = all_gifts(rows, [row.node_id for row in rows])
 
     for row in rows:
@@ -96,7 +96,7 @@ def test_nobody_gives_more_than_it_has_or_to_itself(rows: list[AccountReport]) -
 
 
 @given(racks())
-def test_equal_rows_make_few_transfers_and_nobody_both_gives_and_takes(
+def test_consistent_rows_give_few_transfers_and_no_node_does_both_sides(
     rows: list[AccountReport],
 ) -> None:
     given = all_gifts(rows, [row.node_id for row in rows])
@@ -108,7 +108,7 @@ def test_equal_rows_make_few_transfers_and_nobody_both_gives_and_takes(
 
 
 @given(racks())
-def test_the_order_of_members_changes_nothing(rows: list[AccountReport]) -> None:
+def test_rebalancing_is_independent_of_member_order(rows: list[AccountReport]) -> None:
     members = [row.node_id for row in rows]
 
     assert all_gifts(rows, members) == all_gifts(rows, members[::-1])
@@ -116,7 +116,7 @@ def test_the_order_of_members_changes_nothing(rows: list[AccountReport]) -> None
 
 @settings(max_examples=60)
 @given(racks())
-def test_a_market_comes_to_rest(rows: list[AccountReport]) -> None:
+def test_rebalancing_converges(rows: list[AccountReport]) -> None:
     members = [row.node_id for row in rows]
     total = sum(settled(row, {}, rows).shares for row in rows)
 
@@ -132,7 +132,7 @@ def test_a_market_comes_to_rest(rows: list[AccountReport]) -> None:
 
 
 @given(racks(), some.integers(0, 12_000), some.integers(0, 10))
-def test_those_who_confirmed_cover_all_that_the_others_may_draw(
+def test_confirmed_nodes_cover_the_worst_case_excess(
     rows: list[AccountReport], smaller_watts: int, confirmed_count: int
 ) -> None:
     newest = BudgetVersion(sequence=2, watts=smaller_watts)

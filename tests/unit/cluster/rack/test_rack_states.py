@@ -71,12 +71,12 @@ states = some.builds(
 
 
 @given(states)
-def test_a_state_comes_back_as_it_was(state: NodeState) -> None:
+def test_node_state_round_trips(state: NodeState) -> None:
     assert decode_node_state(encode_node_state(state)) == state
 
 
 @given(some.binary(max_size=300))
-def test_any_bytes_are_a_state_or_malformed(data: bytes) -> None:
+def test_arbitrary_bytes_decode_or_raise_malformed(data: bytes) -> None:
     for decode in (decode_node_state, decode_rack_state, decode_report):
         try:
             decode(data)
@@ -118,7 +118,7 @@ def test_fields_of_a_later_version_are_passed_over_and_missing_ones_are_unknown(
     assert earlier == NodeState(agent_version="0.2.0", power_draw_watts=812.5)
 
 
-def test_what_is_not_a_number_is_unknown() -> None:
+def test_nan_decodes_as_unknown() -> None:
     state = NodeState(agent_version="0.2.0", power_draw_watts=float("nan"))
 
     assert decode_node_state(encode_node_state(state)).power_draw_watts is None
@@ -138,7 +138,7 @@ def heard(
     return ObservedNode(status=status, state=state, age_seconds=age)
 
 
-def test_a_sum_says_over_how_many_it_is() -> None:
+def test_rack_aggregate_includes_reporting_node_count() -> None:
     silent = ObservedNode(status="suspect", state=None, age_seconds=None)
 
     rack = summarise(RackId("r01"), [heard(500.0), heard(None), heard(700.0, age=3.0), silent])
@@ -149,21 +149,21 @@ def test_a_sum_says_over_how_many_it_is() -> None:
     assert rack.temperature_max_celsius == 67.0
 
 
-def test_nobody_who_told_is_unknown_and_not_zero() -> None:
+def test_aggregate_without_reports_is_unknown_not_zero() -> None:
     rack = summarise(RackId("r01"), [ObservedNode(status="alive", state=None, age_seconds=None)])
 
     assert rack.power_draw_watts.value is None
     assert rack.gpu_count is None
 
 
-def test_who_is_gone_counts_by_state_alone() -> None:
+def test_failed_node_contributes_only_to_status_counts() -> None:
     rack = summarise(RackId("r01"), [heard(500.0), heard(700.0, status="failed")])
 
     assert rack.power_draw_watts.value == 500.0
     assert rack.counts == (("alive", 1), ("failed", 1))
 
 
-def test_jobs_of_a_node_that_failed_are_held_up_and_those_of_others_are_not() -> None:
+def test_only_jobs_of_failed_nodes_count_as_held() -> None:
     jobs = JobCounts(running=3, migrating=1, held=0, queued=2)
     states = ("alive", "degraded", "failed", "left")
     told = NodeState(agent_version="0.2.0", jobs=jobs)
@@ -175,7 +175,7 @@ def test_jobs_of_a_node_that_failed_are_held_up_and_those_of_others_are_not() ->
     assert rack.jobs == JobCounts(running=6, migrating=2, held=6, queued=4)
 
 
-def test_jobs_that_no_agent_counts_are_unknown_and_not_none() -> None:
+def test_unreported_job_counts_are_unknown_not_zero() -> None:
     told = NodeState(agent_version="0.2.0")
 
     rack = summarise(RackId("r01"), [ObservedNode(status="failed", state=told, age_seconds=1.0)])
@@ -183,7 +183,7 @@ def test_jobs_that_no_agent_counts_are_unknown_and_not_none() -> None:
     assert rack.jobs == JobCounts()
 
 
-def test_an_earlier_version_tells_of_the_jobs_that_run_alone() -> None:
+def test_older_state_reports_only_running_jobs() -> None:
     state = NodeState(agent_version="0.1.0", jobs=JobCounts(running=2, held=0, queued=0))
     fields = decode_document(encode_node_state(state))
 
@@ -197,7 +197,7 @@ def test_one_estimate_makes_the_sum_an_estimate() -> None:
 
 
 @given(states, some.integers(0, 30))
-def test_a_rack_comes_back_as_it_was(state: NodeState, age: int) -> None:
+def test_rack_state_round_trips(state: NodeState, age: int) -> None:
     rack = summarise(
         RackId("r01"), [ObservedNode(status="alive", state=state, age_seconds=float(age))]
     )
@@ -229,11 +229,11 @@ def test_a_rack_comes_back_as_it_was(state: NodeState, age: int) -> None:
         ),
     ],
 )
-def test_a_report_comes_back_as_it_was(report: NodeReport) -> None:
+def test_report_round_trips(report: NodeReport) -> None:
     assert decode_report(encode_report(report)) == report
 
 
-def test_an_earlier_version_reads_a_state_with_what_it_does_not_know() -> None:
+def test_node_state_with_added_power_fields_stays_compatible() -> None:
     known = NodeState(agent_version="0.2.0", power_draw_watts=900.0)
     later = NodeState(
         agent_version="0.2.0", power_draw_watts=900.0, power_lowest_watts=800.0,

@@ -28,7 +28,7 @@ def test_equal_nodes_get_equal_parts() -> None:
     assert aims == {1: 2000.0, 2: 2000.0}
 
 
-def test_the_last_watt_is_worth_the_same_to_all() -> None:
+def test_marginal_throughput_is_equal_across_nodes() -> None:
     # Twice the weight at a root is worth four times the watts.
     aims = targets_in_watts(
         4000, {1: wants(4000, priority=1), 2: wants(4000, priority=2)}, {1: ROOT, 2: ROOT}
@@ -38,7 +38,7 @@ def test_the_last_watt_is_worth_the_same_to_all() -> None:
     assert aims[2] == pytest.approx(800, abs=0.01)
 
 
-def test_nobody_gets_watts_of_no_use_while_another_has_a_use_for_them() -> None:
+def test_saturated_node_gets_no_watts_that_another_can_use() -> None:
     decode = Curve(start_ratio=0.0, exponent=0.5, knee_ratio=0.25)
 
     aims = targets_in_watts(5000, {1: wants(4000), 2: wants(4000)}, {1: decode, 2: Curve()})
@@ -47,7 +47,7 @@ def test_nobody_gets_watts_of_no_use_while_another_has_a_use_for_them() -> None:
     assert aims == {1: 1000.0, 2: 4000.0}
 
 
-def test_a_node_that_works_only_from_some_watts_on_gets_beyond_them() -> None:
+def test_node_with_a_start_threshold_is_allocated_beyond_it() -> None:
     late = Curve(start_ratio=0.25, exponent=0.5)
 
     aims = targets_in_watts(5000, {1: wants(4000), 2: wants(4000)}, {1: late, 2: late})
@@ -55,7 +55,7 @@ def test_a_node_that_works_only_from_some_watts_on_gets_beyond_them() -> None:
     assert aims == {1: 2500.0, 2: 2500.0}
 
 
-def test_a_start_that_all_cannot_reach_is_shared_by_weight() -> None:
+def test_unreachable_start_thresholds_share_watts_by_weight() -> None:
     late = Curve(start_ratio=0.5, exponent=0.5)
 
     aims = targets_in_watts(3000, {1: wants(4000), 2: wants(4000)}, {1: late, 2: late})
@@ -98,7 +98,7 @@ def test_ranks_of_a_gang_get_equal_satisfaction() -> None:
     assert aims[1] / 4000 == pytest.approx(aims[2] / 2000)
 
 
-def test_a_node_that_can_draw_nothing_harms_nobody() -> None:
+def test_node_with_zero_range_does_not_affect_others() -> None:
     aims = targets_in_watts(3000, {1: wants(0, maximum_watts=0), 2: wants(4000)}, {1: ROOT})
 
     assert aims == {1: 0.0, 2: 3000.0}

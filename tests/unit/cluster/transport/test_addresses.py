@@ -26,7 +26,7 @@ from cluster.transport.addresses import (
         pytest.param(("::", 0, 0, 0), "[::]:0", id="wildcard"),
     ],
 )
-def test_what_a_socket_gives_is_written_in_one_way(where: SocketAddress, text: str) -> None:
+def test_socket_address_is_formatted_canonically(where: SocketAddress, text: str) -> None:
     assert read_socket_address(where) == text
 
 
@@ -46,7 +46,7 @@ def test_what_a_socket_gives_is_written_in_one_way(where: SocketAddress, text: s
         pytest.param("[]:7", None, None, id="empty-brackets"),
     ],
 )
-def test_where_a_socket_of_each_family_sends(
+def test_send_address_matches_the_socket_family(
     text: str, four: SocketAddress | None, six: SocketAddress | None
 ) -> None:
     found = [to_socket_address(Address(text), one) for one in (socket.AF_INET, socket.AF_INET6)]
@@ -54,12 +54,12 @@ def test_where_a_socket_of_each_family_sends(
     assert found == [four, six]
 
 
-def test_what_is_split_can_be_joined_again() -> None:
+def test_address_split_and_join_round_trip() -> None:
     for text in ("10.0.0.1:7947", "[fd00::1]:7947", "gpu-17:1", "[fe80::1%3]:7947"):
         assert join_address(*split_address(text)) == text
 
 
-def test_a_long_text_is_shown_short() -> None:
+def test_long_invalid_address_is_truncated_in_the_error() -> None:
     with pytest.raises(Malformed) as caught:
         split_address("x" * 1000)
 

@@ -16,11 +16,11 @@ def bound_once(folder: Path, port: int = 0) -> int:
     return int(bound.pop())
 
 
-def test_the_port_of_the_last_life_is_taken_again(tmp_path: Path) -> None:
+def test_previous_port_is_reused_after_restart(tmp_path: Path) -> None:
     assert bound_once(tmp_path) == bound_once(tmp_path)
 
 
-def test_where_somebody_else_has_it_another_one_is_taken_and_kept(tmp_path: Path) -> None:
+def test_occupied_port_is_replaced_and_persisted(tmp_path: Path) -> None:
     before = open_same_sockets("127.0.0.1", 0, tmp_path)
     kept = before[0].getsockname()[1]
     other = bound_once(tmp_path)
@@ -32,7 +32,7 @@ def test_where_somebody_else_has_it_another_one_is_taken_and_kept(tmp_path: Path
     assert bound_once(tmp_path) == other
 
 
-def test_a_port_that_was_chosen_is_that_one(tmp_path: Path) -> None:
+def test_configured_port_is_used_as_given(tmp_path: Path) -> None:
     chosen = bound_once(tmp_path)
 
     assert bound_once(tmp_path / "elsewhere", chosen) == chosen
@@ -40,11 +40,11 @@ def test_a_port_that_was_chosen_is_that_one(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("content", [b"", b"junk", b"0", b"99999", b"1234567"])
-def test_what_is_no_port_is_passed_over(content: bytes, tmp_path: Path) -> None:
+def test_invalid_stored_port_is_ignored(content: bytes, tmp_path: Path) -> None:
     (tmp_path / PORT).write_bytes(content)
 
     assert bound_once(tmp_path) > 0
 
 
-def test_without_a_disk_any_port_does(tmp_path: Path) -> None:
+def test_binding_works_without_a_state_directory(tmp_path: Path) -> None:
     assert bound_once(tmp_path / "missing") > 0

@@ -65,7 +65,7 @@ class Hall:
             self.gone.append(name)
 
 
-async def test_a_node_has_a_few_places_and_loses_the_one_idle_longest(
+async def test_per_node_limit_evicts_the_longest_idle_connection(
     autojump_clock: MockClock,
 ) -> None:
     async with trio.open_nursery() as nursery:
@@ -79,7 +79,7 @@ async def test_a_node_has_a_few_places_and_loses_the_one_idle_longest(
         nursery.cancel_scope.cancel()
 
 
-async def test_a_node_whose_places_are_all_in_use_gets_no_other(autojump_clock: MockClock) -> None:
+async def test_node_with_all_connections_busy_is_refused_another(autojump_clock: MockClock) -> None:
     async with trio.open_nursery() as nursery:
         hall = Hall(nursery)
         for name in "xyz":
@@ -91,7 +91,7 @@ async def test_a_node_whose_places_are_all_in_use_gets_no_other(autojump_clock: 
         nursery.cancel_scope.cancel()
 
 
-async def test_of_the_known_whoever_has_been_idle_for_a_while_goes_first(
+async def test_idle_member_connection_is_evicted_first(
     autojump_clock: MockClock,
 ) -> None:
     async with trio.open_nursery() as nursery:
@@ -106,7 +106,7 @@ async def test_of_the_known_whoever_has_been_idle_for_a_while_goes_first(
         nursery.cancel_scope.cancel()
 
 
-async def test_strangers_take_no_place_from_a_member_known_or_on_its_way(
+async def test_unknown_peers_cannot_evict_member_connections(
     autojump_clock: MockClock,
 ) -> None:
     async with trio.open_nursery() as nursery:
@@ -125,7 +125,7 @@ async def test_strangers_take_no_place_from_a_member_known_or_on_its_way(
         nursery.cancel_scope.cancel()
 
 
-async def test_one_network_may_fill_the_row_and_keeps_nobody_else_out(
+async def test_one_network_filling_the_queue_does_not_block_others(
     autojump_clock: MockClock,
 ) -> None:
     async with trio.open_nursery() as nursery:
@@ -151,7 +151,7 @@ async def test_one_network_may_fill_the_row_and_keeps_nobody_else_out(
         pytest.param(lambda number: f"10.0.0.{number}", 20, id="members"),
     ],
 )
-async def test_so_many_handshakes_are_begun_in_a_second(
+async def test_handshakes_are_rate_limited(
     host_of: Callable[[int], str], let_in: int, autojump_clock: MockClock
 ) -> None:
     await trio.sleep(60.0)
@@ -177,7 +177,7 @@ async def test_hundreds_may_join_at_once_behind_one_address(autojump_clock: Mock
     assert sum(doorstep.admits("127.0.0.1") for _ in range(1000)) >= 400
 
 
-async def test_where_members_are_is_read_again_after_a_moment(autojump_clock: MockClock) -> None:
+async def test_member_address_cache_is_refreshed(autojump_clock: MockClock) -> None:
     places = [Address("10.0.0.1:7947"), Address("[fd00::1]:7947")]
     is_at_member = MemberHosts(lambda: places)
 
@@ -189,7 +189,7 @@ async def test_where_members_are_is_read_again_after_a_moment(autojump_clock: Mo
     assert is_at_member("10.0.0.2")
 
 
-def test_what_counts_as_one_source() -> None:
+def test_sources_are_grouped_by_network() -> None:
     assert network_of("192.0.2.7") == "192.0.2.7"
     assert network_of("2001:db8::7") == network_of("2001:db8::ffff:1") != network_of("2001:db9::7")
     assert network_of("fe80::1%3") == "fe80::/64"

@@ -55,7 +55,7 @@ def read_all(reader: FrameReader) -> list[Frame | None]:
 
 
 @given(st.lists(frames, max_size=6), st.lists(st.integers(1, 700), min_size=1, max_size=40))
-def test_frames_come_back_however_the_stream_is_cut(sent: list[Frame], sizes: list[int]) -> None:
+def test_frames_round_trip_for_any_chunking(sent: list[Frame], sizes: list[int]) -> None:
     stream = b"".join(encode_frame(frame) for frame in sent)
     reader = FrameReader()
     found: list[Frame | None] = []
@@ -72,7 +72,7 @@ def test_frames_come_back_however_the_stream_is_cut(sent: list[Frame], sizes: li
 
 
 @given(st.binary(max_size=400))
-def test_any_bytes_are_a_frame_or_malformed(data: bytes) -> None:
+def test_arbitrary_bytes_decode_or_raise_malformed(data: bytes) -> None:
     reader = FrameReader()
     reader.feed(data)
 
@@ -84,7 +84,7 @@ def test_any_bytes_are_a_frame_or_malformed(data: bytes) -> None:
 
 
 @given(frames, st.data())
-def test_one_changed_byte_is_a_frame_or_malformed(frame: Frame, data: st.DataObject) -> None:
+def test_corrupt_frame_decodes_or_raises_malformed(frame: Frame, data: st.DataObject) -> None:
     document = bytearray(encode_frame(frame)[4:])
     place = data.draw(st.integers(0, len(document) - 1))
     document[place] ^= data.draw(st.integers(1, 255))
@@ -126,16 +126,16 @@ def test_fields_of_a_later_version_are_ignored(frame: Frame) -> None:
         pytest.param((1, "fault", b"bytes"), id="fault-without-line"),
     ],
 )
-def test_what_is_no_frame_is_malformed(document: tuple[object, ...]) -> None:
+def test_invalid_frame_raises_malformed(document: tuple[object, ...]) -> None:
     with pytest.raises(Malformed):
         decode_frame(encode_document(document))  # type: ignore[arg-type]  # on purpose
 
 
-def test_a_kind_of_a_later_version_is_none() -> None:
+def test_unknown_frame_kind_decodes_to_none() -> None:
     assert decode_frame(encode_document((1, "gossip-about", b"x"))) is None
 
 
-def test_a_fault_of_many_lines_is_shown_as_one() -> None:
+def test_multiline_fault_is_reduced_to_one_line() -> None:
     frame = decode_frame(encode_document((1, "fault", "no\x1b[31m\nreally" + "x" * 1000)))
 
     assert isinstance(frame, Fault)
@@ -144,7 +144,7 @@ def test_a_fault_of_many_lines_is_shown_as_one() -> None:
 
 
 @pytest.mark.parametrize("length", [0, DOCUMENT_BYTES_MAX + 1, 2**32 - 1])
-def test_a_length_that_no_document_has_is_malformed_before_anything_is_kept(length: int) -> None:
+def test_invalid_frame_length_is_rejected_before_buffering(length: int) -> None:
     reader = FrameReader()
     reader.feed(struct.pack(">I", length))
 
@@ -152,7 +152,7 @@ def test_a_length_that_no_document_has_is_malformed_before_anything_is_kept(leng
         reader.next_document()
 
 
-def test_the_largest_body_fits_and_a_larger_one_is_a_bug_of_ours() -> None:
+def test_oversized_body_raises_misuse() -> None:
     whole = Request(kind="k" * 64, body=bytes(BODY_BYTES_MAX))
 
     assert decode_frame(encode_frame(whole)[4:]) == whole
@@ -161,13 +161,13 @@ def test_the_largest_body_fits_and_a_larger_one_is_a_bug_of_ours() -> None:
 
 
 @pytest.mark.parametrize("length", [0, 1, 255, 256, 60_000, BODY_BYTES_MAX])
-def test_a_part_is_written_as_any_other_document(length: int) -> None:
+def test_part_frame_uses_the_standard_document_encoding(length: int) -> None:
     body = bytes(length)
 
     assert encode_frame(Part(body=body))[4:] == encode_document((1, "part", body))
 
 
-def test_bytes_of_the_golden_frames() -> None:
+def test_frames_match_golden_bytes() -> None:
     """What a second implementation has to write; a change here breaks every running cluster."""
     golden: dict[str, Frame] = {
         "00000006 92 01 a3656e64": End(),

@@ -70,7 +70,7 @@ def test_a_datagram_has_the_class_of_its_first_message(message: Message, name: s
     assert class_of(datagram_of(message)) == name
 
 
-def test_any_bytes_have_one_of_a_few_classes() -> None:
+def test_arbitrary_bytes_map_to_a_bounded_set_of_classes() -> None:
     rng = random.Random(1)
 
     found = {class_of(rng.randbytes(rng.randrange(120))) for _ in range(20_000)}

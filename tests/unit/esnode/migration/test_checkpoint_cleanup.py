@@ -18,7 +18,7 @@ def precious(folder: Path) -> Path:
     return folder
 
 
-def test_a_folder_goes_with_all_that_is_in_it_and_no_link_is_followed(tmp_path: Path) -> None:
+def test_directory_removal_is_recursive_and_follows_no_links(tmp_path: Path) -> None:
     kept = precious(tmp_path / "kept")
     (tmp_path / "jobs/work/deeper/empty").mkdir(parents=True)
     (tmp_path / "jobs/work/deeper/file").write_text("goes")
@@ -34,7 +34,7 @@ def test_a_folder_goes_with_all_that_is_in_it_and_no_link_is_followed(tmp_path: 
     assert content_of(tmp_path) == {"jobs": None, "kept": None, "kept/file": b"precious"}
 
 
-def test_a_folder_deeper_than_any_program_walks_goes_as_well(tmp_path: Path) -> None:
+def test_very_deep_directory_is_removed(tmp_path: Path) -> None:
     held = os.open(tmp_path, os.O_RDONLY)
     (tmp_path / "work").mkdir()
     at = os.open("work", os.O_RDONLY, dir_fd=held)
@@ -51,7 +51,7 @@ def test_a_folder_deeper_than_any_program_walks_goes_as_well(tmp_path: Path) -> 
     assert list(tmp_path.iterdir()) == []
 
 
-def test_folders_that_are_closed_to_their_own_user_go_as_well(tmp_path: Path) -> None:
+def test_directories_without_owner_permissions_are_removed(tmp_path: Path) -> None:
     deepest = tmp_path / "work/a/b"
     deepest.mkdir(parents=True)
     (deepest / "file").touch()
@@ -63,7 +63,7 @@ def test_folders_that_are_closed_to_their_own_user_go_as_well(tmp_path: Path) ->
     assert list(tmp_path.iterdir()) == []
 
 
-def test_what_a_killed_removal_left_goes_with_the_next(tmp_path: Path) -> None:
+def test_interrupted_removal_is_completed_by_the_next(tmp_path: Path) -> None:
     (tmp_path / ".gone/0123/deeper").mkdir(parents=True)
 
     remove_tree(tmp_path / "missing")
@@ -92,6 +92,6 @@ def test_folders_of_forgotten_jobs_go_once_they_are_old(tmp_path: Path) -> None:
     assert (tmp_path / "kept/file").read_text() == "precious"
 
 
-def test_a_folder_that_cannot_be_read_is_one_line(tmp_path: Path) -> None:
+def test_unreadable_directory_gives_one_line_error(tmp_path: Path) -> None:
     with pytest.raises(CheckpointRefused, match="missing: No such file or directory"):
         remove_folders(tmp_path / "missing", bool, unchanged_since_unix_seconds=LATER)

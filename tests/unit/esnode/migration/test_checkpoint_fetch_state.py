@@ -60,26 +60,26 @@ def ranges(of: FetchRequest) -> list[tuple[int, int, int, int]]:
     return [(one.entry, one.chunk, one.offset_bytes, one.size_bytes) for one in of.pieces]
 
 
-def test_nothing_to_carry_is_finished_at_once() -> None:
+def test_empty_checkpoint_finishes_immediately() -> None:
     assert fetching(0, 0).next(100.0) == Finished()
     assert fetching().next(100.0) == Finished()
 
 
-def test_chunks_that_are_here_are_not_asked_for() -> None:
+def test_present_chunks_are_not_requested() -> None:
     one = fetching(10, CHUNK_BYTES + 10, verified=[(0, 0), (1, 0)])
 
     assert ranges(ask(one)) == [(1, 1, 0, 10)]
     assert one.progress(100.0).verified_bytes == CHUNK_BYTES + 10
 
 
-def test_small_files_are_asked_for_together_and_a_large_one_alone() -> None:
+def test_small_files_are_batched_and_large_files_requested_alone() -> None:
     one = fetching(10, 20, 2 * RANGE_BYTES_FIRST)
 
     assert ranges(ask(one)) == [(0, 0, 0, 10), (1, 0, 0, 20)]
     assert ranges(ask(one)) == [(2, 0, 0, RANGE_BYTES_FIRST)]
 
 
-def test_a_chunk_goes_on_where_it_was() -> None:
+def test_partial_chunk_resumes_at_its_offset() -> None:
     one = fetching(CHUNK_BYTES)
 
     first, second = ask(one), ask(one)
@@ -89,7 +89,7 @@ def test_a_chunk_goes_on_where_it_was() -> None:
     assert ranges(ask(one)) == [(0, 0, 2 * RANGE_BYTES_FIRST, RANGE_BYTES_FIRST)]
 
 
-def test_a_chunk_is_complete_however_its_pieces_come() -> None:
+def test_chunk_completes_with_pieces_in_any_order() -> None:
     one = fetching(3 * RANGE_BYTES_FIRST, settings=FetchSettings(window_count=3))
     first, second, third = ask(one), ask(one), ask(one)
 
@@ -108,7 +108,7 @@ def test_a_chunk_is_complete_however_its_pieces_come() -> None:
     assert one.next(101.0) == Finished()
 
 
-def test_only_so_many_questions_are_under_way() -> None:
+def test_concurrent_requests_are_bounded() -> None:
     one = fetching(*[CHUNK_BYTES] * 5)
     ask(one)
     ask(one)
@@ -116,7 +116,7 @@ def test_only_so_many_questions_are_under_way() -> None:
     assert one.next(100.0) == Wait(until_seconds=160.0)
 
 
-def test_quick_answers_make_larger_questions_and_slow_ones_smaller() -> None:
+def test_request_size_adapts_to_response_time() -> None:
     one = fetching(*[CHUNK_BYTES] * 50)
     sizes = []
 
@@ -131,7 +131,7 @@ def test_quick_answers_make_larger_questions_and_slow_ones_smaller() -> None:
     assert max(sizes) == RANGE_BYTES_MAX
 
 
-def test_waits_after_failures_double_up_to_a_bound_and_start_anew_after_an_answer() -> None:
+def test_retry_backoff_doubles_to_a_limit_and_resets_on_success() -> None:
     one = fetching(CHUNK_BYTES, settings=FetchSettings(stall_seconds=1000.0))
     now, waits = 100.0, []
 
@@ -169,7 +169,7 @@ def test_a_failed_piece_is_asked_for_again_from_where_it_was() -> None:
     assert ranges(third) == [(0, 0, RANGE_BYTES_FIRST, RANGE_BYTES_FIRST // 2)]
 
 
-def test_a_minute_without_a_verified_byte_is_the_end_however_much_comes() -> None:
+def test_fetch_aborts_after_a_minute_without_verified_bytes() -> None:
     one = fetching(CHUNK_BYTES)
     now = 100.0
 
@@ -185,7 +185,7 @@ def test_a_minute_without_a_verified_byte_is_the_end_however_much_comes() -> Non
     assert isinstance(one.next(161.0), FetchAborted)
 
 
-def test_a_verified_chunk_starts_the_minute_anew() -> None:
+def test_verified_chunk_resets_the_stall_timeout() -> None:
     one = fetching(10, CHUNK_BYTES, settings=FetchSettings(window_count=1))
     question = ask(one)
     store(one, question, 150.0)
@@ -194,7 +194,7 @@ def test_a_verified_chunk_starts_the_minute_anew() -> None:
     assert isinstance(one.next(210.0), FetchAborted)
 
 
-def test_refusals_in_a_row_are_the_end_with_the_words_of_the_other() -> None:
+def test_consecutive_refusals_abort_with_the_peers_message() -> None:
     one = fetching(10)
     now = 100.0
 
@@ -207,7 +207,7 @@ def test_refusals_in_a_row_are_the_end_with_the_words_of_the_other() -> None:
     assert one.next(now) == FetchAborted(line="there: not for you")
 
 
-def test_a_wrong_chunk_begins_anew_and_three_times_is_the_end() -> None:
+def test_bad_chunk_is_refetched_and_aborts_after_three_tries() -> None:
     one = fetching(10)
 
     for _ in range(3):
@@ -222,7 +222,7 @@ def test_a_wrong_chunk_begins_anew_and_three_times_is_the_end() -> None:
 
 
 @pytest.mark.parametrize("mib_per_second", [1, 8, 100])
-def test_a_pace_is_not_exceeded_by_more_than_a_burst(mib_per_second: int) -> None:
+def test_rate_limit_is_exceeded_by_at_most_one_burst(mib_per_second: int) -> None:
     rate = mib_per_second * 1024 * KIB
     settings = FetchSettings(rate_bytes_per_second_max=rate)
     one = fetching(*[CHUNK_BYTES] * 100, settings=settings)
@@ -243,7 +243,7 @@ def test_a_pace_is_not_exceeded_by_more_than_a_burst(mib_per_second: int) -> Non
     assert asked_bytes >= min(rate * 9.5, 100 * CHUNK_BYTES)
 
 
-def test_progress_tells_the_rate_of_the_last_ten_seconds_and_not_before_there_is_one() -> None:
+def test_progress_reports_the_rate_over_ten_seconds_once_known() -> None:
     one = fetching(*[10 * KIB] * 40, settings=FetchSettings(window_count=1))
     assert one.progress(100.0).rate_bytes_per_second is None
     assert one.progress(100.0).left_seconds is None

@@ -71,7 +71,7 @@ def folder(path: str) -> FolderEntry:
         pytest.param([file("a", 5, bytes(64))], "hash count", id="too-many-hashes"),
     ],
 )
-def test_what_breaks_a_rule_is_refused_with_its_path(entries: list[Entry], line: str) -> None:
+def test_invalid_entry_is_rejected_with_its_path(entries: list[Entry], line: str) -> None:
     with pytest.raises(Malformed) as caught:
         check_entries(entries)
 
@@ -79,7 +79,7 @@ def test_what_breaks_a_rule_is_refused_with_its_path(entries: list[Entry], line:
     assert "\n" not in str(caught.value)
 
 
-def test_files_that_together_are_too_much_are_refused() -> None:
+def test_oversized_total_content_is_rejected() -> None:
     half_bytes = CONTENT_BYTES_MAX // 2 + 1
     hashes = bytes(32 * -(-half_bytes // CHUNK_BYTES))
 
@@ -92,7 +92,7 @@ def test_a_link_may_lead_up_and_down_within_the_tree() -> None:
     check_entries([LinkEntry(path="l", target="not-there")])
 
 
-def test_the_digest_is_that_of_the_bytes() -> None:
+def test_manifest_digest_covers_the_encoded_bytes() -> None:
     encoded = encode_manifest(Manifest(entries=(folder("d"), file("d/f", 3, bytes(32)))))
 
     assert digest_of(encoded).hex() == (
@@ -101,7 +101,7 @@ def test_the_digest_is_that_of_the_bytes() -> None:
     assert encoded[4:].startswith(encode_document((1, "checkpoint", CHUNK_BYTES, 2, 3)))
 
 
-def test_a_file_of_many_chunks_is_told_in_several_documents() -> None:
+def test_file_of_many_chunks_spans_several_documents() -> None:
     size_bytes = 3000 * CHUNK_BYTES - 1
     manifest = Manifest(entries=(file("big", size_bytes, bytes(range(32)) * 3000),))
 
@@ -119,13 +119,13 @@ def test_a_file_of_many_chunks_is_told_in_several_documents() -> None:
         pytest.param(lambda data: data[: data.index(b"folder") - 6], id="fewer-entries"),
     ],
 )
-def test_bytes_that_are_no_manifest_are_refused(change) -> None:  # type: ignore[no-untyped-def]  # a table
+def test_invalid_manifest_bytes_are_rejected(change) -> None:  # type: ignore[no-untyped-def]  # a table
     encoded = encode_manifest(Manifest(entries=(folder("d"), file("d/f", 3, bytes(32)))))
 
     with pytest.raises(Malformed):
         decode_manifest(change(encoded))
 
 
-def test_a_name_that_a_stranger_chose_cannot_draw_on_a_screen() -> None:
+def test_untrusted_file_name_is_escaped_for_the_terminal() -> None:
     assert escape_name("a\n\x1b[2Jb\u202e") == "a\\n\\x1b[2Jb\\u202e"
     assert len(escape_name("a" * 1000)) < 200

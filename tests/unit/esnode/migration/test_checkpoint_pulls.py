@@ -29,7 +29,7 @@ from tests.support.builders.checkpoint_trees import (
 )
 
 
-async def test_a_tree_comes_whole_and_is_closed_to_others(tmp_path: Path) -> None:
+async def test_tree_is_transferred_completely_with_private_permissions(tmp_path: Path) -> None:
     source = some_tree(tmp_path / "source")
     bench = await offered(source, tmp_path / "state")
     pull = bench.pull()
@@ -48,7 +48,7 @@ async def test_a_tree_comes_whole_and_is_closed_to_others(tmp_path: Path) -> Non
     assert progress.left_seconds == 0.0
 
 
-async def test_small_files_come_together_in_few_questions(tmp_path: Path) -> None:
+async def test_small_files_are_batched_in_few_requests(tmp_path: Path) -> None:
     files = {f"d/{number}": bytes_of(number, 100) for number in range(300)}
     bench = await offered(make_tree(tmp_path / "source", files), tmp_path / "state")
     way = ShortCut(bench.serving)
@@ -58,7 +58,7 @@ async def test_small_files_come_together_in_few_questions(tmp_path: Path) -> Non
     assert way.count <= 5
 
 
-async def test_what_is_here_already_is_not_asked_for_again(tmp_path: Path) -> None:
+async def test_staged_data_is_not_requested_again(tmp_path: Path) -> None:
     bench = await offered(some_tree(tmp_path / "source"), tmp_path / "state")
     await bench.pull().run()
     way = ShortCut(bench.serving)
@@ -69,7 +69,7 @@ async def test_what_is_here_already_is_not_asked_for_again(tmp_path: Path) -> No
     assert way.count == 0
 
 
-async def test_a_way_that_fails_every_third_time_is_gone_over_to_the_end(tmp_path: Path) -> None:
+async def test_transfer_completes_despite_intermittent_failures(tmp_path: Path) -> None:
     source = some_tree(tmp_path / "source")
     bench = await offered(source, tmp_path / "state")
 
@@ -78,7 +78,7 @@ async def test_a_way_that_fails_every_third_time_is_gone_over_to_the_end(tmp_pat
     assert content_of(staged.folder / "tree") == content_of(source)
 
 
-async def test_a_second_try_goes_on_from_the_first_chunk_that_is_not_right(tmp_path: Path) -> None:
+async def test_retry_resumes_from_the_first_invalid_chunk(tmp_path: Path) -> None:
     source = make_tree(tmp_path / "source", {"big": bytes_of(1, 40 * MIB)})
     bench = await offered(source, tmp_path / "state")
 
@@ -114,7 +114,7 @@ async def test_a_byte_that_was_damaged_on_disk_between_two_tries_is_fetched_agai
     assert content_of(staged.folder / "tree") == content_of(source)
 
 
-async def test_an_answer_that_was_changed_on_its_way_is_asked_for_again(tmp_path: Path) -> None:
+async def test_response_corrupted_in_transit_is_refetched(tmp_path: Path) -> None:
     source = make_tree(tmp_path / "source", {"one": bytes_of(1, 5000)})
     bench = await offered(source, tmp_path / "state")
 
@@ -128,7 +128,7 @@ async def test_an_answer_that_was_changed_on_its_way_is_asked_for_again(tmp_path
     assert way.count == 3
 
 
-async def test_a_giver_whose_bytes_are_always_wrong_is_given_up(tmp_path: Path) -> None:
+async def test_persistent_checksum_failure_aborts_the_transfer(tmp_path: Path) -> None:
     bench = await offered(make_tree(tmp_path / "source", {"one": bytes(5000)}), tmp_path / "state")
 
     def flip(number: int, parts: tuple[bytes, ...]) -> tuple[bytes, ...]:
@@ -143,7 +143,7 @@ async def test_a_giver_whose_bytes_are_always_wrong_is_given_up(tmp_path: Path) 
 
 
 @pytest.mark.parametrize("length", [0, 4999, 5001])
-async def test_an_answer_of_another_length_is_none(length: int, tmp_path: Path) -> None:
+async def test_response_of_wrong_length_is_rejected(length: int, tmp_path: Path) -> None:
     bench = await offered(make_tree(tmp_path / "source", {"one": bytes(5000)}), tmp_path / "state")
 
     def cut(number: int, parts: tuple[bytes, ...]) -> tuple[bytes, ...]:
@@ -156,7 +156,7 @@ async def test_an_answer_of_another_length_is_none(length: int, tmp_path: Path) 
     assert f"received {length} bytes, expected 5000" in str(caught.value)
 
 
-async def test_nobody_but_the_taker_gets_a_byte(tmp_path: Path) -> None:
+async def test_only_the_destination_can_download(tmp_path: Path) -> None:
     bench = await offered(some_tree(tmp_path / "source"), tmp_path / "state")
     way = ShortCut(bench.serving, asker=Asker(STRANGER))
 
@@ -167,7 +167,7 @@ async def test_nobody_but_the_taker_gets_a_byte(tmp_path: Path) -> None:
     assert bench.serving.sent_bytes_total == 0
 
 
-async def test_after_a_withdrawal_nothing_is_given(tmp_path: Path) -> None:
+async def test_withdrawn_checkpoint_is_not_served(tmp_path: Path) -> None:
     bench = await offered(some_tree(tmp_path / "source"), tmp_path / "state")
     bench.serving.withdraw(bench.ticket.passage)
 
@@ -196,7 +196,7 @@ async def test_a_file_that_changes_meanwhile_ends_the_transfer_with_its_name(
     )
 
 
-async def test_a_file_that_changes_unseen_is_found_by_its_hash(tmp_path: Path) -> None:
+async def test_undetected_file_change_fails_the_checksum(tmp_path: Path) -> None:
     source = make_tree(tmp_path / "source", {"one": bytes(5000)})
     bench = await offered(source, tmp_path / "state")
     before = (source / "one").stat()
@@ -208,7 +208,7 @@ async def test_a_file_that_changes_unseen_is_found_by_its_hash(tmp_path: Path) -
         await bench.pull().run()
 
 
-async def test_a_silent_giver_is_given_up_after_a_while(tmp_path: Path) -> None:
+async def test_unresponsive_source_times_out(tmp_path: Path) -> None:
     bench = await offered(some_tree(tmp_path / "source"), tmp_path / "state")
 
     async def fail(number: int) -> None:
@@ -222,7 +222,7 @@ async def test_a_silent_giver_is_given_up_after_a_while(tmp_path: Path) -> None:
     assert str(caught.value) == "no byte was verified for 0.3 s: there: no answer within 10 s"
 
 
-async def test_without_room_no_question_is_asked(tmp_path: Path) -> None:
+async def test_insufficient_space_fails_before_any_request(tmp_path: Path) -> None:
     limits = StagingLimits(budget_bytes=MIB, free_bytes_min=0)
     bench = await offered(some_tree(tmp_path / "source"), tmp_path / "state", limits=limits)
     way = ShortCut(bench.serving)
@@ -234,7 +234,7 @@ async def test_without_room_no_question_is_asked(tmp_path: Path) -> None:
     assert not (tmp_path / "state/checkpoints").exists()
 
 
-async def test_a_pace_is_kept(tmp_path: Path) -> None:
+async def test_transfer_obeys_the_rate_limit(tmp_path: Path) -> None:
     source = make_tree(tmp_path / "source", {"one": bytes_of(1, 4 * MIB)})
     bench = await offered(source, tmp_path / "state")
     began = trio.current_time()
@@ -246,9 +246,7 @@ async def test_a_pace_is_kept(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("change", [{"manifest_bytes": 2**40}, {"entries_count": -(2**40)}])
-async def test_of_a_description_larger_than_any_not_a_byte_is_asked_for(
-    change: dict[str, int], tmp_path: Path
-) -> None:
+async def test_oversized_manifest_is_not_requested(change: dict[str, int], tmp_path: Path) -> None:
     bench = await offered(some_tree(tmp_path / "source"), tmp_path / "state")
     bench.ticket = replace(bench.ticket, claim=replace(bench.ticket.claim, **change))
     way = ShortCut(bench.serving)

@@ -54,7 +54,7 @@ async def moved(
     return taker, taker.take_in(spec, owner=owner, digest=checkpoint.digest.hex(), epoch=2)
 
 
-async def test_a_job_finds_what_it_saved_once_and_then_keeps_its_own(tmp_path: Path) -> None:
+async def test_checkpoint_is_restored_once_and_later_changes_are_kept(tmp_path: Path) -> None:
     taker, job = await moved(tmp_path, {}, {"counter": "41", "logs/one": "a line"})
 
     await taker.luggage.lay_out(job)
@@ -67,7 +67,7 @@ async def test_a_job_finds_what_it_saved_once_and_then_keeps_its_own(tmp_path: P
     assert sorted(path.name for path in taker.folder(job).iterdir()) == ["laid", "work"]
 
 
-async def test_nothing_is_laid_out_into_a_folder_that_a_peer_names(tmp_path: Path) -> None:
+async def test_peer_cannot_choose_the_restore_directory(tmp_path: Path) -> None:
     machine = tmp_path / "machine"
     (machine / "etc").mkdir(parents=True)
     (machine / "etc/passwd").write_text("root")
@@ -80,7 +80,7 @@ async def test_nothing_is_laid_out_into_a_folder_that_a_peer_names(tmp_path: Pat
     assert content_of(machine) == {"etc": None, "etc/passwd": b"root"}
 
 
-async def test_a_checkpoint_in_a_workdir_of_its_own_node_is_neither_given_nor_taken(
+async def test_checkpoint_in_a_node_local_workdir_is_not_transferred(
     tmp_path: Path,
 ) -> None:
     line = (
@@ -120,7 +120,7 @@ async def test_a_link_in_the_work_folder_of_a_job_that_comes_back_is_not_followe
 
 
 @needs_root
-async def test_the_folders_above_a_checkpoint_are_the_owners_as_well(tmp_path: Path) -> None:
+async def test_checkpoint_parent_directories_belong_to_the_job_owner(tmp_path: Path) -> None:
     taker, job = await moved(tmp_path, BELOW, {"a/b/counter": "41"}, NOBODY)
 
     await taker.luggage.lay_out(job)
@@ -152,7 +152,7 @@ class Death:
         return changed
 
 
-async def test_an_agent_that_is_killed_at_any_step_goes_on_and_loses_neither_work(
+async def test_restore_resumes_after_a_crash_at_any_step_without_data_loss(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     taker, job = await moved(tmp_path, BELOW, {"a/b/counter": "41"})
@@ -183,7 +183,7 @@ async def test_an_agent_that_is_killed_at_any_step_goes_on_and_loses_neither_wor
     assert steps_count > 10
 
 
-async def test_a_checkpoint_stays_until_ten_minutes_after_it_was_laid_out(
+async def test_staged_checkpoint_is_kept_ten_minutes_after_restore(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(luggage_module, "COLLECT_SECONDS", 0.01)
@@ -206,7 +206,7 @@ async def test_a_checkpoint_stays_until_ten_minutes_after_it_was_laid_out(
     assert (taker.folder(job) / "work/counter").read_text() == "41"
 
 
-async def test_how_far_a_checkpoint_is_is_said_without_a_look_at_the_disk(
+async def test_progress_is_reported_without_disk_access(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     taker, job = await moved(tmp_path, {}, {"counter": "41"})
@@ -223,7 +223,7 @@ async def test_how_far_a_checkpoint_is_is_said_without_a_look_at_the_disk(
         assert not again.luggage.progress_of(bytes(32)).is_whole
 
 
-async def test_a_checkpoint_that_nobody_asks_about_again_gives_its_room_back(
+async def test_abandoned_checkpoint_releases_its_space(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(luggage_module, "COLLECT_SECONDS", 0.01)
@@ -247,7 +247,7 @@ async def test_a_checkpoint_that_nobody_asks_about_again_gives_its_room_back(
 
 
 @needs_root
-async def test_a_job_takes_nothing_along_that_is_somebody_elses(tmp_path: Path) -> None:
+async def test_checkpoint_with_another_users_files_is_rejected(tmp_path: Path) -> None:
     secrets = tmp_path / "secrets"
     secrets.mkdir()
     (secrets / "key").write_text("root's")
@@ -268,7 +268,7 @@ async def test_a_job_takes_nothing_along_that_is_somebody_elses(tmp_path: Path) 
 
 
 @needs_root
-async def test_a_peer_is_not_told_what_lies_in_a_folder_that_is_not_the_users(
+async def test_error_does_not_leak_contents_of_another_users_directory(
     tmp_path: Path,
 ) -> None:
     shared, away = tmp_path / "shared", tmp_path / "away"
@@ -341,7 +341,7 @@ async def test_a_shared_checkpoint_that_was_proved_is_still_known_after_a_restar
         assert anew.luggage.progress_of(checkpoint.digest).is_whole
 
 
-async def test_descriptions_of_checkpoints_are_held_up_to_a_bound_in_all(tmp_path: Path) -> None:
+async def test_total_size_of_cached_manifests_is_bounded(tmp_path: Path) -> None:
     giver = Node(tmp_path / "giver")
     taker = Node(tmp_path / "taker", wire=Wire(giver.serving))
     job = giver.start(giver.take_in({}))

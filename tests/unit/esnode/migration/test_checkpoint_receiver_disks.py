@@ -13,7 +13,7 @@ from tests.support.harness.hosts import until
 from tests.unit.esnode.migration.test_checkpoint_receiver import saved
 
 
-async def test_a_disk_that_is_silent_at_the_start_is_asked_again(
+async def test_disk_unresponsive_at_startup_is_retried(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     silent = [DiskTimeout("jobs: the disk has not answered")]
@@ -30,7 +30,7 @@ async def test_a_disk_that_is_silent_at_the_start_is_asked_again(
         assert not silent
 
 
-async def test_a_thread_that_was_given_up_removes_nothing_that_came_since(
+async def test_timed_out_cleanup_thread_does_not_remove_newer_data(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """A disk was silent for longer than anybody waits, and goes on with what it was asked."""

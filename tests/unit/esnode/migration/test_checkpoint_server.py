@@ -67,7 +67,7 @@ async def test_exactly_the_bytes_asked_for_are_given(bench: Bench) -> None:
     assert await ask(bench, part) == bench.taken.encoded[3:23]
 
 
-async def test_of_shared_files_the_description_alone_is_given(bench: Bench) -> None:
+async def test_shared_checkpoint_serves_only_its_manifest(bench: Bench) -> None:
     offer = CheckpointOffer(
         passage=bench.ticket.passage,
         taker_id=TAKER,
@@ -95,7 +95,9 @@ async def test_of_shared_files_the_description_alone_is_given(bench: Bench) -> N
         pytest.param({"size_bytes": 100_000}, id="behind-the-end"),
     ],
 )
-async def test_what_there_is_not_is_refused(other: dict[str, int], bench: Bench) -> None:
+async def test_request_for_a_nonexistent_piece_is_refused(
+    other: dict[str, int], bench: Bench
+) -> None:
     with pytest.raises(PeerFault, match=r"requested (file or chunk|piece)"):
         await ask(bench, piece(**other))
 
@@ -116,7 +118,7 @@ async def test_a_token_is_for_one_node_job_epoch_and_checkpoint(bench: Bench) ->
     assert bench.serving.refused_total == 4
 
 
-def test_a_token_depends_on_the_secret_and_on_all_that_it_says() -> None:
+def test_token_depends_on_the_secret_and_every_field() -> None:
     token = make_token(SECRET, PASSAGE, TAKER)
 
     assert is_token(token, SECRET, PASSAGE, TAKER)
@@ -126,7 +128,7 @@ def test_a_token_depends_on_the_secret_and_on_all_that_it_says() -> None:
     assert not is_token(token[:-1], SECRET, PASSAGE, TAKER)
 
 
-async def test_answers_that_nobody_takes_are_counted_until_they_are_dropped(bench: Bench) -> None:
+async def test_unconsumed_responses_are_counted_until_dropped(bench: Bench) -> None:
     ticket = bench.ticket
     question = encode_checkpoint_request(
         CheckpointRequest(passage=ticket.passage, token=ticket.token, wanted=piece())

@@ -19,7 +19,7 @@ from tests.support.builders.checkpoint_trees import content_of, offered, some_tr
 DIGEST = Digest(bytes(32))
 
 
-async def test_who_sees_the_same_files_proves_it_by_reading_them(tmp_path: Path) -> None:
+async def test_shared_files_are_verified_by_reading_them(tmp_path: Path) -> None:
     threads = DiskThreadPool()
     place = TreeLocation(base=some_tree(tmp_path / "shared"))
     await sync_checkpoint(place, threads)
@@ -44,7 +44,7 @@ async def test_who_sees_the_same_files_proves_it_by_reading_them(tmp_path: Path)
         pytest.param(lambda at: (at / "latest").unlink(), "latest: is missing", id="no-link"),
     ],
 )
-async def test_who_sees_other_files_is_told_which(
+async def test_shared_file_mismatch_names_the_file(
     change: Callable[[Path], object], line: str, tmp_path: Path
 ) -> None:
     threads = DiskThreadPool()
@@ -64,7 +64,7 @@ def huge(chunk_count: int) -> Manifest:
     return Manifest(entries=(file,))
 
 
-def test_of_much_data_the_digest_chooses_what_is_read() -> None:
+def test_large_checkpoint_is_sampled_by_digest() -> None:
     manifest = huge(7000)
 
     chosen = sample(manifest, DIGEST)
@@ -75,7 +75,7 @@ def test_of_much_data_the_digest_chooses_what_is_read() -> None:
     assert len(sample(huge(5000), DIGEST)) == 5000
 
 
-async def test_a_staged_checkpoint_is_laid_out_with_modes_and_owner(tmp_path: Path) -> None:
+async def test_restore_preserves_modes_and_owner(tmp_path: Path) -> None:
     source = some_tree(tmp_path / "source")
     bench = await offered(source, tmp_path / "state")
     staged = await bench.pull().run()
@@ -92,7 +92,7 @@ async def test_a_staged_checkpoint_is_laid_out_with_modes_and_owner(tmp_path: Pa
             assert stat.S_IMODE(status.st_mode) == stat.S_IMODE(original.stat().st_mode)
 
 
-async def test_what_a_job_does_to_its_files_does_not_reach_the_staged_ones(tmp_path: Path) -> None:
+async def test_job_writes_do_not_alter_staged_files(tmp_path: Path) -> None:
     bench = await offered(some_tree(tmp_path / "source"), tmp_path / "state")
     staged = await bench.pull().run()
     await restore_checkpoint(staged, tmp_path / "work", None, bench.threads)
@@ -103,7 +103,7 @@ async def test_what_a_job_does_to_its_files_does_not_reach_the_staged_ones(tmp_p
     assert content_of(tmp_path / "again") == content_of(tmp_path / "source")
 
 
-async def test_a_laying_out_that_was_killed_begins_anew(tmp_path: Path) -> None:
+async def test_interrupted_restore_starts_over(tmp_path: Path) -> None:
     bench = await offered(some_tree(tmp_path / "source"), tmp_path / "state")
     staged = await bench.pull().run()
     (tmp_path / ".work.new/model").mkdir(parents=True)
@@ -116,7 +116,7 @@ async def test_a_laying_out_that_was_killed_begins_anew(tmp_path: Path) -> None:
         await restore_checkpoint(staged, tmp_path / "work", None, bench.threads)
 
 
-async def test_a_damaged_manifest_is_not_believed(tmp_path: Path) -> None:
+async def test_corrupt_manifest_is_rejected(tmp_path: Path) -> None:
     bench = await offered(some_tree(tmp_path / "source"), tmp_path / "state")
     staged = await bench.pull().run()
     (staged.folder / "manifest").write_bytes(b"damaged")

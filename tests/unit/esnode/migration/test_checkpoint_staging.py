@@ -38,7 +38,7 @@ def staging(folder: Path, free_bytes: int = 100 * GIB) -> StagingArea:
     return StagingArea(folder, LIMITS, free=lambda _: free_bytes)
 
 
-def test_room_is_taken_and_found_again_after_a_restart(tmp_path: Path) -> None:
+def test_space_reservation_survives_restart(tmp_path: Path) -> None:
     first = staging(tmp_path).claim(claim(1))
     again = staging(tmp_path)
 
@@ -64,7 +64,7 @@ def test_claims_share_one_budget(tmp_path: Path) -> None:
     assert [one.claim for one in place.held()] == [claim(1, 6 * GIB)]
 
 
-def test_some_of_the_disk_stays_free_also_of_what_is_only_promised(tmp_path: Path) -> None:
+def test_free_space_margin_accounts_for_reservations(tmp_path: Path) -> None:
     place = staging(tmp_path, free_bytes=8 * GIB)
     place.claim(claim(1, 2 * GIB))
 
@@ -75,12 +75,12 @@ def test_some_of_the_disk_stays_free_also_of_what_is_only_promised(tmp_path: Pat
 
 
 @pytest.mark.parametrize("size_bytes", [-1, 2**60])
-def test_a_claim_of_no_size_is_refused(size_bytes: int, tmp_path: Path) -> None:
+def test_claim_of_invalid_size_is_rejected(size_bytes: int, tmp_path: Path) -> None:
     with pytest.raises(CheckpointRefused, match="; the limit is"):
         staging(tmp_path).claim(claim(1, size_bytes))
 
 
-def test_only_what_nobody_speaks_of_is_removed_whatever_its_age(tmp_path: Path) -> None:
+def test_only_unreferenced_checkpoints_are_collected(tmp_path: Path) -> None:
     place = staging(tmp_path)
     for number in (1, 2, 3):
         place.claim(claim(number))
@@ -105,7 +105,7 @@ def test_only_what_nobody_speaks_of_is_removed_whatever_its_age(tmp_path: Path) 
     assert place.collect([claim(1).digest]) == ()
 
 
-def test_what_is_removed_is_not_followed_out_of_the_folder(tmp_path: Path) -> None:
+def test_removal_does_not_follow_symlinks(tmp_path: Path) -> None:
     place = staging(tmp_path)
     staged = place.claim(claim(1))
     (tmp_path / "precious").mkdir()
@@ -117,7 +117,7 @@ def test_what_is_removed_is_not_followed_out_of_the_folder(tmp_path: Path) -> No
     assert (tmp_path / "precious/file").read_text() == "precious"
 
 
-def test_a_folder_without_a_claim_is_not_held_and_is_begun_anew(tmp_path: Path) -> None:
+def test_directory_without_a_claim_is_reset(tmp_path: Path) -> None:
     place = staging(tmp_path)
     staged = place.claim(claim(1))
     (staged.folder / "claim").unlink()
@@ -187,7 +187,7 @@ def test_nothing_is_written_through_a_link(
         pytest.param(lambda at: (at / "d/f").write_bytes(b"12"), "of 2 bytes", id="a-length"),
     ],
 )
-def test_a_tree_with_other_names_or_lengths_is_not_finished(
+def test_tree_differing_from_manifest_cannot_be_finished(
     change: Callable[[Path], object], line: str, tmp_path: Path
 ) -> None:
     one = filling(tmp_path)

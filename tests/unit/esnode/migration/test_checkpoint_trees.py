@@ -45,7 +45,7 @@ async def test_a_tree_is_described_with_modes_links_and_hashes(tmp_path: Path) -
     assert decode_manifest(found.encoded) == found.manifest
 
 
-async def test_the_same_tree_has_the_same_digest_wherever_it_lies(tmp_path: Path) -> None:
+async def test_tree_digest_is_independent_of_location(tmp_path: Path) -> None:
     one = await taken(some_tree(tmp_path / "one"))
     two = await taken(some_tree(tmp_path / "two"))
 
@@ -62,7 +62,7 @@ async def test_the_same_tree_has_the_same_digest_wherever_it_lies(tmp_path: Path
         pytest.param(lambda at: os.truncate(at / "run.sh", 9), id="a-length"),
     ],
 )
-async def test_whatever_differs_the_digest_does(
+async def test_any_tree_change_alters_the_digest(
     change: Callable[[Path], object], tmp_path: Path
 ) -> None:
     one = await taken(some_tree(tmp_path / "one"))
@@ -111,7 +111,7 @@ def outside(at: Path) -> None:
         ),
     ],
 )
-async def test_what_no_checkpoint_holds_is_refused_in_one_line(
+async def test_unsupported_entry_gives_one_line_error(
     make: Callable[[Path], object], line: str, tmp_path: Path
 ) -> None:
     folder = make_tree(tmp_path / "source", {"a": b"1"})
@@ -125,7 +125,7 @@ async def test_what_no_checkpoint_holds_is_refused_in_one_line(
     assert "\n" not in str(caught.value)
 
 
-async def test_two_names_of_one_file_within_the_folder_are_two_files(tmp_path: Path) -> None:
+async def test_hard_links_within_the_tree_become_separate_files(tmp_path: Path) -> None:
     folder = make_tree(tmp_path / "source", {"a": b"1"})
     os.link(folder / "a", folder / "b")
 
@@ -134,7 +134,7 @@ async def test_two_names_of_one_file_within_the_folder_are_two_files(tmp_path: P
     assert [one.path for one in found.manifest.entries] == ["a", "b"]
 
 
-async def test_a_folder_that_a_job_chose_may_be_no_link(tmp_path: Path) -> None:
+async def test_checkpoint_directory_must_not_be_a_symlink(tmp_path: Path) -> None:
     make_tree(tmp_path / "elsewhere", {"secret": b"1"})
     (tmp_path / "work").mkdir()
     (tmp_path / "work/checkpoint").symlink_to(tmp_path / "elsewhere")
@@ -143,7 +143,7 @@ async def test_a_folder_that_a_job_chose_may_be_no_link(tmp_path: Path) -> None:
         await hash_tree(TreeLocation(base=tmp_path / "work", within="checkpoint"), DiskThreadPool())
 
 
-async def test_a_missing_folder_is_one_line(tmp_path: Path) -> None:
+async def test_missing_directory_gives_one_line_error(tmp_path: Path) -> None:
     with pytest.raises(CheckpointRefused, match="nothing: No such file or directory"):
         await taken(tmp_path / "nothing")
 
@@ -162,7 +162,7 @@ async def test_a_file_that_grows_while_it_is_described_is_refused(tmp_path: Path
         await hash_tree(TreeLocation(base=folder), Growing())
 
 
-async def test_a_disk_that_does_not_answer_is_not_waited_for() -> None:
+async def test_hung_disk_times_out() -> None:
     read, write = os.pipe()
     threads = DiskThreadPool(seconds=0.1)
 

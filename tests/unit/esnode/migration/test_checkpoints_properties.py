@@ -86,12 +86,12 @@ def manifests(draw: st.DrawFn) -> Manifest:
 
 
 @given(manifests())
-def test_a_manifest_comes_back_from_its_bytes(manifest: Manifest) -> None:
+def test_manifest_round_trips(manifest: Manifest) -> None:
     assert decode_manifest(encode_manifest(manifest)) == manifest
 
 
 @given(st.binary(max_size=300))
-def test_any_bytes_are_a_manifest_or_one_kind_of_error(data: bytes) -> None:
+def test_arbitrary_bytes_decode_or_raise_malformed(data: bytes) -> None:
     manifest = manifest_of(data)
 
     assert manifest is None or encode_manifest(manifest) == data
@@ -118,7 +118,7 @@ entry_documents = st.tuples(
 
 
 @given(st.lists(entry_documents, max_size=4), st.integers(0, 4), st.integers(0, 10))
-def test_any_documents_are_a_manifest_or_one_kind_of_error(
+def test_arbitrary_documents_decode_or_raise_malformed(
     documents: list[tuple[object, ...]], count: int, size_bytes: int
 ) -> None:
     head = (1, "checkpoint", CHUNK_BYTES, count, size_bytes)
@@ -129,9 +129,7 @@ def test_any_documents_are_a_manifest_or_one_kind_of_error(
 
 
 @given(manifests(), st.data())
-def test_a_manifest_with_one_byte_changed_is_another_or_none(
-    manifest: Manifest, data: st.DataObject
-) -> None:
+def test_changed_manifest_byte_changes_the_digest(manifest: Manifest, data: st.DataObject) -> None:
     encoded = bytearray(encode_manifest(manifest))
     digest = digest_of(bytes(encoded))
     place = data.draw(st.integers(0, len(encoded) - 1))
@@ -141,7 +139,7 @@ def test_a_manifest_with_one_byte_changed_is_another_or_none(
 
 
 @given(paths, st.lists(st.sampled_from(["..", ".", "", "a", "b"]), min_size=1, max_size=6))
-def test_a_link_that_is_let_in_stays_inside_whatever_it_passes(path: str, parts: list[str]) -> None:
+def test_accepted_symlink_never_escapes_the_tree(path: str, parts: list[str]) -> None:
     target = "/".join(parts)
 
     if fault_of_link(path, target) is None:
@@ -180,12 +178,12 @@ questions = st.builds(
 
 
 @given(questions)
-def test_a_question_comes_back_from_its_bytes(question: CheckpointRequest) -> None:
+def test_request_round_trips(question: CheckpointRequest) -> None:
     assert decode_checkpoint_request(encode_checkpoint_request(question)) == question
 
 
 @given(questions, st.data())
-def test_a_damaged_question_is_a_question_or_one_kind_of_error(
+def test_corrupt_request_decodes_or_raises_malformed(
     question: CheckpointRequest, data: st.DataObject
 ) -> None:
     encoded = bytearray(encode_checkpoint_request(question))
@@ -208,7 +206,7 @@ sizes = st.lists(
 
 
 @given(sizes, st.integers(0, 2**32), st.integers(1, 4))
-def test_every_byte_is_asked_for_until_it_has_come_and_only_then_again(
+def test_bytes_are_requested_until_received_and_not_after(
     sizes_bytes: list[int], seed: int, window_count: int
 ) -> None:
     rng = random.Random(seed)
@@ -274,7 +272,7 @@ async def pulled_until(bench: Bench, carried_bytes: int) -> None:
     cut_bytes=st.integers(0, 19 * MIB),
     damages=st.lists(st.tuples(st.integers(0, 20), st.integers(0, 18 * MIB)), max_size=3),
 )
-def test_a_transfer_that_was_cut_anywhere_and_damaged_ends_in_the_same_tree(
+def test_interrupted_and_corrupted_transfer_yields_the_same_tree(
     source: Path, cut_bytes: int, damages: list[tuple[int, int]]
 ) -> None:
     async def play() -> None:

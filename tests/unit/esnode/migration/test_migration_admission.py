@@ -22,7 +22,7 @@ SPEC = JobSpec(name="train", command=("true",))
 NEED = ResourceRequest(job="a", gpu_count=1, gpu_models=("h100",), gpu_memory_bytes=40 * GIB)
 
 
-def test_a_gpu_that_is_silent_or_hot_for_a_moment_does_not_have_a_job_declined() -> None:
+def test_temporarily_hot_or_unreadable_gpu_does_not_decline_a_job() -> None:
     silent = replace(gpu(0), is_up=False, model="", memory_total_bytes=None)
     hot = replace(gpu(1), margin_celsius=0.0)
     away = replace(gpu(2), is_taking_work=False)
@@ -32,7 +32,7 @@ def test_a_gpu_that_is_silent_or_hot_for_a_moment_does_not_have_a_job_declined()
     assert len(usable_gpus(NEED, with_healthy_gpus(place, NEED))) == 3
 
 
-def test_a_gpu_that_could_never_have_it_is_still_none() -> None:
+def test_permanently_unsuitable_gpu_stays_unusable() -> None:
     small = replace(gpu(0), memory_total_bytes=16 * GIB)
     other = replace(gpu(1), model="NVIDIA A10")
     place = replace(machine(), gpus=(small, other))
@@ -40,7 +40,7 @@ def test_a_gpu_that_could_never_have_it_is_still_none() -> None:
     assert usable_gpus(NEED, with_healthy_gpus(place, NEED)) == ()
 
 
-async def test_what_a_machine_lacked_once_is_looked_for_again(tmp_path: Path) -> None:
+async def test_missing_prerequisite_is_checked_again(tmp_path: Path) -> None:
     """Somebody mounts the folder, and the job comes again with the same words."""
     data = tmp_path / "data"
     job = Job(id=JOB, epoch=1, phase=Phase.QUEUED, spec=SPEC, owner=Owner(uid=0, gid=0))

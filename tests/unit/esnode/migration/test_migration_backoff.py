@@ -17,5 +17,7 @@ NOW = 1_800_000_000.0
         pytest.param(1, -86_400.0, 0.0, id="the clock was set back"),
     ],
 )
-def test_the_pause_grows_and_ends(vain_count: int, ago_seconds: float, left_seconds: float) -> None:
+def test_backoff_grows_and_expires(
+    vain_count: int, ago_seconds: float, left_seconds: float
+) -> None:
     assert backoff_remaining_seconds(vain_count, NOW - ago_seconds, NOW) == left_seconds

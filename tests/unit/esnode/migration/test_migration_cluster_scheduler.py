@@ -24,7 +24,7 @@ from tests.support.builders.placing_places import gpus, machine, running, with_j
 from tests.support.harness.hosts import until
 
 
-async def test_no_place_is_looked_for_for_a_job_that_is_not_known_here() -> None:
+async def test_unknown_job_gets_no_placement_search() -> None:
     """It was declined, and an operator asks where it could go."""
     unused: Any = None
     neighbours: Any = SimpleNamespace(own=object)
@@ -131,7 +131,7 @@ FAST = machine("n2", gpus(model="NVIDIA B200"))
         pytest.param(FAST, id="they are free, and another job gets them"),
     ],
 )
-async def test_it_is_known_how_much_faster_a_patient_job_could_go_elsewhere(
+async def test_waiting_job_gets_a_speed_estimate_for_other_nodes(
     there: NodeCapacity,
 ) -> None:
     bench = Bench(spec=PATIENT, there=there, here=SLOW)
@@ -153,7 +153,7 @@ async def test_it_is_known_how_much_faster_a_patient_job_could_go_elsewhere(
         nursery.cancel_scope.cancel()
 
 
-async def test_a_patient_job_does_not_wait_long_for_nodes_that_are_not_heard() -> None:
+async def test_waiting_job_is_not_held_long_by_silent_nodes() -> None:
     bench = Bench(spec=PATIENT, there=FAST, here=SLOW)
     seeker = bench.seeker()
     assert JOB in seeker.why_held_back()
@@ -163,7 +163,7 @@ async def test_a_patient_job_does_not_wait_long_for_nodes_that_are_not_heard() -
     assert not seeker.why_held_back()
 
 
-async def test_a_patient_job_waits_for_its_first_look_however_late_jobs_may_leave() -> None:
+async def test_waiting_job_is_held_until_its_first_search() -> None:
     """A machine that has started anew first asks what its rights are worth."""
     bench = Bench(spec=PATIENT, there=FAST, here=SLOW, is_ready=False)
     seeker = bench.seeker()
@@ -177,7 +177,7 @@ async def test_a_patient_job_waits_for_its_first_look_however_late_jobs_may_leav
     assert not seeker.why_held_back()
 
 
-async def test_who_refuses_to_make_room_after_all_is_not_the_only_one_that_is_asked() -> None:
+async def test_refused_preemption_falls_through_to_other_nodes() -> None:
     full = with_jobs(machine("n2"), running("a", *range(8)))
     there, third, fourth = (
         replace(full, gpus=tuple(replace(gpu, yields_above=above) for gpu in full.gpus))
@@ -202,7 +202,7 @@ async def test_who_refuses_to_make_room_after_all_is_not_the_only_one_that_is_as
     assert bench.sent_to == [2, 3, 4]
 
 
-async def test_only_nodes_that_were_asked_are_told_by_name() -> None:
+async def test_only_queried_nodes_are_listed_as_silent() -> None:
     full = with_jobs(machine("n2"), running("a", *range(8)))
     bench = Bench(spec=replace(SPEC, gpu_count=1), there=full, here=full, is_silent=True)
     seeker = bench.seeker()
@@ -222,7 +222,7 @@ async def test_only_nodes_that_were_asked_are_told_by_name() -> None:
     assert (then.silent, then.not_asked_count) == (("other",), 0)
 
 
-async def test_a_job_is_looked_a_place_for_as_soon_as_gpus_are_free_elsewhere() -> None:
+async def test_freed_remote_gpus_trigger_a_search_immediately() -> None:
     """And not only when its turn comes again, by a clock that stands still here."""
     full = with_jobs(machine("n2"), running("a", *range(8)))
     bench = Bench(spec=replace(SPEC, gpu_count=1), there=full, here=full)
@@ -248,7 +248,7 @@ async def test_a_job_is_looked_a_place_for_as_soon_as_gpus_are_free_elsewhere() 
         pytest.param((2, 2), 5, False, id="somebody here makes room"),
     ],
 )
-async def test_a_job_without_a_place_goes_where_others_make_room_for_it(
+async def test_unplaced_job_goes_to_a_node_that_can_preempt(
     yields: tuple[int | None, int | None], priority: int, is_sent: bool
 ) -> None:
     there, here = (
@@ -277,7 +277,7 @@ async def test_a_job_without_a_place_goes_where_others_make_room_for_it(
     assert bench.sent == ([True] if is_sent else [])
 
 
-async def test_a_fault_in_the_search_for_one_job_ends_no_search(
+async def test_search_error_for_one_job_does_not_stop_the_scheduler(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """As by what another node says of itself."""

@@ -33,11 +33,11 @@ def moves() -> MigrationService:
     )
 
 
-def test_a_name_means_its_node_although_anothers_id_begins_like_it(moves: MigrationService) -> None:
+def test_node_name_takes_precedence_over_id_prefix(moves: MigrationService) -> None:
     assert moves.find_node("c1") is C1
 
 
-def test_the_beginning_of_an_id_is_enough(moves: MigrationService) -> None:
+def test_node_is_found_by_unique_id_prefix(moves: MigrationService) -> None:
     assert moves.find_node("C1C1") is C2
     with pytest.raises(JobRefused, match="candidates: c1, c2"):
         moves.find_node("c3")

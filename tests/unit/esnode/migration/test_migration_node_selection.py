@@ -54,7 +54,7 @@ def test_full_racks_are_asked_in_turn_whether_others_have_free_gpus_or_not() -> 
         assert set(asked) == {f"r{rack}" for rack in range(9)}
 
 
-def test_who_is_full_by_what_is_told_is_not_asked_at_first() -> None:
+def test_nodes_reported_full_are_not_queried_at_first() -> None:
     asked = candidates(need(), OWN, cluster((3,)), 7)
 
     assert {one.rack for one in asked} == {"r3"}
@@ -70,7 +70,7 @@ def test_the_node_that_is_known_to_be_fast_is_asked_each_time() -> None:
         assert len(asked) == len({one.node_id for one in asked}) == QUERIED_NODES_MAX
 
 
-def test_a_gpu_that_becomes_free_right_after_another_is_heard_of_a_little_later() -> None:
+def test_freed_gpu_notifications_are_rate_limited() -> None:
     def free(*counts: int) -> list[PeerNode]:
         return [node(number, 0, count) for number, count in enumerate(counts, start=1)]
 

@@ -21,7 +21,7 @@ WORLD = MigrationModel(PLAN)
 
 @given(st.lists(st.integers(min_value=0, max_value=10_000), max_size=250))
 @settings(max_examples=150, deadline=None, suppress_health_check=[HealthCheck.too_slow])
-def test_no_run_makes_two_copies_or_loses_the_job(choices: list[int]) -> None:
+def test_job_is_never_duplicated_or_lost(choices: list[int]) -> None:
     state = WORLD.first()
     happened = []
     for choice in choices:
@@ -35,7 +35,7 @@ def test_no_run_makes_two_copies_or_loses_the_job(choices: list[int]) -> None:
 
 @given(st.lists(st.integers(min_value=0, max_value=10_000), max_size=120))
 @settings(max_examples=100, deadline=None, suppress_health_check=[HealthCheck.too_slow])
-def test_once_all_is_well_every_hand_over_ends(choices: list[int]) -> None:
+def test_every_migration_ends_once_faults_stop(choices: list[int]) -> None:
     state = WORLD.first()
     for choice in choices:
         events = list(WORLD.events(state))

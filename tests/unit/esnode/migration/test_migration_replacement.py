@@ -139,7 +139,7 @@ class Pair:
         return self.work.find(job.id).phase
 
 
-async def test_the_first_is_stopped_only_once_the_second_answers_and_it_is_drained(
+async def test_original_stops_only_after_replacement_is_ready_and_drain_ends(
     tmp_path: Path, autojump_clock: trio.testing.MockClock
 ) -> None:
     pair, cleared = Pair(tmp_path), trio.Event()
@@ -161,7 +161,7 @@ async def test_the_first_is_stopped_only_once_the_second_answers_and_it_is_drain
         nursery.cancel_scope.cancel()
 
 
-async def test_the_first_takes_requests_again_if_the_second_falls_silent_meanwhile(
+async def test_original_resumes_serving_if_the_replacement_goes_silent(
     tmp_path: Path, autojump_clock: trio.testing.MockClock
 ) -> None:
     pair, cleared = Pair(tmp_path), trio.Event()
@@ -181,7 +181,7 @@ async def test_the_first_takes_requests_again_if_the_second_falls_silent_meanwhi
         nursery.cancel_scope.cancel()
 
 
-async def test_a_second_that_has_ended_is_given_up_and_the_next_waits_a_while(
+async def test_exited_replacement_is_abandoned_and_retry_is_delayed(
     tmp_path: Path, autojump_clock: trio.testing.MockClock
 ) -> None:
     pair, cleared = Pair(tmp_path), trio.Event()
@@ -199,7 +199,7 @@ async def test_a_second_that_has_ended_is_given_up_and_the_next_waits_a_while(
     assert "ended with code 1" in pair.copies.why_paused(first.id)
 
 
-async def test_a_second_that_waits_is_not_started_once_the_first_was_stopped(
+async def test_queued_replacement_is_cancelled_when_the_original_is_stopped(
     tmp_path: Path, autojump_clock: trio.testing.MockClock
 ) -> None:
     pair, cleared = Pair(tmp_path), trio.Event()
@@ -216,7 +216,7 @@ async def test_a_second_that_waits_is_not_started_once_the_first_was_stopped(
     assert pair.phase(copy) is Phase.ENDED
 
 
-async def test_a_second_that_waits_goes_on_here_if_the_first_has_failed(tmp_path: Path) -> None:
+async def test_queued_replacement_starts_here_if_the_original_fails(tmp_path: Path) -> None:
     pair = Pair(tmp_path)
     first, copy = await pair.begin(is_away=False)
 
@@ -226,7 +226,7 @@ async def test_a_second_that_waits_goes_on_here_if_the_first_has_failed(tmp_path
 
 
 @pytest.mark.parametrize("is_confirmed", [True, False])
-async def test_another_second_may_be_made_once_the_node_of_the_last_is_silent_for_minutes(
+async def test_replacement_on_a_long_silent_node_is_abandoned(
     tmp_path: Path, autojump_clock: trio.testing.MockClock, is_confirmed: bool
 ) -> None:
     pair, cleared = Pair(tmp_path), trio.Event()
@@ -245,7 +245,7 @@ async def test_another_second_may_be_made_once_the_node_of_the_last_is_silent_fo
     assert (pair.stage(), pair.phase(first)) == (ReplacementStage.GIVEN_UP, Phase.RUNNING)
 
 
-async def test_a_second_that_was_replaced_itself_is_followed_to_its_heir(
+async def test_replaced_replacement_is_followed_to_its_successor(
     tmp_path: Path, autojump_clock: trio.testing.MockClock
 ) -> None:
     pair, cleared = Pair(tmp_path), trio.Event()
@@ -266,7 +266,7 @@ async def test_a_second_that_was_replaced_itself_is_followed_to_its_heir(
     assert decode_document(answer) == (1, "ended", "", OTHER, copy.id)
 
 
-async def test_two_who_send_a_server_away_at_once_have_one_second_copy(tmp_path: Path) -> None:
+async def test_concurrent_migrations_of_a_server_create_one_replacement(tmp_path: Path) -> None:
     pair = Pair(tmp_path)
     first, mover = await pair.run_first(), pair.mover()
     refusals = []
@@ -291,7 +291,7 @@ async def test_two_who_send_a_server_away_at_once_have_one_second_copy(tmp_path:
     assert len(refusals) == 1
 
 
-async def test_a_server_that_began_while_a_place_was_looked_for_is_not_stopped_to_be_moved(
+async def test_server_started_during_search_is_replaced_not_stopped(
     tmp_path: Path,
 ) -> None:
     pair = Pair(tmp_path)

@@ -31,7 +31,7 @@ JOB = Job(
 HUGE = {"name": "x", "command": ["x"], "devices": {"gpu_memory": "9" * 400 + "TB"}}
 
 
-def test_a_job_travels_with_its_owner_its_age_and_its_moves() -> None:
+def test_encoded_job_keeps_owner_age_and_migration_times() -> None:
     work = decode_job(encode_job(JOB, 1_800_000_500.0, saved_bytes=7))
 
     assert work.spec == JOB.spec
@@ -41,7 +41,7 @@ def test_a_job_travels_with_its_owner_its_age_and_its_moves() -> None:
     assert work.moved_unix_seconds == (1_800_000_100.0, 1_800_000_500.0)
 
 
-def test_a_job_that_never_ran_was_not_moved_by_going_elsewhere() -> None:
+def test_placing_an_unstarted_job_does_not_count_as_migration() -> None:
     waiting = replace(JOB, attempt=0, moved_unix_seconds=())
 
     assert decode_job(encode_job(waiting, 1_800_000_500.0)).moved_unix_seconds == ()
@@ -63,20 +63,20 @@ def test_a_job_that_never_ran_was_not_moved_by_going_elsewhere() -> None:
     ],
     ids=lambda one: str(one)[:40],
 )
-def test_a_job_that_cannot_be_is_refused_in_one_line(change: dict[str, object], words: str) -> None:
+def test_invalid_job_gives_one_line_error(change: dict[str, object], words: str) -> None:
     document = json.loads(encode_job(JOB, 1.0)) | change
 
     with pytest.raises(Malformed, match=words):
         decode_job(json.dumps(document).encode())
 
 
-def test_whose_work_is_asked_about_is_read_back() -> None:
+def test_job_owner_query_round_trips() -> None:
     assert decode_owner(encode_owner(OWNER)) == Owner(uid=1000, gid=0, user="alice")
     with pytest.raises(Malformed, match="malformed job owner"):
         decode_owner(b"")
 
 
-def test_a_machine_is_read_as_it_was_told_without_its_jobs() -> None:
+def test_node_description_round_trips_without_jobs() -> None:
     told = machine("n1", (gpu(0, foreign="python3 (pid 9)"), gpu(1, margin_celsius=None)))
 
     assert decode_machine(encode_machine(told)) == told
@@ -92,20 +92,20 @@ def test_a_machine_is_read_as_it_was_told_without_its_jobs() -> None:
     ],
     ids=str,
 )
-def test_a_machine_with_figures_that_cannot_be_is_refused(change: dict[str, object]) -> None:
+def test_node_description_with_out_of_range_values_is_rejected(change: dict[str, object]) -> None:
     document = json.loads(encode_machine(machine("n1", ()))) | change
 
     with pytest.raises(Malformed, match="out of range"):
         decode_machine(json.dumps(document).encode())
 
 
-def test_what_a_later_version_adds_to_a_machine_is_passed_over() -> None:
+def test_extra_node_description_fields_are_ignored() -> None:
     document = json.loads(encode_machine(machine("n1", ()))) | {"lasers": 3}
 
     assert decode_machine(json.dumps(document).encode()) == machine("n1", ())
 
 
 @given(st.binary(max_size=200) | st.from_regex(r'\{"node":("n1"|3|null)(,"gpus":\[\{?\}?\])?\}'))
-def test_any_bytes_are_a_machine_or_malformed(data: bytes | str) -> None:
+def test_arbitrary_bytes_decode_or_raise_malformed(data: bytes | str) -> None:
     with contextlib.suppress(Malformed):
         decode_machine(data if isinstance(data, bytes) else data.encode())

@@ -43,20 +43,20 @@ def each(seconds: float, watts: float, since: float, until: float) -> list[tuple
         pytest.param([(0.0, 350), (0.6, None), (0.8, 350)], None, id="unknown in between"),
     ],
 )
-def test_a_limit_that_moves_gives_no_new_time_to_a_device_that_keeps_none(limits, expected):
+def test_changing_limit_does_not_reset_the_noncompliance_timer(limits, expected):
     obedience, _ = play(limits, each(0.2, 600.0, -1.0, 2.0), 2.0)
 
     assert obedience.drawn_watts("gpu0", 2.0) == expected
 
 
-def test_a_reading_from_before_a_small_move_still_counts():
+def test_reading_before_a_small_limit_change_still_counts():
     obedience, _ = play([(0.0, 350), (1.9, 370)], [(1.8, 600.0)], 2.0)
 
     assert obedience.drawn_watts("gpu0", 2.0) == 600
     assert obedience.drawn_watts("gpu0", 2.1 + WAIT_SECONDS) is None
 
 
-def test_a_device_that_follows_limits_which_go_down_all_the_time_keeps_them():
+def test_device_following_falling_limits_is_compliant():
     limits = [(0.5 * step, 700 - 20 * step) for step in range(1, 16)]
     draws = [(at + 1.9, float(watts)) for at, watts in limits]  # slow, and in time
 
@@ -66,7 +66,7 @@ def test_a_device_that_follows_limits_which_go_down_all_the_time_keeps_them():
         assert lines == []
 
 
-def test_a_device_that_keeps_no_limit_is_told_of_once_however_its_limit_moves():
+def test_noncompliant_device_is_reported_once_across_limit_changes():
     limits = [(float(second), 350 + second % 7) for second in range(600)]
 
     _, lines = play(limits, each(0.2, 600.0, 0.1, 600.0), 600.0)
@@ -82,7 +82,7 @@ def test_a_device_that_keeps_no_limit_is_told_of_once_however_its_limit_moves():
         pytest.param((10.0, 350, 340.0), 2, id="it kept it for some time"),
     ],
 )
-def test_who_has_obeyed_meanwhile_is_told_of_again(between, expected):
+def test_device_is_reported_again_after_a_compliant_period(between, expected):
     at, watts, draw = between
     limits = [(0.0, 350), (at, watts), (20.0, 350)]
     draws = [
@@ -96,7 +96,7 @@ def test_who_has_obeyed_meanwhile_is_told_of_again(between, expected):
     assert len(lines) == expected
 
 
-def test_what_was_read_before_a_limit_says_nothing_of_it():
+def test_reading_older_than_the_limit_is_ignored():
     obedience, _ = play([(0.0, 350)], [(-0.1, 340.0)], 1.0)
     assert not obedience.is_measured("gpu0")
 

@@ -31,29 +31,29 @@ def insist(foreign: ExternalWriters, now: float) -> float:
     return now
 
 
-def test_what_is_as_we_set_it_is_no_news() -> None:
+def test_own_limit_is_not_reported_as_external() -> None:
     foreign = writers()
 
     assert foreign.judge(found(400, 400), 10.0) == ()
     assert foreign.ceiling_watts("a") is None
 
 
-def test_a_device_that_we_never_wrote_is_not_judged() -> None:
+def test_never_written_device_is_not_checked() -> None:
     assert ExternalWriters().judge(found(700, 700), 10.0) == ()
 
 
-def test_nothing_is_judged_before_a_write_has_settled() -> None:
+def test_external_change_is_not_checked_before_a_write_settles() -> None:
     foreign = writers()
 
     assert foreign.judge(found(700, 400), 1.9) == ()
     assert foreign.judge(found(700, 400), 2.0) != ()
 
 
-def test_an_unknown_limit_is_not_judged() -> None:
+def test_unknown_limit_is_not_checked() -> None:
     assert writers().judge(found(None), 10.0) == ()
 
 
-def test_a_lower_limit_is_respected_and_told_once() -> None:
+def test_lower_external_limit_is_respected_and_reported_once() -> None:
     foreign = writers()
 
     first = foreign.judge(found(300, 300), 10.0)
@@ -70,7 +70,7 @@ def test_a_lower_limit_is_respected_and_told_once() -> None:
     assert foreign.ceiling_watts("a") == 300
 
 
-def test_another_lower_limit_is_told_again() -> None:
+def test_new_lower_external_limit_is_reported_again() -> None:
     foreign = writers()
     foreign.judge(found(300, 300), 10.0)
 
@@ -92,7 +92,7 @@ def test_an_in_band_ceiling_stays_although_we_write_below_it() -> None:
     assert foreign.ceiling_watts("a") == 300
 
 
-def test_a_ceiling_that_its_owner_lifts_is_gone() -> None:
+def test_ceiling_clears_when_the_external_writer_lifts_it() -> None:
     foreign = writers()
     foreign.judge(found(300, 400), 10.0)
 
@@ -101,7 +101,7 @@ def test_a_ceiling_that_its_owner_lifts_is_gone() -> None:
     assert foreign.ceiling_watts("a") is None
 
 
-def test_an_out_of_band_ceiling_that_does_not_show_is_tried_again_later() -> None:
+def test_hidden_out_of_band_ceiling_is_probed_again_later() -> None:
     foreign = writers()
     foreign.judge(found(300, 400), 10.0)
     foreign.wrote("a", 300, 20.0)
@@ -123,7 +123,7 @@ def test_an_operator_can_lift_a_ceiling() -> None:
     assert foreign.ceiling_watts("a") is None
 
 
-def test_a_higher_limit_is_lowered_three_times_and_then_given_up() -> None:
+def test_external_raise_is_reverted_three_times_then_given_up() -> None:
     foreign = writers()
     findings = []
 
@@ -141,7 +141,7 @@ def test_a_higher_limit_is_lowered_three_times_and_then_given_up() -> None:
     assert findings[-1].reason.endswith("the device is counted at 700 W and lowered every 60 s")
 
 
-def test_one_sight_counts_once_until_the_write_that_follows_has_settled() -> None:
+def test_external_raise_counts_once_until_the_rewrite_settles() -> None:
     foreign = writers()
 
     first = foreign.judge(found(700, 700), 10.0)
@@ -151,7 +151,7 @@ def test_one_sight_counts_once_until_the_write_that_follows_has_settled() -> Non
     assert again == ()
 
 
-def test_ten_minutes_of_peace_begin_the_count_anew() -> None:
+def test_raise_count_resets_after_ten_quiet_minutes() -> None:
     foreign = writers()
     foreign.judge(found(700, 700), 10.0)
     foreign.wrote("a", 400, 10.0)
@@ -164,7 +164,7 @@ def test_ten_minutes_of_peace_begin_the_count_anew() -> None:
     assert finding.attempt_count == 1
 
 
-def test_less_than_ten_minutes_of_peace_do_not() -> None:
+def test_raise_count_persists_within_ten_minutes() -> None:
     foreign = writers()
     foreign.judge(found(700, 700), 10.0)
     foreign.wrote("a", 400, 10.0)
@@ -176,7 +176,7 @@ def test_less_than_ten_minutes_of_peace_do_not() -> None:
     assert finding.attempt_count == 2
 
 
-def test_a_given_up_device_comes_back_after_peace() -> None:
+def test_given_up_device_recovers_after_a_quiet_period() -> None:
     foreign = writers()
     now = insist(foreign, 10.0)
 
@@ -188,7 +188,7 @@ def test_a_given_up_device_comes_back_after_peace() -> None:
     assert not foreign.is_given_up("a")
 
 
-def test_a_given_up_device_stays_so_while_it_is_found_higher_and_is_lowered_once_a_minute() -> None:
+def test_given_up_device_is_lowered_once_a_minute_while_raised() -> None:
     foreign = writers()
     now = insist(foreign, 10.0)
 
@@ -205,7 +205,7 @@ def test_a_given_up_device_stays_so_while_it_is_found_higher_and_is_lowered_once
     assert foreign.raised_watts("a") == 700
 
 
-def test_a_limit_that_was_out_of_sight_and_returns_higher_is_nobodys() -> None:
+def test_higher_limit_after_a_read_gap_is_not_blamed_on_a_writer() -> None:
     foreign = writers()
     for cycle in range(1, 11):
         now = 30.0 * cycle
@@ -221,7 +221,7 @@ def test_a_limit_that_was_out_of_sight_and_returns_higher_is_nobodys() -> None:
     assert isinstance(finding, ExternallyRaised)
 
 
-def test_a_lower_limit_is_respected_also_after_it_was_out_of_sight() -> None:
+def test_lower_limit_after_a_read_gap_is_respected() -> None:
     foreign = writers()
     foreign.judge([EnforcedLimit(device="a", enforced_watts=None, requested_watts=None)], 10.0)
 
@@ -230,7 +230,7 @@ def test_a_lower_limit_is_respected_also_after_it_was_out_of_sight() -> None:
     assert isinstance(finding, ExternallyLowered)
 
 
-def test_after_an_operators_release_a_lower_limit_is_set_again_too() -> None:
+def test_operator_release_overrides_a_lower_external_limit() -> None:
     foreign = writers()
     foreign.judge(found(300, 300), 10.0)
 

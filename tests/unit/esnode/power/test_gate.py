@@ -9,14 +9,14 @@ import trio.testing
 from esnode.power.gate import FILE, PowerGate, closed_line, gate_document
 
 
-def test_a_gate_is_shut_until_somebody_knows_better() -> None:
+def test_gate_starts_closed() -> None:
     gate = PowerGate()
 
     assert not gate.is_open
     assert gate.reason == "the agent is starting"
 
 
-async def test_whoever_waits_is_let_through_when_it_opens() -> None:
+async def test_waiters_resume_when_the_gate_opens() -> None:
     gate = PowerGate()
     passed: list[str] = []
 
@@ -35,7 +35,7 @@ async def test_whoever_waits_is_let_through_when_it_opens() -> None:
     assert passed == ["through"]
 
 
-async def test_every_change_is_seen_and_nothing_else() -> None:
+async def test_gate_notifies_only_on_change() -> None:
     gate = PowerGate("shut")
     changes: list[str] = []
 
@@ -86,7 +86,7 @@ def governed(reason: str) -> PowerGate:
         ),
     ],
 )
-def test_the_file_speaks_for_its_own_boot(
+def test_gate_file_is_valid_only_for_its_boot(
     tmp_path: Path, reason: str, boot_id: str, expected: str | None
 ) -> None:
     file = written(tmp_path, governed(reason))
@@ -94,7 +94,7 @@ def test_the_file_speaks_for_its_own_boot(
     assert closed_line(file, boot_id=boot_id) == expected
 
 
-def test_a_machine_that_nobody_governs_may_work(tmp_path: Path) -> None:
+def test_gate_file_allows_work_on_a_node_without_budget(tmp_path: Path) -> None:
     gate = PowerGate()
     gate.open()
 
@@ -103,7 +103,7 @@ def test_a_machine_that_nobody_governs_may_work(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("content", ["", "[]", '{"is_open": true}', "\xff"])
-def test_a_file_that_cannot_be_read_is_shut(tmp_path: Path, content: str) -> None:
+def test_unreadable_gate_file_counts_as_closed(tmp_path: Path, content: str) -> None:
     file = tmp_path / FILE
     file.write_bytes(content.encode("latin-1"))
 

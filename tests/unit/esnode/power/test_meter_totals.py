@@ -77,7 +77,7 @@ def test_each_pdu_counts_once(nodes):
         (node(report("b", 13000)), "implausible", None),
     ],
 )
-def test_a_doubtful_total_is_unknown(second, state, lower_bound):
+def test_unreliable_meter_total_is_unknown(second, state, lower_bound):
     result = total(node(A), second)
 
     assert (result.state, result.watts, result.unaccounted_watts) == (state, None, None)
@@ -114,7 +114,7 @@ def test_a_constant_total_is_frozen_only_if_the_nodes_change():
     assert list(states(*phases)) == ["ok", "ok", "frozen", "frozen", "ok"]
 
 
-def test_the_most_meters_fit_in_the_largest_gossip_state():
+def test_maximum_meter_count_fits_in_the_largest_gossip_state():
     meters = tuple(report(str(n) * 24, state="misconfigured") for n in range(8))
     gpus = (GpuDigest(index=0, is_up=True, power_draw_watts=700, power_cap_watts=700),) * 16
     state = NodeState(agent_version="1", gpus=gpus, flags=("f" * 40,) * 12, meters=meters)
@@ -144,7 +144,7 @@ def test_a_node_meter_below_the_gpus_is_rejected():
         ([90_000], [], None),
     ],
 )
-def test_pue(facility, it, ratio):
+def test_pue_is_a_ratio_or_has_a_reason(facility, it, ratio):
     meters = [meter_status("facility", w) for w in facility] + [meter_status("it", w) for w in it]
     pue = compute_pue(meters, lambda: 1000)
 

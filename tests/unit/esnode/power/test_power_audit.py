@@ -24,7 +24,7 @@ async def written(audit: PowerAudit) -> None:
         nursery.cancel_scope.cancel()
 
 
-async def test_every_line_is_one_document_for_nobody_else(tmp_path: Path) -> None:
+async def test_audit_log_is_json_lines_readable_by_owner_only(tmp_path: Path) -> None:
     audit = audit_in(tmp_path / "power")
     audit.add("cap", asked_watts=3000, reason="shares of rack:r01")
     audit.add("gate", is_open=True)
@@ -44,7 +44,7 @@ async def test_every_line_is_one_document_for_nobody_else(tmp_path: Path) -> Non
     assert audit.path.stat().st_mode & 0o777 == 0o600
 
 
-async def test_a_full_file_makes_room_for_the_next(tmp_path: Path) -> None:
+async def test_full_audit_log_is_rotated(tmp_path: Path) -> None:
     audit = audit_in(tmp_path)
     audit.path.write_bytes(b"x" * (audit_module.BYTES_MAX + 1))
     audit.add("cap")
@@ -58,7 +58,7 @@ async def test_a_full_file_makes_room_for_the_next(tmp_path: Path) -> None:
     assert len(audit.path.read_text().splitlines()) == 1
 
 
-async def test_a_disk_that_refuses_loses_lines_and_counts_them(tmp_path: Path) -> None:
+async def test_failed_audit_writes_are_counted_as_lost(tmp_path: Path) -> None:
     audit = audit_in(tmp_path)
     audit.path.mkdir()
     audit.add("cap")
@@ -70,7 +70,7 @@ async def test_a_disk_that_refuses_loses_lines_and_counts_them(tmp_path: Path) -
         nursery.cancel_scope.cancel()
 
 
-def test_lines_that_nobody_writes_are_bounded(tmp_path: Path) -> None:
+def test_audit_backlog_is_bounded(tmp_path: Path) -> None:
     audit = audit_in(tmp_path)
 
     for _ in range(audit_module.WAITING_MAX + 5):
@@ -100,7 +100,7 @@ async def test_the_gate_file_follows_the_gate(tmp_path: Path) -> None:
     assert json.loads(file.read_text())["boot_id"] == "boot-1"
 
 
-async def test_a_disk_that_refused_the_gate_file_is_asked_again(
+async def test_failed_gate_file_write_is_retried(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Nothing else would ever write it: the gate may stay as it is for months."""

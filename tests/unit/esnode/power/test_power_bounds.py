@@ -29,7 +29,7 @@ def idle_for(devices: PowerDevices, seconds: int) -> None:
         pytest.param(0, 105, id="an operator's figure that the meter refutes"),
     ],
 )
-def test_an_idle_meter_lowers_nothing_that_bounds_the_machine(
+def test_idle_meter_reading_does_not_lower_the_draw_bound(
     rest_watts: int | None, counted_watts: int
 ) -> None:
     devices = PowerDevices(settle_seconds=2.0, rest_watts=rest_watts, efficiency=EXACT)
@@ -59,7 +59,7 @@ def hold_below(machine: Machine, device: str, watts: int, now: float) -> None:
     )
 
 
-def test_what_a_ceiling_takes_goes_to_others_once_our_own_limit_is_written_down_to_it() -> None:
+def test_watts_freed_by_a_ceiling_move_after_own_limit_is_lowered() -> None:
     machine = Machine()
     machine.devices.cap_watts = 1000
     machine.write(10.0)
@@ -77,7 +77,7 @@ def test_what_a_ceiling_takes_goes_to_others_once_our_own_limit_is_written_down_
     assert sum(machine.in_force.values()) <= 900  # as it is once the ceiling is let go
 
 
-def test_a_ceiling_that_is_let_go_is_seen_by_the_watt_above_it() -> None:
+def test_lifted_ceiling_is_detected_by_a_one_watt_margin() -> None:
     machine = Machine()
     machine.devices.cap_watts = 1000
     machine.write(10.0)
@@ -92,7 +92,7 @@ def test_a_ceiling_that_is_let_go_is_seen_by_the_watt_above_it() -> None:
     assert machine.in_force == {"gpu0": 450, "gpu1": 450}
 
 
-def test_a_ceiling_below_the_lowest_limit_leaves_the_lowest_to_be_set() -> None:
+def test_ceiling_below_minimum_limit_still_allows_a_write() -> None:
     machine = Machine()
     machine.devices.cap_watts = 1000
     machine.write(10.0)
@@ -131,7 +131,7 @@ def draw(machine: Machine, watts: float, at: float, now: float) -> tuple[str, ..
         pytest.param(690.0, 11.0, 14.1, None, id="and for no longer than a newer one takes"),
     ],
 )
-def test_a_device_that_reads_back_low_and_draws_more_counts_at_what_it_draws(
+def test_device_drawing_above_its_limit_counts_at_its_draw(
     watts: float, read_at: float, now: float, drawn_watts: int | None
 ) -> None:
     machine = Machine()
@@ -143,7 +143,7 @@ def test_a_device_that_reads_back_low_and_draws_more_counts_at_what_it_draws(
     assert machine.devices.in_force_watts == 1000
 
 
-def test_a_device_that_does_not_obey_is_told_at_its_second_late_reading_and_once() -> None:
+def test_noncompliant_device_is_reported_once_at_second_reading() -> None:
     machine = Machine()
     lower(machine)
 
@@ -196,7 +196,7 @@ def test_a_gpu_without_a_range_leaves_the_machine_unbounded(
     )
 
 
-def test_a_gpu_that_is_found_later_counts_from_then_on() -> None:
+def test_late_discovered_gpu_is_included_in_the_bound() -> None:
     machine = Machine("gpu")
     machine.devices.saw_gpus({"gpu0": False, "gpu1": False})
 
@@ -207,7 +207,7 @@ def test_a_gpu_that_is_found_later_counts_from_then_on() -> None:
     assert {one.range.device for one in machine.devices.views()} == {"gpu0", "gpu1"}
 
 
-def test_watts_that_no_journal_lets_a_machine_take_are_wanted_no_more(tmp_path: Path) -> None:
+def test_cap_raise_blocked_by_journal_failure_is_withdrawn(tmp_path: Path) -> None:
     bench = SetterBench(tmp_path, gpu=at(300))
     devices = PowerDevices(settle_seconds=2.0, rest_watts=100, efficiency=EXACT)
     devices.found(bench.ranges().ranges)

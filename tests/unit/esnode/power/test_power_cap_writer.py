@@ -15,7 +15,7 @@ from tests.support.fakes.limit_devices import MemoryDevice, MemoryDevices
 from tests.support.harness.actuator_bench import SETTLE, look, settled, writes
 
 
-def test_a_lower_cap_overtakes_a_write_that_has_not_been_obeyed_yet() -> None:
+def test_lower_cap_supersedes_an_unapplied_write() -> None:
     actuator = settled(2000)
     at = 10.0
     effects = actuator.want(1900, at)
@@ -43,7 +43,7 @@ def test_a_lower_cap_overtakes_a_write_that_has_not_been_obeyed_yet() -> None:
         pytest.param(False, True, id="none is"),
     ],
 )
-async def test_a_cap_that_is_overtaken_is_not_waited_for(
+async def test_superseded_cap_is_not_awaited(
     tmp_path: Path, is_overtaken: bool, is_waited_for: bool
 ) -> None:
     device = MemoryDevice(is_late=True)
@@ -63,7 +63,7 @@ async def test_a_cap_that_is_overtaken_is_not_waited_for(
     assert (device.requested_watts, in_force) == (400, 800)
 
 
-async def test_who_fights_over_a_limit_for_months_fills_no_memory(tmp_path: Path) -> None:
+async def test_external_writer_notices_are_bounded(tmp_path: Path) -> None:
     device, now, told = MemoryDevice(), [0.0], list[str]()
     devices = PowerDevices(
         settle_seconds=0.2, rest_watts=100, efficiency=Efficiency(points=((0, 1.0),))

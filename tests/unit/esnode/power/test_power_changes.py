@@ -61,7 +61,7 @@ def test_the_lowest_budget_pays_for_all_floors_and_the_margin() -> None:
         plan_budget(charter, lowest - 1, known=known(), machines=MACHINES, settles=())
 
 
-def test_who_would_be_parked_is_the_lowest_class_first() -> None:
+def test_budget_plan_parks_the_lowest_priority_first() -> None:
     slots = (slot(1, priority=0), slot(2, priority=2), slot(3))
 
     plan = plan_budget(
@@ -72,7 +72,7 @@ def test_who_would_be_parked_is_the_lowest_class_first() -> None:
     assert plan.parked == ("u02",)
 
 
-def test_what_is_not_known_is_told_and_not_taken_for_zero() -> None:
+def test_unknown_allocation_is_noted_not_treated_as_zero() -> None:
     slots = (slot(1), slot(2, share_watts=None, minimum_watts=None), slot(3))
 
     plan = plan_budget(
@@ -83,7 +83,7 @@ def test_what_is_not_known_is_told_and_not_taken_for_zero() -> None:
     assert any("current allocation unknown for u02" in note for note in plan.notes)
 
 
-def test_a_cut_tells_who_is_silent() -> None:
+def test_budget_cut_plan_lists_silent_nodes() -> None:
     machines = (machine(1), machine(2, state="failed"), machine(3))
 
     cut = plan_budget(charter_of(founded()), 9000, known=known(), machines=machines, settles=())
@@ -93,7 +93,7 @@ def test_a_cut_tells_who_is_silent() -> None:
     assert not any("silent" in note for note in rise.notes)
 
 
-def test_a_fork_is_settled_by_naming_its_other_ends() -> None:
+def test_budget_command_resolves_a_fork_by_naming_other_heads() -> None:
     log = Log()
     genesis = log.say(founded())
     high = log.say(BudgetSet(currency=RACK, budget_watts=19_000), after=genesis)
@@ -116,12 +116,12 @@ def test_a_fork_is_settled_by_naming_its_other_ends() -> None:
         pytest.param("feed-a:r01", "feed-a:r01 has no budget yet", id="other-currency"),
     ],
 )
-def test_a_rack_without_a_budget_is_told(text: str, says: str) -> None:
+def test_rack_without_budget_gives_an_error(text: str, says: str) -> None:
     with pytest.raises(PowerCommandError, match=says):
         find_domain_config(text, {}, ("r01",))
 
 
-def test_a_rack_is_found_by_its_name_and_by_that_of_its_currency() -> None:
+def test_power_domain_is_found_by_rack_or_domain_name() -> None:
     charter = charter_of(founded())
     charters = {RACK: charter}
 
@@ -217,7 +217,7 @@ def retire(*decrees: Any, who: InventoryNode = OFF, **more: Any) -> RetirePlan:
     return plan_retire(charter_of(*(decrees or (founded(),))), who, **(options | more))
 
 
-def test_a_machine_that_is_off_retires() -> None:
+def test_powered_off_node_can_be_retired() -> None:
     plan = retire()
 
     assert plan.decree == RetireCommand(
@@ -232,7 +232,7 @@ def test_a_machine_that_is_off_retires() -> None:
     encode_power_command(plan.decree)
 
 
-def test_a_replacement_comes_into_the_slot_and_signs() -> None:
+def test_replacement_node_takes_the_slot_and_signs() -> None:
     plan = retire(newcomer=SlotAssignment(machine=machine(4), slot="u03"))
 
     assert plan.decree.added == ((node_id(4), "u03"),)
@@ -240,7 +240,7 @@ def test_a_replacement_comes_into_the_slot_and_signs() -> None:
     assert charter_of(founded(), plan.decree).slots[2].node_id == node_id(4)
 
 
-def test_a_second_death_makes_a_superset_of_the_next_rank() -> None:
+def test_second_failure_creates_a_superset_retirement_of_next_rank() -> None:
     second = machine(2, state="failed", heard_seconds=90.0)
     machines = (machine(1), second, OFF, machine(4))
     first = retire(newcomer=SlotAssignment(machine=machine(4), slot="u03")).decree
@@ -254,7 +254,7 @@ def test_a_second_death_makes_a_superset_of_the_next_rank() -> None:
     assert any("pending retirement of rank 0" in note for note in plan.notes)
 
 
-def test_a_newcomer_that_dies_before_the_epoch_ends_is_left_out_of_the_next_rank() -> None:
+def test_new_member_failing_before_epoch_end_is_dropped_from_next_rank() -> None:
     dead = machine(4, state="failed", heard_seconds=90.0)
     first = retire(newcomer=SlotAssignment(machine=machine(4), slot="u03")).decree
 
@@ -274,14 +274,12 @@ def test_a_newcomer_that_dies_before_the_epoch_ends_is_left_out_of_the_next_rank
         pytest.param(machine(1), "gpu-01 is alive: it may still draw", id="the-asked-one"),
     ],
 )
-def test_who_may_still_draw_power_is_not_retired_even_if_an_operator_insists(
-    who: InventoryNode, says: str
-) -> None:
+def test_node_that_may_draw_power_cannot_be_force_retired(who: InventoryNode, says: str) -> None:
     with pytest.raises(PowerCommandError, match=says):
         retire(who=who, is_insisting=True)
 
 
-def test_absent_signers_are_named_unless_an_operator_insists() -> None:
+def test_absent_signers_block_retirement_unless_forced() -> None:
     machines = (machine(1), machine(2, state="failed", heard_seconds=75.0), OFF)
     told = known(slot(1), slot(2, age_seconds=75.0), slot(3, age_seconds=400.0))
 
@@ -291,7 +289,7 @@ def test_absent_signers_are_named_unless_an_operator_insists() -> None:
     assert plan.absent == ("gpu-02 (75 s ago)",)
 
 
-def test_a_signer_that_was_never_heard_is_named_so() -> None:
+def test_never_seen_signer_is_reported_as_never_seen() -> None:
     told = known(slot(1), slot(2, age_seconds=None), slot(3))
 
     with pytest.raises(PowerCommandError, match=f"{node_id(2).short} .never seen."):
@@ -335,7 +333,7 @@ def test_the_same_machine_is_not_retired_twice() -> None:
         retire(founded(), OPEN)
 
 
-def test_somebody_has_to_stay() -> None:
+def test_last_member_cannot_be_retired() -> None:
     alone = founded(1)
     off = machine(1, state="failed", is_asked=False)
 
@@ -348,7 +346,7 @@ def test_evidence_is_one_line() -> None:
         retire(evidence="two\nlines")
 
 
-def test_currencies_of_several_racks_take_nodes_of_each() -> None:
+def test_multi_rack_domain_accepts_nodes_of_each_rack() -> None:
     row = PowerDomainId("row:3")
     charter = charter_of(founded())
     of_row = replace(charter, founded=replace(charter.founded, currency=row))

@@ -51,7 +51,7 @@ def means(tmp_path: Path, clock: Clock, told: list[str]) -> PowerDependencies:
     )
 
 
-def test_what_stands_is_told_once_and_gone_soon_after_its_cause(
+def test_standing_alarm_is_reported_once_and_clears_after_its_cause(
     means: PowerDependencies, clock: Clock, told: list[str]
 ) -> None:
     seen = []
@@ -66,7 +66,7 @@ def test_what_stands_is_told_once_and_gone_soon_after_its_cause(
     assert means.alarms == ()
 
 
-def test_what_has_happened_is_shown_for_an_hour(means: PowerDependencies, clock: Clock) -> None:
+def test_one_time_alarm_is_shown_for_an_hour(means: PowerDependencies, clock: Clock) -> None:
     means.alarm("the machine has started anew")
     clock.now += SHOWN_SECONDS - 1.0
     before = means.alarms

@@ -67,12 +67,12 @@ class Machine:
         return {limit.device: limit.watts for limit in plan}
 
 
-def test_without_a_cap_the_limits_are_what_bounds() -> None:
+def test_without_a_cap_device_limits_bound_the_draw() -> None:
     assert Machine().devices.in_force_watts == 1500
     assert Machine().devices.plan(1.0) == ()
 
 
-def test_a_cap_is_divided_and_counts_whole_once_the_limits_are_below_it() -> None:
+def test_cap_is_in_force_once_split_limits_are_below_it() -> None:
     machine = Machine()
     machine.devices.cap_watts = 1001
 
@@ -82,7 +82,7 @@ def test_a_cap_is_divided_and_counts_whole_once_the_limits_are_below_it() -> Non
     assert machine.devices.in_force_watts == 1001
 
 
-def test_while_a_limit_has_not_come_down_the_old_one_is_in_force() -> None:
+def test_old_limit_counts_until_the_decrease_applies() -> None:
     machine = Machine()
     machine.devices.cap_watts = 900
     plan = machine.devices.plan(10.0)
@@ -109,7 +109,7 @@ def test_a_device_is_raised_only_once_the_other_has_settled_lower() -> None:
     assert not machine.devices.is_raise_waiting
 
 
-def test_a_raise_that_fits_beside_all_that_may_show_is_made_at_once() -> None:
+def test_raise_that_fits_under_the_cap_is_immediate() -> None:
     machine = Machine()
     machine.devices.cap_watts = 700
     machine.write(10.0)
@@ -145,7 +145,7 @@ def test_a_processor_that_refuses_counts_at_its_maximum() -> None:
     assert [one.refusal for one in machine.devices.views()] == ["", "locked"]
 
 
-def test_a_processor_that_was_not_even_asked_still_takes_limits() -> None:
+def test_processor_with_postponed_write_stays_settable() -> None:
     machine = Machine("gpu", "cpu")
     machine.devices.cap_watts = 1000
     refused = LimitRefused(
@@ -157,7 +157,7 @@ def test_a_processor_that_was_not_even_asked_still_takes_limits() -> None:
     assert all(part.is_settable for part in machine.devices.parts())
 
 
-def test_somebody_who_goes_on_raising_a_device_makes_it_count_at_what_is_found() -> None:
+def test_repeatedly_raised_device_counts_at_its_observed_limit() -> None:
     machine = Machine()
     machine.devices.cap_watts = 1000
     machine.write(0.0)
@@ -180,7 +180,7 @@ def test_somebody_who_goes_on_raising_a_device_makes_it_count_at_what_is_found()
     assert machine.devices.in_force_watts == 1000
 
 
-def test_limits_stay_ours_however_often_a_driver_is_loaded_anew() -> None:
+def test_driver_reloads_do_not_count_as_external_writes() -> None:
     machine = Machine()
     machine.devices.cap_watts = 1001
     machine.write(0.0)
@@ -202,7 +202,7 @@ def test_limits_stay_ours_however_often_a_driver_is_loaded_anew() -> None:
     assert not any(one.is_given_up for one in machine.devices.views())
 
 
-def test_who_raises_all_devices_again_and_again_is_lowered_each_minute_and_counted() -> None:
+def test_repeated_external_raises_are_counted_and_reverted_each_minute() -> None:
     machine = Machine()
     machine.devices.cap_watts = 1000
     machine.write(0.0)
@@ -234,7 +234,7 @@ def test_who_raises_all_devices_again_and_again_is_lowered_each_minute_and_count
         pytest.param(None, 1200, 2200, id="200 W, and 300 W for each GPU"),
     ],
 )
-def test_the_range_of_a_machine_counts_its_worst_rest(
+def test_node_power_range_includes_worst_case_uncapped_load(
     rest_watts: int | None, lowest: int, highest: int
 ) -> None:
     devices = PowerDevices(settle_seconds=2.0, rest_watts=rest_watts, efficiency=EXACT)
@@ -252,7 +252,7 @@ def test_the_range_of_a_machine_counts_its_worst_rest(
     assert (devices.lowest_watts, devices.highest_watts) == (lowest, highest)
 
 
-def test_views_tell_who_set_what() -> None:
+def test_device_view_reports_the_limit_source() -> None:
     machine = Machine()
     before = [one.set_by for one in machine.devices.views()]
     machine.devices.cap_watts = 1000
@@ -266,7 +266,7 @@ def test_views_tell_who_set_what() -> None:
     assert [one.set_by for one in machine.devices.views()] == ["esnode", "other"]
 
 
-def test_a_limit_on_its_way_to_ours_is_ours() -> None:
+def test_pending_own_write_is_attributed_to_esnode() -> None:
     machine = Machine()
     machine.devices.cap_watts = 700
     machine.write(1.0)
@@ -286,7 +286,7 @@ def test_a_limit_on_its_way_to_ours_is_ours() -> None:
     assert [one.set_by for one in machine.devices.views()] == ["esnode", "esnode"]
 
 
-def test_limits_of_an_earlier_life_are_taken_over() -> None:
+def test_limits_from_before_a_restart_are_adopted() -> None:
     machine = Machine()
     machine.in_force = {"gpu0": 450, "gpu1": 450}
     machine.see(0.0)
@@ -299,7 +299,7 @@ def test_limits_of_an_earlier_life_are_taken_over() -> None:
     assert machine.write(11.0) == {}
 
 
-def test_a_limit_that_is_not_known_was_set_by_nobody_known() -> None:
+def test_unknown_limit_has_unknown_source() -> None:
     machine = Machine()
     machine.devices.seen(
         [EnforcedLimit(device="gpu0", enforced_watts=None, requested_watts=None)], 1.0
@@ -333,7 +333,7 @@ class Stubborn(Machine):
         return {limit.device: limit.watts for limit in plan}
 
 
-def test_what_a_device_refuses_goes_to_those_that_take_it() -> None:
+def test_watts_refused_by_one_device_go_to_the_others() -> None:
     machine = Stubborn()
     machine.devices.cap_watts = 500
     machine.write(1.0)
@@ -346,7 +346,7 @@ def test_what_a_device_refuses_goes_to_those_that_take_it() -> None:
     assert [one.is_refusing for one in machine.devices.views()] == [True, False]
 
 
-def test_a_device_that_refused_is_tried_again_with_a_watt_and_then_gets_its_part() -> None:
+def test_refusing_device_is_probed_by_one_watt_then_restored() -> None:
     machine = Stubborn()
     machine.devices.cap_watts = 500
     machine.write(1.0)
@@ -364,7 +364,7 @@ def test_a_device_that_refused_is_tried_again_with_a_watt_and_then_gets_its_part
     assert not any(one.is_refusing for one in machine.devices.views())
 
 
-def test_it_is_tried_again_too_where_it_has_far_more_than_its_lowest() -> None:
+def test_refusing_device_is_retried_when_far_above_its_minimum() -> None:
     machine = Stubborn()
     machine.devices.cap_watts = 1000
     machine.write(1.0)
@@ -381,7 +381,7 @@ def test_it_is_tried_again_too_where_it_has_far_more_than_its_lowest() -> None:
     assert not any(one.is_refusing for one in machine.devices.views())
 
 
-def test_a_limit_is_never_a_device_that_was_not_found() -> None:
+def test_plan_contains_limits_only_for_discovered_devices() -> None:
     machine = Machine()
     machine.devices.seen(
         [EnforcedLimit(device="strange", enforced_watts=9, requested_watts=9)], 1.0

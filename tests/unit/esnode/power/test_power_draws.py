@@ -21,7 +21,7 @@ def look(draws: DrawTracker, watts: int | None, at: float, *, is_held_back: bool
     ("pause_seconds", "expected"),
     [pytest.param(0.2, 600.0, id="of a job"), pytest.param(0.4, 100.0, id="its end")],
 )
-def test_a_short_pause_is_none(pause_seconds: float, expected: float) -> None:
+def test_short_draw_dip_is_ignored(pause_seconds: float, expected: float) -> None:
     draws = DrawTracker(2.0)
     look(draws, 600, 10.0)
 
@@ -30,7 +30,7 @@ def test_a_short_pause_is_none(pause_seconds: float, expected: float) -> None:
     assert draws.newest_watts(["gpu0"]) == expected
 
 
-def test_a_device_that_says_its_draw_in_snapshots_alone_is_known_by_them() -> None:
+def test_snapshot_draw_is_used_without_fast_samples() -> None:
     draws = DrawTracker(2.0)
     look(draws, None, 10.0)
 
@@ -40,7 +40,7 @@ def test_a_device_that_says_its_draw_in_snapshots_alone_is_known_by_them() -> No
     assert not draws.has_news()
 
 
-def test_looks_that_have_ended_say_no_more_than_a_snapshot() -> None:
+def test_stale_fast_samples_fall_back_to_the_snapshot() -> None:
     draws = DrawTracker(2.0)
     look(draws, 600, 10.0)
 
@@ -49,7 +49,7 @@ def test_looks_that_have_ended_say_no_more_than_a_snapshot() -> None:
     assert draws.newest_watts(["gpu0"]) == 80.0
 
 
-def test_work_that_begins_is_news_once_and_so_is_its_end() -> None:
+def test_load_start_and_end_each_signal_one_change() -> None:
     draws = DrawTracker(2.0)
     news = []
     for at, watts in ((10.0, 80), (10.2, 600), (10.4, 605), (10.6, 80), (11.2, 80), (11.4, 80)):
@@ -59,7 +59,7 @@ def test_work_that_begins_is_news_once_and_so_is_its_end() -> None:
     assert news == [True, True, False, False, True, False]
 
 
-def test_a_device_that_is_held_back_is_news_though_it_draws_as_before() -> None:
+def test_throttled_device_signals_change_at_constant_draw() -> None:
     draws = DrawTracker(2.0)
     look(draws, 400, 10.0)
     draws.has_news()

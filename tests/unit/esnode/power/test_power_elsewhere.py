@@ -34,7 +34,7 @@ def told(name: str, row_owner: object = None) -> RemoteNodeReport:
         ),
     ],
 )  # fmt: skip
-def test_a_rack_is_graded_by_what_its_own_nodes_told(
+def test_remote_rack_is_graded_from_its_own_nodes_reports(
     nodes: Mapping[Any, RemoteNodeReport], grade: str, states: list[str]
 ) -> None:
     described: Any = describe_remote_rack_power(R01, {RACK: CHARTER}, nodes)
@@ -51,7 +51,7 @@ def test_a_rack_is_graded_by_what_its_own_nodes_told(
         pytest.param({}, {A: told("gpu-01")}, True, False, id="no budget"),
     ],
 )
-def test_what_nobody_told_is_not_called_unprotected(
+def test_unreported_rack_is_not_called_unprotected(
     charters: Mapping[Any, Any],
     nodes: Mapping[Any, RemoteNodeReport],
     is_answered: bool,

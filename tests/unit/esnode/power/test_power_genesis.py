@@ -60,7 +60,7 @@ def plan(text: str, machines: Sequence[InventoryNode] = MACHINES):  # type: igno
         pytest.param(1200.0, 1200, id="a whole float"),
     ],
 )
-def test_watts_are_read_as_people_write_them(written: object, watts: int) -> None:
+def test_read_watts_accepts_common_formats(written: object, watts: int) -> None:
     assert read_watts(written) == watts
 
 
@@ -76,12 +76,12 @@ def test_watts_are_read_as_people_write_them(written: object, watts: int) -> Non
         pytest.param("٥٢", "write watts", id="digits of another script"),
     ],
 )
-def test_what_is_no_watts_is_told(written: object, says: str) -> None:
+def test_invalid_watts_give_an_error(written: object, says: str) -> None:
     with pytest.raises(BadQuantity, match=says):
         read_watts(written)
 
 
-def test_parts_are_exact_and_weights_whole() -> None:
+def test_ratios_parse_exactly_and_weights_are_integers() -> None:
     assert read_part("3 %") == read_part(0.03) == Fraction(3, 100)
     assert read_part("33.4%") == Fraction(334, 1000)
     assert read_weight("8") == 8
@@ -91,7 +91,7 @@ def test_parts_are_exact_and_weights_whole() -> None:
         read_weight("0")
 
 
-def test_a_file_becomes_a_record_that_adds_up() -> None:
+def test_genesis_file_yields_a_consistent_command() -> None:
     planned = plan(FILE)
 
     assert planned.founded == GenesisCommand(
@@ -109,7 +109,7 @@ def test_a_file_becomes_a_record_that_adds_up() -> None:
     encode_power_command(planned.founded)
 
 
-def test_what_will_happen_is_said_in_whole_watts_that_add_up() -> None:
+def test_genesis_preview_watts_fit_the_budget() -> None:
     planned = plan(FILE)
 
     assert planned.floors_watts == 3700
@@ -119,7 +119,7 @@ def test_what_will_happen_is_said_in_whole_watts_that_add_up() -> None:
     assert planned.first_caps_watts == 8650 + 8850 + 500 + 1000 <= 19_000
 
 
-def test_who_is_left_out_and_who_is_silent_is_told() -> None:
+def test_genesis_notes_list_omitted_and_silent_nodes() -> None:
     machines = (machine(1), machine(2, state="failed"), machine(3))
 
     notes = plan(FILE, machines).notes
@@ -129,7 +129,7 @@ def test_who_is_left_out_and_who_is_silent_is_told() -> None:
     assert "empty slots are still charged their floor: u41" in notes
 
 
-def test_a_node_that_draws_more_than_its_first_cap_is_told() -> None:
+def test_genesis_warns_of_a_node_drawing_above_its_first_cap() -> None:
     machines = (machine(1, draw_watts=9000.0), machine(2))
 
     assert any(
@@ -150,7 +150,7 @@ def test_a_node_that_draws_more_than_its_first_cap_is_told() -> None:
         pytest.param("weight = 1", "weight = 2", (333_333_333, 666_666_667), id="thirds"),
     ],
 )  # fmt: skip
-def test_all_shares_are_given_out(one: str, two: str, shares: tuple[int, int]) -> None:
+def test_genesis_allocates_all_shares(one: str, two: str, shares: tuple[int, int]) -> None:
     text = FILE.replace('node = "gpu-01"', f'node = "gpu-01"\n{one}').replace(
         'node = "gpu-02"', f'node = "gpu-02"\n{two}'
     )
@@ -190,7 +190,7 @@ REFUSED = [
 
 
 @pytest.mark.parametrize(("old", "new", "says"), REFUSED)
-def test_what_does_not_add_up_is_refused_in_a_line(old: str, new: str, says: str) -> None:
+def test_inconsistent_genesis_file_is_rejected(old: str, new: str, says: str) -> None:
     with pytest.raises(PowerCommandError) as refused:
         plan(FILE.replace(old, new, 1))
 
@@ -206,7 +206,7 @@ def test_shares_that_do_not_add_up_are_refused_with_their_sum() -> None:
         plan(text)
 
 
-def test_every_mistake_of_a_file_is_told_at_once() -> None:
+def test_all_genesis_file_errors_are_reported_together() -> None:
     text = (
         FILE.replace('"20 kW"', '"lots"')
         .replace("floor = 1000", "floor = -1")
@@ -236,13 +236,13 @@ def test_a_second_genesis_is_refused() -> None:
         plan_genesis(wish, MACHINES, {RACK: charter_of(founded())})
 
 
-def test_a_reimaged_machine_is_the_key_that_was_not_removed() -> None:
+def test_reimaged_node_resolves_to_its_unremoved_key() -> None:
     machines = (machine(1), machine(7, name="gpu-02", state="removed"), machine(2))
 
     assert plan(FILE, machines).founded.slots[1].node_id == node_id(2)
 
 
-def test_two_keys_of_one_name_are_not_guessed_at() -> None:
+def test_ambiguous_node_name_is_rejected() -> None:
     machines = (machine(1), machine(7, name="gpu-02", state="failed"), machine(2))
 
     with pytest.raises(PowerCommandError, match="'gpu-02' is ambiguous"):
@@ -255,7 +255,7 @@ OWN = LocalPowerBounds(
 )  # fmt: skip
 
 
-def test_a_proposal_says_on_what_each_floor_rests() -> None:
+def test_proposal_states_the_source_of_each_floor() -> None:
     machines = (
         machine(1),
         machine(2),
@@ -280,7 +280,7 @@ def test_a_proposal_says_on_what_each_floor_rests() -> None:
     assert proposal.wish.budget_watts == 2 * (2400 + 2400 + 900 + 1130 + 2850 + 1850)
 
 
-def test_a_proposed_file_can_be_read_and_founded() -> None:
+def test_proposed_file_is_a_valid_genesis_file() -> None:
     proposal = propose("r01", MACHINES, OWN)
 
     text = write_proposal(proposal)

@@ -60,7 +60,7 @@ def disk(tmp_path: Path) -> Disk:
     return Disk(tmp_path)
 
 
-async def test_a_life_that_ended_while_the_disk_hung_takes_nothing_from_the_next(
+async def test_write_hung_across_restart_does_not_lose_later_entries(
     disk: Disk,
 ) -> None:
     """Whose turn it is then is nobody's choice: the late one must not read after the next has."""
@@ -91,7 +91,7 @@ def test_the_first_start_begins_an_empty_ledger_and_marks_the_key(disk: Disk) ->
     assert (node_folder(disk.folder) / MARK).exists()
 
 
-async def test_a_machine_may_hold_watts_from_the_opening_of_its_account_on(disk: Disk) -> None:
+async def test_holds_any_is_true_once_an_account_is_opened(disk: Disk) -> None:
     assert not disk.logs.holds_any()
     disk.begin()
     await disk.write(Started(incarnation=1))
@@ -109,7 +109,7 @@ def test_a_ledger_that_cannot_be_read_may_hold_watts(disk: Disk) -> None:
     assert disk.logs.holds_any()
 
 
-async def test_what_was_written_is_there_after_a_start(disk: Disk) -> None:
+async def test_ledger_survives_restart(disk: Disk) -> None:
     disk.begin()
     await disk.write(Started(incarnation=1), OPENED)
     await disk.write(Started(incarnation=1), currency=FEED)
@@ -129,7 +129,7 @@ async def test_what_was_written_is_there_after_a_start(disk: Disk) -> None:
         pytest.param((RACK,), id="by an operator's record that gives it shares"),
     ],
 )
-def test_a_ledger_that_is_gone_is_lost_and_not_begun_anew(
+def test_missing_ledger_is_reported_lost_not_recreated(
     disk: Disk, named: tuple[PowerDomainId, ...]
 ) -> None:
     disk.begin()
@@ -157,7 +157,7 @@ async def test_a_lost_ledger_of_a_feed_that_the_node_joined_is_noticed(disk: Dis
     assert RACK in again.books
 
 
-async def test_a_write_that_was_left_behind_writes_nothing_into_a_later_life(disk: Disk) -> None:
+async def test_abandoned_write_does_not_reach_the_next_incarnation(disk: Disk) -> None:
     disk.begin()
     await disk.write(Started(incarnation=1), OPENED)
     late, life_number = disk.logs._write, disk.logs._life_number  # as a thread that hangs has them
@@ -181,7 +181,7 @@ def test_the_ledger_of_another_key_is_set_aside(disk: Disk) -> None:
     assert "belongs to another key" in ledgers.notes[0]
 
 
-async def test_a_torn_end_is_cut_and_told(disk: Disk) -> None:
+async def test_torn_tail_is_truncated_and_reported(disk: Disk) -> None:
     disk.begin()
     await disk.write(Started(incarnation=1), OPENED)
     with disk.path.open("ab") as file:
@@ -193,7 +193,7 @@ async def test_a_torn_end_is_cut_and_told(disk: Disk) -> None:
     assert "truncated a damaged tail of 8 bytes" in again.notes[0]
 
 
-async def test_a_ledger_that_rots_within_is_left_alone_and_holds_nothing(disk: Disk) -> None:
+async def test_corrupt_ledger_is_left_unchanged_and_holds_no_shares(disk: Disk) -> None:
     disk.begin()
     await disk.write(Started(incarnation=1), OPENED, MemberAdded(node_id=OTHER))
     rotten = bytearray(disk.path.read_bytes())
@@ -208,7 +208,7 @@ async def test_a_ledger_that_rots_within_is_left_alone_and_holds_nothing(disk: D
     assert not list(disk.path.parent.glob("*.cut"))
 
 
-def test_a_ledger_of_zeros_comes_with_what_it_costs_to_move_it_away(disk: Disk) -> None:
+def test_zeroed_ledger_error_explains_the_cost_of_removal(disk: Disk) -> None:
     disk.begin()
     disk.path.write_bytes(bytes(disk.path.stat().st_size))
 
@@ -218,7 +218,7 @@ def test_a_ledger_of_zeros_comes_with_what_it_costs_to_move_it_away(disk: Disk) 
     assert "moving the file away quarantines the node" in str(told.value)
 
 
-async def test_a_torn_end_is_told_also_if_somebody_has_looked_into_the_log_before(
+async def test_torn_tail_is_reported_even_after_an_earlier_read(
     disk: Disk,
 ) -> None:
     disk.begin()
@@ -244,9 +244,7 @@ async def test_a_torn_end_is_told_also_if_somebody_has_looked_into_the_log_befor
         pytest.param([b"\x93\x02\xa1x\x01"], "is inconsistent", id="an entry of a later version"),
     ],
 )
-def test_a_log_that_cannot_be_believed_is_left_alone(
-    disk: Disk, records: list[bytes], line: str
-) -> None:
+def test_inconsistent_ledger_is_left_unchanged(disk: Disk, records: list[bytes], line: str) -> None:
     disk.begin()
     file = RecordLog(disk.path, KIND, "")
     file.load(may_lose_records=False)
@@ -268,7 +266,7 @@ def test_a_log_of_a_later_version_is_refused_in_a_line(disk: Disk) -> None:
         disk.begin()
 
 
-async def test_a_disk_that_refuses_is_tried_again_and_told_once(disk: Disk) -> None:
+async def test_failed_write_is_retried_and_reported_once(disk: Disk) -> None:
     disk.begin()
     aside = disk.path.with_name("aside")
     disk.path.rename(aside)
@@ -291,7 +289,7 @@ async def test_a_disk_that_refuses_is_tried_again_and_told_once(disk: Disk) -> N
     assert Disk(disk.folder).begin().books[RACK].own_shares == SHARES_TOTAL
 
 
-async def test_a_long_log_is_put_together_into_one_entry(disk: Disk) -> None:
+async def test_long_ledger_is_compacted_to_one_entry(disk: Disk) -> None:
     disk.begin()
     many = [MemberAdded(node_id=OTHER) for _ in range(logs_module.COMPACT_ENTRIES + 1)]
     await disk.write(Started(incarnation=1), OPENED, *many)

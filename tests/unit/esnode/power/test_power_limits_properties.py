@@ -110,7 +110,7 @@ class Machine:
 
 @settings(max_examples=40, deadline=None)
 @given(st.integers(0, 2**32))
-def test_the_cap_holds_while_it_is_divided_anew(seed: int) -> None:
+def test_cap_holds_while_device_limits_are_redistributed(seed: int) -> None:
     machine = Machine(random.Random(seed))
     for _ in range(150):
         machine.wait(machine.rng.uniform(0.05, 0.4))

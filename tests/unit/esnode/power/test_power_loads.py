@@ -61,7 +61,7 @@ def learned(*seen: tuple[Snapshot, float | None]) -> int:
     return rest.watts
 
 
-def test_a_machine_that_holds_still_teaches_its_rest() -> None:
+def test_uncapped_load_is_learned_from_steady_readings() -> None:
     assert learned((snapshot(500, 900), 500.0), (snapshot(501, 902), 501.0)) > 400
 
 
@@ -99,11 +99,13 @@ def test_a_machine_that_holds_still_teaches_its_rest() -> None:
         ),
     ],
 )
-def test_nothing_is_learned_from(seen: list[tuple[Snapshot, float | None]]) -> None:
+def test_uncapped_load_is_not_learned_from_unreliable_readings(
+    seen: list[tuple[Snapshot, float | None]],
+) -> None:
     assert learned(*seen) == 100
 
 
-def test_the_meter_speaks_for_the_machine_and_else_its_devices_do() -> None:
+def test_node_draw_uses_the_meter_or_else_device_sum() -> None:
     rest = UncappedLoadEstimator(100)
 
     metered = node_draw(snapshot(500, 900), 500.0, rest, EXACT)
@@ -117,7 +119,7 @@ def test_the_meter_speaks_for_the_machine_and_else_its_devices_do() -> None:
     assert unknown.watts is None
 
 
-def test_processors_are_loads_by_the_name_of_their_zone() -> None:
+def test_cpu_loads_are_keyed_by_rapl_zone() -> None:
     zone = RaplZoneState(
         path="intel-rapl:0", zone="package", socket=0, power_watts=90.0, energy_joules_total=1.0
     )
@@ -135,7 +137,7 @@ def test_processors_are_loads_by_the_name_of_their_zone() -> None:
         pytest.param(None, 450, None, id="says nothing"),
     ],
 )
-def test_a_device_that_is_held_back_could_draw_what_its_limit_keeps_from_it(
+def test_held_back_watts_are_the_room_above_a_throttled_limit(
     reasons: tuple[str, ...] | None, limit_watts: int, room_watts: float | None
 ) -> None:
     limits = LimitRange(device="gpu", kind="gpu", minimum_watts=200, maximum_watts=700)
@@ -145,7 +147,7 @@ def test_a_device_that_is_held_back_could_draw_what_its_limit_keeps_from_it(
     assert held_back_watts(loads, [part], EXACT) == room_watts
 
 
-def test_wishes_are_told_above_the_floor_and_never_beyond_the_hardware() -> None:
+def test_demand_is_relative_to_floor_and_within_hardware_range() -> None:
     devices = PowerDevices(settle_seconds=2.0, rest_watts=100, efficiency=EXACT)
     devices.found([LimitRange(device="gpu", kind="gpu", minimum_watts=200, maximum_watts=700)])
     wishes = NodeDemandEstimator(priority=2)
@@ -159,7 +161,7 @@ def test_wishes_are_told_above_the_floor_and_never_beyond_the_hardware() -> None
     assert wishes.draw.watts == 750
 
 
-def test_what_work_was_promised_is_asked_of_the_rack_also_while_nothing_draws_it() -> None:
+def test_watts_reserved_for_jobs_count_as_demand_while_idle() -> None:
     devices = PowerDevices(settle_seconds=2.0, rest_watts=100, efficiency=EXACT)
     devices.found([LimitRange(device="gpu", kind="gpu", minimum_watts=200, maximum_watts=700)])
     idle = snapshot(60, 160)
@@ -181,9 +183,7 @@ def test_what_work_was_promised_is_asked_of_the_rack_also_while_nothing_draws_it
         pytest.param(0.9, 0, id="read before"),
     ],
 )
-def test_what_was_drawn_before_a_cap_had_settled_is_no_excess_over_it(
-    age_seconds: float, surplus_watts: int
-) -> None:
+def test_draw_before_a_cap_settles_is_not_surplus(age_seconds: float, surplus_watts: int) -> None:
     rest, learning = UncappedLoadEstimator(100), UncappedLoadSampler()
     seen = snapshot(500, 750, meter_age_seconds=age_seconds)
 
@@ -193,7 +193,7 @@ def test_what_was_drawn_before_a_cap_had_settled_is_no_excess_over_it(
     assert rest.surplus_watts == surplus_watts
 
 
-def test_a_cap_counts_as_kept_from_when_it_was_known_to_have_settled() -> None:
+def test_surplus_is_measured_from_when_the_cap_settled() -> None:
     devices = PowerDevices(settle_seconds=2.0, rest_watts=100, efficiency=EXACT)
     devices.found([LimitRange(device="gpu", kind="gpu", minimum_watts=200, maximum_watts=700)])
     devices.cap_watts = 600
@@ -222,7 +222,7 @@ def test_a_cap_counts_as_kept_from_when_it_was_known_to_have_settled() -> None:
         ),
     ],
 )
-def test_a_gpu_takes_no_limit_by_its_own_word_alone(
+def test_gpu_is_unlimitable_only_if_its_driver_says_so(
     absent: tuple[Absence, ...], takes_none: bool
 ) -> None:
     (gpu,) = snapshot(500, 900).gpus

@@ -27,11 +27,11 @@ CONTAINER = ["500 400 0:99 / / rw,relatime master:3 - overlay overlay rw,lowerdi
         pytest.param("/var/lib/esnode", "xfs", id="the deepest mount counts"),
     ],
 )
-def test_the_deepest_mount_above_a_path_says_its_type(path: str, expected: str) -> None:
+def test_file_system_type_comes_from_the_deepest_mount(path: str, expected: str) -> None:
     assert file_system_of(path, LINES) == expected
 
 
-def test_the_writable_layer_of_a_container_is_fleeting(tmp_path: Path) -> None:
+def test_container_overlay_is_ephemeral(tmp_path: Path) -> None:
     mounts = tmp_path / "mountinfo"
     mounts.write_text("\n".join(CONTAINER))
 
@@ -40,7 +40,7 @@ def test_the_writable_layer_of_a_container_is_fleeting(tmp_path: Path) -> None:
     assert line == "state_dir /var/lib/esnode is on overlay, which does not survive a reboot"
 
 
-def test_a_disk_stays_and_a_kernel_that_says_nothing_is_believed(tmp_path: Path) -> None:
+def test_disk_or_unknown_mount_is_treated_as_persistent(tmp_path: Path) -> None:
     mounts = tmp_path / "mountinfo"
     mounts.write_text("\n".join(LINES))
 

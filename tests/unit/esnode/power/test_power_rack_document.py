@@ -31,7 +31,7 @@ from tests.support.builders.rack_documents import (
 )
 
 
-def test_the_node_is_told_in_watts_of_the_whole_machine() -> None:
+def test_node_section_reports_whole_node_watts() -> None:
     described = document()
 
     assert described["schema"] == SCHEMA
@@ -70,9 +70,7 @@ def test_the_node_is_told_in_watts_of_the_whole_machine() -> None:
         ),
     ],
 )  # fmt: skip
-def test_a_settle_time_that_is_too_short_is_told(
-    at_least_seconds: float, alarms: list[str]
-) -> None:
+def test_too_short_settle_time_is_reported(at_least_seconds: float, alarms: list[str]) -> None:
     seen = ObservedSettleTime(
         at_least_seconds=at_least_seconds,
         at_most_seconds=at_least_seconds + 0.5,
@@ -85,7 +83,7 @@ def test_a_settle_time_that_is_too_short_is_told(
     assert described["cap"]["settle_seen"]["lowerings_count"] == 40
 
 
-def test_a_rack_that_is_enforced_and_metered() -> None:
+def test_enforced_and_metered_rack_document_is_complete() -> None:
     described = currency()
 
     assert described["grade"] == "A"
@@ -128,7 +126,7 @@ def test_a_live_machine_of_the_rack_in_no_slot_is_named(
     assert ("gpu-09 is not included" in described["grade_reason"]) == bool(outside)
 
 
-def test_a_retired_machine_that_is_heard_is_not_off() -> None:
+def test_retired_node_that_still_gossips_gives_grade_c() -> None:
     retired = RetireCommand(
         currency=RACK, epoch=FIRST_EPOCH, rank=0, members=(A, B), out=(B,), evidence="outlet off"
     )
@@ -138,7 +136,7 @@ def test_a_retired_machine_that_is_heard_is_not_off() -> None:
     assert (described["grade"], described["outside_nodes"]) == ("C", ["gpu-02"])
 
 
-def test_a_feed_need_not_feed_every_machine_of_the_rack() -> None:
+def test_feed_domain_may_omit_nodes_of_the_rack() -> None:
     mates = {**KNOWN.mates, C: mate("gpu-09")}
     feed = replace(CHARTER, founded=replace(FOUNDED, currency=FEED))
     rows = {(FEED, one): fact for (_, one), fact in KNOWN.rows.items()}
@@ -148,7 +146,7 @@ def test_a_feed_need_not_feed_every_machine_of_the_rack() -> None:
     assert (described["grade"], described["outside_nodes"]) == ("A", [])
 
 
-def test_what_an_ended_epoch_held_says_nothing_of_who_is_stranded() -> None:
+def test_stranded_watts_are_unknown_for_rows_of_an_old_epoch() -> None:
     epoch = Epoch(2, 0)
     rows = {
         (RACK, A): RowFact(row=row_of(A, epoch=epoch, shares=SHARES_TOTAL), age_seconds=0.1),
@@ -192,7 +190,7 @@ def test_modelled_draws_are_grade_b() -> None:
         pytest.param(with_rows(row_of(A), row_of(B, is_frozen=True)), "closing", "A", id="closing"),
     ],
 )
-def test_a_slot_in_a_word(known: PowerStatus, state: str, grade: str) -> None:
+def test_slot_state_reflects_node_facts(known: PowerStatus, state: str, grade: str) -> None:
     described = currency(known)
 
     assert described["slots"][1]["state"] == state
@@ -200,7 +198,7 @@ def test_a_slot_in_a_word(known: PowerStatus, state: str, grade: str) -> None:
     assert described["missing_slots"] == (["u02"] if grade == "C" else [])
 
 
-def test_a_node_that_keeps_no_cap_by_its_own_word_holds_nothing() -> None:
+def test_node_reporting_uncapped_draw_is_not_enforced() -> None:
     mates = {A: mate("gpu-01"), B: mate("gpu-02", is_unset=True)}
 
     described = currency(replace(KNOWN, mates=mates))
@@ -233,11 +231,11 @@ def test_a_budget_below_the_floors_protects_nothing() -> None:
     assert "below the sum of the slot floors" in described["grade_reason"]
 
 
-def test_draws_that_agree_with_the_limits_make_the_bound_a_measured_one() -> None:
+def test_compliant_draws_make_the_bound_source_measured() -> None:
     assert document(replace(KNOWN, is_draw_measured=True))["cap"]["bound_source"] == "measured"
 
 
-def test_who_is_silent_keeps_its_watts_and_they_are_stranded() -> None:
+def test_silent_nodes_watts_are_stranded() -> None:
     rows = dict(KNOWN.rows)
     rows[(RACK, B)] = RowFact(row=row_of(B), age_seconds=70.0)
     known = replace(
@@ -254,7 +252,7 @@ def test_who_is_silent_keeps_its_watts_and_they_are_stranded() -> None:
     assert described["grade"] == "B"
 
 
-def test_what_is_under_way_between_the_living_is_not_stranded() -> None:
+def test_transfers_between_live_nodes_are_not_stranded() -> None:
     promised = PendingTransfer(to=B, sequence=1, shares=HALF // 2)
     rows = (row_of(A, shares=HALF // 2, promises=(promised,)), row_of(B))
 
@@ -269,7 +267,7 @@ def test_a_quarantined_node_says_why() -> None:
     assert (slot["state"], slot["why"]) == ("quarantined", "it is an old copy")
 
 
-def test_an_open_retirement_names_who_is_waited_for() -> None:
+def test_pending_retirement_lists_awaited_signers() -> None:
     retired = RetireCommand(
         currency=RACK, epoch=FIRST_EPOCH, rank=0, members=(A, B), out=(B,), evidence="outlet off"
     )
@@ -285,7 +283,7 @@ def test_an_open_retirement_names_who_is_waited_for() -> None:
     assert described["slots"][1]["state"] == "off"
 
 
-def test_a_node_outside_of_everything_claims_nothing() -> None:
+def test_node_in_no_power_domain_reports_no_cap() -> None:
     described = document(PowerStatus(state="ungoverned", detail="no budget"))
 
     assert described["currencies"] == []
@@ -294,7 +292,7 @@ def test_a_node_outside_of_everything_claims_nothing() -> None:
     assert described["cap"]["demand_watts"] is None
 
 
-def test_who_stands_in_a_slot_draws_on_the_budget_until_it_is_retired() -> None:
+def test_slot_member_counts_against_the_budget_until_retired() -> None:
     retired = RetireCommand(
         currency=RACK, epoch=FIRST_EPOCH, rank=0, members=(A, B), out=(B,), evidence="outlet off"
     )

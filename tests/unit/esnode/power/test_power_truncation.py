@@ -50,7 +50,7 @@ def full_state() -> NodeState:
     )
 
 
-def test_a_crowded_message_loses_promises_and_no_shares() -> None:
+def test_oversized_row_drops_promises_but_keeps_shares() -> None:
     data = fit_message(RACK, AccountUpdate(row=crowded_row(24)))
 
     assert data is not None

@@ -7,7 +7,7 @@ from esnode.readings.limits import EnforcedLimit, Limit, LimitRefused, LimitWrit
 from tests.unit.esnode.power.test_power_devices import BUSY, IDLE, Machine
 
 
-def test_a_limit_that_is_obeyed_late_was_taken_when_the_device_said_so() -> None:
+def test_delayed_limit_settles_from_its_read_back() -> None:
     machine = Machine()
     machine.devices.cap_watts = 900
     plan = machine.devices.plan(10.0)
@@ -23,7 +23,7 @@ def test_a_limit_that_is_obeyed_late_was_taken_when_the_device_said_so() -> None
     assert machine.devices.lowered_seconds == 10.1
 
 
-def test_a_lowering_that_the_driver_took_long_for_settles_from_its_answer_on() -> None:
+def test_slow_decrease_settles_from_the_drivers_reply() -> None:
     machine = Machine()
     machine.devices.cap_watts = 1000
     machine.write(10.0)
@@ -38,7 +38,7 @@ def test_a_lowering_that_the_driver_took_long_for_settles_from_its_answer_on() -
 
 
 @pytest.mark.parametrize("is_refusal_heard", [False, True])
-def test_a_limit_that_was_taken_although_nobody_said_so_is_ours(is_refusal_heard: bool) -> None:
+def test_unacknowledged_write_is_recognized_as_own(is_refusal_heard: bool) -> None:
     """The driver hung for longer than anybody waits, or whoever waited was cancelled."""
     machine = Machine()
     machine.devices.cap_watts = 1300
@@ -64,7 +64,7 @@ def test_a_limit_that_was_taken_although_nobody_said_so_is_ours(is_refusal_heard
     assert {one.set_by for one in machine.devices.views()} == {"esnode"}
 
 
-def test_a_limit_that_a_device_refused_is_not_ours_when_somebody_sets_it() -> None:
+def test_refused_limit_later_set_externally_is_external() -> None:
     machine = Machine()
     machine.devices.cap_watts = 1300
     machine.write(10.0)
@@ -81,7 +81,7 @@ def test_a_limit_that_a_device_refused_is_not_ours_when_somebody_sets_it() -> No
     assert [type(one) for one in machine.see(30.0)] == [ExternallyLowered]
 
 
-def test_a_device_that_was_out_of_sight_is_not_raised_before_the_others_have_settled() -> None:
+def test_unreadable_device_is_not_raised_before_others_settle() -> None:
     """It may have had its most, so a raise adds nothing to that: but the others may show theirs."""
     machine = Machine()
     machine.devices.cap_watts = 1000
@@ -96,7 +96,7 @@ def test_a_device_that_was_out_of_sight_is_not_raised_before_the_others_have_set
     assert machine.write(23.1) == {"gpu1": 700}
 
 
-def test_a_device_that_is_out_of_sight_is_set_to_ours_and_no_higher() -> None:
+def test_unreadable_device_is_set_no_higher_than_its_own_last_limit() -> None:
     """Whatever it has: more for it has to wait until the other has come down, as ever."""
     machine = Machine()
     machine.devices.cap_watts = 1000

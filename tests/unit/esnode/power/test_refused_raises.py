@@ -14,7 +14,7 @@ from esnode.power.limits.rejected_raises import TRY_POSTPONED_SECONDS, TRY_SECON
         pytest.param([0.0, 3.0, 6.0], True, id="again and again"),
     ],
 )
-def test_a_device_refuses_once_it_did_so_again_and_again(
+def test_device_is_refusing_only_after_repeated_refusals(
     at_seconds: list[float], expected: bool
 ) -> None:
     raises = RejectedRaises()
@@ -26,7 +26,7 @@ def test_a_device_refuses_once_it_did_so_again_and_again(
     assert not raises.is_refusing("gpu1")
 
 
-def test_it_is_tried_again_less_and_less_often() -> None:
+def test_refused_raise_is_retried_with_backoff() -> None:
     raises = RejectedRaises()
     for at in (0.0, 3.0, 6.0):
         raises.refused("gpu0", at)
@@ -40,7 +40,7 @@ def test_it_is_tried_again_less_and_less_often() -> None:
     assert not raises.is_resting("gpu0", first + 2 * TRY_SECONDS)
 
 
-def test_one_raise_that_is_taken_ends_it() -> None:
+def test_accepted_raise_clears_refusing_state() -> None:
     raises = RejectedRaises()
     for at in (0.0, 3.0, 6.0):
         raises.refused("gpu0", at)
@@ -50,7 +50,7 @@ def test_one_raise_that_is_taken_ends_it() -> None:
     assert not raises.is_refusing("gpu0")
 
 
-def test_a_device_that_was_not_even_asked_is_tried_again_soon_however_often() -> None:
+def test_postponed_raise_is_retried_without_backoff() -> None:
     raises = RejectedRaises()
     for at in range(100):
         raises.refused("gpu0", float(at), is_postponed=True)

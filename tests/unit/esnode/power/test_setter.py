@@ -11,7 +11,7 @@ from tests.support.fakes.limit_devices import MemoryDevice, MemoryDevices
 from tests.support.harness.setter_bench import SetterBench, at, refusal
 
 
-def test_a_limit_is_set_and_what_is_enforced_comes_back(tmp_path: Path) -> None:
+def test_set_limit_returns_the_enforced_limit(tmp_path: Path) -> None:
     bench = SetterBench(tmp_path, a=at(700))
 
     reply = bench.order(a=400)
@@ -22,7 +22,7 @@ def test_a_limit_is_set_and_what_is_enforced_comes_back(tmp_path: Path) -> None:
     assert bench.devices.devices["a"].enforced_watts == 400
 
 
-def test_what_is_enforced_and_not_what_was_asked_comes_back(tmp_path: Path) -> None:
+def test_reply_reports_enforced_rather_than_requested_watts(tmp_path: Path) -> None:
     bench = SetterBench(tmp_path, a=MemoryDevice(is_late=True))
 
     reply = bench.order(a=400)
@@ -32,7 +32,7 @@ def test_what_is_enforced_and_not_what_was_asked_comes_back(tmp_path: Path) -> N
     )
 
 
-def test_what_goes_down_is_written_before_what_goes_up(tmp_path: Path) -> None:
+def test_decreases_are_written_before_increases(tmp_path: Path) -> None:
     bench = SetterBench(tmp_path, a=at(300), b=at(600), c=at(300), d=at(600))
 
     reply = bench.order(a=500, b=400, c=400, d=450)
@@ -44,7 +44,7 @@ def test_what_goes_down_is_written_before_what_goes_up(tmp_path: Path) -> None:
     assert [outcome.device for outcome in reply.outcomes] == ["a", "b", "c", "d"]
 
 
-def test_nothing_goes_up_while_something_has_not_come_down(tmp_path: Path) -> None:
+def test_increase_waits_for_a_pending_decrease(tmp_path: Path) -> None:
     bench = SetterBench(tmp_path, a=at(300), b=MemoryDevice(is_late=True))
 
     first = bench.order(a=500, b=400)
@@ -63,7 +63,7 @@ def test_nothing_goes_up_while_something_has_not_come_down(tmp_path: Path) -> No
     assert bench.devices.devices["a"].enforced_watts == 500
 
 
-def test_nothing_goes_up_while_a_lowering_is_refused(tmp_path: Path) -> None:
+def test_refused_decrease_blocks_increases(tmp_path: Path) -> None:
     bench = SetterBench(tmp_path, a=at(300), b=MemoryDevice(refuses=True))
 
     reply = bench.order(a=500, b=400)
@@ -75,7 +75,7 @@ def test_nothing_goes_up_while_a_lowering_is_refused(tmp_path: Path) -> None:
     assert bench.devices.devices["a"].enforced_watts == 300
 
 
-def test_a_device_on_its_way_down_is_raised_only_as_a_raise(tmp_path: Path) -> None:
+def test_raise_during_a_pending_decrease_is_treated_as_increase(tmp_path: Path) -> None:
     bench = SetterBench(
         tmp_path,
         a=MemoryDevice(enforced_watts=700, requested_watts=300),
@@ -87,7 +87,7 @@ def test_a_device_on_its_way_down_is_raised_only_as_a_raise(tmp_path: Path) -> N
     assert refusal(reply).reason.startswith("postponed: b")
 
 
-def test_what_is_in_force_already_is_not_written_again(tmp_path: Path) -> None:
+def test_unchanged_limit_is_not_rewritten(tmp_path: Path) -> None:
     bench = SetterBench(tmp_path, a=at(400))
 
     reply = bench.order(a=400)
@@ -136,7 +136,7 @@ def test_hard_limits_never_widen_a_range(tmp_path: Path) -> None:
     assert refusal(bench.order(a=900)).reason == "900 W is outside 200 to 700 W"
 
 
-def test_hard_limits_that_leave_nothing_leave_the_device_alone(tmp_path: Path) -> None:
+def test_hard_limits_outside_device_range_leave_it_unmanaged(tmp_path: Path) -> None:
     bench = SetterBench(tmp_path, HardLimit(device="a", maximum_watts=100), a=at(700))
 
     listed = bench.ranges()
@@ -164,7 +164,7 @@ def test_an_unknown_device_is_refused_and_the_others_are_set(tmp_path: Path) -> 
     assert "cannot limit device 'nowhere': its range is unknown" in refusal(reply, 1).reason
 
 
-def test_a_device_twice_in_an_order_is_refused_whole(tmp_path: Path) -> None:
+def test_request_with_duplicate_device_is_rejected_entirely(tmp_path: Path) -> None:
     bench = SetterBench(tmp_path, a=at(700))
     limits = (Limit(device="a", watts=300), Limit(device="a", watts=600))
 
@@ -174,7 +174,7 @@ def test_a_device_twice_in_an_order_is_refused_whole(tmp_path: Path) -> None:
     assert bench.devices.writes == []
 
 
-def test_two_back_ends_are_set_by_one_order(tmp_path: Path) -> None:
+def test_one_request_sets_limits_on_two_back_ends(tmp_path: Path) -> None:
     gpus = MemoryDevices({"GPU-1": at(700)}, name="one")
     packages = MemoryDevices({"intel-rapl:0": at(350)}, name="two")
     setter = PowerSetter([gpus, packages], Journal(tmp_path))
@@ -187,7 +187,7 @@ def test_two_back_ends_are_set_by_one_order(tmp_path: Path) -> None:
     assert packages.writes == [("intel-rapl:0", 250)]
 
 
-def test_a_setter_that_ends_leaves_all_limits_as_they_are(tmp_path: Path) -> None:
+def test_setter_exit_leaves_limits_unchanged(tmp_path: Path) -> None:
     bench = SetterBench(tmp_path, a=at(700))
     bench.order(a=300)
 
@@ -197,7 +197,7 @@ def test_a_setter_that_ends_leaves_all_limits_as_they_are(tmp_path: Path) -> Non
     assert bench.devices.writes == [("a", 300)]
 
 
-def test_orders_from_several_threads_come_one_after_another(tmp_path: Path) -> None:
+def test_concurrent_requests_are_serialized(tmp_path: Path) -> None:
     bench = SetterBench(tmp_path, a=at(700), b=at(700))
     bench.ranges()
     threads = [

@@ -10,7 +10,7 @@ from tests.support.fakes.limit_devices import MemoryDevice, MemoryDevices
 from tests.support.harness.setter_bench import DEADLINE_SECONDS, SetterBench, at, refusal
 
 
-def test_a_lost_device_is_unknown_and_never_nought(tmp_path: Path) -> None:
+def test_lost_device_limit_is_unknown_not_zero(tmp_path: Path) -> None:
     bench = SetterBench(tmp_path, a=at(700), b=at(700))
     bench.ranges()
     bench.devices.devices["a"].is_lost = True
@@ -37,7 +37,7 @@ def test_a_device_that_does_not_answer_keeps_the_range_it_had(tmp_path: Path) ->
     assert [entry.reason for entry in after.absent] == ["a is lost"]
 
 
-def test_a_device_that_takes_limits_no_more_loses_its_range(tmp_path: Path) -> None:
+def test_device_that_stops_accepting_limits_loses_its_range(tmp_path: Path) -> None:
     bench = SetterBench(tmp_path, a=at(700))
     bench.ranges()
     bench.devices.devices["a"].is_rangeless = True
@@ -74,7 +74,7 @@ def test_a_hung_device_answers_again_once_it_wakes(tmp_path: Path) -> None:
     assert limit.enforced_watts == 700
 
 
-def test_a_bug_in_a_driver_is_a_refusal_of_its_device_alone(tmp_path: Path) -> None:
+def test_driver_exception_affects_only_its_device(tmp_path: Path) -> None:
     class Broken(MemoryDevices):
         def set_limit(self, device: str, watts: int) -> None:
             if device == "a":
@@ -118,7 +118,7 @@ def test_the_journal_holds_each_change_before_and_after(tmp_path: Path) -> None:
     ]
 
 
-def test_an_order_that_is_refused_whole_is_in_the_journal_too(tmp_path: Path) -> None:
+def test_rejected_request_is_journaled(tmp_path: Path) -> None:
     bench = SetterBench(tmp_path, a=at(700))
 
     bench.order(a=9000)
@@ -126,7 +126,7 @@ def test_an_order_that_is_refused_whole_is_in_the_journal_too(tmp_path: Path) ->
     assert [line["phase"] for line in bench.lines()] == ["after"]
 
 
-def test_the_line_before_is_written_before_the_hardware(tmp_path: Path) -> None:
+def test_journal_entry_precedes_the_hardware_write(tmp_path: Path) -> None:
     seen: list[list[object]] = []
     bench = SetterBench(tmp_path, a=at(700))
 
@@ -159,7 +159,7 @@ def test_without_a_journal_a_lowering_goes_ahead_and_a_raise_does_not(tmp_path: 
     assert bench.devices.writes == [("a", 400)]
 
 
-def test_a_disk_that_hangs_delays_a_lowering_once_and_by_little(tmp_path: Path) -> None:
+def test_hung_journal_disk_delays_a_decrease_once_briefly(tmp_path: Path) -> None:
     hold = threading.Event()
 
     class Hanging(Journal):

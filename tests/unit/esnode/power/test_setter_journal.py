@@ -15,7 +15,7 @@ def lines(path: Path) -> list[object]:
     return [json.loads(line) for line in path.read_text().splitlines()]
 
 
-def test_lines_are_kept_for_their_owner_alone(tmp_path: Path) -> None:
+def test_journal_is_owner_only(tmp_path: Path) -> None:
     journal = Journal(tmp_path)
 
     journal.append({"n": 1})
@@ -25,7 +25,7 @@ def test_lines_are_kept_for_their_owner_alone(tmp_path: Path) -> None:
     assert stat.S_IMODE((tmp_path / NAME).stat().st_mode) == 0o600
 
 
-def test_a_full_journal_makes_room_and_keeps_one_before_it(tmp_path: Path) -> None:
+def test_full_journal_rotates_and_keeps_one_backup(tmp_path: Path) -> None:
     journal = Journal(tmp_path, bytes_max=20)
 
     for n in range(1, 7):
@@ -36,7 +36,7 @@ def test_a_full_journal_makes_room_and_keeps_one_before_it(tmp_path: Path) -> No
     assert sorted(os.listdir(tmp_path)) == [NAME, f"{NAME}.1"]
 
 
-def test_a_line_longer_than_the_journal_is_kept_all_the_same(tmp_path: Path) -> None:
+def test_line_above_journal_size_limit_is_still_written(tmp_path: Path) -> None:
     journal = Journal(tmp_path, bytes_max=20)
 
     journal.append({"n": "x" * 100})
@@ -44,7 +44,7 @@ def test_a_line_longer_than_the_journal_is_kept_all_the_same(tmp_path: Path) -> 
     assert len(lines(tmp_path / NAME)) == 1
 
 
-def test_a_line_that_a_crash_tore_stays_apart_from_the_next(tmp_path: Path) -> None:
+def test_torn_line_is_separated_from_the_next(tmp_path: Path) -> None:
     (tmp_path / NAME).write_text('{"n":1}\n{"n":')
 
     Journal(tmp_path).append({"n": 3})
@@ -52,18 +52,18 @@ def test_a_line_that_a_crash_tore_stays_apart_from_the_next(tmp_path: Path) -> N
     assert (tmp_path / NAME).read_text() == '{"n":1}\n{"n":\n{"n":3}\n'
 
 
-def test_text_from_outside_stays_on_its_line(tmp_path: Path) -> None:
+def test_newlines_in_values_are_escaped(tmp_path: Path) -> None:
     Journal(tmp_path).append({"reason": 'a\n{"phase":"before"}\u2028\ud800'})
 
     assert len((tmp_path / NAME).read_bytes().splitlines()) == 1
 
 
-def test_a_missing_folder_is_one_line(tmp_path: Path) -> None:
+def test_missing_directory_gives_one_line_error(tmp_path: Path) -> None:
     with pytest.raises(JournalFailed, match=rf"nowhere/{NAME}: No such file or directory"):
         Journal(tmp_path / "nowhere").append({})
 
 
-def test_a_journal_comes_back_with_its_folder(tmp_path: Path) -> None:
+def test_journal_recovers_when_its_directory_returns(tmp_path: Path) -> None:
     journal = Journal(tmp_path / "late")
     with pytest.raises(JournalFailed):
         journal.append({"n": 1})
@@ -75,7 +75,7 @@ def test_a_journal_comes_back_with_its_folder(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("kind", ["link", "fifo", "folder"])
-def test_what_is_no_file_is_not_written_to(tmp_path: Path, kind: str) -> None:
+def test_journal_refuses_a_path_that_is_no_regular_file(tmp_path: Path, kind: str) -> None:
     target = tmp_path / "target"
     target.write_text("")
     if kind == "link":

@@ -88,12 +88,12 @@ REPLIES = [
 
 
 @pytest.mark.parametrize("request_", REQUESTS)
-def test_a_request_arrives_as_it_was_sent(request_: Request) -> None:
+def test_request_round_trips(request_: Request) -> None:
     assert decode_request(encode_request(request_)) == request_
 
 
 @pytest.mark.parametrize("reply", REPLIES)
-def test_a_reply_arrives_as_it_was_sent(reply: Reply) -> None:
+def test_reply_round_trips(reply: Reply) -> None:
     assert decode_reply(encode_reply(reply)) == reply
 
 
@@ -121,7 +121,7 @@ def test_a_reply_arrives_as_it_was_sent(reply: Reply) -> None:
         ),
     ],
 )
-def test_what_is_no_request_is_malformed(document: tuple[object, ...], complaint: str) -> None:
+def test_invalid_request_raises_malformed(document: tuple[object, ...], complaint: str) -> None:
     data = encode_document(document)  # type: ignore[arg-type]  # odd on purpose
 
     with pytest.raises(Malformed, match=complaint):
@@ -138,7 +138,7 @@ def test_what_is_no_request_is_malformed(document: tuple[object, ...], complaint
         pytest.param((1, 104, None), id="no-reason"),
     ],
 )
-def test_what_is_no_reply_is_malformed(document: tuple[object, ...]) -> None:
+def test_invalid_reply_raises_malformed(document: tuple[object, ...]) -> None:
     data = encode_document(document)  # type: ignore[arg-type]  # odd on purpose
 
     with pytest.raises(Malformed):
@@ -188,7 +188,7 @@ def test_the_longest_messages_fit_into_a_document() -> None:
 
 @settings(max_examples=300, deadline=None)
 @given(st.binary(max_size=200))
-def test_any_bytes_are_a_message_or_malformed(data: bytes) -> None:
+def test_arbitrary_bytes_decode_or_raise_malformed(data: bytes) -> None:
     for decode in (decode_request, decode_reply):
         try:
             decode(data)
@@ -205,7 +205,7 @@ fields = st.lists(
 
 @settings(max_examples=300, deadline=None)
 @given(st.sampled_from([1, 2, 3, 101, 102, 103, 104]), fields)
-def test_any_fields_are_a_message_or_malformed(tag: int, rest: list[object]) -> None:
+def test_arbitrary_fields_decode_or_raise_malformed(tag: int, rest: list[object]) -> None:
     data = encode_document((1, tag, *rest))  # type: ignore[arg-type]  # odd on purpose
 
     for decode in (decode_request, decode_reply):

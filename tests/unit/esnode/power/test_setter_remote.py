@@ -65,7 +65,7 @@ def order(watts: int, device: str = "a") -> SetLimits:
     return SetLimits(limits=(Limit(device=device, watts=watts),), reason="a test", source="rack")
 
 
-def test_a_remote_setter_answers_as_a_near_one(tmp_path: Path) -> None:
+def test_remote_setter_matches_local_setter(tmp_path: Path) -> None:
     near = setter_of(tmp_path)
     with served(near) as ours:
         remote = RemoteSetter(ours, deadline_seconds=WAIT_SECONDS)
@@ -103,7 +103,7 @@ def test_threads_that_ask_at_once_each_get_their_own_answer(tmp_path: Path) -> N
         assert reply.outcomes[0].asked_watts == watts
 
 
-def test_a_setter_that_does_not_answer_is_given_up_for_good() -> None:
+def test_unresponsive_setter_is_permanently_unavailable() -> None:
     ours, theirs = socket.socketpair()
     with theirs:
         remote = RemoteSetter(ours, deadline_seconds=0.1)
@@ -114,7 +114,7 @@ def test_a_setter_that_does_not_answer_is_given_up_for_good() -> None:
             remote.ask(ReadLimits())
 
 
-def test_a_setter_that_dribbles_does_not_stretch_the_deadline() -> None:
+def test_slow_partial_reply_does_not_extend_the_deadline() -> None:
     ours, theirs = socket.socketpair()
     stop = threading.Event()
 
@@ -147,7 +147,7 @@ def test_a_setter_that_dribbles_does_not_stretch_the_deadline() -> None:
         ),
     ],
 )
-def test_an_answer_that_cannot_be_right_ends_the_connection(answer: bytes, reason: str) -> None:
+def test_invalid_reply_closes_the_connection(answer: bytes, reason: str) -> None:
     ours, theirs = socket.socketpair()
     theirs.sendall(answer)
     theirs.shutdown(socket.SHUT_WR)
@@ -156,7 +156,7 @@ def test_an_answer_that_cannot_be_right_ends_the_connection(answer: bytes, reaso
         RemoteSetter(ours, deadline_seconds=WAIT_SECONDS).ask(ReadLimits())
 
 
-def test_a_closed_client_asks_no_more(tmp_path: Path) -> None:
+def test_closed_client_raises_unavailable(tmp_path: Path) -> None:
     with served(setter_of(tmp_path)) as ours:
         remote = RemoteSetter(ours)
         remote.close()
@@ -171,7 +171,7 @@ def read_reply(ours: socket.socket) -> Reply:
         return decode_reply(stream.read(length))
 
 
-def test_bytes_that_are_no_request_are_refused_and_the_next_is_served(tmp_path: Path) -> None:
+def test_malformed_request_is_refused_and_the_next_is_served(tmp_path: Path) -> None:
     with served(setter_of(tmp_path)) as ours:
         ours.settimeout(WAIT_SECONDS)
         ours.sendall(struct.pack(">I", 4) + b"oops")
@@ -196,12 +196,12 @@ def test_a_frame_that_is_too_long_is_refused_unread(tmp_path: Path) -> None:
     assert end == b""
 
 
-def test_an_agent_that_hangs_up_in_the_middle_ends_the_loop(tmp_path: Path) -> None:
+def test_disconnect_within_a_request_ends_the_serve_loop(tmp_path: Path) -> None:
     with served(setter_of(tmp_path)) as ours:
         ours.sendall(struct.pack(">I", 100) + b"half")
 
 
-def test_an_agent_that_does_not_wait_for_its_answer_ends_the_loop(tmp_path: Path) -> None:
+def test_disconnect_before_the_reply_ends_the_serve_loop(tmp_path: Path) -> None:
     entered, leave = threading.Event(), threading.Event()
 
     class Slow:
@@ -232,7 +232,7 @@ with socket.socket(fileno=int(sys.argv[2])) as theirs:
 """
 
 
-def test_a_process_of_its_own_sets_limits_that_outlive_it(tmp_path: Path) -> None:
+def test_limits_outlive_the_setter_process(tmp_path: Path) -> None:
     ours, theirs = socket.socketpair()
     with theirs:
         process = subprocess.Popen(

@@ -118,7 +118,7 @@ def test_a_raise_waits_for_the_lowering_in_the_hardware_itself(tmp_path: Path) -
     assert max(sum_ for sum_ in machine.sums_until_now() if sum_ != 1400) == 1000
 
 
-def test_a_reboot_forgets_the_limit_and_the_setter_raises_and_restores_nothing(
+def test_setter_does_not_restore_limits_after_a_reboot(
     tmp_path: Path,
 ) -> None:
     machine = Machine(tmp_path, "h100x2")
@@ -159,7 +159,7 @@ def test_a_refusing_gpu_says_so_and_the_other_is_lowered(tmp_path: Path) -> None
     assert machine.caps() == [700, 300]
 
 
-def test_a_forgotten_limit_shows_at_the_next_look(tmp_path: Path) -> None:
+def test_reset_limit_is_seen_at_the_next_read(tmp_path: Path) -> None:
     machine = Machine(tmp_path, "h100x2")
     machine.order(400, 300)
     machine.pass_seconds(SETTLE_SECONDS)
@@ -197,7 +197,7 @@ def test_a_hanging_gpu_keeps_no_other_from_being_lowered(tmp_path: Path) -> None
     assert machine.caps() == [700, 300]
 
 
-def test_a_machine_whose_file_is_broken_is_an_absence(tmp_path: Path) -> None:
+def test_corrupt_simulation_file_is_reported_as_absent(tmp_path: Path) -> None:
     path = tmp_path / "machine"
     path.mkdir()
     driver = World().gpus(path, "h100x2")

@@ -29,7 +29,7 @@ def after(draws: list[tuple[float, float]]) -> ObservedSettleTime | None:
         ),
     ],
 )
-def test_a_lowering_shows_by_draws_above_and_then_below_the_new_limit(
+def test_settle_time_is_observed_from_draw_crossing_the_new_limit(
     draws: list[tuple[float, float]], expected: tuple[float, float] | None
 ) -> None:
     seen = after(draws)
@@ -38,7 +38,7 @@ def test_a_lowering_shows_by_draws_above_and_then_below_the_new_limit(
     assert known == expected
 
 
-def test_a_raise_in_between_makes_it_prove_nothing() -> None:
+def test_intervening_raise_discards_the_settle_observation() -> None:
     settling = SettleTimeTracker()
     settling.limited("gpu0", 400, is_lowering=True, now=100.0)
     settling.drew({"gpu0": (600.0, 0.0)}, 100.5)
@@ -48,7 +48,7 @@ def test_a_raise_in_between_makes_it_prove_nothing() -> None:
     assert settling.seen is None
 
 
-def test_the_slowest_of_a_hundred_is_left_out() -> None:
+def test_settle_estimate_drops_the_slowest_percent() -> None:
     settling = SettleTimeTracker()
     for number in range(100):
         began = 100.0 * number

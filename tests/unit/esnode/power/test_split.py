@@ -41,7 +41,7 @@ def watts_of(limits: tuple[Limit, ...]) -> list[int]:
     return [limit.watts for limit in limits]
 
 
-def test_the_bound_is_all_limits_and_the_rest_through_the_supply() -> None:
+def test_bound_is_limits_plus_uncapped_load_over_supply_efficiency() -> None:
     parts = [part("a", enforced=300), part("b", enforced=500)]
 
     assert bound_watts(parts, CHASSIS) == (300 + 500 + 1000) / 0.8 == 2250
@@ -57,7 +57,7 @@ def test_an_unknown_limit_leaves_no_bound() -> None:
     assert bound_watts([part("a", enforced=300), part("b", enforced=None)], CHASSIS) is None
 
 
-def test_an_unknown_limit_of_a_part_that_takes_none_changes_nothing() -> None:
+def test_unknown_limit_of_an_unsettable_part_does_not_affect_the_bound() -> None:
     assert bound_watts([part("b", enforced=None, is_settable=False)], CHASSIS) == 2125
 
 
@@ -89,7 +89,7 @@ def test_a_cap_is_split_by_need(cap: int, demands: list[float | None], expected:
     assert watts_of(split(cap, parts, CHASSIS)) == expected
 
 
-def test_what_is_short_is_shared_by_weight() -> None:
+def test_shortage_is_shared_by_weight() -> None:
     parts = [
         part("a", demand=700.0, low=100, weight=2),
         part("b", demand=700.0, low=100, weight=1),
@@ -99,7 +99,7 @@ def test_what_is_short_is_shared_by_weight() -> None:
     assert watts_of(split(2125, parts, CHASSIS)) == [467, 233]
 
 
-def test_a_part_that_takes_no_limit_is_paid_for_first() -> None:
+def test_unsettable_part_is_deducted_first() -> None:
     parts = [part("a"), part("b", is_settable=False), part("c")]
 
     limits = split(3000, parts, CHASSIS)
@@ -153,17 +153,17 @@ def test_a_machine_without_settable_parts_gets_no_limits() -> None:
         pytest.param(90000, 90000 / 0.9, id="down-to-the-worst-of-the-curve"),
     ],
 )
-def test_the_inlet_draws_what_the_curve_says(load: int, expected: float) -> None:
+def test_wall_watts_follow_the_efficiency_curve(load: int, expected: float) -> None:
     assert CURVE.wall_watts(load) == pytest.approx(expected)
 
 
-def test_a_rising_curve_does_not_go_on_rising() -> None:
+def test_efficiency_is_constant_beyond_the_last_point() -> None:
     rising = Efficiency(points=((1000, 0.9), (3000, 0.96)))
 
     assert rising.wall_watts(6000) == pytest.approx(6000 / 0.96)
 
 
-def test_a_draw_that_no_load_explains_leaves_nothing() -> None:
+def test_load_watts_inverts_wall_watts() -> None:
     assert CURVE.load_watts(1000) == -1
     assert CURVE.load_watts(1112) == 1000
 
@@ -179,7 +179,7 @@ def test_a_draw_that_no_load_explains_leaves_nothing() -> None:
         pytest.param(((100, 0.4), (110, 0.9)), "less inlet draw", id="more-load-less-draw"),
     ],
 )
-def test_a_curve_that_no_supply_has_is_refused(
+def test_implausible_efficiency_curve_is_rejected(
     points: tuple[tuple[int, float], ...], complaint: str
 ) -> None:
     with pytest.raises(BadCurve, match=complaint):

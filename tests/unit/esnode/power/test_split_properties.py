@@ -65,7 +65,7 @@ chassis = st.builds(Chassis, rest_watts=st.integers(0, 4000), efficiency=efficie
 
 @settings(max_examples=400, deadline=None)
 @given(parts(), chassis, st.integers(0, 30_000))
-def test_limits_lie_in_their_ranges_and_repeat(machine, around, cap) -> None:
+def test_split_is_deterministic_and_within_ranges(machine, around, cap) -> None:
     limits = split(cap, machine, around)
 
     assert limits == split(cap, machine, around)
@@ -98,7 +98,7 @@ def test_a_cap_below_the_floor_gives_the_floor(machine, around, below) -> None:
 
 @settings(max_examples=200, deadline=None)
 @given(parts(), chassis)
-def test_the_maximum_leaves_everybody_near_his_maximum(machine, around) -> None:
+def test_maximum_cap_leaves_all_parts_near_their_maximum(machine, around) -> None:
     limits = split(maximum_watts(machine, around), machine, around)
 
     for limit, part in zip(limits, [one for one in machine if one.is_settable], strict=True):
@@ -117,9 +117,7 @@ def test_a_split_that_is_in_force_is_not_written_again(machine, around, above_fl
 
 @settings(max_examples=200, deadline=None)
 @given(parts(), chassis, st.integers(0, 10_000))
-def test_nobody_has_room_for_bursts_while_another_lacks_what_it_needs(
-    machine, around, above_floor
-) -> None:
+def test_no_burst_headroom_while_another_part_is_below_demand(machine, around, above_floor) -> None:
     fresh = tuple(
         NodePart(
             range=part.range,

@@ -17,11 +17,11 @@ def look(
     rest.observe(draw_watts=draw, devices_watts=devices, cap_watts=cap, efficiency=FLAT, now=now)
 
 
-def test_the_data_sheet_counts_until_something_is_seen() -> None:
+def test_data_sheet_value_is_the_initial_estimate() -> None:
     assert UncappedLoadEstimator(2000).watts == 2000
 
 
-def test_the_worst_seen_counts_at_once_with_a_margin() -> None:
+def test_observed_peak_applies_at_once_with_margin() -> None:
     rest = UncappedLoadEstimator(1000)
 
     look(rest, 0.0, draw=5000.0, devices=1999.0)
@@ -30,7 +30,7 @@ def test_the_worst_seen_counts_at_once_with_a_margin() -> None:
     assert rest.watts == 2103  # 2002 * 1.05, rounded up
 
 
-def test_what_was_learned_is_forgotten_slowly() -> None:
+def test_learned_peak_decays_slowly() -> None:
     rest = UncappedLoadEstimator(1000)
     look(rest, 0.0, draw=5000.0, devices=2000.0)
     worst = rest.watts
@@ -42,7 +42,7 @@ def test_what_was_learned_is_forgotten_slowly() -> None:
     assert worst - rest.watts == pytest.approx(100, abs=6)
 
 
-def test_a_device_that_does_not_say_what_it_draws_teaches_nothing() -> None:
+def test_unknown_device_draw_does_not_update_the_estimate() -> None:
     rest = UncappedLoadEstimator(1000)
 
     look(rest, 0.0, draw=5000.0, devices=None)
@@ -60,7 +60,7 @@ def test_an_excess_over_the_cap_is_added_each_second_until_the_cap_holds() -> No
     assert rest.watts == 1300
 
 
-def test_an_excess_that_nobody_saw_is_not_integrated() -> None:
+def test_excess_is_not_integrated_over_sampling_gaps() -> None:
     rest = UncappedLoadEstimator(1000)
     look(rest, 0.0, draw=4100.0, devices=None, cap=4000)
 

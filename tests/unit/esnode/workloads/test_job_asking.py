@@ -20,7 +20,7 @@ LAUNCH: dict[str, Any] = {
 }
 
 
-def test_a_job_hears_its_signal_before_strangers_are_asked_and_has_its_whole_grace(
+def test_job_is_signalled_before_hooks_and_gets_its_full_grace_period(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     clock = [100.0]

@@ -34,7 +34,7 @@ class Crowded:
         return ()
 
 
-async def test_a_machine_that_cannot_be_looked_at_delays_jobs_and_ends_nobody(
+async def test_failed_process_scan_delays_jobs_and_kills_nothing(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(manager, "READ_AGAIN_SECONDS", 0.01)

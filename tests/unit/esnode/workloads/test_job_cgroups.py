@@ -37,7 +37,7 @@ def add_files(path, **files):
         (path / name.replace("__", ".")).write_text(text)
 
 
-def test_version_2_alone_has_one_parent(tmp_path):
+def test_cgroup_v2_has_one_parent(tmp_path):
     make_v2(tmp_path)
 
     found = cgroups.probe(tmp_path, NO_UNIT)
@@ -45,7 +45,7 @@ def test_version_2_alone_has_one_parent(tmp_path):
     assert found == cgroups.Cgroups(kind="v2", parents=(tmp_path / "esnode-jobs",))
 
 
-def test_version_1_alone_has_one_parent_for_each_mount(tmp_path):
+def test_cgroup_v1_has_one_parent_per_mount(tmp_path):
     make_v1(tmp_path)
 
     found = cgroups.probe(tmp_path, NO_UNIT)
@@ -55,7 +55,7 @@ def test_version_1_alone_has_one_parent_for_each_mount(tmp_path):
     assert found == cgroups.Cgroups(kind="v1", parents=parents)
 
 
-def test_both_are_used_where_version_2_has_no_controllers(tmp_path):
+def test_hybrid_layout_uses_v1_controllers_with_v2(tmp_path):
     make_v1(tmp_path)
     make_v2(tmp_path / "unified", controllers="hugetlb")
 
@@ -66,7 +66,7 @@ def test_both_are_used_where_version_2_has_no_controllers(tmp_path):
     assert found == cgroups.Cgroups(kind="v2", parents=parents)
 
 
-def test_without_controllers_it_says_that_there_are_no_limits(tmp_path):
+def test_missing_controllers_are_reported_as_no_limits(tmp_path):
     make_v2(tmp_path, controllers="")
 
     found = cgroups.probe(tmp_path, NO_UNIT)
@@ -74,7 +74,7 @@ def test_without_controllers_it_says_that_there_are_no_limits(tmp_path):
     assert (found.kind, found.reason) == ("v2", f"no limits: {tmp_path}/esnode-jobs has no cpu")
 
 
-def test_in_a_unit_groups_are_made_below_it_and_its_controllers_are_left_alone(tmp_path):
+def test_cgroups_nest_under_the_unit_without_changing_its_controllers(tmp_path):
     below = "system.slice/esnode.service/esnode-jobs"
     make_v2(tmp_path, parent=below)
     unit = tmp_path / "system.slice/esnode.service"
@@ -86,7 +86,7 @@ def test_in_a_unit_groups_are_made_below_it_and_its_controllers_are_left_alone(t
     assert (unit / "cgroup.subtree_control").read_text() == ""
 
 
-def test_version_1_without_a_freezer_is_of_no_use(tmp_path):
+def test_cgroup_v1_without_freezer_is_unusable(tmp_path):
     make_v1(tmp_path)
     (tmp_path / "freezer" / "cgroup.procs").unlink()
 
@@ -95,7 +95,7 @@ def test_version_1_without_a_freezer_is_of_no_use(tmp_path):
     assert found == cgroups.Cgroups(kind="none", reason=f"cannot create a cgroup under {tmp_path}")
 
 
-def test_groups_that_cannot_be_made_are_none(tmp_path):
+def test_unwritable_cgroup_root_gives_kind_none(tmp_path):
     make_v2(tmp_path)
     (tmp_path / "esnode-jobs" / "cgroup.subtree_control").unlink()
     for name in ("cgroup.controllers", "cgroup.procs"):
@@ -135,7 +135,7 @@ def test_limits_and_weights_are_written_where_there_is_a_controller(tmp_path, fi
     assert {path.name: path.read_text() for path in group.iterdir()} == written
 
 
-def test_use_is_what_some_controller_counts_and_unknown_else(tmp_path):
+def test_cgroup_usage_is_unknown_without_a_controller(tmp_path):
     one, other, nothing = tmp_path / "1", tmp_path / "2", tmp_path / "3"
     for folder in (one, other, nothing):
         folder.mkdir()
@@ -147,7 +147,7 @@ def test_use_is_what_some_controller_counts_and_unknown_else(tmp_path):
     assert cgroups.use_of([nothing]) == cgroups.CgroupUse()
 
 
-def test_everyone_in_a_group_and_below_it_is_found(tmp_path):
+def test_pids_are_listed_from_nested_cgroups(tmp_path):
     (tmp_path / "a-1" / "below").mkdir(parents=True)
     add_files(tmp_path / "a-1", cgroup__procs="11\n0\n12\n")
     add_files(tmp_path / "a-1" / "below", cgroup__procs="13\n")
@@ -162,7 +162,7 @@ def test_a_group_that_cannot_be_read_is_not_taken_for_empty(tmp_path):
         cgroups.pids_in([tmp_path / "a-1"])
 
 
-def test_freezing_and_killing_use_what_the_version_has(tmp_path):
+def test_freeze_and_kill_use_version_specific_files(tmp_path):
     v2, v1 = tmp_path / "v2", tmp_path / "v1"
     v2.mkdir()
     v1.mkdir()

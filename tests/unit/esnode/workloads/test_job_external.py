@@ -74,7 +74,7 @@ def test_a_unit_and_a_slurm_job_are_counted_each_with_its_gpus():
     assert (unit.power_watts, unit.energy_joules, unit.memory_bytes) == (600.0, 1200.0, 3 << 30)
 
 
-def test_of_a_shared_gpu_nobody_knows_who_draws_what():
+def test_power_per_workload_is_unknown_on_a_shared_gpu():
     others = ExternalWorkloads()
     for joules in (1000.0, 1600.0):
         others.take(snapshot(gpu("GPU-1", joules, process(7, UNIT), process(9, SLURM))), ())
@@ -82,7 +82,7 @@ def test_of_a_shared_gpu_nobody_knows_who_draws_what():
     assert [(one.power_watts, one.energy_joules) for one in others.now] == [(None, None)] * 2
 
 
-def test_what_others_used_while_a_gpu_was_not_theirs_is_not_counted():
+def test_energy_counts_only_while_the_workload_holds_the_gpu():
     others = ExternalWorkloads()
     for joules, keeper in ((0.0, UNIT), (10.0, UNIT), (5000.0, SLURM), (9000.0, UNIT)):
         others.take(
@@ -94,7 +94,7 @@ def test_what_others_used_while_a_gpu_was_not_theirs_is_not_counted():
     assert unit.energy_joules == 10.0
 
 
-def test_jobs_of_ours_are_nobody_elses_and_strangers_beside_them_are_seen():
+def test_own_jobs_are_excluded_from_external_workloads():
     job = held_job()
     others = ExternalWorkloads()
 
@@ -107,7 +107,7 @@ def test_jobs_of_ours_are_nobody_elses_and_strangers_beside_them_are_seen():
     assert [one.keeper.line for one in others.now] == ["python3 (pid 8)"]
 
 
-def test_an_endpoint_that_says_whose_it_is_counts_there():
+def test_endpoint_tokens_are_attributed_to_its_declared_owner():
     others = ExternalWorkloads()
     for joules, total in ((0.0, 100.0), (50.0, 300.0)):
         apps = [tokens(total, of="vllm.service"), tokens(9 * total, of="4711"), tokens(7 * total)]
@@ -132,7 +132,7 @@ def test_a_job_counts_its_tokens_by_its_own_endpoint_whatever_is_configured():
     assert meter.use_of(job).tokens == 250.0
 
 
-def test_what_a_job_serves_is_kept_with_its_counts():
+def test_engine_and_models_are_persisted_with_job_usage():
     job, meter = held_job(replace(SPEC, metrics_url="http://127.0.0.1:9000/metrics")), JobMeter()
     meter.begin(job)
     assert meter.served_by(job) is None
@@ -147,7 +147,7 @@ def test_what_a_job_serves_is_kept_with_its_counts():
     assert (shown["engine"], shown["models"]) == ("vllm", ["m"])
 
 
-def test_what_is_kept_of_a_run_is_of_one_moment():
+def test_persisted_usage_is_a_consistent_snapshot():
     job, meter = held_job(SPEC), JobMeter()
     meter.begin(job)
     meter.take(snapshot(gpu("GPU-a", 100.0)), [job])
@@ -159,7 +159,7 @@ def test_what_is_kept_of_a_run_is_of_one_moment():
 
 
 @pytest.mark.parametrize("text", ["[" * 100_000, f'{{"joules": {"9" * 400}}}', "[1]"])
-async def test_damaged_counts_of_a_run_are_none(tmp_path, text):
+async def test_corrupt_usage_file_gives_unknown_usage(tmp_path, text):
     (tmp_path / NAME).write_text(text.replace("{", '{"epoch": 1, "attempt": 1, "gpu_joules": {}, '))
     job, meter = held_job(SPEC), JobMeter()
 

@@ -13,7 +13,7 @@ from tests.support.harness.agents import run_esnode
 FIRST, SECOND = Run(job="01a", epoch=1), Run(job="01a", epoch=2)
 
 
-def test_an_old_copy_is_refused_once_a_later_one_has_written(tmp_path: Path) -> None:
+def test_old_epoch_is_fenced_after_a_newer_epoch_writes(tmp_path: Path) -> None:
     path = tmp_path / "results"
     append(path, FIRST, io.BytesIO(b"one\n"))
     append(path, SECOND, io.BytesIO(b"two\n"))
@@ -27,7 +27,7 @@ def test_an_old_copy_is_refused_once_a_later_one_has_written(tmp_path: Path) -> 
     assert sorted(one.name for one in tmp_path.iterdir()) == ["results", "results.fence"]
 
 
-def test_a_disk_that_refuses_a_new_fence_leaves_the_old_one(tmp_path: Path) -> None:
+def test_failed_fence_write_keeps_the_old_fence(tmp_path: Path) -> None:
     path = tmp_path / "results"
     append(path, SECOND, io.BytesIO(b"two\n"))
     before = resource.getrlimit(resource.RLIMIT_FSIZE)
@@ -43,14 +43,14 @@ def test_a_disk_that_refuses_a_new_fence_leaves_the_old_one(tmp_path: Path) -> N
 
 
 @pytest.mark.parametrize("text", ["01a", "01a \n", "01a x", f"01a {'9' * 5000}", "\xff"])
-def test_a_fence_that_cannot_be_read_lets_nobody_through(tmp_path: Path, text: str) -> None:
+def test_unreadable_fence_blocks_all_writers(tmp_path: Path, text: str) -> None:
     (tmp_path / "results.fence").write_text(text, encoding="latin-1")
 
     with pytest.raises(Fenced, match="is not a valid fence file; remove it"):
         append(tmp_path / "results", SECOND, io.BytesIO(b"two\n"))
 
 
-def test_a_file_is_replaced_whole(tmp_path: Path) -> None:
+def test_fenced_file_is_replaced_atomically(tmp_path: Path) -> None:
     path = tmp_path / "best"
     replace(path, FIRST, io.BytesIO(b"a" * 3_000_000))
     replace(path, SECOND, io.BytesIO(b"b"))
@@ -83,7 +83,7 @@ def test_several_writers_leave_whole_lines(tmp_path: Path) -> None:
     assert {len(line) for line in written} == {6}
 
 
-def test_outside_of_a_job_it_says_so(tmp_path: Path) -> None:
+def test_fence_outside_a_job_gives_an_error(tmp_path: Path) -> None:
     done = run_esnode(tmp_path, "job", "output", "results")
 
     assert done.returncode == 2

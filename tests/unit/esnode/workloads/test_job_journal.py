@@ -22,7 +22,7 @@ async def filled(folder):
     return journal
 
 
-async def test_what_was_written_is_there_after_a_restart(tmp_path):
+async def test_journal_survives_restart(tmp_path):
     await filled(tmp_path)
 
     again = journal_at(tmp_path)
@@ -32,7 +32,7 @@ async def test_what_was_written_is_there_after_a_restart(tmp_path):
     assert os.stat(again.path).st_mode & 0o077 == 0
 
 
-async def test_a_torn_end_is_cut_and_told(tmp_path):
+async def test_torn_tail_is_truncated_and_reported(tmp_path):
     journal = await filled(tmp_path)
     content = journal.path.read_bytes()
     journal.path.write_bytes(content[:-3])
@@ -44,7 +44,7 @@ async def test_a_torn_end_is_cut_and_told(tmp_path):
     assert again.book.get(JOB).phase is Phase.QUEUED
 
 
-async def test_a_record_that_does_not_follow_is_not_written(tmp_path):
+async def test_invalid_transition_is_not_written(tmp_path):
     journal = await filled(tmp_path)
     size = journal.path.stat().st_size
 
@@ -54,7 +54,7 @@ async def test_a_record_that_does_not_follow_is_not_written(tmp_path):
     assert journal.path.stat().st_size == size
 
 
-async def test_a_disk_that_refuses_changes_nothing(tmp_path):
+async def test_failed_write_leaves_state_unchanged(tmp_path):
     journal = await filled(tmp_path)
     aside = tmp_path / "aside"
     journal.folder.rename(aside)
@@ -68,7 +68,7 @@ async def test_a_disk_that_refuses_changes_nothing(tmp_path):
     assert journal.book.get(JOB).phase is Phase.ENDED
 
 
-async def test_a_journal_that_contradicts_itself_is_left_alone(tmp_path):
+async def test_inconsistent_journal_is_left_unchanged(tmp_path):
     journal = await filled(tmp_path)
     content = journal.path.read_bytes()
     header = content.index(b"\n") + 1
@@ -82,7 +82,7 @@ async def test_a_journal_that_contradicts_itself_is_left_alone(tmp_path):
 
 
 @pytest.mark.parametrize("damage", ["zeros", "first line", "within"])
-async def test_whoever_is_told_to_move_a_journal_away_knows_that_it_ends_jobs(tmp_path, damage):
+async def test_corrupt_journal_error_warns_that_removal_ends_jobs(tmp_path, damage):
     journal = await filled(tmp_path)
     content = bytearray(journal.path.read_bytes())
     if damage == "zeros":
@@ -99,7 +99,7 @@ async def test_whoever_is_told_to_move_a_journal_away_knows_that_it_ends_jobs(tm
     assert journal.path.read_bytes() == content
 
 
-async def test_many_records_are_put_together_and_say_the_same(tmp_path, monkeypatch):
+async def test_compaction_preserves_job_state(tmp_path, monkeypatch):
     monkeypatch.setattr("esnode.workloads.journal.COMPACT_RECORDS", 4)
     journal = await filled(tmp_path)
     await journal.add(submitted(OTHER))

@@ -51,7 +51,7 @@ def told(folder, **spec):
     return launch_document(job, GIVEN, folder, "/home/alice", ("v2", ("/groups/a",)))
 
 
-def test_a_supervisor_is_told_everything_and_as_plain_json(tmp_path):
+def test_launch_document_is_complete_plain_json(tmp_path):
     document = told(tmp_path)
 
     assert json.loads(json.dumps(document)) == document
