@@ -65,7 +65,8 @@ LOAD_EXAMPLES = (
     BLOCK
     + """Examples:
   esnode simulated load all 1.0
-  esnode simulated load 2 0.4 --kind decode"""
+  esnode simulated load 2 0.4 --kind decode
+  esnode simulated load --trace demand.csv --node n1"""
 )
 HEAT_EXAMPLES = (
     BLOCK
@@ -84,7 +85,8 @@ FAULT_EXAMPLES = (
   refuse-limit                      power limits are refused and the old one stays
   forget-limit                      the limit is back at its default, as after a driver reload
   sensor-stuck                      temperature and power stay at their present values
-  clear                             end lost, hang, refuse-limit and sensor-stuck
+  meter-lost                        the machine's power meter stops answering
+  clear                             end lost, hang, refuse-limit, sensor-stuck and meter-lost
 
 """
     + BLOCK
@@ -162,8 +164,15 @@ simulated.add_command(replay_command)
 
 
 @simulated.command("load", epilog=LOAD_EXAMPLES)
-@click.argument("gpu")
-@click.argument("ratio", callback=number_between(0.0, 1.0))
+@click.argument("gpu", required=False)
+@click.argument("ratio", required=False, callback=number_between(0.0, 1.0))
+@click.option(
+    "--trace",
+    type=click.Path(path_type=Path),
+    metavar="FILE",
+    help="Play a demand trace in real time, instead of GPU and RATIO.",
+)
+@click.option("--node", metavar="NAME", help="The trace's node to play, if it has several.")
 @click.option(
     "--kind",
     type=click.Choice(tuple(CURVES)),
@@ -177,17 +186,33 @@ simulated.add_command(replay_command)
 @click.pass_context
 def load_command(
     context: click.Context,
-    gpu: str,
-    ratio: float,
+    gpu: str | None,
+    ratio: float | None,
     kind: str,
     past_gate: bool,
     pid: int | None,
     path: Path | None,
+    trace: Path | None = None,
+    node: str | None = None,
 ) -> None:
-    """Set a GPU's load: RATIO is 0 (idle) to 1 (full load)."""
+    """Set a GPU's load: RATIO is 0 (idle) to 1 (full load).
+
+    A trace is CSV, plain or gzip, with a `seconds` column and one NODE:GPU:JOB column of watts per
+    GPU. The command runs until the trace ends, and then leaves those GPUs idle.
+    """
+    if (ratio is None and trace is None) or (trace is not None and gpu is not None):
+        raise click.UsageError("Give either GPU and RATIO, such as `all 1.0`, or --trace FILE.")
+    if node is not None and trace is None:
+        raise click.UsageError("--node needs --trace.")
     store = open_store(context, path)
-    if ratio > 0 and not past_gate:
+    if ratio != 0 and not past_gate:
         check_gate(store)
+    if trace is not None:
+        from esnode.cli.simulated.trace import play_trace
+
+        play_trace(store, trace, node, Load(kind=kind, owner_pid=pid))
+        return
+    assert gpu is not None and ratio is not None  # noqa: PT018  # checked above
     load = Load(ratio=ratio, kind=kind, owner_pid=pid)
     plan = for_each_gpu(gpu, lambda chosen: LoadSet(gpu=chosen.uuid, load=load))
     change(store, plan, f"load {gpu} {ratio:g} --kind {kind}")

@@ -13,6 +13,7 @@ from esnode.drivers.simulated.clocks import Clocks
 from esnode.drivers.simulated.detail import read_detail
 from esnode.drivers.simulated.machine import (
     HANG,
+    METER_LOST,
     ChangeRefused,
     ClockLimitSet,
     Event,
@@ -306,7 +307,10 @@ class SimulatedGpus:
         Raises:
             DriverUnavailable: the machine's file cannot be used.
         """
-        return chassis_power_watts(self._now())
+        machine = self._now()
+        if any(METER_LOST in gpu.faults for gpu in machine.gpus):
+            raise DriverUnavailable("the chassis meter does not answer (simulated fault)")
+        return chassis_power_watts(machine)
 
     def boot_id(self) -> str:
         """Return the simulated machine's boot ID.

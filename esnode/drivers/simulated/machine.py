@@ -12,13 +12,14 @@ HANG = "hang"
 REFUSE_LIMIT = "refuse-limit"
 FORGET_LIMIT = "forget-limit"
 SENSOR_STUCK = "sensor-stuck"
+METER_LOST = "meter-lost"
 XID = "xid"
 ECC_CORRECTED = "ecc-corrected"
 ECC_UNCORRECTED = "ecc-uncorrected"
 NVLINK = "nvlink"
 CLEAR = "clear"
 
-STANDING_FAULTS = (LOST, HANG, REFUSE_LIMIT, SENSOR_STUCK)
+STANDING_FAULTS = (LOST, HANG, REFUSE_LIMIT, SENSOR_STUCK, METER_LOST)
 """Faults that last until they are cleared."""
 
 COUNTED_FAULTS = (XID, ECC_CORRECTED, ECC_UNCORRECTED, NVLINK)
