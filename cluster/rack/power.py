@@ -5,6 +5,7 @@ A node has one ledger per power domain (rack, feed, row); its cap is the lowest 
 
 import random
 from collections.abc import Collection, Iterable, Mapping
+from math import inf
 
 from cluster.base.ids import NodeId
 from cluster.base.signatures import Signer, Verifier
@@ -30,6 +31,8 @@ DECIDE_SECONDS = 0.03
 """Delay that batches demand changes before rebalancing."""
 ROUNDS_MAX = 4
 """Iterations between actuator and ledgers. Two suffice unless changes overlap."""
+_UNCOVERED_SECONDS_MAX = 10.0
+"""Time for a node without a meter to obtain an allowance that covers its floor."""
 
 
 class RackPower:
@@ -78,6 +81,7 @@ class RackPower:
         self._patience_seconds = decide_seconds
         self._regulator = MeanRegulator()
         self._floor_watts = 0
+        self._floor_covered_seconds = inf
         self._reported = NO_DEMAND
         """The demand as peers see it; under a peak it includes the allowance that it needs."""
         self.older_peers: Collection[NodeId] = ()
@@ -125,6 +129,7 @@ class RackPower:
             for part in self._parts.values():
                 part.cover(now)
                 part.divide_budget(self.older_peers, now)
+            self._check_floor(now)
         self._take_hardware(self._actuator.advance(now))
         return self._settle(now)
 
@@ -172,7 +177,10 @@ class RackPower:
 
     def budget_control(self, now: float) -> BudgetControl:
         """Return what keeps this node within its part of the rack's budget."""
-        return BudgetControl.CAP if self._peak_domain is None else self._regulator.control(now)
+        if self._peak_domain is None:
+            return BudgetControl.CAP
+        is_stuck = now - self._floor_covered_seconds > _UNCOVERED_SECONDS_MAX
+        return BudgetControl.EXCEEDED if is_stuck else self._regulator.control(now)
 
     @property
     def is_throttled(self) -> bool:
@@ -278,8 +286,14 @@ class RackPower:
             self._told_demand_watts = reported.demand_watts
             self._decide_soon(now)
 
-    def node_metered(self, draw_watts: float | None, now: float) -> list[Effect]:
-        """Handle this node's total draw, once a second; None if its meter cannot be trusted."""
+    def node_metered(
+        self, draw_watts: float | None, now: float, *, reserve_watts: int = 0
+    ) -> list[Effect]:
+        """Handle this node's total draw, once a second; None if its meter cannot be trusted.
+
+        `reserve_watts` is the unused part of what a cap reserves for uncapped components.
+        """
+        self._regulator.reserve_watts = reserve_watts
         allowance, in_force = self._allowance_watts(), self._actuator.view(now).in_force_watts
         if draw_watts is None or allowance is None or in_force is None:
             self._regulator.lose_meter()
@@ -287,6 +301,17 @@ class RackPower:
             self._regulator.observe(draw_watts, self._floor_watts + in_force, allowance, now)
         self._report_demand(now)
         return self._settle(now)
+
+    def _check_floor(self, now: float) -> None:
+        """Note whether the allowance covers the floor. That matters only without a meter."""
+        allowance = self._allowance_watts()
+        if (
+            allowance is None
+            or allowance + deadband_watts(self._reported) >= self._floor_watts
+            or self._regulator.control(now) is not BudgetControl.CAP
+        ):
+            self._floor_covered_seconds = now
+        self._floor_covered_seconds = min(now, self._floor_covered_seconds)
 
     @property
     def _peak_domain(self) -> PowerDomain | None:

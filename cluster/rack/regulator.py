@@ -48,7 +48,8 @@ class MeanRegulator:
 
     def __init__(self) -> None:
         self._slack_watts = 0.0
-        self._busy_slack_watts = 0
+        self.reserve_watts = 0
+        """How far a cap that the devices use in full overstates the draw."""
         self._debt_joules = 0.0
         self._error_watts = 0.0
         """The mean of draw minus allowance."""
@@ -69,8 +70,8 @@ class MeanRegulator:
         return int(min(self._slack_watts, _SLACK_RATIO_MAX * allowance_watts))
 
     def busy_slack_watts(self, allowance_watts: int, now: float) -> int:
-        """Return the slack to expect under full load: that of the last overdraw."""
-        return min(self._busy_slack_watts, self.slack_watts(allowance_watts, now))
+        """Return the slack to expect under full load."""
+        return min(self.reserve_watts, self.slack_watts(allowance_watts, now))
 
     def lose_meter(self) -> None:
         """Drop the slack at once."""
@@ -95,7 +96,7 @@ class MeanRegulator:
                 and not is_repaying
                 and now - self._lowered_seconds >= _RESPONSE_SECONDS
             ):
-                self._slack_watts, self._busy_slack_watts = lower, int(cap_watts - draw_watts)
+                self._slack_watts = lower
                 self._changed_seconds = self._lowered_seconds = now
         elif now - self._changed_seconds >= _RESPONSE_SECONDS:
             room_watts = -max(self._error_watts, error) - repay_watts

@@ -66,7 +66,8 @@ class CapLink:
         draw = self.meter.read(
             snapshot.power.node, devices.devices_watts, devices.highest_watts, now
         )
-        self.execute(self.power.node_metered(draw, now))
+        reserve = self.meter.reserve_watts(draw, devices.devices_watts, devices.chassis)
+        self.execute(self.power.node_metered(draw, now, reserve_watts=reserve))
         return alarms
 
     def _report_demand(self, estimator: NodeDemandEstimator) -> None:

@@ -10,6 +10,7 @@ from math import ceil, exp
 from cluster.rack.rows import GAIN_RATIO_MIN, PowerDemand
 from esnode.power.devices import PowerDevices
 from esnode.power.limits.forecast import marginal_value
+from esnode.power.limits.gang_demand import GangDemand
 from esnode.power.limits.split import NodePart, limit_at_value, maximum_watts
 from esnode.power.loads import (
     NodeDraw,
@@ -35,6 +36,7 @@ class NodeDemandEstimator:
         self._level: tuple[float, float] | None = None
         self._reported = (0, 1.0)
         """The last demand and gain."""
+        self._gang = GangDemand()
         self._learning = UncappedLoadSampler()
         self.promised_watts = promised_watts
         """Power reserved for jobs above the devices' minimum limits."""
@@ -63,6 +65,12 @@ class NodeDemandEstimator:
             efficiency=devices.efficiency,
             now=now,
         )
+        _, gang = self.power_class()
+        if gang != self._gang.gang:
+            self._gang = GangDemand(gang)
+        if gang and devices.cap_watts is not None:
+            self._gang.observe(devices.draws.recent_gpu_loads(), now)
+        devices.probe = self._gang.probe
         self.draw = node_draw(snapshot, watts, devices.rest, devices.efficiency)
         return lines
 
@@ -80,7 +88,7 @@ class NodeDemandEstimator:
         `fair_watts` is what a fully busy node would get; None if power is not scarce. The gain is
         the part of that which pays on this node. `is_short` is no longer used.
         """
-        parts, chassis = devices.parts(), devices.chassis
+        parts, chassis = tuple(map(self._gang.adjust, devices.parts())), devices.chassis
         maximum = max(0, maximum_watts(parts, chassis) - floor_watts)  # under current claims
 
         def above_floor(limits: Iterable[float]) -> float:

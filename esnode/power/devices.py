@@ -12,6 +12,7 @@ from cluster.base.structs import dataclass, replace
 from esnode.power.draws import DeviceLoad, DrawTracker
 from esnode.power.limits.arbiter import ClaimSource, LimitClaim, arbitrate, narrow
 from esnode.power.limits.external_writers import SETTLE_SECONDS, ExternalWriters, Finding
+from esnode.power.limits.forecast import DemandCurve
 from esnode.power.limits.rejected_raises import TRY_WATTS, RejectedRaises
 from esnode.power.limits.settling import was_lowered_unconfirmed
 from esnode.power.limits.split import (
@@ -75,6 +76,8 @@ class PowerDevices:
         self._lost: Mapping[str, str] = {}
         self._claims: dict[tuple[ClaimSource, str], LimitClaim] = {}
         self.weights: Mapping[str, int] = {}  # share under contention; default 1
+        self.probe: tuple[str, float] | None = None
+        """A device and a limit that it gets at the others' expense, to reveal its demand."""
         self.cap_watts: int | None = None
         """The last requested node cap, at the inlet."""
         self.lowered_seconds: float | None = None
@@ -272,7 +275,7 @@ class PowerDevices:
         self.is_raise_waiting = False
         if self.cap_watts is None:
             return self._claimed(now)
-        parts, chassis = self.parts(), self.chassis
+        parts, chassis = tuple(map(self._probed, self.parts())), self.chassis
         settable = [part for part in parts if part.is_settable]
         room = (
             self.efficiency.load_watts(self.cap_watts)
@@ -302,6 +305,11 @@ class PowerDevices:
             elif limit.watts > shows:
                 raises.append(limit)
         return (*wanted, *self._fit(raises, room, now), *self._lowered_again(self.cap_watts))
+
+    def _probed(self, part: NodePart) -> NodePart:
+        if self.probe is None or self.probe[0] != part.range.device:
+            return part
+        return replace(part, curve=DemandCurve.fixed(self.probe[1]), demand_watts=self.probe[1])
 
     def _fit(self, raises: list[Limit], room_watts: int, now: float) -> list[Limit]:
         """Scale raises to the watts that have settled, so that a job's GPUs rise together."""

@@ -8,7 +8,7 @@ from collections.abc import Iterable, Mapping, Sequence
 
 from cluster.base.structs import dataclass
 from esnode.power.limits.compliance import ComplianceMonitor
-from esnode.power.limits.forecast import DemandCurve, DemandForecast
+from esnode.power.limits.forecast import DemandCurve, DemandForecast, RecentLoad
 from esnode.power.limits.settling import SettleTimeTracker
 from esnode.readings.limits import EnforcedLimit, LimitRange
 from esnode.readings.totals import sum_if_complete
@@ -66,6 +66,14 @@ class DrawTracker:
         load, forecast = self.told.get(device), self._forecasts.get(device)
         is_known = self._is_looked(device) or (load is not None and load.draw_watts is not None)
         return forecast.curve if forecast is not None and is_known else None
+
+    def recent_gpu_loads(self) -> dict[str, RecentLoad]:
+        """Return what the last seconds reveal about each GPU whose draw is known."""
+        return {
+            device: forecast.recent
+            for device, forecast in self._forecasts.items()
+            if forecast.range.kind == "gpu" and self.curve(device) is not None
+        }
 
     def _forecast(self, device: str, load: DeviceLoad, now: float) -> None:
         forecast, limit = self._forecasts.get(device), self._limits.get(device)

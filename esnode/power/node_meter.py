@@ -3,6 +3,7 @@
 from collections import deque
 from math import inf
 
+from esnode.power.limits.split import Chassis
 from esnode.power.loads import METER_SECONDS_MAX
 from esnode.readings.snapshot import NodePower
 
@@ -11,6 +12,9 @@ _STUCK_RATIO = 0.1
 """A meter that ignores a change of this part of its reading is stuck."""
 _DISTRUST_SECONDS = 60.0
 """A faulty meter looks plausible again as soon as the cap is lowered."""
+_RESERVE_RATE = 0.1
+_RESERVE_STEP_RATIO = 0.025
+"""Each change of the reserve moves shares, so small ones are ignored."""
 
 
 class NodeMeterCheck:
@@ -21,20 +25,21 @@ class NodeMeterCheck:
         """(time, device draw), as far back as a meter may lag."""
         self._last: tuple[float, float, float] | None = None
         """When the reading last changed, its value, and the device draw at that time."""
+        self._mean_reserve, self._reserve = 0.0, 0
         self._distrusted = (-inf, "")
         self.problem = ""
-        """Why the meter cannot be used; otherwise empty."""
+        """Completes "the node meter ..."; empty while the meter can be used."""
 
     def read(
         self, meter: NodePower | None, devices_watts: float | None, highest_watts: int, now: float
     ) -> float | None:
         """Return the draw, corrected by the devices' change since the meter's last update."""
         if meter is None or meter.is_estimated:
-            self.problem = "the node has no power meter, or it does not answer"
+            self.problem = "is missing or does not answer"
         elif meter.age_seconds > METER_SECONDS_MAX:
-            self.problem = f"its last reading is older than {METER_SECONDS_MAX:.0f} s"
+            self.problem = f"has no reading from the last {METER_SECONDS_MAX:.0f} s"
         elif devices_watts is None:
-            self.problem = "it cannot be checked while a device's draw is unknown"
+            self.problem = "cannot be checked while a device's draw is unknown"
         else:
             watts = meter.power_watts
             change = self._change(watts, devices_watts, now)
@@ -43,6 +48,17 @@ class NodeMeterCheck:
             self.problem = self._distrusted[1] if now < self._distrusted[0] else ""
             return None if self.problem else max(watts + change, devices_watts)
         return None
+
+    def reserve_watts(
+        self, draw_watts: float | None, devices_watts: float | None, chassis: Chassis
+    ) -> int:
+        """Average a reading into the unused part of the reserve for uncapped components."""
+        if draw_watts is not None and devices_watts is not None:
+            bound = chassis.efficiency.wall_watts(devices_watts + chassis.rest_watts)
+            self._mean_reserve += _RESERVE_RATE * (bound - draw_watts - self._mean_reserve)
+            if abs(self._mean_reserve - self._reserve) > _RESERVE_STEP_RATIO * bound:
+                self._reserve = round(self._mean_reserve)
+        return self._reserve
 
     def _change(self, watts: float, devices_watts: float, now: float) -> float:
         self._devices.append((now, devices_watts))
@@ -55,11 +71,11 @@ class NodeMeterCheck:
     def _fault(self, watts: float, highest_watts: int, now: float) -> str:
         assert self._last is not None
         if watts > _HIGHEST_RATIO * highest_watts:
-            return "it shows more than the node can draw"
+            return "shows more than the node can draw"
         if watts < min(one for _, one in self._devices):
-            return "it shows less than the devices alone draw"
+            return "shows less than the devices alone draw"
         changed_seconds, _, before = self._last
         moved = min(abs(one - before) for _, one in self._devices)
         if now - changed_seconds > METER_SECONDS_MAX and moved > _STUCK_RATIO * watts:
-            return "its reading does not follow the devices' draw"
+            return "does not follow the devices' draw"
         return ""

@@ -10,7 +10,7 @@ MAXIMUM_WATTS = 4000
 CALL_SECONDS = (0.005, 0.03)
 FAILURE_RATIO = 0.01
 SETTLE_SECONDS = (0.05, 0.5)
-_BASE_WATTS = 1500
+BASE_WATTS = 1500
 """What the machine really draws of its floor."""
 
 
@@ -60,7 +60,7 @@ class Machine:
     @property
     def inlet_watts(self) -> int:
         """The whole machine's draw. Unlike the other figures, it is not relative to the floor."""
-        return _BASE_WATTS + self.draw_watts if self.is_on else 0
+        return BASE_WATTS + self.draw_watts if self.is_on else 0
 
     def set_limit(self, watts: int, done: Callable[[int], None]) -> None:
         """Set the limit. An increase applies immediately, a decrease after a settling time.

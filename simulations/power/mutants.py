@@ -118,8 +118,10 @@ class _TrustingPower(RackPower):
 class _MeterlessPower(RackPower):
     """Takes a missing meter reading for 0 W."""
 
-    def node_metered(self, draw_watts: float | None, now: float) -> list[PowerEffect]:
-        return super().node_metered(draw_watts or 0.0, now)
+    def node_metered(
+        self, draw_watts: float | None, now: float, *, reserve_watts: int = 0
+    ) -> list[PowerEffect]:
+        return super().node_metered(draw_watts or 0.0, now, reserve_watts=reserve_watts)
 
 
 @dataclass(slots=True)

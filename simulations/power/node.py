@@ -31,8 +31,8 @@ from cluster.rack.power_effects import (
 from cluster.rack.rows import AccountReport, PowerDemand
 from cluster.rack.units import PowerDomainId
 from simulations.power.disk import Disk, Write
-from simulations.power.machine import Machine
-from simulations.power.operator import CURRENCY, SimulatedOperator, floor_offset_watts
+from simulations.power.machine import BASE_WATTS, Machine
+from simulations.power.operator import CURRENCY, FLOOR_WATTS, SimulatedOperator, floor_offset_watts
 from simulations.world import World
 
 GOSSIP_SECONDS = 1.0
@@ -280,7 +280,9 @@ class PowerNode:
     def _read_own_meter(self) -> None:
         if self.power is not None and self._desk.has_peak:
             watts = self.machine.inlet_watts if self.machine.has_meter else None
-            self._carry_out(self.power.node_metered(watts, self.now))
+            self._carry_out(
+                self.power.node_metered(watts, self.now, reserve_watts=FLOOR_WATTS - BASE_WATTS)
+            )
 
     def _gossip(self) -> None:
         self._look()

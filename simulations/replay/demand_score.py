@@ -10,6 +10,7 @@ from cluster.rack.ledger.commands import MILLION
 from esnode.drivers.simulated.demand_traces import DemandTrace
 from esnode.drivers.simulated.parts import H100
 from esnode.power.admin.genesis_file import MARGIN_PPM_DEFAULT
+from esnode.power.capacity.model import SPEED_CURVE
 from esnode.power.uncapped_load import EFFICIENCY
 from esnode.readings.interpolation import interpolate
 from simulations.power.trace_node import inlet_watts
@@ -19,20 +20,6 @@ WARM_UP_SECONDS = 10.0
 """The start of a trace is not scored."""
 _IDLE_WATTS = 135
 """Work is weighted by the demand above this."""
-_SPEED = (
-    (0.17, 0.0),
-    (0.384, 0.249),
-    (0.455, 0.509),
-    (0.553, 0.633),
-    (0.652, 0.803),
-    (0.748, 0.912),
-    (0.848, 0.967),
-    (0.929, 0.98),
-    (1.0, 1.0),
-)
-"""Speed at a fraction of the uncapped draw. Source: binned means of the A40 and V100 sweeps of
-Zeus (ML.ENERGY, NSDI 2023).
-"""
 _USABLE_RATIO = 1 - MARGIN_PPM_DEFAULT / MILLION
 
 Limits = Iterable[Sequence[float]]
@@ -86,7 +73,7 @@ def work_percent(trace: DemandTrace, limits: Limits) -> float | None:
         for gpus in jobs.values():
             if weight := sum(max(0.0, demand[gpu] - _IDLE_WATTS) for gpu in gpus):
                 slowest = min(limit[gpu] / max(demand[gpu], 1.0) for gpu in gpus)
-                done += weight * interpolate(_SPEED, slowest)
+                done += weight * interpolate(SPEED_CURVE, slowest)
                 possible += weight
     return 100 * done / possible if possible else None
 

@@ -8,7 +8,7 @@ from typing import NamedTuple
 from cluster.base.structs import dataclass
 from esnode.readings.interpolation import interpolate
 
-_SPEED_CURVE = (
+SPEED_CURVE = (
     (0.17, 0.0), (0.384, 0.249), (0.455, 0.509), (0.553, 0.633), (0.652, 0.803), (0.748, 0.912),
     (0.848, 0.967), (0.929, 0.98), (1.0, 1.0),
 )  # fmt: skip
@@ -104,7 +104,7 @@ def predict(
                 drawn += work * draw
         for work, served in jobs.values():
             wanted += work
-            done += work * interpolate(_SPEED_CURVE, served)
+            done += work * interpolate(SPEED_CURVE, served)
     if not wanted:
         return Prediction(speed_ratio=None, gpu_watts=None)
     return Prediction(speed_ratio=done / wanted, gpu_watts=drawn / wanted)

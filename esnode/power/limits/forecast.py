@@ -12,15 +12,16 @@ corrects itself: a limit above the true demand reveals it.
 from bisect import bisect_left, bisect_right, insort
 from collections import deque
 from collections.abc import Sequence
-from math import exp
+from math import exp, sqrt
 from operator import neg
 
 from cluster.base.structs import dataclass
 from esnode.readings.limits import LimitRange
 
-_HORIZON_SECONDS = 3.0
+_HORIZON_SECONDS = 5.0
+"""A prediction is scored against the last seconds before this much later."""
 _RECENT_SECONDS = 2.0
-_SUSTAINED_SECONDS = 8.0
+_SUSTAINED_SECONDS = 12.0
 """A load that has lasted this long counts fully, whatever preceded it."""
 _HISTORY_SECONDS = 60.0
 _SAMPLE_SECONDS_MIN = 0.15
@@ -35,8 +36,15 @@ _PRIOR_RATIO = 0.12
 _NOISE_RATIO = 0.08
 """A change of mean below this fraction of the range is ripple."""
 _CHANGE_MIN = 0.04
-"""A curve is replaced only if a probability has changed by this much."""
+_CHANGE_SPREAD = 0.2
+"""A curve is replaced only if a probability has changed by more than its sampling noise."""
+_RARE = 0.02
+"""No watts are held for demand that is rarer than this."""
 _LIKELY = 0.3
+_RIPPLE_SECONDS = 0.7
+_RIPPLE_RATIO = 1.1
+_MOVE_COST = 0.15
+"""Weaker persistence does not pay for the watts that idle during a move."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -52,10 +60,15 @@ class DemandCurve:
     """The demand that the device is likely to reach."""
 
     @classmethod
-    def of(cls, limits_watts: Sequence[float], probabilities: Sequence[float]) -> "DemandCurve":
-        """Return the curve with these probabilities."""
+    def of(
+        cls,
+        limits_watts: Sequence[float],
+        probabilities: Sequence[float],
+        uncapped_watts: float | None = None,
+    ) -> "DemandCurve":
+        """Return the curve with these probabilities, and the busy draw if that is known."""
         values = (
-            probability * marginal_value(watts / limits_watts[-1])
+            probability * marginal_value(watts / (uncapped_watts or limits_watts[-1]))
             for probability, watts in zip(probabilities, limits_watts, strict=True)
         )
         return cls(
@@ -69,6 +82,11 @@ class DemandCurve:
     def saturated(cls, lowest_watts: int, highest_watts: int) -> "DemandCurve":
         """Return the curve of a device that uses any limit."""
         return cls.of(_steps(lowest_watts, highest_watts), (1.0,) * (_STEPS + 1))
+
+    @classmethod
+    def fixed(cls, watts: float) -> "DemandCurve":
+        """Return a curve that outbids every forecast for this limit."""
+        return cls(limits_watts=(watts,), probabilities=(0.0,), values=(0.0,), likely_watts=watts)
 
     def watts_at(self, value: float) -> float:
         """Return the highest limit at which a watt is worth more than `value`."""
@@ -89,6 +107,17 @@ def marginal_value(limit_ratio: float) -> float:
     Throughput is concave in power and flat near the maximum; the exact shape matters little.
     """
     return max(0.0, 1.0 - limit_ratio) ** 2
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class RecentLoad:
+    """One GPU over the last seconds."""
+
+    demand_watts: float | None
+    """The mean draw with headroom; None if the GPU was throttled at any time."""
+    throttled_at_watts: float | None
+    """The lowest draw, if the GPU was throttled throughout."""
+    range: LimitRange
 
 
 class _Window:
@@ -128,34 +157,62 @@ class DemandForecast:
         """(time, recent mean, history mean), until the horizon has passed."""
         self._covariance = self._variance = 0.0
         self._sampled_seconds = self._updated_seconds = float("-inf")
+        self._throttled_seconds = self._free_seconds = float("-inf")
+        self._free_draws = _Window(_SUSTAINED_SECONDS)
+        self._throttled_draws = _Window(_RECENT_SECONDS)
         self.curve: DemandCurve | None = None
+
+    @property
+    def recent(self) -> RecentLoad:
+        """What the last seconds reveal about the demand. Needs at least one reading."""
+        since = self._sampled_seconds - _RECENT_SECONDS
+        is_visible, is_hidden = self._throttled_seconds < since, self._free_seconds < since
+        return RecentLoad(
+            demand_watts=self._recent.mean if is_visible else None,
+            throttled_at_watts=self._throttled_draws.sorted[0] if is_hidden else None,
+            range=self.range,
+        )
 
     def observe(self, draw_watts: float, *, is_throttled: bool, now: float) -> bool:
         """Record a reading, and return whether the curve changed."""
         if now - self._sampled_seconds < _SAMPLE_SECONDS_MIN:
             return False
         self._sampled_seconds = now
+        if is_throttled:
+            self._throttled_seconds = now
+            self._throttled_draws.add(draw_watts, now)
+        else:
+            self._free_seconds = now
+            self._free_draws.add(draw_watts, now)
         low, high = self._limits[0], self._limits[-1]
-        watts = high if is_throttled else min(high, max(low, draw_watts * _HEADROOM_RATIO))
+        watts = min(high, max(low, draw_watts * _HEADROOM_RATIO))
+        if is_throttled:
+            watts = min(high, watts * _HEADROOM_RATIO) if self._is_ripple(draw_watts, now) else high
         for window in (self._recent, self._sustained, self._history):
             window.add(watts, now)
         elapsed = now - self._updated_seconds
         if elapsed < _UPDATE_SECONDS:
             return False
         self._updated_seconds = now
-        return self._update(self._persistence(watts, elapsed, now))
+        return self._update(self._persistence(elapsed, now))
 
-    def _persistence(self, watts: float, elapsed: float, now: float) -> float:
+    def _is_ripple(self, draw_watts: float, now: float) -> bool:
+        """Whether throttling has just begun, at a limit that the draw often approaches."""
+        is_brief = now - self._free_seconds <= _RIPPLE_SECONDS
+        return is_brief and draw_watts <= _RIPPLE_RATIO * self._free_draws.sorted[-1]
+
+    def _persistence(self, elapsed: float, now: float) -> float:
         """Return the weight of the last seconds, by least squares on earlier predictions."""
         recent, usual = self._recent.mean, self._history.mean
         self._predictions.append((now, recent, usual))
         rate = 1.0 - exp(-elapsed / _HISTORY_SECONDS)
         while now - self._predictions[0][0] >= _HORIZON_SECONDS:
             _, predicted, before = self._predictions.popleft()
-            self._covariance += rate * ((predicted - before) * (watts - before) - self._covariance)
+            self._covariance += rate * ((predicted - before) * (recent - before) - self._covariance)
             self._variance += rate * ((predicted - before) ** 2 - self._variance)
         prior = (_PRIOR_RATIO * self._span) ** 2
         slope = (self._covariance + _PERSISTENCE_MAX * prior) / (self._variance + prior)
+        slope = (slope - _MOVE_COST) / (1.0 - _MOVE_COST / _PERSISTENCE_MAX)
         significance = abs(recent - usual) / (_NOISE_RATIO * self._span) - 0.5
         return min(max(slope, 0.0), _PERSISTENCE_MAX) * min(max(significance, 0.0), 1.0)
 
@@ -165,7 +222,9 @@ class DemandForecast:
         recent, usual = self._recent.fractions_above(levels), self._history.fractions_above(levels)
         sustained_watts = self._sustained.sorted[0]
         probabilities = [
-            1.0 if watts < sustained_watts else persistence * now + (1.0 - persistence) * before
+            1.0
+            if watts < sustained_watts
+            else max(0.0, persistence * now + (1.0 - persistence) * before - _RARE) / (1.0 - _RARE)
             for watts, now, before in zip(levels, recent, usual, strict=True)
         ]
         if self.curve is not None and not _differ(self.curve.probabilities, probabilities):
@@ -182,6 +241,8 @@ def _steps(lowest_watts: int, highest_watts: int) -> tuple[float, ...]:
 def _differ(old: Sequence[float], new: Sequence[float]) -> bool:
     """Whether any probability changed notably, or became certain."""
     return any(
-        abs(one - other) >= _CHANGE_MIN or (other == 1.0 != one)
+        abs(one - other) >= _CHANGE_MIN + _CHANGE_SPREAD * sqrt(abs(one * (1.0 - one)))
+        or (other == 1.0 != one)
+        or (other == 0.0 and one > _RARE)
         for one, other in zip(old, new, strict=True)
     )

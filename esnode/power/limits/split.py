@@ -97,7 +97,7 @@ def split(cap_watts: int, parts: Sequence[NodePart], chassis: Chassis) -> tuple[
     needed = _fill(available, lowest, demand, weights)
     wanted = _fill(available, needed, [part.range.maximum_watts for part in settable], weights)
     watts = _apply_deadband(available, settable, wanted, DEADBAND_RATIO)
-    if is_by_value and (watts != list(map(_current, settable)) or _is_uneven(settable, wanted)):
+    if is_by_value and (watts != list(map(_current, settable)) or _is_off(settable, wanted)):
         watts = _apply_deadband(available, settable, wanted, _FINE_DEADBAND_RATIO)
     return tuple(
         Limit(device=part.range.device, watts=one)
@@ -130,14 +130,25 @@ def _by_value(available: int, parts: Sequence[NodePart]) -> list[int]:
     return [round_up(limit_at_value(part, marginal_value(high))) for part in parts]
 
 
-def _is_uneven(parts: Sequence[NodePart], wanted: Sequence[int]) -> bool:
-    """Whether throttled devices are unequally far from their targets. The slowest paces a job."""
+def _is_off(parts: Sequence[NodePart], wanted: Sequence[int]) -> bool:
+    """Whether differences within the deadband still cost speed.
+
+    They do if they leave part of the cap unused, or throttled devices unequal: the slowest device
+    paces a job.
+    """
     errors = [
         (target - (_current(part) or 0)) / max(1, part.range.maximum_watts - _lowest(part))
         for part, target in zip(parts, wanted, strict=True)
+    ]
+    throttled = [
+        error
+        for part, error in zip(parts, errors, strict=True)
         if part.curve is not None and part.curve.probabilities[-1] == 1.0
     ]
-    return bool(errors) and max(errors) - min(errors) > 2 * _FINE_DEADBAND_RATIO
+    return bool(throttled) and (
+        sum(errors) > _FINE_DEADBAND_RATIO * len(parts)
+        or max(throttled) - min(throttled) > 2 * _FINE_DEADBAND_RATIO
+    )
 
 
 def _current(part: NodePart) -> int | None:

@@ -1,0 +1,210 @@
+"""The agent's own allocation on generated demand, which it has to estimate from sensors."""
+
+import json
+import random
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from esnode.drivers.simulated.demand_traces import (
+    DemandTrace,
+    TraceColumn,
+    read_demand_trace,
+    write_demand_trace,
+)
+from simulations import replay
+from simulations.power.trace_rack import TraceRack, node_watts
+from simulations.replay import demand, demand_score
+
+SHARED = Path(__file__).resolve().parents[3] / "shared"
+GPUS = 4
+
+
+def trace_of(seconds, *loads, jobs=None, ripple=0.015):
+    """One node for each load: watts, or a function of the time and the GPU."""
+    rng = random.Random(1)
+    columns = tuple(
+        TraceColumn(f"n{node}", gpu, jobs[node] if jobs else f"job{node}")
+        for node in range(len(loads))
+        for gpu in range(GPUS)
+    )
+    times = tuple(step / 10 for step in range(10 * seconds))
+    rows = tuple(
+        tuple(
+            min(700, round((load(at, gpu) if callable(load) else load) * rng.gauss(1, ripple)))
+            for load in loads
+            for gpu in range(GPUS)
+        )
+        for at in times
+    )
+    return DemandTrace(columns=columns, seconds=times, rows=rows)
+
+
+def budget_for(trace, static_watts):
+    """The budget at which static caps would be this much per GPU."""
+    return round(len(trace.nodes) * node_watts(GPUS, static_watts) / 0.97)
+
+
+def activity(rack):
+    nodes = rack.nodes.values()
+    return sum(one.credited_total for one in nodes), sum(one.gpus.writes_total for one in nodes)
+
+
+@pytest.mark.parametrize(
+    ("loads", "static_watts", "ripple", "peak_ratio"),
+    [
+        pytest.param((680, 208, 120), 371, 0.07, None, id="light inference with ripple"),
+        pytest.param((690, 500), 571, 0.015, None, id="full and 70 % load"),
+        pytest.param((690, 500), 400, 0.015, None, id="both throttled"),
+        pytest.param((680, 420, 120), 330, 0.015, 1.25, id="under a peak"),
+    ],
+)
+def test_steady_load_causes_no_transfers_and_no_writes(loads, static_watts, ripple, peak_ratio):
+    trace = trace_of(130, *loads, ripple=ripple)
+    budget = budget_for(trace, static_watts)
+    rack = TraceRack(trace, budget, peak_watts=peak_ratio and int(peak_ratio * budget))
+    settled = []
+    rack.at(80, lambda: settled.append(activity(rack)))
+
+    rack.play()
+
+    assert activity(rack) == settled[0]
+
+
+def test_idle_node_gives_its_watts_to_the_busy_one():
+    trace = trace_of(30, 680, 70)
+
+    result, limits = demand.evaluate(trace, budget_for(trace, 400))
+
+    assert min(limits[-1][:GPUS]) > 590
+    assert result["work_percent"] > result["static_work_percent"] + 20
+    assert result["highest_limits_watts"] <= result["allowed_limits_watts"]
+
+
+def test_short_pauses_keep_their_watts():
+    trace = trace_of(60, 680, lambda at, gpu: 120 if at % 4 >= 3 else 680)
+
+    result, limits = demand.evaluate(trace, budget_for(trace, 450))
+
+    assert min(min(row[GPUS:]) for row in limits[200:]) > 380
+    assert result["work_percent"] > result["static_work_percent"] - 2
+
+
+def test_new_job_reaches_its_equal_share():
+    trace = trace_of(50, 680, lambda at, gpu: 680 if at > 30 else 70)
+
+    _, limits = demand.evaluate(trace, budget_for(trace, 350))
+
+    assert min(limits[360][GPUS:]) > 280
+    assert all(watts == pytest.approx(350, abs=12) for watts in limits[-1])
+
+
+def test_gang_stages_slow_down_equally_and_then_stay_put():
+    trace = trace_of(90, 418, 481, jobs=("gang", "gang"))
+
+    _, limits = demand.evaluate(trace, budget_for(trace, 371))
+
+    first, second = min(limits[-1][:GPUS]) / 418, min(limits[-1][GPUS:]) / 481
+    assert first == pytest.approx(second, abs=0.04)
+    assert min(first, second) > 0.79  # equal watts would give 0.77
+    assert limits[600] == limits[-1]
+
+
+def test_peak_does_more_work_and_holds_every_minute():
+    trace = trace_of(100, 680, lambda at, gpu: 690 if at % 60 > 40 else 70)
+    budget = budget_for(trace, 330)
+
+    strict, _ = demand.evaluate(trace, budget)
+    result, _ = demand.evaluate(trace, budget, int(1.25 * budget))
+
+    assert result["work_percent"] > max(strict["work_percent"], result["tuned_static_work_percent"])
+    assert result["highest_limits_watts"] <= result["allowed_limits_watts"]
+    assert result["highest_minute_ratio"] <= 1
+
+
+def test_very_high_peak_still_holds_every_minute():
+    trace = trace_of(120, *[lambda at, gpu: 700 if at > 40 else 70] * 2)
+    budget = budget_for(trace, 220)
+
+    result, _ = demand.evaluate(trace, budget, 3 * budget)
+
+    assert 0.9 < result["highest_minute_ratio"] <= 1
+
+
+def test_lost_meters_bring_the_caps_back_within_the_budget():
+    trace = trace_of(60, 680, 680, 70)
+    budget = budget_for(trace, 300)
+    rack = TraceRack(trace, budget, peak_watts=int(1.25 * budget))
+    for node in rack.nodes.values():
+        rack.at(35, lambda node=node: setattr(node.gpus, "has_meter", False))
+
+    limits = rack.play()
+
+    strict = demand_score.pool_watts(trace, budget)
+    assert sum(limits[340]) > 1.2 * strict
+    assert max(map(sum, limits[450:])) <= strict
+
+
+def test_peers_make_up_for_a_silent_node_at_its_cap():
+    trace = trace_of(110, *[lambda at, gpu: 700 if at > 30 else 70] * 3)
+    budget = budget_for(trace, 300)
+    rack = TraceRack(trace, budget, peak_watts=int(1.25 * budget))
+    rack.at(29, next(iter(rack.nodes.values())).stop)
+
+    limits = rack.play()
+
+    assert min(limits[-1][:GPUS]) > max(limits[-1][GPUS:]) + 50
+    assert demand_score.highest_minute_watts(trace, limits) <= 0.98 * budget
+
+
+def test_command_writes_limits_in_the_shape_of_the_trace(tmp_path, capsys):
+    trace, file, out = trace_of(15, 680, 70), tmp_path / "demand.csv", tmp_path / "limits.csv"
+    write_demand_trace(file, trace, trace.rows)
+
+    code = replay.main(["demand", str(file), "--budget", "7kW", "--limits", str(out), "--json"])
+
+    result, limits = json.loads(capsys.readouterr().out), read_demand_trace(out)
+    assert (code, result["schema"]) == (0, "esnode.replay_demand/1")
+    assert (limits.columns, limits.seconds) == (trace.columns, trace.seconds)
+    assert demand_score.work_percent(trace, limits.rows) == result["work_percent"]
+
+
+@pytest.mark.parametrize(
+    ("seconds", "words", "message"),
+    [
+        (15, ("--budget", "1kW"), "need a --budget of at least 4932 W"),
+        (15, ("--budget", "7kW", "--peak", "6kW"), "--peak must be above"),
+        (5, ("--budget", "7kW"), "longer than the warm-up"),
+    ],
+)
+def test_command_refuses_unusable_input(tmp_path, capsys, seconds, words, message):
+    trace, file = trace_of(seconds, 680, 70), tmp_path / "demand.csv"
+    write_demand_trace(file, trace, trace.rows)
+
+    assert replay.main(["demand", str(file), *words]) == 2
+    assert message in capsys.readouterr().err
+
+
+def test_scores_agree_with_the_independent_scorer(tmp_path):
+    pytest.importorskip("numpy", reason="the independent scorer needs numpy")
+    file, scorer = SHARED / "fixtures/demand/two-node-jobs.csv.gz", SHARED / "bench/demand_score.py"
+    if not (file.exists() and scorer.exists()):
+        pytest.skip("the recorded traces and their scorer are not beside this checkout")
+    trace, out = read_demand_trace(file), tmp_path / "limits.csv"
+    limits = [[300 + 10 * gpu for gpu in range(32)] for _ in trace.rows]
+    write_demand_trace(out, trace, limits)
+
+    theirs = json.loads(subprocess.check_output([sys.executable, scorer, file, "25000", out]))
+
+    ours = {
+        "work": limits,
+        "static": demand_score.static_limits(trace, 25_000),
+        "clairvoyant": demand_score.clairvoyant_limits(trace, 25_000),
+        "tuned_static": demand_score.tuned_static_limits(trace, 25_000),
+    }
+    for name, rows in ours.items():
+        assert demand_score.work_percent(trace, rows) == pytest.approx(theirs[name], abs=0.01)
+    minute = demand_score.highest_minute_watts(trace, limits) / 25_000
+    assert minute == pytest.approx(theirs["highest_minute_ratio"])

@@ -1,0 +1,59 @@
+"""The check of a node's meter against its devices' draw."""
+
+import pytest
+
+from esnode.power.node_meter import NodeMeterCheck
+from esnode.readings.snapshot import NodePower
+
+HIGHEST_WATTS = 9000
+
+
+def read(check, watts, devices_watts, now, *, age_seconds=0.5, is_estimated=False):
+    meter = NodePower(
+        power_watts=watts, source="dcmi", is_estimated=is_estimated, age_seconds=age_seconds
+    )
+    return check.read(meter, devices_watts, HIGHEST_WATTS, now)
+
+
+def test_plausible_reading_is_used():
+    check = NodeMeterCheck()
+
+    assert read(check, 5000, 3000, 0) == 5000
+    assert check.problem == ""
+
+
+@pytest.mark.parametrize(
+    ("watts", "devices_watts", "options", "problem"),
+    [
+        (5000, 3000, {"is_estimated": True}, "is missing"),
+        (5000, 3000, {"age_seconds": 11}, "no reading"),
+        (5000, None, {}, "cannot be checked"),
+        (2500, 3000, {}, "less than the devices"),
+        (0, 600, {}, "less than the devices"),
+        (50_000, 3000, {}, "more than the node"),
+    ],
+)
+def test_unusable_reading_is_unknown(watts, devices_watts, options, problem):
+    check = NodeMeterCheck()
+
+    assert read(check, watts, devices_watts, 0, **options) is None
+    assert problem in check.problem
+
+
+def test_slow_meter_is_corrected_by_the_devices():
+    check = NodeMeterCheck()
+    read(check, 2500, 800, 0)
+
+    assert read(check, 2500, 4800, 1) == 6500
+    assert read(check, 7400, 4800, 5) == 7400
+
+
+def test_stuck_meter_is_distrusted_for_a_minute():
+    check = NodeMeterCheck()
+    read(check, 5000, 2000, 0)
+
+    readings = [read(check, 5000, 4000, now) for now in range(1, 15)]
+
+    assert (readings[0], readings[-1]) == (7000, None)
+    assert read(check, 6400, 4000, 70) is None
+    assert read(check, 6410, 4000, 75) == 6410
