@@ -18,8 +18,9 @@ from cluster.rack.migration.policy import STEADY_SECONDS
 from esnode.cli.cluster.screen import warnings
 from esnode.cli.demo.cluster import DemoCluster, DemoFailed, DemoNode, running_demo, wait_for
 from esnode.cli.demo.console import Caption, demo_console
+from esnode.cli.demo.gain import gain_ratio
 from esnode.cli.demo.load import IDLE, apply_load
-from esnode.cli.demo.power import DemoRacks
+from esnode.cli.demo.power import DYNAMIC_RATIO, DemoRacks
 from esnode.cli.job.client import JOB_SCHEMA, JOBS_SCHEMA, PATH
 from esnode.cli.shared.context import EXIT_DEGRADED, fail
 from esnode.cli.shared.text import echo, fitted, number, table, terminal_width
@@ -27,7 +28,7 @@ from esnode.client import AgentRefused, AgentUnreachable, request_document
 from esnode.display.table import TableStyle
 from esnode.drivers.simulated.machine import CoolingSet
 from esnode.drivers.simulated.store import Store, StoreFailed
-from esnode.runtime.clock import monotonic_seconds, unix_seconds
+from esnode.runtime.clock import boottime_seconds, monotonic_seconds, unix_seconds
 from esnode.workloads.ids import make_job_id
 
 if TYPE_CHECKING:
@@ -138,6 +139,7 @@ class _Tour:
         self._say(f"Nodes {', '.join(node['name'] for node in nodes)} formed a cluster.")
 
         self._racks.found(lambda _: None)
+        capped_since = boottime_seconds()
         (rack,) = self._racks.look()
         nodes = self._demo.settled(has_budget=True)["nodes"]
         uncapped = sum(node["power"]["highest_watts"]["value"] for node in nodes)
@@ -176,6 +178,12 @@ class _Tour:
         echo(
             f"  Power      Hardware limits peaked at {peak}; the budget is {rack.budget_watts:,} W."
         )
+        gain = gain_ratio((one.hardware_path for one in machines), DYNAMIC_RATIO, capped_since)
+        if gain is not None:
+            echo(
+                f"  Gain       The simulated GPUs did {100 * abs(gain):.0f} % "
+                f"{'less' if gain < 0 else 'more'} work than under static equal caps."
+            )
 
     def _submit(self, name: str, machine: DemoNode, *, gpus: int) -> dict[str, Any]:
         program = self._folder / f"{name}.py"
