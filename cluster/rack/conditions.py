@@ -25,6 +25,8 @@ class ConditionKind(StrEnum):
     OVERHEATING = "overheating"
     THERMAL_SLOWDOWN = "thermal_slowdown"
     POWER_GATE_CLOSED = "power_gate_closed"
+    POWER_BUDGET_EXCEEDED = "power_budget_exceeded"
+    POWER_METER_UNUSABLE = "power_meter_unusable"
     CONTROLLER_FAILING = "controller_failing"
     SCHEDULER_UNAVAILABLE = "scheduler_unavailable"
     GPU_THROTTLE = "gpu_throttle"
@@ -64,6 +66,7 @@ class KindTraits(NamedTuple):
 _K, (_CRITICAL, _WARNING, _INFO) = ConditionKind, Severity
 KIND_TRAITS: dict[str, KindTraits] = {
     _K.GPU_FAULT: KindTraits(_CRITICAL, "A GPU needs a reset, reboot or repair", True),
+    _K.POWER_BUDGET_EXCEEDED: KindTraits(_CRITICAL, "The node exceeds its continuous budget", True),
     _K.OVERHEATING: KindTraits(_WARNING, "A GPU is overheating", True),
     _K.THERMAL_SLOWDOWN: KindTraits(_WARNING, "A GPU is in thermal slowdown", True),
     _K.POWER_GATE_CLOSED: KindTraits(_WARNING, "The node's power cap is not in force", True),
@@ -79,6 +82,7 @@ KIND_TRAITS: dict[str, KindTraits] = {
     _K.FAILED_SOURCE: KindTraits(_WARNING, "A collector is failing"),
     _K.STALLED_SOURCE: KindTraits(_WARNING, "A collector is not responding"),
     _K.GPU_EXCLUDED: KindTraits(_INFO, "A hot or failing GPU gets no new jobs", True),
+    _K.POWER_METER_UNUSABLE: KindTraits(_INFO, "Without a meter, the peak is not used", True),
     _K.OBSERVE: KindTraits(_INFO, "A controller would act, but is in observe mode", True),
     _K.RATE_LIMITED: KindTraits(_INFO, "A controller exceeded its hourly limit", True),
     _K.GPU_TOO_HOT: KindTraits(_INFO, "A GPU is hot enough to evacuate", has_flag=False),

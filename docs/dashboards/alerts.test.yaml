@@ -23,6 +23,21 @@ tests:
           - {value: 1, labels: 'ALERTS{alertstate="firing",alertname="EsnodeRackOverBudget",severity="critical",cluster_id="a",currency="rack:r02"}'}
           - {value: 1, labels: 'ALERTS{alertstate="firing",alertname="EsnodeMeterFailed",severity="warning",meter="mains",role="facility"}'}
 
+  - name: a rack that can hold only its peak
+    interval: 1m
+    input_series:
+      - {series: 'esnode_cluster_info{instance="n1",cluster_id="a"}', values: 1x5}
+      - {series: 'esnode_rack_power_guarantee{instance="n1",currency="rack:r01",guarantee="peak"}', values: 0 1x4}
+      - {series: 'esnode_rack_power_guarantee{instance="n1",currency="rack:r01",guarantee="minute"}', values: 1 0x4}
+    promql_expr_test:
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 1m
+        exp_samples: []
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 3m
+        exp_samples:
+          - {value: 1, labels: 'ALERTS{alertstate="firing",alertname="EsnodeRackOnlyPeakEnforced",severity="critical",cluster_id="a",currency="rack:r01"}'}
+
   - name: rack alerts fire once per rack, and only in the affected cluster
     interval: 1m
     input_series:

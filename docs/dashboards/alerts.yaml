@@ -35,6 +35,17 @@ groups:
           summary: "{{ $labels.instance }} has no valid reading from meter {{ $labels.meter }}."
           runbook: Run `esnode power meter test` on the node.
 
+      - alert: EsnodeRackOnlyPeakEnforced
+        expr: |
+          max by (cluster_id, currency) (
+            esnode_rack_power_guarantee{guarantee="peak"} * on (job, instance) group_left (cluster_id) esnode_cluster_info
+          ) == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.currency }} can stay above its continuous budget; only its peak is enforced."
+          runbook: Run `esnode power status` in the rack. Restart silent agents or stop work.
+
       - alert: EsnodeRackUnprotected
         expr: |
           max by (cluster_id, currency) (

@@ -11,6 +11,7 @@ from itertools import chain
 from cluster.base.structs import dataclass, replace
 from cluster.rack.conditions import KIND_TRAITS, Condition, ConditionKind
 from cluster.rack.migration.policy import NodeConditions
+from cluster.rack.regulator import BudgetControl
 from esnode.control.cooling.monitor import ThermalMonitor
 from esnode.control.status_conditions import gpu_names
 from esnode.federation.peers import MigrationPeers
@@ -96,6 +97,21 @@ class ConditionMonitor:
         if since is not None and now - since >= GATE_SECONDS:
             message = f"The power gate is closed: {gate.reason}"
             yield Condition.of(ConditionKind.POWER_GATE_CLOSED, message)
+        yield from self._budget_conditions()
+
+    def _budget_conditions(self) -> Iterator[Condition]:
+        """Yield what keeps the node from holding a continuous budget by its meter."""
+        governor = self.power.governed
+        if governor is None:
+            return
+        if governor.power.budget_control(self.power.means.clock()) is BudgetControl.EXCEEDED:
+            message = (
+                "Cannot keep its part of the continuous budget: restart silent agents or stop work"
+            )
+            yield Condition.of(ConditionKind.POWER_BUDGET_EXCEEDED, message)
+        if governor.meter_problem:
+            message = f"The peak is not used: the node meter {governor.meter_problem}"
+            yield Condition.of(ConditionKind.POWER_METER_UNUSABLE, message)
 
     def power_shortfall(self) -> tuple[int, int] | None:
         """Return the node's demand and cap in watts, if the cap is well below the demand."""

@@ -109,14 +109,17 @@ def _rack_warnings(racks: Sequence[RackRow]) -> Iterator[ClusterWarning]:
             text = "no node of this rack is reachable"
             yield _warning("rack-dark", "critical", rack.rack, text)
         power, draw_watts = rack.state.power, rack.state.power_draw_watts.value
-        if power.budget_watts is not None and (draw_watts or 0.0) > power.budget_watts:
-            text = f"draws {draw_watts:,.0f} W of a budget of {power.budget_watts:,.0f} W"
+        # Under a peak, nodes report a lasting overdraw as a condition.
+        bound, limit = (
+            "peak" if power.peak_watts else "budget",
+            power.peak_watts or power.budget_watts,
+        )
+        if limit is not None and (draw_watts or 0.0) > limit:
+            text = f"draws {draw_watts:,.0f} W of a {bound} of {limit:,.0f} W"
             yield _warning("rack-over-budget", "critical", rack.rack, text)
         caps_watts = rack.state.power_cap_watts.value
-        if power.budget_watts is not None and (caps_watts or 0.0) > power.budget_watts:
-            text = (
-                f"caps total {caps_watts:,.0f} W, above the budget of {power.budget_watts:,.0f} W"
-            )
+        if limit is not None and (caps_watts or 0.0) > limit:
+            text = f"caps total {caps_watts:,.0f} W, above the {bound} of {limit:,.0f} W"
             yield _warning("rack-caps-over-budget", "critical", rack.rack, text)
         if power.grade == "C":
             where = f"`esnode power status --rack {rack.rack}`"

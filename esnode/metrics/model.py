@@ -133,8 +133,11 @@ class RackPowerStats:
     throttle_watts: int | None = None
     has_disk_trouble: bool | None = None
     counts: tuple[tuple[str, int], ...] = ()
+    allowance_watts: int | None = None
     budgets_watts: tuple[Sample, ...] = ()
     """By power domain, like the following fields."""
+    peaks_watts: tuple[Sample, ...] = ()
+    guarantees: tuple[Sample, ...] = ()
     floors_watts: tuple[Sample, ...] = ()
     grades: tuple[Sample, ...] = ()
     """By power domain and grade; 1 for the current grade."""

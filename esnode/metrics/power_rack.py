@@ -46,6 +46,7 @@ RACK_POWER = (
         ("power_cap_bound_watts", "gauge", "Highest node power cap that may still be in effect while limits settle.", _one(lambda p: p.bound_watts)),
         ("power_floor_watts", "gauge", "Minimum power always reserved for this node's slot.", _one(lambda p: p.floor_watts)),
         ("power_demand_watts", "gauge", "Estimated lowest cap without throttling.", _one(lambda p: p.demand_watts)),
+        ("power_allowance_watts", "gauge", "Mean draw allowed to this node under a continuous budget; absent without a peak.", _one(lambda p: p.allowance_watts)),
         ("power_throttle_watts", "gauge", "Emergency cap reduction applied because the rack's measured draw was too high.", _one(lambda p: p.throttle_watts)),
         ("power_gate_open", "gauge", "1 while power control allows jobs to start on this node.", _one(lambda p: p.is_gate_open)),
         ("power_refusing", "gauge", "1 while the hardware fails to apply a lower cap.", _one(lambda p: p.is_refusing)),
@@ -62,6 +63,7 @@ RACK_POWER = (
         ("currency",),
         ("power_share_watts", "gauge", "Power allocated to this node, including its floor.", _each(lambda p: p.shares_watts)),
         ("rack_power_budget_watts", "gauge", "Current operator-signed power budget.", _each(lambda p: p.budgets_watts)),
+        ("rack_power_peak_watts", "gauge", "Bound on the rack's caps above a continuous budget; absent without a peak.", _each(lambda p: p.peaks_watts)),
         ("rack_power_floors_watts", "gauge", "Minimum power always reserved for all slots combined.", _each(lambda p: p.floors_watts)),
         ("rack_power_caps_watts", "gauge", "Sum of the rack's node caps and static loads; absent if a cap is unknown.", _each(lambda p: p.caps_watts)),
         ("rack_power_draw_watts", "gauge", "Sum of the power draw of the rack's reporting nodes.", _each(lambda p: p.draws_watts)),
@@ -69,5 +71,6 @@ RACK_POWER = (
         ("rack_power_epoch", "gauge", "Epoch of the power ledger on this node.", _each(lambda p: p.epochs)),
     ),
     *_family(("currency", "grade"), ("rack_power_grade", "gauge", "1 for the rack's enforcement grade: A enforced and metered, B enforced, C not enforced.", _each(lambda p: p.grades))),
+    *_family(("currency", "guarantee"), ("rack_power_guarantee", "gauge", "1 for the bound that holds now: budget (on caps), minute (mean draw within the budget), peak (only), or none.", _each(lambda p: p.guarantees))),
     *_family(("currency", "state"), ("rack_power_slots", "gauge", "Node slots in the rack's power budget, by state.", _each(lambda p: p.slots))),
 )  # fmt: skip

@@ -33,7 +33,6 @@ from cluster.rack.power_effects import (
     SendMessage,
     SetCap,
 )
-from cluster.rack.regulator import BudgetControl
 from cluster.rack.units import PowerDomainId
 from esnode.power.cap_link import REBALANCE_SECONDS, CapLink
 from esnode.power.cap_writer import CapWriter
@@ -48,7 +47,7 @@ from esnode.readings.snapshot import Snapshot
 POWER_CHANNEL = 1
 """Application channel for power messages."""
 POLL_SECONDS = 0.2
-DECIDE_SECONDS = 0.2
+DECIDE_SECONDS = 0.4
 """Delay before rebalancing, so that the nodes of one job have all reported a change."""
 COPY_SECONDS = 0.01
 INBOX_MAX = 2000
@@ -278,8 +277,6 @@ class PowerGovernor:
         self.power.older_peers = deps.heard.older_peers()
         for line in self._link.observe(snapshot):
             deps.alarm(line, is_standing=True)
-        if line := self._budget_alarm(now):
-            deps.alarm(line, is_standing=True)
         for currency, row in rows:
             with self._guarded(row.node_id.short):
                 self._do(self.power.hear_rows([(currency, row)], now))
@@ -289,22 +286,11 @@ class PowerGovernor:
         total = deps.meters.rack
         self._do(self.power.metered(total.draw() if total else None, now))
 
-    def _budget_alarm(self, now: float) -> str:
-        """Say why this node does not hold its part of a continuous budget by its meter."""
-        config, control = (
-            self._deps.heard.charters.get(self._currency),
-            self.power.budget_control(now),
-        )
-        if config is None or config.peak_watts is None:
-            return ""
-        if control is BudgetControl.EXCEEDED:
-            return (
-                "this node draws more than its part of the continuous budget and cannot lower its "
-                "cap enough: restart silent agents, raise the budget or stop work"
-            )
-        if problem := self._link.meter.problem:
-            return f"the node meter cannot be used, so the cap stays within the budget: {problem}"
-        return ""
+    @property
+    def meter_problem(self) -> str:
+        """Why this node cannot use the rack's peak; empty if it can, or if there is none."""
+        config = self._deps.heard.charters.get(self._currency)
+        return self._link.meter.problem if config and config.peak_watts else ""
 
     def _do(self, effects: list[Effect]) -> None:
         for effect in effects:

@@ -99,6 +99,7 @@ class RackStateCache:
                 is_unset=state.is_power_unset,
                 supports_layout_changes=state.supports_layout_changes,
                 acknowledged_changes=state.acknowledged_changes,
+                budget_control=state.budget_control,
             )
             for node_id, (name, state, at) in self._mates.items()
         }

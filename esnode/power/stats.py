@@ -8,6 +8,7 @@ from cluster.rack.ledger.domain_config import DomainConfig
 from cluster.rack.units import PowerDomainId
 from esnode.metrics.model import RackPowerStats, Sample
 from esnode.power.controller import PowerController
+from esnode.power.guarantee import Guarantee
 from esnode.power.status import PowerStatus
 from esnode.power.status_rack import describe_domain, grade, stranded_watts
 from esnode.power.view import power_status_of
@@ -40,6 +41,13 @@ def count_power(powering: PowerController) -> RackPowerStats | None:
         has_disk_trouble=known.has_disk_trouble,
         counts=tuple(sorted(known.counts.items())),
         budgets_watts=_each(known, lambda charter: charter.budget_watts),
+        peaks_watts=_each(known, lambda config: config.peak_watts),
+        guarantees=tuple(
+            ((name, one.value), one == domain["guarantee"])
+            for name, domain in domains.items()
+            for one in Guarantee
+        ),
+        allowance_watts=None if view is None else view.allowance_watts,
         floors_watts=_each(known, lambda charter: sum(one.floor_watts for one in charter.slots)),
         grades=tuple(
             ((currency, one), one == grade(known, charter).grade)

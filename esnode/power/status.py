@@ -12,6 +12,7 @@ from cluster.base.structs import dataclass
 from cluster.rack.ledger.domain_config import DomainConfig
 from cluster.rack.ledger.ledger import LedgerView
 from cluster.rack.power_effects import PowerView
+from cluster.rack.regulator import BudgetControl
 from cluster.rack.rows import AccountReport
 from cluster.rack.units import PowerDomainId
 from esnode.power.limits.settling import ObservedSettleTime
@@ -53,6 +54,8 @@ class PeerPowerReport:
     """The node reports that its draw is not capped."""
     supports_layout_changes: bool = False
     acknowledged_changes: tuple[str, ...] = ()
+    budget_control: BudgetControl | None = None
+    """None if the agent is too old to support a peak."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -143,6 +146,7 @@ def describe_cap(known: PowerStatus) -> CapStatus:
         "draw_watts": whole(known.draw_watts),
         "draw_source": known.draw_source or None,
         "demand_watts": known.cap_watts(demand),
+        "allowance_watts": None if view is None else view.allowance_watts,
         "reason": "" if view is None else view.reason,
         "cover_watts": 0 if view is None else view.cover_watts,
         "throttle_watts": 0 if view is None else view.throttle_watts,

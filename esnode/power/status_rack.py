@@ -18,7 +18,9 @@ from cluster.rack.ledger.layout import change_text
 from cluster.rack.ledger.ledger import LedgerView
 from cluster.rack.ledger.state import NO_VERSION
 from cluster.rack.rebalancing import ROW_ALIVE_SECONDS
+from cluster.rack.regulator import BudgetControl
 from cluster.rack.units import SHARES_TOTAL, PowerDomainId, watts_of
+from esnode.power.guarantee import Guarantee, current_guarantee
 from esnode.power.headroom import describe_headroom, live_reports, unclaimed_watts
 from esnode.power.status import (
     SCHEMA,
@@ -54,6 +56,11 @@ def describe_power(known: PowerStatus) -> NodePowerStatus:
         "meters": to_builtins(list(known.meters)),
         "rack_meter": to_builtins(known.rack_meter),
         "pue": to_builtins(known.pue),
+        "peak_support": {
+            node_id.hex(): mate.budget_control is not None
+            for node_id, mate in known.mates.items()
+            if _is_fresh(mate)
+        },
     }
 
 
@@ -76,7 +83,9 @@ def describe_domain(known: PowerStatus, currency: PowerDomainId) -> DomainStatus
     caps += [whole(mate.cap_watts) for mate in unslotted]
     epoch = None if ledger is None else ledger.epoch
     pending = _pending_changes(known, charter)
+    guarantee, reason = current_guarantee(graded.grade, slots, has_peak=bool(charter.peak_watts))
     alarms = (
+        *((reason,) if guarantee is Guarantee.PEAK else ()),
         *charter.alarms,
         *(() if ledger is None else ledger.alarms),
         *(_pending_line(currency, change) for change in pending),
@@ -88,6 +97,9 @@ def describe_domain(known: PowerStatus, currency: PowerDomainId) -> DomainStatus
         "missing_slots": list(graded.missing),
         "outside_nodes": list(graded.outside),
         "budget_watts": charter.budget_watts,
+        "peak_watts": charter.peak_watts,
+        "guarantee": guarantee.value,
+        "guarantee_reason": reason,
         "margin_ratio": charter.layout.charged_margin_ppm / MILLION,
         "floors_watts": charter.layout.charged_watts,
         "shared_watts": charter.version.watts,
@@ -261,6 +273,9 @@ def _describe_slot(
     share = None
     if fact is not None:
         share = slot.floor_watts + watts_of(fact.row.shares, charter.version.watts)
+    control = mate.budget_control if mate is not None and is_fresh and not is_fixed else None
+    if charter.peak_watts and not is_fixed:
+        why = "; ".join(filter(None, (why, _peak_note(state, control))))
     cap = whole(mate.cap_watts) if mate is not None and is_fresh else None
     return {
         "slot": slot.name,
@@ -281,7 +296,18 @@ def _describe_slot(
         "is_behind": slot.name in graded.late,
         "age_seconds": None if fact is None else round(fact.age_seconds, 1),
         "why": why,
+        "budget_control": control and control.value,
     }
+
+
+def _peak_note(state: str, control: BudgetControl | None) -> str:
+    """Say how a node counts against a continuous budget, unless its meter holds it."""
+    if state in ("silent", "refusing"):
+        return "peers count it at its full share of the peak"
+    if control is None and state != "missing":
+        return "the agent ignores the peak, so peers count it at its full share; upgrade it"
+    is_unmetered = control is BudgetControl.CAP and state == "enforcing"
+    return "no usable node meter, so its cap stays within the budget" if is_unmetered else ""
 
 
 def _state(

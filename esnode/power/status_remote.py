@@ -63,6 +63,7 @@ def describe_remote_rack_power(
                 is_unset=node.state.is_power_unset,
                 supports_layout_changes=node.state.supports_layout_changes,
                 acknowledged_changes=node.state.acknowledged_changes,
+                budget_control=node.state.budget_control,
             )
             for node_id, node in nodes.items()
         },

@@ -65,6 +65,7 @@ def rack_power_of(powering: PowerController) -> RackBudgetSummary:
         budget_watts=charter.budget_watts,
         stranded_watts=stranded_watts(known, charter),
         grade=grade(known, charter).grade,
+        peak_watts=charter.peak_watts,
     )
 
 

@@ -5,6 +5,7 @@ from typing import Any
 
 import click
 
+from cluster.rack.units import PowerDomainId
 from esnode.cli.cluster.admission import (
     OperatorSession,
     operator_session,
@@ -39,6 +40,11 @@ def budget() -> None:
 @budget.command("set")
 @click.argument("rack")
 @click.argument("watts")
+@click.option(
+    "--peak",
+    metavar="WATTS",
+    help="Let caps total this much, and hold the mean draw of every minute within the budget.",
+)
 @click.option("--dry-run", is_flag=True, help="Preview only; change nothing.")
 @click.option("--if-changed", is_flag=True, help="Sign nothing if the budget has this value.")
 @click.option(
@@ -65,6 +71,7 @@ def set_(
     wait: str,
     if_changed: bool = False,
     min_nodes: int = 0,
+    peak: str | None = None,
     **keys: str | None,
 ) -> None:
     """Set the power budget of RACK to WATTS, e.g. 52000 or 52kW.
@@ -74,21 +81,38 @@ def set_(
     If the operator log has forked, the lowest budget of its branches applies until this command is
     run.
 
+    With --peak, WATTS is a continuous rating, as for a breaker. Nodes with a power meter then do
+    more work. Without it, any earlier peak is removed.
+
     RACK is a rack, or the full name of another power domain, e.g. feed-a:r01.
 
     \b
     esnode power budget set r01 48kW
     esnode power budget set r01 48kW --dry-run
+    esnode power budget set r01 32kW --peak 40kW
     """
+    from cluster.base.structs import replace
     from esnode.cli.power.previews import preview_budget
     from esnode.cli.power.slowdown import budget_slowdown
     from esnode.power.admin.budgets import find_domain_config, plan_budget
     from esnode.power.admin.inventory import find_domain
+    from esnode.power.admin.peaks import check_peak
 
     wanted = watts_option("WATTS", watts)
+    peak_watts = None if peak is None else watts_option("--peak", peak)
     speaks = operator_session(ctx, keys["operator_dir"], keys["cluster_name"], keys["socket_path"])
     look = fetch_power_context(speaks)
     name = rack.removeprefix("rack:")
+    peak_notes: tuple[str, ...] = ()
+    if peak_watts is not None:
+        peak_notes = check_peak(
+            name,
+            wanted,
+            peak_watts,
+            config=look.charters.get(PowerDomainId(f"rack:{name}")),
+            machines=look.machines,
+            support=look.power.get("peak_support", {}),
+        )
     if name in look.racks and f"rack:{name}" not in look.charters:
         reporting = sum(one.rack == name and one.is_heard for one in look.machines)
         if reporting < min_nodes:
@@ -98,12 +122,22 @@ def set_(
                 code=EXIT_DEGRADED,
             )
         _create(
-            speaks, look, name, wanted, dry_run=dry_run, is_sure=is_sure, as_json=as_json, wait=wait
+            speaks,
+            look,
+            name,
+            wanted,
+            dry_run=dry_run,
+            is_sure=is_sure,
+            as_json=as_json,
+            wait=wait,
+            peak_watts=peak_watts,
+            peak_notes=peak_notes,
         )
         return
     charter = find_domain_config(rack, look.charters, look.racks)
-    if if_changed and charter.budget_watts == wanted and not look.other_ends:
-        line = f"the budget of {charter.currency} is already {wanted:,} W"
+    is_same = (charter.budget_watts, charter.peak_watts) == (wanted, peak_watts)
+    if if_changed and is_same and not look.other_ends:
+        line = f"the budget of {charter.currency} is already {_budget_text(wanted, peak_watts)}"
         unchanged = {"schema": "esnode.operator_record/1", "accepted": False, "line": line}
         echo(json.dumps(unchanged, indent=2) if as_json else line)
         return
@@ -113,13 +147,15 @@ def set_(
         known=find_domain(look.currencies, charter.currency),
         machines=look.machines,
         settles=look.other_ends,
+        peak_watts=peak_watts,
     )
+    plan = replace(plan, notes=(*plan.notes, *peak_notes))
     slowdown = budget_slowdown(speaks.door, look.machines, charter, plan)
     echo(preview_budget(plan, look.names, slowdown), err=as_json or not dry_run)
     if dry_run:
         return
     parks = f", which parks {len(plan.parked)} nodes" if plan.parked else ""
-    question = f"Set the budget of {charter.currency} to {plan.new_watts:,} W{parks}?"
+    question = f"Set the budget of {charter.currency} to {_budget_text(wanted, peak_watts)}{parks}?"
     confirm(question, is_sure=is_sure)
     print_accepted(sign(speaks, look, plan.decree), as_json=as_json)
     if find_domain(look.currencies, charter.currency) is None:
@@ -128,6 +164,10 @@ def set_(
     currency, version = charter.currency, charter.version.sequence
     if not follow(speaks.door, wait, lambda power: budget_progress(power, currency, version)):
         note("note: not every node enforces the new budget yet; see `esnode power status`")
+
+
+def _budget_text(watts: int, peak_watts: int | None) -> str:
+    return f"{watts:,} W" + ("" if peak_watts is None else f" with a peak of {peak_watts:,} W")
 
 
 def _create(
@@ -140,9 +180,12 @@ def _create(
     is_sure: bool,
     as_json: bool,
     wait: str,
+    peak_watts: int | None,
+    peak_notes: tuple[str, ...],
 ) -> None:
     """Create the first budget of a rack from the figures that its nodes report."""
     from cluster.base.structs import replace
+    from cluster.rack.ledger.commands import BudgetSet
     from esnode.cli.power.genesis import enforcement
     from esnode.cli.power.previews import preview_genesis
     from esnode.cli.power.slowdown import genesis_slowdown
@@ -167,14 +210,20 @@ def _create(
         )
     plan = plan_genesis(proposal.wish, look.machines, look.charters)
     notes = [f"the floor of {one.machine.name} is an estimate: {one.reason}" for one in guessed]
-    plan = replace(plan, notes=(*plan.notes, *notes))
-    slowdown = genesis_slowdown(speaks.door, look.machines, plan)
+    plan = replace(plan, notes=(*plan.notes, *notes, *peak_notes))
+    slowdown = genesis_slowdown(speaks.door, look.machines, plan, peak_watts)
     echo(preview_genesis(plan, slowdown), err=as_json or not dry_run)
     note(f"note: add switches and other loads with `esnode power slot add {rack} NAME --static W`")
     if dry_run:
         return
-    confirm(f"Create a budget of {watts:,} W for rack {rack}?", is_sure=is_sure)
-    print_accepted(sign(speaks, look, plan.founded), as_json=as_json)
+    confirm(
+        f"Create a budget of {_budget_text(watts, peak_watts)} for rack {rack}?", is_sure=is_sure
+    )
+    accepted = sign(speaks, look, plan.founded)
+    if peak_watts is not None:  # if interrupted here, the rack has the stricter budget
+        peak = BudgetSet(currency=plan.founded.currency, budget_watts=watts, peak_watts=peak_watts)
+        accepted += sign(speaks, fetch_power_context(speaks), peak)
+    print_accepted(accepted, as_json=as_json)
     currency, is_local = plan.founded.currency, look.power["rack"] == rack
     if not (is_local and follow(speaks.door, wait, lambda power: enforcement(power, currency))):
         note(f"note: enforcement is not confirmed yet; see `esnode power status --rack {rack}`")

@@ -65,9 +65,12 @@ def _emptiness(slot: "GenesisSlot") -> str:
 def preview_budget(plan: "BudgetPlan", names: "Mapping[NodeId, str]", slowdown: str = "") -> str:
     """Preview the cap changes and the nodes that would be parked."""
     old, new = plan.old_watts, plan.new_watts
+    peaks = (plan.decree.peak_watts, plan.old_peak_watts)
+    peak, old_peak = ("none" if watts is None else watts_text(watts) for watts in peaks)
     sums = figures(
         [
             ("budget", watts_text(new), f"was {watts_text(old)} ({change_of(old, new)} W)"),
+            *([("peak", peak, f"was {old_peak}")] if any(peaks) else []),
             ("floors", watts_text(plan.floors_watts), "reserved for every slot"),
             ("shared", watts_text(plan.new_shared_watts), f"was {plan.old_shared_watts:,} W"),
         ]
@@ -89,7 +92,7 @@ def preview_change(plan: "ChangePlan", names: "Mapping[NodeId, str]", slowdown: 
             "budget": watts_text(plan.budget_watts),
             "floors": watts_text(layout.charged_watts),
             "margin": percent_text(Fraction(layout.margin_ppm, MILLION)),
-            "shared": watts_text(layout.shared_watts(plan.budget_watts)),
+            "shared": watts_text(layout.shared_watts(plan.peak_watts or plan.budget_watts)),
         }
         for layout in (plan.before, plan.after)
     )

@@ -113,6 +113,11 @@ def _summary(one: DomainStatus, look: TableStyle, meter: Mapping[str, Any] | Non
             long_watts(budget, look.units),
             f"from operator log record {count(one.get('version'))}{agreed}",
         ),
+        *(
+            [("peak", long_watts(peak, look.units), cell_text(one.get("guarantee_reason")))]
+            if (peak := figure(one.get("peak_watts")))
+            else []
+        ),
         (
             "shared",
             long_watts(one.get("shared_watts"), look.units),

@@ -32,11 +32,16 @@ class _Setting(NamedTuple):
 
 
 def genesis_slowdown(
-    socket: AgentEndpoint, machines: Sequence[InventoryNode], plan: GenesisPlan
+    socket: AgentEndpoint,
+    machines: Sequence[InventoryNode],
+    plan: GenesisPlan,
+    peak_watts: int | None = None,
 ) -> str:
     """Describe the effect of a rack's first budget."""
     layout = Layout(margin_ppm=plan.founded.margin_ppm, slots=plan.founded.slots)
-    return _describe(socket, machines, None, _Setting(layout, plan.founded.budget_watts))
+    return _describe(
+        socket, machines, None, _Setting(layout, plan.founded.budget_watts, peak_watts)
+    )
 
 
 def budget_slowdown(

@@ -82,7 +82,11 @@ def exit_code(document: dict[str, Any]) -> int:
     """Return 1 if the budget is not enforced, an alarm is active or this node is faulty."""
     if "asked_rack" in document:
         currencies = (document["rack"].get("power") or {}).get("currencies") or ()
-        return EXIT_DEGRADED if any(one["grade"] == "C" for one in currencies) else 0
+        return (
+            EXIT_DEGRADED
+            if any(one["grade"] == "C" or one.get("guarantee") == "peak" for one in currencies)
+            else 0
+        )
     is_bad = (
         document["state"] in BAD_STATES
         or bool(document.get("alarms"))

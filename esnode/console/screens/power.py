@@ -229,6 +229,7 @@ def _summary(view: View, rack: str) -> Facts:
     level = theme.level_of(GRADE_WORDS.get(budget["grade"]))
     facts: list[Fact] = [
         ("Budget", marked(f"{budget['budget_watts']:,} W, {budget['grade_reason']}", level)),
+        *_peak_facts(budget),
         ("Caps", partial(_shares, budget, is_legend=False)),
         ("", partial(_shares, budget, is_legend=True)),
         *_headroom_facts(budget),
@@ -237,6 +238,11 @@ def _summary(view: View, rack: str) -> Facts:
     ]
     caption = f"caps {number(budget['caps_watts'], ' W')}, margin {budget['margin_ratio']:.0%}"
     return Facts(title, facts, caption=caption)
+
+
+def _peak_facts(budget: DomainStatus) -> Iterator[Fact]:
+    if peak := budget.get("peak_watts"):
+        yield "Peak", f"{peak:,} W, {budget['guarantee_reason']}"
 
 
 def _headroom_facts(budget: DomainStatus) -> Iterator[Fact]:

@@ -46,6 +46,7 @@ class BudgetPlan:
     parked: tuple[str, ...]
     """Slots whose jobs must stop because the budget cannot cover every minimum."""
     notes: tuple[str, ...]
+    old_peak_watts: int | None = None
 
 
 def find_domain_config(
@@ -104,6 +105,7 @@ def plan_budget(
     known: InventoryDomain | None,
     machines: Sequence[InventoryNode],
     settles: tuple[bytes, ...],
+    peak_watts: int | None = None,
 ) -> BudgetPlan:
     """Build the budget command and preview its effect.
 
@@ -132,10 +134,12 @@ def plan_budget(
         )
     if watts > WATTS_MAX:
         raise PowerCommandError(f"the budget cannot exceed {watts_text(WATTS_MAX)}", is_usage=True)
-    shared = charter.layout.shared_watts(watts)
+    shared = charter.layout.shared_watts(peak_watts or watts)
     changes = cap_changes(charter, shared, known)
     return BudgetPlan(
-        decree=BudgetSet(currency=charter.currency, budget_watts=watts, settles=settles),
+        decree=BudgetSet(
+            currency=charter.currency, budget_watts=watts, settles=settles, peak_watts=peak_watts
+        ),
         old_watts=charter.budget_watts,
         new_watts=watts,
         floors_watts=floors,
@@ -143,7 +147,8 @@ def plan_budget(
         new_shared_watts=shared,
         changes=changes,
         parked=parked_slots(changes, shared, known),
-        notes=tuple(_notes(charter, watts, changes, machines, settles)),
+        notes=tuple(_notes(charter, watts, changes, machines, settles, peak_watts)),
+        old_peak_watts=charter.peak_watts,
     )
 
 
@@ -206,6 +211,7 @@ def _notes(
     changes: Sequence[CapChange],
     machines: Sequence[InventoryNode],
     settles: Sequence[bytes],
+    peak_watts: int | None,
 ) -> list[str]:
     notes = oversized_notes(watts, charter.slots, machines)
     if not charter.version.is_unanimous and settles:
@@ -213,10 +219,14 @@ def _notes(
             "the operator log has conflicting budgets; the lowest, "
             f"{watts_text(charter.budget_watts)}, applies until this change resolves the conflict"
         )
-    if watts == charter.budget_watts and not settles:
+    if charter.peak_watts is not None and peak_watts is None:
+        notes.append(
+            f"this removes the peak of {watts_text(charter.peak_watts)}; pass --peak to keep one"
+        )
+    if (watts, peak_watts) == (charter.budget_watts, charter.peak_watts) and not settles:
         notes.append("the budget already has this value; nothing changes")
     silent = [one for one in machines if _is_silent(one, changes)]
-    if silent and watts < charter.budget_watts:
+    if silent and (peak_watts or watts) < charter.limit_watts:
         names = ", ".join(one.name for one in silent)
         notes.append(
             f"{names}: not reporting and may still use the old caps; the other nodes lower theirs "

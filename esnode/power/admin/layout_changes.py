@@ -34,6 +34,7 @@ class ChangePlan:
     caps: tuple[CapChange, ...]
     parked: tuple[str, ...]
     notes: tuple[str, ...]
+    peak_watts: int | None = None
 
 
 def plan_change(
@@ -62,7 +63,7 @@ def plan_change(
             f"a rack has at most {SLOTS_MAX} slots; remove an unused slot first"
         )
     check_room(charter, change)
-    shared = after.shared_watts(charter.budget_watts)
+    shared = after.shared_watts(charter.limit_watts)
     floors = {slot.name: slot.floor_watts for slot in after.slots}
     caps = tuple(_with_floor(cap, floors[cap.slot]) for cap in cap_changes(charter, shared, known))
     notes = []
@@ -74,6 +75,7 @@ def plan_change(
     return ChangePlan(
         change=change,
         budget_watts=charter.budget_watts,
+        peak_watts=charter.peak_watts,
         before=before,
         after=after,
         caps=caps,

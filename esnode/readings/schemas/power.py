@@ -25,6 +25,7 @@ class CapStatus(TypedDict):
     draw_watts: int | None
     draw_source: str | None
     demand_watts: int | None
+    allowance_watts: NotRequired[int | None]
     reason: str
     cover_watts: int
     throttle_watts: int
@@ -72,6 +73,7 @@ class SlotStatus(TypedDict):
     is_behind: bool
     age_seconds: float | None
     why: str
+    budget_control: NotRequired[str | None]
 
 
 class DomainStatus(TypedDict):
@@ -83,6 +85,9 @@ class DomainStatus(TypedDict):
     missing_slots: list[str]
     outside_nodes: list[str]
     budget_watts: int
+    peak_watts: NotRequired[int | None]
+    guarantee: NotRequired[str]
+    guarantee_reason: NotRequired[str]
     margin_ratio: float
     floors_watts: int
     shared_watts: int
@@ -118,3 +123,4 @@ class NodePowerStatus(TypedDict):
     meters: list[TableRow]
     rack_meter: TableRow | None
     pue: TableRow | None
+    peak_support: NotRequired[dict[str, bool]]

@@ -1,0 +1,60 @@
+"""Validates a peak for a rack's budget."""
+
+from collections.abc import Mapping, Sequence
+
+from cluster.rack.ledger.domain_config import DomainConfig
+from cluster.rack.units import WATTS_MAX
+from esnode.power.admin.errors import PowerCommandError
+from esnode.power.admin.inventory import InventoryNode
+from esnode.power.admin.quantities import watts_text
+
+_USUAL_RATIO_MAX = 1.5
+
+
+def check_peak(
+    rack: str,
+    budget_watts: int,
+    peak_watts: int,
+    *,
+    config: DomainConfig | None,
+    machines: Sequence[InventoryNode],
+    support: Mapping[str, bool],
+) -> tuple[str, ...]:
+    """Return the notes for the preview. `support` has the reporting nodes of this node's rack.
+
+    Raises:
+        PowerCommandError: the peak is invalid, or an agent may be unable to hold the budget.
+    """
+    if ":" in rack:
+        raise PowerCommandError(f"--peak applies to racks only, not to {rack}", is_usage=True)
+    if not budget_watts < peak_watts <= WATTS_MAX:
+        raise PowerCommandError(
+            f"--peak {watts_text(peak_watts)} must be above the budget of "
+            f"{watts_text(budget_watts)}, and at most {watts_text(WATTS_MAX)}",
+            is_usage=True,
+        )
+    nodes = [
+        one
+        for one in machines
+        if one.rack == rack and (one.is_heard or (config and one.node_id in config.holders))
+    ]
+    if older := [one.name for one in nodes if support.get(one.node_id.hex()) is False]:
+        raise PowerCommandError(
+            f"upgrade {', '.join(older)} first: an older esnode agent does not support --peak"
+        )
+    # A rack that already has a peak must be able to lower it while a node is down.
+    unknown = [one.name for one in nodes if one.node_id.hex() not in support]
+    if unknown and (config is None or config.peak_watts is None):
+        raise PowerCommandError(
+            f"cannot verify that {', '.join(unknown)} can hold a peak: run this command on an "
+            f"upgraded node of rack {rack}, while all its nodes are reporting"
+        )
+    notes = [
+        f"caps may total {watts_text(peak_watts)}: the breaker and feed must carry that for "
+        "seconds, and for as long as too many agents are down"
+    ]
+    if peak_watts > _USUAL_RATIO_MAX * budget_watts:
+        notes.append(f"the peak is {peak_watts / budget_watts:.1f} times the budget; 1.25 is usual")
+    if unmetered := [one.name for one in nodes if one.is_draw_estimated]:
+        notes.append(f"no power meter on {', '.join(unmetered)}: the peak gains nothing there")
+    return tuple(notes)

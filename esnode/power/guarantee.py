@@ -1,0 +1,42 @@
+"""Says which bound on a rack's power holds now."""
+
+from collections.abc import Sequence
+from enum import StrEnum
+
+from cluster.rack.regulator import BudgetControl
+from esnode.readings.schemas.power import SlotStatus
+
+
+class Guarantee(StrEnum):
+    """The values are a stable interface: they appear in JSON and as metric labels."""
+
+    BUDGET = "budget"
+    """The caps are within the budget at every instant."""
+    MINUTE = "minute"
+    """The caps are within the peak, and the mean draw of every minute is within the budget."""
+    PEAK = "peak"
+    """The caps are within the peak, but the draw may stay above the budget."""
+    NONE = "none"
+
+
+def current_guarantee(
+    grade: str, slots: Sequence[SlotStatus], *, has_peak: bool
+) -> tuple[Guarantee, str]:
+    """Return the guarantee and its explanation."""
+    if grade == "C":
+        return Guarantee.NONE, "nothing bounds the rack's draw"
+    if not has_peak:
+        return Guarantee.BUDGET, "caps stay within the budget at every instant"
+    exceeding = [
+        slot["node"] or slot["slot"]
+        for slot in slots
+        if slot.get("budget_control") == BudgetControl.EXCEEDED
+    ]
+    if exceeding:
+        return Guarantee.PEAK, (
+            f"only the peak is enforced: {', '.join(exceeding)} cannot keep within the continuous "
+            "budget; restart silent agents, stop work or raise the budget"
+        )
+    if not any(slot.get("budget_control") for slot in slots):
+        return Guarantee.PEAK, "only the peak is enforced: no node is regulating its draw"
+    return Guarantee.MINUTE, "caps stay within the peak, and each minute's mean within the budget"

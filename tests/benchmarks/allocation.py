@@ -1,0 +1,112 @@
+"""`python -m tests.benchmarks.allocation`: work under a budget, against static caps.
+
+Replays every trace of a folder at four budgets, without and with a peak. With `--agents`, real
+agents play the named traces instead, and are compared with the replay.
+"""
+
+import argparse
+import sys
+import tempfile
+from contextlib import ExitStack
+from pathlib import Path
+from statistics import fmean
+
+from esnode.drivers.simulated.demand_traces import read_demand_trace
+from simulations.driver import run_all
+from simulations.power.runs import PEAK_RATIO
+from simulations.replay import demand, demand_score
+from tests.support.harness.trace_racks import TraceRack
+
+NODE_WATTS = 8914
+BUDGET_RATIOS = (0.6, 0.7, 0.8, 0.9)
+KEYS = ("static_work_percent", "work_percent", "clairvoyant_work_percent")
+
+
+def replay(case):
+    file, ratio = case
+    trace = read_demand_trace(file)
+    budget = round(ratio * NODE_WATTS * len(trace.nodes))
+    strict, peak = (
+        demand.evaluate(trace, budget, one)[0] for one in (None, int(PEAK_RATIO * budget))
+    )
+    print(f"{file.name} {ratio:.0%}: {strict['work_percent']:.1f}", file=sys.stderr, flush=True)
+    works = [strict[key] for key in KEYS]
+    return (
+        *works,
+        peak["tuned_static_work_percent"],
+        peak["work_percent"],
+        peak["highest_minute_ratio"],
+    )
+
+
+def compare_replays(files, jobs):
+    cases = [(file, ratio) for file in files for ratio in BUDGET_RATIOS]
+    results = dict(zip(cases, run_all(replay, cases, jobs), strict=True))
+    groups = {f"{ratio:.0%}": [(file, ratio) for file in files] for ratio in BUDGET_RATIOS}
+    groups |= {
+        file.name.partition(".")[0]: [(file, one) for one in BUDGET_RATIOS] for file in files
+    }
+    print("| | Static | esnode | Clairvoyant | Tuned static | esnode with a peak |")
+    for name, group in (groups | {"Mean": cases}).items():
+        means = [fmean(results[case][column] for case in group) for column in range(5)]
+        print(f"| {name} | {' | '.join(f'{mean:.1f}' for mean in means)} |")
+    print(f"share of the clairvoyant gain: {(means[1] - means[0]) / (means[2] - means[0]):.0%}")
+    for label, base, ours in (("static", 0, 1), ("tuned static, with a peak", 3, 4)):
+        gains = {case: one[ours] - one[base] for case, one in results.items()}
+        file, ratio = min(gains, key=gains.get)
+        print(f"worst against {label}: {gains[file, ratio]:+.1f} ({file.name}, {ratio:.0%})")
+    print(
+        f"highest minute with a peak: {max(one[5] for one in results.values()):.1%} of the budget"
+    )
+
+
+def compare_agents(file, ratio, *, has_peak, has_faults):
+    with tempfile.TemporaryDirectory() as folder, ExitStack() as stack:
+        rack = TraceRack(Path(folder), stack, file)
+        budget = round(ratio * NODE_WATTS * len(rack.names))
+        peak = int(PEAK_RATIO * budget) if has_peak else None
+        rack.form()
+        rack.set_budget(budget, peak)
+        rack.start_trace()
+        if has_faults:
+            rack.inject_faults()
+        played, verdict = rack.finish_trace(), rack.verdict()
+    replayed, _ = demand.evaluate(rack.trace, budget, peak)
+    print(
+        f"{file.name}: agents {demand_score.work_percent(rack.trace, played.limits):.1f}, replay "
+        f"{replayed['work_percent']:.1f}, static {replayed['static_work_percent']:.1f}; highest "
+        f"minute {played.highest_minute_watts / budget:.1%} of the budget; caps over their bound "
+        f"at {verdict.over} of {verdict.instants} instants",
+        flush=True,
+    )
+    return not verdict.over and played.highest_minute_watts <= budget
+
+
+def main():
+    parser = argparse.ArgumentParser(
+        prog="python -m tests.benchmarks.allocation", description=__doc__
+    )
+    parser.add_argument("folder", type=Path, help="demand traces, as *.csv or *.csv.gz")
+    parser.add_argument("--jobs", type=int, default=1, help="processes for the replays (1)")
+    parser.add_argument("--agents", nargs="+", metavar="TRACE", help="play these on real agents")
+    parser.add_argument("--budget-ratio", type=float, default=0.7, help="for --agents (0.7)")
+    parser.add_argument("--peak", action="store_true", help="for --agents: add a peak")
+    parser.add_argument("--faults", action="store_true", help="kill an agent and lose a meter")
+    options = parser.parse_args()
+    files = {file.name.partition(".")[0]: file for file in sorted(options.folder.glob("*.csv*"))}
+    if not files or set(options.agents or ()) - set(files):
+        parser.error(f"{options.folder} has these traces: {', '.join(files) or 'none'}")
+    if not options.agents:
+        compare_replays(list(files.values()), options.jobs)
+        return 0
+    held = [
+        compare_agents(
+            files[name], options.budget_ratio, has_peak=options.peak, has_faults=options.faults
+        )
+        for name in options.agents
+    ]
+    return 0 if all(held) else 1
+
+
+if __name__ == "__main__":
+    sys.exit(main())

@@ -1,0 +1,110 @@
+"""A budget with a peak: its record, its division and its backstop."""
+
+import pytest
+
+from cluster.base.errors import Malformed
+from cluster.base.ids import NodeId
+from cluster.rack.continuous_budget import OverloadWindow, allowance_ratio
+from cluster.rack.ledger.commands import BudgetSet, decode_power_command, encode_power_command
+from cluster.rack.regulator import BudgetControl, MeanRegulator
+from cluster.rack.units import SHARES_TOTAL
+from esnode.power.admin.errors import PowerCommandError
+from esnode.power.admin.inventory import InventoryNode
+from esnode.power.admin.peaks import check_peak
+from simulations.power.operator import CURRENCY, SimulatedOperator
+
+A, B = NodeId(b"a" * 16), NodeId(b"b" * 16)
+
+
+def operator(peak_watts=15_000):
+    """Two floors of 2,000 W and a static load of 1,000 W, under 12,000 W."""
+    desk = SimulatedOperator(12_000, {"u1": A, "u2": B}, static_watts=1000)
+    desk.set_budget(12_000, peak_watts=peak_watts)
+    return desk
+
+
+def test_peak_has_its_own_record_kind_so_that_older_agents_skip_it():
+    command = BudgetSet(currency=CURRENCY, budget_watts=8, peak_watts=10)
+
+    kind, body = encode_power_command(command)
+
+    assert (kind, decode_power_command(kind, body)) == ("power-peak", command)
+    with pytest.raises(Malformed, match="above the budget"):
+        encode_power_command(BudgetSet(currency=CURRENCY, budget_watts=8, peak_watts=8))
+
+
+def test_ledger_runs_at_the_peak_until_a_plain_budget_follows():
+    desk = operator()
+    assert (desk.charter.budget_watts, desk.charter.version.watts) == (12_000, 10_000)
+
+    desk.set_budget(12_000)
+
+    assert (desk.charter.peak_watts, desk.charter.version.watts) == (None, 7000)
+
+
+def test_fork_takes_the_lowest_budget_and_the_lowest_bound():
+    desk = operator()
+    desk._sign(BudgetSet(currency=CURRENCY, budget_watts=13_000), behind=-2)
+
+    assert (desk.charter.budget_watts, desk.charter.peak_watts) == (12_000, 13_000)
+
+
+@pytest.mark.parametrize(
+    ("regulating", "regulated_caps", "fixed_watts"),
+    [
+        ({A: SHARES_TOTAL // 4, B: 3 * SHARES_TOTAL // 4}, 14_000, 1000),
+        ({B: 3 * SHARES_TOTAL // 4}, 9500, 5500),
+    ],
+)
+def test_allowances_and_other_caps_total_the_budget(regulating, regulated_caps, fixed_watts):
+    ratio = allowance_ratio(operator().charter, regulating)
+
+    assert ratio * regulated_caps + fixed_watts == pytest.approx(12_000)
+
+
+def test_backstop_tolerates_bursts_but_not_a_lasting_overdraw():
+    config, window = operator().charter, OverloadWindow()
+
+    bursts = [window.compare(config, 14_000 if at % 4 == 0 else 10_000, at) for at in range(60)]
+    lasting = [window.compare(config, 13_000, at) for at in range(60, 100)]
+
+    assert all(watts < limit for watts, limit in bursts)
+    assert lasting[-1][0] > lasting[-1][1] == 12_000
+    assert window.compare(config, 15_500, 100) == (15_500, 15_000)
+
+
+def test_slack_expires_when_readings_stop():
+    regulator = MeanRegulator()
+    for now in range(20):
+        regulator.observe(3000, 5000, 5000, now)
+
+    assert regulator.slack_watts(5000, 20) == 1500
+    assert (regulator.slack_watts(5000, 25), regulator.control(25)) == (0, BudgetControl.CAP)
+
+
+def test_node_that_cannot_lower_its_draw_reports_it():
+    regulator = MeanRegulator()
+    for now in range(20):
+        regulator.observe(6000, 6000, 5000, now)
+
+    assert regulator.control(20) is BudgetControl.EXCEEDED
+    assert regulator.slack_watts(5000, 20) < 0
+
+
+@pytest.mark.parametrize(
+    ("rack", "support", "message"),
+    [
+        ("r00", {A.hex(): True, B.hex(): False}, "upgrade b first"),
+        ("r00", {A.hex(): True}, "cannot verify that b"),
+        ("feed-a:r00", {}, "racks only"),
+    ],
+)
+def test_peak_is_refused_unless_every_agent_supports_it(rack, support, message):
+    nodes = [
+        InventoryNode(node_id=one, name=chr(one[0]), rack="r00", state="alive") for one in (A, B)
+    ]
+
+    with pytest.raises(PowerCommandError, match=message):
+        check_peak(
+            rack, 8000, 10_000, config=operator(None).charter, machines=nodes, support=support
+        )
