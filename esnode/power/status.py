@@ -135,7 +135,7 @@ def describe_cap(known: PowerStatus) -> CapStatus:
     view = known.view
     actuator = None if view is None else view.actuator
     demand = None if view is None else view.wants.demand_watts
-    return {
+    cap: CapStatus = {
         "floor_watts": known.floor_watts,
         "lowest_watts": known.lowest_watts,
         "highest_watts": known.highest_watts,
@@ -146,7 +146,6 @@ def describe_cap(known: PowerStatus) -> CapStatus:
         "draw_watts": whole(known.draw_watts),
         "draw_source": known.draw_source or None,
         "demand_watts": known.cap_watts(demand),
-        "allowance_watts": None if view is None else view.allowance_watts,
         "reason": "" if view is None else view.reason,
         "cover_watts": 0 if view is None else view.cover_watts,
         "throttle_watts": 0 if view is None else view.throttle_watts,
@@ -155,6 +154,9 @@ def describe_cap(known: PowerStatus) -> CapStatus:
         "is_settled": actuator is not None and actuator.is_settled,
         "is_refusing": actuator is not None and actuator.is_refusing,
     }
+    if view is not None and view.allowance_watts is not None:
+        cap["allowance_watts"] = view.allowance_watts
+    return cap
 
 
 def _bound_source(known: PowerStatus) -> str:

@@ -11,20 +11,19 @@ import sys
 from pathlib import Path
 from statistics import fmean
 
-from esnode.drivers.simulated.demand_traces import read_demand_trace
-from simulations.power.trace_node import inlet_watts
-from simulations.power.trace_rack import node_watts
-from simulations.replay.demand import evaluate
-
 from cluster.base.structs import replace
 from cluster.rack.ledger.commands import Slot
 from cluster.rack.ledger.layout import Layout
 from esnode.config import Config
+from esnode.drivers.simulated.demand_traces import read_demand_trace
 from esnode.drivers.simulated.parts import H100
 from esnode.power.admin.genesis_file import MARGIN_PPM_DEFAULT
 from esnode.power.capacity.demand import GpuSample, demand_steps, fit_meter
 from esnode.power.capacity.model import GpuDemand, NodeDemand
 from esnode.power.capacity.rack import predict_rack
+from simulations.power.trace_node import inlet_watts
+from simulations.power.trace_rack import node_watts
+from simulations.replay.demand import evaluate
 
 LOWEST, HIGHEST = H100.limit_min_watts, H100.limit_max_watts
 TOLERANCE_POINTS = 3

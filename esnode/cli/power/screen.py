@@ -59,8 +59,8 @@ def _own(document: NodePowerStatus, look: TableStyle) -> str:
     ]
     if is_governed:
         draw, in_force = (
-            long_watts(cap["draw_watts"], look.units),
-            long_watts(cap["in_force_watts"], look.units),
+            long_watts(cap.get("draw_watts"), look.units),
+            long_watts(cap.get("in_force_watts"), look.units),
         )
         reason = f" ({cell_text(cap['reason'])})" if cap.get("reason") else ""
         parts.append(f"draws {draw} of {in_force}{reason}")

@@ -200,8 +200,11 @@ def load_command(
     A trace is CSV, plain or gzip, with a `seconds` column and one NODE:GPU:JOB column of watts per
     GPU. The command runs until the trace ends, and then leaves those GPUs idle.
     """
-    if (ratio is None and trace is None) or (trace is not None and gpu is not None):
-        raise click.UsageError("Give either GPU and RATIO, such as `all 1.0`, or --trace FILE.")
+    if trace is None and ratio is None:
+        missing = "GPU" if gpu is None else "RATIO"
+        raise click.UsageError(f"Missing argument '{missing}'. Try `all 1.0`, or --trace FILE.")
+    if trace is not None and gpu is not None:
+        raise click.UsageError("Give either GPU and RATIO, or --trace FILE.")
     if node is not None and trace is None:
         raise click.UsageError("--node needs --trace.")
     store = open_store(context, path)

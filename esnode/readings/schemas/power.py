@@ -25,7 +25,7 @@ class CapStatus(TypedDict):
     draw_watts: int | None
     draw_source: str | None
     demand_watts: int | None
-    allowance_watts: NotRequired[int | None]
+    allowance_watts: NotRequired[int]
     reason: str
     cover_watts: int
     throttle_watts: int

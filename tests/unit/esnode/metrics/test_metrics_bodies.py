@@ -104,6 +104,7 @@ def test_what_is_unknown_is_absent_and_never_zero() -> None:
     empty = rich_view(Snapshot(taken_at_seconds=0.0, sequence=0))
     nothing = replace(
         empty,
+        agent=replace(empty.agent, conditions=()),
         cluster=None,
         rack_power=None,
         jobs=None,
