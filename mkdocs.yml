@@ -24,6 +24,8 @@ nav:
   - Slowdowns and failure risk: operating/aiops.md
   - Clusters: operating/cluster.md
   - Rack power: operating/power.md
+  - Power allocation: operating/allocation.md
+  - Continuous budget and peak: operating/peak.md
   - Capacity planning: operating/capacity.md
   - Calibration: operating/calibration.md
   - Power meters: operating/meters.md
