@@ -251,21 +251,21 @@ def _tls_context() -> ssl.SSLContext:
 
 @contextmanager
 def _one_line_errors(
-    door: AgentEndpoint, timeout_seconds: float, *, is_order: bool = False
+    endpoint: AgentEndpoint, timeout_seconds: float, *, is_order: bool = False
 ) -> Iterator[None]:
     later = "; the request may still take effect" if is_order else ""
     try:
         yield
     except httpx.TimeoutException:
         raise AgentUnreachable(
-            f"the agent at {door.shown} did not answer within {timeout_seconds:g} s{later}"
+            f"the agent at {endpoint.shown} did not answer within {timeout_seconds:g} s{later}"
         ) from None
     except (httpx.InvalidURL, httpx.UnsupportedProtocol):
         raise AgentUnreachable(
-            f"{door.shown!r} is not the URL of an agent; write e.g. http://127.0.0.1:9100"
+            f"{endpoint.shown!r} is not the URL of an agent; write e.g. http://127.0.0.1:9100"
         ) from None
     except httpx.HTTPError as error:
-        raise _translate_error(door, error, later) from None
+        raise _translate_error(endpoint, error, later) from None
 
 
 def _translate_error(
@@ -273,9 +273,9 @@ def _translate_error(
 ) -> AgentUnreachable:
     is_connected = not isinstance(error, httpx.ConnectError)
     if endpoint.socket_path is not None or (is_connected and later):
-        said = later if is_connected else ""
+        detail = later if is_connected else ""
         return AgentUnreachable(
-            f"the agent at {endpoint.shown} closed the connection ({error}){said}"
+            f"the agent at {endpoint.shown} closed the connection ({error}){detail}"
         )
     cause = _system_error(error)
     is_refused = cause is not None and cause.errno == errno.ECONNREFUSED
@@ -306,8 +306,8 @@ def _check_response(endpoint: AgentEndpoint, path: str, response: httpx.Response
         line, code = str(problem["error"]), str(problem.get("code", ""))
     except (ValueError, KeyError, TypeError, AttributeError):
         text = response.text.strip().splitlines()[:1]
-        said = f": {text[0][:200]}" if text else ""
-        line = f"{endpoint.shown}{path} answered {status}{said}"
+        detail = f": {text[0][:200]}" if text else ""
+        line = f"{endpoint.shown}{path} answered {status}{detail}"
         if status == 404:  # an agent's 404 is JSON
             line = _another_program(endpoint)
     else:

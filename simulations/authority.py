@@ -143,7 +143,7 @@ class SimulatedAuthority:
                 return (node_id,)
             case NodeRemoved(node_id=node_id, serial=serial):
                 enrolled = self._identities.values()
-                return (node_id,) if any(one.serial == serial for one in enrolled) else ()
+                return (node_id,) if any(identity.serial == serial for identity in enrolled) else ()
             case _:
                 return ()
 
@@ -151,13 +151,13 @@ class SimulatedAuthority:
         self, members: Iterable[tuple[NodeIdentity, Chain]], founder: NodeIdentity, signer: Signer
     ) -> tuple[MembershipRecord, ...]:
         """Return the membership records of a cluster whose founder admitted every member."""
-        papers: list[MembershipRecord] = [self.first_record]
+        records: list[MembershipRecord] = [self.first_record]
         uses: dict[int, int] = {}
         for identity, chain in members:
             serial = identity.rights.serial
             uses[serial] = uses.get(serial, 0) + 1
-            papers += [chain, _admission(identity, uses[serial], founder, signer)]
-        return tuple(papers)
+            records += [chain, _admission(identity, uses[serial], founder, signer)]
+        return tuple(records)
 
     def say(self, statement: OperatorStatement, *, now_unix_seconds: int) -> SignedRecord:
         """Sign a statement and append it to the operator log."""

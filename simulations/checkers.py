@@ -135,19 +135,19 @@ class MembershipChecker:
         self._fleet.world.after(_REMOVED_SECONDS, self._check_removal, node, subject, epoch)
 
     def _check_admitted(self, node: Node) -> None:
-        office = self._fleet.office
-        if office is None or node.core is None:
+        authority = self._fleet.office
+        if authority is None or node.core is None:
             return
         brought: Counter[int] = Counter()
         for node_id, identity in node.peer.roster.identities().items():
             serial = identity.rights.serial
-            if (node_id, serial) in office.approved:
+            if (node_id, serial) in authority.approved:
                 continue
             brought[serial] += 1
-            if serial in office.unapproved:
+            if serial in authority.unapproved:
                 what = f"admitted {identity.name} without operator approval"
                 self.accuse(node.name, what)
-        for serial, uses in office.uses.items():
+        for serial, uses in authority.uses.items():
             if brought[serial] > uses:
                 what = f"admitted {brought[serial]} nodes on an invite for {uses}"
                 self.accuse(node.name, what)
@@ -177,7 +177,7 @@ class MembershipChecker:
         bodies = self._witness.bodies(node_id, version, is_state=False)
         known = self._addresses.get((node_id, version))
         if known is None or len(known) != len(bodies):
-            known = self._addresses[node_id, version] = tuple(_address(one) for one in bodies)
+            known = self._addresses[node_id, version] = tuple(_address(body) for body in bodies)
         return known
 
     def _check_belief(self, node: Node, member: MemberView) -> None:
@@ -192,8 +192,8 @@ class MembershipChecker:
             what = f"holds version {member.version} of {subject.name}, whose key signed at most"
             self.accuse(node.name, f"{what} {newest}")
             return
-        said = self._addresses_said(member.node_id, member.version)
-        if member.status is not MemberStatus.LEFT and member.address not in said:
+        announced = self._addresses_said(member.node_id, member.version)
+        if member.status is not MemberStatus.LEFT and member.address not in announced:
             what = f"has {subject.name} at {member.address}, which its key never signed"
             self.accuse(node.name, what)
         if member.state is not None:

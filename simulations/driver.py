@@ -81,18 +81,18 @@ def explore_plans(
     """Model-check `--plan`, or every plan, and return the exit code."""
     is_ok = True
     for plan in [options.plan] if options.plan else plans:
-        began = monotonic_seconds()
-        found = explore(plan)
-        is_ok = is_ok and not found.violations_total
+        started_at = monotonic_seconds()
+        result = explore(plan)
+        is_ok = is_ok and not result.violations_total
         if options.json:
-            emit(json.dumps({"schema": schema, **asdict(found)}))
+            emit(json.dumps({"schema": schema, **asdict(result)}))
             continue
-        coverage = "exhaustive" if found.is_complete else "state limit reached"
+        coverage = "exhaustive" if result.is_complete else "state limit reached"
         emit(
-            f"{plan}: {found.states_total} states ({coverage}), {found.events_total} events, "
-            f"{found.violations_total} violations ({monotonic_seconds() - began:.0f} s)"
+            f"{plan}: {result.states_total} states ({coverage}), {result.events_total} events, "
+            f"{result.violations_total} violations ({monotonic_seconds() - started_at:.0f} s)"
         )
-        for violation, events in found.violations[:1]:
-            steps = ", ".join(f"{name} {place}.{which}" for name, place, which in events)
+        for violation, events in result.violations[:1]:
+            steps = ", ".join(f"{name} {index}.{which}" for name, index, which in events)
             emit(f"  ! {violation}, after: {steps}")
     return OK if is_ok else VIOLATED

@@ -184,9 +184,9 @@ class Fleet:
         else:
             enrolled = [(node.identity, node.chain) for node in members]
             founder = members[0]
-            papers = self.office.old_papers(enrolled, founder.identity, founder.signer)
+            records = self.office.old_papers(enrolled, founder.identity, founder.signer)
             for node in members:
-                node.papers = list(papers)
+                node.papers = list(records)
         for node in members:
             self._live(node, ground, members[:seeds_count])
 
@@ -232,7 +232,7 @@ class Fleet:
         everybody = [node.introduction for node in self.nodes]
         address = self.nodes[0].address
         for node in self.nodes:
-            node.known.update({one.node_id: one for one in everybody})
+            node.known.update({identity.node_id: identity for identity in everybody})
             if node.gossip is not None:
                 self.do(node, node.gossip.trust(everybody, address, self.local(node)))
 
@@ -286,8 +286,8 @@ class Fleet:
             return
         if node.work_chance is None:
             while node.inbox:
-                for came in node.take(self.world.now):
-                    self.hand_in(node, came)
+                for received in node.take(self.world.now):
+                    self.hand_in(node, received)
             return
         node.is_serving = True
         self.world.after(node.work(self.world.now), self._finish_work, node, node.core)
@@ -314,8 +314,8 @@ class Fleet:
         node.is_serving = False
         if node.is_paused or not node.inbox:
             return
-        for came in node.take(self.world.now):
-            self.do(node, core.receive(came, self.local(node)))
+        for received in node.take(self.world.now):
+            self.do(node, core.receive(received, self.local(node)))
         self.serve(node)
 
     def _publish(self, node: Node, core: Core) -> None:
@@ -331,8 +331,8 @@ class Fleet:
         for effect in effects:
             self._carry_out(node, effect)
         self._set_timer(node)
-        for tell in self.hooks.stepped:
-            tell(node)
+        for hook in self.hooks.stepped:
+            hook(node)
 
     def _set_timer(self, node: Node) -> None:
         due = None if node.core is None else node.core.deadline()
@@ -351,7 +351,7 @@ class Fleet:
             self.wake(node)
 
     def _carry_out(self, node: Node, effect: Effect) -> None:
-        told = node.told
+        effect_log = node.told
         match effect:
             case Send(to=to, datagram=datagram):
                 self._send(node, to, datagram)
@@ -363,55 +363,55 @@ class Fleet:
                 node.epoch = epoch
             case StartSync():
                 self.streams.want(node, effect)
-            case PersistRecords(papers=papers):
-                node.papers.extend(papers)
-                for tell in self.hooks.learned:
-                    tell(node)
+            case PersistRecords(papers=records):
+                node.papers.extend(records)
+                for hook in self.hooks.learned:
+                    hook(node)
             case OperatorRecordAccepted(record=record):
-                told.records.append(encode_membership_record(record))
+                effect_log.records.append(encode_membership_record(record))
                 if self.office is not None:
                     self._notify_removed(node, self.office.removed_by(record.record.statement))
             case LocalNodeExcluded(reason=reason):
                 node.withdrawn = reason
                 node.end()
             case Alarm(line=line):
-                told.alarms.append(line)
+                effect_log.alarms.append(line)
             case FetchCertificates(ask=address, node_ids=node_ids):
                 self.streams.want_introductions(node, address, node_ids)
             case Deliver():
-                told.delivered.append(effect)
-            case OperatorRecordReceived(record=heard):
-                told.records.append(heard)
-                self.obey(node, heard)
+                effect_log.delivered.append(effect)
+            case OperatorRecordReceived(record=received):
+                effect_log.records.append(received)
+                self.obey(node, received)
             case Equivocated():
-                told.equivocated.append(effect)
+                effect_log.equivocated.append(effect)
             case Paused(pause_seconds=seconds):
-                told.pauses_seconds.append(seconds)
+                effect_log.pauses_seconds.append(seconds)
                 node.inbox.clear()  # like the real datagram driver
-            case Rejected(reason=why):
-                told.rejected[why] += 1
+            case Rejected(reason=drop_reason):
+                effect_log.rejected[drop_reason] += 1
             case LeaveEnded():
-                told.goodbyes.append(effect)
+                effect_log.goodbyes.append(effect)
 
     def _change(self, node: Node, change: MemberChanged) -> None:
         self.world.note(node.number, change.node_id.hex(), change.after, change.reason)
         self.changes_total += 1
         node.statuses[change.node_id] = change.after
         node.told.changes.append((self.world.now, change))
-        for tell in self.hooks.changed:
-            tell(node, change)
+        for hook in self.hooks.changed:
+            hook(node, change)
 
     def _notify_removed(self, node: Node, removed: tuple[NodeId, ...]) -> None:
         for node_id in removed:
-            for tell in self.hooks.removed:
-                tell(node, node_id)
+            for hook in self.hooks.removed:
+                hook(node, node_id)
 
     def _send(self, node: Node, to: Address, datagram: bytes) -> None:
         node.sent_total += 1
         node.sent_bytes += len(datagram)
         self.world.trace(datagram)
-        for tell in self.hooks.sent:
-            tell(node, to, datagram)
+        for hook in self.hooks.sent:
+            hook(node, to, datagram)
         for delay in self.network.delays(node.address, to):
             self.world.after(delay, self._arrive, node, to, datagram)
 

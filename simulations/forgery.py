@@ -34,7 +34,7 @@ def datagram(
 ) -> bytes:
     """Build a datagram from `sender`. An unsigned datagram may carry only statements."""
     return seal(
-        join_messages(encode_message(one) for one in messages),
+        join_messages(encode_message(message) for message in messages),
         cluster_id=cluster_id,
         sender=sender,
         version=version,

@@ -109,9 +109,9 @@ class ScenarioContext:
         self, what: str, condition: Callable[[], bool], *, within_seconds: float
     ) -> float | None:
         """Return the seconds until `condition` holds; on timeout, record a violation."""
-        began = self.fleet.now
+        started_at = self.fleet.now
         if condition() or self.fleet.run_for(within_seconds, condition):
-            return round(self.fleet.now - began, 6)
+            return round(self.fleet.now - started_at, 6)
         missing = condition.missing if isinstance(condition, AllSee) else "condition not met"
         self.checkers.accuse("all", f"not within {within_seconds} s: {what} ({missing})")
         return None
@@ -130,11 +130,11 @@ class ScenarioContext:
         self, status: MemberStatus, subjects: Iterable[Node], began_seconds: float
     ) -> tuple[float | None, float | None, int]:
         """Return first time, last time and count of the subjects' transitions to `status`."""
-        wanted = {node.node_id: None for node in subjects}
+        subject_ids = {node.node_id: None for node in subjects}
         moments = [
             when - began_seconds
             for when, _, subject in changes_to(self.fleet, status)
-            if when >= began_seconds and subject in wanted
+            if when >= began_seconds and subject in subject_ids
         ]
         return (min(moments), max(moments), len(moments)) if moments else (None, None, 0)
 

@@ -133,13 +133,13 @@ class ModelChecker(Generic[State]):
             for event in world.events(here.state):
                 events_total += 1
                 state = world.happen(here.state, event)
-                look, freedom = world.fingerprint(state), world.freedom(state)
-                if not seen.add(look, freedom):
+                fingerprint, freedom = world.fingerprint(state), world.freedom(state)
+                if not seen.add(fingerprint, freedom):
                     continue
                 way = _Trace(event, here.way)
                 broken = world.broken(state)
                 if not broken:
-                    step = _Step(state, look, freedom, way)
+                    step = _Step(state, fingerprint, freedom, way)
                     heappush(waiting, (-freedom.bit_count(), events_total, step))
                     continue
                 found += 1  # do not expand violating states

@@ -125,12 +125,12 @@ class Node:
 
     def take(self, now: float) -> tuple[Input, ...]:
         """Dequeue the next input, shedding stale ones like the real datagram driver."""
-        since, came = self.inbox.popleft()
+        since, received = self.inbox.popleft()
         waited = now - since
         while waited > STALE_SECONDS and self.inbox and now - self.inbox[0][0] > FRESH_SECONDS:
             self.inbox.popleft()
             self.dropped_total += 1
-        return (Backlog(waited_seconds=waited), came) if waited > FRESH_SECONDS else (came,)
+        return (Backlog(waited_seconds=waited), received) if waited > FRESH_SECONDS else (received,)
 
     def work(self, now: float, count: float = 1.0) -> float:
         """Consume CPU time for `count` datagrams; return the seconds until done."""

@@ -25,7 +25,7 @@ def status_of(fleet: Fleet, observer: Node, subject: Node) -> MemberStatus | Non
 
 def sees_all(observer: Node, subjects: Iterable[Node]) -> bool:
     """Return whether the observer considers all other subjects alive."""
-    return all(observer.sees(one.node_id) for one in subjects if one is not observer)
+    return all(observer.sees(node.node_id) for node in subjects if node is not observer)
 
 
 def changes_to(fleet: Fleet, status: MemberStatus) -> list[tuple[float, Node, NodeId]]:
@@ -48,7 +48,7 @@ class AllSee:
         self._fleet = fleet
         self._subjects = list(subjects)
         self._observers = self._subjects if observers is None else list(observers)
-        self._by_id = {one.node_id: one for one in self._subjects}
+        self._by_id = {node.node_id: node for node in self._subjects}
         self._changes_total = -1
         self._missing: tuple[Node, Node] | None = None
 
@@ -81,9 +81,9 @@ class AllSee:
         """Return the subjects that the observer might not consider alive."""
         if observer.core is None or not observer.assumed:
             return self._subjects
-        if not all(one in observer.assumed for one in self._by_id):
+        if not all(node_id in observer.assumed for node_id in self._by_id):
             return self._subjects
-        return [self._by_id[one] for one in observer.statuses if one in self._by_id]
+        return [self._by_id[node_id] for node_id in observer.statuses if node_id in self._by_id]
 
 
 def _is_seen(observer: Node, subject: Node) -> bool:

@@ -44,8 +44,8 @@ class Report:
             "seed": self.seed,
             "ok": self.is_ok,
             "violations": [
-                {"at_seconds": one.at_seconds, "node": one.node, "what": one.what}
-                for one in self.violations
+                {"at_seconds": violation.at_seconds, "node": violation.node, "what": violation.what}
+                for violation in self.violations
             ],
             "violations_total": self.violations_total,
             "trace_digest": self.trace_digest,
@@ -62,8 +62,8 @@ class Report:
         width = max((len(name) for name in self.figures), default=0)
         lines = [f"{head} ({times})"]
         lines += [f"  {name:<{width}}  {_written(value)}" for name, value in self.figures.items()]
-        for one in self.violations[:_SHOWN_MAX]:
-            lines.append(f"  ! {one.at_seconds:.3f} s  {one.node}: {one.what}")
+        for violation in self.violations[:_SHOWN_MAX]:
+            lines.append(f"  ! {violation.at_seconds:.3f} s  {violation.node}: {violation.what}")
         if self.violations_total > _SHOWN_MAX:
             lines.append(f"  ! and {self.violations_total - _SHOWN_MAX} more")
         if not self.is_ok:

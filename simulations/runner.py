@@ -19,14 +19,14 @@ def play(
     progress: Callable[[float], None] | None = None,
 ) -> Report:
     """Run one seed. Exceptions count as violations."""
-    began = wall_seconds()
-    stage = ScenarioContext(count, seed, progress=progress)
+    started_at = wall_seconds()
+    context = ScenarioContext(count, seed, progress=progress)
     try:
-        scenario.tell(stage)
-        stage.checkers.check_all()
+        scenario.tell(context)
+        context.checkers.check_all()
     except Exception as error:
-        stage.checkers.accuse("all", describe_exception(error))
-    fleet, checkers = stage.fleet, stage.checkers
+        context.checkers.accuse("all", describe_exception(error))
+    fleet, checkers = context.fleet, context.checkers
     return Report(
         scenario=scenario.name,
         nodes=count,
@@ -35,6 +35,6 @@ def play(
         violations_total=checkers.violations_total,
         trace_digest=fleet.world.trace_digest,
         virtual_seconds=fleet.now,
-        wall_seconds=wall_seconds() - began,
-        figures=dict(stage.figures),
+        wall_seconds=wall_seconds() - started_at,
+        figures=dict(context.figures),
     )

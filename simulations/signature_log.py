@@ -33,8 +33,8 @@ class SignatureLog:
         ):
             return
         version = Version(epoch=epoch, sequence=sequence)
-        said = self._said.setdefault(node_id, {})
-        said.setdefault((kind == StatementKind.STATE, version), {})[
+        statements = self._said.setdefault(node_id, {})
+        statements.setdefault((kind == StatementKind.STATE, version), {})[
             message[_START + _HEAD.size :]
         ] = None
         if kind != StatementKind.STATE:
@@ -52,9 +52,9 @@ class SignatureLog:
 class _LoggingSigner:
     __slots__ = ("_node_id", "_signer", "_witness")
 
-    def __init__(self, signer: Signer, witness: SignatureLog) -> None:
+    def __init__(self, signer: Signer, signature_log: SignatureLog) -> None:
         self._signer = signer
-        self._witness = witness
+        self._witness = signature_log
         self._node_id = NodeId.of_public_key(signer.public_key)
 
     @property

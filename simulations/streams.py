@@ -152,23 +152,23 @@ class Streams:
     def begin(self, node: Node) -> None:
         """Reset the sync state of a starting node."""
         now = self._world.now
-        wishes = _SyncState(
+        sync_state = _SyncState(
             core=node.peer, allowance_seconds=now, patient_until_seconds=now + PATIENCE_SECONDS
         )
-        self._wishes[node.number] = wishes
-        self._world.after(PATIENCE_SECONDS, self._remind, node, wishes)
+        self._wishes[node.number] = sync_state
+        self._world.after(PATIENCE_SECONDS, self._remind, node, sync_state)
 
     def want(self, node: Node, wish: StartSync) -> None:
         """Queue a sync request."""
-        wishes = self._wishes[node.number]
-        running = wishes.running.get(wish.ask)
+        sync_state = self._wishes[node.number]
+        running = sync_state.running.get(wish.ask)
         if running is not None and is_covered_by(running, wish):
             return
-        held = wishes.wanted.get(wish.ask)
-        if held is None and len(wishes.wanted) >= WANTED_MAX:
+        held = sync_state.wanted.get(wish.ask)
+        if held is None and len(sync_state.wanted) >= WANTED_MAX:
             return
-        wishes.wanted[wish.ask] = wish if held is None else merge_syncs(held, wish)
-        self._go_on(node, wishes)
+        sync_state.wanted[wish.ask] = wish if held is None else merge_syncs(held, wish)
+        self._go_on(node, sync_state)
 
     def want_introductions(
         self, node: Node, address: Address, node_ids: tuple[NodeId, ...]
@@ -176,66 +176,72 @@ class Streams:
         """Request introductions for a gossip-only node."""
         self._world.after(self._delay(), self._introduce, node, address, node_ids)
 
-    def _go_on(self, node: Node, wishes: _SyncState, wait_seconds: float = GATHER_SECONDS) -> None:
-        if not wishes.is_due:
-            wishes.is_due = True
-            self._world.after(wait_seconds, self._begin, node, wishes)
+    def _go_on(
+        self, node: Node, sync_state: _SyncState, wait_seconds: float = GATHER_SECONDS
+    ) -> None:
+        if not sync_state.is_due:
+            sync_state.is_due = True
+            self._world.after(wait_seconds, self._begin, node, sync_state)
 
-    def _begin(self, node: Node, wishes: _SyncState) -> None:
+    def _begin(self, node: Node, sync_state: _SyncState) -> None:
         """Start the next queued exchange if the rate and concurrency limits allow."""
-        wishes.is_due = False
-        if node.core is not wishes.core:
+        sync_state.is_due = False
+        if node.core is not sync_state.core:
             return
         if node.is_paused:
-            self._go_on(node, wishes, PACE_SECONDS)
+            self._go_on(node, sync_state, PACE_SECONDS)
             return
-        wait = wishes.wait_seconds(self._world.now)
+        wait = sync_state.wait_seconds(self._world.now)
         if wait > 0.0:
-            self._go_on(node, wishes, wait)
+            self._go_on(node, sync_state, wait)
             return
-        if len(wishes.running) >= RUNNING_MAX:
+        if len(sync_state.running) >= RUNNING_MAX:
             return
-        narrow = partial(_narrowed, node, wishes.core)
-        is_patient = self._world.now < wishes.patient_until_seconds
-        wish = pop_next_sync(wishes.wanted, wishes.running, narrow, is_patient=is_patient)
-        if wish is None:
+        narrow = partial(_narrowed, node, sync_state.core)
+        is_patient = self._world.now < sync_state.patient_until_seconds
+        request = pop_next_sync(
+            sync_state.wanted, sync_state.running, narrow, is_patient=is_patient
+        )
+        if request is None:
             return
-        wishes.allowance_count -= 1.0
-        asked = replace(wish, ask=wishes.nearest(wish, self._world.now))
-        wishes.running[asked.ask] = asked
-        wishes.kept.pop(asked.ask, None)
+        sync_state.allowance_count -= 1.0
+        asked = replace(request, ask=sync_state.nearest(request, self._world.now))
+        sync_state.running[asked.ask] = asked
+        sync_state.kept.pop(asked.ask, None)
         other = self._driver.by_address.get(asked.ask)
         if other is not None and self._is_silent(node, other):
-            self._world.after(_SILENCE_SECONDS, self._end, node, wishes, asked)
+            self._world.after(_SILENCE_SECONDS, self._end, node, sync_state, asked)
         else:
             met = other.work(self._world.now, _HANDSHAKE_WORK) if other is not None else 0.0
-            self._world.after(self._delay() + met, self._exchange, node, wishes, asked, wish)
-        if wishes.wanted:
-            self._go_on(node, wishes)
+            self._world.after(self._delay() + met, self._exchange, node, sync_state, asked, request)
+        if sync_state.wanted:
+            self._go_on(node, sync_state)
 
-    def _remind(self, node: Node, wishes: _SyncState) -> None:
-        if node.core is wishes.core and wishes.wanted:
-            self._go_on(node, wishes)
+    def _remind(self, node: Node, sync_state: _SyncState) -> None:
+        if node.core is sync_state.core and sync_state.wanted:
+            self._go_on(node, sync_state)
 
-    def _end(self, node: Node, wishes: _SyncState, asked: StartSync) -> None:
-        wishes.running.pop(asked.ask, None)
-        if node.core is wishes.core and wishes.wanted:
-            self._go_on(node, wishes)
+    def _end(self, node: Node, sync_state: _SyncState, request: StartSync) -> None:
+        sync_state.running.pop(request.ask, None)
+        if node.core is sync_state.core and sync_state.wanted:
+            self._go_on(node, sync_state)
 
-    def _exchange(self, node: Node, wishes: _SyncState, asked: StartSync, meant: StartSync) -> None:
+    def _exchange(
+        self, node: Node, sync_state: _SyncState, request: StartSync, meant: StartSync
+    ) -> None:
         """Send a request. A join may be held for batching."""
-        other = self._driver.by_address.get(asked.ask)
-        if node.core is not wishes.core or other is None or not self._is_open(node, other):
-            self._end(node, wishes, asked)
+        other = self._driver.by_address.get(request.ask)
+        if node.core is not sync_state.core or other is None or not self._is_open(node, other):
+            self._end(node, sync_state, request)
             return
         call = _Call(
             node=node,
-            wishes=wishes,
+            wishes=sync_state,
             other=other,
             called=other.peer,
-            asked=asked,
+            asked=request,
             meant=meant,
-            request=_as_sent(wishes.core.request_for(asked)),
+            request=_as_sent(sync_state.core.request_for(request)),
         )
         unix_seconds = self._driver.now_unix_seconds
         if call.request.node_ids or not call.called.roster.may_come(
@@ -279,34 +285,36 @@ class Streams:
 
     def _take(self, call: _Call, parts: tuple[bytes, ...] | None) -> None:
         """Finish an exchange after the client has read the response."""
-        node, wishes = call.node, call.wishes
-        if parts is not None and node.core is wishes.core:
+        node, sync_state = call.node, call.wishes
+        if parts is not None and node.core is sync_state.core:
             self._hear(call, (encode_membership_record(call.other.chain), *parts))
-            if node.core is wishes.core:
-                wishes.kept[call.asked.ask] = self._world.now
+            if node.core is sync_state.core:
+                sync_state.kept[call.asked.ask] = self._world.now
                 if is_full_sync(call.asked):
-                    wishes.patient_until_seconds = self._world.now
-                self._settle(node, wishes, call.asked, call.meant)
-        self._end(node, wishes, call.asked)
+                    sync_state.patient_until_seconds = self._world.now
+                self._settle(node, sync_state, call.asked, call.meant)
+        self._end(node, sync_state, call.asked)
 
-    def _settle(self, node: Node, wishes: _SyncState, asked: StartSync, meant: StartSync) -> None:
+    def _settle(
+        self, node: Node, sync_state: _SyncState, request: StartSync, meant: StartSync
+    ) -> None:
         """Ask the original target for records that the substitute peer lacked."""
-        if asked.ask == meant.ask:
-            wishes.avoided = None
+        if request.ask == meant.ask:
+            sync_state.avoided = None
             return
-        left = _narrowed(node, wishes.core, meant)
+        left = _narrowed(node, sync_state.core, meant)
         if left is not None:
-            wishes.avoided = asked.ask
-            wishes.allowance_count += 1.0
+            sync_state.avoided = request.ask
+            sync_state.allowance_count += 1.0
             self.want(node, left)
 
     def _hear(self, call: _Call, parts: tuple[bytes, ...]) -> None:
         """Apply a response and send the records that the server requested."""
         peer = call.wishes.core
         local = self._driver.local(call.node)
-        are_news = bool(call.asked.node_ids)
-        heard = peer.hear_papers(parts, call.asked.ask, local, are_news=are_news)
-        self._driver.do(call.node, heard)
+        should_broadcast = bool(call.asked.node_ids)
+        effects = peer.hear_papers(parts, call.asked.ask, local, are_news=should_broadcast)
+        self._driver.do(call.node, effects)
         for offer in peer.offers_for(parts):
             if not call.is_cut:
                 self._meet([replace(call, request=_as_sent(offer))])
@@ -315,21 +323,21 @@ class Streams:
         """Run the server's admission check; return each caller's rejection rule or None."""
         first = calls[0]
         callers = [
-            Caller(chain=one.node.chain, address=one.node.address, offered=one.request.offered)
-            for one in calls
+            Caller(chain=call.node.chain, address=call.node.address, offered=call.request.offered)
+            for call in calls
         ]
         effects, refused = first.called.meet(
             callers,
             self._driver.local(first.other),
             now_unix_seconds=self._driver.now_unix_seconds,
         )
-        for one in calls:
-            why = refused.get(one.node.chain)
-            if why is not None and why.rule not in _WITHDRAWN:
-                one.node.told.refusals.append(why.line)
+        for call in calls:
+            failure = refused.get(call.node.chain)
+            if failure is not None and failure.rule not in _WITHDRAWN:
+                call.node.told.refusals.append(failure.line)
         self._driver.do(first.other, effects)
-        found = (refused.get(one.node.chain) for one in calls)
-        return [None if why is None else why.rule for why in found]
+        found = (refused.get(call.node.chain) for call in calls)
+        return [None if failure is None else failure.rule for failure in found]
 
     def _introduce(self, node: Node, address: Address, node_ids: tuple[NodeId, ...]) -> None:
         """Exchange both ends' introductions, plus those that the client requested."""
@@ -364,9 +372,9 @@ class Streams:
         return other.core is None and not other.is_host_up
 
 
-def _narrowed(node: Node, peer: Peer, wish: StartSync) -> StartSync | None:
+def _narrowed(node: Node, peer: Peer, request: StartSync) -> StartSync | None:
     """Return the unsatisfied part of a request; None if empty or self-addressed."""
-    return None if wish.ask == node.address else narrow_sync(wish, peer, node.node_id)
+    return None if request.ask == node.address else narrow_sync(request, peer, node.node_id)
 
 
 def _as_sent(request: SyncRequest) -> SyncRequest:

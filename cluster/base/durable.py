@@ -71,21 +71,21 @@ class RecordLog:
                 return LoadedLog(records=(), cut_bytes=0)
             content = self.path.read_bytes()
             begin = self._find_begin(content, may_lose_records=may_lose_records)
-            found = salvage(content, begin) if may_lose_records else split(content, begin)
-            end = found.end
+            parsed = salvage(content, begin) if may_lose_records else split(content, begin)
+            end = parsed.end
             if not may_lose_records and holds_record(content, end + 1):
                 raise StorageError(
                     f"{self.path}: is damaged at byte {end}, before intact records: {self._advice}"
                 )
-            if not may_lose_records and not found.records:
+            if not may_lose_records and not parsed.records:
                 raise StorageError(f"{self.path}: has lost all its records: {self._advice}")
             self._end_bytes = end
             if end < len(content):
                 self._cut(content[end:])
             return LoadedLog(
-                records=found.records,
+                records=parsed.records,
                 cut_bytes=len(content) - end,
-                damaged_bytes=found.damaged_bytes,
+                damaged_bytes=parsed.damaged_bytes,
             )
 
     def peek(self) -> tuple[bytes, ...]:
@@ -110,7 +110,7 @@ class RecordLog:
         with contextlib.suppress(OSError):  # the backup is best effort
             aside.unlink(missing_ok=True)
             aside.hardlink_to(self.path)
-        self.replace(one for one in kept.records if one)
+        self.replace(record for record in kept.records if record)
 
     def append(self, records: Iterable[bytes]) -> None:
         """Append and sync all the records, or none.

@@ -143,13 +143,13 @@ def check_folder(folder: Path, *, owner: Callable[[], int] = os.geteuid) -> None
         _check_private(folder, status, FOLDER_MODE, owner())
 
 
-def _check_private(path: Path, status: os.stat_result, wanted: int, owner: int) -> None:
+def _check_private(path: Path, status: os.stat_result, expected_mode: int, owner: int) -> None:
     if status.st_uid not in (owner, 0):
         line = f"{path}: belongs to user {status.st_uid}, not to user {owner}; chown it"
         raise CredentialsError(line)
     mode = stat.S_IMODE(status.st_mode)
     if mode & 0o077:
-        line = f"{path}: is open to other users (mode {mode:04o}); chmod {wanted:o} it"
+        line = f"{path}: is open to other users (mode {mode:04o}); chmod {expected_mode:o} it"
         raise CredentialsError(line)
 
 

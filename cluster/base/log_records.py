@@ -36,7 +36,7 @@ class ParsedRecords:
 
 def frame(records: Iterable[bytes]) -> bytes:
     """Prefix each record with its length and checksum."""
-    return b"".join(_HEAD.pack(len(one), zlib.crc32(one)) + one for one in records)
+    return b"".join(_HEAD.pack(len(record), zlib.crc32(record)) + record for record in records)
 
 
 def split(content: bytes, begin: int) -> ParsedRecords:
@@ -65,18 +65,18 @@ def split(content: bytes, begin: int) -> ParsedRecords:
 def salvage(content: bytes, begin: int) -> ParsedRecords:
     """Parse all intact records from `begin`, skipping corrupt regions."""
     search = _Search(content)
-    found = split(content, begin)
-    records, damaged_bytes = list(found.records), 0
-    while found.end < len(content):
-        after = search.find(found.end + 1)
-        if after is None and _is_corrupt(content, found.end):
+    parsed = split(content, begin)
+    records, damaged_bytes = list(parsed.records), 0
+    while parsed.end < len(content):
+        after = search.find(parsed.end + 1)
+        if after is None and _is_corrupt(content, parsed.end):
             after = len(content)
         if after is None:
             break
-        damaged_bytes += after - found.end
-        found = split(content, after)
-        records += found.records
-    return ParsedRecords(records=tuple(records), end=found.end, damaged_bytes=damaged_bytes)
+        damaged_bytes += after - parsed.end
+        parsed = split(content, after)
+        records += parsed.records
+    return ParsedRecords(records=tuple(records), end=parsed.end, damaged_bytes=damaged_bytes)
 
 
 def holds_record(content: bytes, begin: int) -> bool:

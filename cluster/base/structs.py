@@ -111,8 +111,8 @@ else:
     def _describe(self: Any) -> str:
         """Format an instance, omitting `repr=False` fields."""
         shown = [one.name for one in dataclasses.fields(self) if one.repr]
-        told = ", ".join(f"{name}={getattr(self, name)!r}" for name in shown)
-        return f"{type(self).__name__}({told})"
+        arguments = ", ".join(f"{name}={getattr(self, name)!r}" for name in shown)
+        return f"{type(self).__name__}({arguments})"
 
     class _Fields:
         """Lazy descriptor for `__dataclass_fields__`."""
@@ -139,5 +139,7 @@ else:
             # Set __doc__, which the decorator would take milliseconds to generate.
             names = {"__doc__": owner.__name__, "__annotations__": hints}
             shell = type(owner.__name__, (), {**names, **own, **self._declared})
-            look = dataclasses.dataclass(init=False, repr=False, eq=False, kw_only=True)(shell)
-            return getattr(owner.__base__, "__dataclass_fields__", {}) | look.__dataclass_fields__
+            decorated = dataclasses.dataclass(init=False, repr=False, eq=False, kw_only=True)(shell)
+            return (
+                getattr(owner.__base__, "__dataclass_fields__", {}) | decorated.__dataclass_fields__
+            )

@@ -73,7 +73,9 @@ class Reconnector:
 
     def places(self) -> dict[NodeId, Address]:
         """Return the advertised address of each member, in any status."""
-        return {one.node_id: one.address for one in self._members if one.address is not None}
+        return {
+            member.node_id: member.address for member in self._members if member.address is not None
+        }
 
     def hurry(self, now: float) -> None:
         """Reconnect early after being suspected: the local node may have been partitioned."""
@@ -97,7 +99,9 @@ class Reconnector:
         for lost in self._rng.sample(failed, count):
             self._detector.run_errand(lost, [self._own.member], now)
         missing = [
-            one for one in self._seeds if one != self._own.address and not self.is_here_at(one)
+            address
+            for address in self._seeds
+            if address != self._own.address and not self.is_here_at(address)
         ]
         if missing and not is_alone:
             missing = [self._rng.choice(missing)]

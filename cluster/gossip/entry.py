@@ -48,7 +48,7 @@ class VersionedEntry:
     @property
     def content_hash(self) -> int:
         """A 64-bit hash of the statements, excluding signatures."""
-        return hash_of(*(content_of(one) for one in self.statements))
+        return hash_of(*(content_of(statement) for statement in self.statements))
 
 
 def slot_of(kind: StatementKind) -> RecordSlot:
@@ -75,10 +75,14 @@ def merge(left: VersionedEntry, right: VersionedEntry) -> VersionedEntry:
         return left if left.version > right.version else right
     # For equal contents keep the lower signature, so the merge is commutative.
     contents: dict[bytes, Statement] = {}
-    for one in sorted((*left.statements, *right.statements), key=lambda one: one.encoded):
-        contents.setdefault(content_of(one), one)
-    kept = sorted(contents.values(), key=lambda one: (hash_of(content_of(one)), one.encoded))
-    return VersionedEntry(version=left.version, statements=tuple(kept[:_CONTENTS_MAX]))
+    for statement in sorted(
+        (*left.statements, *right.statements), key=lambda statement: statement.encoded
+    ):
+        contents.setdefault(content_of(statement), statement)
+    retained = sorted(
+        contents.values(), key=lambda statement: (hash_of(content_of(statement)), statement.encoded)
+    )
+    return VersionedEntry(version=left.version, statements=tuple(retained[:_CONTENTS_MAX]))
 
 
 def bucket_of(node_id: NodeId) -> int:

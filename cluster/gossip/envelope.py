@@ -124,8 +124,8 @@ class _ReplayWindow:
             return
         ahead = version.sequence - self.highest
         if ahead > 0:
-            kept = self.seen_bits << ahead if ahead < _WINDOW else 0
-            self.seen_bits = (kept | 1) & (2**_WINDOW - 1)
+            shifted_bits = self.seen_bits << ahead if ahead < _WINDOW else 0
+            self.seen_bits = (shifted_bits | 1) & (2**_WINDOW - 1)
             self.highest = version.sequence
         else:
             self.seen_bits |= 1 << -ahead
@@ -233,10 +233,10 @@ class DatagramAuthenticator:
             window.epoch, window.highest, window.seen_bits = epoch, 0, 0
 
     def _check(
-        self, seen: Envelope, public_key: bytes, source: Address, now: float
+        self, envelope: Envelope, public_key: bytes, source: Address, now: float
     ) -> DropReason | None:
-        signed = seen.datagram[:-SIGNATURE_BYTES]
-        signature = seen.datagram[-SIGNATURE_BYTES:]
+        signed = envelope.datagram[:-SIGNATURE_BYTES]
+        signature = envelope.datagram[-SIGNATURE_BYTES:]
         return self.verify(
             lambda: self._verifier.verify(
                 public_key=public_key,

@@ -300,16 +300,16 @@ class FailureDetector:
         target = self._members.get(current.target)
         if target is None or current.again_seconds < self.hush_until_seconds:
             return  # the probe was not retried, and one lost ack is not evidence
-        heard = target.heard_seconds
-        if heard is not None and heard > current.began_seconds:
+        last_contact_seconds = target.heard_seconds
+        if last_contact_seconds is not None and last_contact_seconds > current.began_seconds:
             return
         if target.version != current.version:
             return  # refuted or restarted during the probe
-        if heard is None and self._may_be_arriving(target, now):
+        if last_contact_seconds is None and self._may_be_arriving(target, now):
             return
         # A missing nack from a suspect helper does not count against local health.
-        asked = [one for one in current.helpers if self._is_sound(one)]
-        missing = [one for one in asked if one not in current.nacks]
+        asked = [node_id for node_id in current.helpers if self._is_sound(node_id)]
+        missing = [node_id for node_id in asked if node_id not in current.nacks]
         self.health.probe_failed(
             helpers_asked_count=len(current.helpers),
             nacks_count=len(current.helpers) - len(missing),
@@ -325,10 +325,12 @@ class FailureDetector:
         if now - target.changed_seconds < self._arrival_seconds:
             return True
         since = now - self._settings.newcomer_seconds
-        new = [one for one in self._members if one.changed_seconds > since]
-        heard_count = sum(one.heard_seconds is not None for one in new)
-        silent_count = sum(one.heard_seconds is None and one.misses_count > 0 for one in new)
-        return silent_count > _SILENT_RATIO * heard_count
+        new = [member for member in self._members if member.changed_seconds > since]
+        contacted_count = sum(member.heard_seconds is not None for member in new)
+        silent_count = sum(
+            member.heard_seconds is None and member.misses_count > 0 for member in new
+        )
+        return silent_count > _SILENT_RATIO * contacted_count
 
     def _is_sound(self, node_id: NodeId) -> bool:
         member = self._members.get(node_id)
@@ -349,18 +351,18 @@ class FailureDetector:
         if member is not None:
             member.heard_seconds = now
 
-    def _accuse(self, node_id: NodeId, evidence: Evidence, began: float, now: float) -> None:
+    def _accuse(self, node_id: NodeId, evidence: Evidence, started_at: float, now: float) -> None:
         member = self._members.get(node_id)
         if member is not None and now >= self.hush_until_seconds:
-            self._doubts.accuse(member, evidence, began, now)
+            self._doubts.accuse(member, evidence, started_at, now)
             self._remind_seconds = min(self._remind_seconds, now + _REMIND_SECONDS)
 
     def _remind(self, now: float) -> None:
         """Notify a suspect directly, in case the broadcast did not reach it."""
         accused = [
-            one
-            for one in self._members.suspects
-            if one.suspicion is not None and self._own_id in one.suspicion.accusers
+            member
+            for member in self._members.suspects
+            if member.suspicion is not None and self._own_id in member.suspicion.accusers
         ]
         self._remind_seconds = now + _REMIND_SECONDS if accused else math.inf
         if accused:

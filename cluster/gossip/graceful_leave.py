@@ -45,7 +45,7 @@ class GracefulLeave:
     def begin(self, rng: random.Random, now: float) -> None:
         """Select peers and send them the leave statement."""
         peers = self._members.draw(rng, self._settings.leave_peers_count)
-        self._peers = {one.node_id: None for one in peers}
+        self._peers = {member.node_id: None for member in peers}
         self._asked_count = len(peers)
         self._ends_seconds = now + self._settings.leave_seconds
         self.is_begun = True

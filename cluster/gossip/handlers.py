@@ -87,9 +87,9 @@ class GossipHandlers:
                     if self._may_sync(envelope.sender, digest, now):
                         self._outbox.send(source, [self._reconciler.summary()])
             case PingRequest():
-                asker = self._beliefs.members.get(envelope.sender)
-                if asker is not None:
-                    self._detector.hear_request(message, asker, source, now)
+                requester = self._beliefs.members.get(envelope.sender)
+                if requester is not None:
+                    self._detector.hear_request(message, requester, source, now)
             case Nack(nonce=nonce):
                 self._detector.hear_nack(nonce, envelope.sender)
             case Relayed(datagram=datagram):
@@ -119,13 +119,13 @@ class GossipHandlers:
         seen = parse_envelope(datagram, self._beliefs.cluster_id)
         if isinstance(seen, DropReason):
             return
-        held = self._beliefs.records.get(RecordSlot.MEMBER, seen.sender)
+        entry = self._beliefs.records.get(RecordSlot.MEMBER, seen.sender)
         member = self._beliefs.members.get(seen.sender)
-        if held is None or member is None or seen.version.epoch >= held.version.epoch:
+        if entry is None or member is None or seen.version.epoch >= entry.version.epoch:
             return
         if now - member.warned_seconds >= _WARN_SECONDS:
             member.warned_seconds = now
-            self._outbox.send_all(source, held.statements, 1)
+            self._outbox.send_all(source, entry.statements, 1)
 
     def keep_record(self, record: bytes) -> None:
         """Cache a valid operator record to offer to peers whose digest differs."""
@@ -199,14 +199,14 @@ class GossipHandlers:
                 self._detector.hear_relayed_ack(message.nonce, now)
 
     def _answer_states(self, asked: StateDigest, sender: NodeId, source: Address) -> None:
-        asker = self._beliefs.members.get(sender)
-        if asker is None or not self._beliefs.members.is_mate(asker):
+        requester = self._beliefs.members.get(sender)
+        if requester is None or not self._beliefs.members.is_mate(requester):
             return
         given: list[Statement] = []
         for entry in asked.entries:
-            held = self._beliefs.records.get(RecordSlot.STATE, entry.node_id)
-            if held is not None and held.version > entry.version:
-                given.extend(held.statements)
+            stored = self._beliefs.records.get(RecordSlot.STATE, entry.node_id)
+            if stored is not None and stored.version > entry.version:
+                given.extend(stored.statements)
         self._outbox.send_all(source, given, _STATES_MAX)
 
     def _hear_record(self, record: bytes, source: Address, now: float) -> None:

@@ -58,9 +58,9 @@ class RttEstimator:
         """Return the direct probe timeout for this peer."""
         if self._mean_seconds is None:
             return settings.probe_timeout_max_seconds
-        wanted = self._mean_seconds + 4 * self._spread_seconds
+        node_id = self._mean_seconds + 4 * self._spread_seconds
         return min(
-            settings.probe_timeout_max_seconds, max(settings.probe_timeout_min_seconds, wanted)
+            settings.probe_timeout_max_seconds, max(settings.probe_timeout_min_seconds, node_id)
         )
 
 
@@ -330,8 +330,8 @@ class MemberList:
             self.roll.add(node_id)
         else:
             self.roll.strike(node_id)
-        is_mate = member.introduction.rack == self._own_rack
-        _list(self._mates, member, is_listed=member.is_here and is_mate)
+        is_rack_peer = member.introduction.rack == self._own_rack
+        _list(self._mates, member, is_listed=member.is_here and is_rack_peer)
         _list(self._suspects, member, is_listed=status is MemberStatus.SUSPECT)
         _list(self._failed, member, is_listed=status is MemberStatus.FAILED)
 

@@ -53,7 +53,9 @@ class Outbox:
             if len(encoded) + 2 <= free:
                 parts.append(encoded)
                 free -= len(encoded) + 2
-        is_signed = not all(isinstance(one, Statement | OperatorBroadcast) for one in messages)
+        is_signed = not all(
+            isinstance(message, Statement | OperatorBroadcast) for message in messages
+        )
         if has_news:
             parts.extend(one for one in self.news.fill(free) if one not in parts)
         if parts:

@@ -46,35 +46,36 @@ class ProbeTargetSelector:
         """Return rack peers whose periodic state is overdue."""
         limit = now - self._settings.state_overdue_seconds
         return [
-            one
-            for one in self._members.mates
-            if one.status is MemberStatus.ALIVE
-            and one.state_seconds is not None
-            and max(one.state_seconds, one.heard_seconds or 0.0) < limit
+            member
+            for member in self._members.mates
+            if member.status is MemberStatus.ALIVE
+            and member.state_seconds is not None
+            and max(member.state_seconds, member.heard_seconds or 0.0) < limit
         ]
 
     def _witnessless(self, suspects: list[Member]) -> Member | None:
         """Possibly pick a suspect that needs the local node's confirmation."""
         doubtful = [
-            one
-            for one in suspects
-            if one.suspicion is not None
-            and self._own_id not in one.suspicion.accusers
-            and len(one.suspicion.accusers) < _WITNESSED_COUNT
+            member
+            for member in suspects
+            if member.suspicion is not None
+            and self._own_id not in member.suspicion.accusers
+            and len(member.suspicion.accusers) < _WITNESSED_COUNT
         ]
         return self._perhaps(doubtful, _SUSPECTS_RATIO_MAX)
 
     def _near(self, suspects: list[Member]) -> Member | None:
         """Possibly pick a suspect's rack peer, since power failures affect whole racks."""
         rack = self._members.rack_of(self._rng.choice(suspects))
-        near = [one for one in map(self._members.get, rack) if one is not None]
+        near = [member for member in map(self._members.get, rack) if member is not None]
         return self._perhaps(
-            [one for one in near if one.status is MemberStatus.ALIVE], _NEIGHBOURS_RATIO_MAX
+            [member for member in near if member.status is MemberStatus.ALIVE],
+            _NEIGHBOURS_RATIO_MAX,
         )
 
     def _perhaps(self, offered: list[Member], ratio_max: float) -> Member | None:
         """Pick a candidate with a probability that yields `_PROBERS` probes cluster-wide."""
-        wanted = _PROBERS * len(offered) / max(1, self._members.here_count)
-        if offered and self._rng.random() < min(ratio_max, wanted):
+        target_count = _PROBERS * len(offered) / max(1, self._members.here_count)
+        if offered and self._rng.random() < min(ratio_max, target_count):
             return self._rng.choice(offered)
         return None

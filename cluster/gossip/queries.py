@@ -48,11 +48,11 @@ class GossipQueries:
 
     def view(self, now: float) -> GossipView:
         """Return a full snapshot; scans all members."""
-        standing = self.standing(now)
+        status = self.standing(now)
         return GossipView(
             members=view_members((*self._members, *self._beliefs.absent(now)), self._settings, now),
             racks=self.racks(now),
-            **{one.name: getattr(standing, one.name) for one in fields(LocalGossipStatus)},
+            **{one.name: getattr(status, one.name) for one in fields(LocalGossipStatus)},
         )
 
     def standing(self, now: float) -> LocalGossipStatus:
@@ -74,8 +74,8 @@ class GossipQueries:
 
     def mates(self, now: float) -> tuple[MemberView, ...]:
         """Return the local rack's members in any status, sorted by ID."""
-        in_order = sorted(self._members.rack_mates(), key=lambda one: one.node_id)
-        return tuple(view_member(one, self._settings, now) for one in in_order)
+        in_order = sorted(self._members.rack_mates(), key=lambda member: member.node_id)
+        return tuple(view_member(member, self._settings, now) for member in in_order)
 
     def chain_named_by(self, node_id: NodeId) -> bytes:
         """Return the certificate chain hash that a member advertises; empty if unknown."""
@@ -94,4 +94,4 @@ class GossipQueries:
 
     def steady_seconds(self, now: float) -> float | None:
         """Return the time since the last status change, or None without other members."""
-        return min((now - one.changed_seconds for one in self._members), default=None)
+        return min((now - member.changed_seconds for member in self._members), default=None)

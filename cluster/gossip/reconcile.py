@@ -56,9 +56,9 @@ class Reconciler:
         given: list[Statement] = []
         verdicts: list[Statement] = []
         for node_id in node_ids:
-            held = self._records.get(RecordSlot.MEMBER, node_id)
-            if held is not None:
-                given.extend(held.statements)
+            entry = self._records.get(RecordSlot.MEMBER, node_id)
+            if entry is not None:
+                given.extend(entry.statements)
                 verdicts.extend(self._doubts.verdicts(node_id))
         return (*given, *verdicts)
 
@@ -113,8 +113,8 @@ class Reconciler:
             self._outbox.send(to, [reply])
 
     def _is_behind(self, theirs: DigestEntry) -> bool:
-        held = self._records.get(RecordSlot.MEMBER, theirs.node_id)
-        return held is None or theirs.version > held.version
+        entry = self._records.get(RecordSlot.MEMBER, theirs.node_id)
+        return entry is None or theirs.version > entry.version
 
     def _send_pages(self, to: Address, pages: list[DigestPage]) -> None:
         batch: list[DigestPage] = []
@@ -143,5 +143,5 @@ def _pages(bucket: int, held: list[tuple[NodeId, VersionedEntry]]) -> list[Diges
     return pages
 
 
-def _entry(node_id: NodeId, held: VersionedEntry) -> DigestEntry:
-    return DigestEntry(node_id=node_id, version=held.version, content_hash=held.content_hash)
+def _entry(node_id: NodeId, entry: VersionedEntry) -> DigestEntry:
+    return DigestEntry(node_id=node_id, version=entry.version, content_hash=entry.content_hash)

@@ -64,19 +64,19 @@ class StatementTable:
 
     def summaries(self) -> Iterator[tuple[NodeId, VersionedEntry]]:
         """Yield rack summaries with their origins."""
-        for origin, held in self._held[RecordSlot.SUMMARY].items():
-            if held is not None:
-                yield origin, held
+        for origin, entry in self._held[RecordSlot.SUMMARY].items():
+            if entry is not None:
+                yield origin, entry
 
     def judge(self, statement: Statement) -> MergeOutcome:
         """Compare a statement with the stored entry, without verifying its signature."""
-        held = self.get(slot_of(statement.kind), statement.signer)
-        version = NEVER if held is None else held.version
-        if held is None or statement.version > version:
+        entry = self.get(slot_of(statement.kind), statement.signer)
+        version = NEVER if entry is None else entry.version
+        if entry is None or statement.version > version:
             return MergeOutcome.NEWER
         if statement.version < version:
             return MergeOutcome.OLDER
-        is_known = merge(held, make_entry(statement)) == held
+        is_known = merge(entry, make_entry(statement)) == entry
         return MergeOutcome.KNOWN if is_known else MergeOutcome.EQUIVOCATION
 
     def put(self, statement: Statement) -> MergeOutcome:
@@ -84,17 +84,17 @@ class StatementTable:
         outcome = self.judge(statement)
         if outcome in (MergeOutcome.NEWER, MergeOutcome.EQUIVOCATION):
             slot = slot_of(statement.kind)
-            held = self.get(slot, statement.signer)
-            new = make_entry(statement) if held is None else merge(held, make_entry(statement))
-            self._replace(slot, statement.signer, held, new)
+            entry = self.get(slot, statement.signer)
+            new = make_entry(statement) if entry is None else merge(entry, make_entry(statement))
+            self._replace(slot, statement.signer, entry, new)
         return outcome
 
     def drop(self, origin: NodeId) -> None:
         """Delete all entries of a node."""
         for slot in RecordSlot:
-            held = self.get(slot, origin)
-            if held is not None:
-                self._replace(slot, origin, held, None)
+            entry = self.get(slot, origin)
+            if entry is not None:
+                self._replace(slot, origin, entry, None)
 
     def bucket(self, bucket: int) -> list[tuple[NodeId, VersionedEntry]]:
         """The member entries of a bucket, by id."""
@@ -102,7 +102,7 @@ class StatementTable:
         if self._ground.buckets:
             ids.extend(self._ground.buckets[bucket])
         found = ((node_id, self.get(RecordSlot.MEMBER, node_id)) for node_id in sorted(ids))
-        return [(node_id, held) for node_id, held in found if held is not None]
+        return [(node_id, entry) for node_id, entry in found if entry is not None]
 
     def _replace(
         self,
@@ -127,8 +127,8 @@ class StatementTable:
             else:
                 ids[origin] = None
         change = 0
-        for held in (old, new):
-            if held is not None:
-                change ^= entry_hash(origin, held)
+        for entry in (old, new):
+            if entry is not None:
+                change ^= entry_hash(origin, entry)
         self._digest ^= change
         self._buckets[bucket] ^= change

@@ -46,8 +46,8 @@ class IncarnationBackoff:
 
     def take(self, now: float) -> Version | None:
         """Pop the version to supersede, if the backoff has elapsed."""
-        seen = self._seen
-        if seen is None or now < self._earliest_seconds:
+        version = self._seen
+        if version is None or now < self._earliest_seconds:
             return None
         self._seen = None
         if now - self._last_seconds > _RESET_SECONDS:
@@ -57,7 +57,7 @@ class IncarnationBackoff:
         # No delay before the second increase: the first version seen may not be the newest.
         wait = 0.0 if self._count < 2 else _WAIT_MIN_SECONDS * 2.0 ** min(self._count - 2, 10)
         self._earliest_seconds = now + min(wait, _WAIT_MAX_SECONDS)
-        return seen
+        return version
 
 
 class Refuter:
@@ -96,15 +96,15 @@ class Refuter:
 
     def advance(self, now: float) -> None:
         """Supersede a conflicting incarnation, or refute a pending suspicion."""
-        heard, self._beliefs.outlived = self._beliefs.outlived, None
-        if heard is not None:
-            self._rebirth.hear(heard)
+        version, self._beliefs.outlived = self._beliefs.outlived, None
+        if version is not None:
+            self._rebirth.hear(version)
         accused_by, self._doubts.accused_by = self._doubts.accused_by, None
         outlived = self._rebirth.take(now)
         if outlived is not None:
-            held = self._beliefs.records.get(RecordSlot.MEMBER, self._own.node_id)
-            if held is not None and (held.is_equivocal or self._rebirth.is_contested(now)):
-                self._outbox.emit(Equivocated(node_id=self._own.node_id, proof=held.statements))
+            entry = self._beliefs.records.get(RecordSlot.MEMBER, self._own.node_id)
+            if entry is not None and (entry.is_equivocal or self._rebirth.is_contested(now)):
+                self._outbox.emit(Equivocated(node_id=self._own.node_id, proof=entry.statements))
             statement = self._own.outlive(outlived)
             self._outbox.emit(PersistEpoch(epoch=self._own.epoch))
             self.announce(statement)

@@ -34,12 +34,12 @@ class IndexedNodeSet:
     def __contains__(self, node_id: NodeId) -> bool:
         if node_id in self._added_places:
             return True
-        place = self._shared_places.get(node_id)
-        return place is not None and place not in self._struck
+        index = self._shared_places.get(node_id)
+        return index is not None and index not in self._struck
 
     def __iter__(self) -> Iterator[NodeId]:
-        for place in range(self.places_count):
-            node_id = self.at(place)
+        for index in range(self.places_count):
+            node_id = self.at(index)
             if node_id is not None:
                 yield node_id
 
@@ -59,29 +59,29 @@ class IndexedNodeSet:
         """Add an ID if absent."""
         if node_id in self:
             return
-        place = self._shared_places.get(node_id)
-        if place is not None:
-            del self._struck[place]
+        index = self._shared_places.get(node_id)
+        if index is not None:
+            del self._struck[index]
             return
         self._added_places[node_id] = len(self._added)
         self._added.append(node_id)
 
     def strike(self, node_id: NodeId) -> None:
         """Remove an ID if present."""
-        place = self._added_places.pop(node_id, None)
-        if place is not None:
-            self._added[place] = None
+        index = self._added_places.pop(node_id, None)
+        if index is not None:
+            self._added[index] = None
             self._close_up()
             return
-        place = self._shared_places.get(node_id)
-        if place is not None:
-            self._struck[place] = None
+        index = self._shared_places.get(node_id)
+        if index is not None:
+            self._struck[index] = None
 
     def draw(self, rng: random.Random, count: int, without: NodeId | None = None) -> list[NodeId]:
         """Sample up to `count` distinct IDs."""
         there = len(self) - (without is not None and without in self)
         if there <= 3 * count or self.places_count > 8 * len(self):
-            everybody = [one for one in self if one != without]
+            everybody = [node_id for node_id in self if node_id != without]
             return rng.sample(everybody, min(count, len(everybody)))
         drawn: dict[NodeId, None] = {}
         while len(drawn) < count:
@@ -93,9 +93,9 @@ class IndexedNodeSet:
     def _close_up(self) -> None:
         empty = len(self._added) - len(self._added_places)
         if empty >= _VACANCIES_MIN and 2 * empty > len(self._added):
-            self._added = [one for one in self._added if one is not None]
+            self._added = [node_id for node_id in self._added if node_id is not None]
             self._added_places = {
-                one: place for place, one in enumerate(self._added) if one is not None
+                node_id: index for index, node_id in enumerate(self._added) if node_id is not None
             }
             self.generation += 1
 
@@ -132,8 +132,8 @@ class ShuffledRoundRobin:
         count = self._roll.places_count
         if not self._left_count:
             self._known_count, self._left_count = count, count
-        for place in range(self._known_count, count):
-            self._moved[self._left_count] = place
+        for index in range(self._known_count, count):
+            self._moved[self._left_count] = index
             self._left_count += 1
         self._known_count = count
 
@@ -143,6 +143,6 @@ class ShuffledRoundRobin:
         last = self._moved.pop(self._left_count, self._left_count)
         if chosen == self._left_count:
             return last
-        place = self._moved.get(chosen, chosen)
+        index = self._moved.get(chosen, chosen)
         self._moved[chosen] = last
-        return place
+        return index

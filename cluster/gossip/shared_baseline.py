@@ -39,8 +39,8 @@ def build_baseline(
     introductions: Mapping[NodeId, MemberIdentity], members: Iterable[Statement]
 ) -> SharedBaseline:
     """Build a baseline from identities and member records."""
-    held = {one.signer: make_entry(one) for one in members}
-    bodies = {node_id: read_member(one.statements[0].body) for node_id, one in held.items()}
+    held = {statement.signer: make_entry(statement) for statement in members}
+    bodies = {node_id: read_member(entry.statements[0].body) for node_id, entry in held.items()}
     order = tuple(held)
     racks: dict[RackId, list[NodeId]] = {}
     buckets: list[list[NodeId]] = [[] for _ in range(BUCKETS)]
@@ -58,11 +58,11 @@ def build_baseline(
         held=held,
         bodies=bodies,
         heads={
-            node_id: HighWaterMark(node_id=node_id, member=one.version)
-            for node_id, one in held.items()
+            node_id: HighWaterMark(node_id=node_id, member=entry.version)
+            for node_id, entry in held.items()
         },
         order=order,
-        places={node_id: place for place, node_id in enumerate(order)},
+        places={node_id: index for index, node_id in enumerate(order)},
         racks=racks,
         addresses={
             body.addresses[0]: node_id for node_id, body in bodies.items() if body.addresses

@@ -203,7 +203,7 @@ class StateMerger:
     def flush_wanted(self) -> None:
         """Request missing certificates, batched by source."""
         for address, node_ids in self._wanted.items():
-            missing = tuple(one for one in node_ids if not self.is_known(one))
+            missing = tuple(node_id for node_id in node_ids if not self.is_known(node_id))
             if missing:
                 self._outbox.emit(FetchCertificates(ask=address, node_ids=missing))
         self._wanted.clear()
@@ -377,13 +377,13 @@ class StateMerger:
         self._outbox.spread(statement, BroadcastPriority.CLAIM)
 
     def _quarantine(self, statement: Statement) -> None:
-        held = self.records.get(slot_of(statement.kind), statement.signer)
+        entry = self.records.get(slot_of(statement.kind), statement.signer)
         member = self.members.get(statement.signer)
-        if held is None or member is None:
+        if entry is None or member is None:
             return
         member.is_quarantined = True
-        for place, one in enumerate(held.statements):
+        for index, one in enumerate(entry.statements):
             # Queue one proof per node, so repeated equivocation cannot flood the queue.
-            key = ("proof", one.signer, place)
+            key = ("proof", one.signer, index)
             self._outbox.spread_as(key, one, BroadcastPriority.CLAIM)
-        self._outbox.emit(Equivocated(node_id=statement.signer, proof=held.statements))
+        self._outbox.emit(Equivocated(node_id=statement.signer, proof=entry.statements))

@@ -42,26 +42,26 @@ class StateExchange:
         """Send the local state to every live rack peer."""
         statement = self._own.say(StatementKind.STATE, (state,))
         self._records.put(statement)
-        for mate in self._members.mates:
-            if mate.address is not None:
-                self._outbox.send(mate.address, [statement])
+        for peer in self._members.mates:
+            if peer.address is not None:
+                self._outbox.send(peer.address, [statement])
 
     def advance(self, now: float) -> None:
         """Request overdue states from a rack peer whose own state is fresh."""
         self.due_seconds = now + self._settings.probe_interval_seconds
         limit = now - self._settings.state_pull_seconds
-        overdue = [one for one in self._members.mates if _is_overdue(one, limit)]
-        fresh = [one for one in self._members.mates if not _is_overdue(one, limit)]
+        overdue = [member for member in self._members.mates if _is_overdue(member, limit)]
+        fresh = [member for member in self._members.mates if not _is_overdue(member, limit)]
         if not overdue or not fresh:
             return
         chosen = self._rng.sample(overdue, min(_ENTRIES_MAX, len(overdue)))
         entries = tuple(
-            DigestEntry(node_id=one.node_id, version=one.state_version, content_hash=0)
-            for one in chosen
+            DigestEntry(node_id=member.node_id, version=member.state_version, content_hash=0)
+            for member in chosen
         )
-        mate = self._rng.choice(fresh)
-        if mate.address is not None:
-            self._outbox.send(mate.address, [StateDigest(entries=entries)])
+        peer = self._rng.choice(fresh)
+        if peer.address is not None:
+            self._outbox.send(peer.address, [StateDigest(entries=entries)])
 
 
 def _is_overdue(member: Member, limit: float) -> bool:

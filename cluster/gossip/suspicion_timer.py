@@ -74,8 +74,10 @@ def ends_seconds(
     `others_count` excludes the suspect and includes the local node.
     """
     if suspicion.is_refused(others_count=others_count):
-        began = suspicion.refused_seconds
-        return (suspicion.began_seconds if began is None else began) + settings.refused_seconds
+        started_at = suspicion.refused_seconds
+        return (
+            suspicion.began_seconds if started_at is None else started_at
+        ) + settings.refused_seconds
     quorum = min(settings.quorum_count, others_count)
     if own_id not in suspicion.accusers and len(suspicion.accusers) < quorum:
         return None

@@ -77,8 +77,8 @@ class SuspicionTracker:
             return
         # A probe timeout means that the accuser already waited one interval.
         is_silence = claim.evidence is Evidence.SILENCE
-        began = now - self._settings.probe_interval_seconds if is_silence else now
-        suspicion = self._doubt(member, began, f"suspected by {by.introduction.name}", now)
+        started_at = now - self._settings.probe_interval_seconds if is_silence else now
+        suspicion = self._doubt(member, started_at, f"suspected by {by.introduction.name}", now)
         suspicion.accuse(statement.signer, claim.evidence, now)
         self._hasten(member)
         member.claims[statement.signer] = statement
@@ -105,7 +105,11 @@ class SuspicionTracker:
         member = self.members.get(node_id)
         if member is None or member.status is not MemberStatus.FAILED:
             return []
-        given = [one for one in member.claims.values() if one.kind is StatementKind.FAILED]
+        given = [
+            statement
+            for statement in member.claims.values()
+            if statement.kind is StatementKind.FAILED
+        ]
         return given[: self._settings.quorum_count]
 
     def expire(self, now: float) -> None:
@@ -171,17 +175,21 @@ class SuspicionTracker:
     def _accuses_most(self, by: Member) -> bool:
         suspects = self.members.suspects
         accused = sum(
-            one.suspicion is not None and by.node_id in one.suspicion.accusers for one in suspects
+            member.suspicion is not None and by.node_id in member.suspicion.accusers
+            for member in suspects
         )
         return accused > _ACCUSED_FEW and 2 * accused > self.members.here_count
 
     def _was_heard(self, member: Member, now: float) -> bool:
-        heard = member.heard_seconds
-        return heard is not None and now - heard < self._settings.suspicion_min_seconds
+        last_contact_seconds = member.heard_seconds
+        return (
+            last_contact_seconds is not None
+            and now - last_contact_seconds < self._settings.suspicion_min_seconds
+        )
 
-    def _doubt(self, member: Member, began: float, reason: str, now: float) -> Suspicion:
+    def _doubt(self, member: Member, started_at: float, reason: str, now: float) -> Suspicion:
         if member.suspicion is None:
-            member.suspicion = Suspicion(version=member.version, began_seconds=began)
+            member.suspicion = Suspicion(version=member.version, began_seconds=started_at)
             member.flaps.add(now, self._settings.flap_half_life_seconds)
             self._change(member, MemberStatus.SUSPECT, reason, now)
         return member.suspicion

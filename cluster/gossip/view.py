@@ -90,15 +90,15 @@ class GossipView(LocalGossipStatus):
 
     def get(self, node_id: NodeId) -> MemberView | None:
         """Look up a member by ID."""
-        return next((one for one in self.members if one.node_id == node_id), None)
+        return next((member for member in self.members if member.node_id == node_id), None)
 
 
 def view_members(
     members: Iterable[Member], settings: GossipSettings, now: float
 ) -> tuple[MemberView, ...]:
     """Return member snapshots, sorted by ID."""
-    in_order = sorted(members, key=lambda one: one.node_id)
-    return tuple(view_member(one, settings, now) for one in in_order)
+    in_order = sorted(members, key=lambda member: member.node_id)
+    return tuple(view_member(member, settings, now) for member in in_order)
 
 
 def is_isolated(answered_seconds: float | None, now: float, *, has_others: bool) -> bool:
@@ -131,7 +131,7 @@ def view_member(member: Member, settings: GossipSettings, now: float) -> MemberV
 
 def is_speaker(own: LocalMember, members: MemberList) -> bool:
     """Whether the local node has the lowest live ID in its rack, and so publishes the summary."""
-    return all(own.node_id < mate.node_id for mate in members.mates)
+    return all(own.node_id < peer.node_id for peer in members.mates)
 
 
 def view_racks(
@@ -144,9 +144,9 @@ def view_racks(
 ) -> dict[RackId, RackView]:
     """Return each other rack's summary, preferring the live origin with the lowest ID."""
     speakers: dict[RackId, RackView] = {}
-    for node_id, held in records.summaries():
+    for node_id, entry in records.summaries():
         member = members.get(node_id)
-        summary = _read(held.statements[0].body)
+        summary = _read(entry.statements[0].body)
         if member is None or summary is None or not member.is_here:
             continue
         before = speakers.get(summary.rack)
@@ -154,7 +154,7 @@ def view_racks(
         if not is_own and (before is None or node_id < before.speaker):
             speakers[summary.rack] = RackView(
                 speaker=node_id,
-                version=held.version,
+                version=entry.version,
                 payload=summary.payload,
                 age_seconds=now - heard_seconds.get(node_id, now),
             )

@@ -95,9 +95,9 @@ def _fields(message: Message) -> Fields:
         case BucketSummary(buckets=buckets):
             return (6, struct.pack(f">{BUCKETS}Q", *buckets))
         case DigestPage(begin=begin, end=end, entries=entries, is_reply=is_reply):
-            return (7, begin, end, tuple(_write_entry(one) for one in entries), is_reply)
+            return (7, begin, end, tuple(_write_entry(entry) for entry in entries), is_reply)
         case StateDigest(entries=entries):
-            return (8, tuple(_write_entry(one) for one in entries))
+            return (8, tuple(_write_entry(entry) for entry in entries))
         case OperatorBroadcast(record=record):
             return (9, record)
         case Application(channel=channel, priority=priority, payload=payload):
@@ -169,7 +169,7 @@ def _read_page(fields: Fields) -> DigestPage:
 
 def _read_state_digest(fields: Fields) -> StateDigest:
     entries = read_array(take(fields, 1)[0], _PAGE_ENTRIES_MAX)
-    return StateDigest(entries=tuple(_read_entry(one) for one in entries))
+    return StateDigest(entries=tuple(_read_entry(entry) for entry in entries))
 
 
 def _read_operator_news(fields: Fields) -> OperatorBroadcast:

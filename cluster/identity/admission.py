@@ -133,8 +133,8 @@ def sign_admissions(
 ) -> tuple[SignedAdmission, ...]:
     """Sign a batch of admissions with one signature over their Merkle root."""
     if len(records) < 2:
-        return tuple(sign_admission(one, signer) for one in records)
-    root, branches = merkle.build_tree([encode_admission(one) for one in records])
+        return tuple(sign_admission(admission, signer) for admission in records)
+    root, branches = merkle.build_tree([encode_admission(admission) for admission in records])
     signature = signer.sign(Purpose.ADMISSIONS.wrap(root))
     return tuple(
         SignedAdmission(record=record, signature=signature, beside=beside)

@@ -145,17 +145,19 @@ class _Evaluation:
 
     def result(self) -> AdmissionResults:
         standing = tuple(self._standing.values())
-        by_node = {one.record.node_id: one.record for one in sorted(standing, key=rank)}
+        by_node = {
+            admission.record.node_id: admission.record for admission in sorted(standing, key=rank)
+        }
         # Omit flagged nodes that another member admitted validly.
         flagged = [
-            one
-            for one in self._flagged
-            if (one.admission.record.node_id, one.admission.record.invite_serial)
+            admission
+            for admission in self._flagged
+            if (admission.admission.record.node_id, admission.admission.record.invite_serial)
             not in self._standing
         ]
         return AdmissionResults(
             standing=standing,
-            flagged=tuple(sorted(flagged, key=lambda one: rank(one.admission))),
+            flagged=tuple(sorted(flagged, key=lambda admission: rank(admission.admission))),
             by_node=by_node,
             uses=dict(self._uses),
             pairs=frozenset(self._standing),

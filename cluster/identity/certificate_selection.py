@@ -19,7 +19,9 @@ def valid_identities(
     A delegated renewal needs an older, valid invite-issued certificate and an unrevoked issuer.
     """
     newest_first = sorted(
-        held, key=lambda one: (one.window.begin_unix_seconds, one.serial), reverse=True
+        held,
+        key=lambda identity: (identity.window.begin_unix_seconds, identity.serial),
+        reverse=True,
     )
     standing: list[NodeIdentity] = []
     renewals: list[NodeIdentity] = []

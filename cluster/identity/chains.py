@@ -228,12 +228,12 @@ def validate_node(
         line = f"expected a node and an invite certificate, got a chain of {len(chain)}"
         return ValidationFailure(rule=ValidationRule.CHAIN_LENGTH, line=line)
     certificate, issuer = chain
-    judged = rights or _issuing_rights(issuer, authority)
-    if isinstance(judged, ValidationFailure):
-        return judged
+    result = rights or _issuing_rights(issuer, authority)
+    if isinstance(result, ValidationFailure):
+        return result
     if known is not None and not is_known and known.authority is authority:
-        known.keep(issuer, judged)
-    return _validate_leaf(certificate, issuer, judged, authority)
+        known.keep(issuer, result)
+    return _validate_leaf(certificate, issuer, result, authority)
 
 
 def _validate_leaf(

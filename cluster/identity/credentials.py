@@ -109,8 +109,8 @@ def save_node(folder: Path, node: NodeKeys) -> None:
 def save_renewal(folder: Path, node: NodeKeys) -> None:
     """Replace the node's certificate chain and seeds. Fails if the stored key differs."""
     check_folder(folder)
-    kept = _load_key(folder / NODE_KEY)
-    if kept.public_key != node.signer.public_key:
+    stored_signer = _load_key(folder / NODE_KEY)
+    if stored_signer.public_key != node.signer.public_key:
         raise CredentialsError(f"{folder / NODE_KEY}: is not the key of the renewed certificate")
     if node.seeds != load_seeds(folder):
         replace_file(folder / SEEDS, _print_seeds(node.seeds))
@@ -241,7 +241,7 @@ def _parse(path: Path, parse: Callable[[bytes], _Parsed]) -> _Parsed:
         raise CredentialsError(f"{path}: {error}; restore it from a backup") from None
 
 
-def _accept(path: Path, judged: _Parsed | ValidationFailure) -> _Parsed:
-    if isinstance(judged, ValidationFailure):
-        raise CredentialsError(f"{path}: {judged.line}")
-    return judged
+def _accept(path: Path, result: _Parsed | ValidationFailure) -> _Parsed:
+    if isinstance(result, ValidationFailure):
+        raise CredentialsError(f"{path}: {result.line}")
+    return result

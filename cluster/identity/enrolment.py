@@ -338,14 +338,14 @@ def _enrol(
     )
 
 
-def _accepted(judged: _Validated | ValidationFailure) -> _Validated:
-    if isinstance(judged, ValidationFailure):
-        raise CredentialRejected(judged)
-    return judged
+def _accepted(result: _Validated | ValidationFailure) -> _Validated:
+    if isinstance(result, ValidationFailure):
+        raise CredentialRejected(result)
+    return result
 
 
-def _assert_valid(judged: _Validated | ValidationFailure) -> _Validated:
+def _assert_valid(result: _Validated | ValidationFailure) -> _Validated:
     """Raise `Misuse` if a locally issued certificate failed validation."""
-    if isinstance(judged, ValidationFailure):
-        raise Misuse(f"issued an invalid certificate: {judged.line}")
-    return judged
+    if isinstance(result, ValidationFailure):
+        raise Misuse(f"issued an invalid certificate: {result.line}")
+    return result

@@ -172,7 +172,9 @@ def read_certificates_pem(pem: bytes) -> tuple[ParsedCertificate, ...]:
     """Parse one or more PEM certificates in file order, or raise `Malformed`."""
     try:
         certificates = x509.load_pem_x509_certificates(pem)
-        encoded = [one.public_bytes(serialization.Encoding.DER) for one in certificates]
+        encoded = [
+            certificate.public_bytes(serialization.Encoding.DER) for certificate in certificates
+        ]
     except _LIBRARY_ERRORS:
         raise Malformed("not certificates in PEM") from None
     return tuple(read_certificate(data) for data in encoded)
@@ -181,8 +183,8 @@ def read_certificates_pem(pem: bytes) -> tuple[ParsedCertificate, ...]:
 def write_certificates_pem(*certificates: ParsedCertificate) -> bytes:
     """Encode certificates as PEM."""
     return b"".join(
-        x509.load_der_x509_certificate(one.der).public_bytes(serialization.Encoding.PEM)
-        for one in certificates
+        x509.load_der_x509_certificate(certificate.der).public_bytes(serialization.Encoding.PEM)
+        for certificate in certificates
     )
 
 

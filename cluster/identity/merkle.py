@@ -17,17 +17,17 @@ _BRANCH = b"\x01"
 
 def build_tree(documents: Sequence[bytes]) -> tuple[bytes, list[tuple[bytes, ...]]]:
     """Return the Merkle root and each document's inclusion proof."""
-    level = [_hash_document(one) for one in documents]
+    level = [_hash_document(document) for document in documents]
     beside: list[list[bytes]] = [[] for _ in documents]
     places = list(range(len(documents)))
     while len(level) > 1:
-        for document, place in enumerate(places):
-            if place ^ 1 < len(level):
-                beside[document].append(level[place ^ 1])
+        for document, index in enumerate(places):
+            if index ^ 1 < len(level):
+                beside[document].append(level[index ^ 1])
         whole = [_join(*level[at : at + 2]) for at in range(0, len(level) - 1, 2)]
         # An unpaired hash is promoted unchanged.
         level = whole + level[2 * len(whole) :]
-        places = [place // 2 for place in places]
+        places = [index // 2 for index in places]
     return level[0], [tuple(branches) for branches in beside]
 
 

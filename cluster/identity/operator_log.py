@@ -78,8 +78,8 @@ class OperatorLog:
     @property
     def dropped(self) -> frozenset[bytes]:
         """Hashes of records that can be discarded."""
-        links = {one.hash for one in self.links}
-        return frozenset(one.hash for one, _ in self.refused if one.hash not in links)
+        links = {record.hash for record in self.links}
+        return frozenset(record.hash for record, _ in self.refused if record.hash not in links)
 
 
 def merge_records(*known: Iterable[SignedRecord]) -> tuple[SignedRecord, ...]:
@@ -90,8 +90,8 @@ def merge_records(*known: Iterable[SignedRecord]) -> tuple[SignedRecord, ...]:
     by_hash: dict[bytes, SignedRecord] = {}
     for records in known:
         for signed in records:
-            kept = by_hash.get(signed.hash)
-            if kept is None or signed.signature < kept.signature:
+            stored = by_hash.get(signed.hash)
+            if stored is None or signed.signature < stored.signature:
                 by_hash[signed.hash] = signed
     return tuple(sorted(by_hash.values(), key=_order))
 
@@ -134,11 +134,11 @@ class _LogEvaluation:
         for signed in self._records:
             if not isinstance(signed.record.statement, OperatorAdded):
                 continue
-            judged = self._judge_operator(signed.record.statement, read_certificate)
-            if isinstance(judged, ValidationFailure):
-                self._refuse(signed, judged)
+            result = self._judge_operator(signed.record.statement, read_certificate)
+            if isinstance(result, ValidationFailure):
+                self._refuse(signed, result)
             else:
-                self._operators[judged.operator_id] = judged
+                self._operators[result.operator_id] = result
 
     def check_signatures(self) -> None:
         """Keep records signed by the CA or a certified operator."""
@@ -203,21 +203,21 @@ class _LogEvaluation:
                     )
 
     def result(self) -> OperatorLog:
-        standing = [one for one in self._linked.values() if one.hash not in self._refused]
+        standing = [record for record in self._linked.values() if record.hash not in self._refused]
         waiting = [
-            one
-            for one in self._signed.values()
-            if one.hash not in self._linked and one.hash not in self._refused
+            record
+            for record in self._signed.values()
+            if record.hash not in self._linked and record.hash not in self._refused
         ]
         links = self._links((*standing, *waiting))
-        followed = {one.record.previous for one in (*standing, *links)}
+        followed = {record.record.previous for record in (*standing, *links)}
         return OperatorLog(
             records=tuple(standing),
             waiting=tuple(waiting),
             refused=tuple(self._refused[key] for key in sorted(self._refused)),
             links=tuple(sorted(links, key=_order)),
             forks=_forks((*standing, *waiting)),
-            heads=tuple(one for one in standing if one.hash not in followed),
+            heads=tuple(record for record in standing if record.hash not in followed),
             operators={
                 key: value
                 for key, value in self._operators.items()
@@ -225,14 +225,14 @@ class _LogEvaluation:
             },
             revocations=_revocations((*standing, *waiting)),
             approved=frozenset(
-                (one.record.statement.node_id, one.record.statement.invite_serial)
-                for one in standing
-                if isinstance(one.record.statement, NodeApproved)
+                (record.record.statement.node_id, record.record.statement.invite_serial)
+                for record in standing
+                if isinstance(record.record.statement, NodeApproved)
             ),
             forgotten=frozenset(
-                (one.record.statement.name, one.record.statement.node_id)
-                for one in standing
-                if isinstance(one.record.statement, NameForgotten)
+                (record.record.statement.name, record.record.statement.node_id)
+                for record in standing
+                if isinstance(record.record.statement, NameForgotten)
             ),
         )
 

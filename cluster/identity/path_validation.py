@@ -39,17 +39,17 @@ def check_path(
             ValidationRule.CHAIN_LENGTH, f"invalid chain length: {len(chain)} certificates"
         )
     path = (*chain, authority)
-    judged = path[:1] if is_rest_known else path
-    links = list(zip(judged, path[1:], strict=False))
-    for depth, certificate in enumerate(judged):
+    to_validate = path[:1] if is_rest_known else path
+    links = list(zip(to_validate, path[1:], strict=False))
+    for depth, certificate in enumerate(to_validate):
         if refused := _check_form(certificate) or _check_issuer(certificate, depth):
             return refused
     for child, issuer in links:
         if refused := _check_link(child, issuer, is_top=issuer is authority):
             return refused
     for depth, issuer in enumerate(path):
-        for place, below in enumerate(judged[:depth]):
-            if refused := _check_names(below, issuer, is_leaf=place == 0):
+        for index, below in enumerate(to_validate[:depth]):
+            if refused := _check_names(below, issuer, is_leaf=index == 0):
                 return refused
     for child, issuer in links:
         if refused := check_signature(child, issuer, verifier):

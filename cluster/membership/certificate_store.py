@@ -62,7 +62,10 @@ class CertificateStore:
         serial, held = identity.rights.serial, self.by_node.get(identity.node_id)
         if held is None and self._strangers[serial] >= UNADMITTED_MAX and not is_vouched(identity):
             return None
-        if sum(one.rights.serial == serial for _, one in (held or {}).values()) >= _SAME_MAX:
+        if (
+            sum(identity.rights.serial == serial for _, identity in (held or {}).values())
+            >= _SAME_MAX
+        ):
             return None
         known = known_as(identity.node_id)
         if known is not None and (known.name, known.rack) != (identity.name, identity.rack):

@@ -232,18 +232,18 @@ class Peer:
         Raises:
             Malformed: a chain cannot be parsed.
         """
-        learned = self._roster.learn(
-            decode_membership_records(part for one in callers for part in one.offered)
+        delta = self._roster.learn(
+            decode_membership_records(part for caller in callers for part in caller.offered)
         )
         welcomed, refused = self._roster.welcome(
-            [one.chain for one in callers], now_unix_seconds=now_unix_seconds
+            [caller.chain for caller in callers], now_unix_seconds=now_unix_seconds
         )
-        effects = self._obey(learned.joined(welcomed), None, now)
-        for one in callers:
-            if one.chain not in refused:
-                words = parse_statements(one.offered)
+        effects = self._obey(delta.joined(welcomed), None, now)
+        for caller in callers:
+            if caller.chain not in refused:
+                statements = parse_statements(caller.offered)
                 effects += self._translate(
-                    self.gossip.trust((), one.address, now, words=words), now
+                    self.gossip.trust((), caller.address, now, words=statements), now
                 )
         return effects, refused
 
@@ -264,19 +264,23 @@ class Peer:
         """
         asked = (*request.node_ids, self._own.node_id) if request.node_ids else ()
         strangers = self._roster.dossiers.strangers(asked, request.marks)
-        words = self.gossip.words_about(dict.fromkeys((self._own.node_id, *strangers)))
+        statements = self.gossip.words_about(dict.fromkeys((self._own.node_id, *strangers)))
         given = (
-            *(wrap_statement(one.encoded) for one in words if not one.is_claim),
+            *(
+                wrap_statement(statement.encoded)
+                for statement in statements
+                if not statement.is_claim
+            ),
             *self._roster.give(asked, request.marks),
-            *(wrap_statement(one.encoded) for one in words if one.is_claim),
+            *(wrap_statement(statement.encoded) for statement in statements if statement.is_claim),
         )
         lacking = self._roster.dossiers.lacking(request.marks)
         return (*given, encode_wanted(lacking)) if lacking else given
 
     def offers_for(self, parts: Sequence[bytes]) -> list[SyncRequest]:
         """Build follow-up requests carrying the records that a response asked for."""
-        papers = self._roster.dossiers.by_marks(read_wanted(parts))
-        return build_push_requests(papers, self._own.node_id)
+        records = self._roster.dossiers.by_marks(read_wanted(parts))
+        return build_push_requests(records, self._own.node_id)
 
     def give_records(self, request: SyncRequest) -> tuple[bytes, ...]:
         """Return only operator records, so that an excluded caller learns of its exclusion."""
@@ -285,7 +289,8 @@ class Peer:
     def request_for(self, exchange: StartSync) -> SyncRequest:
         """Build the request for a sync."""
         words = (
-            wrap_statement(one.encoded) for one in self.gossip.words_about((self._own.node_id,))
+            wrap_statement(statement.encoded)
+            for statement in self.gossip.words_about((self._own.node_id,))
         )
         return build_sync_request(
             exchange.node_ids,
@@ -302,8 +307,8 @@ class Peer:
         """
         if source is not None:
             self.comparing.hear_answer(now)
-        learned = self._roster.learn(decode_membership_records(parts))
-        return self._obey(learned, source, now, words=parse_statements(parts), are_news=are_news)
+        delta = self._roster.learn(decode_membership_records(parts))
+        return self._obey(delta, source, now, words=parse_statements(parts), are_news=are_news)
 
     def hear_operator(
         self, record: SignedRecord, now: float
@@ -312,11 +317,11 @@ class Peer:
         refused = self._roster.judge_record(record)
         if refused is not None:
             return [], refused
-        addresses = {one.node_id: one.address for one in self.gossip.view(now).members}
-        learned = self._roster.learn([record])
-        effects = self._obey(learned, None, now)
+        addresses = {member.node_id: member.address for member in self.gossip.view(now).members}
+        delta = self._roster.learn([record])
+        effects = self._obey(delta, None, now)
         records = tuple(reversed(self._roster.give_records()))
-        for node_id, _ in learned.excluded:
+        for node_id, _ in delta.excluded:
             # Notify the excluded node directly, since members now ignore it.
             if (address := addresses.get(node_id)) is not None:
                 own = (self._own.node_id,)
@@ -325,8 +330,8 @@ class Peer:
 
     def show(self, papers: Iterable[MembershipRecord], now: float) -> list[Effect]:
         """Push local records, such as a renewed certificate, to several members."""
-        kept = self._roster.learn(papers)
-        effects = self._obey(kept, None, now)
+        delta = self._roster.learn(papers)
+        effects = self._obey(delta, None, now)
         return effects + self._offer(self._roster.own_papers(), _OFFERS, now)
 
     def seek(self, seeds: Sequence[Address], now: float) -> list[Effect]:
@@ -373,12 +378,10 @@ class Peer:
             return []
         if not isinstance(paper, SignedRecord):
             return []
-        learned = self._roster.learn([paper])
-        effects = self._obey(learned, None, now)
-        is_waiting = any(one.hash == paper.hash for one in self._roster.log.waiting)
-        if (learned is EMPTY_DELTA or is_waiting) and now - self._asked.get(
-            source, -math.inf
-        ) > 1.0:
+        delta = self._roster.learn([paper])
+        effects = self._obey(delta, None, now)
+        is_waiting = any(record.hash == paper.hash for record in self._roster.log.waiting)
+        if (delta is EMPTY_DELTA or is_waiting) and now - self._asked.get(source, -math.inf) > 1.0:
             # The signer or predecessor is unknown; sync with the sender.
             if len(self._asked) > 1000:
                 self._asked.clear()
@@ -388,7 +391,7 @@ class Peer:
 
     def _obey(
         self,
-        learned: RosterDelta,
+        delta: RosterDelta,
         source: Address | None,
         now: float,
         *,
@@ -397,21 +400,23 @@ class Peer:
     ) -> list[Effect]:
         """Apply a roster change, exclusions before additions."""
         effects: list[Effect] = []
-        if learned.papers:
-            effects.append(PersistRecords(papers=learned.papers))
-        for record in learned.records:
+        if delta.papers:
+            effects.append(PersistRecords(papers=delta.papers))
+        for record in delta.records:
             effects += self._relay(record, now)
             effects.append(OperatorRecordAccepted(record=record))
-        for node_id, reason in learned.excluded:
+        for node_id, reason in delta.excluded:
             effects += self._exclude(node_id, reason, now)
-        for introduction in learned.readmitted:
+        for introduction in delta.readmitted:
             effects += self._translate(self.gossip.readmit(introduction, now), now)
-        if learned.introduced or words or source is not None:
+        if delta.introduced or words or source is not None:
             # Also for a known peer, which may have lost track of this node.
-            introduced = (*learned.introduced, *learned.readmitted)
-            told = self.gossip.trust(introduced, source, now, words=words, are_news=are_news)
-            effects += self._translate(told, now)
-        effects += [Alarm(line=line) for line in learned.alarms]
+            introduced = (*delta.introduced, *delta.readmitted)
+            trust_effects = self.gossip.trust(
+                introduced, source, now, words=words, are_news=are_news
+            )
+            effects += self._translate(trust_effects, now)
+        effects += [Alarm(line=line) for line in delta.alarms]
         return effects
 
     def _exclude(self, node_id: NodeId, reason: str, now: float) -> list[Effect]:
@@ -426,7 +431,11 @@ class Peer:
         return self._offer((encoded,), _OFFERS, now)
 
     def _offer(self, offered: tuple[bytes, ...], count: int, now: float) -> list[Effect]:
-        here = [one.address for one in self.gossip.view(now).members if one.is_here and one.address]
+        here = [
+            member.address
+            for member in self.gossip.view(now).members
+            if member.is_here and member.address
+        ]
         chosen = self._rng.sample(here, min(count, len(here)))
         own = (self._own.node_id,)
         return [StartSync(ask=address, node_ids=own, offered=offered) for address in chosen]
@@ -461,12 +470,12 @@ def build_push_requests(papers: Iterable[bytes], own_id: NodeId) -> list[SyncReq
 
 def parse_statements(parts: Iterable[bytes]) -> tuple[Statement, ...]:
     """Parse the gossip statements in a sync message, skipping malformed ones."""
-    said: list[Statement] = []
+    statements: list[Statement] = []
     for encoded in unwrap_statements(parts):
         try:
             statement = read_statement(encoded)
         except DecodeError:
             continue
         if statement is not None:
-            said.append(statement)
-    return tuple(said)
+            statements.append(statement)
+    return tuple(statements)

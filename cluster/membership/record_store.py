@@ -27,9 +27,9 @@ class RecordStore:
 
     def by_marks(self, marks: Iterable[bytes]) -> tuple[bytes, ...]:
         """Return the stored records with these fingerprints."""
-        wanted = frozenset(marks)
-        kept = (*self._records, *(mark for marks in self._of_node.values() for mark in marks))
-        return tuple(self._papers[mark] for mark in kept if mark in wanted)
+        requested = frozenset(marks)
+        stored = (*self._records, *(mark for marks in self._of_node.values() for mark in marks))
+        return tuple(self._papers[mark] for mark in stored if mark in requested)
 
     def marks(self) -> tuple[bytes, ...]:
         """Return the fingerprints of all stored records."""
@@ -57,24 +57,26 @@ class RecordStore:
 
         Empty `node_ids` selects all nodes. Fingerprints in `marks` are omitted.
         """
-        wanted = self._with_admitters(node_ids) or dict.fromkeys(self._of_node)
-        kept = [mark for node_id in wanted for mark in self._of_node.get(node_id, ())]
-        return self._lacking(kept, marks)
+        requested = self._with_admitters(node_ids) or dict.fromkeys(self._of_node)
+        stored = [mark for node_id in requested for mark in self._of_node.get(node_id, ())]
+        return self._lacking(stored, marks)
 
     def strangers(self, node_ids: Iterable[NodeId], marks: Iterable[bytes]) -> tuple[NodeId, ...]:
         """Return the nodes for which `about` would return a record."""
         has = frozenset(marks)
-        wanted = self._with_admitters(node_ids) or dict.fromkeys(self._of_node)
-        return tuple(one for one in wanted if not has.issuperset(self._of_node.get(one, ())))
+        requested = self._with_admitters(node_ids) or dict.fromkeys(self._of_node)
+        return tuple(
+            node_id for node_id in requested if not has.issuperset(self._of_node.get(node_id, ()))
+        )
 
     def _keep(self, place: list[bytes], encoded: bytes) -> None:
         mark = fingerprint_of(encoded)
         self._papers[mark] = encoded
         place.append(mark)
 
-    def _lacking(self, kept: Iterable[bytes], marks: Iterable[bytes]) -> tuple[bytes, ...]:
+    def _lacking(self, stored: Iterable[bytes], marks: Iterable[bytes]) -> tuple[bytes, ...]:
         has = frozenset(marks)
-        return tuple(self._papers[mark] for mark in kept if mark not in has)
+        return tuple(self._papers[mark] for mark in stored if mark not in has)
 
     def _with_admitters(self, node_ids: Iterable[NodeId]) -> dict[NodeId, None]:
         found: dict[NodeId, None] = {}

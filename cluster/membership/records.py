@@ -81,7 +81,7 @@ def decode_membership_record(data: bytes) -> MembershipRecord | None:
 
 def decode_membership_records(parts: Iterable[bytes]) -> tuple[MembershipRecord, ...]:
     """Decode records, skipping unknown and malformed ones."""
-    papers: list[MembershipRecord] = []
+    records: list[MembershipRecord] = []
     for part in parts:
         if _is_of_kind(part, _STATEMENT):
             continue
@@ -90,8 +90,8 @@ def decode_membership_records(parts: Iterable[bytes]) -> tuple[MembershipRecord,
         except Malformed:
             continue
         if paper is not None:
-            papers.append(paper)
-    return tuple(papers)
+            records.append(paper)
+    return tuple(records)
 
 
 def wrap_statement(statement: bytes) -> bytes:
@@ -144,11 +144,11 @@ def decode_request(body: bytes) -> SyncRequest:
     """Decode a sync request, or raise `Malformed`."""
     match decode_document(body):
         case (1, bytes() as ids, bytes() as marks, tuple() as offered, *_):
-            papers = tuple(one for one in offered if isinstance(one, bytes))
+            records = tuple(one for one in offered if isinstance(one, bytes))
             return SyncRequest(
                 node_ids=tuple(NodeId(one) for one in _split(ids, KEY_ID_BYTES)),
                 marks=_split(marks, FINGERPRINT_BYTES),
-                offered=papers[:OFFER_MAX],
+                offered=records[:OFFER_MAX],
             )
         case _:
             raise Malformed("not a membership sync request")
@@ -164,8 +164,8 @@ def read_wanted(parts: Iterable[bytes]) -> tuple[bytes, ...]:
     marks: list[bytes] = []
     for part in parts:
         match _decode_of_kind(part, _WANTED):
-            case (1, str(), bytes() as wanted, *_) if len(wanted) % FINGERPRINT_BYTES == 0:
-                marks.extend(_split(wanted, FINGERPRINT_BYTES))
+            case (1, str(), bytes() as requested, *_) if len(requested) % FINGERPRINT_BYTES == 0:
+                marks.extend(_split(requested, FINGERPRINT_BYTES))
             case _:
                 continue
     return tuple(dict.fromkeys(marks))[:WANTED_MAX]

@@ -94,7 +94,7 @@ class Roster:
         if identity is None or identity.node_id not in self._standing:
             return None
         standing, _ = self._standing_of(identity.node_id)
-        return identity if any(one == identity for _, one in standing) else None
+        return identity if any(node_identity == identity for _, node_identity in standing) else None
 
     def identities(self) -> Mapping[NodeId, NodeIdentity]:
         """Return the identities of all members."""
@@ -117,7 +117,7 @@ class Roster:
     def standing_alarms(self) -> tuple[str, ...]:
         """Return alerts for unresolved log forks and rejected admissions."""
         forks = (fork.line for fork in self.log.forks)
-        flagged = (one.refused.line for one in self.settlement.flagged)
+        flagged = (admission.refused.line for admission in self.settlement.flagged)
         return tuple(dict.fromkeys((*forks, *flagged)))
 
     @property
@@ -134,15 +134,22 @@ class Roster:
 
     def may_come(self, chain: Chain, *, now_unix_seconds: int) -> bool:
         """Whether this chain qualifies for a new admission. Raises `Malformed` if unparsable."""
-        judged = self._judge_chain(chain)
-        if isinstance(judged, ValidationFailure) or self.identity_by(chain) is not None:
+        result = self._judge_chain(chain)
+        if isinstance(result, ValidationFailure) or self.identity_by(chain) is not None:
             return False
-        return bool(self._decide([judged], now_unix_seconds)[0])
+        return bool(self._decide([result], now_unix_seconds)[0])
 
     def judge_record(self, record: SignedRecord) -> ValidationFailure | None:
         """Validate an operator record against the log; return None if valid."""
         log = self._read_with(record)
-        return next((why for one, why in log.refused if one.hash == record.hash), None)
+        return next(
+            (
+                failure
+                for signed_record, failure in log.refused
+                if signed_record.hash == record.hash
+            ),
+            None,
+        )
 
     def introductions(self) -> tuple[MemberIdentity, ...]:
         """Return the gossip identities of all members."""
@@ -207,19 +214,25 @@ class Roster:
         Raises:
             Malformed: a chain cannot be parsed.
         """
-        judged = {one: self._judge_chain(one) for one in chains if self.identity_by(one) is None}
-        refused = {one: who for one, who in judged.items() if isinstance(who, ValidationFailure)}
-        able = {one: who for one, who in judged.items() if not isinstance(who, ValidationFailure)}
-        learned = EMPTY_DELTA
+        results = {
+            chain: self._judge_chain(chain) for chain in chains if self.identity_by(chain) is None
+        }
+        refused = {
+            chain: who for chain, who in results.items() if isinstance(who, ValidationFailure)
+        }
+        able = {
+            chain: who for chain, who in results.items() if not isinstance(who, ValidationFailure)
+        }
+        delta = EMPTY_DELTA
         for together in batch_by_distinct_key(able):
             records, unwelcome = self._decide(together.values(), now_unix_seconds)
-            outside = {one: unwelcome[who] for one, who in together.items() if who in unwelcome}
+            outside = {chain: unwelcome[who] for chain, who in together.items() if who in unwelcome}
             refused |= outside
-            learned = learned.joined(self.learn(outside))
-            welcome = [one for one in together if one not in outside]
-            learned = learned.joined(self.learn(welcome, are_welcome=True))
-            learned = learned.joined(self.learn(sign_admissions(records, self._signer)))
-        return learned, refused
+            delta = delta.joined(self.learn(outside))
+            welcome = [chain for chain in together if chain not in outside]
+            delta = delta.joined(self.learn(welcome, are_welcome=True))
+            delta = delta.joined(self.learn(sign_admissions(records, self._signer)))
+        return delta, refused
 
     def found(self, *, now_unix_seconds: int) -> RosterDelta:
         """Self-admit if the local node holds a founding invite."""
@@ -256,8 +269,9 @@ class Roster:
             is_vouched=lambda who: (
                 is_welcome
                 or any(
-                    one.record.admitted_by in self._standing and self._admissions.vouches(one, who)
-                    for one in beside
+                    admission.record.admitted_by in self._standing
+                    and self._admissions.vouches(admission, who)
+                    for admission in beside
                 )
             ),
         )
@@ -268,23 +282,28 @@ class Roster:
     def _take_records(self, records: Sequence[SignedRecord]) -> list[SignedRecord]:
         """Store valid operator records, evaluating the log once for all new ones."""
         fresh: dict[bytes, SignedRecord] = {}
-        known = {one.hash for one in self._records}
-        for one in records:
-            if one.hash not in known:
-                fresh.setdefault(one.hash, one)
+        known = {record.hash for record in self._records}
+        for record in records:
+            if record.hash not in known:
+                fresh.setdefault(record.hash, record)
         taken: list[SignedRecord] = []
         if len(fresh) > 1:
             dropped = self._read((*self._records, *fresh.values())).dropped
-            taken = [one for one in fresh.values() if one.hash not in dropped]
+            taken = [record for record in fresh.values() if record.hash not in dropped]
             self._records = merge_records(self._records, taken)
-            for one in taken:
-                self._dossiers.keep_record(encode_membership_record(one))
-        rest = (one for one in records if not self._dossiers.has(encode_membership_record(one)))
-        return [*taken, *(one for one in rest if self._take_record(one))]
+            for record in taken:
+                self._dossiers.keep_record(encode_membership_record(record))
+        rest = (
+            record for record in records if not self._dossiers.has(encode_membership_record(record))
+        )
+        return [*taken, *(record for record in rest if self._take_record(record))]
 
     def _take_record(self, record: SignedRecord) -> bool:
         """Store a valid, pending or linking record. Rejected records may be retried."""
-        held = next((one for one in self._records if one.hash == record.hash), None)
+        held = next(
+            (signed_record for signed_record in self._records if signed_record.hash == record.hash),
+            None,
+        )
         if held is not None and held.signature <= record.signature:
             return False  # `gather` would not keep it either
         if record.hash in self._read_with(record).dropped:
@@ -295,7 +314,16 @@ class Roster:
 
     def _read_with(self, record: SignedRecord) -> OperatorLog:
         # Replace any stored copy, so that this signature is the one verified.
-        return self._read((*(one for one in self._records if one.hash != record.hash), record))
+        return self._read(
+            (
+                *(
+                    signed_record
+                    for signed_record in self._records
+                    if signed_record.hash != record.hash
+                ),
+                record,
+            )
+        )
 
     def _read(self, records: Iterable[SignedRecord]) -> OperatorLog:
         return read_log(
@@ -310,10 +338,10 @@ class Roster:
             return EMPTY_DELTA
         records: tuple[SignedRecord, ...] = ()
         if change.is_log_new:
-            known = {one.hash for one in (*self.log.records, *self.log.waiting)}
+            known = {record.hash for record in (*self.log.records, *self.log.waiting)}
             self.log = self._read(self._records)
             both = (*self.log.records, *self.log.waiting)
-            records = tuple(one for one in both if one.hash not in known)
+            records = tuple(record for record in both if record.hash not in known)
         self._settle()
         introduced, readmitted, excluded = self._compare()
         return RosterDelta(

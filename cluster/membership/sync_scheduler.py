@@ -52,7 +52,11 @@ def narrow_sync(wish: StartSync, peer: Peer, own_id: NodeId) -> StartSync | None
         # Gossip contact is not enough: certificates are presented only over a stream.
         is_met = peer.gossip.contacts.is_here_at(wish.ask) and roster.is_own_accepted
         return None if is_met else wish
-    left = tuple(one for one in wish.node_ids if one == own_id or roster.identity_of(one) is None)
+    left = tuple(
+        node_id
+        for node_id in wish.node_ids
+        if node_id == own_id or roster.identity_of(node_id) is None
+    )
     return replace(wish, node_ids=left) if left else None
 
 
@@ -72,21 +76,25 @@ def pop_next_sync(
 
     `is_patient` defers partial pulls while a full sync runs; see `PATIENCE_SECONDS`.
     """
-    for address, wish in list(wanted.items()):
-        left = narrow(wish)
+    for address, request in list(wanted.items()):
+        left = narrow(request)
         if left is None:
             del wanted[address]
         else:
             wanted[address] = left
-    is_patient = is_patient and any(is_full_sync(one) for one in running.values())
+    is_patient = is_patient and any(is_full_sync(request) for request in running.values())
     free = [
-        one
-        for one in wanted.values()
-        if one.ask not in running and not (is_patient and one.node_ids and not one.offered)
+        request
+        for request in wanted.values()
+        if request.ask not in running
+        and not (is_patient and request.node_ids and not request.offered)
     ]
     if not free:
         return None
-    chosen = max(free, key=lambda one: (bool(one.offered), not one.node_ids, len(one.node_ids)))
+    chosen = max(
+        free,
+        key=lambda request: (bool(request.offered), not request.node_ids, len(request.node_ids)),
+    )
     del wanted[chosen.ask]
     for other in wanted.values() if chosen.node_ids else ():
         if other.node_ids:  # the chosen peer may know these nodes too

@@ -84,8 +84,8 @@ def make_chain_validator(keys: NodeKeys) -> ChainValidator:
     known.keep(keys.chain[1], keys.identity.rights)  # validated when it was loaded
 
     @lru_cache(maxsize=_NEWCOMERS_MAX)
-    def judge(chain: Chain) -> NodeIdentity | ValidationFailure:
+    def validate_chain(chain: Chain) -> NodeIdentity | ValidationFailure:
         node, issuer = keyring.read_certificate(chain.node_der), read_issuer(chain.issuer_der)
         return validate_node((node, issuer), authority, verifier, known=known)
 
-    return judge
+    return validate_chain

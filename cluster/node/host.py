@@ -101,13 +101,13 @@ class EpochGate:
 
 def drop_blocked_sends(effects: Iterable[Effect], writing: ClusterStateWriter) -> list[Effect]:
     """Filter out sends that would use an unpersisted incarnation number."""
-    kept: list[Effect] = []
+    allowed: list[Effect] = []
     is_mute = writing.is_mute
     for effect in effects:
         is_mute = is_mute or isinstance(effect, PersistEpoch)
         if not (is_mute and isinstance(effect, Send)):
-            kept.append(effect)
-    return kept
+            allowed.append(effect)
+    return allowed
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -298,8 +298,8 @@ class ClusterHost:
         match effect:
             case StartSync():
                 self._exchanges.want(effect)
-            case PersistRecords(papers=papers):
-                self._writing.keep_papers(papers)
+            case PersistRecords(papers=records):
+                self._writing.keep_papers(records)
             case PersistHighWaterMarks(heads=heads):
                 self._writing.keep_heads(heads, self._seeds.places(self._places()))
             case PersistEpoch(epoch=epoch):
@@ -314,12 +314,12 @@ class ClusterHost:
                 pass
         self._hear(effect)
 
-    def _introduce(self, seen: Address) -> Hello:
+    def _introduce(self, address: Address) -> Hello:
         return Hello(
             certificate=self._chain.node_der,
             issuer_certificate=self._chain.issuer_der,
             advertised=self._address,
-            seen=seen,
+            seen=address,
             agent_version=self._settings.agent_version,
         )
 
@@ -355,8 +355,8 @@ class ClusterHost:
     def _may_come(self, chain: Chain) -> bool:
         return self.peer.roster.may_come(chain, now_unix_seconds=int(self._unix_clock()))
 
-    def _narrow(self, wish: StartSync) -> StartSync | None:
-        return narrow_sync(wish, self.peer, self.keys.identity.node_id)
+    def _narrow(self, request: StartSync) -> StartSync | None:
+        return narrow_sync(request, self.peer, self.keys.identity.node_id)
 
     async def _exchange(self, exchange: StartSync) -> None:
         """Run one membership sync as the client."""
@@ -373,10 +373,10 @@ class ClusterHost:
             known_count = len(self.peer.roster.identities())
             begin, end = end, end + min(SYNC_BATCH_MAX, max(SYNC_BATCH_MIN, known_count))
             source = exchange.ask if end >= len(parts) else None
-            heard = self.peer.hear_papers(
+            effects = self.peer.hear_papers(
                 parts[begin:end], source, self._clock(), are_news=bool(exchange.node_ids)
             )
-            self.submit(heard)
+            self.submit(effects)
             await trio.lowlevel.checkpoint()
         node_id = tls.node_id_of(hello.certificate)
         if node_id is not None:
@@ -390,8 +390,8 @@ class ClusterHost:
     async def _find_address(self) -> Address:
         before = self._announced.trouble
         address = await self._announced.find(self._seeds.named)
-        if (trouble := self._announced.trouble) is not None and before is None:
-            self._hear(Alarm(line=trouble))
+        if (error := self._announced.trouble) is not None and before is None:
+            self._hear(Alarm(line=error))
         return address
 
     async def _look_for_ever(self) -> None:

@@ -68,7 +68,7 @@ class JoinBatcher:
             if left_count < 0:
                 break
             guests.append(self._guests.pop(0))
-        refused = self._meet([one.caller for one in guests])
-        for one in guests:
-            one.refused = refused.get(one.caller.chain)
-            one.is_met.set()
+        refused = self._meet([join.caller for join in guests])
+        for join in guests:
+            join.refused = refused.get(join.caller.chain)
+            join.is_met.set()

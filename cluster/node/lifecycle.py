@@ -76,13 +76,14 @@ def enrol_node(
         node = join(invite, name, now_unix_seconds=now_unix_seconds, random_bytes=random_bytes)
         save_node(folder, node)
         return node
-    kept = load_node(folder)
+    stored_keys = load_node(folder)
     if not has_left(folder):
-        raise EnrolmentRefused(f"{_who(kept)} already; its keys are in {folder}")
-    is_other = invite.authority.cluster_id != kept.authority.cluster_id
-    if is_other or name != kept.identity.name:
+        raise EnrolmentRefused(f"{_who(stored_keys)} already; its keys are in {folder}")
+    is_other = invite.authority.cluster_id != stored_keys.authority.cluster_id
+    if is_other or name != stored_keys.identity.name:
         raise EnrolmentRefused(
-            f"{_who(kept)}, which it has left; to join {invite.authority.name} as {name}, move "
+            f"{_who(stored_keys)}, which it has left; "
+            f"to join {invite.authority.name} as {name}, move "
             f"{folder} away first"
         )
     node = renew_local_node(
@@ -109,13 +110,13 @@ def renew_local_node(
     Raises:
         PeerFault: the machine never joined, or the invite is invalid for its cluster, rack or name.
     """
-    kept = load_local_node(folder)
-    if invite.rights.racks and kept.identity.rack not in invite.rights.racks:
+    stored_keys = load_local_node(folder)
+    if invite.rights.racks and stored_keys.identity.rack not in invite.rights.racks:
         raise EnrolmentRefused(
-            f"{_who(kept)} in rack {kept.identity.rack}, but the invite is for rack "
+            f"{_who(stored_keys)} in rack {stored_keys.identity.rack}, but the invite is for rack "
             f"{invite.rights.racks[0]}; to change racks, leave and join with a new key"
         )
-    node = renew(kept, invite, now_unix_seconds=now_unix_seconds, random_bytes=random_bytes)
+    node = renew(stored_keys, invite, now_unix_seconds=now_unix_seconds, random_bytes=random_bytes)
     save_renewal(folder, node)
     return node
 

@@ -79,9 +79,9 @@ class ClusterStateStore:
         )
         loaded = ((self._operators, operators), (self._roster, roster), (self._heads, heads_kept))
         notes = [
-            f"{log.path}: truncated a damaged tail of {kept.cut_bytes} bytes, saved as .cut"
-            for log, kept in loaded
-            if kept.cut_bytes
+            f"{log.path}: truncated a damaged tail of {stored.cut_bytes} bytes, saved as .cut"
+            for log, stored in loaded
+            if stored.cut_bytes
         ]
         heads, addresses = _read_heads(heads_kept.records)
         if heads_kept.damaged_bytes:
@@ -97,8 +97,10 @@ class ClusterStateStore:
             addresses={node_id: at for node_id, at in addresses.items() if node_id != own},
             papers=decode_membership_records((*operators.records, *roster.records)),
             notes=tuple(notes),
-            losses=tuple(_repair(log, kept) for log, kept in loaded[:2] if kept.damaged_bytes),
-            is_cut=any(kept.cut_bytes or kept.damaged_bytes for _, kept in loaded[:2]),
+            losses=tuple(
+                _repair(log, stored) for log, stored in loaded[:2] if stored.damaged_bytes
+            ),
+            is_cut=any(stored.cut_bytes or stored.damaged_bytes for _, stored in loaded[:2]),
         )
 
     def read_papers(self) -> tuple[MembershipRecord, ...]:
@@ -139,12 +141,12 @@ def _log(folder: Path, name: str, kind: str) -> RecordLog:
     return RecordLog(folder / name, kind, _ADVICE[name])
 
 
-def _repair(log: RecordLog, kept: LoadedLog) -> str:
+def _repair(log: RecordLog, stored: LoadedLog) -> str:
     """Repair a log and return a message describing the loss."""
     with contextlib.suppress(StorageError):  # on a full disk, salvage again at the next start
-        log.mend(kept)
+        log.mend(stored)
     return (
-        f"{log.path}: {kept.damaged_bytes} bytes were damaged and their records are lost. They "
+        f"{log.path}: {stored.damaged_bytes} bytes were damaged and their records are lost. They "
         f"are recovered automatically from members that have them; {_TO_CHECK[log.path.name]}"
     )
 

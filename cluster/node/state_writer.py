@@ -118,9 +118,9 @@ class ClusterStateWriter:
             if self._epoch == epoch:
                 self._epoch = None
         for waiting in (self._records, self._papers):
-            papers = list(waiting)
-            self._keeping.keep_papers(papers)
-            del waiting[: len(papers)]
+            records = list(waiting)
+            self._keeping.keep_papers(records)
+            del waiting[: len(records)]
         heads = self._heads
         if heads is not None:
             self._keeping.keep_heads(*heads)

@@ -85,17 +85,17 @@ class SyncRunner:
                 await trio.sleep(GATHER_SECONDS)
                 await self._wait_for_allowance()
                 await self._places.acquire()
-                wish = pop_next_sync(
+                request = pop_next_sync(
                     self._wanted, self._running, self._narrow, is_patient=self._is_patient
                 )
-                if wish is None:
+                if request is None:
                     self._places.release()
                     continue
                 self._allowance_count -= 1.0
-                asked = self._nearest(wish)
-                begun = replace(wish, ask=asked)
-                self._running[asked] = begun
-                nursery.start_soon(self._serve, begun, wish)
+                asked = self._nearest(request)
+                started = replace(request, ask=asked)
+                self._running[asked] = started
+                nursery.start_soon(self._serve, started, request)
                 if self._wanted:
                     self._has_more.set()
 
@@ -115,33 +115,33 @@ class SyncRunner:
         self._is_patient = False
         self._has_more.set()
 
-    def _nearest(self, wish: StartSync) -> "Address":
-        near = self._near() if can_redirect(wish) else None
+    def _nearest(self, request: StartSync) -> "Address":
+        near = self._near() if can_redirect(request) else None
         is_free = near is not None and near not in self._running and near != self._avoided
-        return near if near is not None and is_free else wish.ask
+        return near if near is not None and is_free else request.ask
 
-    async def _serve(self, wish: StartSync, meant: StartSync) -> None:
+    async def _serve(self, request: StartSync, meant: StartSync) -> None:
         try:
-            await self._run_one(wish)
+            await self._run_one(request)
             self.last_failure = None
-            self._is_patient = self._is_patient and not is_full_sync(wish)
-            self._settle(wish, meant)
+            self._is_patient = self._is_patient and not is_full_sync(request)
+            self._settle(request, meant)
         except StreamFailed as error:
             self.failures_total += 1
             self.last_failure = str(error)
         finally:
             self._places.release()
-            self._running.pop(wish.ask, None)
+            self._running.pop(request.ask, None)
             if self._wanted:
                 self._has_more.set()
 
-    def _settle(self, wish: StartSync, meant: StartSync) -> None:
+    def _settle(self, request: StartSync, meant: StartSync) -> None:
         """Requeue what a redirected sync did not fetch, for its original target."""
-        if wish.ask == meant.ask:
+        if request.ask == meant.ask:
             self._avoided = None
             return
         left = self._narrow(meant)
         if left is not None:
-            self._avoided = wish.ask
+            self._avoided = request.ask
             self._allowance_count += 1.0  # refund the redirected attempt
             self.want(left)

@@ -140,10 +140,10 @@ def open_same_sockets(host: str, port: int, folder: Path) -> tuple[socket.socket
     """Like `open_both_sockets`, but port 0 reuses the previous run's port if it is free."""
     if port != 0:
         return open_both_sockets(host, port)
-    kept = _read(folder / PORT)
-    if kept is not None:
+    stored = _read(folder / PORT)
+    if stored is not None:
         with contextlib.suppress(BindError):
-            return open_both_sockets(host, kept)
+            return open_both_sockets(host, stored)
     sockets = open_both_sockets(host, 0)
     with contextlib.suppress(CredentialsError):  # the next run then selects a new port
         replace_file(folder / PORT, b"%d\n" % sockets[0].getsockname()[1])

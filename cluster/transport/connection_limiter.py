@@ -99,7 +99,7 @@ class ConnectionLimiter:
         }
         if len(row) < self._limits.waiting_max:
             return True
-        networks = Counter(one.network for one in row.values())
+        networks = Counter(caller.network for caller in row.values())
         crowded, count = networks.most_common(1)[0]
         has_most = count > networks[caller.network] + 1  # + 1 prevents mutual eviction
         latest = caller.since_seconds - self._limits.patience_seconds
@@ -173,8 +173,8 @@ class ConnectionLimiter:
         return False
 
     def _send_away(self, node_id: NodeId | None) -> bool:
-        for scope, (_, one) in self._idle.items():
-            if one == node_id and not scope.cancel_called:
+        for scope, (_, other_id) in self._idle.items():
+            if other_id == node_id and not scope.cancel_called:
                 scope.cancel()
                 return True
         return False
@@ -194,7 +194,9 @@ class MemberHosts:
         now = trio.current_time()
         if now >= self._until_seconds:
             self._until_seconds = now + _HOSTS_SECONDS
-            self._hosts = frozenset(one.rpartition(":")[0].strip("[]") for one in self._places())
+            self._hosts = frozenset(
+                address.rpartition(":")[0].strip("[]") for address in self._places()
+            )
         return host in self._hosts
 
 

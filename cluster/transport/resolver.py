@@ -63,7 +63,7 @@ def own_address(bound: Address, advertised: Address | None, seeds: Sequence[Addr
     host, port = split_address(bound)
     if not ipaddress.ip_address(host.partition("%")[0]).is_unspecified:
         return bound
-    for seed in (*(one for one in seeds if one != bound), *_PROBES):
+    for seed in (*(address for address in seeds if address != bound), *_PROBES):
         if not is_served(seed, bound):
             continue
         target, _ = split_address(seed)
@@ -99,7 +99,7 @@ class AdvertisedAddress:
         if self._wanted is None:
             return own_address(self._bound, None, seeds)
         every = await self._look_up((self._wanted,))
-        found = tuple(one for one in every if is_served(one, self._bound))
+        found = tuple(address for address in every if is_served(address, self._bound))
         self.trouble = None
         if found and self._latest not in found:
             self._latest = found[0]

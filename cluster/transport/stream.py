@@ -118,7 +118,7 @@ class StreamServer:
         task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED,
     ) -> None:
         """Serve until cancelled, then close all connections."""
-        listeners = [trio.SocketListener(trio.socket.from_stdlib_socket(one)) for one in sockets]
+        listeners = [trio.SocketListener(trio.socket.from_stdlib_socket(sock)) for sock in sockets]
         task_status.started()
         await trio.serve_listeners(self._serve, listeners)
 
@@ -236,7 +236,9 @@ class StreamClient:
                 await self._has_kept.wait()
                 await trio.sleep(self._limits.kept_seconds / 4)
                 oldest = trio.current_time() - self._limits.kept_seconds
-                await self._drop([a for a, one in self._kept.items() if one.since_seconds < oldest])
+                await self._drop(
+                    [a for a, connection in self._kept.items() if connection.since_seconds < oldest]
+                )
         finally:
             self._may_keep = False
             await self._drop(list(self._kept))
@@ -282,10 +284,10 @@ class StreamClient:
                 self._turns.pop(address, None)
 
     async def _ask(self, address: Address, request: Request) -> RpcResponse:
-        kept = self._kept.pop(address, None)
-        if kept is not None:
+        pooled = self._kept.pop(address, None)
+        if pooled is not None:
             try:
-                return await self._exchange(address, kept.conversation, kept.peer, request)
+                return await self._exchange(address, pooled.conversation, pooled.peer, request)
             except _ClosedMeanwhile:
                 pass
         conversation, peer = await self._connect(address)
@@ -370,9 +372,9 @@ class StreamClient:
 
     async def _drop(self, addresses: Iterable[Address]) -> None:
         for address in addresses:
-            kept = self._kept.pop(address, None)
-            if kept is not None:
-                await kept.conversation.cut()
+            pooled = self._kept.pop(address, None)
+            if pooled is not None:
+                await pooled.conversation.cut()
         if not self._kept:
             self._has_kept = trio.Event()
 

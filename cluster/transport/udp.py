@@ -194,8 +194,8 @@ class UdpDriver(Generic[_EffectT]):
                 self._read_errors()
                 continue
             self.received.count(data)
-            came = Datagram(source=self._source(where), data=data)
-            self._do(self._core.receive(came, self._clock()))
+            received = Datagram(source=self._source(where), data=data)
+            self._do(self._core.receive(received, self._clock()))
 
     def _read(self, *, is_oldest: bool) -> tuple[bytes, SocketAddress]:
         """Read a datagram, measuring queueing delay on the first of a batch."""
@@ -210,7 +210,7 @@ class UdpDriver(Generic[_EffectT]):
                 self._forget_waiting("too-late")
         return data, where
 
-    def _forget_waiting(self, why: str) -> None:
+    def _forget_waiting(self, reason: str) -> None:
         """Discard queued datagrams older than `FRESH_SECONDS`."""
         fresh_seconds = self._unix_clock() - FRESH_SECONDS
         for _ in range(_FORGOTTEN_MAX):
@@ -221,7 +221,7 @@ class UdpDriver(Generic[_EffectT]):
                 self._socket.recv(1)
             except OSError:
                 return
-            self.errors_total[why] += 1
+            self.errors_total[reason] += 1
 
     def _notify_refused(self) -> None:
         for _ in range(len(self._refused)):

@@ -134,7 +134,7 @@ class AiopsService:
         return Report(
             incidents=incidents[:SUMMARY_INCIDENTS] if is_summary else incidents,
             assessments=self._engine.assessments,
-            warnings=[f"{what}: {why}" for what, why in problems.items() if why],
+            warnings=[f"{what}: {reason}" for what, reason in problems.items() if reason],
         )
 
     def status(self) -> Document:

@@ -70,9 +70,10 @@ def describe_log(peering: ClusterService) -> Document:
         NotInCluster: the node has not joined a cluster.
     """
     log = peering.running().peer.roster.log
-    voids = {one.hash for one in log.links}
+    voids = {record.hash for record in log.links}
     shown = sorted(
-        (*log.records, *log.links, *log.waiting), key=lambda one: (one.record.sequence, one.hash)
+        (*log.records, *log.links, *log.waiting),
+        key=lambda record: (record.record.sequence, record.hash),
     )
     return {
         "schema": LOG_SCHEMA,

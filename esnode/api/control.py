@@ -78,11 +78,11 @@ def make_control_app(
     return app
 
 
-def _add_certificate_routes(app: App, peering: ClusterService) -> None:
+def _add_certificate_routes(app: App, cluster: ClusterService) -> None:
     @app.post("/v1/control/cluster/renew")
     async def renew(request: Request) -> Response:
         token = optional_string(await json_body(request), "token")
-        renewing = peering.renewing
+        renewing = cluster.renewing
         keys, is_admitted = await (renewing.by_token(token) if token else renewing.by_member())
         return json_response(
             {
@@ -90,13 +90,13 @@ def _add_certificate_routes(app: App, peering: ClusterService) -> None:
                 "ends_at": utc_text(keys.identity.window.end_unix_seconds),
                 "node": {"id": keys.identity.node_id.hex(), "name": keys.identity.name},
                 "admitted": is_admitted,
-                "detail": "" if is_admitted else _not_yet(peering, "accepted this certificate"),
+                "detail": "" if is_admitted else _not_yet(cluster, "accepted this certificate"),
             }
         )
 
     @app.post("/v1/control/cluster/issuer")
     async def issuer(request: Request) -> Response:
-        made = await peering.renewing.install(required_string(await json_body(request), "issuer"))
+        made = await cluster.renewing.install(required_string(await json_body(request), "issuer"))
         return json_response(
             {
                 "schema": "esnode.cluster_issuer/1",
@@ -117,23 +117,23 @@ def _add_error_handlers(app: App) -> None:
     )
 
 
-def _joined(peering: ClusterService, keys: NodeKeys, *, is_admitted: bool) -> Document:
+def _joined(cluster: ClusterService, keys: NodeKeys, *, is_admitted: bool) -> Document:
     identity = keys.identity
-    detail = f"node {identity.name} is a member" if is_admitted else _not_yet(peering)
+    detail = f"node {identity.name} is a member" if is_admitted else _not_yet(cluster)
     return {
         "schema": "esnode.cluster_join/1",
         "cluster": {"id": identity.cluster_id.hex(), "name": keys.authority.name},
         "node": {"id": identity.node_id.hex(), "name": identity.name, "rack": identity.rack},
         "admitted": is_admitted,
-        "is_retrying": not is_admitted and not peering.trouble,
+        "is_retrying": not is_admitted and not cluster.trouble,
         "detail": detail,
     }
 
 
-def _not_yet(peering: ClusterService, what: str = "admitted this node") -> str:
+def _not_yet(cluster: ClusterService, what: str = "admitted this node") -> str:
     """Explain why no member has accepted this node's certificate yet."""
-    host = peering.host
-    if peering.trouble:
-        return peering.trouble
-    why = "" if host is None or host.last_failure is None else f": {host.last_failure}"
-    return f"no member has {what} yet{why}; the agent keeps retrying"
+    host = cluster.host
+    if cluster.trouble:
+        return cluster.trouble
+    reason = "" if host is None or host.last_failure is None else f": {host.last_failure}"
+    return f"no member has {what} yet{reason}; the agent keeps retrying"

@@ -179,16 +179,16 @@ async def _no_scheduler(request: Request) -> Response:
 
 async def _control_socket(state: StateDirectory, attempted: trio.Event) -> socket.socket:
     """Open the socket, retrying until it succeeds: a full disk may recover."""
-    told = ""
+    last_logged = ""
     while True:
         try:
             return await trio.to_thread.run_sync(
                 open_control_socket, state.path, abandon_on_cancel=True
             )  # the group look-up may block
         except ControlSocketUnusable as error:
-            if str(error) != told:
+            if str(error) != last_logged:
                 log.warning("control_socket_unusable", detail=str(error))
-            told = str(error)
+            last_logged = str(error)
         finally:
             attempted.set()
         await trio.sleep(RETRY_SECONDS)
@@ -204,19 +204,19 @@ async def announce(
 
     Reports started after the first attempt.
     """
-    told = ""
+    last_logged = ""
     while True:
         try:
             state.announce(addresses, __version__)
             break
         except StateUnusable as error:
-            if str(error) != told:
+            if str(error) != last_logged:
                 log.warning("state_dir_unusable", detail=str(error))
-            if not told:
+            if not last_logged:
                 task_status.started()
-            told = str(error)
+            last_logged = str(error)
         await trio.sleep(RETRY_SECONDS)
-    if not told:
+    if not last_logged:
         task_status.started()
 
 

@@ -29,7 +29,7 @@ def add_event_views(app: App, watch: EventWatch) -> None:
     async def one_report(request: Request) -> Response:
         text: str = request.path_params["text"]
         number = event_id(text)
-        event = next((one for one in watch.after(number - 1) if one.id == number), None)
+        event = next((event for event in watch.after(number - 1) if event.id == number), None)
         flight = await watch.flight(number)
         if event is None and flight is None:
             return error_response(

@@ -30,15 +30,15 @@ _SEARCH_CHARACTERS_MAX = 256
 
 def add_forwarding_routes(app: App, moves: MigrationService, audit_folder: Path) -> None:
     """Add the routes that locate a job, forward a request and read a job's audit entries."""
-    neighbours, work = moves.neighbours, moves.mover.work
+    peers, workloads = moves.neighbours, moves.mover.work
 
     @app.get("/v1/control/jobs/locate")
     async def locate_job(request: Request) -> Response:
-        own = neighbours.own()
-        if own is None:
-            return error_response(neighbours.why_not_now(), 409, "no-cluster")
+        local_node = peers.own()
+        if local_node is None:
+            return error_response(peers.why_not_now(), 409, "no-cluster")
         text = request.query_params.get("job", "")[:_SEARCH_CHARACTERS_MAX]
-        return json_response(await locate(work.book, own, neighbours, text))
+        return json_response(await locate(workloads.book, local_node, peers, text))
 
     @app.post("/v1/control/jobs/forward")
     async def forward_request(request: Request) -> Response:
@@ -46,15 +46,15 @@ def add_forwarding_routes(app: App, moves: MigrationService, audit_folder: Path)
         uid, to = request_caller(request).uid, NodeId.parse(inner.to)
         envelope = msgspec.structs.replace(envelope, uid=uid, user=await name_of(uid))
         try:
-            reply = await forward(neighbours, to, envelope)
+            reply = await forward(peers, to, envelope)
         except PeerRequestFailed as failed:
-            message = _unreachable(neighbours.name_of(to), failed, is_write=inner.body is not None)
+            message = _unreachable(peers.name_of(to), failed, is_write=inner.body is not None)
             return error_response(message, 502, "node-unreachable")
         return Response(reply.body, reply.status, media_type="application/json")
 
     @app.get("/v1/jobs/{job}/audit")
     async def audit(request: Request) -> Response:
-        job = work.find(id_of(request.path_params["job"]))
+        job = workloads.find(id_of(request.path_params["job"]))
         await authorize(request, job.owner)
         try:
             entries = await trio.to_thread.run_sync(
@@ -66,14 +66,14 @@ def add_forwarding_routes(app: App, moves: MigrationService, audit_folder: Path)
             {
                 "schema": "esnode.job_audit/1",
                 "entries": [dict(entry.fields) for entry in entries],
-                "power_cap": describe_power_cap(work, job),
+                "power_cap": describe_power_cap(workloads, job),
             }
         )
 
 
 def serve_peers(app: App, moves: MigrationService, peering: ClusterService) -> ForwardedRequests:
     """Register the peer RPCs, before `peering` runs. `app` executes the authorized requests."""
-    work = moves.mover.work
+    workloads = moves.mover.work
 
     def operator_of(envelope: Envelope, request: JobRequest) -> str:
         host = peering.running()
@@ -81,10 +81,10 @@ def serve_peers(app: App, moves: MigrationService, peering: ClusterService) -> F
         return verify_operator(envelope, request, host.keys.authority, revoked, unix_seconds())
 
     async def search(peer: NodeIdentity, request: bytes) -> Iterable[bytes]:
-        return [msgspec.json.encode(matching(work.book, request.decode(errors="replace")))]
+        return [msgspec.json.encode(matching(workloads.book, request.decode(errors="replace")))]
 
     requests = ForwardedRequests(
-        work=work,
+        work=workloads,
         neighbours=moves.neighbours,
         judge=moves.answering.judge,
         verify_operator=operator_of,

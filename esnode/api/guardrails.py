@@ -38,31 +38,31 @@ def add_guardrail_controls(app: App, acting: ActionExecutor) -> None:
     @app.post(f"{PATH}/undo")
     async def undo(request: Request) -> Response:
         lease = optional_string(await json_body(request), "lease")
-        if lease is not None and lease not in {one.id for one in acting.leases.all}:
+        if lease is not None and lease not in {lease.id for lease in acting.leases.all}:
             raise BadRequest(f"lease: {lease[:40]!r} is not an active lease")
         held = await acting.undo(lease, by=await _caller(request))
-        trouble = "; ".join(f"not reverted yet: {one.line}" for one in held)
-        return _answer(acting, trouble)
+        error = "; ".join(f"not reverted yet: {lease.line}" for lease in held)
+        return _answer(acting, error)
 
 
-def _document(acting: ActionExecutor) -> dict[str, object]:
+def _document(executor: ActionExecutor) -> dict[str, object]:
     document = describe_control(
-        acting.rules, acting.leases.all, trouble=acting.trouble, now=acting.now
+        executor.rules, executor.leases.all, trouble=executor.trouble, now=executor.now
     )
-    return {**document, **{name: describe() for name, describe in acting.more.items()}}
+    return {**document, **{name: describe() for name, describe in executor.more.items()}}
 
 
-def _answer(acting: ActionExecutor, trouble: str) -> Response:
-    if trouble:
-        return error_response(trouble, 500, "not-kept")
-    return json_response(_document(acting))
+def _answer(executor: ActionExecutor, error: str) -> Response:
+    if error:
+        return error_response(error, 500, "not-kept")
+    return json_response(_document(executor))
 
 
-def _feature_of(acting: ActionExecutor, order: dict[str, object]) -> str:
+def _feature_of(executor: ActionExecutor, order: dict[str, object]) -> str:
     """Return the controller that a request names; empty means all."""
     feature = optional_string(order, "feature") or ""
-    if feature and feature not in acting.rules.features:
-        known = ", ".join(acting.rules.features)
+    if feature and feature not in executor.rules.features:
+        known = ", ".join(executor.rules.features)
         raise BadRequest(f"feature: unknown controller {feature[:40]!r}; choose from {known}")
     return feature
 

@@ -50,11 +50,15 @@ def add_job_views(app: App, workloads: WorkloadManager) -> None:
     async def ready(request: Request) -> Response:
         """Accepts a name too, because a replicated server gets a new id when it migrates."""
         job: str = request.path_params["job"]
-        views = [one for one in workloads.views() if one.job.is_held and one.job.name == job]
+        views = [
+            job_view
+            for job_view in workloads.views()
+            if job_view.job.is_held and job_view.job.name == job
+        ]
         if not views and not is_job_id(job.lower()):  # load balancers probe every node
             raise JobRefused(f"no job {job[:40]!r} on this node", is_unknown=True)
         views = views or [workloads.view(id_of(job))]
-        whys = [await workloads.means.health.why_not_ready(one) for one in views]
+        whys = [await workloads.means.health.why_not_ready(job) for job in views]
         is_ready = "" in whys
         word = "ready" if is_ready else "draining" if any(v.stage for v in views) else "not ready"
         document: dict[str, object] = {
@@ -94,10 +98,10 @@ def add_job_controls(app: App, workloads: WorkloadManager) -> None:
     async def stop(request: Request) -> Response:
         job: str = request.path_params["job"]
         order = await json_body(request)
-        wanted = required_string(order, "purpose")
-        if wanted not in STOP_PURPOSES:
+        requested = required_string(order, "purpose")
+        if requested not in STOP_PURPOSES:
             raise BadRequest(f"purpose: must be one of {', '.join(STOP_PURPOSES)}")
-        purpose = StopPurpose(wanted)
+        purpose = StopPurpose(requested)
         found = workloads.find(id_of(job))
         by = await authorize(request, found.owner)
         reason = required_string(order, "reason") if order.get("reason") else "asked to stop"
@@ -109,10 +113,10 @@ def add_job_controls(app: App, workloads: WorkloadManager) -> None:
         may_restart = (await json_body(request)).get("restart", False)
         if not isinstance(may_restart, bool):
             raise BadRequest("restart: must be true or false")
-        found = workloads.find(id_of(request.path_params["job"]))
-        by = await authorize(request, found.owner)
-        await workloads.resume(found.id, by=by, may_restart=may_restart)
-        return json_response(describe_job(workloads.view(found.id)))
+        job = workloads.find(id_of(request.path_params["job"]))
+        by = await authorize(request, job.owner)
+        await workloads.resume(job.id, by=by, may_restart=may_restart)
+        return json_response(describe_job(workloads.view(job.id)))
 
     @app.get("/v1/jobs/{job}/logs")
     async def logs(request: Request) -> Response:

@@ -59,9 +59,11 @@ def _path(target: str) -> str:
     return "/" + rest.partition("/")[2] if scheme_end else f"/{target}"
 
 
-def _header(scope: Scope, wanted: bytes) -> str:
+def _header(scope: Scope, header_name: bytes) -> str:
     """Return a header, with repeated fields joined (RFC 9110, 5.3)."""
-    return ",".join(value.decode("latin-1") for name, value in scope["headers"] if name == wanted)
+    return ",".join(
+        value.decode("latin-1") for name, value in scope["headers"] if name == header_name
+    )
 
 
 async def _answer(

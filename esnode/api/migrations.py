@@ -40,12 +40,13 @@ def add_migration_views(app: App, moves: MigrationService, workloads: WorkloadMa
         return json_response(
             {
                 "schema": MOVES_SCHEMA,
-                "migrations": [_describe(trip, workloads) for trip in moves.trips()],
+                "migrations": [_describe(migration, workloads) for migration in moves.trips()],
                 "replacements": list(map(describe_replacement, moves.replacer.known.values())),
                 **({"scheduler_migrations": scheduled()} if scheduled else {}),
-                "held": [describe_blocked(one) for one in moves.evacuator.held],
+                "held": [describe_blocked(migration) for migration in moves.evacuator.held],
                 "places": [
-                    describe_reservation(one, moves.neighbours, now) for one in moves.places()
+                    describe_reservation(reservation, moves.neighbours, now)
+                    for reservation in moves.places()
                 ],
             }
         )
@@ -54,10 +55,10 @@ def add_migration_views(app: App, moves: MigrationService, workloads: WorkloadMa
     async def cluster_jobs(request: Request) -> Response:
         """Public, because peers return no more than their `/v1/jobs` shows."""
         try:
-            found = await moves.listing.look(is_all=request.query_params.get("all") == "1")
+            listing = await moves.listing.look(is_all=request.query_params.get("all") == "1")
         except PeerRequestFailed as failed:
             return error_response(str(failed), 409, "no-cluster")
-        return json_response(describe_cluster_jobs(found))
+        return json_response(describe_cluster_jobs(listing))
 
 
 def add_migration_controls(app: App, moves: MigrationService, workloads: WorkloadManager) -> None:
@@ -76,11 +77,15 @@ def add_migration_controls(app: App, moves: MigrationService, workloads: Workloa
         if is_dry_run:
             only = None if to is None else moves.find_node(to).node_id.hex()
             options = [
-                one for one in await moves.look(found, only or "") if only in (None, one.node)
+                option
+                for option in await moves.look(found, only or "")
+                if only in (None, option.node)
             ]
             return json_response(describe_options(found.id, options, moves.mover.why_not(found)))
-        trip = await moves.send(found, to, by=by)
-        return json_response({"schema": MOVES_SCHEMA, "migrations": [_describe(trip, workloads)]})
+        migration = await moves.send(found, to, by=by)
+        return json_response(
+            {"schema": MOVES_SCHEMA, "migrations": [_describe(migration, workloads)]}
+        )
 
     app.explain(MigrationRefused, lambda error: error_response(str(error), 409, "not-moved"))
 
@@ -89,13 +94,13 @@ def add_migration_controls(app: App, moves: MigrationService, workloads: Workloa
         job: str = request.path_params["job"]
         found = workloads.find(id_of(job))
         looked = moves.seeker.looked_for(found.id)
-        why_not = moves.mover.why_not(found)
+        reason = moves.mover.why_not(found)
         if looked is None:
-            return json_response(describe_options(found.id, (), why_not))
+            return json_response(describe_options(found.id, (), reason))
         document = describe_options(
             found.id,
             looked.options,
-            why_not,
+            reason,
             silent=looked.silent,
             not_asked_count=looked.not_asked_count,
             age_seconds=moves.seeker.clock() - looked.at_seconds,
@@ -109,7 +114,7 @@ def add_migration_controls(app: App, moves: MigrationService, workloads: Workloa
             found = await moves.staying.at(node)
         except PeerRequestFailed as failed:
             return error_response(str(failed), 502, "no-answer")
-        rows = [{"job": one.job, "name": one.name, "reason": one.reason} for one in found]
+        rows = [{"job": job.job, "name": job.name, "reason": job.reason} for job in found]
         return json_response({"schema": BLOCKED_JOBS_SCHEMA, "node": node.hex(), "jobs": rows})
 
     @app.get("/v1/cluster/drain-plan/{node}")
@@ -127,8 +132,8 @@ def add_migration_controls(app: App, moves: MigrationService, workloads: Workloa
         job: str = request.path_params["job"]
         found = workloads.find(id_of(job))
         known = await moves.standing.whereabouts(found.id)
-        own = moves.neighbours.own()
-        return json_response(describe_whereabouts(found, own, known, moves.neighbours))
+        local_node = moves.neighbours.own()
+        return json_response(describe_whereabouts(found, local_node, known, moves.neighbours))
 
     @app.get("/v1/jobs/{job}/trace")
     async def follow(request: Request) -> Response:
@@ -145,6 +150,6 @@ def _node_of(text: str) -> NodeId:
         raise BadRequest(f"node: {malformed}") from None
 
 
-def _describe(trip: OutboundMigration, workloads: WorkloadManager) -> dict[str, object]:
-    job = workloads.book.get(trip.job)
-    return describe_migration(trip, "" if job is None else job.name)
+def _describe(migration: OutboundMigration, workloads: WorkloadManager) -> dict[str, object]:
+    job = workloads.book.get(migration.job)
+    return describe_migration(migration, "" if job is None else job.name)

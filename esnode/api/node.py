@@ -52,11 +52,11 @@ INDEX = f"""esnode {__version__}
 """
 
 
-def _add_jobs(app: App, workloads: WorkloadManager, door: AuthPolicy | None) -> None:
+def _add_jobs(app: App, workloads: WorkloadManager, auth: AuthPolicy | None) -> None:
     """Add the public job routes, and the control routes if a token is configured."""
     add_job_views(app, workloads)
-    if door is not None:
-        app.add_middleware(AuthMiddleware, door=door)
+    if auth is not None:
+        app.add_middleware(AuthMiddleware, door=auth)
         add_job_controls(app, workloads)
         add_orchestrator_routes(app, workloads)
 
@@ -99,21 +99,23 @@ def make_app(
     return app
 
 
-def _add_health(app: App, board: SnapshotCache) -> None:
+def _add_health(app: App, snapshots: SnapshotCache) -> None:
     @app.get("/healthz")
     async def healthz(request: Request) -> Response:
-        age_seconds = _tick_age(board)
+        age_seconds = _tick_age(snapshots)
         if age_seconds is None or age_seconds > TICK_LATE_SECONDS:
             return json_response({"status": "late", "tick_age_seconds": age_seconds}, 503)
         return json_response({"status": "ok", "tick_age_seconds": age_seconds}, 200)
 
     @app.get("/readyz")
     async def readyz(request: Request) -> Response:
-        late = stale_sources(board.latest) if board.latest else ["agent"]
+        late = stale_sources(snapshots.latest) if snapshots.latest else ["agent"]
         if late:
             return json_response({"status": "stale", "stale": late}, 503)
-        assert board.latest is not None
-        return json_response({"status": "ok", "healthy": is_healthy(board.latest.snapshot)}, 200)
+        assert snapshots.latest is not None
+        return json_response(
+            {"status": "ok", "healthy": is_healthy(snapshots.latest.snapshot)}, 200
+        )
 
 
 def _explain_problems(app: App) -> None:
@@ -140,10 +142,10 @@ def stale_sources(posted: CachedSnapshot) -> list[str]:
     return stale
 
 
-def _tick_age(board: SnapshotCache) -> float | None:
-    if board.posted_at_seconds is None:
+def _tick_age(snapshots: SnapshotCache) -> float | None:
+    if snapshots.posted_at_seconds is None:
         return None
-    return round(trio.current_time() - board.posted_at_seconds, 3)
+    return round(trio.current_time() - snapshots.posted_at_seconds, 3)
 
 
 async def stream(board: SnapshotCache, last_event_id: str | None) -> AsyncGenerator[bytes, None]:
@@ -173,6 +175,6 @@ async def stream(board: SnapshotCache, last_event_id: str | None) -> AsyncGenera
         board.event_clients -= 1
 
 
-def _event(board: SnapshotCache, posted: CachedSnapshot) -> bytes:
-    identity = board.event_id(posted).encode()
+def _event(snapshots: SnapshotCache, posted: CachedSnapshot) -> bytes:
+    identity = snapshots.event_id(posted).encode()
     return b"id: " + identity + b"\ndata: " + posted.status + b"\n\n"

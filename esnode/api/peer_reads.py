@@ -39,8 +39,10 @@ def add_peer_reads(app: App, peers: MigrationPeers) -> None:
             reply = msgspec.json.decode(await peers.ask(node, READ, path), type=Reply)
         except (PeerRequestFailed, msgspec.DecodeError, RecursionError) as error:
             is_refused = isinstance(error, PeerRequestFailed) and error.is_refused
-            why = "shares no details; upgrade its agent" if is_refused else "is unreachable"
-            return error_response(f"{peers.name_of(node)} {why} ({error})", 502, "node-unreachable")
+            reason = "shares no details; upgrade its agent" if is_refused else "is unreachable"
+            return error_response(
+                f"{peers.name_of(node)} {reason} ({error})", 502, "node-unreachable"
+            )
         return Response(reply.body, reply.status, media_type="application/json")
 
 

@@ -164,8 +164,8 @@ class SnapshotPublisher:
             event_clients=self._board.event_clients,
             controller_failures_total=tuple(((name,), count) for name, count in failures),
             conditions=tuple(
-                ((found.kind, found.severity.value, found.subject), 1)
-                for found in counts.conditions
+                ((condition.kind, condition.severity.value, condition.subject), 1)
+                for condition in counts.conditions
             ),
             controllers_failing=tuple(
                 ((name,), name in counts.failing_controllers) for name, _ in failures

@@ -80,7 +80,7 @@ class Server:
         task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED,
     ) -> None:
         """Serve until cancelled, or until `close` has ended every connection."""
-        listeners = [trio.SocketListener(trio.socket.from_stdlib_socket(one)) for one in sockets]
+        listeners = [trio.SocketListener(trio.socket.from_stdlib_socket(sock)) for sock in sockets]
         async with trio.open_nursery() as connections:
             with self._accepting:
                 async with trio.open_nursery() as accepting:
@@ -129,8 +129,8 @@ class Server:
 
     def _find_least(self) -> Connection:
         """Choose the connection to evict: the busiest client's oldest, preferring idle ones."""
-        now, told = trio.current_time(), self._told_full_seconds
-        if told is None or now - told >= FULL_SECONDS:
+        now, last_warned_at = trio.current_time(), self._told_full_seconds
+        if last_warned_at is None or now - last_warned_at >= FULL_SECONDS:
             log.warning("connections_full", connections=len(self._open))
             self._told_full_seconds = now
         held = Counter(_client_key(http.client) for http in self._open.values())

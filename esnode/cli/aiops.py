@@ -114,9 +114,9 @@ def format_incident(incident: Mapping[str, Any]) -> str:
         f"{utc_text(start_ms / 1000)}  {incident['node']}  GPU {gpus}{job}  ({state})",
         f"  Symptom: {incident['symptom']}",
     ]
-    for place, cause in enumerate(incident["causes"], 1):
+    for index, cause in enumerate(incident["causes"], 1):
         lines.append(
-            f"  {place}. {cause['cause']} ({cause['confidence']:.2f}): {cause['evidence']}"
+            f"  {index}. {cause['cause']} ({cause['confidence']:.2f}): {cause['evidence']}"
         )
         lines.append(f"     Next: {cause['next_step']}")
     return fitted("\n".join(lines), indent=5)

@@ -104,27 +104,31 @@ def verify(ctx: click.Context, *, as_json: bool) -> None:
 
     folder = audit_folder(ctx)
     with exit_if_unreadable(folder):
-        found = verify_files(folder)
+        verification = verify_files(folder)
     if as_json:
         document = {
             "schema": "esnode.audit_verified/1",
             "folder": str(folder),
-            "is_whole": not found.broken,
-            "broken": found.broken,
-            "line_count": found.line_count,
-            "file_count": found.file_count,
-            "first_number": found.first_number,
-            "head": found.head,
+            "is_whole": not verification.broken,
+            "broken": verification.broken,
+            "line_count": verification.line_count,
+            "file_count": verification.file_count,
+            "first_number": verification.first_number,
+            "head": verification.head,
         }
         echo(json.dumps(document))
-    elif not found.broken:
-        echo(f"intact: {found.line_count} lines in {found.file_count} files of {folder}")
-        if found.first_number is not None and found.first_number > 1:
-            echo(f"begins at line {found.first_number}: older files were rotated away")
-        echo(f"head: {found.head}")
-    if found.broken:
+    elif not verification.broken:
+        echo(
+            f"intact: {verification.line_count} lines in "
+            f"{verification.file_count} files of {folder}"
+        )
+        if verification.first_number is not None and verification.first_number > 1:
+            echo(f"begins at line {verification.first_number}: older files were rotated away")
+        echo(f"head: {verification.head}")
+    if verification.broken:
         fail(
-            f"the audit log is corrupt at {folder}/{found.broken}; the {found.line_count} lines "
+            f"the audit log is corrupt at {folder}/{verification.broken}; "
+            f"the {verification.line_count} lines "
             "before it are intact",
             code=EXIT_DEGRADED,
         )

@@ -169,9 +169,9 @@ def set_(ctx: click.Context, assignment: tuple[str, ...]) -> None:
 def _write(ctx: click.Context, changes: dict[str, str]) -> Path:
     from esnode.config.edit import set_keys
 
-    kept: dict[str, Any] = ctx.find_root().obj or {}
+    root_options: dict[str, Any] = ctx.find_root().obj or {}
     try:
-        named = kept.get("config_file") or os.environ.get("ESNODE_CONFIG")
+        named = root_options.get("config_file") or os.environ.get("ESNODE_CONFIG")
         file = Path(os.path.expanduser(named)) if named else find_file(None, {}, Path.cwd())
         if file is None:
             is_system = os.geteuid() == 0 and SYSTEM_FILE.parent.is_dir()

@@ -79,9 +79,9 @@ def plan(
     """
     document = _fetch(ctx, socket_path)
     wanted = [
-        one
-        for one in document["decisions"]
-        if feature in (None, one["feature"]) and not one.get("is_over")
+        decision
+        for decision in document["decisions"]
+        if feature in (None, decision["feature"]) and not decision.get("is_over")
     ]
     if as_json:
         echo(json.dumps({"schema": "esnode.control_plan/1", "decisions": wanted}))
@@ -203,13 +203,11 @@ def _by_file(state: Path, verb: str, feature: str, reason: str) -> None:
         fail(f"no feature {feature!r}; there are {', '.join(FEATURES)}", code=EXIT_USAGE)
     if verb == "pause":
         pause = Pause(reason=reason, by=_user(), at_unix_seconds=unix_seconds())
-        trouble = make_pause(state / FOLDER, feature, pause)
+        error = make_pause(state / FOLDER, feature, pause)
     else:
-        trouble = "; ".join(
-            filter(None, (end_pause(state / FOLDER, one) for one in _files(feature)))
-        )
-    if trouble:
-        fail(trouble, code=EXIT_NOT_ALLOWED)
+        error = "; ".join(filter(None, (end_pause(state / FOLDER, one) for one in _files(feature))))
+    if error:
+        fail(error, code=EXIT_NOT_ALLOWED)
 
 
 def _files(feature: str) -> tuple[str, ...]:
@@ -231,14 +229,16 @@ def status_lines(document: dict[str, Any]) -> list[str]:
         lines.append(f"automatic actions are disabled: {document['trouble']}")
     if document["pause"]:
         lines.append(f"ALL PAUSED: {_pause_line(document['pause'])}")
-    for one in document["features"]:
-        left = f"{one['budget_remaining']} of {one['budget_per_hour']} actions per hour left"
-        lines.append(f"{one['name']:<12}{one['mode']:<9}{left}")
-        lines.append(f"            {one['summary']}")
-        if one["pause"]:
-            lines.append(f"            paused: {_pause_line(one['pause'])}")
-        if one["tripped"]:
-            lines.append(f"            circuit breaker tripped: {one['tripped']}")
+    for feature in document["features"]:
+        left = (
+            f"{feature['budget_remaining']} of {feature['budget_per_hour']} actions per hour left"
+        )
+        lines.append(f"{feature['name']:<12}{feature['mode']:<9}{left}")
+        lines.append(f"            {feature['summary']}")
+        if feature["pause"]:
+            lines.append(f"            paused: {_pause_line(feature['pause'])}")
+        if feature["tripped"]:
+            lines.append(f"            circuit breaker tripped: {feature['tripped']}")
     lines += [
         f"cannot {one['name']} (needed by {', '.join(one['needed_by'])}): {one['reason']}"
         for one in document.get("abilities", ())
@@ -250,8 +250,9 @@ def status_lines(document: dict[str, Any]) -> list[str]:
     ]
     lines += map(_held_line, document.get("held_limits", ()))
     lines += [
-        f"lease {one['id']}: {one['kind']} of {one['target']}, {one['left_seconds']:.0f} s left"
-        for one in document["leases"]
+        f"lease {lease['id']}: {lease['kind']} of {lease['target']}, "
+        f"{lease['left_seconds']:.0f} s left"
+        for lease in document["leases"]
     ]
     return lines
 

@@ -208,8 +208,8 @@ def source_checks(reading: Reading) -> Iterator[Check]:
     for status in reading.sources:
         match status.state:
             case "ok":
-                took = (status.duration_seconds or 0) * 1000
-                yield Check(subject=f"source {status.name}", state="ok", detail=f"{took:.1f} ms")
+                elapsed = (status.duration_seconds or 0) * 1000
+                yield Check(subject=f"source {status.name}", state="ok", detail=f"{elapsed:.1f} ms")
             case "unavailable":
                 yield Check(subject=f"source {status.name}", state="missing", detail=status.reason)
             case "pending":

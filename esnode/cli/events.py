@@ -87,7 +87,9 @@ def events(
     document = request_document(endpoint, PATH, schema=SCHEMA)
     with parsing_response(endpoint.shown):
         shown = [
-            one for one in document["events"] if _matches_gpu(one, gpu) and _is_recent(one, since)
+            event
+            for event in document["events"]
+            if _matches_gpu(event, gpu) and _is_recent(event, since)
         ]
         lines = [line for one in shown for line in event_lines(one, is_colored=is_colored)]
     if as_json:
@@ -182,14 +184,14 @@ def _follow(
     """Stream events across agent restarts; event ids are persistent."""
     from esnode import client
 
-    last_id, has_answered, is_told = "", False, False
+    last_id, has_answered, has_warned = "", False, False
     while True:
-        why = "the agent ended the stream"
+        reason = "the agent ended the stream"
         try:
             for served in client.follow(endpoint, f"{PATH}?follow=1", last_event_id=last_id):
-                if is_told:
+                if has_warned:
                     note("reconnected to the agent")
-                has_answered, is_told = True, False
+                has_answered, has_warned = True, False
                 last_id = served.event_id or last_id
                 event = json.loads(served.data)
                 if not (_matches_gpu(event, gpu) and _is_recent(event, since)):
@@ -200,10 +202,10 @@ def _follow(
         except client.AgentUnreachable as error:
             if not has_answered:
                 raise
-            why = str(error)
-        if not is_told:
-            note(f"{why}; reconnecting")
-            is_told = True
+            reason = str(error)
+        if not has_warned:
+            note(f"{reason}; reconnecting")
+            has_warned = True
         time.sleep(RECONNECT_SECONDS)
         endpoint = query_endpoint(ctx, known=endpoint)
 
@@ -214,7 +216,7 @@ def _uuid_of(endpoint: "AgentEndpoint", index: str) -> str:
 
     document = request_document(endpoint, "/v1/status", schema="esnode.status/")
     with parsing_response(endpoint.shown):
-        found = {one["gpu"]: str(one["uuid"]) for one in document["gpus"]}
+        found = {gpu["gpu"]: str(gpu["uuid"]) for gpu in document["gpus"]}
     if index not in found:
         fail(f"--gpu {index}: no GPU has this index now; name it by its UUID, as `esnode events` "
              "without --gpu shows it", code=EXIT_USAGE)  # fmt: skip
@@ -291,8 +293,8 @@ def _downsample(samples: Sequence[Mapping[str, Any]]) -> Sequence[Mapping[str, A
     return samples[::step]
 
 
-def _sample_row(sample: Mapping[str, Any], began: float) -> tuple[str, ...]:
-    seconds = f"{sample['at_unix_seconds'] - began:+.1f}"
+def _sample_row(sample: Mapping[str, Any], started_at: float) -> tuple[str, ...]:
+    seconds = f"{sample['at_unix_seconds'] - started_at:+.1f}"
     if not sample["is_up"]:
         node = number(sample["node_power_watts"], " W")
         return (seconds, UNKNOWN, UNKNOWN, node, *[UNKNOWN] * 5, "no answer")

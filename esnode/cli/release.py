@@ -72,7 +72,8 @@ def other_gpu_holders(agent: int) -> dict[str, Any]:
     holders = find_holders(agent)
     return {
         "others": [
-            {"pid": one.pid, "name": one.name, "files": list(one.files)} for one in holders.found
+            {"pid": holder.pid, "name": holder.name, "files": list(holder.files)}
+            for holder in holders.found
         ],
         "unseen_processes": holders.unseen_count,
     }
@@ -83,21 +84,21 @@ def lines(document: dict[str, Any]) -> list[str]:
     left = document["left_seconds"]
     until = "until `esnode release --resume`" if left is None else f"for {_word_seconds(left)}"
     if document["is_released"]:
-        told = [f"released: the agent has no GPU open, {until}"]
+        output = [f"released: the agent has no GPU open, {until}"]
     else:
-        told = [
+        output = [
             f"NOT released yet: the agent still has {', '.join(document['open_files'])} open",
             "a driver call is blocked; the agent closes the files when it returns",
         ]
     if document["trouble"]:
-        told.append(f"the release will not survive an agent restart: {document['trouble']}")
+        output.append(f"the release will not survive an agent restart: {document['trouble']}")
     if document["others"]:
-        told.append("other processes have GPUs open, so the driver cannot be unloaded yet:")
-        told += [f"  pid {one['pid']:<8} {one['name']}" for one in document["others"]]
+        output.append("other processes have GPUs open, so the driver cannot be unloaded yet:")
+        output += [f"  pid {other['pid']:<8} {other['name']}" for other in document["others"]]
     if document["unseen_processes"]:
         count = document["unseen_processes"]
-        told.append(f"processes that could not be inspected and may have GPUs open: {count}")
-    return told
+        output.append(f"processes that could not be inspected and may have GPUs open: {count}")
+    return output
 
 
 def _word_seconds(seconds: float) -> str:

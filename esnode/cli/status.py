@@ -223,12 +223,12 @@ def _problem_lines(document: NodeStatus, paint: Any) -> list[str]:
         paint(f"! GPU {gpu['gpu'] or gpu['uuid']} is down: {gpu['reason']}", "red")
         for gpu in down.values()
     ]
-    told = {f"gpu:{gpu['gpu']}" for gpu in down.values()}
+    already_listed = {f"gpu:{gpu['gpu']}" for gpu in down.values()}
     driver = document.get("gpu_driver")
     lines += [
         paint(f"! {lost['what']}: {lost['reason']}", "red")
         for lost in (driver.get("lost", ()) if driver else ())
-        if lost["what"] not in told
+        if lost["what"] not in already_listed
     ]
     lines += [
         paint(f"! gpu_{entry['what'].replace(':', ' entry ', 1)}: {entry['reason']}", "yellow")

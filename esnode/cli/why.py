@@ -118,7 +118,7 @@ def _document(what: str, now: _CurrentDecisions, before: "list[AuditEntry]") -> 
         "power_cap": now.power_cap,
         "rca_events": None if now.trouble else list(now.slowdowns),
         **({"scheduler_runs": list(now.scheduler_runs)} if now.scheduler_runs else {}),
-        "before": [dict(one.fields) for one in before],
+        "before": [dict(entry.fields) for entry in before],
     }
 
 
@@ -203,17 +203,18 @@ def _fetch_current(ctx: click.Context, what: str, socket_path: str | None) -> _C
         return _CurrentDecisions(trouble=str(error), meanings=(what,))
     indices = document.get("gpu_indices", {})
     number = what.lower().removeprefix("gpu").strip()
-    called = [str(one["id"]) for one in jobs if one["name"] == what]
-    is_job = bool(called) or any(one["id"] == what for one in jobs)
+    called = [str(job["id"]) for job in jobs if job["name"] == what]
+    is_job = bool(called) or any(job["id"] == what for job in jobs)
     if not runs:  # a bare number is a Slurm job id before it is a GPU index
         called += [uuid for uuid, index in indices.items() if str(index) == number]
     meanings = (what, *called)
     return _CurrentDecisions(
         decisions=tuple(
-            one
-            for one in document["decisions"]
+            decision
+            for decision in document["decisions"]
             if any(
-                is_about(AuditEntry(file="", line_number=0, fields=one), word) for word in meanings
+                is_about(AuditEntry(file="", line_number=0, fields=decision), word)
+                for word in meanings
             )
         ),
         meanings=meanings,

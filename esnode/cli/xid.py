@@ -65,8 +65,16 @@ def _nearest(text: str) -> str:
 
 def _list(*, as_json: bool) -> None:
     if as_json:
-        codes = [describe_meaning(one) for one in XIDS.values()]
+        codes = [describe_meaning(explanation) for explanation in XIDS.values()]
         echo(json.dumps({"schema": XID_SCHEMA, "codes": codes}, indent=2))
         return
-    rows = [(str(one.code), str(one.severity), one.name, str(one.remedy)) for one in XIDS.values()]
+    rows = [
+        (
+            str(explanation.code),
+            str(explanation.severity),
+            explanation.name,
+            str(explanation.remedy),
+        )
+        for explanation in XIDS.values()
+    ]
     echo(table(("XID", "SEVERITY", "NAME", "ACTION"), rows, right=(0,)))

@@ -336,12 +336,12 @@ def _key_lines(text: str) -> dict[str, str]:
     section = ""
     statement = re.compile(r'\s*(?:\[\[?([^\[\]]{1,100})\]|"?([\w.-]+)"?\s*=)')
     for number, line in enumerate(text.split("\n"), start=1):
-        found = statement.match(line)
-        if found and found[1]:
-            section = f"{found[1].strip()}."
+        match = statement.match(line)
+        if match and match[1]:
+            section = f"{match[1].strip()}."
             lines.setdefault(f"[{section.partition('.')[0]}]", f":{number}")
-        elif found:
-            lines.setdefault(section + found[2], f":{number}")
+        elif match:
+            lines.setdefault(section + match[2], f":{number}")
     return lines
 
 

@@ -167,7 +167,9 @@ def _meter(table: _Table) -> MeterSpec:
 
 
 def _check_conflicts(meter: MeterSpec, earlier: Sequence[MeterSpec]) -> None:
-    in_rack = [one for one in earlier if not (one.rack and meter.rack) or one.rack == meter.rack]
+    in_rack = [
+        spec for spec in earlier if not (spec.rack and meter.rack) or spec.rack == meter.rack
+    ]
     for other in in_rack:
         if other.nodes and meter.nodes and set(other.nodes).isdisjoint(meter.nodes):
             if other.role == meter.role == "rack" and other.id == meter.id:
@@ -176,7 +178,7 @@ def _check_conflicts(meter: MeterSpec, earlier: Sequence[MeterSpec]) -> None:
             raise BadValue("another table has the same id")
         elif other.role == meter.role != "sensor" and other.fingerprint == meter.fingerprint:
             raise BadValue(f"reads the same values as {other.id}, which would count them twice")
-    if meter.role == "rack" and sum(one.role == "rack" for one in in_rack) >= RACK_METERS_MAX:
+    if meter.role == "rack" and sum(spec.role == "rack" for spec in in_rack) >= RACK_METERS_MAX:
         raise BadValue(f"a rack has at most {RACK_METERS_MAX} meters; set rack in each table")
 
 

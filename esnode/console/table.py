@@ -58,7 +58,7 @@ class Table(Panel):
                 self.empty = "No row matches the filter. Esc clears it."
             except BadExpression as error:
                 self.notes = [(str(error).replace("--filter", "Invalid filter"), "warning")]
-        if column := next((each for each in self.columns if each.name == state.sort), None):
+        if column := next((column for column in self.columns if column.name == state.sort), None):
             order = SortOrder(column=column, is_descending=state.is_descending)
             self.rows = sort_rows(self.rows, order)
         if state.selected_id is not None:
@@ -78,15 +78,15 @@ class Table(Panel):
         match = _COMPARISON.match(text)
         if match and any(column.name == match[1].upper() for column in self.columns):
             return parse_filter(text, self.columns)
-        wanted, is_inverted = text.removeprefix("!").lower(), text.startswith("!")
+        pattern, is_inverted = text.removeprefix("!").lower(), text.startswith("!")
         first, *others = self.columns
-        reads = [each.read for each in others if each.measure is None and not each.is_wide]
+        reads = [column.read for column in others if column.measure is None and not column.is_wide]
 
         name = self._cached("name", lambda row: first.write(row, Units.AUTO).lower())
         rest = self._cached(
             "text", lambda row: "\n".join([str(r(row) or "") for r in reads]).lower()
         )
-        return lambda row: (wanted in name(row) or wanted in rest(row)) != is_inverted
+        return lambda row: (pattern in name(row) or pattern in rest(row)) != is_inverted
 
     @property
     def selected(self) -> Row | None:
@@ -164,9 +164,11 @@ class Table(Panel):
     def _fit(self, rows: Sequence[Row], width: int) -> dict[str, list[str]]:
         """Choose the column widths, and return the cells of the columns that fit."""
         columns = [column for column in self.columns if not column.is_wide]
-        write = self._cached("cells", lambda row: [each.write(row, Units.AUTO) for each in columns])
+        write = self._cached(
+            "cells", lambda row: [column.write(row, Units.AUTO) for column in columns]
+        )
         written = list(map(write, rows))
-        cells = {each.name: [row[at] for row in written] for at, each in enumerate(columns)}
+        cells = {column.name: [row[at] for row in written] for at, column in enumerate(columns)}
         widest = self.state.widest
         for name, texts in cells.items():
             known = (text for text in (widest.get(name, UNKNOWN), *texts) if text != UNKNOWN)

@@ -47,11 +47,11 @@ class CapabilityProber:
         """Probe periodically until cancelled."""
         await trio.sleep(INITIAL_DELAY_SECONDS)
         while True:
-            before = {one.name: one.why_not for one in self.all}
+            before = {capability.name: capability.why_not for capability in self.all}
             self.all = await trio.to_thread.run_sync(self.look, abandon_on_cancel=True)
-            for one in self.all:
-                if one.why_not and before.get(one.name) != one.why_not:
-                    log.info("cannot", what=one.name, detail=one.why_not)
+            for capability in self.all:
+                if capability.why_not and before.get(capability.name) != capability.why_not:
+                    log.info("cannot", what=capability.name, detail=capability.why_not)
             await trio.sleep(PROBE_INTERVAL_SECONDS)
 
     def look(self) -> tuple[HostCapability, ...]:
@@ -65,12 +65,12 @@ class CapabilityProber:
         """Return the latest results as JSON."""
         return [
             {
-                "name": one.name,
-                "is_able": not one.why_not,
-                "needed_by": list(one.needed_by),
-                "reason": one.why_not,
+                "name": capability.name,
+                "is_able": not capability.why_not,
+                "needed_by": list(capability.needed_by),
+                "reason": capability.why_not,
             }
-            for one in self.all
+            for capability in self.all
         ]
 
 

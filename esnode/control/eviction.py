@@ -73,19 +73,19 @@ class EvictionAuthorizer:
             has_effect=is_gone,
         )
 
-    def _proposal(self, wish: Wish, job: Job, to: str) -> Proposal:
+    def _proposal(self, proposal: Wish, job: Job, to: str) -> Proposal:
         evidence = Evidence(
-            what=wish.cause.word,
-            value=wish.evidence,
+            what=proposal.cause.word,
+            value=proposal.evidence,
             age_seconds=0.0,
             interval_seconds=self._interval_seconds,
             source={MigrationCause.HOT: "thermal monitor", MigrationCause.SHORT: "rack power"}.get(
-                wish.cause, "GPU telemetry"
+                proposal.cause, "GPU telemetry"
             ),
         )
         return Proposal(
             feature=MIGRATION.name,
-            rule=wish.cause.word,
+            rule=proposal.cause.word,
             target=f"job {job.id}",
             action=f"checkpoint the job and migrate it to {to}",
             evidence=(evidence,),

@@ -247,25 +247,25 @@ class ActionExecutor:
     async def pause(self, feature: str, *, reason: str, by: str) -> str:
         """Pause a controller or `EVERYTHING`. Return an error message, or "" on success."""
         pause = Pause(reason=reason, by=by, at_unix_seconds=self._clocks.unix())
-        trouble = await self._change_pause(make_pause, feature, pause)
-        if trouble:
+        error = await self._change_pause(make_pause, feature, pause)
+        if error:
             self._held[feature] = pause
         await self.look()
-        return trouble
+        return error
 
     async def resume(self, feature: str, *, by: str) -> str:
         """Resume a controller or `EVERYTHING`. Return an error message, or "" on success."""
         names = [feature] if feature else [EVERYTHING, *self.rules.features]
-        trouble = ""
+        error = ""
         for name in names:
             self._held.pop(name, None)
-            trouble = await self._change_pause(end_pause, name) or trouble
+            error = await self._change_pause(end_pause, name) or error
         await self.look()
-        if not trouble:
+        if not error:
             self.rules.resume(feature)
             await self.note(f"an operator resumed {feature or 'everything'}", by=by)
             await self._keep()
-        return trouble
+        return error
 
     async def undo(self, lease_id: str | None, *, by: str) -> tuple[Lease, ...]:
         """Revert one lease, or all if None. Return those that could not be reverted."""
@@ -273,7 +273,9 @@ class ActionExecutor:
         for lease in ended:
             await self.note(f"an operator is reverting {lease.line}", id=lease.id, by=by)
             await self._put_back(lease)
-        return tuple(one for one in self.leases.all if one.id in {lease.id for lease in ended})
+        return tuple(
+            lease for lease in self.leases.all if lease.id in {lease.id for lease in ended}
+        )
 
     async def judge(self, proposal: Proposal) -> Verdict:
         """Evaluate a proposal. On `Execute` it is already audited; report the result to `done`."""

@@ -46,33 +46,33 @@ class PreemptionAuthorizer:
         self, room: PreemptionRequest, book: JobTable, pids_of: Callable[[JobId], Sequence[int]]
     ) -> JobActionPermit:
         """Request a permit for a preemption plan."""
-        for one in room.makings:
-            job = book.get(one.job)
+        for target in room.makings:
+            job = book.get(target.job)
             if job is None:
-                return JobActionPermit(why_not=f"job {one.job} no longer exists")
-            found = pids_of(one.job)
-            why = await trio.to_thread.run_sync(why_protected, found, job.owner.uid)
-            if why:
-                return JobActionPermit(why_not=f"{shown(job)} cannot be preempted: {why}")
+                return JobActionPermit(why_not=f"job {target.job} no longer exists")
+            found = pids_of(target.job)
+            reason = await trio.to_thread.run_sync(why_protected, found, job.owner.uid)
+            if reason:
+                return JobActionPermit(why_not=f"{shown(job)} cannot be preempted: {reason}")
         verdict = await self._acting.judge(self.proposal(room, book))
         if isinstance(verdict, Execute):
             self._tickets[verdict.ticket.id] = verdict.ticket
             return JobActionPermit(ticket=verdict.ticket.id)
-        why_not = self._acting.rules_line(PREEMPTION.name)
-        return JobActionPermit(why_not=why_not or verdict.line)
+        refusal = self._acting.rules_line(PREEMPTION.name)
+        return JobActionPermit(why_not=refusal or verdict.line)
 
     def proposal(self, room: PreemptionRequest, book: JobTable) -> Proposal:
         """Convert a preemption plan to a guardrail proposal."""
         waiter = book.get(room.for_job)
-        owners = sorted({one.owner: None for one in room.makings if one.gpus})
-        gpus = [gpu for one in room.makings for gpu in one.gpus]
-        promises = [one for one in room.makings if one.promised_by_unix_seconds]
+        owners = sorted({target.owner: None for target in room.makings if target.gpus})
+        gpus = [gpu for target in room.makings for gpu in target.gpus]
+        promises = [target for target in room.makings if target.promised_by_unix_seconds]
         promise = ""
         if promises:
-            left = max(one.promised_by_unix_seconds for one in promises) - self._unix_clock()
+            left = max(target.promised_by_unix_seconds for target in promises) - self._unix_clock()
             promise = f"; requeued, to restart within {left / 3600:.1f} h"
-        lines = "; ".join(one.line for one in room.makings)
-        named = (book.get(job) for job in (room.for_job, *(one.job for one in room.makings)))
+        lines = "; ".join(target.line for target in room.makings)
+        named = (book.get(job) for job in (room.for_job, *(target.job for target in room.makings)))
         names = [job.name for job in named if job is not None]
         return Proposal(
             feature=PREEMPTION.name,
@@ -81,15 +81,15 @@ class PreemptionAuthorizer:
             action=f"preempt {room.victims_shown} ({room.level})",
             evidence=self._evidence(room, waiter),
             expects=f"frees {len(gpus)} GPUs for {shown(waiter, room.for_job)}{promise}; {lines}",
-            about=(*(one.job for one in room.makings), *gpus, *names),
+            about=(*(target.job for target in room.makings), *gpus, *names),
             gpu_owners=tuple(owners),
         )
 
-    def _evidence(self, room: PreemptionRequest, waiter: Job | None) -> tuple[Evidence, ...]:
+    def _evidence(self, request: PreemptionRequest, waiter: Job | None) -> tuple[Evidence, ...]:
         assert waiter is not None
         assert waiter.spec is not None
 
-        def said(what: str, value: float, unit: str = "") -> Evidence:
+        def evidence(what: str, value: float, unit: str = "") -> Evidence:
             return Evidence(
                 what=what,
                 value=value,
@@ -101,16 +101,20 @@ class PreemptionAuthorizer:
 
         since = waiter.requeued_unix_seconds or waiter.waits_since_unix_seconds
         facts = [
-            said(f"priority of {waiter.name}", waiter.spec.priority),
-            said(f"queue time of {waiter.name}", round(self._unix_clock() - since), "s"),
+            evidence(f"priority of {waiter.name}", waiter.spec.priority),
+            evidence(f"queue time of {waiter.name}", round(self._unix_clock() - since), "s"),
         ]
-        for one in room.makings:
-            facts.append(said(f"priority of {one.job[-8:]}", one.priority))
-            facts.append(said(f"lost work of {one.job[-8:]}", round(one.lost_gpu_seconds), "GPU s"))
-        age = room.reading_age_seconds
+        for target in request.makings:
+            facts.append(evidence(f"priority of {target.job[-8:]}", target.priority))
+            facts.append(
+                evidence(f"lost work of {target.job[-8:]}", round(target.lost_gpu_seconds), "GPU s")
+            )
+        age = request.reading_age_seconds
         read = Evidence(
             what="GPUs freed",
-            value=None if age is None else float(sum(len(one.gpus) for one in room.makings)),
+            value=None
+            if age is None
+            else float(sum(len(target.gpus) for target in request.makings)),
             age_seconds=age or 0.0,
             interval_seconds=self._interval_seconds,
             source="GPU telemetry",
@@ -119,18 +123,20 @@ class PreemptionAuthorizer:
 
     async def follow(self, ticket: str, room: PreemptionRequest, book: JobTable) -> None:
         """Wait, with timeouts, for the victims to stop and the job to start; record the result."""
-        before = {one.job: book.get(one.job) for one in room.makings}
+        before = {target.job: book.get(target.job) for target in room.makings}
         with trio.move_on_after(max(map(_stop_timeout_seconds, before.values()))):
             await _until(lambda: all(_is_gone(book, job) for job in before.values()))
         are_gone = all(_is_gone(book, job) for job in before.values())
-        began = trio.current_time()
+        started_at = trio.current_time()
         with trio.move_on_after(START_SECONDS if are_gone else 0.0):
             await _until(lambda: not _is_waiting(book.get(room.for_job)))
         waiter = book.get(room.for_job)
         is_on = not _is_waiting(waiter)
-        phases = [f"{shown(book.get(one), one)} is {_phase(book.get(one))}" for one in before]
+        phases = [
+            f"{shown(book.get(job_id), job_id)} is {_phase(book.get(job_id))}" for job_id in before
+        ]
         name = shown(waiter, room.for_job)
-        after = trio.current_time() - began
+        after = trio.current_time() - started_at
         await self._acting.done(
             self._tickets.pop(ticket),
             ActionResult.DONE if are_gone else ActionResult.UNKNOWN,
@@ -157,11 +163,11 @@ def _stop_timeout_seconds(job: Job | None) -> float:
     return own + STOP_SECONDS
 
 
-def _is_gone(book: JobTable, before: Job | None) -> bool:
+def _is_gone(job_table: JobTable, before: Job | None) -> bool:
     """Whether this attempt has ended, even if a later attempt is running."""
     if before is None:
         return True
-    now = book.get(before.id)
+    now = job_table.get(before.id)
     return now is None or not now.is_live or now.attempt != before.attempt
 
 

@@ -71,7 +71,7 @@ class PriorityThrottler:
         self._weigh(running)
 
     def _leases(self) -> tuple[Lease, ...]:
-        return tuple(one for one in self._acting.leases.all if one.feature == SHARING.name)
+        return tuple(lease for lease in self._acting.leases.all if lease.feature == SHARING.name)
 
     async def _renew(self, lease: Lease) -> None:
         if not self._acting.rules_line(SHARING.name):
@@ -114,14 +114,14 @@ class PriorityThrottler:
                 ticket, ActionResult.FAILED, read_back="cannot persist the lease"
             )
             return
-        trouble = await trio.to_thread.run_sync(set_weight, weight.path, lower)
-        if trouble:
-            await self._acting.end(lease.id, trouble)
+        error = await trio.to_thread.run_sync(set_weight, weight.path, lower)
+        if error:
+            await self._acting.end(lease.id, error)
         await self._acting.done(
             ticket,
-            ActionResult.FAILED if trouble else ActionResult.DONE,
-            read_back=trouble or f"{weight.path.name} is {lower}, was {weight.value}",
-            has_effect=not trouble,
+            ActionResult.FAILED if error else ActionResult.DONE,
+            read_back=error or f"{weight.path.name} is {lower}, was {weight.value}",
+            has_effect=not error,
         )
 
 
@@ -131,7 +131,7 @@ def _higher_priority_job(job: Job, running: tuple[Job, ...]) -> Job | None:
     if not job.spec.is_preemptible:
         return None
     priority = job.spec.priority
-    return next((one for one in running if one.spec and one.spec.priority > priority), None)
+    return next((other for other in running if other.spec and other.spec.priority > priority), None)
 
 
 def _proposal(job: Job, first: Job, weight: CpuWeight, lower: int) -> Proposal:

@@ -20,18 +20,18 @@ def describe_control(
         "trouble": trouble,
         "pause": _pause(rules.memory.pauses.get(EVERYTHING)),
         "features": [_feature(rules, name, now) for name in rules.features],
-        "decisions": [_decision(one, now) for one in rules.standing(now)],
+        "decisions": [_decision(verdict, now) for verdict in rules.standing(now)],
         "leases": [
             {
-                "id": one.id,
-                "feature": one.feature,
-                "kind": one.kind.value,
-                "target": one.target,
-                "original": one.original,
-                "changed": one.changed,
-                "left_seconds": round(one.until_seconds - now, 1),
+                "id": lease.id,
+                "feature": lease.feature,
+                "kind": lease.kind.value,
+                "target": lease.target,
+                "original": lease.original,
+                "changed": lease.changed,
+                "left_seconds": round(lease.until_seconds - now, 1),
             }
-            for one in leases
+            for lease in leases
         ],
     }
 
@@ -76,5 +76,5 @@ def _proposal(proposal: Proposal) -> Document:
         "action": proposal.action,
         "expects": proposal.expects,
         "about": list(proposal.about),
-        "evidence": [one.line for one in proposal.evidence],
+        "evidence": [evidence.line for evidence in proposal.evidence],
     }

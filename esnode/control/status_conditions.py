@@ -55,24 +55,26 @@ def gpu_conditions(
 ) -> Iterator[Condition]:
     """Conditions of the GPUs. `excluded` maps GPUs that get no new jobs to the reason."""
     names = gpu_names(snapshot)
-    for care in cares:
-        look = care.look
-        if look is None or care.level < ThermalLevel.HOT or care.gpu not in names:
+    for decision in cares:
+        sample = decision.look
+        if sample is None or decision.level < ThermalLevel.HOT or decision.gpu not in names:
             continue
         # The level outlasts the heat by two minutes, so check the latest reading too.
-        worst = worst_of(look.warmths)
-        if not look.is_slowed_by_heat and (worst is None or worst.level is ThermalLevel.OK):
+        worst = worst_of(sample.warmths)
+        if not sample.is_slowed_by_heat and (worst is None or worst.level is ThermalLevel.OK):
             continue
         readings = [] if worst is None else [worst.line]
-        if worst is not None and worst.sensor == "margin" and look.core_celsius is not None:
-            readings.insert(0, f"{look.core_celsius:g} C")
-        if look.is_slowed_by_heat:
+        if worst is not None and worst.sensor == "margin" and sample.core_celsius is not None:
+            readings.insert(0, f"{sample.core_celsius:g} C")
+        if sample.is_slowed_by_heat:
             readings.append("thermal slowdown active")
-        tense = "was overheating when last read" if care.word == "unknown" else "is overheating"
+        tense = "was overheating when last read" if decision.word == "unknown" else "is overheating"
         yield Condition.of(
-            ConditionKind.THERMAL_SLOWDOWN if look.is_slowed_by_heat else ConditionKind.OVERHEATING,
-            f"GPU {names[care.gpu]} {tense}: {', '.join(readings)}",
-            care.gpu,
+            ConditionKind.THERMAL_SLOWDOWN
+            if sample.is_slowed_by_heat
+            else ConditionKind.OVERHEATING,
+            f"GPU {names[decision.gpu]} {tense}: {', '.join(readings)}",
+            decision.gpu,
         )
     for uuid, reason in excluded.items():
         text = f"GPU {names.get(uuid, uuid)} gets no new jobs: {reason}"
@@ -92,9 +94,9 @@ def controller_conditions(
 ) -> Iterator[Condition]:
     """Controllers that recently proposed an action and are in observe mode."""
     controllers = {
-        standing.proposal.feature
-        for standing in rules.standing(now, age_seconds=GAP_SECONDS)
-        if standing.word in _WOULD_ACT and rules.mode(standing.proposal.feature) is Mode.OBSERVE
+        verdict.proposal.feature
+        for verdict in rules.standing(now, age_seconds=GAP_SECONDS)
+        if verdict.word in _WOULD_ACT and rules.mode(verdict.proposal.feature) is Mode.OBSERVE
     }
     flags = [f"{OBSERVE}:power"] if is_budget_observed else []
     for name in sorted(controllers):

@@ -62,41 +62,37 @@ def make_migration_service(
     """Build the migration service, without I/O."""
     placer = work.means.placer
     assert isinstance(placer, LocalScheduler)
-    neighbours = ClusterPeers(peering, state_folder)
+    peers = ClusterPeers(peering, state_folder)
     monitor = monitor or ConditionMonitor(
-        neighbours=neighbours, heat=heat, power=power, work=work, clock=boottime_seconds
+        neighbours=peers, heat=heat, power=power, work=work, clock=boottime_seconds
     )
-    checkpoints, offers, serving = _checkpoint_transfer(
-        config, work, placer, neighbours, state_folder
-    )
-    mover = OutboundManager(
+    checkpoints, offers, serving = _checkpoint_transfer(config, work, placer, peers, state_folder)
+    outbound = OutboundManager(
         work=work,
-        neighbours=neighbours,
+        neighbours=peers,
         clock=boottime_seconds,
         unix_clock=unix_seconds,
         checkpoint_of=offers,
         tell=tell,
     )
-    seeker = ClusterScheduler(
+    scheduler = ClusterScheduler(
         work=work,
         curves=placer.curves,
         placer=placer,
-        neighbours=neighbours,
-        mover=mover,
+        neighbours=peers,
+        mover=outbound,
         clock=boottime_seconds,
         unix_clock=unix_seconds,
         rng=random.Random(secrets.randbits(64)),
-        why_closed=partial(why_closed, neighbours),
+        why_closed=partial(why_closed, peers),
     )
-    answering = _inbound(config, work, placer, neighbours, checkpoints, tell)
-    standing = OwnershipMonitor(
-        work=work, neighbours=neighbours, unix_clock=unix_seconds, tell=tell
-    )
+    answering = _inbound(config, work, placer, peers, checkpoints, tell)
+    ownership = OwnershipMonitor(work=work, neighbours=peers, unix_clock=unix_seconds, tell=tell)
     replacer = Replacer(
-        work=mover.work,
-        neighbours=mover.neighbours,
-        copies=mover.copies,
-        is_leaving=lambda job: job in mover.trips,
+        work=outbound.work,
+        neighbours=outbound.neighbours,
+        copies=outbound.copies,
+        is_leaving=lambda job: job in outbound.trips,
         unix_clock=unix_seconds,
         tell=tell,
     )
@@ -104,9 +100,9 @@ def make_migration_service(
         acting, interval_seconds=config.scrape_interval, on_heat_evacuation=heat.exclude
     )
     evacuator = Evacuator(
-        work=mover.work,
-        mover=mover,
-        seeker=seeker,
+        work=outbound.work,
+        mover=outbound,
+        seeker=scheduler,
         condition=monitor.look,
         rules=rules,
         clock=boottime_seconds,
@@ -114,79 +110,81 @@ def make_migration_service(
     )
     staying = BlockedJobs(
         work=work,
-        held=lambda: [one for one in evacuator.held if JobId(one.job) not in mover.trips],
-        neighbours=neighbours,
+        held=lambda: [
+            migration for migration in evacuator.held if JobId(migration.job) not in outbound.trips
+        ],
+        neighbours=peers,
     )
-    listing = JobLister(work=work, neighbours=neighbours, clock=boottime_seconds)
-    moves = MigrationService(
-        mover=mover,
-        seeker=seeker,
+    listing = JobLister(work=work, neighbours=peers, clock=boottime_seconds)
+    migration = MigrationService(
+        mover=outbound,
+        seeker=scheduler,
         evacuator=evacuator,
         answering=answering,
         luggage=checkpoints,
-        standing=standing,
+        standing=ownership,
         replacer=replacer,
         staying=staying,
         listing=listing,
-        neighbours=neighbours,
+        neighbours=peers,
         is_sending=config.jobs_to_peers,
     )
     placer.refusals = partial(_excluded_gpus, monitor, acting)
-    placer.why_held_back = moves.why_held_back
-    placer.pace_elsewhere = seeker.pace_elsewhere
+    placer.why_held_back = migration.why_held_back
+    placer.pace_elsewhere = scheduler.pace_elsewhere
     work.means.power_shortfall = monitor.power_shortfall
     work.means.lay_out = checkpoints.lay_out
-    peering.more_answers |= _rpc_handlers(answering, standing, replacer, staying, listing)
+    peering.more_answers |= _rpc_handlers(answering, ownership, replacer, staying, listing)
     peering.more_answers |= {CHECKPOINT_RPC: serving.answer}
-    peering.more_answers[drain_plan.REQUEST] = lambda asker, body: drain_plan.answer_peer(
-        seeker, asker, body, moves.plan_scheduler_drain
+    peering.more_answers[drain_plan.REQUEST] = lambda requester, body: drain_plan.answer_peer(
+        scheduler, requester, body, migration.plan_scheduler_drain
     )
-    return moves
+    return migration
 
 
-def _excluded_gpus(monitor: ConditionMonitor, acting: ActionExecutor) -> dict[str, str]:
+def _excluded_gpus(monitor: ConditionMonitor, executor: ActionExecutor) -> dict[str, str]:
     """GPUs that get no new jobs, with the reason: a job placed there would have to move."""
-    failing = {} if acting.rules_line("migration") else monitor.look().failing
+    failing = {} if executor.rules_line("migration") else monitor.look().failing
     return {**failing, **monitor.heat.refusals()}
 
 
 def _inbound(
     config: Config,
-    work: WorkloadManager,
+    workloads: WorkloadManager,
     placer: LocalScheduler,
-    neighbours: ClusterPeers,
-    luggage: CheckpointReceiver,
-    tell: Callable[[str, JobId, str], None],
+    peers: ClusterPeers,
+    receiver: CheckpointReceiver,
+    emit_event: Callable[[str, JobId, str], None],
 ) -> InboundMigrations:
-    closed = partial(why_closed, neighbours)
-    judge = JobAdmission(
-        work=work,
+    closed = partial(why_closed, peers)
+    admission = JobAdmission(
+        work=workloads,
         placer=placer,
         account=LocalAccounts(own_uid=os.geteuid(), name_of=_name_of),
         takes=config.jobs_from_peers,
         unix_clock=unix_seconds,
         why_closed=closed,
-        check_room=luggage.staging.check_room,
+        check_room=receiver.staging.check_room,
     )
     return InboundMigrations(
-        work=work,
+        work=workloads,
         placer=placer,
-        neighbours=neighbours,
-        arrivals=_destination(work, judge, neighbours, luggage),
+        neighbours=peers,
+        arrivals=_destination(workloads, admission, peers, receiver),
         clock=boottime_seconds,
         unix_clock=unix_seconds,
         why_closed=closed,
-        judge=judge,
-        tell=tell,
-        fetch=luggage.fetch,
+        judge=admission,
+        tell=emit_event,
+        fetch=receiver.fetch,
     )
 
 
 def _checkpoint_transfer(
     config: Config,
-    work: WorkloadManager,
+    workloads: WorkloadManager,
     placer: LocalScheduler,
-    neighbours: ClusterPeers,
+    peers: ClusterPeers,
     state_folder: Path,
 ) -> tuple[CheckpointReceiver, CheckpointSender, CheckpointServer]:
     threads = DiskThreadPool()
@@ -198,8 +196,8 @@ def _checkpoint_transfer(
     rate = max(RATE_BYTES_PER_SECOND_MIN, rate_mib * 1024**2) if rate_mib else None
 
     checkpoints = CheckpointReceiver(
-        work=work,
-        neighbours=neighbours,
+        work=workloads,
+        neighbours=peers,
         staging=StagingArea(state_folder, limits),
         threads=threads,
         clock=boottime_seconds,
@@ -209,52 +207,52 @@ def _checkpoint_transfer(
         settings=FetchSettings(rate_bytes_per_second_max=rate),
     )
     serving = CheckpointServer(secret=secrets.token_bytes(SECRET_BYTES), threads=threads)
-    return checkpoints, CheckpointSender(work, serving, threads, checkpoints), serving
+    return checkpoints, CheckpointSender(workloads, serving, threads, checkpoints), serving
 
 
 def _destination(
-    work: WorkloadManager,
-    judge: JobAdmission,
-    neighbours: ClusterPeers,
-    luggage: CheckpointReceiver,
+    workloads: WorkloadManager,
+    admission: JobAdmission,
+    peers: ClusterPeers,
+    receiver: CheckpointReceiver,
 ) -> MigrationDestination:
     def own() -> NodeId | None:
-        found = neighbours.own()
-        return None if found is None else found.node_id
+        peer = peers.own()
+        return None if peer is None else peer.node_id
 
     return MigrationDestination(
         own=own,
-        rights=JournalOwnership(lambda: work.book, neighbours),
-        judge=judge,
-        progress_of=luggage.progress_of,
+        rights=JournalOwnership(lambda: workloads.book, peers),
+        judge=admission,
+        progress_of=receiver.progress_of,
     )
 
 
 def _rpc_handlers(
     answering: InboundMigrations,
-    standing: OwnershipMonitor,
+    ownership: OwnershipMonitor,
     replacer: Replacer,
     staying: BlockedJobs,
     listing: JobLister,
 ) -> dict[str, MemberAnswer]:
     """Return the peer RPC handlers by kind."""
 
-    async def job(asker: NodeIdentity, body: bytes) -> Iterable[bytes]:
-        return [await answering.answer_job(asker.node_id, body)]
+    async def job(requester: NodeIdentity, body: bytes) -> Iterable[bytes]:
+        return [await answering.answer_job(requester.node_id, body)]
 
-    async def machine(asker: NodeIdentity, body: bytes) -> Iterable[bytes]:
+    async def machine(requester: NodeIdentity, body: bytes) -> Iterable[bytes]:
         return [await answering.answer_machine(body)]
 
-    async def stands(asker: NodeIdentity, body: bytes) -> Iterable[bytes]:
-        return [standing.answer(body)]
+    async def stands(requester: NodeIdentity, body: bytes) -> Iterable[bytes]:
+        return [ownership.answer(body)]
 
-    async def serving(asker: NodeIdentity, body: bytes) -> Iterable[bytes]:
+    async def serving(requester: NodeIdentity, body: bytes) -> Iterable[bytes]:
         return [await replacer.answer(body)]
 
-    async def stays(asker: NodeIdentity, body: bytes) -> Iterable[bytes]:
+    async def stays(requester: NodeIdentity, body: bytes) -> Iterable[bytes]:
         return [staying.answer(body)]
 
-    async def lists(asker: NodeIdentity, body: bytes) -> Iterable[bytes]:
+    async def lists(requester: NodeIdentity, body: bytes) -> Iterable[bytes]:
         return [listing.answer(body)]
 
     return {

@@ -321,7 +321,7 @@ class Node:
             nursery.start_soon(self._tick_for_ever)
             nursery.start_soon(self.events.run, state is not None)
             signal.signal(signal.SIGUSR2, signal.SIG_IGN)
-            self.addresses = [url_of(one, self.config) for one in sockets]
+            self.addresses = [url_of(sock, self.config) for sock in sockets]
             ready = trio.Event()
             if state is not None:  # commands must find the agent as soon as /healthz answers
                 await nursery.start(self._endpoints.serve_control, state, ready)
@@ -490,10 +490,12 @@ class Node:
                 log.error("reload_refused", problem=problem)
             return
         self._loaded = loaded
-        kept = self._keys_that_need_a_restart(loaded.config)
-        for name in kept:
+        restart_keys = self._keys_that_need_a_restart(loaded.config)
+        for name in restart_keys:
             log.warning("reload_needs_restart", key=name)
-        self.config = replace(loaded.config, **{name: getattr(self.config, name) for name in kept})
+        self.config = replace(
+            loaded.config, **{name: getattr(self.config, name) for name in restart_keys}
+        )
         log_setup.configure(self.config.log_level, is_json=self.config.log_format == "json")
         self._pipeline.settings = settings_of(self.config)
         self._hardware.access.is_wanted = self.config.enable_gpu

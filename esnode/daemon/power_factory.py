@@ -86,13 +86,13 @@ def _make_hardware(
         settle_seconds=config.power_settle, rest_watts=None if rest is None else int(rest)
     )
 
-    def tell(told: DeviceNotice) -> None:
-        if told.is_alarm:
-            deps.alarm(told.line, is_standing=True)
+    def report_notice(notice: DeviceNotice) -> None:
+        if notice.is_alarm:
+            deps.alarm(notice.line, is_standing=True)
         else:
-            deps.audit.add("device", line=told.line)
+            deps.audit.add("device", line=notice.line)
 
-    return CapWriter(setter, devices, clock=boottime_seconds, tell=tell)
+    return CapWriter(setter, devices, clock=boottime_seconds, tell=report_notice)
 
 
 def _make_setter(config: Config, hardware: Hardware, state_folder: Path) -> Setter:

@@ -115,71 +115,71 @@ def _syntax_error(text: str, at: int) -> str:
     return f"--filter {before}: write e.g. 'rack=r01 and state!=alive', 'draw>3k or flags~stale'"
 
 
-def _condition(column: Column, sign: str, wanted: str) -> Condition:
-    if wanted == UNKNOWN:
+def _condition(column: Column, sign: str, operand: str) -> Condition:
+    if operand == UNKNOWN:
         if sign not in ("=", "!="):
             raise BadExpression(
                 f"--filter: {column.name.lower()}{sign}- : unknown values support only = and !="
             )
         return lambda row: (column.read(row) is None) is (sign == "=")
     if column.measure is not None:
-        return _figure_condition(column, column.measure, sign, wanted)
+        return _figure_condition(column, column.measure, sign, operand)
 
     def holds(row: Row) -> bool:
         value = column.read(row)
         if value is None and sign != "!=":
             return False
-        return _text_holds(str(value or ""), sign, wanted)
+        return _text_holds(str(value or ""), sign, operand)
 
     return holds
 
 
-def _figure_condition(column: Column, measure: Measure, sign: str, wanted: str) -> Condition:
-    number = measure.read(wanted)
-    is_printed = measure.is_of_total and bool(_PART.fullmatch(wanted)) and sign in ("=", "!=")
+def _figure_condition(column: Column, measure: Measure, sign: str, operand: str) -> Condition:
+    number = measure.read(operand)
+    is_printed = measure.is_of_total and bool(_PART.fullmatch(operand)) and sign in ("=", "!=")
     if sign == "~" or (number is None and not is_printed):
-        written = f"{column.name.lower()}{sign}{wanted}"
-        why = (
+        written = f"{column.name.lower()}{sign}{operand}"
+        reason = (
             "~ applies to text columns only"
             if sign == "~"
-            else f"{wanted!r} is not a valid value for this column"
+            else f"{operand!r} is not a valid value for this column"
         )
-        raise BadExpression(f"--filter {written!r}: {why}; write e.g. {measure.examples}")
+        raise BadExpression(f"--filter {written!r}: {reason}; write e.g. {measure.examples}")
 
     def holds(row: Row) -> bool:
         value = column.read(row)
         if not isinstance(value, float):
             return False
         if sign in ("=", "!="):  # also match the rounded value that the table shows
-            is_same = value == number or column.write(row, Units.AUTO).strip("~?") == wanted
+            is_same = value == number or column.write(row, Units.AUTO).strip("~?") == operand
             return is_same is (sign == "=")
         return number is not None and _compared(value, sign, number)
 
     return holds
 
 
-def _compared(value: float, sign: str, wanted: float) -> bool:
+def _compared(value: float, sign: str, operand: float) -> bool:
     match sign:
         case "<":
-            return value < wanted
+            return value < operand
         case "<=":
-            return value <= wanted
+            return value <= operand
         case ">":
-            return value > wanted
+            return value > operand
         case _:
-            return value >= wanted
+            return value >= operand
 
 
-def _text_holds(value: str, sign: str, wanted: str) -> bool:
-    value, wanted = value.lower(), wanted.lower()
+def _text_holds(value: str, sign: str, operand: str) -> bool:
+    value, operand = value.lower(), operand.lower()
     match sign:
         case "=":
-            return value == wanted
+            return value == operand
         case "!=":
-            return value != wanted
+            return value != operand
         case "~":
-            return wanted in value
+            return operand in value
         case "<" | "<=":
-            return value < wanted or (sign == "<=" and value == wanted)
+            return value < operand or (sign == "<=" and value == operand)
         case _:
-            return value > wanted or (sign == ">=" and value == wanted)
+            return value > operand or (sign == ">=" and value == operand)

@@ -56,13 +56,13 @@ def lay_out(
     """Render a table. If `is_fixed`, no column is hidden."""
     cells = {column.name: [column.write(row, look.units) for row in rows] for column in columns}
     widths = fit_columns(columns, cells, look.width, is_fixed=is_fixed)
-    kept = [column for column in columns if column.name in widths]
-    texts = [[cut(cells[c.name][i], widths[c.name]) for c in kept] for i in range(len(rows))]
-    right = [i for i, column in enumerate(kept) if column.is_right]
-    states = [i for i, column in enumerate(kept) if column.name.lower() == "state"]
+    visible = [column for column in columns if column.name in widths]
+    texts = [[cut(cells[c.name][i], widths[c.name]) for c in visible] for i in range(len(rows))]
+    right = [i for i, column in enumerate(visible) if column.is_right]
+    states = [i for i, column in enumerate(visible) if column.name.lower() == "state"]
     paint = dict.fromkeys(states, lambda state: look.paint(state, state))
-    text = table([column.name for column in kept], texts, right, paint=paint)
-    left_out = tuple(column.name for column in columns if column not in kept)
+    text = table([column.name for column in visible], texts, right, paint=paint)
+    left_out = tuple(column.name for column in columns if column not in visible)
     return Table(text=text if look.has_header else text.partition("\n")[2], left_out=left_out)
 
 
@@ -75,23 +75,25 @@ def fit_columns(
 ) -> dict[str, int]:
     """Return the width of each column that fits, given the cell texts by column name."""
     natural = {name: max(map(len, (name, *texts))) for name, texts in cells.items()}
-    kept = list(columns)
+    visible = list(columns)
     if width is not None and not is_fixed:
-        kept = _fitting(kept, cells, natural, width)
-    return _widths(kept, natural, width)
+        visible = _fitting(visible, cells, natural, width)
+    return _widths(visible, natural, width)
 
 
 def _fitting(
     columns: list[Column], cells: dict[str, list[str]], natural: dict[str, int], width: int
 ) -> list[Column]:
-    kept = list(columns)
+    visible = list(columns)
     said_nothing = {name for name, texts in cells.items() if all(one == UNKNOWN for one in texts)}
-    while _least_total(kept, natural) > width:
-        may_go = [column for column in kept if column.keeps < ALWAYS]
+    while _least_total(visible, natural) > width:
+        may_go = [column for column in visible if column.keeps < ALWAYS]
         if not may_go:
             break  # the name is truncated instead
-        kept.remove(min(may_go, key=lambda one: (one.name not in said_nothing, one.keeps)))
-    return kept
+        visible.remove(
+            min(may_go, key=lambda column: (column.name not in said_nothing, column.keeps))
+        )
+    return visible
 
 
 def _least_total(columns: Sequence[Column], natural: dict[str, int]) -> int:

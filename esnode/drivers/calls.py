@@ -49,21 +49,21 @@ class DeviceCalls:
     def run(self, calls: Mapping[str, Callable[[], _Answer]]) -> dict[str, _Answer | Exception]:
         """Run the calls and return each result or exception (`DeviceCallTimeout` if late)."""
         end = monotonic_seconds() + self._deadline_seconds
-        begun: dict[str, _Call[_Answer]] = {}
+        started: dict[str, _Call[_Answer]] = {}
         with self._gate:
             for name, function in calls.items():
                 earlier = self._under_way.get(name)
                 if earlier is None or earlier.is_set():
-                    begun[name] = _Call(function)
-                    self._under_way[name] = begun[name].done
-        for call in begun.values():
+                    started[name] = _Call(function)
+                    self._under_way[name] = started[name].done
+        for call in started.values():
             _start(call)
         outcomes: dict[str, _Answer | Exception] = {}
         for name in calls:
-            if name not in begun:
+            if name not in started:
                 outcomes[name] = DeviceCallTimeout(f"{name}: an earlier call has not returned")
-            elif begun[name].done.wait(max(0.0, end - monotonic_seconds())):
-                outcomes[name] = begun[name].outcome
+            elif started[name].done.wait(max(0.0, end - monotonic_seconds())):
+                outcomes[name] = started[name].outcome
             else:
                 waited = f"timed out after {self._deadline_seconds:g} s"
                 outcomes[name] = DeviceCallTimeout(f"{name}: {waited}")

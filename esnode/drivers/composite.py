@@ -30,17 +30,17 @@ class _BackEnd:
     def discover(self, first_index: int) -> GpuInventory | DriverUnavailable:
         """Return the inventory with node-wide indices, or the driver's error."""
         try:
-            found = self.driver.discover()
+            inventory = self.driver.discover()
         except DriverUnavailable as error:
             return error
-        self.count = max(self.count, found.found_count)
-        self.seen |= {gpu.uuid: gpu for gpu in found.gpus}
+        self.count = max(self.count, inventory.found_count)
+        self.seen |= {gpu.uuid: gpu for gpu in inventory.gpus}
         if not first_index:
-            return found
+            return inventory
         return replace(
-            found,
-            gpus=tuple(replace(gpu, index=first_index + gpu.index) for gpu in found.gpus),
-            lost=tuple(_moved(loss, first_index) for loss in found.lost),
+            inventory,
+            gpus=tuple(replace(gpu, index=first_index + gpu.index) for gpu in inventory.gpus),
+            lost=tuple(_moved(loss, first_index) for loss in inventory.lost),
         )
 
 
@@ -65,14 +65,14 @@ class CompositeGpuDriver:
         found: list[GpuInventory] = []
         refusals: list[tuple[_BackEnd, int, DriverUnavailable]] = []
         first_index = 0
-        for one in self._back_ends:
-            answer = one.discover(first_index)
+        for end in self._back_ends:
+            answer = end.discover(first_index)
             if isinstance(answer, GpuInventory):
                 found.append(answer)
-                self._owners |= {gpu.uuid: one for gpu in answer.gpus}
+                self._owners |= {gpu.uuid: end for gpu in answer.gpus}
             else:
-                refusals.append((one, first_index, answer))
-            first_index += one.count
+                refusals.append((end, first_index, answer))
+            first_index += end.count
         if not found:
             errors = [error for _, _, error in refusals]
             broken = [error for error in errors if not error.is_absent]
@@ -117,9 +117,9 @@ class CompositeGpuDriver:
             DeviceFault: a device or the session was lost.
         """
         refusals = []
-        for one in [one for one in self._back_ends if one.count] or self._back_ends:
+        for end in [end for end in self._back_ends if end.count] or self._back_ends:
             try:
-                return one.driver.wait_events(timeout_seconds)
+                return end.driver.wait_events(timeout_seconds)
             except DriverUnavailable as error:
                 refusals.append(error)
         is_absent = all(error.is_absent for error in refusals)
@@ -127,9 +127,9 @@ class CompositeGpuDriver:
 
     def release(self) -> None:
         """Close every session. Released devices are not reported as lost."""
-        for one in self._back_ends:
-            one.driver.release()
-            one.seen = {}
+        for end in self._back_ends:
+            end.driver.release()
+            end.seen = {}
 
     def _own(self, gpu: GpuIdentity) -> tuple[GpuDriver, GpuIdentity]:
         """Return the device's driver and its identity within that driver."""
@@ -156,13 +156,13 @@ def _joined(
     """Merge inventories, reporting the devices of a failed driver as lost."""
     missed = [
         Absence(what=f"gpu:{first_index + gpu.index}", reason=str(error))
-        for one, first_index, error in refusals
-        for gpu in one.seen.values()
+        for end, first_index, error in refusals
+        for gpu in end.seen.values()
     ]
     unused = tuple(
-        Absence(what=f"driver:{one.driver.name}", reason=str(error))
-        for one, _, error in refusals
-        if not one.seen and not error.is_absent
+        Absence(what=f"driver:{end.driver.name}", reason=str(error))
+        for end, _, error in refusals
+        if not end.seen and not error.is_absent
     )
     if len(found) == 1 and not missed:
         return replace(found[0], absent=(*found[0].absent, *unused))
@@ -172,6 +172,6 @@ def _joined(
         gpus=tuple(gpu for part in found for gpu in part.gpus),
         lost=(*(loss for part in found for loss in part.lost), *missed),
         found_count=sum(part.found_count for part in found) + len(missed),
-        absent=(*(one for part in found for one in part.absent), *unused),
+        absent=(*(absence for part in found for absence in part.absent), *unused),
         parts=tuple(found),
     )

@@ -54,13 +54,13 @@ class DescriptorCache:
 
     def __call__(self, path: str) -> str | Unreadable:
         """Read an attribute, reopening the path if the cached descriptor fails."""
-        kept = self._files.get(path) or self._before.pop(path, None)
-        if kept is not None:
-            self._files[path] = kept
+        cached = self._files.get(path) or self._before.pop(path, None)
+        if cached is not None:
+            self._files[path] = cached
             try:
-                return _read(kept)
+                return _read(cached)
             except OSError:  # device removed or value unavailable: reopen
-                del self._files[path], kept
+                del self._files[path], cached
         if not _is_room():
             return read_text(path)
         try:

@@ -45,7 +45,7 @@ Ioctl = Callable[[int, int, bytes], object]
 def read_queue_drops(interface: str, ioctl: Ioctl = fcntl.ioctl) -> tuple[QueueDrop, ...] | None:
     """Return drop counters per queue, including zeros; None if the driver has none."""
     with (
-        socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as door,
+        socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as sock,
         mmap.mmap(-1, BUFFER_BYTES, flags=mmap.MAP_PRIVATE | mmap.MAP_ANONYMOUS) as room,
     ):
         anchor = ctypes.c_char.from_buffer(room)
@@ -53,19 +53,19 @@ def read_queue_drops(interface: str, ioctl: Ioctl = fcntl.ioctl) -> tuple[QueueD
         del anchor  # the mapping keeps its address until closed
         try:
             _STRINGS.pack_into(room, 0, GET_STRINGS, _STATS, 0)
-            ioctl(door.fileno(), ETHTOOL, request)
+            ioctl(sock.fileno(), ETHTOOL, request)
             losses = tuple(_find_losses(room))
             if not losses:
                 return None
             _VALUES.pack_into(room, 0, GET_STATS, 0)
-            ioctl(door.fileno(), ETHTOOL, request)
+            ioctl(sock.fileno(), ETHTOOL, request)
         except OSError:
             return None  # this driver has no statistics, or the interface is gone
         count = _VALUES.unpack_from(room)[1]
         return tuple(
-            (queue, word, struct.unpack_from("=Q", room, _VALUES.size + 8 * place)[0])
-            for place, queue, word in losses
-            if place < count
+            (queue, word, struct.unpack_from("=Q", room, _VALUES.size + 8 * index)[0])
+            for index, queue, word in losses
+            if index < count
         )
 
 
@@ -75,9 +75,9 @@ def _find_losses(room: mmap.mmap) -> Iterator[tuple[int, str, str]]:
     names = room[_STRINGS.size : _STRINGS.size + NAME_BYTES * count]
     if b"drop" not in names and b"discard" not in names:
         return
-    for place in range(len(names) // NAME_BYTES):
-        cell = names[place * NAME_BYTES : (place + 1) * NAME_BYTES]
+    for index in range(len(names) // NAME_BYTES):
+        cell = names[index * NAME_BYTES : (index + 1) * NAME_BYTES]
         name = cell.partition(b"\0")[0].decode("ascii", "replace").strip()
         found = next((match for one in _LOSSES if (match := one.fullmatch(name))), None)
         if found is not None and "xdp" not in name:
-            yield place, found["queue"], f"{found['way']}_{found['word']}"
+            yield index, found["queue"], f"{found['way']}_{found['word']}"

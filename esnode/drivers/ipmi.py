@@ -202,19 +202,19 @@ def find_device(devices: Sequence[str] = DEVICES) -> str | None:
 
 def has_no_device(outcome: ProcessOutcome, devices: Sequence[str] = DEVICES) -> bool:
     """Whether ipmitool found no BMC or no IPMI driver."""
-    told = outcome.errors.lower()
-    is_reported_missing = "could not open device" in told and "permission denied" not in told
+    stderr = outcome.errors.lower()
+    is_reported_missing = "could not open device" in stderr and "permission denied" not in stderr
     return is_reported_missing and find_device(devices) is None
 
 
 def explain_exit(outcome: ProcessOutcome, devices: Sequence[str] = DEVICES) -> str:
     """Explain a failed ipmitool run, with a remedy if known."""
-    said = [line.strip() for line in outcome.errors.splitlines() if line.strip()]
-    first = ascii(said[0][:160])[1:-1] if said else "no error output"
-    told = outcome.errors.lower()
-    if "could not open device" in told and "permission denied" in told:
+    error_lines = [line.strip() for line in outcome.errors.splitlines() if line.strip()]
+    first = ascii(error_lines[0][:160])[1:-1] if error_lines else "no error output"
+    stderr = outcome.errors.lower()
+    if "could not open device" in stderr and "permission denied" in stderr:
         return "permission denied for /dev/ipmi0: run as root or give this user access to it"
-    if "could not open device" in told and (device := find_device(devices)):
+    if "could not open device" in stderr and (device := find_device(devices)):
         return f"{device} exists, but this user cannot open it: install 60-esnode-ipmi.rules"
     if has_no_device(outcome, devices):
         return "no /dev/ipmi0: load ipmi_si and ipmi_devintf, unless the host has no controller"

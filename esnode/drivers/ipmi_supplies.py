@@ -45,7 +45,7 @@ def parse_supply_states(text: str) -> Iterator[SupplyReading | Absence]:
         if name is None or states <= _NO_HEALTH:
             continue
         names.add(name)
-        has_fault = any(fault in one for one in states for fault in _FAULTS)
+        has_fault = any(fault in state for state in states for fault in _FAULTS)
         if has_fault or _PRESENT in states:
             yield SupplyReading(sensor=name, is_ok=not has_fault, state=state[:120])
         else:

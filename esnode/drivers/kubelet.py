@@ -115,9 +115,9 @@ class _Call:
     def _message(self) -> bytes:
         status = self._headers.get("grpc-status", "")
         if status != "0":
-            told = ascii(unquote(self._headers.get("grpc-message", ""))[:160])[1:-1]
+            message = ascii(unquote(self._headers.get("grpc-message", ""))[:160])[1:-1]
             code = f"gRPC status {status}" if status else f"HTTP {self._headers.get(':status')}"
-            raise KubeletError(f"request refused: {code} {told}".rstrip())
+            raise KubeletError(f"request refused: {code} {message}".rstrip())
         length = int.from_bytes(self._body[1:_PREFIX_BYTES])
         if len(self._body) != _PREFIX_BYTES + length or self._body[0]:
             raise KubeletError("the response is not a single uncompressed gRPC message")

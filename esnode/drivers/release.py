@@ -59,12 +59,12 @@ class GpuReleaseManager:
     async def let_go(self, seconds: float) -> GpuReleaseStatus:
         """Release the GPUs for `seconds` (infinity: until `take_up`) and return the status."""
         self._access.let_go(seconds)
-        trouble = await self._write(partial(self._keep, seconds))
+        error = await self._write(partial(self._keep, seconds))
         with trio.move_on_after(CLOSE_SECONDS):
             await trio.to_thread.run_sync(self._access.close, abandon_on_cancel=True)
             while own_device_files():  # noqa: ASYNC110  # no event to wait on
                 await trio.sleep(POLL_SECONDS)
-        held = self.held(trouble)
+        held = self.held(error)
         log.info("gpus_let_go", still_open=held.files)
         self._notify(
             "GPUs released by an operator" if not held.files else "GPU release in progress"
@@ -73,11 +73,11 @@ class GpuReleaseManager:
 
     async def take_up(self) -> GpuReleaseStatus:
         """End the release. The next discovery reopens the GPUs."""
-        trouble = await self._write(self._forget)
+        error = await self._write(self._forget)
         self._access.take_up()
         log.info("gpus_taken_up")
         self._notify("GPU access resumed")
-        return self.held(trouble)
+        return self.held(error)
 
     def held(self, trouble: str = "") -> GpuReleaseStatus:
         """Return the status, reading open files from procfs."""
@@ -88,9 +88,9 @@ class GpuReleaseManager:
     def recall(self) -> None:
         """Restore a persisted release. Call at startup, before opening any driver."""
         try:
-            kept = json.loads(self._path.read_text())
-            until = kept["until_boottime_seconds"]
-            is_of_this_boot = kept["boot_id"] == self._read_boot_id()
+            stored = json.loads(self._path.read_text())
+            until = stored["until_boottime_seconds"]
+            is_of_this_boot = stored["boot_id"] == self._read_boot_id()
             left = math.inf if until is None else float(until) - boottime_seconds()
         except FileNotFoundError:
             return

@@ -57,8 +57,8 @@ class ClusterPeers:
 
     def own_name(self) -> str:
         """Return this node's name, or the hostname outside a cluster."""
-        own = self.own()
-        return socket.gethostname().lower() if own is None else own.name
+        local_node = self.own()
+        return socket.gethostname().lower() if local_node is None else local_node.name
 
     def members(self) -> tuple[PeerNode, ...]:
         """Return all known peers, sorted by id."""
@@ -70,7 +70,7 @@ class ClusterPeers:
         rack = host.keys.identity.rack
         return tuple(
             _neighbour(member, is_mate=member.rack == rack, free=free)
-            for member in sorted(view.gossip.members, key=lambda one: one.node_id)
+            for member in sorted(view.gossip.members, key=lambda member: member.node_id)
         )
 
     def has_others(self) -> bool:
@@ -86,12 +86,12 @@ class ClusterPeers:
         host = self._host()
         if host is None:
             return self._peering.trouble
-        standing = host.standing()
-        if standing.is_isolated:
+        status = host.standing()
+        if status.is_isolated:
             return "the node is isolated from the cluster"
-        if standing.is_contested:
+        if status.is_contested:
             return "another agent is using the node's key"
-        return "the node is leaving the cluster" if standing.is_leaving else ""
+        return "the node is leaving the cluster" if status.is_leaving else ""
 
     def decrees(self) -> WorkloadCommands:
         """Return the operator drain and reclaim commands known to this node."""

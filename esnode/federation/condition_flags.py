@@ -18,7 +18,9 @@ RATE_LIMITED = ConditionKind.RATE_LIMITED.value
 def flags_of(conditions: Iterable[Condition]) -> tuple[str, ...]:
     """Return the flags to gossip. The list is truncated, so those that peers act on come first."""
     urgent = (ConditionKind.DRAINING, ConditionKind.DRAINED, ConditionKind.MOVING)
-    flags = dict.fromkeys(found.flag for found in conditions if KIND_TRAITS[found.kind].has_flag)
+    flags = dict.fromkeys(
+        condition.flag for condition in conditions if KIND_TRAITS[condition.kind].has_flag
+    )
     return tuple(sorted(flags, key=lambda flag: flag not in urgent))
 
 
@@ -41,7 +43,9 @@ def conditions_of(state: NodeState) -> list[Condition]:
         celsius = state.temperature_max_celsius  # the oldest agents send neither flag
         if celsius is not None and FIXED.level(celsius) >= ThermalLevel.SEVERE:
             flags.append(OVERHEATING)
-    return sorted((*state.conditions, *map(condition_of_flag, flags)), key=lambda found: found.rank)
+    return sorted(
+        (*state.conditions, *map(condition_of_flag, flags)), key=lambda condition: condition.rank
+    )
 
 
 def controller_advice(flag: str) -> str:

@@ -17,7 +17,7 @@ def digest(snapshot: Snapshot, *, agent_version: str, loop_lag_seconds: float | 
     has_answered = is_followed and all(state.is_up is not None for state in snapshot.gpus)
     states = snapshot.gpus if has_answered else ()
     gpus = tuple(_gpu(state) for state in states)
-    is_told = snapshot.gpu_inventory is not None and has_answered
+    has_inventory = snapshot.gpu_inventory is not None and has_answered
     memory = snapshot.memory
     temperatures = [gpu.temperature_celsius for gpu in gpus if gpu.temperature_celsius is not None]
     return NodeState(
@@ -30,8 +30,8 @@ def digest(snapshot: Snapshot, *, agent_version: str, loop_lag_seconds: float | 
         gpu_cap_watts=sum_if_complete(tuple(gpu.power_cap_watts for gpu in gpus)),
         gpu_limit_watts=sum_if_complete(tuple(_limit(state) for state in states)),
         gpu_count=_gpu_count(snapshot) if has_answered else None,
-        gpu_healthy_count=sum(gpu.is_up for gpu in gpus) if is_told else None,
-        gpu_busy_count=sum(_is_busy(gpu) for gpu in gpus) if is_told else None,
+        gpu_healthy_count=sum(gpu.is_up for gpu in gpus) if has_inventory else None,
+        gpu_busy_count=sum(_is_busy(gpu) for gpu in gpus) if has_inventory else None,
         gpus=gpus[:GPUS_MAX],
         cpu_utilization_ratio=snapshot.cpu_usage.utilization_ratio,
         memory_used_ratio=_memory_ratio(memory.total_bytes, memory.available_bytes)

@@ -75,37 +75,39 @@ def _describe_statement(signed: SignedRecord, call: NodeNameLookup) -> str:
 def _describe_power_command(kind: str, body: bytes, call: NodeNameLookup) -> str:
     """Describe a rack power command."""
     try:
-        decree = decode_power_command(kind, body)
+        command = decode_power_command(kind, body)
     except Malformed as error:
         return f"malformed {kind}, ignored ({error})"
-    match decree:
-        case GenesisCommand(currency=currency, budget_watts=watts, slots=slots):
-            return f"power budget of {currency} was created with {watts:,} W and {len(slots)} slots"
-        case BudgetSet(currency=currency, budget_watts=watts, settles=settles):
+    match command:
+        case GenesisCommand(currency=domain_id, budget_watts=watts, slots=slots):
+            return (
+                f"power budget of {domain_id} was created with {watts:,} W and {len(slots)} slots"
+            )
+        case BudgetSet(currency=domain_id, budget_watts=watts, settles=settles):
             settled = ", which resolves a fork of the operator log" if settles else ""
-            peak = "" if decree.peak_watts is None else f" with a peak of {decree.peak_watts:,} W"
-            return f"the budget of {currency} is {watts:,} W{peak}{settled}"
-        case JoinCommand(currency=currency, node_id=node_id, slot=slot):
-            return f"node {call(node_id)} was assigned to slot {slot} of {currency}"
-        case RetireCommand(currency=currency, out=out, rank=rank, evidence=evidence):
+            peak = "" if command.peak_watts is None else f" with a peak of {command.peak_watts:,} W"
+            return f"the budget of {domain_id} is {watts:,} W{peak}{settled}"
+        case JoinCommand(currency=domain_id, node_id=node_id, slot=slot):
+            return f"node {call(node_id)} was assigned to slot {slot} of {domain_id}"
+        case RetireCommand(currency=domain_id, out=out, rank=rank, evidence=evidence):
             gone = ", ".join(call(node_id) for node_id in out)
             return (
-                f"{gone} decommissioned from {currency} as powered off, rank "
+                f"{gone} decommissioned from {domain_id} as powered off, rank "
                 f"{rank}{_note_suffix(evidence)}"
             )
-        case ChangePrepared(currency=currency):
-            return f"change to {currency} prepared: {change_text(decree)}"
-        case ChangeFinished(currency=currency, is_committed=is_committed):
-            return f"change to {currency} {'committed' if is_committed else 'cancelled'}"
+        case ChangePrepared(currency=domain_id):
+            return f"change to {domain_id} prepared: {change_text(command)}"
+        case ChangeFinished(currency=domain_id, is_committed=is_committed):
+            return f"change to {domain_id} {'committed' if is_committed else 'cancelled'}"
 
 
 def _describe_job_command(kind: str, body: bytes, call: NodeNameLookup) -> str:
     """Describe a drain or reclaim command."""
     try:
-        decree = decode_work_decree(kind, body)
+        command = decode_work_decree(kind, body)
     except Malformed as error:
         return f"malformed {kind}, ignored ({error})"
-    match decree:
+    match command:
         case Drain(node_id=node_id, is_on=True, reason=reason):
             return f"node {call(node_id)} is to be drained{_note_suffix(reason)}"
         case Drain(node_id=node_id):

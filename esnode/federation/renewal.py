@@ -126,9 +126,10 @@ class CertificateRenewer:
                 refusals[str(error)] = None
             except (StreamFailed, PeerFault) as error:
                 refusals[f"{name}: {error}"] = None
-        told = "; ".join(list(refusals)[:3]) or "there is no other member"
+        reasons = "; ".join(list(refusals)[:3]) or "there is no other member"
         raise PeerFault(
-            f"no member can renew this node's certificate ({told}): create an issuer with `esnode "
+            f"no member can renew this node's certificate ({reasons}): "
+            "create an issuer with `esnode "
             "cluster issuer make` on an operator's machine, or run `esnode cluster renew` with "
             "an invite TOKEN"
         )
@@ -190,18 +191,22 @@ class CertificateRenewer:
         if is_in or keys.identity.rights.terms.needs_approval:
             return keys, is_in
         host = self._part.host
-        why = "" if host is None or host.last_failure is None else host.last_failure
+        reason = "" if host is None or host.last_failure is None else host.last_failure
         async with self._part.changing:
             save_renewal(self._folder, before)
         self._part.begin_anew()
-        line = f"no member has accepted the new certificate{why and f' ({why})'}"
+        line = f"no member has accepted the new certificate{reason and f' ({reason})'}"
         raise PeerFault(f"{line}; this node keeps its previous certificate")
 
     def _askable(self, host: ClusterHost) -> list[tuple[str, Address]]:
-        members = [one for one in host.view().gossip.members if one.is_here and one.address]
+        members = [
+            member for member in host.view().gossip.members if member.is_here and member.address
+        ]
         self._rng.shuffle(members)
-        members.sort(key=lambda one: one.rack != host.keys.identity.rack)
-        return [(one.name, one.address) for one in members[:CANDIDATES_MAX] if one.address]
+        members.sort(key=lambda member: member.rack != host.keys.identity.rack)
+        return [
+            (member.name, member.address) for member in members[:CANDIDATES_MAX] if member.address
+        ]
 
 
 def _check_issuer(issuer: IssuerKeys, host: ClusterHost, now_unix_seconds: float) -> None:

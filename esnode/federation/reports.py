@@ -14,7 +14,7 @@ from cluster.rack.wire import encode_node_state
 def own_summary(host: ClusterHost, own_state: NodeState, power: RackBudgetSummary) -> RackState:
     """Build the summary that this rack's speaker gossips to other racks."""
     rack = host.keys.identity.rack
-    mates = (
+    rack_peers = (
         ObservedNode(
             status=str(member.status),
             state=state_of(member),
@@ -23,21 +23,21 @@ def own_summary(host: ClusterHost, own_state: NodeState, power: RackBudgetSummar
         for member in host.mates()
     )
     own = ObservedNode(status="alive", state=own_state, age_seconds=0.0)
-    return summarise(rack, [own, *mates], power=power)
+    return summarise(rack, [own, *rack_peers], power=power)
 
 
 def rack_reports(host: ClusterHost, own_state: NodeState | None) -> Iterable[bytes]:
     """Encode reports for this node, then for its rack peers."""
-    standing = host.standing()
+    status = host.standing()
     own = NodeReport(
-        node_id=standing.node_id,
+        node_id=status.node_id,
         status="alive",
         heard_age_seconds=0.0,
         state=None if own_state is None else encode_node_state(own_state),
         state_age_seconds=None if own_state is None else 0.0,
-        view_digest=standing.digest,
+        view_digest=status.digest,
     )
-    return [encode_report(own), *(_report(mate) for mate in host.mates())]
+    return [encode_report(own), *(_report(peer) for peer in host.mates())]
 
 
 def view_reports(host: ClusterHost) -> Iterable[bytes]:
@@ -46,14 +46,14 @@ def view_reports(host: ClusterHost) -> Iterable[bytes]:
     own = NodeReport(node_id=gossip.node_id, status="alive", view_digest=gossip.digest)
     others = (
         NodeReport(
-            node_id=one.node_id,
-            status=str(one.status),
-            status_age_seconds=one.status_age_seconds,
-            heard_age_seconds=one.heard_age_seconds,
+            node_id=member.node_id,
+            status=str(member.status),
+            status_age_seconds=member.status_age_seconds,
+            heard_age_seconds=member.heard_age_seconds,
         )
-        for one in gossip.members
+        for member in gossip.members
     )
-    return [encode_report(own), *(encode_report(one) for one in others)]
+    return [encode_report(own), *(encode_report(report) for report in others)]
 
 
 def _report(member: MemberView) -> bytes:

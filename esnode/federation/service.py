@@ -157,8 +157,8 @@ class ClusterService:
                 raise refused
             self._end(host)
         finally:
-            for one in sockets:
-                one.close()
+            for sock in sockets:
+                sock.close()
 
     def _make_host(
         self, keys: NodeKeys, sockets: tuple[socket.socket, socket.socket]
@@ -378,15 +378,15 @@ class ClusterService:
         line = record_line(signed, self.name_of)
         if host.withdrawn is not None:
             return f"{line} (this node itself was removed; members were notified)"
-        trouble = None
+        error = None
         with trio.move_on_after(PERSIST_TIMEOUT_SECONDS) as waiting:
-            trouble = await host.kept()
+            error = await host.kept()
         if waiting.cancelled_caught:
-            trouble = "the disk write timed out"
+            error = "the disk write timed out"
         return (
             line
-            if trouble is None
-            else f"{line} (sent to members, but not persisted locally: {trouble})"
+            if error is None
+            else f"{line} (sent to members, but not persisted locally: {error})"
         )
 
     def _make_room(self, invite: OpenedInvite) -> None:
@@ -400,13 +400,13 @@ class ClusterService:
 def guarded(answer: MemberRpcHandler) -> MemberRpcHandler:
     """Wrap an RPC handler so that any error reaches the caller as a one-line `PeerFault`."""
 
-    async def answer_safely(asker: NodeIdentity, body: bytes) -> Iterable[bytes]:
+    async def answer_safely(requester: NodeIdentity, body: bytes) -> Iterable[bytes]:
         try:
-            return await answer(asker, body)
+            return await answer(requester, body)
         except (PeerFault, Malformed) as fault:
             raise PeerFault(printable(str(fault))) from None
         except Exception as error:
-            log.exception("question_not_answered", asker=asker.name)
+            log.exception("question_not_answered", asker=requester.name)
             raise PeerFault(f"internal error: {type(error).__name__}") from None
 
     return answer_safely

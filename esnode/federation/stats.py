@@ -18,7 +18,11 @@ def cluster_stats(peering: ClusterService) -> ClusterStats | None:
         return None
     identity = host.keys.identity
     gossip = host.view().gossip
-    trips = [one.round_trip_seconds for one in gossip.members if one.round_trip_seconds is not None]
+    trips = [
+        member.round_trip_seconds
+        for member in gossip.members
+        if member.round_trip_seconds is not None
+    ]
     return ClusterStats(
         identity=(
             host.keys.authority.name,
@@ -58,7 +62,7 @@ def cluster_stats(peering: ClusterService) -> ClusterStats | None:
 
 
 def _members(gossip: GossipView) -> tuple[Sample, ...]:
-    counts = Counter(str(one.status) for one in gossip.members)
+    counts = Counter(str(member.status) for member in gossip.members)
     counts["alive"] += 1
     states = ("alive", "degraded", "suspect", "failed", "left", "removed")
     return tuple(((state,), counts[state]) for state in states)
@@ -67,11 +71,13 @@ def _members(gossip: GossipView) -> tuple[Sample, ...]:
 def state_ages(gossip: GossipView, rack: RackId) -> tuple[Sample, ...]:
     """Return each rack peer's state age; the newest wins if keys share a name (reimaged node)."""
     ages: dict[str, float | None] = {}
-    for one in gossip.members:
-        if one.rack != rack:
+    for member in gossip.members:
+        if member.rack != rack:
             continue
-        known = [age for age in (ages.get(one.name), one.state_age_seconds) if age is not None]
-        ages[one.name] = min(known, default=None)
+        known = [
+            age for age in (ages.get(member.name), member.state_age_seconds) if age is not None
+        ]
+        ages[member.name] = min(known, default=None)
     return tuple(((name,), age) for name, age in ages.items())
 
 

@@ -176,7 +176,7 @@ def describe_one_rack(known: ClusterSnapshot, rack: RackId) -> Document | None:
         "generated_at": utc_text(known.now_unix_seconds),
         "rack": describe_rack(racks[rack]),
         "nodes": [describe_node(row, now_unix_seconds=known.now_unix_seconds) for row in inside],
-        "warnings": [one for one in warnings if one["subject"] in names | ids],
+        "warnings": [warning for warning in warnings if warning["subject"] in names | ids],
     }
 
 
@@ -191,14 +191,14 @@ def cluster_state(
     known = sum(row.status in (*LIVE_STATES, "failed") for row in rows)
     if is_unanswered or 2 * here < known:
         return "isolated"
-    is_troubled = any(one["severity"] != "info" for one in warnings)
+    is_troubled = any(warning["severity"] != "info" for warning in warnings)
     return "degraded" if is_troubled else "healthy"
 
 
 def node_rows(known: ClusterSnapshot) -> list[NodeRow]:
     """Return a row for every node, including this one, sorted by rack and name."""
     gossip = known.view.gossip
-    names = {one.node_id: str(one.name) for one in gossip.members}
+    names = {member.node_id: str(member.name) for member in gossip.members}
     names[known.own.node_id] = known.own.name
     rows = [
         NodeRow(
@@ -220,12 +220,12 @@ def node_rows(known: ClusterSnapshot) -> list[NodeRow]:
     for member in gossip.members:
         if not member.is_here and (member.name, member.node_id) in known.view.forgotten:
             continue
-        told = known.told.get(member.node_id)
+        reported = known.told.get(member.node_id)
         rows.append(
             member_row(
                 member,
-                state=None if told is None else told.state,
-                state_age_seconds=None if told is None else told.age_seconds,
+                state=None if reported is None else reported.state,
+                state_age_seconds=None if reported is None else reported.age_seconds,
                 identity=known.view.identities.get(member.node_id),
                 names=names,
             )
@@ -285,7 +285,10 @@ def _unclaimed_watts(rack: RackId, rows: Sequence[NodeRow]) -> int | None:
     if len(states) < len(rows):
         return None
     return unclaimed_watts(
-        report for one in states for domain, report in one.power_rows if domain == f"rack:{rack}"
+        report
+        for state in states
+        for domain, report in state.power_rows
+        if domain == f"rack:{rack}"
     )
 
 

@@ -113,7 +113,7 @@ class ClusterView:
         view = host.view()
         gossip = view.gossip
         now = unix_seconds()
-        charters = domain_configs_of(host.peer.roster.log)
+        configs = domain_configs_of(host.peer.roster.log)
         known = ClusterSnapshot(
             view=view,
             own=host.keys.identity,
@@ -130,7 +130,9 @@ class ClusterView:
                 disk=host.disk_trouble,
                 losses=host.losses,
                 has_answer_since_loss=not host.peer.comparing.has_lost_papers,
-                streams=None if any(one.is_here for one in gossip.members) else host.last_failure,
+                streams=None
+                if any(member.is_here for member in gossip.members)
+                else host.last_failure,
                 address_line=address_line(host),
                 is_unanswered=gossip.is_isolated,
                 is_contested=gossip.is_contested,
@@ -139,24 +141,24 @@ class ClusterView:
             now_unix_seconds=now,
             power=self._peering.rack_power,
             slots={
-                RackId(currency.removeprefix("rack:")): slots_of(charter)
-                for currency, charter in charters.items()
-                if currency.startswith("rack:")
+                RackId(domain_id.removeprefix("rack:")): slots_of(config)
+                for domain_id, config in configs.items()
+                if domain_id.startswith("rack:")
             },
         )
         caps_watts = {}
         for rack, nodes in _reports_by_rack(known).items():
-            budgets: Any = describe_remote_rack_power(rack, charters, nodes)["currencies"]
+            budgets: Any = describe_remote_rack_power(rack, configs, nodes)["currencies"]
             if budgets and budgets[0]["caps_watts"] is not None:
                 caps_watts[rack] = budgets[0]["caps_watts"]
         return replace(known, caps_watts=caps_watts)
 
     def _told(self, host: ClusterHost, gossip: GossipView) -> Mapping[NodeId, ReportedNodeState]:
-        told: dict[NodeId, ReportedNodeState] = {}
+        reported: dict[NodeId, ReportedNodeState] = {}
         for member in gossip.members:
             state = state_of(member)
             if state is not None:
-                told[member.node_id] = ReportedNodeState(
+                reported[member.node_id] = ReportedNodeState(
                     state=state, age_seconds=member.state_age_seconds
                 )
         racks = {member.node_id: member.rack for member in gossip.members}
@@ -169,8 +171,8 @@ class ClusterView:
                     age = None
                     if report.state_age_seconds is not None:
                         age = report.state_age_seconds + passed
-                    told[report.node_id] = ReportedNodeState(state=state, age_seconds=age)
-        return told
+                    reported[report.node_id] = ReportedNodeState(state=state, age_seconds=age)
+        return reported
 
     async def _ask_racks(self, host: ClusterHost) -> None:
         async with self._asking:
@@ -180,7 +182,9 @@ class ClusterView:
             for member in everybody:
                 if member.rack != host.keys.identity.rack:
                     racks.setdefault(member.rack, []).append(member)
-            self._details = {rack: one for rack, one in self._details.items() if rack in racks}
+            self._details = {
+                rack: detail for rack, detail in self._details.items() if rack in racks
+            }
             async with trio.open_nursery() as nursery:
                 for rack, members in racks.items():
                     # Failures are cached too, so the next caller does not wait again.
@@ -192,8 +196,8 @@ class ClusterView:
     ) -> None:
         """Ask live members of a rack, the most reliable first, until one answers."""
         fine = (MemberStatus.ALIVE, MemberStatus.DEGRADED)
-        here = [one for one in members if one.status in fine and one.address]
-        here.sort(key=lambda one: (one.status is not MemberStatus.ALIVE, one.node_id))
+        here = [member for member in members if member.status in fine and member.address]
+        here.sort(key=lambda member: (member.status is not MemberStatus.ALIVE, member.node_id))
         with trio.move_on_after(DETAIL_SECONDS):
             async with self._places:
                 for member in here[:TRIES]:
@@ -222,11 +226,11 @@ class ClusterView:
     async def _ask_members(self, host: ClusterHost) -> None:
         """Refresh stale views, oldest first, until the deadline."""
         gossip = host.view().gossip
-        statuses = {one.node_id: str(one.status) for one in gossip.members}
+        statuses = {member.node_id: str(member.status) for member in gossip.members}
         statuses[gossip.node_id] = str(MemberStatus.ALIVE)
         kept_seconds = max(CACHE_SECONDS, len(statuses) ** 2 / REPORTS_PER_SECOND_MAX)
         oldest = host.now - max(VIEW_EXPIRY_SECONDS, 2 * kept_seconds)
-        self._views = {one: held for one, held in self._views.items() if held[0] > oldest}
+        self._views = {node_id: held for node_id, held in self._views.items() if held[0] > oldest}
 
         def asked_seconds(member: MemberView) -> float:
             return self._views.get(member.node_id, (-math.inf,))[0]
@@ -235,16 +239,16 @@ class ClusterView:
             reports = None
             with trio.move_on_after(VIEW_SECONDS):
                 reports = await _request_reports(host, member, VIEW, len(statuses))
-            there = {one.node_id: one for one in reports or ()}
+            there = {report.node_id: report for report in reports or ()}
             digest = there[member.node_id].view_digest if member.node_id in there else None
-            told = {node_id: one.status for node_id, one in there.items()}
+            peer_statuses = {node_id: report.status for node_id, report in there.items()}
             view = RemoteView(
                 node_id=member.node_id,
                 name=member.name,
                 digest=digest,
                 is_same=digest == host.standing().digest,
-                sees=Counter(told.values()),
-                disagreements=disagreements(told, statuses),
+                sees=Counter(peer_statuses.values()),
+                disagreements=disagreements(peer_statuses, statuses),
             )
             self._views[member.node_id] = host.now, view
 
@@ -253,9 +257,9 @@ class ClusterView:
                 await ask_one(waiting.popleft())
 
         due = [
-            one
-            for one in gossip.members
-            if one.is_here and host.now - asked_seconds(one) > kept_seconds
+            member
+            for member in gossip.members
+            if member.is_here and host.now - asked_seconds(member) > kept_seconds
         ]
         waiting = deque(sorted(due, key=asked_seconds))
         with trio.move_on_after(VIEWS_SECONDS):
@@ -270,10 +274,10 @@ def _reports_by_rack(known: ClusterSnapshot) -> dict[RackId, dict[NodeId, Remote
     racks = {known.own.rack: {known.own.node_id: own}}
     for member in known.view.gossip.members:
         nodes = racks.setdefault(member.rack, {})
-        told = known.told.get(member.node_id)
-        if told is not None and told.age_seconds is not None:
+        reported = known.told.get(member.node_id)
+        if reported is not None and reported.age_seconds is not None:
             nodes[member.node_id] = RemoteNodeReport(
-                name=member.name, state=told.state, age_seconds=told.age_seconds
+                name=member.name, state=reported.state, age_seconds=reported.age_seconds
             )
     return racks
 

@@ -139,8 +139,8 @@ class HistoryStore:
         self._width += self._db.execute(
             "UPDATE series SET position = ? WHERE key = ? AND position ISNULL", (self._width, key)
         ).rowcount
-        found = self._db.execute("SELECT position FROM series WHERE key = ?", (key,))
-        self._positions[text] = found.fetchone()[0]
+        cursor = self._db.execute("SELECT position FROM series WHERE key = ?", (key,))
+        self._positions[text] = cursor.fetchone()[0]
         return self._positions[text]
 
     def _insert_block(

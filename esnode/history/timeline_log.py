@@ -116,7 +116,9 @@ def _to_events(documents: Sequence[Document]) -> Iterator[Event]:
             yield event
 
 
-def _select(events: Iterable[Event], wanted: EventFilter, node: str) -> NodeTimeline:
-    matching = filter(wanted.matches, (attributed(event, node) for event in events))
-    newest = list(deque(matching, maxlen=wanted.limit + 1))
-    return NodeTimeline(events=newest[-wanted.limit :], is_truncated=len(newest) > wanted.limit)
+def _select(events: Iterable[Event], event_filter: EventFilter, node: str) -> NodeTimeline:
+    matching = filter(event_filter.matches, (attributed(event, node) for event in events))
+    newest = list(deque(matching, maxlen=event_filter.limit + 1))
+    return NodeTimeline(
+        events=newest[-event_filter.limit :], is_truncated=len(newest) > event_filter.limit
+    )

@@ -117,7 +117,9 @@ def _refusal(status: int, body: bytes) -> KubernetesError:
     try:
         failure = _parse(body)
         causes = (failure.get("details") or {}).get("causes", ())
-        budgets = [one["message"] for one in causes if one.get("reason") == "DisruptionBudget"]
+        budgets = [
+            cause["message"] for cause in causes if cause.get("reason") == "DisruptionBudget"
+        ]
         return KubernetesError(" ".join([f"HTTP {status}: {failure['message']}", *budgets]), status)
     except (KubernetesError, KeyError, TypeError, AttributeError):
         return KubernetesError(f"HTTP {status}", status)

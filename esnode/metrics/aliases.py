@@ -195,8 +195,8 @@ def _retired_pages(reading: GpuReading) -> int | None:
 
 
 def _token_dollars(snapshot: Snapshot) -> float | None:
-    is_told = snapshot.power.energy_cost_currency == "USD"
-    return snapshot.app.cost_per_million_tokens if is_told else None
+    has_price = snapshot.power.energy_cost_currency == "USD"
+    return snapshot.app.cost_per_million_tokens if has_price else None
 
 
 def _fan(reading: GpuReading) -> float | None:
@@ -256,8 +256,8 @@ ESNODE_CORE = (
 )  # fmt: skip
 
 
-def _mig_utilization(one: GpuInstance) -> Value:
-    return times(dict(one.activity).get("graphics"), 100)
+def _mig_utilization(instance: GpuInstance) -> Value:
+    return times(dict(instance.activity).get("graphics"), 100)
 
 
 def _compat(
@@ -351,14 +351,14 @@ def _dcgm_reading(
     return _dcgm(name, text, scaled, kind, get_mig=get_mig)
 
 
-def _mig_used_mebibytes(one: GpuInstance) -> Value:
-    return times(one.memory_used_bytes, 1 / MEBIBYTE)
+def _mig_used_mebibytes(instance: GpuInstance) -> Value:
+    return times(instance.memory_used_bytes, 1 / MEBIBYTE)
 
 
-def _mig_free_mebibytes(one: GpuInstance) -> Value:
-    if one.memory_total_bytes is None or one.memory_used_bytes is None:
+def _mig_free_mebibytes(instance: GpuInstance) -> Value:
+    if instance.memory_total_bytes is None or instance.memory_used_bytes is None:
         return None
-    return times(one.memory_total_bytes - one.memory_used_bytes, 1 / MEBIBYTE)
+    return times(instance.memory_total_bytes - instance.memory_used_bytes, 1 / MEBIBYTE)
 
 
 def _reason_bits(reading: GpuReading) -> int | None:

@@ -21,16 +21,18 @@ Expand = Callable[[GpuInstance, ComputeInstance], Iterable[tuple[Labels, Value]]
 
 
 def _errors(*severities: str) -> Callable[[GpuDetail], Value]:
-    def count(told: GpuDetail) -> Value:
-        errors = [one.errors_total for one in told.pcie_errors if one.severity in severities]
+    def count(reading: GpuDetail) -> Value:
+        errors = [
+            errors.errors_total for errors in reading.pcie_errors if errors.severity in severities
+        ]
         return sum(errors) if errors else None
 
     return count
 
 
-def _switch_errors(told: GpuDetail) -> Value:
+def _switch_errors(reading: GpuDetail) -> Value:
     """Sum GPU-side errors on links to NVSwitches; switch-side counters need a different API."""
-    links = [link for link in told.links if link.peer_kind == SWITCH and link.errors]
+    links = [link for link in reading.links if link.peer_kind == SWITCH and link.errors]
     return sum(count for link in links for _, count in link.errors) if links else None
 
 
@@ -53,9 +55,9 @@ def legacy_gpu(
 
 def _mig(view: MetricsView) -> Iterator[tuple[GpuState, GpuInstance, ComputeInstance]]:
     for state in view.snapshot.gpus:
-        for one in (state.detail.instances if state.detail else None) or ():
-            for inner in one.compute_instances:
-                yield state, one, inner
+        for instance in (state.detail.instances if state.detail else None) or ():
+            for inner in instance.compute_instances:
+                yield state, instance, inner
 
 
 def _legacy_mig(
@@ -66,8 +68,8 @@ def _legacy_mig(
     labels: Labels = ("mig",),
 ) -> Metric:
     def read(view: MetricsView) -> Iterator[Sample]:
-        for state, one, inner in _mig(view):
-            for more, value in expand(one, inner):
+        for state, instance, inner in _mig(view):
+            for more, value in expand(instance, inner):
                 yield (state.uuid, as_text(state.index), *more), value
 
     return Metric(
@@ -78,16 +80,16 @@ def _legacy_mig(
 
 
 def _value(get: Callable[[GpuInstance, ComputeInstance], Value]) -> Expand:
-    return lambda one, inner: [((inner.uuid,), get(one, inner))]
+    return lambda instance, inner: [((inner.uuid,), get(instance, inner))]
 
 
-def _percent(one: GpuInstance) -> Value:
-    ratio = dict(one.activity).get("graphics")
+def _percent(instance: GpuInstance) -> Value:
+    ratio = dict(instance.activity).get("graphics")
     return None if ratio is None else round(ratio * 100, 6)
 
 
-def _uncorrected(one: GpuInstance) -> Value:
-    counts = [count.errors_total for count in one.ecc if count.error == "uncorrected"]
+def _uncorrected(instance: GpuInstance) -> Value:
+    counts = [count.errors_total for count in instance.ecc if count.error == "uncorrected"]
     return sum(counts) if counts else None
 
 
@@ -99,25 +101,25 @@ ESNODE_DETAIL = (
 )  # fmt: skip
 
 ESNODE_MIG = (
-    _legacy_mig("utilization_percent", _value(lambda one, inner: _percent(one)), "utilization_ratio"),
-    _legacy_mig("memory_used_bytes", _value(lambda one, inner: one.memory_used_bytes), "memory_used_bytes"),
-    _legacy_mig("memory_total_bytes", _value(lambda one, inner: one.memory_total_bytes), "memory_total_bytes"),
+    _legacy_mig("utilization_percent", _value(lambda instance, inner: _percent(instance)), "utilization_ratio"),
+    _legacy_mig("memory_used_bytes", _value(lambda instance, inner: instance.memory_used_bytes), "memory_used_bytes"),
+    _legacy_mig("memory_total_bytes", _value(lambda instance, inner: instance.memory_total_bytes), "memory_total_bytes"),
     _legacy_mig("sm_count", _value(lambda one, inner: inner.multiprocessor_count), "multiprocessors"),
-    _legacy_mig("ecc_uncorrected_total", _value(lambda one, inner: _uncorrected(one)), "ecc_errors_total", "counter"),
-    _legacy_mig("bar1_total_bytes", _value(lambda one, inner: one.bar1_total_bytes), "bar1_total_bytes"),
-    _legacy_mig("bar1_used_bytes", _value(lambda one, inner: one.bar1_used_bytes), "bar1_used_bytes"),
-    _legacy_mig("info", lambda one, inner: [((inner.uuid, inner.profile, as_text(one.placement)), 1)], "info", "info", ("mig", "profile", "placement")),
-    _legacy_mig("gpu_instance_info", lambda one, inner: [((str(one.gpu_instance), one.profile, as_text(one.placement)), 1)] if inner is one.compute_instances[0] else (), "info", "info", ("gi", "profile", "placement")),
-    _legacy_mig("compute_instance_info", lambda one, inner: [((str(one.gpu_instance), str(inner.compute_instance), inner.profile, as_text(inner.placement)), 1)], "info", "info", ("gi", "ci", "profile", "placement")),
+    _legacy_mig("ecc_uncorrected_total", _value(lambda instance, inner: _uncorrected(instance)), "ecc_errors_total", "counter"),
+    _legacy_mig("bar1_total_bytes", _value(lambda instance, inner: instance.bar1_total_bytes), "bar1_total_bytes"),
+    _legacy_mig("bar1_used_bytes", _value(lambda instance, inner: instance.bar1_used_bytes), "bar1_used_bytes"),
+    _legacy_mig("info", lambda instance, inner: [((inner.uuid, inner.profile, as_text(instance.placement)), 1)], "info", "info", ("mig", "profile", "placement")),
+    _legacy_mig("gpu_instance_info", lambda instance, inner: [((str(instance.gpu_instance), instance.profile, as_text(instance.placement)), 1)] if inner is instance.compute_instances[0] else (), "info", "info", ("gi", "profile", "placement")),
+    _legacy_mig("compute_instance_info", lambda instance, inner: [((str(instance.gpu_instance), str(inner.compute_instance), inner.profile, as_text(inner.placement)), 1)], "info", "info", ("gi", "ci", "profile", "placement")),
 )  # fmt: skip
 
 
 def mig_resources(view: MetricsView) -> Iterator[tuple[Labels, GpuInstance]]:
     """(Kubernetes resource name, ``GPU.INSTANCE``) of each GPU instance, for the _compat families."""
     for state in view.snapshot.gpus:
-        for one in (state.detail.instances if state.detail else None) or ():
-            number = f"{as_text(state.index)}.{one.gpu_instance}"
-            yield (f"nvidia.com/gpu-{one.profile}-mig", number), one
+        for instance in (state.detail.instances if state.detail else None) or ():
+            number = f"{as_text(state.index)}.{instance.gpu_instance}"
+            yield (f"nvidia.com/gpu-{instance.profile}-mig", number), instance
 
 
 def activity_of(unit: str) -> Callable[[GpuDetail | GpuInstance], Value]:
@@ -125,9 +127,12 @@ def activity_of(unit: str) -> Callable[[GpuDetail | GpuInstance], Value]:
     return lambda one: dict(one.activity).get(unit)
 
 
-def _link_megabytes(told: GpuDetail) -> Value:
+def _link_megabytes(reading: GpuDetail) -> Value:
     """Return MB/s in both directions combined. DCGM's value is a rate despite its declared type."""
-    sent, received = told.nvlink_transmit_bytes_per_second, told.nvlink_receive_bytes_per_second
+    sent, received = (
+        reading.nvlink_transmit_bytes_per_second,
+        reading.nvlink_receive_bytes_per_second,
+    )
     return None if sent is None or received is None else round((sent + received) / 1e6, 3)
 
 

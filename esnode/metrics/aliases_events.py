@@ -23,8 +23,8 @@ def _latest(view: MetricsView, *, is_xid: bool) -> dict[str, EventCount]:
     """The last event of each GPU."""
     counts = () if view.events is None else view.events.counts
     of_gpus = [count for count in counts if count.kind not in NODE_EVENT_KINDS]
-    wanted = [count for count in of_gpus if count.kind == XID or not is_xid]
-    return {count.device: count for count in sorted(wanted, key=lambda c: c.last_at_unix_seconds)}
+    matching = [count for count in of_gpus if count.kind == XID or not is_xid]
+    return {count.device: count for count in sorted(matching, key=lambda c: c.last_at_unix_seconds)}
 
 
 def _last_xids(view: MetricsView) -> Iterator[Sample]:
@@ -60,7 +60,7 @@ def _switch_errors(view: MetricsView) -> Iterator[Sample]:
     """Yield SXid totals per switch; the port appears only in the kernel log."""
     counts = () if view.events is None else sxid_counts(view.events.counts)
     for switch in dict.fromkeys(count.device for count in counts):
-        yield (switch, ""), sum(one.events_total for one in counts if one.device == switch)
+        yield (switch, ""), sum(count.events_total for count in counts if count.device == switch)
 
 
 def _legacy(

@@ -79,10 +79,13 @@ def _cpu_seconds(modes: dict[int, str]) -> Read:
     return each(expand)
 
 
-def _pressure(wanted: tuple[str, str]) -> Read:
+def _pressure(selector: tuple[str, str]) -> Read:
     def get(cpu: CpuReading) -> Value:
-        stalls = {(one.resource, one.kind): one.stalled_seconds_total for one in cpu.pressure}
-        return stalls.get(wanted)
+        stalls = {
+            (reading.resource, reading.kind): reading.stalled_seconds_total
+            for reading in cpu.pressure
+        }
+        return stalls.get(selector)
 
     return _cpu(get)
 
@@ -224,11 +227,11 @@ _NETWORK = (
 
 def _edac(get: Callable[[MemoryErrorsReading], Value], *, is_by_row: bool) -> Read:
     def expand(snapshot: Snapshot) -> Iterator[Sample]:
-        for found in snapshot.hardware.memory_errors if snapshot.hardware else ():
-            if is_by_row and found.place.startswith(("csrow", "unknown")):
-                yield (found.controller, found.place.removeprefix("csrow")), get(found)
-            elif not is_by_row and not found.place:
-                yield (found.controller,), get(found)
+        for reading in snapshot.hardware.memory_errors if snapshot.hardware else ():
+            if is_by_row and reading.place.startswith(("csrow", "unknown")):
+                yield (reading.controller, reading.place.removeprefix("csrow")), get(reading)
+            elif not is_by_row and not reading.place:
+                yield (reading.controller,), get(reading)
 
     return each(expand)
 
@@ -278,7 +281,7 @@ def _sensor_labels(snapshot: Snapshot) -> Iterator[Sample]:
     hardware = snapshot.hardware
     labels = [(t.chip, t.label, t.sensor) for t in (hardware.temperatures if hardware else ())]
     labels += [(fan.chip, fan.label, fan.sensor) for fan in (hardware.fans if hardware else ())]
-    yield from ((one, 1) for one in labels if one[1])
+    yield from ((label, 1) for label in labels if label[1])
 
 
 def _power(*, is_average: bool) -> Read:

@@ -89,23 +89,26 @@ def _queues(get: Callable[[RunQueueReading], Value]) -> Read:
 
 
 def _distribution(system: SystemReading) -> Iterator[Sample]:
-    told = dict(system.distribution)
-    if told:
-        yield tuple(told.get(name, "") for name in _OS_LABELS), 1
+    attributes = dict(system.distribution)
+    if attributes:
+        yield tuple(attributes.get(name, "") for name in _OS_LABELS), 1
 
 
 def _version(system: SystemReading) -> Iterator[Sample]:
-    told = dict(system.distribution)
-    version = _VERSION.match(told.get("version_id", ""))
+    attributes = dict(system.distribution)
+    version = _VERSION.match(attributes.get("version_id", ""))
     if version is not None:
-        yield (told.get("id", ""), told.get("id_like", ""), told.get("name", "")), float(version[0])
+        yield (
+            (attributes.get("id", ""), attributes.get("id_like", ""), attributes.get("name", "")),
+            float(version[0]),
+        )
 
 
 def _board(system: SystemReading) -> Iterator[Sample]:
-    told = dict(system.board)
-    if told:
-        told["system_vendor"] = told.get("sys_vendor", "")
-        yield tuple(told.get(name, "") for name in _BOARD_LABELS), 1
+    attributes = dict(system.board)
+    if attributes:
+        attributes["system_vendor"] = attributes.get("sys_vendor", "")
+        yield tuple(attributes.get(name, "") for name in _BOARD_LABELS), 1
 
 
 def _array_states(system: SystemReading) -> Iterator[Sample]:
@@ -116,16 +119,16 @@ def _array_states(system: SystemReading) -> Iterator[Sample]:
 
 def _watchdogs(system: SystemReading) -> Iterator[Sample]:
     for watchdog in system.watchdogs:
-        told = dict(watchdog.texts)
-        rest = (told.get("status", ""), told.get("pretimeout_governor", ""))
-        options = told.get("options", "")
+        attributes = dict(watchdog.texts)
+        rest = (attributes.get("status", ""), attributes.get("pretimeout_governor", ""))
+        options = attributes.get("options", "")
         yield (watchdog.watchdog, options, watchdog.identity, watchdog.state, *rest), 1
 
 
 def _links(network: NetworkDetail) -> Iterator[Sample]:
     for link in network.links:
-        told = {**dict(link.texts), "device": link.interface}
-        yield tuple(told.get(name, "") for name in _LINK_LABELS), 1
+        attributes = {**dict(link.texts), "device": link.interface}
+        yield tuple(attributes.get(name, "") for name in _LINK_LABELS), 1
 
 
 def _nfs_packets(network: NetworkDetail) -> Iterable[Sample]:

@@ -19,8 +19,8 @@ def _counted(
     pick: Pick, get: Callable[[EventCount], Value], *labels: str
 ) -> Callable[[MetricsView], Iterable[Sample]]:
     def read(view: MetricsView) -> Iterator[Sample]:
-        for one in () if view.events is None else pick(view.events.counts):
-            yield tuple(str(getattr(one, label)) for label in labels), get(one)
+        for count in () if view.events is None else pick(view.events.counts):
+            yield tuple(str(getattr(count, label)) for label in labels), get(count)
 
     return read
 
@@ -33,12 +33,12 @@ def _one(get: Callable[[EventStats], Value]) -> Callable[[MetricsView], Iterable
     return read
 
 
-def _total(one: EventCount) -> Value:
-    return one.events_total
+def _total(count: EventCount) -> Value:
+    return count.events_total
 
 
-def _last(one: EventCount) -> Value:
-    return round(one.last_at_unix_seconds, 3)
+def _last(count: EventCount) -> Value:
+    return round(count.last_at_unix_seconds, 3)
 
 
 _of_gpus = partial(event_counts, of_gpus=True)

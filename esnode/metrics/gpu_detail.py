@@ -15,7 +15,7 @@ _LANE_BYTES = {1: 250e6, 2: 500e6, 3: 984.6e6, 4: 1969e6, 5: 3938e6, 6: 7563e6}
 
 def detail(get: Callable[[GpuDetail], Value]) -> Callable[[MetricsView], Iterable[Sample]]:
     """Read one series per GPU with a detail reading, labelled by UUID."""
-    return detail_each(lambda one: (((), get(one)),))
+    return detail_each(lambda gpu_detail: (((), get(gpu_detail)),))
 
 
 def detail_each(
@@ -24,8 +24,8 @@ def detail_each(
     """Read several series per GPU, labelled by UUID and the labels from `expand`."""
 
     def read(view: MetricsView) -> Iterator[Sample]:
-        for uuid, told in view.details:
-            for labels, value in expand(told):
+        for uuid, reading in view.details:
+            for labels, value in expand(reading):
                 yield (uuid, *labels), value
 
     return read
@@ -37,9 +37,9 @@ def _links(
     """Read one series per link if enabled, otherwise their sum with an empty `link` label."""
 
     def read(view: MetricsView) -> Iterator[Sample]:
-        for uuid, told in view.details:
+        for uuid, reading in view.details:
             sums: dict[Labels, float] = {}
-            for link in told.links:
+            for link in reading.links:
                 for labels, value in count(link):
                     if value is None:
                         continue
@@ -54,8 +54,8 @@ def _links(
 
 
 def _link_info(view: MetricsView) -> Iterator[Sample]:
-    for uuid, told in view.details if view.is_per_link else ():
-        for link in told.links:
+    for uuid, reading in view.details if view.is_per_link else ():
+        for link in reading.links:
             words = (link.link, link.state, link.version, link.peer_kind, link.peer)
             yield (uuid, *map(as_text, words)), 1
 
@@ -65,11 +65,11 @@ def _neighbours(view: MetricsView) -> Iterator[Sample]:
         return
     # Topology is refreshed rarely and may refer to a removed GPU.
     present = {state.uuid for state in view.snapshot.gpus}
-    for uuid, told in view.details:
-        for one in told.neighbours:
-            if one.uuid in present:
-                nvlink = {True: "yes", False: "no", None: ""}[one.has_nvlink]
-                yield (uuid, one.uuid, one.path, nvlink), 1
+    for uuid, reading in view.details:
+        for link in reading.neighbours:
+            if link.uuid in present:
+                nvlink = {True: "yes", False: "no", None: ""}[link.has_nvlink]
+                yield (uuid, link.uuid, link.path, nvlink), 1
 
 
 def pcie_utilization_ratio(reading: GpuReading, told: GpuDetail) -> float | None:
@@ -81,21 +81,21 @@ def pcie_utilization_ratio(reading: GpuReading, told: GpuDetail) -> float | None
     return min(1.0, max(sent, received) / (lane * reading.pcie_link_width))
 
 
-def _fabric(told: GpuDetail) -> Samples:
-    if told.fabric is not None:
-        fabric = told.fabric
+def _fabric(reading: GpuDetail) -> Samples:
+    if reading.fabric is not None:
+        fabric = reading.fabric
         clique = as_text(fabric.clique_id)
         yield (fabric.state, fabric.status, fabric.cluster_uuid, clique), 1
 
 
-def _fabric_problems(told: GpuDetail) -> Value:
-    if told.fabric is None or told.fabric.problems is None:
+def _fabric_problems(reading: GpuDetail) -> Value:
+    if reading.fabric is None or reading.fabric.problems is None:
         return None
-    return len(told.fabric.problems)
+    return len(reading.fabric.problems)
 
 
-def _active_links(told: GpuDetail) -> Value:
-    states = [link.state for link in told.links if link.state is not None]
+def _active_links(reading: GpuDetail) -> Value:
+    states = [link.state for link in reading.links if link.state is not None]
     return states.count(ACTIVE) if states else None
 
 
@@ -104,10 +104,10 @@ def instances(
 ) -> Callable[[MetricsView], Iterable[Sample]]:
     """Read series per MIG GPU instance, labelled by GPU UUID, instance ID and `expand`."""
 
-    def each(told: GpuDetail) -> Samples:
-        for one in told.instances or ():
-            for labels, value in expand(one):
-                yield (str(one.gpu_instance), *labels), value
+    def each(reading: GpuDetail) -> Samples:
+        for instance in reading.instances or ():
+            for labels, value in expand(instance):
+                yield (str(instance.gpu_instance), *labels), value
 
     return detail_each(each)
 
@@ -117,9 +117,9 @@ def compute_instances(
 ) -> Callable[[MetricsView], Iterable[Sample]]:
     """Read one series per MIG compute instance, labelled by both instance IDs."""
 
-    def each(one: GpuInstance) -> Samples:
-        for inner in one.compute_instances:
-            labels, value = expand(one, inner)
+    def each(instance: GpuInstance) -> Samples:
+        for inner in instance.compute_instances:
+            labels, value = expand(instance, inner)
             yield (str(inner.compute_instance), *labels), value
 
     return instances(each)
@@ -141,14 +141,14 @@ GPU_DETAIL = (
         ("gpu_sram_threshold_exceeded", "gauge", "1 if uncorrectable SRAM errors exceed the vendor's threshold for returning the GPU.", detail(lambda d: d.is_sram_threshold_exceeded)),
         ("gpu_page_retirement_pending", "gauge", "1 if memory pages will be retired at the next reset.", detail(lambda d: d.is_retirement_pending)),
     ),
-    *_family(("uuid", "severity"), ("gpu_pcie_errors_total", "counter", "Errors that the GPU's PCIe port reported: correctable, nonfatal, fatal.", detail_each(lambda d: [((one.severity,), one.errors_total) for one in d.pcie_errors]))),
+    *_family(("uuid", "severity"), ("gpu_pcie_errors_total", "counter", "Errors that the GPU's PCIe port reported: correctable, nonfatal, fatal.", detail_each(lambda d: [((errors.severity,), errors.errors_total) for errors in d.pcie_errors]))),
     *_family(
         ("uuid", "link"),
-        ("gpu_nvlink_tx_bytes_total", "counter", "Bytes sent over NVLink; summed over links unless metrics_per_link is set.", _links(lambda one: [((), one.transmit_bytes_total)])),
-        ("gpu_nvlink_rx_bytes_total", "counter", "Bytes received over NVLink; summed over links unless metrics_per_link is set.", _links(lambda one: [((), one.receive_bytes_total)])),
-        ("gpu_nvlink_speed_bytes_per_second", "gauge", "NVLink capacity per direction; summed over links unless metrics_per_link is set.", _links(lambda one: [((), one.speed_bytes_per_second)])),
+        ("gpu_nvlink_tx_bytes_total", "counter", "Bytes sent over NVLink; summed over links unless metrics_per_link is set.", _links(lambda link: [((), link.transmit_bytes_total)])),
+        ("gpu_nvlink_rx_bytes_total", "counter", "Bytes received over NVLink; summed over links unless metrics_per_link is set.", _links(lambda link: [((), link.receive_bytes_total)])),
+        ("gpu_nvlink_speed_bytes_per_second", "gauge", "NVLink capacity per direction; summed over links unless metrics_per_link is set.", _links(lambda link: [((), link.speed_bytes_per_second)])),
     ),
-    *_family(("uuid", "link", "kind"), ("gpu_nvlink_errors_total", "counter", "NVLink errors by kind; summed over links unless metrics_per_link is set.", _links(lambda one: [((kind,), count) for kind, count in one.errors]))),
+    *_family(("uuid", "link", "kind"), ("gpu_nvlink_errors_total", "counter", "NVLink errors by kind; summed over links unless metrics_per_link is set.", _links(lambda link: [((kind,), count) for kind, count in link.errors]))),
     *_family(("uuid", "link", "state", "version", "peer_kind", "peer"), ("gpu_nvlink_info", "info", "State and peer of each NVLink; requires metrics_per_link.", _link_info)),
     *_family(("uuid", "neighbour", "path", "nvlink"), ("gpu_neighbour_info", "info", "Topology path to each other GPU, as in nvidia-smi topo; requires metrics_per_link.", _neighbours)),
     *_family(("uuid", "state", "status", "cluster", "clique"), ("gpu_fabric_info", "info", "NVLink fabric registration of the GPU.", detail_each(_fabric))),
@@ -157,14 +157,14 @@ GPU_DETAIL = (
     *_family(("uuid", "spare"), ("gpu_remap_banks", "gauge", "Memory banks by spare row availability.", detail_each(lambda d: [((spare,), banks) for spare, banks in d.remap_banks]))),
     *_family(
         ("uuid", "gpu_instance"),
-        ("gpu_mig_utilization_ratio", "gauge", "Fraction of time that the MIG instance was active (GPM).", instances(lambda one: [((), dict(one.activity).get("graphics"))])),
-        ("gpu_mig_memory_total_bytes", "gauge", "Total memory of the MIG instance.", instances(lambda one: [((), one.memory_total_bytes)])),
-        ("gpu_mig_memory_used_bytes", "gauge", "Used memory of the MIG instance.", instances(lambda one: [((), one.memory_used_bytes)])),
-        ("gpu_mig_bar1_total_bytes", "gauge", "BAR1 aperture of the instance.", instances(lambda one: [((), one.bar1_total_bytes)])),
-        ("gpu_mig_bar1_used_bytes", "gauge", "BAR1 aperture of the instance in use.", instances(lambda one: [((), one.bar1_used_bytes)])),
+        ("gpu_mig_utilization_ratio", "gauge", "Fraction of time that the MIG instance was active (GPM).", instances(lambda instance: [((), dict(instance.activity).get("graphics"))])),
+        ("gpu_mig_memory_total_bytes", "gauge", "Total memory of the MIG instance.", instances(lambda instance: [((), instance.memory_total_bytes)])),
+        ("gpu_mig_memory_used_bytes", "gauge", "Used memory of the MIG instance.", instances(lambda instance: [((), instance.memory_used_bytes)])),
+        ("gpu_mig_bar1_total_bytes", "gauge", "BAR1 aperture of the instance.", instances(lambda instance: [((), instance.bar1_total_bytes)])),
+        ("gpu_mig_bar1_used_bytes", "gauge", "BAR1 aperture of the instance in use.", instances(lambda instance: [((), instance.bar1_used_bytes)])),
     ),
-    *_family(("uuid", "gpu_instance", "unit"), ("gpu_mig_activity_ratio", "gauge", "Fraction of the MIG instance's time or capacity in use, by unit (GPM).", instances(lambda one: [((unit,), ratio) for unit, ratio in one.activity]))),
-    *_family(("uuid", "gpu_instance", "error", "location"), ("gpu_mig_ecc_errors_total", "counter", "Memory errors of the instance since the driver was loaded.", instances(lambda one: [((count.error, count.location), count.errors_total) for count in one.ecc]))),
+    *_family(("uuid", "gpu_instance", "unit"), ("gpu_mig_activity_ratio", "gauge", "Fraction of the MIG instance's time or capacity in use, by unit (GPM).", instances(lambda instance: [((unit,), ratio) for unit, ratio in instance.activity]))),
+    *_family(("uuid", "gpu_instance", "error", "location"), ("gpu_mig_ecc_errors_total", "counter", "Memory errors of the instance since the driver was loaded.", instances(lambda instance: [((count.error, count.location), count.errors_total) for count in instance.ecc]))),
     *_family(("uuid", "gpu_instance", "compute_instance"), ("gpu_mig_multiprocessors", "gauge", "Streaming multiprocessors of the instance.", compute_instances(lambda one, inner: ((), inner.multiprocessor_count)))),
-    *_family(("uuid", "gpu_instance", "compute_instance", "mig_uuid", "profile", "placement"), ("gpu_mig_info", "info", "Identity of each MIG instance; join on uuid and gpu_instance.", compute_instances(lambda one, inner: ((inner.uuid, inner.profile, as_text(one.placement)), 1)))),
+    *_family(("uuid", "gpu_instance", "compute_instance", "mig_uuid", "profile", "placement"), ("gpu_mig_info", "info", "Identity of each MIG instance; join on uuid and gpu_instance.", compute_instances(lambda instance, inner: ((inner.uuid, inner.profile, as_text(instance.placement)), 1)))),
 )  # fmt: skip

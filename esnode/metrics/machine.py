@@ -73,11 +73,11 @@ def _errors(place: Callable[[MemoryErrorsReading], tuple[str, ...] | None]) -> R
     """Read memory errors by controller, the labels from `place`, and error type."""
 
     def expand(hardware: HardwareReading) -> Iterator[Sample]:
-        for found in hardware.memory_errors:
-            labels = place(found)
+        for reading in hardware.memory_errors:
+            labels = place(reading)
             if labels is not None:
-                yield (found.controller, *labels, "corrected"), found.corrected_errors_total
-                yield (found.controller, *labels, "uncorrected"), found.uncorrected_errors_total
+                yield (reading.controller, *labels, "corrected"), reading.corrected_errors_total
+                yield (reading.controller, *labels, "uncorrected"), reading.uncorrected_errors_total
 
     return _hardware(expand)
 

@@ -9,7 +9,8 @@ from esnode.readings.meters import MeterStatus, Pue
 
 def _meter(get: Callable[[MeterStatus], Value]) -> Read:
     return lambda view: [
-        ((one.id, one.role), get(one)) for one in (view.meters.meters if view.meters else ())
+        ((status.id, status.role), get(status))
+        for status in (view.meters.meters if view.meters else ())
     ]
 
 

@@ -244,9 +244,9 @@ class Exposition:
     ) -> bytes:
         """Return the response body in the requested format and encoding."""
         key = (selection, is_openmetrics, is_gzip)
-        kept = self._bodies.get(key)
-        if kept is not None:
-            return kept
+        cached = self._bodies.get(key)
+        if cached is not None:
+            return cached
         if is_gzip:
             plain = self.body(is_openmetrics=is_openmetrics, selection=selection)
             made = gzip.compress(plain, GZIP_LEVEL, mtime=0)

@@ -119,8 +119,8 @@ def _waits(system: SystemReading) -> Value:
 
 
 def _identity(texts: Iterable[tuple[str, str]], names: tuple[str, ...]) -> Iterable[Sample]:
-    told = dict(texts)
-    return ((tuple(told.get(name, "") for name in names), 1),) if told else ()
+    attributes = dict(texts)
+    return ((tuple(attributes.get(name, "") for name in names), 1),) if attributes else ()
 
 
 def _huge_pages(snapshot: Snapshot) -> Iterator[Sample]:

@@ -22,7 +22,9 @@ def _process(get: Callable[[ProcessUse], Value]) -> Read:
 
 
 def _slice(attribute: str) -> Read:
-    return each(lambda s: (((one.name,), getattr(one, attribute)) for one in s.work.slices))
+    return each(
+        lambda s: (((reading.name,), getattr(reading, attribute)) for reading in s.work.slices)
+    )
 
 
 def _cpu_energy(snapshot: Snapshot) -> Iterator[Sample]:

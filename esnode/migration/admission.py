@@ -108,7 +108,7 @@ class JobAdmission:
         if not self.work.means.gate.is_open:
             return f"job starts are blocked on the node: {self.work.means.gate.reason}"
         read = decode_job(work)
-        kept = Job(
+        stored_job = Job(
             id=JobId(job),
             epoch=1,
             phase=Phase.RUNNING,
@@ -116,10 +116,10 @@ class JobAdmission:
             owner=read.owner,
             waits_since_unix_seconds=read.waits_since_unix_seconds,
         )
-        now, book, snapshot = self.unix_clock(), self.work.book, self.work.snapshot
-        refusals = self.placer.keep_place(kept, book, snapshot, now)
+        now, job_table, snapshot = self.unix_clock(), self.work.book, self.work.snapshot
+        refusals = self.placer.keep_place(stored_job, job_table, snapshot, now)
         if refusals and read.is_room_wanted:
-            refusals = self.placer.promise_room(kept, book, snapshot, now)
+            refusals = self.placer.promise_room(stored_job, job_table, snapshot, now)
         return "; ".join(refusals)
 
     def why_never(self, giver: NodeId, work: bytes) -> str:
@@ -176,10 +176,10 @@ class JobAdmission:
             return "the node has no telemetry yet"
         if not spec.gpu_count:
             return ""
-        kept = Job(id=JobId("0"), epoch=1, phase=Phase.RUNNING, spec=spec)
+        stored_job = Job(id=JobId("0"), epoch=1, phase=Phase.RUNNING, spec=spec)
         machine = self.placer.machine(self.work.book, snapshot, self.unix_clock())
-        need = resource_request_of(kept)
-        count = len(usable_gpus(need, with_healthy_gpus(machine, need)))
+        request = resource_request_of(stored_job)
+        count = len(usable_gpus(request, with_healthy_gpus(machine, request)))
         if count < spec.gpu_count:
             return f"the job needs {spec.gpu_count} GPUs; suitable GPUs on the destination: {count}"
         return ""

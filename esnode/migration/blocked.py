@@ -38,10 +38,12 @@ class BlockedJobs:
 
     def own(self) -> tuple[BlockedJob, ...]:
         """Return this node's blocked jobs."""
-        found = [(one, self.work.book.get(JobId(one.job))) for one in self.held()]
+        found = [(migration, self.work.book.get(JobId(migration.job))) for migration in self.held()]
         return tuple(
-            BlockedJob(job=one.job, name="" if job is None else job.name, reason=one.reason)
-            for one, job in found
+            BlockedJob(
+                job=migration.job, name="" if job is None else job.name, reason=migration.reason
+            )
+            for migration, job in found
         )
 
     def answer(self, body: bytes) -> bytes:
@@ -52,15 +54,15 @@ class BlockedJobs:
             case _:
                 raise Malformed("malformed blocked-jobs request")
         rows = tuple(
-            (one.job, one.name, printable(one.reason[:REASON_CHARACTERS_MAX]))
-            for one in self.own()[:RESPONSE_JOBS_MAX]
+            (job.job, job.name, printable(job.reason[:REASON_CHARACTERS_MAX]))
+            for job in self.own()[:RESPONSE_JOBS_MAX]
         )
         return encode_document((_FORMAT, rows))
 
     async def at(self, node: NodeId) -> tuple[BlockedJob, ...]:
         """Return any node's blocked jobs. Raises `PeerRequestFailed` if it is down or too old."""
-        own = self.neighbours.own()
-        if own is not None and own.node_id == node:
+        local_node = self.neighbours.own()
+        if local_node is not None and local_node.node_id == node:
             return self.own()
         answer = await self.neighbours.ask(node, BLOCKED_JOBS_RPC, encode_document((_FORMAT,)))
         try:

@@ -161,9 +161,11 @@ class CheckpointReceiver:
             log.warning("checkpoints_not_read", detail=str(refused))
             await trio.sleep(COLLECT_SECONDS)
             return
-        here = (*(one.claim.digest for one in held), *proved)
+        here = (*(checkpoint.claim.digest for checkpoint in held), *proved)
         self._spoken_of |= dict.fromkeys(here, self.clock())
-        self._whole = {one.claim.digest for one in held if one.is_whole} | proved
+        self._whole = {
+            checkpoint.claim.digest for checkpoint in held if checkpoint.is_whole
+        } | proved
 
     def progress_of(self, digest: bytes) -> Progress:
         """Return transfer progress. An error is reported once, then the fetch can be retried.
@@ -206,7 +208,9 @@ class CheckpointReceiver:
             rng=self.rng,
             settings=self.settings,
         )
-        held_bytes = sum(one.manifest_bytes for one in self._coming.values() if not one.trouble)
+        held_bytes = sum(
+            transfer.manifest_bytes for transfer in self._coming.values() if not transfer.trouble
+        )
         coming = self._coming[stage.digest] = _Transfer(pull, stage.manifest_bytes)
         if held_bytes + stage.manifest_bytes > MANIFESTS_BYTES_MAX:
             coming.trouble = "the destination is busy with other checkpoint manifests; try again"
@@ -242,9 +246,9 @@ class CheckpointReceiver:
             await pull.run()
             return
         manifest = await pull.manifest()
-        place = checkpoint_location(job.spec, Path("/"))  # workdir is set, as checked above
+        location = checkpoint_location(job.spec, Path("/"))  # workdir is set, as checked above
         digest, owner_id = Digest(stage.digest), owner_id_of(job.owner)
-        await verify_shared(place, manifest, digest, self.threads, owner_id=owner_id)
+        await verify_shared(location, manifest, digest, self.threads, owner_id=owner_id)
         await self._proved.add(stage.digest)
 
     async def lay_out(self, job: Job) -> None:
@@ -307,13 +311,15 @@ class CheckpointReceiver:
             for digest, at in self._spoken_of.items()
             if at > oldest or (digest in self._coming and not self._coming[digest].trouble)
         }
-        self._coming = {key: one for key, one in self._coming.items() if key in self._spoken_of}
+        self._coming = {
+            key: transfer for key, transfer in self._coming.items() if key in self._spoken_of
+        }
         held = [
             job
             for job in self.work.book
             if (job.is_held or job.is_resumable) and _has_copied_checkpoint(job)
         ]
-        unlaid = (one.data_digest for one in held if (laid.get(one.id) or inf) > oldest_unix)
+        unlaid = (job.data_digest for job in held if (laid.get(job.id) or inf) > oldest_unix)
         needed = {*self._spoken_of, *map(bytes.fromhex, unlaid)}
         self._needed |= needed
         self._needed &= needed

@@ -53,14 +53,14 @@ class CheckpointSender(CheckpointProvider):
             return None
         if fault := why_not_transferable(job.spec):
             raise NoCheckpoint(fault)
-        place, owner_id = (
+        location, owner_id = (
             checkpoint_location(job.spec, self._work.folder_of(job.id)),
             owner_id_of(job.owner),
         )
         try:
             await self._checkpoints.lay_out(job)  # the job may have arrived but never started
-            await sync_checkpoint(place, self._threads, owner_id=owner_id)
-            taken = await hash_tree(place, self._threads, owner_id=owner_id)
+            await sync_checkpoint(location, self._threads, owner_id=owner_id)
+            taken = await hash_tree(location, self._threads, owner_id=owner_id)
         except (CheckpointRefused, AdapterFailed) as refused:
             raise NoCheckpoint(f"cannot transfer the checkpoint: {refused}") from None
         plan = trip.departure.plan
@@ -69,7 +69,7 @@ class CheckpointSender(CheckpointProvider):
             CheckpointOffer(
                 passage=passage,
                 taker_id=plan.to,
-                place=place,
+                place=location,
                 manifest=taken.manifest,
                 encoded=taken.encoded,
                 marks=taken.marks,
@@ -90,13 +90,13 @@ class CheckpointSender(CheckpointProvider):
         """Estimate the size of the checkpoint to transfer; None if unknown."""
         if job.spec is None or not needs_checkpoint_transfer(job) or job.spec.checkpoint_is_shared:
             return 0
-        place = checkpoint_location(job.spec, self._work.folder_of(job.id))
-        look = partial(scan_tree, place, owner_id_of(job.owner))
+        location = checkpoint_location(job.spec, self._work.folder_of(job.id))
+        scan = partial(scan_tree, location, owner_id_of(job.owner))
         try:
-            seen = await self._threads.run(place, look, seconds=ESTIMATE_SECONDS)
+            seen = await self._threads.run(location, scan, seconds=ESTIMATE_SECONDS)
         except CheckpointRefused:  # the job may be writing to it
             return None
-        return sum(one.mark.size_bytes for one in seen.files())
+        return sum(file.mark.size_bytes for file in seen.files())
 
     def forget(self, trip: OutboundMigration) -> None:
         """Withdraw the checkpoint offer of a finished migration."""

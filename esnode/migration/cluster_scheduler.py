@@ -180,32 +180,34 @@ class ClusterScheduler:
         self, job: Job, *, are_full_asked: bool = False, known: str = ""
     ) -> _CapacityReports:
         """Collect capacity reports from candidate peers and, unless draining, this node."""
-        own = self.neighbours.own()
-        if own is None:
+        local_node = self.neighbours.own()
+        if local_node is None:
             return _CapacityReports()
-        need = self.curves.request_of(job)
+        request = self.curves.request_of(job)
         others, turn = self.neighbours.others(), self.rng.randrange(256)
-        chosen = candidates(need, own, others, turn, are_full_asked=are_full_asked, known=known)
+        chosen = candidates(
+            request, local_node, others, turn, are_full_asked=are_full_asked, known=known
+        )
         machines = await self._ask_all(chosen, job.owner)
         snapshot = self.work.snapshot
         own_machine = None
         if snapshot is not None and not self.why_closed():
             now = self.unix_clock()
             own_machine = self.placer.machine_with_yields(self.work.book, snapshot, now)
-        told = [one.node for one in machines]
+        reporting_nodes = [node.node for node in machines]
         return _CapacityReports(
             own=own_machine,
             others=tuple(machines),
-            silent=tuple(one.name for one in chosen if one.node_id.hex() not in told),
-            not_asked_count=sum(one.is_here for one in others) - len(chosen),
+            silent=tuple(peer.name for peer in chosen if peer.node_id.hex() not in reporting_nodes),
+            not_asked_count=sum(peer.is_here for peer in others) - len(chosen),
         )
 
     def _due(self) -> list[Job]:
         """Return queued jobs that are due for a search and may migrate."""
-        own = self.neighbours.own()
-        if own is None or self.neighbours.why_not_now() or self.work.trouble:
+        local_node = self.neighbours.own()
+        if local_node is None or self.neighbours.why_not_now() or self.work.trouble:
             return []
-        if not any(one.is_here for one in self.neighbours.others()):
+        if not any(peer.is_here for peer in self.neighbours.others()):
             return []
         now = self.clock()
         return [
@@ -229,8 +231,8 @@ class ClusterScheduler:
         if not self._free.are_more(self.neighbours.others(), now):
             return
         jobs = [job for job in self.work.book.held(Phase.QUEUED) if self._may_leave(job)]
-        for need in order(map(resource_request_of, jobs), self.unix_clock())[:AT_ONCE_MAX]:
-            if (sought := self._sought.get(JobId(need.job))) is not None:
+        for request in order(map(resource_request_of, jobs), self.unix_clock())[:AT_ONCE_MAX]:
+            if (sought := self._sought.get(JobId(request.job))) is not None:
                 sought.next_at = min(sought.next_at, now)
 
     def _has_just_come(self, job: Job) -> bool:
@@ -280,12 +282,12 @@ class ClusterScheduler:
                 sought.pace = self._pace(
                     sought.pace, self.curves.request_of(job), asked.others, now
                 )
-                need = replace(
+                request = replace(
                     self.curves.request_of(job),
                     pace_elsewhere=sought.pace.work,
                     fastest_elsewhere=sought.pace.name,
                 )
-                options = tuple(rank(need, asked.own, asked.others, now))
+                options = tuple(rank(request, asked.own, asked.others, now))
                 self._looked.pop(job_id, None)
                 self._looked[job_id] = PlacementSearch(
                     options=options,
@@ -293,13 +295,13 @@ class ClusterScheduler:
                     not_asked_count=asked.not_asked_count,
                     at_seconds=self.clock(),
                 )
-                too_slow, _ = why_patient(need, asked.own, asked.others, now)
+                too_slow, _ = why_patient(request, asked.own, asked.others, now)
                 if too_slow:
                     sought.next_at = min(sought.next_at, self.clock() + PATIENT_SECONDS)
                 sought.is_looked_for = True
-                fast = [one for one in options if one.node not in too_slow]
+                fast = [option for option in options if option.node not in too_slow]
                 await self._send(job_id, better_nodes(fast))
-                if sought.tries > 1 and all(one.score is None for one in options):
+                if sought.tries > 1 and all(option.score is None for option in options):
                     await self._send_for_room(job_id, sought, asked)
         except Exception:  # one bad job or response must not stop scheduling
             log.exception("job_not_sought", job=job_id)
@@ -309,15 +311,19 @@ class ClusterScheduler:
             self.work.wake()
 
     def _pace(
-        self, before: NodeSpeed, need: ResourceRequest, others: Sequence[NodeCapacity], now: float
+        self,
+        before: NodeSpeed,
+        request: ResourceRequest,
+        others: Sequence[NodeCapacity],
+        now: float,
     ) -> NodeSpeed:
         """Return the best speed on any peer if idle; keep the last value of a live, silent peer."""
-        if not is_patient(need, now):
+        if not is_patient(request, now):
             return NodeSpeed()
-        found = fastest_of(need, others, now)
-        here = [one.node_id.hex() for one in self.neighbours.others() if one.is_here]
-        is_silent = before.node in here and before.node not in [one.node for one in others]
-        return before if is_silent and before.work > found.work else found
+        speed = fastest_of(request, others, now)
+        here = [peer.node_id.hex() for peer in self.neighbours.others() if peer.is_here]
+        is_silent = before.node in here and before.node not in [node.node for node in others]
+        return before if is_silent and before.work > speed.work else speed
 
     async def _send_for_room(
         self, job_id: JobId, sought: _SearchState, asked: _CapacityReports
@@ -326,11 +332,11 @@ class ClusterScheduler:
         job = self.work.book.get(job_id)
         if job is None or job.from_node:
             return
-        need = self.curves.request_of(job)
-        if asked.own is not None and can_preempt_on(need, asked.own):
+        request = self.curves.request_of(job)
+        if asked.own is not None and can_preempt_on(request, asked.own):
             return
-        makers = preemption_nodes(need, asked.others)
-        makers.sort(key=lambda one: one.node in sought.made_no_room)
+        makers = preemption_nodes(request, asked.others)
+        makers.sort(key=lambda node: node.node in sought.made_no_room)
         for machine in makers[:OFFERS_MAX]:
             reason = f"can preempt lower-priority jobs on {machine.shown}"
             if await self._offer(job_id, machine.node, reason, is_room_wanted=True):
@@ -355,15 +361,15 @@ class ClusterScheduler:
             return True
         try:
             to = NodeId(bytes.fromhex(node))
-            trip = await self.mover.begin(
+            migration = await self.mover.begin(
                 job, to, cause="placement", reason=reason, is_room_wanted=is_room_wanted
             )
         except (JobRefused, ValueError) as refused:
             log.debug("job_not_sent", job=job_id, detail=str(refused))
             return True
         self._asking.pop(job_id, None)  # the migration now holds the job back
-        await trip.reserved.wait()
-        return not trip.departure.is_over
+        await migration.reserved.wait()
+        return not migration.departure.is_over
 
     async def _ask_all(self, asked: Sequence[PeerNode], owner: Owner) -> list[NodeCapacity]:
         question, oldest = encode_owner(owner), self.clock() - STALE_SECONDS
@@ -389,7 +395,7 @@ class ClusterScheduler:
     def _forget(self) -> None:
         """Drop state of dequeued jobs and stale capacity reports."""
         waiting = {job.id for job in self.work.book.held(Phase.QUEUED)}
-        self._sought = {job: one for job, one in self._sought.items() if job in waiting}
+        self._sought = {job: state for job, state in self._sought.items() if job in waiting}
         while len(self._looked) > SEARCH_RESULTS_MAX:
             del self._looked[next(iter(self._looked))]
         oldest = self.clock() - STALE_SECONDS

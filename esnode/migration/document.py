@@ -33,7 +33,7 @@ def describe_migration(trip: OutboundMigration, name: str) -> dict[str, Any]:
     departure = trip.departure
     plan, checkpoint = departure.plan, departure.checkpoint
     outcome = departure.outcome
-    tender = None if outcome else trip.means.work.tenders.get(trip.job)
+    runner = None if outcome else trip.means.work.tenders.get(trip.job)
     return {
         "job": plan.job,
         "name": name,
@@ -50,7 +50,7 @@ def describe_migration(trip: OutboundMigration, name: str) -> dict[str, Any]:
         "detail": departure.reason or trip.last_trouble,
         "loss": trip.loss or None,
         "is_save_failed": trip.loss in FAILED_SAVES,
-        "waiting_for": None if tender is None else tender.waiting_for or None,
+        "waiting_for": None if runner is None else runner.waiting_for or None,
         "began_at": optional_utc_text(trip.began_unix_seconds or None),
         "ended_at": optional_utc_text(trip.ended_unix_seconds),
         "down_since": optional_utc_text(trip.down_since_unix_seconds),
@@ -110,11 +110,11 @@ def describe_options(
         "not_asked_count": not_asked_count,
         "options": [
             {
-                "node": one.node,
-                "name": one.name,
-                "is_own": one.is_own,
-                "score": None if one.score is None else round(one.score, 3),
-                "reason": one.reason,
+                "node": option.node,
+                "name": option.name,
+                "is_own": option.is_own,
+                "score": None if option.score is None else round(option.score, 3),
+                "reason": option.reason,
                 "terms": [
                     {
                         "term": row.term,
@@ -123,10 +123,10 @@ def describe_options(
                         "normalised_ratio": round(row.normalised_ratio, 3),
                         "weight": row.weight,
                     }
-                    for row in one.terms
+                    for row in option.terms
                 ],
             }
-            for one in options
+            for option in options
         ],
     }
 
@@ -164,21 +164,21 @@ def describe_whereabouts(
 
 def describe_cluster_jobs(found: ClusterJobs) -> dict[str, Any]:
     """Describe the cluster's jobs, including nodes with failed or truncated listings."""
-    names = {one.node.node_id: one.node.name for one in found.nodes}
+    names = {node_jobs.node.node_id: node_jobs.node.name for node_jobs in found.nodes}
     return {
         "schema": CLUSTER_JOBS_SCHEMA,
         "jobs": [
-            {"node": node_id.hex(), "node_name": names[node_id], **describe_listed(one)}
-            for node_id, one in found.jobs
+            {"node": node_id.hex(), "node_name": names[node_id], **describe_listed(job)}
+            for node_id, job in found.jobs
         ],
         "nodes": [
             {
-                "node": one.node.node_id.hex(),
-                "name": one.node.name,
-                "trouble": one.trouble,
-                "more_count": None if one.trouble else one.more_count,
+                "node": node_jobs.node.node_id.hex(),
+                "name": node_jobs.node.name,
+                "trouble": node_jobs.trouble,
+                "more_count": None if node_jobs.trouble else node_jobs.more_count,
             }
-            for one in found.nodes
+            for node_jobs in found.nodes
         ],
     }
 

@@ -49,9 +49,9 @@ async def plan_drain(
     Raises:
         PeerRequestFailed: the node does not answer or cannot compute a plan.
     """
-    own = seeker.neighbours.own()
+    local_node = seeker.neighbours.own()
     try:
-        if own is not None and own.node_id == node:
+        if local_node is not None and local_node.node_id == node:
             return await _plan_local(seeker, scheduled)
         answer = await seeker.neighbours.ask(node, REQUEST, encode_document((_FORMAT,)))
         match decode_document(answer):
@@ -86,20 +86,24 @@ def _read_step(row: object) -> DrainStep:
             raise Malformed("malformed drain plan")
 
 
-async def _plan_local(seeker: ClusterScheduler, scheduled: SchedulerPlan | None) -> list[DrainStep]:
-    book, snapshot = seeker.work.book, seeker.work.snapshot
-    if snapshot is None or seeker.work.trouble:
-        raise PeerFault(seeker.work.trouble or "the agent is still starting")
+async def _plan_local(
+    scheduler: ClusterScheduler, scheduled: SchedulerPlan | None
+) -> list[DrainStep]:
+    job_table, snapshot = scheduler.work.book, scheduler.work.snapshot
+    if snapshot is None or scheduler.work.trouble:
+        raise PeerFault(scheduler.work.trouble or "the agent is still starting")
     steps, planned_gpus = await scheduled() if scheduled else ([], set())
     steps += [
         DrainStep(name=f"GPU {gpu.index}", detail=f"in use outside esnode: {gpu.foreign}")
-        for gpu in seeker.placer.machine(book, snapshot, seeker.unix_clock()).gpus
+        for gpu in scheduler.placer.machine(job_table, snapshot, scheduler.unix_clock()).gpus
         if gpu.foreign and gpu.uuid not in planned_gpus
     ]
-    jobs = [job for job in book.held(*HELD, Phase.HANDED) if original_of(job, book) is None]
+    jobs = [
+        job for job in job_table.held(*HELD, Phase.HANDED) if original_of(job, job_table) is None
+    ]
     jobs.sort(key=lambda job: (not job.is_live, job.id))
     filled: dict[str, NodeCapacity] = {}
-    steps += [await _plan_job(seeker, job, filled) for job in jobs[:JOBS_MAX]]
+    steps += [await _plan_job(scheduler, job, filled) for job in jobs[:JOBS_MAX]]
     if len(jobs) > JOBS_MAX:
         detail = f"not checked; a dry run covers {JOBS_MAX} jobs per node"
         steps.append(DrainStep(name=f"{len(jobs) - JOBS_MAX} more jobs", detail=detail))
@@ -107,22 +111,22 @@ async def _plan_local(seeker: ClusterScheduler, scheduled: SchedulerPlan | None)
 
 
 async def _plan_job(
-    seeker: ClusterScheduler, job: Job, filled: dict[str, NodeCapacity]
+    scheduler: ClusterScheduler, job: Job, filled: dict[str, NodeCapacity]
 ) -> DrainStep:
     """Choose a destination, and charge the job to it in `filled` so no GPU is counted twice."""
-    if reason := seeker.mover.why_not(job):
+    if reason := scheduler.mover.why_not(job):
         return DrainStep(job=job.id, name=job.name, detail=reason)
-    need, now = seeker.curves.request_of(job), seeker.unix_clock()
+    request, now = scheduler.curves.request_of(job), scheduler.unix_clock()
     machines = {  # the gate depends on the job's owner
         machine.node: replace(filled.get(machine.node, machine), gate_reason=machine.gate_reason)
-        for machine in await seeker.destinations(job)
+        for machine in await scheduler.destinations(job)
     }
-    options = rank(need, None, list(machines.values()), now)
+    options = rank(request, None, list(machines.values()), now)
     if not options or options[0].score is None:
         reasons = "".join(f"; {option.name}: {option.reason}" for option in options[:3])
         return DrainStep(job=job.id, name=job.name, detail=f"no other node can run it{reasons}")
     best = machines[options[0].node]
-    filled[best.node] = apply_allocation(need, best, fit(need, best), now)
+    filled[best.node] = apply_allocation(request, best, fit(request, best), now)
     return DrainStep(job=job.id, name=job.name, destination=best.shown, detail=_effect(job))
 
 

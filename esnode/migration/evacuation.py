@@ -192,9 +192,10 @@ class Evacuator:
     def _move_seconds(self) -> float:
         """Estimate migration duration, including the stop, from recent migrations."""
         took = [
-            sum(trip.step_seconds.values())
-            for trip in self.mover.past
-            if trip.departure.outcome == "released" and trip.down_since_unix_seconds is not None
+            sum(migration.step_seconds.values())
+            for migration in self.mover.past
+            if migration.departure.outcome == "released"
+            and migration.down_since_unix_seconds is not None
         ]
         return max(MOVE_SECONDS / 3, sum(took[-5:]) / len(took[-5:])) if took else MOVE_SECONDS
 

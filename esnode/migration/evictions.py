@@ -131,7 +131,10 @@ class Evictions:
         now, conditions = self._clock(), self._conditions()
         if not self._has_peers():  # Slurm and Kubernetes need no esnode cluster
             conditions = replace(conditions, why_alone="", steady_seconds=STEADY_SECONDS)
-        loads, offset = [one.load() for one in self.backends], now - self._unix_clock()
+        loads, offset = (
+            [migration_backend.load() for migration_backend in self.backends],
+            now - self._unix_clock(),
+        )
         moves_at = [at + offset for load in loads for at in load.moved_unix_seconds]
         self._refusals = {key: entry for key, entry in self._refusals.items() if entry[0] > now}
 

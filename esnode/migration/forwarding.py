@@ -98,10 +98,10 @@ class ForwardedRequests:
             PeerFault: the request is malformed or misdirected, or the peer sends too many.
         """
         envelope, request = unseal(data)
-        own = self.neighbours.own()
-        if own is None or self._nursery is None:
+        local_node = self.neighbours.own()
+        if local_node is None or self._nursery is None:
             raise PeerFault("the agent is starting or stopping")
-        if (request.via, request.to) != (peer.node_id.hex(), own.node_id.hex()):
+        if (request.via, request.to) != (peer.node_id.hex(), local_node.node_id.hex()):
             raise PeerFault("the request was made for other nodes")
         now = trio.current_time()
         self._calls = {key: call for key, call in self._calls.items() if call.expires_at > now}
@@ -111,7 +111,7 @@ class ForwardedRequests:
             if sum(sender == peer.node_id for sender, _ in self._calls) >= PER_PEER_MAX:
                 raise PeerFault("too many forwarded requests; retry in a few minutes")
             call = self._calls[key] = _Call()
-            self._nursery.start_soon(self._run, call, own.name, peer, envelope, request)
+            self._nursery.start_soon(self._run, call, local_node.name, peer, envelope, request)
         with trio.move_on_after(POLL_SECONDS):
             await call.done.wait()
         if call.reply and request.body is None:

@@ -65,7 +65,7 @@ class InboundMigrations:
             await trio.sleep(EXPIRE_SECONDS)
             self.arrivals.advance(self.clock())
             if self.arrivals.places:
-                gone = [one.node_id for one in self.neighbours.others() if not one.is_here]
+                gone = [peer.node_id for peer in self.neighbours.others() if not peer.is_here]
                 self.arrivals.give_up(gone)
 
     async def answer_job(self, asker: NodeId, body: bytes) -> bytes:
@@ -102,16 +102,16 @@ class InboundMigrations:
         gate = self.work.means.gate
         owner = decode_owner(body)
         await self.judge.look_up(owner.uid)
-        why_not = self.judge.why_not_as(owner)
+        refusal = self.judge.why_not_as(owner)
         machine = self.placer.machine_with_yields(self.work.book, snapshot, self.unix_clock())
-        reason = self.why_closed() or why_not or ("" if gate.is_open else gate.reason)
+        reason = self.why_closed() or refusal or ("" if gate.is_open else gate.reason)
         return encode_machine(replace(machine, gate_reason=reason))
 
     async def _keep(self, record: InboundRecord) -> None:
         job = JobId(record.job)
         try:
-            kept = record_of(record, now_unix_seconds=self.unix_clock())
-            await self.work.means.journal.add(kept)
+            journal_record = record_of(record, now_unix_seconds=self.unix_clock())
+            await self.work.means.journal.add(journal_record)
         except StorageError as failed:
             log.warning("job_not_taken", job=job, detail=str(failed))
             raise PeerFault(f"journal write failed on the destination: {failed}") from None
@@ -120,9 +120,9 @@ class InboundMigrations:
         if record.kind is InboundRecordKind.ACCEPTED:
             self.placer.expect(job)  # before the reservation is released
         self.arrivals.kept(record)
-        giver = self.neighbours.name_of(record.giver)
+        source_name = self.neighbours.name_of(record.giver)
         if record.kind is InboundRecordKind.ACCEPTED:
-            self.tell("came", job, f"from {giver}, as epoch {record.epoch}")
+            self.tell("came", job, f"from {source_name}, as epoch {record.epoch}")
             self.work.wake()
         elif record.kind is InboundRecordKind.DECLINED:
-            self.tell("declined", job, f"to {giver}: {record.reason}")
+            self.tell("declined", job, f"to {source_name}: {record.reason}")

@@ -83,34 +83,40 @@ class JobLister:
             PeerRequestFailed: this node is not in a cluster.
         """
         async with self._asking:
-            own = self.neighbours.own()
-            if own is None:
+            local_node = self.neighbours.own()
+            if local_node is None:
                 raise PeerRequestFailed(self.neighbours.why_not_now())
-            began = self.clock()
-            until, found = self._kept.get(is_all, (0.0, None))
-            if found is None or began >= until:
-                found = await self._ask_everybody(own, is_all=is_all)
+            started_at = self.clock()
+            until, listing = self._kept.get(is_all, (0.0, None))
+            if listing is None or started_at >= until:
+                listing = await self._ask_everybody(local_node, is_all=is_all)
                 now = self.clock()
                 # Cache slow listings longer, so that querying takes at most half the time.
-                self._kept[is_all] = now + max(CACHE_SECONDS, now - began), found
-            return found
+                self._kept[is_all] = now + max(CACHE_SECONDS, now - started_at), listing
+            return listing
 
-    async def _ask_everybody(self, own: PeerNode, *, is_all: bool) -> ClusterJobs:
+    async def _ask_everybody(self, local_node: PeerNode, *, is_all: bool) -> ClusterJobs:
         jobs, more_count = self._own_jobs(is_all)
-        told = {own.node_id: NodeJobs(node=own, jobs=tuple(jobs), more_count=more_count)}
-        others = sorted(self.neighbours.others(), key=lambda one: (one.name, one.node_id))
+        jobs_by_node = {
+            local_node.node_id: NodeJobs(node=local_node, jobs=tuple(jobs), more_count=more_count)
+        }
+        others = sorted(self.neighbours.others(), key=lambda peer: (peer.name, peer.node_id))
         results = await ask_peers(
             self.neighbours, others, LISTING, encode_document((_FORMAT, is_all)), decode_job_list,
             node_seconds=NODE_SECONDS, all_seconds=ALL_SECONDS, concurrency=AT_ONCE,
         )  # fmt: skip
         for peer in others:
             if isinstance(result := results[peer.node_id], PeerRequestFailed):
-                told[peer.node_id] = NodeJobs(node=peer, trouble=str(result))
+                jobs_by_node[peer.node_id] = NodeJobs(node=peer, trouble=str(result))
             else:
-                told[peer.node_id] = NodeJobs(
+                jobs_by_node[peer.node_id] = NodeJobs(
                     node=peer, jobs=tuple(result[0]), more_count=result[1]
                 )
         return ClusterJobs(
-            jobs=tuple(merge_job_lists({node_id: one.jobs for node_id, one in told.items()})),
-            nodes=tuple(told.values()),
+            jobs=tuple(
+                merge_job_lists(
+                    {node_id: node_jobs.jobs for node_id, node_jobs in jobs_by_node.items()}
+                )
+            ),
+            nodes=tuple(jobs_by_node.values()),
         )

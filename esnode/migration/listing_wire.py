@@ -73,15 +73,15 @@ def select(
             over.append(view)
     current = [job for job in scheduled if job.phase != Phase.ENDED]
     past = [job for job in scheduled if job.phase == Phase.ENDED]
-    wanted: list[JobView | ListedJob] = [*live, *current, *waiting, *past, *reversed(over)]
-    told, size = [], 0
-    for entry in wanted[:RESPONSE_JOBS_MAX]:
-        one = entry if isinstance(entry, ListedJob) else listed(entry)
-        size += len(encode_document(_row(one)))
+    candidates: list[JobView | ListedJob] = [*live, *current, *waiting, *past, *reversed(over)]
+    selected, size = [], 0
+    for entry in candidates[:RESPONSE_JOBS_MAX]:
+        job = entry if isinstance(entry, ListedJob) else listed(entry)
+        size += len(encode_document(_row(job)))
         if size > RESPONSE_BYTES_MAX:
             break
-        told.append(one)
-    return told, len(wanted) - len(told)
+        selected.append(job)
+    return selected, len(candidates) - len(selected)
 
 
 def listed(view: JobView) -> ListedJob:
@@ -131,11 +131,11 @@ def merge_job_lists(told: Mapping[Node, Iterable[ListedJob]]) -> list[tuple[Node
     found: dict[str, tuple[Node, ListedJob]] = {}
     scheduled = []
     for node, jobs in told.items():
-        for one in jobs:
-            if one.scheduler:
-                scheduled.append((node, one))
-            elif one.job not in found or _rank(one) > _rank(found[one.job][1]):
-                found[one.job] = node, one
+        for job in jobs:
+            if job.scheduler:
+                scheduled.append((node, job))
+            elif job.job not in found or _rank(job) > _rank(found[job.job][1]):
+                found[job.job] = node, job
     scheduled.sort(key=lambda row: (row[1].started_unix_seconds or 0, row[1].job))
     return [found[job] for job in sorted(found)] + scheduled  # ids begin with their time
 
@@ -160,26 +160,26 @@ def describe_listed(one: ListedJob) -> dict[str, Any]:
     }
 
 
-def _rank(one: ListedJob) -> tuple[int, bool]:
-    return one.epoch, one.phase != Phase.HANDED
+def _rank(job: ListedJob) -> tuple[int, bool]:
+    return job.epoch, job.phase != Phase.HANDED
 
 
-def _row(one: ListedJob) -> tuple[str | int | None, ...]:
+def _row(job: ListedJob) -> tuple[str | int | None, ...]:
     """Encode positionally; new fields may only be appended."""
     return (
-        one.job,
-        one.epoch,
-        one.phase,
-        one.state,
-        one.name,
-        one.user,
-        one.why,
-        one.priority,
-        one.gpu_count,
-        one.submitted_unix_seconds,
-        one.started_unix_seconds,
-        one.ended_unix_seconds,
-        *((one.scheduler, one.energy_joules, one.capped_seconds) if one.scheduler else ()),
+        job.job,
+        job.epoch,
+        job.phase,
+        job.state,
+        job.name,
+        job.user,
+        job.why,
+        job.priority,
+        job.gpu_count,
+        job.submitted_unix_seconds,
+        job.started_unix_seconds,
+        job.ended_unix_seconds,
+        *((job.scheduler, job.energy_joules, job.capped_seconds) if job.scheduler else ()),
     )
 
 
@@ -200,7 +200,7 @@ def _read_row(row: object, read_id: Callable[[str], str] = read_job) -> ListedJo
     match row:
         case (
             str() as job, int() as epoch, str() as phase, str() as state, str() as name,
-            str() as user, str() as why, priority, gpu_count, submitted, started, ended, *_,
+            str() as user, str() as reason, priority, gpu_count, submitted, started, ended, *_,
         ):  # fmt: skip
             return ListedJob(
                 job=read_id(job),
@@ -209,7 +209,7 @@ def _read_row(row: object, read_id: Callable[[str], str] = read_job) -> ListedJo
                 state=_text(state, _NAME_CHARACTERS_MAX),
                 name=_text(name, _NAME_CHARACTERS_MAX),
                 user=_text(user, _NAME_CHARACTERS_MAX),
-                why=_text(why, REASON_CHARACTERS_MAX),
+                why=_text(reason, REASON_CHARACTERS_MAX),
                 priority=_read_number(priority),
                 gpu_count=_read_number(gpu_count),
                 submitted_unix_seconds=_read_number(submitted, _UNIX_SECONDS_MAX),

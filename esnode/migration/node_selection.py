@@ -50,31 +50,33 @@ def candidates(
     """
     are_full_asked = are_full_asked or need.patience_seconds > 0.0
     fit_to_ask = [
-        one
-        for one in others
-        if one.is_here
-        and one.is_fine
-        and (not need.nodes or one.name in need.nodes or one.node_id.hex() in need.nodes)
-        and (not need.racks or one.rack in need.racks)
+        peer
+        for peer in others
+        if peer.is_here
+        and peer.is_fine
+        and (not need.nodes or peer.name in need.nodes or peer.node_id.hex() in need.nodes)
+        and (not need.racks or peer.rack in need.racks)
     ]
-    mates = [one for one in fit_to_ask if one.rack == own.rack]
+    rack_peers = [peer for peer in fit_to_ask if peer.rack == own.rack]
     if not are_full_asked:
-        mates = [one for one in mates if _may_have_free(need, one)]
-    mates.sort(key=lambda one: (-(free_gpus(one) or 0), (one.node_id[0] + turn) % 256, one.node_id))
+        rack_peers = [peer for peer in rack_peers if _may_have_free(need, peer)]
+    rack_peers.sort(
+        key=lambda peer: (-(free_gpus(peer) or 0), (peer.node_id[0] + turn) % 256, peer.node_id)
+    )
     free: dict[str, list[PeerNode]] = {}
     full: dict[str, list[PeerNode]] = {}
-    for one in sorted(fit_to_ask, key=lambda one: ((one.node_id[0] + turn) % 256, one.node_id)):
-        if one.rack != own.rack:
-            racks = free if _rack_may_have_free(need, one) else full
-            racks.setdefault(one.rack, []).append(one)
-    near, far = mates[:QUERIED_NODES_MAX], _one_of_each(free, turn)
+    for peer in sorted(fit_to_ask, key=lambda peer: ((peer.node_id[0] + turn) % 256, peer.node_id)):
+        if peer.rack != own.rack:
+            racks = free if _rack_may_have_free(need, peer) else full
+            racks.setdefault(peer.rack, []).append(peer)
+    near, far = rack_peers[:QUERIED_NODES_MAX], _one_of_each(free, turn)
     if are_full_asked:
         # Always include one full rack, while preferring racks with free GPUs.
         others_far = _one_of_each(full, turn)
         far = [*far[: FAR_MIN - 1], *others_far[:1], *far[FAR_MIN - 1 :], *others_far[1:]]
     near = near[: max(QUERIED_NODES_MAX - len(far), QUERIED_NODES_MAX - FAR_MIN)]
-    asked = [*(one for one in fit_to_ask if one.node_id.hex() == known), *near, *far]
-    return list({one.node_id: one for one in asked}.values())[:QUERIED_NODES_MAX]
+    asked = [*(peer for peer in fit_to_ask if peer.node_id.hex() == known), *near, *far]
+    return list({peer.node_id: peer for peer in asked}.values())[:QUERIED_NODES_MAX]
 
 
 def _one_of_each(racks: Mapping[str, Sequence[PeerNode]], turn: int) -> list[PeerNode]:
@@ -82,7 +84,7 @@ def _one_of_each(racks: Mapping[str, Sequence[PeerNode]], turn: int) -> list[Pee
     names = sorted(racks)
     start = turn % max(1, len(names))
     rounds = zip_longest(*(racks[name] for name in (*names[start:], *names[:start])))
-    nodes = (one for nodes in rounds for one in nodes if one is not None)
+    nodes = (node for nodes in rounds for node in nodes if node is not None)
     return list(islice(nodes, QUERIED_NODES_MAX))
 
 
@@ -129,10 +131,10 @@ def preemption_nodes(need: ResourceRequest, machines: Sequence[NodeCapacity]) ->
     """Return nodes where the job could preempt, lowest victim priority first."""
 
     def harm(machine: NodeCapacity) -> tuple[list[int], str]:
-        known = [one.yields_above for one in machine.gpus if one.yields_above is not None]
+        known = [gpu.yields_above for gpu in machine.gpus if gpu.yields_above is not None]
         return sorted(known)[: need.gpu_count], machine.node
 
-    return sorted((one for one in machines if can_preempt_on(need, one)), key=harm)
+    return sorted((node for node in machines if can_preempt_on(need, node)), key=harm)
 
 
 def why_patient(
@@ -142,11 +144,13 @@ def why_patient(
     now_unix_seconds: float,
 ) -> tuple[frozenset[str], str]:
     """Return the nodes too slow for a job with patience, and the pending reason if all are."""
-    rooms = ReservationTable([*([own] if own is not None else []), *others], now_unix_seconds)
-    found = rooms.candidates(need)
-    kept, why = worth_taking(need, rooms, found, now_unix_seconds)
-    nodes = frozenset(one.machine.node for one in found)
-    return nodes - {one.machine.node for one in kept}, why
+    reservation_table = ReservationTable(
+        [*([own] if own is not None else []), *others], now_unix_seconds
+    )
+    found = reservation_table.candidates(need)
+    acceptable, reason = worth_taking(need, reservation_table, found, now_unix_seconds)
+    nodes = frozenset(candidate.machine.node for candidate in found)
+    return nodes - {candidate.machine.node for candidate in acceptable}, reason
 
 
 def fastest_of(
@@ -158,12 +162,14 @@ def fastest_of(
 
 def better_nodes(options: Sequence[NodeOption]) -> list[NodeOption]:
     """Return the peers that beat the local node by `BETTER_BY`, best first."""
-    own = next((one for one in options if one.is_own), None)
+    own = next((option for option in options if option.is_own), None)
     least = None if own is None or own.score is None else own.score + BETTER_BY
     return [
-        one
-        for one in options
-        if not one.is_own and one.score is not None and (least is None or one.score > least)
+        option
+        for option in options
+        if not option.is_own
+        and option.score is not None
+        and (least is None or option.score > least)
     ]
 
 
@@ -172,9 +178,9 @@ def _order(option: NodeOption) -> tuple[bool, float, bool, str]:
     return option.score is None, -score, not option.is_own, option.node
 
 
-def _why_not(need: ResourceRequest, machine: NodeCapacity) -> str:
-    refusals = fit(need, machine).refusals
-    return "; ".join(one.line for one in refusals) or "capacity is reserved for other jobs"
+def _why_not(request: ResourceRequest, machine: NodeCapacity) -> str:
+    refusals = fit(request, machine).refusals
+    return "; ".join(refusal.line for refusal in refusals) or "capacity is reserved for other jobs"
 
 
 def free_gpus(one: PeerNode) -> int | None:
@@ -186,13 +192,13 @@ def free_gpus(one: PeerNode) -> int | None:
     return None if state.gpu_busy_count is None else healthy - state.gpu_busy_count
 
 
-def _may_have_free(need: ResourceRequest, one: PeerNode) -> bool:
-    free = free_gpus(one)
-    return free is None or free >= need.gpu_count
+def _may_have_free(request: ResourceRequest, peer: PeerNode) -> bool:
+    free = free_gpus(peer)
+    return free is None or free >= request.gpu_count
 
 
-def _rack_may_have_free(need: ResourceRequest, one: PeerNode) -> bool:
-    return one.free_gpus_of_rack is None or one.free_gpus_of_rack >= need.gpu_count
+def _rack_may_have_free(request: ResourceRequest, peer: PeerNode) -> bool:
+    return peer.free_gpus_of_rack is None or peer.free_gpus_of_rack >= request.gpu_count
 
 
 TRIGGER_INTERVAL_SECONDS = 3.0
@@ -209,9 +215,10 @@ class FreeGpus:
     def are_more(self, others: Sequence[PeerNode], now: float) -> bool:
         """Return whether any count rose above its minimum since the last True result."""
         free = {
-            one.rack if one.state is None else one.name: count
-            for one in others
-            if (count := one.free_gpus_of_rack if one.state is None else free_gpus(one)) is not None
+            peer.rack if peer.state is None else peer.name: count
+            for peer in others
+            if (count := peer.free_gpus_of_rack if peer.state is None else free_gpus(peer))
+            is not None
         }
         before = self._known
         is_more = any(count > before.get(where, 0) for where, count in free.items())

@@ -186,8 +186,8 @@ class OutboundMigration:
             with trio.move_on_after(min(wait, POLL_SECONDS)):
                 await self._woken.wait()
 
-    def _come(self, came: Input) -> None:
-        self._inputs.append(came)
+    def _come(self, reply: Input) -> None:
+        self._inputs.append(reply)
         self._woken.set()
 
     async def _carry_out(self, effect: Effect, nursery: trio.Nursery) -> None:
@@ -258,15 +258,15 @@ class OutboundMigration:
 
     async def _has_saved(self) -> bool:
         """Request a checkpoint if the job needs one; return whether the job may be stopped."""
-        work = self.means.work
-        job, tender = work.book.get(self.job), work.tenders.get(self.job)
-        if job is None or job.spec is None or job.phase is not Phase.RUNNING or tender is None:
+        workloads = self.means.work
+        job, runner = workloads.book.get(self.job), workloads.tenders.get(self.job)
+        if job is None or job.spec is None or job.phase is not Phase.RUNNING or runner is None:
             return True
         if job.spec.checkpoint != "app" or job.spec.adapter == "engine":
             return True
-        if await tender.save():
+        if await runner.save():
             return True
-        now = work.book.get(self.job)
+        now = workloads.book.get(self.job)
         return now is None or now.phase is not Phase.RUNNING
 
     def _look_at_right(self) -> None:
@@ -307,12 +307,14 @@ class OutboundMigration:
     async def _give(self, data_digest: bytes) -> None:
         """Persist the ownership transfer before sending it. This is the point of no return."""
         deps, plan = self.means, self.departure.plan
-        own = deps.neighbours.own()
-        if own is None:
+        local_node = deps.neighbours.own()
+        if local_node is None:
             self._come(PersistFailed(reason="the source node is no longer in a cluster"))
             return
         try:
-            signed = deps.neighbours.sign(ownership_token_for(plan, own.node_id, data_digest))
+            signed = deps.neighbours.sign(
+                ownership_token_for(plan, local_node.node_id, data_digest)
+            )
             await deps.work.means.journal.add(
                 handed_record(
                     plan,

@@ -85,28 +85,32 @@ class OutboundManager:
 
     def why_held_back(self) -> Mapping[JobId, str]:
         """Return the status of each migrating job."""
-        return {job: trip.line for job, trip in self.trips.items() if not trip.departure.outcome}
+        return {
+            job: migration.line
+            for job, migration in self.trips.items()
+            if not migration.departure.outcome
+        }
 
     @property
     def unanswered(self) -> frozenset[JobId]:
         """Jobs whose destination has not acknowledged the commit."""
-        return frozenset(job for job, trip in self.trips.items() if trip.is_unanswered)
+        return frozenset(job for job, migration in self.trips.items() if migration.is_unanswered)
 
     @property
     def leaving_count(self) -> int:
         """The number of migrations that have not committed yet."""
-        return sum(trip.departure.may_be_given_up for trip in self.trips.values())
+        return sum(migration.departure.may_be_given_up for migration in self.trips.values())
 
     def why_paused(self, job: JobId) -> str:
         """Return why automatic migration of the job is backing off; empty if it is not."""
-        if why_not := self.copies.why_paused(job):
-            return why_not
+        if reason := self.copies.why_paused(job):
+            return reason
         vain = [
-            trip
-            for trip in self.past
-            if trip.job == job
-            and trip.departure.outcome is MigrationStep.ABORTED
-            and (trip.has_stopped or trip.is_unsaved)
+            migration
+            for migration in self.past
+            if migration.job == job
+            and migration.departure.outcome is MigrationStep.ABORTED
+            and (migration.has_stopped or migration.is_unsaved)
         ]
         if not vain:
             return ""
@@ -118,8 +122,8 @@ class OutboundManager:
 
     def wake(self) -> None:
         """Notify active migrations of a job state change."""
-        for trip in self.trips.values():
-            trip.wake()
+        for migration in self.trips.values():
+            migration.wake()
 
     async def begin(
         self,
@@ -140,9 +144,9 @@ class OutboundManager:
             JobRefused: the job cannot migrate.
         """
         job = self.work.book.get(job.id) or job  # the job may have started since the search
-        why_not = self.why_not(job)
-        if why_not:
-            raise JobRefused(f"job {job.id} cannot migrate: {why_not}")
+        refusal = self.why_not(job)
+        if refusal:
+            raise JobRefused(f"job {job.id} cannot migrate: {refusal}")
         if not may_overlap(job):
             return await self._send(job, to, cause, reason, by, is_room_wanted=is_room_wanted)
         copy = await self.copies.make(job)
@@ -158,8 +162,8 @@ class OutboundManager:
         assert job.spec is not None
         paths = await self._paths_of(job)
         saved_bytes = await self.checkpoint_of.expected_bytes(job)
-        if why_not := self.why_not(self.work.book.get(job.id) or job):  # recheck after I/O
-            raise JobRefused(f"job {job.id} cannot migrate: {why_not}")
+        if refusal := self.why_not(self.work.book.get(job.id) or job):  # recheck after I/O
+            raise JobRefused(f"job {job.id} cannot migrate: {refusal}")
         try:
             now = self.unix_clock()
             work = encode_job(job, now, paths, saved_bytes, is_room_wanted=is_room_wanted)
@@ -205,8 +209,8 @@ class OutboundManager:
             return "the job is stopping"
         if may_overlap(job):
             return self.copies.why_not(job)
-        if needs_checkpoint_transfer(job) and (why_not := why_not_transferable(job.spec)):
-            return why_not
+        if needs_checkpoint_transfer(job) and (reason := why_not_transferable(job.spec)):
+            return reason
         if job.is_live and not job.spec.may_run_again:
             return (
                 "the job has neither `checkpoint.class: app` nor `idempotent: true`; it would "
@@ -232,9 +236,9 @@ class OutboundManager:
         if departure is None:
             return
         by = BY if job.stop is None else job.stop.by
-        trip = self._begin(departure, by, RESUMED)
+        migration = self._begin(departure, by, RESUMED)
         if job.phase is Phase.HANDED:
-            trip.down_since_unix_seconds = job.ended_unix_seconds
+            migration.down_since_unix_seconds = job.ended_unix_seconds
 
     def _begin(self, departure: MigrationSource, by: str, cause: str) -> OutboundMigration:
         assert self._nursery is not None
@@ -246,47 +250,47 @@ class OutboundManager:
             checkpoint_of=self.checkpoint_of,
             tell=self._told,
         )
-        trip = OutboundMigration(deps, departure, cause=cause, by=by)
-        trip.began_unix_seconds = self.unix_clock()
-        self.trips[trip.job] = trip
-        self._nursery.start_soon(self._run_trip, trip)
-        return trip
+        migration = OutboundMigration(deps, departure, cause=cause, by=by)
+        migration.began_unix_seconds = self.unix_clock()
+        self.trips[migration.job] = migration
+        self._nursery.start_soon(self._run_trip, migration)
+        return migration
 
-    async def _run_trip(self, trip: OutboundMigration) -> None:
+    async def _run_trip(self, migration: OutboundMigration) -> None:
         try:
-            await trip.run()
+            await migration.run()
         except Exception:  # recover this job from the journal, as after a crash
-            log.exception("job_trip_failed", job=trip.job)
-            trip.reserved.set()
-            trip.decided.set()
+            log.exception("job_trip_failed", job=migration.job)
+            migration.reserved.set()
+            migration.decided.set()
             await trio.sleep(FAULT_SECONDS)
-            if self.trips.get(trip.job) is not trip:
+            if self.trips.get(migration.job) is not migration:
                 return  # a newer migration has started
-            del self.trips[trip.job]
-            if (job := self.work.book.get(trip.job)) is not None:
+            del self.trips[migration.job]
+            if (job := self.work.book.get(migration.job)) is not None:
                 self._resume(job)
             self.work.wake()
             return
-        if self.trips.get(trip.job) is trip:
-            del self.trips[trip.job]
-        self.past.append(trip)
-        self.counts.add(trip)
+        if self.trips.get(migration.job) is migration:
+            del self.trips[migration.job]
+        self.past.append(migration)
+        self.counts.add(migration)
         self.work.wake()
 
-    def _told(self, trip: OutboundMigration, line: str) -> None:
-        outcome = trip.departure.outcome
-        if outcome and trip.is_told:
+    def _told(self, migration: OutboundMigration, line: str) -> None:
+        outcome = migration.departure.outcome
+        if outcome and migration.is_told:
             return
-        trip.is_told = outcome is not None
-        name = self.neighbours.name_of(trip.departure.plan.to)
+        migration.is_told = outcome is not None
+        name = self.neighbours.name_of(migration.departure.plan.to)
         words = {
             MigrationStep.RELEASED: ("moved", f"to {name}"),
             MigrationStep.REOWNED: ("came back", f"{name} declined it: {line}"),
             MigrationStep.ABORTED: ("not moved", f"to {name}: {line}"),
         }
         kind, text = words[outcome] if outcome else ("moving", line)
-        if outcome and trip.loss:
-            text += f"; {trip.loss}"
-        log.info("job_" + kind.replace(" ", "_"), job=trip.job, detail=text)
-        self.tell(kind, trip.job, text)
+        if outcome and migration.loss:
+            text += f"; {migration.loss}"
+        log.info("job_" + kind.replace(" ", "_"), job=migration.job, detail=text)
+        self.tell(kind, migration.job, text)
         self.work.wake()

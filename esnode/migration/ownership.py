@@ -75,17 +75,17 @@ class JournalOwnership:
 
     def decreed_epoch(self, job: str) -> int:
         """Return the epoch at which another node reclaimed the job; 0 if none did."""
-        decree = self._neighbours.decrees().reclaimed.get(job)
-        own = self._neighbours.own()
-        if decree is None or own is None or decree.to_node == own.node_id:
+        command = self._neighbours.decrees().reclaimed.get(job)
+        local_node = self._neighbours.own()
+        if command is None or local_node is None or command.to_node == local_node.node_id:
             return 0
-        return decree.epoch
+        return command.epoch
 
 
 def record_of(record: InboundRecord, *, now_unix_seconds: float) -> AnyRecord:
     """Convert a destination's protocol record to a journal record. Raises `Malformed`."""
     job = JobId(record.job)
-    giver = record.giver.hex()
+    source = record.giver.hex()
     match record.kind:
         case InboundRecordKind.ACCEPTED:
             assert record.right is not None
@@ -99,7 +99,7 @@ def record_of(record: InboundRecord, *, now_unix_seconds: float) -> AnyRecord:
                 gid=work.owner.gid,
                 groups=work.owner.groups,
                 user=work.owner.user,
-                from_node=giver,
+                from_node=source,
                 right=record.right.encoded.hex(),
                 data_digest=record.right.right.data_digest.hex(),
                 waits_since_unix_seconds=work.waits_since_unix_seconds,
@@ -111,7 +111,7 @@ def record_of(record: InboundRecord, *, now_unix_seconds: float) -> AnyRecord:
                 epoch=record.epoch,
                 at_unix_seconds=now_unix_seconds,
                 reason=record.reason,
-                from_node=giver,
+                from_node=source,
             )
         case InboundRecordKind.SETTLED:
             return Settled(job=job, epoch=record.epoch, at_unix_seconds=now_unix_seconds)
@@ -154,18 +154,18 @@ def departure_of(job: Job, *, now_unix_seconds: float) -> MigrationSource | None
     """
     if job.phase is Phase.HANDED:
         try:
-            right = read_ownership_token(bytes.fromhex(job.right))
+            token = read_ownership_token(bytes.fromhex(job.right))
         except ValueError:
             raise Malformed("invalid ownership token") from None
         plan = MigrationPlan(
             job=job.id,
             epoch=job.epoch - 1,
             to=NodeId(bytes.fromhex(job.to_node)),
-            decision=right.right.decision,
+            decision=token.right.decision,
             reason=job.reason,
             work=job.handed_work.encode(),
         )
-        return MigrationSource(plan, right=right)
+        return MigrationSource(plan, right=token)
     if (
         job.phase is not Phase.STOPPING
         or job.stop is None

@@ -103,18 +103,18 @@ class OwnershipMonitor:
         """Serve this node's records of the requested jobs. Raises `Malformed`."""
         match decode_document(body):
             case (1, tuple(jobs)) if len(jobs) <= ASKED_JOBS_MAX:
-                names = [read_job(one) for one in jobs if isinstance(one, str)]
+                names = [read_job(job) for job in jobs if isinstance(job, str)]
             case _:
                 raise Malformed("malformed job ownership request")
         reclaimed = self.neighbours.decrees().reclaimed
         rows = []
         for name in names:
             job = self.work.book.get(JobId(name))
-            decree = reclaimed.get(name)
-            if job is not None or decree is not None:
+            command = reclaimed.get(name)
+            if job is not None or command is not None:
                 epoch = 0 if job is None else job.epoch
                 phase = "" if job is None else str(job.phase)
-                by_operator = 0 if decree is None else decree.epoch
+                by_operator = 0 if command is None else command.epoch
                 rows.append((name, epoch, phase, by_operator, *_outcome(job, len(names) == 1)))
         return encode_document((_FORMAT, tuple(rows)))
 
@@ -166,18 +166,18 @@ class OwnershipMonitor:
         """Return whether a peer confirmed ownership; always True in a single-node cluster."""
         if not self.neighbours.has_others():
             return True
-        here = [one for one in self.neighbours.others() if one.is_here]
+        here = [peer for peer in self.neighbours.others() if peer.is_here]
         has_answer = False
-        for one in here:
+        for peer in here:
             try:
-                rows = await self.ask(one, [job.id for job in jobs])
+                rows = await self.ask(peer, [job.id for job in jobs])
             except PeerRequestFailed:
                 continue
             has_answer = True
             for row in rows:
                 job = self.work.book.get(JobId(row.job))
-                if job is not None and row.reclaimed_epoch > job.epoch and self._believes(one):
-                    log.warning("job_reclaimed", job=row.job, by=one.name)
+                if job is not None and row.reclaimed_epoch > job.epoch and self._believes(peer):
+                    log.warning("job_reclaimed", job=row.job, by=peer.name)
                     return False  # wait for the signed record and apply it first
         return has_answer
 
@@ -190,35 +190,35 @@ class OwnershipMonitor:
         return False
 
     async def _obey(self) -> None:
-        own = self.neighbours.own()
-        for decree in self.neighbours.decrees().reclaimed.values():
-            job = self.work.book.get(JobId(decree.job))
-            if own is None or job is None or decree.epoch <= job.epoch:
+        local_node = self.neighbours.own()
+        for command in self.neighbours.decrees().reclaimed.values():
+            job = self.work.book.get(JobId(command.job))
+            if local_node is None or job is None or command.epoch <= job.epoch:
                 continue
-            if decree.to_node == own.node_id:
-                await self._take_back(job, decree)
+            if command.to_node == local_node.node_id:
+                await self._take_back(job, command)
             else:
-                await self._give_up(job, decree)
+                await self._give_up(job, command)
 
-    async def _take_back(self, job: Job, decree: Reclaim) -> None:
-        name = self.neighbours.name_of(decree.from_node)
+    async def _take_back(self, job: Job, command: Reclaim) -> None:
+        name = self.neighbours.name_of(command.from_node)
         reason = f"reclaimed from {name}, which is off"
-        reason += f" ({decree.evidence})" if decree.evidence else ""
+        reason += f" ({command.evidence})" if command.evidence else ""
         record = Reclaimed(
-            job=job.id, epoch=decree.epoch, at_unix_seconds=self.unix_clock(), reason=reason
+            job=job.id, epoch=command.epoch, at_unix_seconds=self.unix_clock(), reason=reason
         )
         if await self._keep(record):
             self.tell("reclaimed", job.id, reason)
             self.work.wake()
 
-    async def _give_up(self, job: Job, decree: Reclaim) -> None:
+    async def _give_up(self, job: Job, command: Reclaim) -> None:
         """Persist that another node reclaimed the job, then kill its local processes."""
-        name = self.neighbours.name_of(decree.to_node)
+        name = self.neighbours.name_of(command.to_node)
         record = ReclaimedByPeer(
             job=job.id,
-            epoch=decree.epoch,
+            epoch=command.epoch,
             at_unix_seconds=self.unix_clock(),
-            to_node=decree.to_node.hex(),
+            to_node=command.to_node.hex(),
             to_name=name,
             reason=f"an operator reassigned the job to {name} while its node was off",
         )
@@ -238,11 +238,11 @@ class OwnershipMonitor:
         return True
 
 
-def _outcome(job: Job | None, is_reason_told: bool) -> tuple[str, str, str]:
+def _outcome(job: Job | None, include_reason: bool) -> tuple[str, str, str]:
     """Return destination, result and reason; reasons would overflow a multi-job response."""
     if job is None:
         return "", "", ""
-    reason = printable(job.public_reason[:REASON_CHARACTERS_MAX]) if is_reason_told else ""
+    reason = printable(job.public_reason[:REASON_CHARACTERS_MAX]) if include_reason else ""
     return job.to_node, "" if job.result is None else str(job.result), reason
 
 
@@ -268,7 +268,7 @@ def _read_row(row: object) -> PeerJobRecord:
             return PeerJobRecord(
                 job=read_job(job),
                 epoch=read_epoch(epoch) if epoch else 0,
-                phase=phase if phase in [str(one) for one in Phase] else "",
+                phase=phase if phase in [str(phase) for phase in Phase] else "",
                 reclaimed_epoch=read_epoch(reclaimed_epoch) if reclaimed_epoch else 0,
                 to_node=to_node,
                 result=result,
@@ -281,7 +281,7 @@ def _read_row(row: object) -> PeerJobRecord:
 def _read_outcome(fields: Sequence[object]) -> tuple[str, str, str]:
     match fields:
         case [str() as to_node, str() as result, str() as reason, *_]:
-            known = result if result in [str(one) for one in Result] else ""
+            known = result if result in [str(result) for result in Result] else ""
             return to_node, known, printable(reason[:REASON_CHARACTERS_MAX])
         case _:
             return "", "", ""

@@ -149,108 +149,119 @@ class Replacer:
                 raise Malformed("malformed readiness request")
         if job is None:
             return encode_document((_FORMAT, "", "", b""))
-        why = job.reason
+        reason = job.reason
         if job.phase is Phase.RUNNING:
-            why = await self.work.means.health.why_not_ready(self.work.view(job.id))
+            reason = await self.work.means.health.why_not_ready(self.work.view(job.id))
         heir = replacement_of(job, self.work.book)
         to_node = bytes.fromhex(job.to_node if heir is None else heir.to_node)
-        line = printable(why[:LINE_CHARACTERS_MAX])
+        line = printable(reason[:LINE_CHARACTERS_MAX])
         name = "" if heir is None else heir.id
         return encode_document((_FORMAT, str(job.phase), line, to_node, name))
 
-    async def _follow(self, one: Replacement) -> None:
+    async def _follow(self, replacement: Replacement) -> None:
         lost_count = 0
         asked: NodeId | None = None
-        while one.stage not in OVER:
-            copy, original = self.work.book.get(one.copy), self.work.book.get(one.original)
+        while replacement.stage not in OVER:
+            copy, original = (
+                self.work.book.get(replacement.copy),
+                self.work.book.get(replacement.original),
+            )
             if copy is None or original is None or not original.is_held:
-                await self._judge_end(one, copy, original)
+                await self._judge_end(replacement, copy, original)
                 await trio.sleep(POLL_SECONDS)  # cancelling can fail while the disk is full
                 continue
-            one.to_name = copy.to_name or one.to_name
+            replacement.to_name = copy.to_name or replacement.to_name
             if copy.phase is Phase.QUEUED:
                 is_lost = not self.is_leaving(copy.id) and copy.id not in self.copies.placing
                 lost_count = lost_count + 1 if is_lost else 0
                 if lost_count >= UNPLACED_POLLS_MAX:
-                    await self._give_up(one, "no other node accepted the replacement")
+                    await self._give_up(replacement, "no other node accepted the replacement")
             elif copy.phase is Phase.GONE:
                 at = asked or NodeId(bytes.fromhex(copy.to_node))
-                asked = await self._look_at(one, original, at)
+                asked = await self._look_at(replacement, original, at)
             elif copy.phase is Phase.HANDED:
                 await self._note_silence(
-                    one, f"{copy.to_name} has not confirmed receipt of the replacement"
+                    replacement, f"{copy.to_name} has not confirmed receipt of the replacement"
                 )
             else:
-                await self._give_up(one, copy.reason)
+                await self._give_up(replacement, copy.reason)
             await trio.sleep(POLL_SECONDS)
 
-    async def _look_at(self, one: Replacement, original: Job, at: NodeId) -> NodeId:
+    async def _look_at(self, replacement: Replacement, original: Job, at: NodeId) -> NodeId:
         """Poll the replacement once; return the node to poll next."""
         try:
-            serving = await self._ask(at, one)
+            serving = await self._ask(at, replacement)
         except PeerRequestFailed as failed:
-            one.stage = ReplacementStage.STARTING
-            await self._note_silence(one, f"{self.neighbours.name_of(at)}: {failed}")
+            replacement.stage = ReplacementStage.STARTING
+            await self._note_silence(replacement, f"{self.neighbours.name_of(at)}: {failed}")
             return at
-        one.silent_since_seconds = None
+        replacement.silent_since_seconds = None
         if serving.to_node is not None:
-            one.heir = serving.heir or one.heir
-            one.to_name = self.neighbours.name_of(serving.to_node)
+            replacement.heir = serving.heir or replacement.heir
+            replacement.to_name = self.neighbours.name_of(serving.to_node)
             return serving.to_node
         if serving.is_over:
             await self._give_up(
-                one, serving.why_silent or f"{one.to_name} has no record of the replacement"
+                replacement,
+                serving.why_silent or f"{replacement.to_name} has no record of the replacement",
             )
         elif not serving.is_serving:
-            one.stage, one.detail = ReplacementStage.STARTING, serving.why_silent
+            replacement.stage, replacement.detail = ReplacementStage.STARTING, serving.why_silent
         elif original.phase is not Phase.STOPPING:
-            await self._relieve(one, original, at)
+            await self._relieve(replacement, original, at)
         return at
 
-    async def _note_silence(self, one: Replacement, why: str) -> None:
+    async def _note_silence(self, replacement: Replacement, reason: str) -> None:
         """Abandon an unresponsive replacement after a timeout; safe as replicas may overlap."""
-        one.detail = why
+        replacement.detail = reason
         now = trio.current_time()
-        if one.silent_since_seconds is None:
-            one.silent_since_seconds = now
-        if now - one.silent_since_seconds >= SILENT_SECONDS_MAX:
+        if replacement.silent_since_seconds is None:
+            replacement.silent_since_seconds = now
+        if now - replacement.silent_since_seconds >= SILENT_SECONDS_MAX:
             minutes = SILENT_SECONDS_MAX / 60
             line = (
                 f"no answer for {minutes:g} min; if the replacement still runs, it is now "
                 "an independent job"
             )
-            await self._give_up(one, f"{why}: {line}")
+            await self._give_up(replacement, f"{reason}: {line}")
 
-    async def _relieve(self, one: Replacement, original: Job, at: NodeId) -> None:
+    async def _relieve(self, replacement: Replacement, original: Job, at: NodeId) -> None:
         """Drain the original, then stop it if the replacement is still ready."""
         self._enter(
-            one, ReplacementStage.DRAINING, f"ready on {one.to_name}; draining in-flight requests"
+            replacement,
+            ReplacementStage.DRAINING,
+            f"ready on {replacement.to_name}; draining in-flight requests",
         )
-        tender = self.work.tenders.get(original.id)
-        if tender is not None:
-            tender.stage = "draining"
-            is_drained = await self._drained(one, original, at)
-            if not is_drained or not await self._answers(one, at):
-                if self.work.tenders.get(original.id) is tender and tender.job.stop is None:
-                    tender.stage = ""
-                self._enter(one, ReplacementStage.STARTING, f"no longer ready on {one.to_name}")
+        runner = self.work.tenders.get(original.id)
+        if runner is not None:
+            runner.stage = "draining"
+            is_drained = await self._drained(replacement, original, at)
+            if not is_drained or not await self._answers(replacement, at):
+                if self.work.tenders.get(original.id) is runner and runner.job.stop is None:
+                    runner.stage = ""
+                self._enter(
+                    replacement,
+                    ReplacementStage.STARTING,
+                    f"no longer ready on {replacement.to_name}",
+                )
                 return
         try:
             await self.work.stop(
                 original.id,
                 StopPurpose.END,
                 by=BY,
-                reason=f"replaced by job {one.heir or one.copy} on {one.to_name}",
-                decision=one.copy,
+                reason=f"replaced by job {replacement.heir or replacement.copy} "
+                f"on {replacement.to_name}",
+                decision=replacement.copy,
             )
         except JobRefused as refused:
-            one.detail = str(refused)
-            if tender is not None and tender.job.stop is None:
-                tender.stage = ""
+            replacement.detail = str(refused)
+            if runner is not None and runner.job.stop is None:
+                runner.stage = ""
             return
-        self._enter(one, ReplacementStage.STOPPING, "")
+        self._enter(replacement, ReplacementStage.STOPPING, "")
 
-    async def _drained(self, one: Replacement, original: Job, at: NodeId) -> bool:
+    async def _drained(self, replacement: Replacement, original: Job, at: NodeId) -> bool:
         """Drain until idle or timed out; return False if the replacement stops being ready."""
         assert original.spec is not None
         is_drained = False
@@ -259,7 +270,7 @@ class Replacer:
             async def watch() -> None:
                 while not nursery.cancel_scope.cancel_called:
                     await trio.sleep(POLL_SECONDS)
-                    if not await self._answers(one, at):
+                    if not await self._answers(replacement, at):
                         nursery.cancel_scope.cancel()
 
             nursery.start_soon(watch)
@@ -269,63 +280,80 @@ class Replacer:
             nursery.cancel_scope.cancel()
         return is_drained
 
-    async def _answers(self, one: Replacement, at: NodeId) -> bool:
+    async def _answers(self, replacement: Replacement, at: NodeId) -> bool:
         try:
-            return (await self._ask(at, one)).is_serving
+            return (await self._ask(at, replacement)).is_serving
         except PeerRequestFailed:
             return False
 
-    async def _ask(self, at: NodeId, one: Replacement) -> ServerStatus:
-        question = encode_document((_FORMAT, one.heir or one.copy))
+    async def _ask(self, at: NodeId, replacement: Replacement) -> ServerStatus:
+        question = encode_document((_FORMAT, replacement.heir or replacement.copy))
         answer = await self.neighbours.ask(at, READINESS_RPC, question)
         try:
             return _read(answer)
         except Malformed as malformed:
             raise PeerRequestFailed(f"invalid response: {malformed}") from None
 
-    async def _judge_end(self, one: Replacement, copy: Job | None, original: Job | None) -> None:
+    async def _judge_end(
+        self, replacement: Replacement, copy: Job | None, original: Job | None
+    ) -> None:
         """Conclude after the original has ended or left, or the replacement's record expired."""
         if original is not None and original.is_held:
-            await self._give_up(one, "the replacement's record expired before it became ready")
+            await self._give_up(
+                replacement, "the replacement's record expired before it became ready"
+            )
             return
         stop = None if original is None else original.stop
-        if stop is not None and stop.decision == one.copy:
+        if stop is not None and stop.decision == replacement.copy:
             self._enter(
-                one,
+                replacement,
                 ReplacementStage.REPLACED,
-                f"job {one.heir or one.copy} is serving on {one.to_name}",
+                f"job {replacement.heir or replacement.copy} is serving on {replacement.to_name}",
             )
             return
         is_wanted = original is not None and copy and not is_superfluous(copy, self.work.book)
         if copy is not None and copy.phase is Phase.QUEUED and not is_wanted:
-            await self._give_up(one, "the original job was stopped")
+            await self._give_up(replacement, "the original job was stopped")
             return
-        where = f" on {one.to_name}" if one.to_name else ""
-        why = "" if original is None else f" ({original.reason})"
-        line = f"the original job has ended{why}; job {one.copy} is now an independent job{where}"
-        self._enter(one, ReplacementStage.REPLACED, line)
+        where = f" on {replacement.to_name}" if replacement.to_name else ""
+        reason = "" if original is None else f" ({original.reason})"
+        line = (
+            f"the original job has ended{reason}; "
+            f"job {replacement.copy} is now an independent job{where}"
+        )
+        self._enter(replacement, ReplacementStage.REPLACED, line)
 
-    async def _give_up(self, one: Replacement, reason: str) -> None:
-        copy = self.work.book.get(one.copy)
+    async def _give_up(self, replacement: Replacement, reason: str) -> None:
+        copy = self.work.book.get(replacement.copy)
         if copy is not None and copy.phase is Phase.QUEUED:
             try:
                 await self.work.stop(copy.id, StopPurpose.CANCEL, by=BY, reason=reason)
             except JobRefused as refused:
-                one.detail = str(refused)  # disk full; retried on the next poll
+                replacement.detail = str(refused)  # disk full; retried on the next poll
                 return
-        self.copies.vain[one.copy] = FailedReplacement(
-            original=one.original, reason=reason, at_unix_seconds=self.unix_clock()
+        self.copies.vain[replacement.copy] = FailedReplacement(
+            original=replacement.original, reason=reason, at_unix_seconds=self.unix_clock()
         )
-        self._enter(one, ReplacementStage.GIVEN_UP, reason)
+        self._enter(replacement, ReplacementStage.GIVEN_UP, reason)
 
-    def _enter(self, one: Replacement, stage: ReplacementStage, detail: str) -> None:
-        if one.stage is not stage:
-            log.info("job_copy", job=one.original, copy=one.copy, stage=str(stage), detail=detail)
-            self.tell(f"second copy {stage}", one.original, detail or f"on {one.to_name}")
-        one.stage, one.detail = stage, detail
+    def _enter(self, replacement: Replacement, stage: ReplacementStage, detail: str) -> None:
+        if replacement.stage is not stage:
+            log.info(
+                "job_copy",
+                job=replacement.original,
+                copy=replacement.copy,
+                stage=str(stage),
+                detail=detail,
+            )
+            self.tell(
+                f"second copy {stage}", replacement.original, detail or f"on {replacement.to_name}"
+            )
+        replacement.stage, replacement.detail = stage, detail
 
     def _forget(self) -> None:
-        over = [one.copy for one in self.known.values() if one.stage in OVER]
+        over = [
+            replacement.copy for replacement in self.known.values() if replacement.stage in OVER
+        ]
         for copy in over[:-KEPT_MAX]:
             if self.work.book.get(copy) is None:
                 del self.known[copy]
@@ -334,14 +362,14 @@ class Replacer:
 
 def _read(data: bytes) -> ServerStatus:
     match decode_document(data):
-        case (1, str() as phase, str() as why, bytes() as to_node, *more) if phase in (
+        case (1, str() as phase, str() as reason, bytes() as to_node, *more) if phase in (
             "",
             *map(str, Phase),
         ) and len(to_node) in (0, KEY_ID_BYTES):
             name = more[0] if more else ""  # older agents omit this field
             heir = JobId(read_job(name)) if isinstance(name, str) and name else None
-            why = printable(why[:LINE_CHARACTERS_MAX])
+            reason = printable(reason[:LINE_CHARACTERS_MAX])
             to = NodeId(to_node) if to_node else None
-            return ServerStatus(phase=phase, why_silent=why, to_node=to, heir=heir)
+            return ServerStatus(phase=phase, why_silent=reason, to_node=to, heir=heir)
         case _:
             raise Malformed("malformed readiness response")

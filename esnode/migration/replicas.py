@@ -71,9 +71,9 @@ class ReplacementJobs:
         open_phases = (Phase.QUEUED, Phase.HANDED, Phase.GONE)
         return next(
             (
-                one
-                for one in self.work.book.held(*open_phases)
-                if one.replaces == original and one.id not in self.vain
+                job
+                for job in self.work.book.held(*open_phases)
+                if job.replaces == original and job.id not in self.vain
             ),
             None,
         )
@@ -98,7 +98,7 @@ class ReplacementJobs:
 
     def why_paused(self, job: JobId) -> str:
         """Return why automatic replacement is backing off; empty if it is not."""
-        vain = [one for one in self.vain.values() if one.original == job]
+        vain = [replacement for replacement in self.vain.values() if replacement.original == job]
         if not vain:
             return ""
         left = backoff_remaining_seconds(len(vain), vain[-1].at_unix_seconds, self.unix_clock())
@@ -115,8 +115,8 @@ class ReplacementJobs:
         assert may_overlap(original)
         assert original.spec is not None
         async with self._turn:  # concurrent requests share one replacement
-            if why_not := self.why_not(original):
-                raise JobRefused(f"job {original.id} cannot migrate: {why_not}")
+            if reason := self.why_not(original):
+                raise JobRefused(f"job {original.id} cannot migrate: {reason}")
             return self.copy_of(original.id) or await self._submit(original, original.spec)
 
     async def _submit(self, original: Job, spec: JobSpec) -> Job:

@@ -41,8 +41,8 @@ DRAINING_PREFIX = "the node is being drained: "
 
 def drain_reason_of(peers: MigrationPeers) -> str:
     """Return the reason that an operator gave for draining this node; empty if not drained."""
-    own = peers.own()
-    return "" if own is None else peers.decrees().drained.get(own.node_id, "")
+    local_node = peers.own()
+    return "" if local_node is None else peers.decrees().drained.get(local_node.node_id, "")
 
 
 def why_closed(neighbours: MigrationPeers) -> str:
@@ -139,14 +139,14 @@ class MigrationService:
         """
         others = self.neighbours.others()
         # Names take precedence: `c1` is also a valid id prefix.
-        found = [one for one in others if one.name == fold_name(text)] or [
-            one for one in others if one.node_id.hex().startswith(text.lower())
+        found = [peer for peer in others if peer.name == fold_name(text)] or [
+            peer for peer in others if peer.node_id.hex().startswith(text.lower())
         ]
-        own = self.neighbours.own()
-        if own is not None and text in (own.name, own.node_id.hex()):
+        local_node = self.neighbours.own()
+        if local_node is not None and text in (local_node.name, local_node.node_id.hex()):
             raise JobRefused(f"the job is already on {text}")
         if not found:
-            names = ", ".join(one.name for one in others) or "none"
+            names = ", ".join(peer.name for peer in others) or "none"
             raise JobRefused(f"node {text!r} is unknown or accepts no jobs; candidates: {names}")
         if len(found) > 1:
             raise JobRefused(f"{text!r} matches more than one node; use the node id")
@@ -162,28 +162,28 @@ class MigrationService:
         Raises:
             MigrationRefused: the migration could not start.
         """
-        why_not = self.mover.why_not(job)
-        if why_not:
-            raise MigrationRefused(f"job {job.id} cannot migrate: {why_not}")
+        refusal = self.mover.why_not(job)
+        if refusal:
+            raise MigrationRefused(f"job {job.id} cannot migrate: {refusal}")
         reason = f"moved by {by}"
         targets = [self.find_node(to).node_id] if to else await self._best(job)
-        trip: OutboundMigration | None = None
+        migration: OutboundMigration | None = None
         for target in targets[:3]:
-            trip = await self.mover.begin(job, target, cause=cause, reason=reason, by=by)
-            await trip.reserved.wait()
-            if not trip.departure.is_over:
-                return trip
-        assert trip is not None
-        name = self.neighbours.name_of(trip.departure.plan.to)
-        why = trip.last_trouble or trip.departure.reason
+            migration = await self.mover.begin(job, target, cause=cause, reason=reason, by=by)
+            await migration.reserved.wait()
+            if not migration.departure.is_over:
+                return migration
+        assert migration is not None
+        name = self.neighbours.name_of(migration.departure.plan.to)
+        why = migration.last_trouble or migration.departure.reason
         raise MigrationRefused(f"job {job.id} cannot migrate: {name}: {why}")
 
     async def _best(self, job: Job) -> list[NodeId]:
         options = await self.look(job)
-        others = [one for one in options if not one.is_own]
-        fine = [NodeId(bytes.fromhex(one.node)) for one in others if one.score is not None]
+        others = [option for option in options if not option.is_own]
+        fine = [NodeId(bytes.fromhex(option.node)) for option in others if option.score is not None]
         if not fine:
-            lines = "; ".join(f"{one.name}: {one.reason}" for one in others[:3])
+            lines = "; ".join(f"{option.name}: {option.reason}" for option in others[:3])
             raise MigrationRefused(
                 f"job {job.id} cannot migrate: no other node can run the job"
                 + (f" ({lines})" if lines else "")

@@ -35,14 +35,14 @@ def count_jobs(workloads: WorkloadManager, moves: MigrationService) -> JobStats:
     is_known = not workloads.trouble
     other_gpus: dict[str, set[str]] = {}
     other_watts: dict[str, float] = {}
-    for one in workloads.others.now:
-        other_gpus.setdefault(one.keeper.kind, set()).update(one.gpus)
-        if one.power_watts is not None:
-            known = other_watts.get(one.keeper.kind, 0.0)
-            other_watts[one.keeper.kind] = known + one.power_watts
+    for workload in workloads.others.now:
+        other_gpus.setdefault(workload.keeper.kind, set()).update(workload.gpus)
+        if workload.power_watts is not None:
+            known = other_watts.get(workload.keeper.kind, 0.0)
+            other_watts[workload.keeper.kind] = known + workload.power_watts
     moved = moves.mover.counts
     return JobStats(
-        states=tuple(((str(one),), counts[one] if is_known else None) for one in STATES),
+        states=tuple(((str(phase),), counts[phase] if is_known else None) for phase in STATES),
         turns_total=tuple(((turn,), count) for turn, count in sorted(workloads.turns.items())),
         energy_joules_total=workloads.means.meter.joules_total,
         has_trouble=bool(workloads.trouble),

@@ -26,15 +26,15 @@ class Trace:
 
 async def trace(job: Job, standing: OwnershipMonitor) -> Trace:
     """Follow a job's migrations, starting at this node."""
-    own = standing.neighbours.own()
+    local_node = standing.neighbours.own()
     found = Trace(
-        node="" if own is None else own.node_id.hex(),
-        name="" if own is None else own.name,
+        node="" if local_node is None else local_node.node_id.hex(),
+        name="" if local_node is None else local_node.name,
         phase=str(job.phase),
         result="" if job.result is None else str(job.result),
         reason=job.reason,
     )
-    others = {one.node_id.hex(): one for one in standing.neighbours.others()}
+    others = {peer.node_id.hex(): peer for peer in standing.neighbours.others()}
     to, name = job.to_node, job.to_name
     while found.phase == Phase.GONE and to:
         node = others.pop(to, None)  # query each node once, since responses may form a cycle
@@ -49,16 +49,16 @@ async def trace(job: Job, standing: OwnershipMonitor) -> Trace:
     return found
 
 
-async def _ask(job: Job, node: PeerNode, standing: OwnershipMonitor) -> tuple[Trace, str]:
+async def _ask(job: Job, node: PeerNode, ownership: OwnershipMonitor) -> tuple[Trace, str]:
     """Return the job's state on a node and its next destination."""
     at, name = node.node_id.hex(), node.name
     try:
-        rows = await standing.ask(node, [job.id])
+        rows = await ownership.ask(node, [job.id])
     except PeerRequestFailed as failed:
         return Trace(node=at, name=name, trouble=str(failed)), ""
     if not rows or not rows[0].phase:
-        trouble = "the node no longer has a record of the job"
-        return Trace(node=at, name=name, phase=FORGOTTEN, trouble=trouble), ""
+        error = "the node no longer has a record of the job"
+        return Trace(node=at, name=name, phase=FORGOTTEN, trouble=error), ""
     row = rows[0]
     found = Trace(node=at, name=name, phase=row.phase, result=row.result, reason=row.reason)
     return found, row.to_node

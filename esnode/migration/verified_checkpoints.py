@@ -47,7 +47,7 @@ class VerifiedCheckpoints:
 
     def let_go(self, needed: Collection[bytes]) -> None:
         """Retain only `needed`; the file is updated by the next `add`."""
-        self.digests = frozenset(one for one in self.digests if one in needed)
+        self.digests = frozenset(digest for digest in self.digests if digest in needed)
 
 
 def _read(path: Path) -> frozenset[bytes]:

@@ -49,24 +49,26 @@ async def encode_summary(engine: PolicyEngine) -> bytes:
 async def drift_document(engine: PolicyEngine) -> Document:
     """Query every member, unless the cluster never had a profile."""
     own, host = await encode_summary(engine), engine.deps.cluster.host
-    wanted = engine.store.latest(Source.CLUSTER)
+    desired = engine.store.latest(Source.CLUSTER)
     rows: dict[str, Document] = {}
     if host is not None and any(item.source is Source.CLUSTER for item in engine.store.revisions):
         peers = [
-            PeerNode(node_id=one.node_id, name=one.name, rack=one.rack, is_here=one.is_here)
-            for one in host.view().gossip.members
-            if one.status is not MemberStatus.LEFT
+            PeerNode(
+                node_id=member.node_id, name=member.name, rack=member.rack, is_here=member.is_here
+            )
+            for member in host.view().gossip.members
+            if member.status is not MemberStatus.LEFT
         ]
         results = await ask_peers(
             engine.deps.migration.neighbours, peers, STATUS_RPC, b"",
-            lambda reply: _compare(reply, wanted),
+            lambda reply: _compare(reply, desired),
             node_seconds=TIMEOUT_SECONDS, all_seconds=TIMEOUT_SECONDS,
             concurrency=CONCURRENT_REQUESTS,
         )  # fmt: skip
         for peer in sorted(peers, key=lambda peer: peer.is_here):  # a live node's name wins
             result = results[peer.node_id]
             rows[peer.name] = _failed(result) if isinstance(result, PeerRequestFailed) else result
-        rows[host.keys.identity.name] = _compare(own, wanted)
+        rows[host.keys.identity.name] = _compare(own, desired)
     nodes = [{"name": name} | rows[name] for name in sorted(rows)]
     return {"schema": "esnode.policy_drift/1", "nodes": nodes}
 
@@ -77,24 +79,24 @@ def _failed(error: PeerRequestFailed) -> Document:
     return _row("unreachable", str(error))
 
 
-def _compare(reply: bytes, wanted: Mapping[str, Revision]) -> Document:
+def _compare(reply: bytes, desired: Mapping[str, Revision]) -> Document:
     summary = convert(parse_object(reply, PeerRequestFailed), NodeSummary, PeerRequestFailed)
-    differences = "; ".join(_differences(summary.profiles, wanted))
+    differences = "; ".join(_differences(summary.profiles, desired))
     return _row("drifted" if differences else "in-sync", differences, summary.mode)
 
 
 def _differences(
-    actual: Mapping[str, ProfileSummary], wanted: Mapping[str, Revision]
+    actual: Mapping[str, ProfileSummary], desired: Mapping[str, Revision]
 ) -> Iterator[str]:
-    yield from (f"{name} is missing" for name in wanted if name not in actual)
+    yield from (f"{name} is missing" for name in desired if name not in actual)
     for name, profile in actual.items():
-        if name not in wanted:
+        if name not in desired:
             if profile.source == Source.CLUSTER:
                 yield f"{name} is not among the cluster's profiles"
         elif profile.source != Source.CLUSTER:
             yield f"{name} is overridden by a {profile.source} profile"
-        elif profile.digest != wanted[name].digest:
-            yield f"{name} is at revision {profile.revision}, not {wanted[name].number}"
+        elif profile.digest != desired[name].digest:
+            yield f"{name} is at revision {profile.revision}, not {desired[name].number}"
 
 
 def _row(state: str, detail: str, mode: str | None = None) -> Document:

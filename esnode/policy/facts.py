@@ -46,30 +46,30 @@ class GpuFacts:
 
     def mismatch(self, profile: Profile) -> str:
         """Return why the profile does not select this GPU; empty if it does."""
-        for key, wanted in profile.match_tags.items():
-            if not self._has_tag(key, wanted):
-                return f"tag {key} is {self.tags.get(key, 'not set')}, not {wanted}"
+        for key, expected in profile.match_tags.items():
+            if not self._has_tag(key, expected):
+                return f"tag {key} is {self.tags.get(key, 'not set')}, not {expected}"
         wanted_labels = profile.match_labels.items()
         candidates = [{**self.tags, **workload.labels} for workload in self.workloads]
         # Actions affect the whole GPU, so every workload on it must match.
         for labels in candidates or [dict(self.tags)]:
-            for key, wanted in wanted_labels:
-                if key not in labels or not fnmatchcase(labels[key], wanted):
-                    return f"label {key} is {labels.get(key, 'not set')}, not {wanted}"
+            for key, expected in wanted_labels:
+                if key not in labels or not fnmatchcase(labels[key], expected):
+                    return f"label {key} is {labels.get(key, 'not set')}, not {expected}"
         return ""
 
-    def _has_tag(self, key: str, wanted: str) -> bool:
+    def _has_tag(self, key: str, expected: str) -> bool:
         actual = self.tags.get(key)
         if actual is None:
             return False
-        if fnmatchcase(actual, wanted):
+        if fnmatchcase(actual, expected):
             return True
         if key == "gpu_model":  # whole words, so that A10 does not match an A100
-            return bool(_words(wanted)) and _words(wanted) <= _words(actual)
+            return bool(_words(expected)) and _words(expected) <= _words(actual)
         if key == "vram_size" and self.reading is not None and self.reading.memory_total_bytes:
-            size = parse_bytes(wanted, bare_unit_bytes=1024**3)
+            size = parse_bytes(expected, bare_unit_bytes=1024**3)
             return math.isclose(size, self.reading.memory_total_bytes, rel_tol=VRAM_TOLERANCE_RATIO)
-        return key == "driver_version" and actual.startswith(f"{wanted}.")
+        return key == "driver_version" and actual.startswith(f"{expected}.")
 
 
 def gather_facts(

@@ -77,11 +77,11 @@ class PolicyLimits:
             return True, f"power limited to {watts} W"
         return False, self.power.refusal(gpu) or self.file.error or "the limit did not change"
 
-    async def _claim_power(self, wanted: Mapping[str, int]) -> None:
-        new = wanted.keys() - self.power.holds.keys()
-        for gpu in self.power.holds.keys() - wanted.keys():
+    async def _claim_power(self, desired: Mapping[str, int]) -> None:
+        new = desired.keys() - self.power.holds.keys()
+        for gpu in self.power.holds.keys() - desired.keys():
             self.power.follow(gpu, None)
-        for gpu, watts in wanted.items():
+        for gpu, watts in desired.items():
             if watts != self.power.watts(gpu) and (current := await self.power.look(gpu)):
                 self.power.hold(gpu, watts, current)
         if not await self._save():

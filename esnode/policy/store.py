@@ -116,7 +116,7 @@ class ProfileStore:
             await self._file.save(self.revisions)
 
     async def _follow_file(self, path: str | None) -> None:
-        wanted: dict[str, str] = {}
+        desired: dict[str, str] = {}
         previous, self._file_text = self._file_text, None
         try:
             if path is not None:
@@ -125,16 +125,16 @@ class ProfileStore:
                 )
                 if text == previous:
                     return
-                wanted[parse_profile(text).name] = text
+                desired[parse_profile(text).name] = text
         except (BadDocument, TimeoutError) as error:
-            kept = "; the last good profile stays in force" if self.latest(Source.FILE) else ""
-            self._source_errors[Source.FILE] = f"{path}: {error}{kept}"
+            suffix = "; the last good profile stays in force" if self.latest(Source.FILE) else ""
+            self._source_errors[Source.FILE] = f"{path}: {error}{suffix}"
             return
         self._source_errors.pop(Source.FILE, None)
         current = {name: revision.text for name, revision in self.latest(Source.FILE).items()}
-        for name in current | wanted:
-            if current.get(name) != wanted.get(name):
-                revision = self._next(Source.FILE, name, wanted.get(name, ""), path or "agent")
+        for name in current | desired:
+            if current.get(name) != desired.get(name):
+                revision = self._next(Source.FILE, name, desired.get(name, ""), path or "agent")
                 self._adopt([*self.revisions, revision])
 
     def _follow_log(self, records: Sequence[SignedRecord]) -> None:
@@ -189,7 +189,7 @@ class ProfileStore:
         for source in Source:
             history = [revision for revision in revisions if revision.source is source]
             decided: set[str] = set()
-            kept = set(history[-REVISIONS_MAX:])
+            retained = set(history[-REVISIONS_MAX:])
             for revision in reversed(history):
                 if revision.name in decided:
                     continue
@@ -197,9 +197,9 @@ class ProfileStore:
                     decided.add(revision.name)
                 elif isinstance(profile := self._parse(revision.text), Profile):
                     decided.add(revision.name)
-                    kept.add(revision)
+                    retained.add(revision)
                     self.in_force[revision.name] = revision, profile
-            self.revisions += [revision for revision in history if revision in kept]
+            self.revisions += [revision for revision in history if revision in retained]
         texts = {revision.text for revision in self.revisions}
         self._parsed = {text: parsed for text, parsed in self._parsed.items() if text in texts}
 

@@ -75,8 +75,10 @@ def scheduled_workloads(snapshot: Snapshot, scheduler: "SchedulerService") -> li
     workloads, kind = [], scheduler.deps.config.scheduler
     for entry in scheduler.jobs.running.values():
         if uses := [GpuJob(uuid=gpu, kind=kind, job_id=entry.job.cgroup_id) for gpu in entry.gpus]:
-            found = _external(entry.job.id, uses, snapshot)
-            workloads.append(replace(found, labels=entry.job.labels | found.labels, tracked=entry))
+            workload = _external(entry.job.id, uses, snapshot)
+            workloads.append(
+                replace(workload, labels=entry.job.labels | workload.labels, tracked=entry)
+            )
     return workloads
 
 

@@ -233,7 +233,12 @@ class GpuReading:
         fields = ("power_limit_max_watts", "power_limit_min_watts")
         missing = [field for field in fields if getattr(self, field) is None]
         return next(
-            (one for one in self.absent if missing and one.what in (*missing, EVERYTHING)), None
+            (
+                absence
+                for absence in self.absent
+                if missing and absence.what in (*missing, EVERYTHING)
+            ),
+            None,
         )
 
     @property

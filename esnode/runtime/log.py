@@ -90,7 +90,7 @@ def configure(level: str, *, is_json: bool) -> None:
     """Set up logging for the whole process; may be called again when the level changes."""
     stream = _stream_over(sys.stderr)
 
-    def tell_of_lost_lines(
+    def report_dropped_lines(
         _: object, __: str, event: structlog.typing.EventDict
     ) -> structlog.typing.EventDict:
         if stream.lost:
@@ -110,7 +110,7 @@ def configure(level: str, *, is_json: bool) -> None:
         )
     structlog.configure(
         processors=[
-            tell_of_lost_lines,
+            report_dropped_lines,
             structlog.processors.add_log_level,
             structlog.processors.TimeStamper(fmt="iso", utc=True),
             *([structlog.processors.format_exc_info] if is_json else []),

@@ -41,8 +41,9 @@ class Evacuator:
         """Whether a job left for lack of power too recently for the effect to be known."""
         since = unix_seconds() - self._deps.config.scheduler_shortage_duration
         return any(
-            one.reason.cause is Cause.SHORTAGE and (one.is_active or one.began_unix_seconds > since)
-            for one in self._migrator.migrations.values()
+            migration.reason.cause is Cause.SHORTAGE
+            and (migration.is_active or migration.began_unix_seconds > since)
+            for migration in self._migrator.migrations.values()
         )
 
     async def evacuate(
@@ -53,9 +54,9 @@ class Evacuator:
         self._jobs = {entry.job.id: entry.job for entry in entries}
         self._is_drained = node.is_drained
         leaving = {
-            (one.job, one.attempt)
-            for one in self._migrator.migrations.values()
-            if one.step is not Step.FAILED
+            (migration.job, migration.attempt)
+            for migration in self._migrator.migrations.values()
+            if migration.step is not Step.FAILED
         }
         proposals = [
             EvictionRequest(job=entry.job.id, cause=reason.cause, evidence=reason.detail)
@@ -71,9 +72,9 @@ class Evacuator:
     def load(self) -> BackendLoad:
         """Count the jobs and migrations."""
         moved = [
-            one.began_unix_seconds
-            for one in self._migrator.migrations.values()
-            if one.reason.cause in CONTROLLERS and one.step is Step.DONE
+            migration.began_unix_seconds
+            for migration in self._migrator.migrations.values()
+            if migration.reason.cause in CONTROLLERS and migration.step is Step.DONE
         ]
         return BackendLoad(len(self._jobs), len(self._migrator.active), moved)
 

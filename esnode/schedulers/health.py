@@ -29,17 +29,21 @@ class NodeHealth:
     def observe(self, snapshot: Snapshot, drain: str) -> None:
         """Update `conditions` and `headroom`. `drain` is the cause of the present drain."""
         config, monitor, now = self._deps.config, self._deps.monitor, self._deps.executor.now
-        found, present = monitor.look(), {gpu.uuid for gpu in snapshot.gpus}
-        cares = [care for care in monitor.heat.cares if care.gpu in present]
-        hot = {gpu: text for gpu, text in found.hot.items() if gpu in present}
-        short_seconds = now - (found.short_since_seconds or now)
+        conditions, present = monitor.look(), {gpu.uuid for gpu in snapshot.gpus}
+        decisions = [decision for decision in monitor.heat.cares if decision.gpu in present]
+        hot = {gpu: text for gpu, text in conditions.hot.items() if gpu in present}
+        short_seconds = now - (conditions.short_since_seconds or now)
         self.conditions = Conditions(
             operator_drain=drain_reason_of(monitor.neighbours),
-            closed_gate=self._failed_prolog_check() if drain == Cause.GATE else found.closed_gate,
-            shortage=found.short_line if short_seconds > config.scheduler_shortage_duration else "",
-            failing=found.failing,
+            closed_gate=self._failed_prolog_check()
+            if drain == Cause.GATE
+            else conditions.closed_gate,
+            shortage=conditions.short_line
+            if short_seconds > config.scheduler_shortage_duration
+            else "",
+            failing=conditions.failing,
             hot=hot,
-            is_cool=bool(cares) and all(care.is_taking_work for care in cares),
+            is_cool=bool(decisions) and all(decision.is_taking_work for decision in decisions),
             gpu_count=len(snapshot.gpus),
         )
         headroom = self._rack_headroom()
@@ -56,12 +60,12 @@ class NodeHealth:
         power = self._deps.monitor.power
         if power.host is None:
             return None
-        rack, heard = rack_domain(power.host), power.means.heard
-        if (config := heard.charters.get(rack)) is None:
+        rack, rack_state = rack_domain(power.host), power.means.heard
+        if (config := rack_state.charters.get(rack)) is None:
             return None
         spare = [
             watts_of(report.row.shares, config.version.watts) - report.row.wants.demand_watts
-            for (domain, _), report in heard.rows(power.means.clock()).items()
+            for (domain, _), report in rack_state.rows(power.means.clock()).items()
             if domain == rack and report.age_seconds <= REPORT_AGE_SECONDS_MAX
         ]
         return headroom_of(sum(spare), config.budget_watts) if spare else None

@@ -93,7 +93,7 @@ class Migrator:
     def _retained(self, without: str) -> dict[str, Migration]:
         finished = [job for job, migration in self.migrations.items() if not migration.is_active]
         dropped = {without, *finished[:-FINISHED_MAX]}
-        return {job: one for job, one in self.migrations.items() if job not in dropped}
+        return {job: migration for job, migration in self.migrations.items() if job not in dropped}
 
     async def advance(self) -> None:
         """Run one step of each active migration."""

@@ -46,10 +46,10 @@ class RackCoordinator:
             self.is_claiming = False
 
     async def _check_limit(self) -> None:
-        peers, own = self._peers, self._peers.own()
+        peers, local_node = self._peers, self._peers.own()
         if peers.has_others() and (reason := peers.why_not_now()):
             raise SchedulerError(f"cannot check the rack's drain limit: {reason}")
-        rack = [peer for peer in peers.others() if own and peer.rack == own.rack]
+        rack = [peer for peer in peers.others() if local_node and peer.rack == local_node.rack]
         results = await ask_peers(peers, rack, RPC, b"", json.Decoder(NodeReport).decode)
         drained = []
         for peer in rack:
@@ -66,8 +66,12 @@ class RackCoordinator:
 
     async def nodes_with_spare_power(self) -> set[str]:
         """Return scheduler node names from a sample of other racks, or raise `SchedulerError`."""
-        own = self._peers.own()
-        peers = [p for p in self._peers.others() if p.is_here and own and p.rack != own.rack]
+        local_node = self._peers.own()
+        peers = [
+            p
+            for p in self._peers.others()
+            if p.is_here and local_node and p.rack != local_node.rack
+        ]
         random.Random().shuffle(peers)
         peers.sort(key=lambda peer: peer.free_gpus_of_rack == 0)
         replies, _ = await ask_all(self._peers, peers[:SAMPLE_SIZE], RPC, b"", NodeReport)

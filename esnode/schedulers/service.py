@@ -102,7 +102,7 @@ class SchedulerService:
             "drain": publisher.drain_problem,
             "headroom": publisher.headroom_problem,
             "state file": self.migrator.file.error,
-        } | {f"job {job}": f"Job {job} {why}" for job, why in self.evacuator.blocked.items()}
+        } | {f"job {job}": f"Job {job} {reason}" for job, reason in self.evacuator.blocked.items()}
         if self.health.conditions.operator_drain and self.deps.blocked() and self.is_in_use():
             command = self.deps.backend.drain_command.format(publisher.node.name)
             problems["manual drain"] = f"To finish the drain yourself, run `{command}`"

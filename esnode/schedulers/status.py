@@ -35,7 +35,10 @@ def describe(service: SchedulerService) -> Document:
 
 def describe_migrations(service: SchedulerService) -> list[Document]:
     """Describe the recent migrations, newest first."""
-    return [describe_migration(one) for one in reversed(service.migrator.migrations.values())]
+    return [
+        describe_migration(migration)
+        for migration in reversed(service.migrator.migrations.values())
+    ]
 
 
 def describe_migration(migration: Migration) -> Document:
@@ -75,14 +78,14 @@ def listed_jobs(service: SchedulerService, is_all: bool) -> list[ListedJob]:
 
 def _listed(service: SchedulerService, entry: TrackedJob) -> ListedJob:
     job = entry.job
-    phase, state, why = "running", job.state, service.evacuator.blocked.get(job.id, "")
+    phase, state, reason = "running", job.state, service.evacuator.blocked.get(job.id, "")
     if entry.ended_unix_seconds is not None:
-        phase, state, why = "ended", "ended", ""
+        phase, state, reason = "ended", "ended", ""
     elif service.error:
-        state, why = "unknown", service.error
+        state, reason = "unknown", service.error
     migration = service.migrator.migrations.get(job.id)
     if migration and migration.attempt == job.attempt:
-        why = why or migration.summary
+        reason = reason or migration.summary
         if migration.is_active:
             phase, state = "stopping", "migrating"
         elif migration.step is Step.DONE:
@@ -99,7 +102,7 @@ def _listed(service: SchedulerService, entry: TrackedJob) -> ListedJob:
         submitted_unix_seconds=None,
         started_unix_seconds=_rounded(job.started_unix_seconds),
         ended_unix_seconds=_rounded(entry.ended_unix_seconds),
-        why=printable(why[:500]),
+        why=printable(reason[:500]),
         scheduler=service.deps.config.scheduler,
         energy_joules=_rounded(entry.energy_joules),
         capped_seconds=_rounded(entry.capped_seconds),

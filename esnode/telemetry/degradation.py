@@ -43,7 +43,8 @@ def diagnose(
     flags = (*_disk_flags(rates, thresholds), *_network_flags(rates, thresholds))
     flags += (*_swap_flags(rates, thresholds), *_gpu_flags(gpus))
     flags += tuple(
-        DegradationFlag(kind="gpu_fault", subject=one.gpu, detail=one.line) for one in troubles
+        DegradationFlag(kind="gpu_fault", subject=fault.gpu, detail=fault.line)
+        for fault in troubles
     )
     raised = {flag.kind for flag in flags}
     return HealthState(flags=flags, score=sum(kind in raised for kind in KINDS))

@@ -302,7 +302,7 @@ def _with_gpu_detail(
         ScheduledCollector(
             collector=GpuDetailCollector(
                 hardware.driver(),
-                one.collector,
+                collector.collector,
                 has_instances=config.enable_gpu_mig,
                 mig_devices=config.mig_config_devices,
             ),
@@ -310,8 +310,8 @@ def _with_gpu_detail(
             deadline_seconds=config.collect_deadline,
             is_slow=True,
         )
-        for one in planned
-        if isinstance(one.collector, GpuCollector)
+        for collector in planned
+        if isinstance(collector.collector, GpuCollector)
     )
     return (*planned, *details)
 

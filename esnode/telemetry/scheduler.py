@@ -191,10 +191,10 @@ class CollectorScheduler:
                 for (name, target), source in before.items():
                     if name == collector.name and target:
                         later = now + planned.interval_seconds
-                        kept = _Source(source.worker, planned, source.read, later)
-                        kept.ahead_seconds = self._ahead_seconds(planned, later)
-                        kept.is_carried_over = True
-                        self._sources[name, target] = kept
+                        replacement = _Source(source.worker, planned, source.read, later)
+                        replacement.ahead_seconds = self._ahead_seconds(planned, later)
+                        replacement.is_carried_over = True
+                        self._sources[name, target] = replacement
             else:
                 self._add(planned, "", collector.read, now)
 
@@ -280,9 +280,9 @@ class CollectorScheduler:
                     del self._workers[key]
         now = self._clock()
         collector = finder.collector
-        for target, wanted in found.targets.items():
+        for target, selection in found.targets.items():
 
-            def read(wanted: Any = wanted) -> object:
+            def read(wanted: Any = selection) -> object:
                 return collector.read(wanted)
 
             source = self._sources.get((name, target))

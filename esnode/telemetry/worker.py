@@ -121,23 +121,23 @@ class Worker:
             )
 
     def _finish(self, call: Call, terms: PollTiming) -> None:
-        begun, ended = call.begun_at_seconds or 0.0, call.ended_at_seconds or 0.0
+        started_at, ended = call.begun_at_seconds or 0.0, call.ended_at_seconds or 0.0
         changes: dict[str, Any] = {
             "stalled_since_seconds": None,
-            "duration_seconds": ended - begun,
+            "duration_seconds": ended - started_at,
         }
         if call.error is not None:
-            changes |= self._failure(call.error, begun)
+            changes |= self._failure(call.error, started_at)
         else:
             self.sample = Sample(
                 value=call.value,
-                taken_at_seconds=begun,
+                taken_at_seconds=started_at,
                 stale_after_seconds=terms.stale_after_seconds,
             )
-            changes |= {"last_success_at_seconds": begun, "state": "ok", "reason": ""}
+            changes |= {"last_success_at_seconds": started_at, "state": "ok", "reason": ""}
         self.status = replace(self.status, **changes)
 
-    def _failure(self, error: Exception, begun: float) -> dict[str, Any]:
+    def _failure(self, error: Exception, started_at: float) -> dict[str, Any]:
         # A source that worked before counts as failed, not unavailable.
         if isinstance(error, CollectUnavailable) and self.status.last_success_at_seconds is None:
             return {"state": "unavailable", "reason": str(error)}
@@ -145,7 +145,7 @@ class Worker:
             "state": "failed",
             "reason": str(error),
             "errors_total": self.status.errors_total + 1,
-            "last_error_at_seconds": begun,
+            "last_error_at_seconds": started_at,
         }
         if isinstance(error, CollectFailed):
             return failed

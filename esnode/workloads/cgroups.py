@@ -64,7 +64,9 @@ class Cgroups:
         found: dict[str, None] = {}
         for parent in self.parents:
             with contextlib.suppress(FileNotFoundError):
-                found.update((one.name, None) for one in sorted(parent.iterdir()) if one.is_dir())
+                found.update(
+                    (path.name, None) for path in sorted(parent.iterdir()) if path.is_dir()
+                )
         return tuple(found)
 
 

@@ -36,7 +36,7 @@ class JobView:
 
 def state_word(view: JobView) -> str:
     """Return the state displayed to users."""
-    job, seen = view.job, view.seen
+    job, status = view.job, view.seen
     if job.phase is Phase.ENDED:
         return "ended" if job.result is None else str(job.result)
     if job.phase is Phase.STOPPING:
@@ -45,14 +45,14 @@ def state_word(view: JobView) -> str:
         return str(job.phase)
     if view.stage:
         return view.stage  # a replacement is taking over
-    if seen is None or not seen.is_supervised:
+    if status is None or not status.is_supervised:
         return "starting"
-    return "running" if seen.is_running else "restarting"
+    return "running" if status.is_running else "restarting"
 
 
 def summarize(view: JobView) -> dict[str, Any]:
     """Return the public fields of a job."""
-    job, seen = view.job, view.seen
+    job, status = view.job, view.seen
     energy = _sum(job.energy_joules, view.run_energy_joules)
     tokens = _sum(job.tokens, view.run_tokens)
     return {
@@ -78,21 +78,21 @@ def summarize(view: JobView) -> dict[str, Any]:
         "ended_at": optional_utc_text(job.ended_unix_seconds),
         "promised_by": optional_utc_text(job.promised_by_unix_seconds or None),
         "attempt": job.attempt,
-        "restarts": None if seen is None else seen.restarts,
+        "restarts": None if status is None else status.restarts,
         "requeues": job.requeues_count,
         "exit_code": job.exit_code,
         "exit_signal": job.exit_signal,
-        "main_pid": None if seen is None else seen.main_pid,
-        "cpu_seconds": None if seen is None else seen.cpu_seconds,
-        "memory_bytes": None if seen is None else seen.memory_bytes,
+        "main_pid": None if status is None else status.main_pid,
+        "cpu_seconds": None if status is None else status.cpu_seconds,
+        "memory_bytes": None if status is None else status.memory_bytes,
         "engine": None if view.served is None else view.served.engine,
         "models": None if view.served is None else list(view.served.models),
         "power_watts": view.power_watts,
         "energy_joules": energy,
         "tokens": tokens,
         "tokens_per_joule": tokens / energy if tokens is not None and energy else None,
-        "output_bytes": None if seen is None else seen.output_bytes,
-        "output_lost_bytes": None if seen is None else seen.output_lost_bytes,
+        "output_bytes": None if status is None else status.output_bytes,
+        "output_lost_bytes": None if status is None else status.output_lost_bytes,
         "replaces": job.replaces or None,
         "from_node": job.from_node or None,
         "to_node": job.to_name or job.to_node or None,
@@ -117,7 +117,7 @@ def describe_jobs(
     return {
         "schema": JOBS_SCHEMA,
         "trouble": trouble,
-        "jobs": [summarize(one) for one in views],
+        "jobs": [summarize(job) for job in views],
         "others": list(map(_describe_other, others)),
     }
 

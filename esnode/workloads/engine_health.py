@@ -41,33 +41,33 @@ class EngineHealth:
         """Return why a job is not ready; empty if it is. Non-server jobs only need to be
         running.
         """
-        job, seen = view.job, view.seen
+        job, status = view.job, view.seen
         if view.stage:
             return f"the job is {view.stage}"
-        if seen is None or not seen.is_running:
+        if status is None or not status.is_running:
             return "the job is not running yet" if job.is_held else f"the job is {job.phase}"
         if job.spec is None or job.spec.engine_url is None:
             return ""
-        main = () if seen.main_pid is None else (seen.main_pid,)
+        main = () if status.main_pid is None else (status.main_pid,)
         now = self.clock()
-        kept = self._answers.get(job.id)
+        cached = self._answers.get(job.id)
         seconds = _GENERATING_HEALTH_SECONDS.get(job.spec.engine or "", HEALTH_SECONDS)
         # While a slow probe is in flight, other callers get the previous result.
         lifetime = seconds if job.id in self._probing else FRESH_SECONDS
-        if kept is not None and now - kept[0] < lifetime:
-            return kept[1]
+        if cached is not None and now - cached[0] < lifetime:
+            return cached[1]
         line = f"health check of {job.spec.name} timed out after {seconds:g} s"
         self._probing.add(job.id)
         try:
             with trio.move_on_after(seconds + HEALTH_SECONDS):
                 line = await trio.to_thread.run_sync(
-                    partial(self._ask, job.spec.engine_url, (*seen.pids, *main), seconds),
+                    partial(self._ask, job.spec.engine_url, (*status.pids, *main), seconds),
                     abandon_on_cancel=True,
                     limiter=self._limiter,
                 )
         finally:
             self._probing.discard(job.id)
-        self._answers = {one: it for one, it in self._answers.items() if now - it[0] < 60.0}
+        self._answers = {job_id: it for job_id, it in self._answers.items() if now - it[0] < 60.0}
         self._answers[job.id] = (self.clock(), line)
         return line
 

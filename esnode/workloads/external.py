@@ -63,41 +63,45 @@ class ExternalWorkloads:
         for gpu in snapshot.gpus:
             processes = () if gpu.reading is None else gpu.reading.processes or ()
             for process in processes:
-                keeper = _external_owner(process, is_held=gpu.uuid in held)
-                if keeper is not None:
-                    seen.setdefault(keeper, _OwnerProcesses()).processes.append((gpu, process))
-                    keepers_of.setdefault(gpu.uuid, {})[keeper] = None
+                owner = _external_owner(process, is_held=gpu.uuid in held)
+                if owner is not None:
+                    seen.setdefault(owner, _OwnerProcesses()).processes.append((gpu, process))
+                    keepers_of.setdefault(gpu.uuid, {})[owner] = None
         alone = {
             uuid: next(iter(keepers))
             for uuid, keepers in keepers_of.items()
             if len(keepers) == 1 and uuid not in held
         }
-        self._counted = {one: self._counted.get(one, UsageAccumulator()) for one in seen}
+        self._counted = {owner: self._counted.get(owner, UsageAccumulator()) for owner in seen}
         found = sorted(seen.items(), key=lambda item: (item[0].kind, item[0].name))
-        self.now = tuple(self._count(keeper, one, alone, snapshot) for keeper, one in found)
+        self.now = tuple(
+            self._count(owner, processes, alone, snapshot) for owner, processes in found
+        )
 
     def _count(
         self,
-        keeper: ProcessOwner,
-        seen: _OwnerProcesses,
+        owner: ProcessOwner,
+        processes: _OwnerProcesses,
         alone: Mapping[str, ProcessOwner],
         snapshot: Snapshot,
     ) -> ExternalWorkload:
-        counted = self._counted[keeper]
-        gpus = {gpu.uuid: gpu for gpu, _ in seen.processes}
-        own = [gpu for uuid, gpu in gpus.items() if alone.get(uuid) == keeper]
+        counted = self._counted[owner]
+        gpus = {gpu.uuid: gpu for gpu, _ in processes.processes}
+        own = [gpu for uuid, gpu in gpus.items() if alone.get(uuid) == owner]
         # Restart the baseline when a GPU is released and later reacquired.
         counted.gpu_joules = {
             gpu.uuid: counted.gpu_joules[gpu.uuid] for gpu in own if gpu.uuid in counted.gpu_joules
         }
         for gpu in own:
             counted.take_energy(gpu)
-        counted.take_tokens(one for one in snapshot.app.endpoints if one.of == keeper.name)
+        counted.take_tokens(
+            reading for reading in snapshot.app.endpoints if reading.of == owner.name
+        )
         draws = [gpu.reading.power_watts for gpu in own if gpu.reading is not None]
-        sizes = [process.memory_used_bytes for _, process in seen.processes]
+        sizes = [process.memory_used_bytes for _, process in processes.processes]
         return ExternalWorkload(
-            keeper=keeper,
-            pids=tuple(sorted({process.pid for _, process in seen.processes})),
+            keeper=owner,
+            pids=tuple(sorted({process.pid for _, process in processes.processes})),
             gpus=tuple(gpus),
             memory_bytes=sum_if_complete(sizes),
             power_watts=sum_if_complete(draws) if len(draws) == len(gpus) else None,
@@ -108,8 +112,8 @@ class ExternalWorkloads:
 
 def _external_owner(process: GpuProcess, *, is_held: bool) -> ProcessOwner | None:
     """Return the process's external owner; None if it may belong to an esnode job."""
-    keeper = process.keeper
-    if keeper is None:
+    owner = process.keeper
+    if owner is None:
         name = f"{process.name or 'hidden'} (pid {process.pid})"
         return None if is_held else ProcessOwner(kind="process", name=name)
-    return None if keeper.kind == OURS else keeper
+    return None if owner.kind == OURS else owner

@@ -37,7 +37,7 @@ class GpuContexts:
                     processes = driver.read(gpu).processes or ()
                 except DeviceFault:
                     continue
-                left = [one.pid for one in processes if one.pid in pids]
+                left = [process.pid for process in processes if process.pid in pids]
                 if left:
                     return (
                         f"GPU {gpu.index} still lists pid {left[0]}, which has ended: "

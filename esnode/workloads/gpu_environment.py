@@ -46,5 +46,5 @@ def _wants_indexes(spec: JobSpec) -> bool:
     return is_vllm or _PCI_ORDER in spec.environment
 
 
-def _runtime_ids(given: JobAllocation, vendor: str) -> str:
-    return ",".join(name for owner, name in given.runtime_ids if owner == vendor)
+def _runtime_ids(allocation: JobAllocation, vendor: str) -> str:
+    return ",".join(name for owner, name in allocation.runtime_ids if owner == vendor)

@@ -55,8 +55,8 @@ class JobJournal:
                 self.folder.chmod(0o711)  # other users' jobs must reach their directories
             self._file = RecordLog(self.path, KIND, _ADVICE)
             # A lost record could be an ownership transfer.
-            kept = self._file.load(may_lose_records=False)
-            records = [decode_record(data) for data in kept.records if data]
+            stored = self._file.load(may_lose_records=False)
+            records = [decode_record(data) for data in stored.records if data]
             self.book = JobTable(records)
         except OSError as error:
             raise JournalUnusable(f"{self.folder}: {error.strerror}") from None
@@ -65,9 +65,9 @@ class JobJournal:
         except (BadRecord, InvalidJobTransition) as error:
             raise JournalUnusable(f"{self.path}: is inconsistent ({error}): {_ADVICE}") from None
         self._records_count = len(records)
-        if not kept.cut_bytes:
+        if not stored.cut_bytes:
             return ""
-        return f"{self.path}: truncated a damaged tail of {kept.cut_bytes} bytes, saved as .cut"
+        return f"{self.path}: truncated a damaged tail of {stored.cut_bytes} bytes, saved as .cut"
 
     async def add(self, *records: AnyRecord) -> None:
         """Persist records together, then apply them. The write is shielded from cancellation.

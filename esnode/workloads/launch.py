@@ -130,7 +130,7 @@ def agent_of(folder: Path) -> str:
 
 
 def _environment(
-    job: Job, spec: JobSpec, given: JobAllocation, home: str, workdir: str, agent: str
+    job: Job, spec: JobSpec, allocation: JobAllocation, home: str, workdir: str, agent: str
 ) -> dict[str, str]:
     """Build the job's environment; nothing is inherited from the agent."""
     return {
@@ -140,8 +140,8 @@ def _environment(
         "LOGNAME": job.owner.user or str(job.owner.uid),
         "PWD": workdir,
         **dict(spec.environment),
-        **dict(given.environment),
-        **gpu_environment(spec, given),
+        **dict(allocation.environment),
+        **gpu_environment(spec, allocation),
         "ESNODE_JOB_ID": job.id,
         "ESNODE_JOB_NAME": spec.name,
         "ESNODE_JOB_EPOCH": str(job.epoch),

@@ -85,10 +85,10 @@ class LeftoverProcesses:
         state = read_state(self._folder / runs.job)
         if state is None or not runs.has(runs.job, state.epoch):
             return None
-        one = state.supervisor
+        process = state.supervisor
         for number in numbers:
-            processes.signal_all([(one.pid, one.start_ticks)], number)
-        return one.pid, one.start_ticks
+            processes.signal_all([(process.pid, process.start_ticks)], number)
+        return process.pid, process.start_ticks
 
     def _has_supervisor(self, runs: JobEpochs) -> bool:
         if not is_locked(self._folder / runs.job / launch.LOCK):
@@ -126,9 +126,9 @@ class LeftoverProcesses:
     ) -> list[Identity]:
         found = {pid: processes.start_ticks(pid) for pid in cgroups.pids_in(self._paths(runs))}
         found |= {
-            one.pid: one.start_ticks
-            for one in named
-            if runs.has(one.job, one.epoch) and self._is_ours(one)
+            process.pid: process.start_ticks
+            for process in named
+            if runs.has(process.job, process.epoch) and self._is_ours(process)
         }
         return [
             (pid, ticks)
@@ -167,16 +167,16 @@ class LeftoverProcesses:
             for path in self._groups.paths_of(name)
         ]
 
-    def _is_ours(self, one: processes.TaggedProcess) -> bool:
+    def _is_ours(self, process: processes.TaggedProcess) -> bool:
         """Return whether a tagged process belongs to this agent and the job's user.
 
         The agent's own uid also counts: it covers processes before setuid and non-dumpable ones.
         Another agent on the host may run the same job after a migration.
         """
-        if one.agent not in ("", self._agent):
+        if process.agent not in ("", self._agent):
             return False
-        owner = self._owner_of(one.job)
-        return owner is not None and one.uid in (owner, os.geteuid())
+        owner = self._owner_of(process.job)
+        return owner is not None and process.uid in (owner, os.geteuid())
 
     def sweep(self, owned: Mapping[JobId, int]) -> tuple[str, ...]:
         """Kill job epochs that this node does not own; return a message for each."""
@@ -197,7 +197,7 @@ class LeftoverProcesses:
     def _running(self) -> list[tuple[JobId, int]]:
         """Return the job and epoch of all running job processes."""
         named = processes.scan_tagged(self._environments).named
-        found = [(one.job, one.epoch) for one in named if self._is_ours(one)]
+        found = [(process.job, process.epoch) for process in named if self._is_ours(process)]
         for name in self._groups.names():
             known = split_group(name, self._agent)
             if known is not None and self._is_known(known[0]):

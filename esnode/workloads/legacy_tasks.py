@@ -61,8 +61,8 @@ class Tasks:
     def devices(self, snapshot: Snapshot | None) -> tuple[Device, ...]:
         """Return local GPUs and registered devices."""
         own = [] if snapshot is None else list(filter(None, map(_own_device, snapshot.gpus)))
-        names = {one.id for one in own}
-        return (*own, *(one for one in self._devices.values() if one.id not in names))
+        names = {device.id for device in own}
+        return (*own, *(device for device in self._devices.values() if device.id not in names))
 
     def submit(self, task: Task, snapshot: Snapshot | None, *, is_thermal_on: bool) -> Submission:
         """Assign a task, or queue it until a device is available."""
@@ -83,9 +83,9 @@ class Tasks:
                 self._keep(result.devices)
 
     def _keep(self, devices: Iterable[Device]) -> None:
-        for one in devices:
-            if one.id in self._devices:
-                self._devices[one.id] = one
+        for device in devices:
+            if device.id in self._devices:
+                self._devices[device.id] = device
 
 
 def read_device(body: Mapping[str, Any]) -> Device:
@@ -95,7 +95,7 @@ def read_device(body: Mapping[str, Any]) -> Device:
     if not isinstance(kind, str) or kind.lower() not in KINDS:
         raise TaskRefused(f"kind: must be one of {', '.join(KINDS)}")
     tasks = body.get("assigned_tasks", [])
-    if not isinstance(tasks, list) or not all(isinstance(one, str) for one in tasks):
+    if not isinstance(tasks, list) or not all(isinstance(task, str) for task in tasks):
         raise TaskRefused("assigned_tasks: must be a list of ids")
     if not 0 <= values["current_load"] <= 1:
         raise TaskRefused("current_load: must be 0 to 1")
@@ -116,7 +116,7 @@ def read_task(body: Mapping[str, Any]) -> Task:
         raise TaskRefused(f"latency_class: must be one of {', '.join(LATENCY_WEIGHTS)}")
     kinds = body.get("preferred_kinds")
     if kinds is not None and not (
-        isinstance(kinds, list) and all(isinstance(one, str) for one in kinds)
+        isinstance(kinds, list) and all(isinstance(kind, str) for kind in kinds)
     ):
         raise TaskRefused(f"preferred_kinds: must be a list of {', '.join(KINDS)}")
     return Task(
@@ -124,7 +124,7 @@ def read_task(body: Mapping[str, Any]) -> Task:
         est_flops=_number(body, "est_flops"),
         est_bytes=_number(body, "est_bytes", 0.0) or 0.0,
         latency_class=latency,
-        preferred_kinds=None if kinds is None else tuple(one.lower() for one in kinds),
+        preferred_kinds=None if kinds is None else tuple(kind.lower() for kind in kinds),
     )
 
 
@@ -181,7 +181,8 @@ def _own_device(gpu: GpuState) -> Device | None:
 def with_tasks(devices: Sequence[Device], held: Mapping[str, str]) -> tuple[Device, ...]:
     """Return the devices with their assigned jobs."""
     return tuple(
-        replace(one, assigned_tasks=(held[one.id],)) if one.id in held else one for one in devices
+        replace(device, assigned_tasks=(held[device.id],)) if device.id in held else device
+        for device in devices
     )
 
 

@@ -137,11 +137,11 @@ class LocalProcesses:
     def _await_begin(self, job: Job) -> AttemptStatus:
         ends = monotonic_seconds() + START_SECONDS
         while True:
-            seen = self.look(job)
-            if seen.refusal and seen.is_ended:
-                raise StartRefused(seen.refusal)
-            if seen.is_running or seen.is_ended or monotonic_seconds() > ends:
-                return seen
+            status = self.look(job)
+            if status.refusal and status.is_ended:
+                raise StartRefused(status.refusal)
+            if status.is_running or status.is_ended or monotonic_seconds() > ends:
+                return status
             time.sleep(POLL_SECONDS)
 
     def look(self, job: Job) -> AttemptStatus:
@@ -226,8 +226,8 @@ class LocalProcesses:
     def stop(self, job: Job) -> None:
         """Request a graceful stop."""
         if (state := self._state(job)) is not None:
-            one = state.supervisor
-            processes.signal_all([(one.pid, one.start_ticks)], signal.SIGTERM)
+            process = state.supervisor
+            processes.signal_all([(process.pid, process.start_ticks)], signal.SIGTERM)
 
     def kill(self, job: Job) -> None:
         """Kill all of the job's processes."""

@@ -102,17 +102,17 @@ class LocalScheduler:
             else:
                 ready.append(self._need(job))
         machine = self.machine(book, snapshot, now)
-        history, why_not = self._history(), self.why_no_preemption()
-        may_ask = not why_not
+        history, reason = self._history(), self.why_no_preemption()
+        may_ask = not reason
         asked = machine if may_ask else _without_preemption(machine)
         decisions = decide(ready, [asked], history, now, policy=self.policy)
         starts: list[ScheduledStart] = []
         rooms: list[PreemptionRequest | None] = []
         self._latest = ready, decisions
         age_seconds = oldest_age_seconds(snapshot)
-        priorities = {need.job: need.priority for need in ready}
+        priorities = {request.job: request.priority for request in ready}
         is_off = self.is_preemption_off
-        why_off = why_not if (why_not == _PREEMPTION_OFF if is_off is None else is_off) else ""
+        why_off = reason if (reason == _PREEMPTION_OFF if is_off is None else is_off) else ""
         for decision in decisions:
             job_id = JobId(decision.job)
             match decision:
@@ -132,7 +132,7 @@ class LocalScheduler:
                 for one in decide(ready, [machine], history, now, policy=self.policy)
                 if isinstance(one, Preempt) and JobId(one.job) in waits
             ]
-        made = tuple(room for room in rooms if room is not None)
+        made = tuple(request for request in rooms if request is not None)
         return SchedulingResult(starts=tuple(starts), rooms=made, waits=waits)
 
     def _need(self, job: Job) -> ResourceRequest:
@@ -149,8 +149,8 @@ class LocalScheduler:
         """Record a preemption, reserving the freed capacity and protecting the victims."""
         self._room_for[room.for_job] = room.node
         self.preemptions += [
-            Preemption(job=one.job, node=room.node, at_seconds=now_unix_seconds)
-            for one in room.makings
+            Preemption(job=target.job, node=room.node, at_seconds=now_unix_seconds)
+            for target in room.makings
         ]
 
     def explain(
@@ -160,8 +160,8 @@ class LocalScheduler:
         now = now_unix_seconds
         machine = None if snapshot is None else self.machine(book, snapshot, now)
         if machine is not None and job.phase is Phase.QUEUED:
-            for need in _reserved_ahead_of(job.id, *self._latest):
-                machine = reserve_free_resources(need, machine, now)
+            for request in _reserved_ahead_of(job.id, *self._latest):
+                machine = reserve_free_resources(request, machine, now)
         return explain_job(job, resource_request_of(job), machine, now)
 
     def machine(self, book: JobTable, snapshot: Snapshot, now: float) -> NodeCapacity:
@@ -178,11 +178,11 @@ class LocalScheduler:
             # Reservations cannot be preempted.
             running=tuple(
                 replace(
-                    one,
-                    is_preemptible=one.is_preemptible and one.job not in self.kept,
-                    saved_at_seconds=self.saved_at(JobId(one.job)),
+                    job,
+                    is_preemptible=job.is_preemptible and job.job not in self.kept,
+                    saved_at_seconds=self.saved_at(JobId(job.job)),
                 )
-                for one in machine.running
+                for job in machine.running
             ),
             gpus=tuple(
                 _as_idle(gpu) if now - ages[gpu.uuid] < freed.get(gpu.uuid, 0.0) else gpu
@@ -229,16 +229,16 @@ class LocalScheduler:
 
         Nothing is preempted until the job arrives and the guardrails permit it.
         """
-        why_not = self.why_no_preemption()
-        if why_not or snapshot is None:
-            return (why_not or "the node has no telemetry yet",)
+        reason = self.why_no_preemption()
+        if reason or snapshot is None:
+            return (reason or "the node has no telemetry yet",)
         machine = self.machine(book, snapshot, now_unix_seconds)
-        kept = [
-            resource_request_of(one)
-            for one in self.kept.values()
-            if not one.gpus and one.id != job.id
+        reserved = [
+            resource_request_of(other)
+            for other in self.kept.values()
+            if not other.gpus and other.id != job.id
         ]
-        promised = [one for one in kept if one.gpu_count]
+        promised = [request for request in reserved if request.gpu_count]
         needs = [*self._ready(book, now_unix_seconds), *promised, resource_request_of(job)]
         made = decide(needs, [machine], self._history(), now_unix_seconds, policy=self.policy)
         if any(isinstance(one, Preempt) and one.job == job.id for one in made):
@@ -246,11 +246,11 @@ class LocalScheduler:
             return ()
         return ("no job on the destination can be preempted now",)
 
-    def _ready(self, book: JobTable, now: float) -> list[ResourceRequest]:
+    def _ready(self, job_table: JobTable, now: float) -> list[ResourceRequest]:
         """Return the requests of queued jobs that may start now."""
         held_back = self.why_held_back()
-        queued = [one for one in book.held(Phase.QUEUED) if one.id not in held_back]
-        return [self._need(one) for one in queued if not retry_in_seconds(one, now)]
+        queued = [job for job in job_table.held(Phase.QUEUED) if job.id not in held_back]
+        return [self._need(job) for job in queued if not retry_in_seconds(job, now)]
 
     def _history(self) -> PreemptionHistory:
         return PreemptionHistory(preemptions=tuple(self.preemptions))
@@ -264,8 +264,10 @@ class LocalScheduler:
 
         A job that was accepted to preempt others is queued normally.
         """
-        kept = self.kept.get(job_id)
-        if kept is not None and (kept.gpus or not resource_request_of(kept).gpu_count):
+        stored_job = self.kept.get(job_id)
+        if stored_job is not None and (
+            stored_job.gpus or not resource_request_of(stored_job).gpu_count
+        ):
             self._room_for[job_id] = self.node().id
 
     def _chosen(self, placed: Placed, machine: NodeCapacity, snapshot: Snapshot) -> ScheduledStart:
@@ -274,32 +276,32 @@ class LocalScheduler:
             for gpu in machine.gpus
             if gpu.uuid in placed.gpus and gpu.numa_node is not None
         }
-        given = JobAllocation(
+        allocation = JobAllocation(
             gpus=placed.gpus,
             cpus=cpus_of(nodes, snapshot),
             boot_id=self.boot_id(),
             runtime_ids=runtime_ids_of(placed.gpus, snapshot),
         )
-        return ScheduledStart(job=JobId(placed.job), given=given)
+        return ScheduledStart(job=JobId(placed.job), given=allocation)
 
 
 def _reserved_ahead_of(
     job: JobId, needs: Sequence[ResourceRequest], decisions: Sequence[Decision]
 ) -> list[ResourceRequest]:
     """Return the jobs that reserved capacity ahead of this pending job."""
-    kept: list[str] = []
-    for one in decisions:
-        if one.job == job:
-            of = {need.job: need for need in needs}
-            return [of[other] for other in kept] if isinstance(one, NoPlace) else []
-        if isinstance(one, NoPlace) and one.kept_on:
-            kept.append(one.job)
+    reserved: list[str] = []
+    for decision in decisions:
+        if decision.job == job:
+            of = {request.job: request for request in needs}
+            return [of[other] for other in reserved] if isinstance(decision, NoPlace) else []
+        if isinstance(decision, NoPlace) and decision.kept_on:
+            reserved.append(decision.job)
     return []
 
 
 def _without_preemption(machine: NodeCapacity) -> NodeCapacity:
     """Return the node with every job marked non-preemptible."""
-    running = tuple(replace(one, is_preemptible=False) for one in machine.running)
+    running = tuple(replace(job, is_preemptible=False) for job in machine.running)
     return replace(machine, running=running)
 
 
@@ -337,7 +339,9 @@ def explain_job(
         }
         for row in explain_places(need, [machine], now)
     ]
-    document["filters"] = [{"rule": one.what, "line": one.line} for one in fitted.refusals]
+    document["filters"] = [
+        {"rule": refusal.what, "line": refusal.line} for refusal in fitted.refusals
+    ]
     document["gpus"] = [
         {
             "gpu": gpu.uuid,
@@ -359,7 +363,7 @@ def _without(job: Job, machine: NodeCapacity) -> NodeCapacity:
     released = release(machine, [job.id])
     if machine.power.bound_watts is not None:
         return released  # under a cap, guaranteed power counts instead of draw
-    gpus = (replace(one, draw_watts=one.idle_watts) for one in released.gpus)
-    kept = zip(released.gpus, gpus, strict=True)
-    own = tuple(idle if gpu.uuid in job.gpus else gpu for gpu, idle in kept)
+    gpus = (replace(gpu, draw_watts=gpu.idle_watts) for gpu in released.gpus)
+    pairs = zip(released.gpus, gpus, strict=True)
+    own = tuple(idle if gpu.uuid in job.gpus else gpu for gpu, idle in pairs)
     return replace(released, gpus=own)

@@ -194,7 +194,9 @@ def cpus_of(nodes: set[int], snapshot: Snapshot) -> tuple[int, ...]:
     """Return the CPUs of these NUMA nodes; empty (meaning all) if unknown."""
     if snapshot.numa is None:
         return ()
-    return tuple(cpu for one in snapshot.numa.nodes if one.node in nodes for cpu in one.cpus)
+    return tuple(
+        cpu for reading in snapshot.numa.nodes if reading.node in nodes for cpu in reading.cpus
+    )
 
 
 def runtime_ids_of(uuids: Sequence[str], snapshot: Snapshot) -> tuple[tuple[str, str], ...]:
@@ -205,7 +207,9 @@ def runtime_ids_of(uuids: Sequence[str], snapshot: Snapshot) -> tuple[tuple[str,
     """
     inventory = snapshot.gpu_inventory
     readings = {gpu.uuid: gpu.reading for gpu in snapshot.gpus}
-    are_whole = all(one is not None and not one.is_mig_enabled for one in readings.values())
+    are_whole = all(
+        reading is not None and not reading.is_mig_enabled for reading in readings.values()
+    )
     has_indexes = inventory is not None and inventory.found_count == len(readings) and are_whole
     found: list[tuple[str, str]] = []
     for reading in filter(None, map(readings.get, uuids)):
@@ -222,7 +226,7 @@ def extra_watts(book: JobTable, snapshot: Snapshot | None) -> int:
     """
     gpus = () if snapshot is None else snapshot.gpus
     limits = [gpu.reading.power_limit_min_watts for gpu in gpus if gpu.reading is not None]
-    lowest = min((one for one in limits if one is not None), default=None)
+    lowest = min((limit for limit in limits if limit is not None), default=None)
     if lowest is None:
         return 0
     specs = [job.spec for job in book.held(*HELD) if job.spec is not None]

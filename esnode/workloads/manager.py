@@ -153,14 +153,14 @@ class WorkloadManager:
         return tuple(map(self._view, self.book))
 
     def _view(self, job: Job) -> JobView:
-        tender, meter = self.tenders.get(job.id), self.means.meter
+        runner, meter = self.tenders.get(job.id), self.means.meter
         use = meter.use_of(job)
-        saving = (tender.waiting_for,) if tender is not None and tender.waiting_for else ()
+        saving = (runner.waiting_for,) if runner is not None and runner.waiting_for else ()
         return JobView(
             job=job,
-            seen=None if tender is None else tender.seen,
-            stage="" if tender is None else tender.stage,
-            trouble="" if tender is None else tender.trouble,
+            seen=None if runner is None else runner.seen,
+            stage="" if runner is None else runner.stage,
+            trouble="" if runner is None else runner.trouble,
             waits=saving or self.waits.get(job.id, ()),
             power_watts=meter.power_watts_of(job),
             run_energy_joules=use.energy_joules,
@@ -245,9 +245,9 @@ class WorkloadManager:
         try:
             await self.means.journal.add_made(lambda: [stop_record(self.find(job_id), order, now)])
         except StorageError as failed:
-            tender, job = self.tenders.get(job_id), self.find(job_id)
+            runner, job = self.tenders.get(job_id), self.find(job_id)
             asked = stop_record(job, order, now)
-            if tender is None or not tender.end_unkept(asked, str(failed)):
+            if runner is None or not runner.end_unkept(asked, str(failed)):
                 raise JobRefused(f"not stopped: {failed}") from None
             return job
         except InvalidJobTransition as contradicted:
@@ -296,41 +296,42 @@ class WorkloadManager:
             return
         decided = self.means.placer.decide(self.book, self.snapshot, now)
         self.waits = dict(decided.waits)
-        for room in decided.rooms:
-            await self._make_room(room)
+        for request in decided.rooms:
+            await self._make_room(request)
         for chosen in decided.starts:
             await self._start(chosen)
 
-    async def _make_room(self, room: PreemptionRequest) -> None:
-        deps, waiting = self.means, self.book.get(room.for_job)
+    async def _make_room(self, request: PreemptionRequest) -> None:
+        deps, waiting = self.means, self.book.get(request.for_job)
         if waiting is None or waiting.phase is not Phase.QUEUED:
             return
-        leave = await deps.room_rules.ask(room, self.book, self.pids_of)
-        lines = self.waits.get(room.for_job, ())
-        self.waits = {**self.waits, room.for_job: (*lines, room.told(leave))}
-        if not leave.ticket:
+        permit = await deps.room_rules.ask(request, self.book, self.pids_of)
+        lines = self.waits.get(request.for_job, ())
+        self.waits = {**self.waits, request.for_job: (*lines, request.told(permit))}
+        if not permit.ticket:
             return
-        deps.placer.made_room(room, deps.unix_clock())
-        for one in room.makings:
+        deps.placer.made_room(request, deps.unix_clock())
+        for target in request.makings:
             try:
                 await self.stop(
-                    one.job, one.purpose, by="esnode", reason=f"{one.reason}, {leave.ticket}",
-                    promised_by_unix_seconds=one.promised_by_unix_seconds,
+                    target.job, target.purpose, by="esnode",
+                    reason=f"{target.reason}, {permit.ticket}",
+                    promised_by_unix_seconds=target.promised_by_unix_seconds,
                 )  # fmt: skip
             except JobRefused as refused:
-                log.warning("job_keeps_its_place", job=one.job, detail=str(refused))
+                log.warning("job_keeps_its_place", job=target.job, detail=str(refused))
         assert self._nursery is not None
-        self._nursery.start_soon(deps.room_rules.follow, leave.ticket, room, self.book)
+        self._nursery.start_soon(deps.room_rules.follow, permit.ticket, request, self.book)
 
     def pids_of(self, job_id: JobId) -> tuple[int, ...]:
         """Return the job's pids from the last poll."""
-        tender = self.tenders.get(job_id)
-        return () if tender is None or tender.seen is None else tender.seen.pids
+        runner = self.tenders.get(job_id)
+        return () if runner is None or runner.seen is None else runner.seen.pids
 
     def saved_at(self, job_id: JobId) -> float | None:
         """Return the Unix time of a running job's last checkpoint; None if unknown."""
-        tender = self.tenders.get(job_id)
-        return None if tender is None else tender.saved_unix_seconds
+        runner = self.tenders.get(job_id)
+        return None if runner is None else runner.saved_unix_seconds
 
     async def _start(self, chosen: ScheduledStart) -> None:
         job = self.book.get(chosen.job)
@@ -355,10 +356,12 @@ class WorkloadManager:
         self._notify("started", job, ", ".join(job.gpus) or "no GPU")
         self._tend(job, chosen.given, None)
 
-    def _tend(self, job: Job, given: JobAllocation | None, kept: dict[str, Any] | None) -> None:
+    def _tend(
+        self, job: Job, allocation: JobAllocation | None, stored_usage: dict[str, Any] | None
+    ) -> None:
         assert self._nursery is not None
         deps = self.means
-        tender = JobRunner(
+        runner = JobRunner(
             RunnerDependencies(
                 journal=deps.journal,
                 adapter=deps.adapter,
@@ -372,18 +375,18 @@ class WorkloadManager:
             ),
             job.id,
         )
-        self.tenders[job.id] = tender
-        deps.meter.begin(job, kept)
-        self._nursery.start_soon(self._run_tender, tender, given)
+        self.tenders[job.id] = runner
+        deps.meter.begin(job, stored_usage)
+        self._nursery.start_soon(self._run_tender, runner, allocation)
 
-    async def _run_tender(self, tender: JobRunner, given: JobAllocation | None) -> None:
-        await tender.run(given)
-        job = tender.job
-        if self.tenders.get(job.id) is tender:
+    async def _run_tender(self, runner: JobRunner, allocation: JobAllocation | None) -> None:
+        await runner.run(allocation)
+        job = runner.job
+        if self.tenders.get(job.id) is runner:
             del self.tenders[job.id]
         self.means.meter.end(job)
-        self.means.placer.freed(tender.gpus, self.means.unix_clock())
-        self.others.left(tender.gpus)
+        self.means.placer.freed(runner.gpus, self.means.unix_clock())
+        self.others.left(runner.gpus)
         if job.phase is not Phase.GONE:  # otherwise the reclaim already emitted an event
             kind = "ended" if job.phase is Phase.ENDED else "queued again"
             self._notify(kind, job, job.public_reason)

@@ -57,7 +57,9 @@ class UsageAccumulator:
     def take_tokens(self, readings: Iterable[AppReading]) -> None:
         """Add the increase of the servers' token counters."""
         for reading in readings:
-            if models := tuple(dict.fromkeys(one.model for one in reading.tokens if one.model)):
+            if models := tuple(
+                dict.fromkeys(count.model for count in reading.tokens if count.model)
+            ):
                 self.served = ServedModels(engine=reading.engine, models=models)
             for count in reading.tokens:
                 key = f"{reading.endpoint} {count.model}/{count.kind}"
@@ -120,7 +122,9 @@ class JobMeter:
             url = None if job.spec is None else metrics_url_of(job.spec)
             if url is not None:
                 endpoint = display_url(url)
-                run.take_tokens(one for one in snapshot.app.endpoints if one.endpoint == endpoint)
+                run.take_tokens(
+                    reading for reading in snapshot.app.endpoints if reading.endpoint == endpoint
+                )
 
     def use_of(self, job: Job) -> JobUsage:
         """Return the current attempt's usage."""
@@ -138,27 +142,27 @@ class JobMeter:
         return None if run is None else run.power_watts
 
 
-def _run_of(job: Job, kept: Mapping[str, Any]) -> UsageAccumulator:
+def _run_of(job: Job, stored: Mapping[str, Any]) -> UsageAccumulator:
     """Restore persisted usage, ignoring other attempts and unknown formats."""
     try:
-        if (kept["epoch"], kept["attempt"]) != (job.epoch, job.attempt):
+        if (stored["epoch"], stored["attempt"]) != (job.epoch, job.attempt):
             return UsageAccumulator()
         return UsageAccumulator(
-            gpu_joules={str(uuid): float(one) for uuid, one in kept["gpu_joules"].items()},
-            joules=None if kept["joules"] is None else float(kept["joules"]),
-            token_counts={str(key): float(one) for key, one in kept["token_counts"].items()},
-            tokens=None if kept["tokens"] is None else float(kept["tokens"]),
-            served=_served_of(kept.get("served")),
+            gpu_joules={str(uuid): float(one) for uuid, one in stored["gpu_joules"].items()},
+            joules=None if stored["joules"] is None else float(stored["joules"]),
+            token_counts={str(key): float(one) for key, one in stored["token_counts"].items()},
+            tokens=None if stored["tokens"] is None else float(stored["tokens"]),
+            served=_served_of(stored.get("served")),
         )
     except (KeyError, TypeError, ValueError, AttributeError, ArithmeticError):
         return UsageAccumulator()
 
 
-def _served_of(kept: Mapping[str, Any] | None) -> ServedModels | None:
+def _served_of(stored: Mapping[str, Any] | None) -> ServedModels | None:
     """Restore the served models; older versions did not persist them."""
-    if kept is None:
+    if stored is None:
         return None
-    return ServedModels(engine=str(kept["engine"]), models=tuple(map(str, kept["models"])))
+    return ServedModels(engine=str(stored["engine"]), models=tuple(map(str, stored["models"])))
 
 
 def metrics_url_of(spec: JobSpec) -> str | None:

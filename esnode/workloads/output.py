@@ -61,9 +61,9 @@ def read_output(
     is_more = not is_last or offset < status.st_size
     decoder = codecs.getincrementaldecoder("utf-8")("replace")
     text = decoder.decode(data)
-    begun, _ = decoder.getstate()
-    if (is_more or is_growing) and len(begun) <= offset:
-        offset -= len(begun)
+    pending_bytes, _ = decoder.getstate()
+    if (is_more or is_growing) and len(pending_bytes) <= offset:
+        offset -= len(pending_bytes)
     else:
         text += decoder.decode(b"", final=True)
     return LogChunk(
@@ -149,10 +149,10 @@ def _place(files: Sequence[int], cursor: str) -> tuple[int, int] | None:
     return None
 
 
-def _tail(files: Sequence[int], wanted: int) -> tuple[int, int]:
+def _tail(files: Sequence[int], line_count: int) -> tuple[int, int]:
     for number in range(len(files) - 1, -1, -1):
         size = os.fstat(files[number]).st_size
-        if size >= wanted or number == 0:
-            return number, max(0, size - wanted)
-        wanted -= size
+        if size >= line_count or number == 0:
+            return number, max(0, size - line_count)
+        line_count -= size
     return 0, 0

@@ -23,27 +23,27 @@ def preemption_request_of(
     preempt: Preempt, book: JobTable, *, age_seconds: float | None
 ) -> PreemptionRequest | None:
     """Build the preemption request; None if the plan only throttles."""
-    if any(one.level not in STOPPING_LEVELS for one in preempt.victims):
+    if any(victim.level not in STOPPING_LEVELS for victim in preempt.victims):
         return None
     waiter = book.get(JobId(preempt.job))
     assert waiter is not None
     made = []
-    for one in preempt.victims:
-        job = book.get(JobId(one.job))
+    for victim in preempt.victims:
+        job = book.get(JobId(victim.job))
         assert job is not None
         assert job.spec is not None
         made.append(
             PreemptionTarget(
                 job=job.id,
                 purpose=StopPurpose.REQUEUE if job.spec.may_run_again else StopPurpose.END,
-                reason=f"preempted for {shown(waiter)} ({one.level})",
-                promised_by_unix_seconds=one.promised_at_seconds or 0.0,
-                level=one.level,
+                reason=f"preempted for {shown(waiter)} ({victim.level})",
+                promised_by_unix_seconds=victim.promised_at_seconds or 0.0,
+                level=victim.level,
                 owner=job.owner.user or str(job.owner.uid),
                 priority=job.spec.priority,
-                gpus=one.gpus,
-                lost_gpu_seconds=one.lost_gpu_seconds,
-                line=f"{shown(job)}: {STEP_OF[one.level].line}",
+                gpus=victim.gpus,
+                lost_gpu_seconds=victim.lost_gpu_seconds,
+                line=f"{shown(job)}: {STEP_OF[victim.level].line}",
             )
         )
     return PreemptionRequest(
@@ -51,7 +51,7 @@ def preemption_request_of(
         node=preempt.node,
         level=preempt.level,
         makings=tuple(made),
-        victims_shown=", ".join(shown(book.get(one.job), one.job) for one in made),
+        victims_shown=", ".join(shown(book.get(target.job), target.job) for target in made),
         reading_age_seconds=age_seconds,
     )
 
@@ -76,16 +76,18 @@ def why_not_preempted(
         if not running.is_preemptible or running.is_stopping or running.priority >= priority:
             continue
         if history.is_immune(running, policy, now):
-            why = "it was preempted recently"
+            reason = "it was preempted recently"
         elif not can_be_preempted(running, history, policy, now):
-            why = "it has neither `checkpoint.class: app` nor `idempotent: true`"
+            reason = "it has neither `checkpoint.class: app` nor `idempotent: true`"
         elif not history.remaining_count(machine.node, policy, now):
-            why = f"the limit of {policy.preemptions_per_hour} preemptions per hour is reached"
+            reason = f"the limit of {policy.preemptions_per_hour} preemptions per hour is reached"
         elif why_off:
-            why = why_off
+            reason = why_off
         else:
             continue
-        lines.append(f"{shown(book.get(JobId(running.job)), running.job)} is not preempted: {why}")
+        lines.append(
+            f"{shown(book.get(JobId(running.job)), running.job)} is not preempted: {reason}"
+        )
     return tuple(lines[:3])
 
 

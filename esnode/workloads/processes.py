@@ -136,7 +136,11 @@ def scan_tagged(environments: EnvironmentReader, proc: Path = PROC) -> ProcessSc
         looked |= dict.fromkeys(new)
         answers, left_out = environments.read(new, str(proc))
         silent |= left_out
-        found += [one for pid, told in answers.items() if (one := _named(pid, told, proc))]
+        found += [
+            process
+            for pid, environment in answers.items()
+            if (process := _named(pid, environment, proc))
+        ]
     return ProcessScan(named=tuple(found), silent=silent)
 
 

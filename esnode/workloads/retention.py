@@ -85,14 +85,16 @@ async def run_retention(
 ) -> None:
     """Expire finished jobs until cancelled, except `busy` jobs that are still being killed."""
     path, now = journal.folder / NAME, unix_clock()
-    kept = seen = await trio.to_thread.run_sync(_read, path, now, abandon_on_cancel=True)
+    stored = clock = await trio.to_thread.run_sync(_read, path, now, abandon_on_cancel=True)
     while True:
         await trio.sleep(POLL_SECONDS)
-        seen = seen.at(unix_clock(), [job.id for job in journal.book if _is_over(job)])
-        if abs(seen.last_unix_seconds - kept.last_unix_seconds) > KEEP_SECONDS:
-            kept = seen
-            await trio.to_thread.run_sync(_write, path, seen, abandon_on_cancel=True)
-        records = [one for one in expiry_records(journal.book, seen) if one.job not in busy]
+        clock = clock.at(unix_clock(), [job.id for job in journal.book if _is_over(job)])
+        if abs(clock.last_unix_seconds - stored.last_unix_seconds) > KEEP_SECONDS:
+            stored = clock
+            await trio.to_thread.run_sync(_write, path, clock, abandon_on_cancel=True)
+        records = [
+            record for record in expiry_records(journal.book, clock) if record.job not in busy
+        ]
         if records:
             with contextlib.suppress(StorageError, InvalidJobTransition):  # retried next pass
                 await journal.add(*records)
@@ -111,18 +113,18 @@ def _read(path: Path, now: float) -> RetentionClock:
     return RetentionClock(last_unix_seconds=now)
 
 
-def _write(path: Path, seen: RetentionClock) -> None:
+def _write(path: Path, clock: RetentionClock) -> None:
     document = {
-        "last": seen.last_unix_seconds,
-        "total_seconds": seen.total_seconds,
-        "ended_at": dict(seen.ended_at),
+        "last": clock.last_unix_seconds,
+        "total_seconds": clock.total_seconds,
+        "ended_at": dict(clock.ended_at),
     }
     with contextlib.suppress(CredentialsError):
         replace_file(path, json.dumps(document).encode())
 
 
-def _order(job: Job, seen: RetentionClock) -> tuple[float, float, JobId]:
-    return -seen.age_seconds(job), job.ended_unix_seconds or 0.0, job.id
+def _order(job: Job, clock: RetentionClock) -> tuple[float, float, JobId]:
+    return -clock.age_seconds(job), job.ended_unix_seconds or 0.0, job.id
 
 
 def _is_over(job: Job) -> bool:

@@ -113,10 +113,10 @@ class JobRunner:
     @property
     def _stop(self) -> StopRequested | None:
         """The latest stop request, persisted or not."""
-        kept, unkept = self.job.stop, self._unkept
-        if kept is None or unkept is None:
-            return kept or unkept
-        return max(kept, unkept, key=lambda one: one.at_unix_seconds)
+        record, unkept = self.job.stop, self._unkept
+        if record is None or unkept is None:
+            return record or unkept
+        return max(record, unkept, key=lambda record: record.at_unix_seconds)
 
     def wake(self) -> None:
         """Poll the job immediately."""
@@ -156,8 +156,8 @@ class JobRunner:
             given, self._stopping, self._stopping_for = None, None, None
             await trio.sleep(FAULT_SECONDS)
 
-    async def _run(self, given: JobAllocation | None) -> None:
-        end = None if given is None else await self._start(given)
+    async def _run(self, allocation: JobAllocation | None) -> None:
+        end = None if allocation is None else await self._start(allocation)
         if end is None:
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(self._follow_saves)
@@ -165,7 +165,7 @@ class JobRunner:
                 nursery.cancel_scope.cancel()
         await self._keep(end)
 
-    async def _start(self, given: JobAllocation) -> AttemptEnd | None:
+    async def _start(self, allocation: JobAllocation) -> AttemptEnd | None:
         try:
             await self._deps.lay_out(self.job)
             job = self.job  # reload: the restore may have taken minutes
@@ -173,7 +173,7 @@ class JobRunner:
                 return AttemptEnd(reason=NOT_STARTED, is_own=False, has_run=False)
             if not self._deps.gate.is_open:
                 return AttemptEnd(reason=self._deps.gate.reason, is_own=False, has_run=False)
-            self._saw(await self._ask(lambda: self._deps.adapter.start(job, given)))
+            self._saw(await self._ask(lambda: self._deps.adapter.start(job, allocation)))
         except StartRefused as refused:
             return AttemptEnd(reason=f"cannot start: {refused}", is_own=True, is_refused=True)
         except AdapterFailed as failed:
@@ -181,7 +181,7 @@ class JobRunner:
         return None
 
     async def _watch(self, nursery: trio.Nursery) -> AttemptEnd:
-        begun = trio.current_time()
+        started_at = trio.current_time()
         while True:
             self._woken = trio.Event()
             end = await self._look()
@@ -196,20 +196,20 @@ class JobRunner:
                 self._stopping, self._stopping_for = trio.CancelScope(), stop.purpose
                 nursery.start_soon(self._end_it, stop.purpose, self._stopping)
             # Poll young attempts more often, so that short jobs free their resources quickly.
-            pause = min(POLL_SECONDS, (trio.current_time() - begun) * POLL_AGE_RATIO)
+            pause = min(POLL_SECONDS, (trio.current_time() - started_at) * POLL_AGE_RATIO)
             with trio.move_on_after(FAST_POLL_SECONDS if stop else max(pause, FAST_POLL_SECONDS)):
                 await self._woken.wait()
 
     async def _look(self) -> AttemptEnd | None:
         """Return the attempt's end; None while it runs or its exit is unconfirmed."""
         job = self.job
-        seen = await self._ask(lambda: self._deps.adapter.look(job))
-        self._saw(seen)
-        if seen.is_ended:
-            return await self._proved(_end_of(seen))
-        if seen.is_supervised:
+        status = await self._ask(lambda: self._deps.adapter.look(job))
+        self._saw(status)
+        if status.is_ended:
+            return await self._proved(_end_of(status))
+        if status.is_supervised:
             unsaved = "" if self._has_saved else "no checkpoint within checkpoint.timeout"
-            self.trouble = seen.trouble or self._why_unkept or unsaved
+            self.trouble = status.trouble or self._why_unkept or unsaved
             return None
         is_new_boot = self._deps.read_boot_id() != job.boot_id
         if not is_new_boot:
@@ -218,9 +218,9 @@ class JobRunner:
         self.trouble = f"cannot kill the job: {left}" if left else ""
         if left:
             return None
-        if seen.end:
-            return await self._proved(_end_of(seen))
-        if not seen.may_have_run:
+        if status.end:
+            return await self._proved(_end_of(status))
+        if not status.may_have_run:
             return AttemptEnd(reason=NOT_STARTED, is_own=False, has_run=False)
         reason = MACHINE_RESTARTED if is_new_boot else SUPERVISOR_GONE
         return await self._proved(AttemptEnd(reason=reason, is_own=False))
@@ -310,31 +310,31 @@ class JobRunner:
                 await trio.sleep(RETRY_SECONDS)
         await self._ask(lambda: self._deps.adapter.clean(self.job))
 
-    def _saw(self, seen: AttemptStatus) -> None:
-        self.seen = seen
-        main = () if seen.main_pid is None else (seen.main_pid,)
-        self._pids = (*seen.pids, *main) or self._pids
+    def _saw(self, status: AttemptStatus) -> None:
+        self.seen = status
+        main = () if status.main_pid is None else (status.main_pid,)
+        self._pids = (*status.pids, *main) or self._pids
 
     async def _ask(self, verb: Callable[[], T]) -> T:
         """Call the adapter in a thread, so that a hang blocks only this job."""
         return await trio.to_thread.run_sync(verb, abandon_on_cancel=True, limiter=self._limiter)
 
 
-def _end_of(seen: AttemptStatus) -> AttemptEnd:
-    if seen.refusal:
-        return AttemptEnd(reason=seen.end, is_own=True, is_refused=True)
-    if seen.exit_signal is not None:
-        reason = f"ended by signal {seen.exit_signal}"
-    elif seen.exit_code is not None:
-        reason = f"ended with code {seen.exit_code}"
+def _end_of(status: AttemptStatus) -> AttemptEnd:
+    if status.refusal:
+        return AttemptEnd(reason=status.end, is_own=True, is_refused=True)
+    if status.exit_signal is not None:
+        reason = f"ended by signal {status.exit_signal}"
+    elif status.exit_code is not None:
+        reason = f"ended with code {status.exit_code}"
     else:
-        reason = seen.end or "ended"
-    was_signalled = seen.checkpoint is not None and seen.checkpoint.caused_exit
+        reason = status.end or "ended"
+    was_signalled = status.checkpoint is not None and status.checkpoint.caused_exit
     return AttemptEnd(
         reason=f"{reason} after the checkpoint signal" if was_signalled else reason,
-        is_own=seen.end == "exited" and not was_signalled,
-        checkpoint=seen.checkpoint,
-        is_fenced=seen.end == "fenced",
-        exit_code=seen.exit_code,
-        exit_signal=seen.exit_signal,
+        is_own=status.end == "exited" and not was_signalled,
+        checkpoint=status.checkpoint,
+        is_fenced=status.end == "fenced",
+        exit_code=status.exit_code,
+        exit_signal=status.exit_signal,
     )

@@ -41,15 +41,15 @@ class OnSimulatedGpus:
 
     def start(self, job: Job, given: JobAllocation) -> AttemptStatus:
         """Start the job and load its GPUs."""
-        seen = self._adapter.start(job, given)
-        self._work(job, seen)
-        return seen
+        status = self._adapter.start(job, given)
+        self._work(job, status)
+        return status
 
     def look(self, job: Job) -> AttemptStatus:
         """Poll the job and match its GPU load to its status."""
-        seen = self._adapter.look(job)
-        self._work(job, seen)
-        return seen
+        status = self._adapter.look(job)
+        self._work(job, status)
+        return status
 
     def groups_of(self, job: Job) -> tuple[Path, ...]:
         """Delegate to the wrapped adapter."""
@@ -99,17 +99,17 @@ class OnSimulatedGpus:
         self._take_away(job)
         self._adapter.clean(job)
 
-    def _work(self, job: Job, seen: AttemptStatus) -> None:
-        if not seen.is_running or seen.main_pid is None:
+    def _work(self, job: Job, status: AttemptStatus) -> None:
+        if not status.is_running or status.main_pid is None:
             self._take_away(job)
             return
         assert job.spec is not None
         memory = job.spec.gpu_memory_bytes or None
         for uuid in job.gpus:
-            if self._put.get(uuid) != seen.main_pid and self._set(
-                uuid, 1.0, job.spec.load, owner_pid=seen.main_pid, memory_bytes=memory
+            if self._put.get(uuid) != status.main_pid and self._set(
+                uuid, 1.0, job.spec.load, owner_pid=status.main_pid, memory_bytes=memory
             ):
-                self._put[uuid] = seen.main_pid
+                self._put[uuid] = status.main_pid
 
     def _take_away(self, job: Job) -> None:
         for uuid in job.gpus:

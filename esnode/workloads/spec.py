@@ -32,9 +32,9 @@ class SpecKey:
 
 
 def _key(
-    path: str, metavar: str, parse: Callable[[Any], object], why: str, default: object = MISSING
+    path: str, metavar: str, parse: Callable[[Any], object], reason: str, default: object = MISSING
 ) -> Any:
-    about = {"path": path, "metavar": metavar, "parse": values.not_none(parse), "why": why}
+    about = {"path": path, "metavar": metavar, "parse": values.not_none(parse), "why": reason}
     if default is MISSING:
         return field(metadata={"spec": about})
     return field(default=default, metadata={"spec": about})
@@ -297,5 +297,5 @@ def _spec_key(of: Any) -> SpecKey:
     return SpecKey(attribute=of.name, default=of.default, **about)
 
 
-KEYS: dict[str, SpecKey] = {one.path: one for one in map(_spec_key, fields(JobSpec))}
+KEYS: dict[str, SpecKey] = {key.path: key for key in map(_spec_key, fields(JobSpec))}
 """By path, in the order of the table."""

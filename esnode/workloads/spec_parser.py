@@ -105,9 +105,9 @@ def spec_of(document: object) -> JobSpec:
             shown = "" if path == "environment" else f"{_shown(value)} "  # may contain secrets
             lines.append(f"{path}: {shown}{bad}")
     lines += [
-        f"{one.path}: is missing; add `{one.path}: {one.metavar}`"
-        for one in _needed()
-        if one.path not in found
+        f"{key.path}: is missing; add `{key.path}: {key.metavar}`"
+        for key in _needed()
+        if key.path not in found
     ]
     if lines:
         raise SpecRefused(tuple(first_errors(lines)))
@@ -120,15 +120,15 @@ def spec_of(document: object) -> JobSpec:
 def document_of(spec: JobSpec) -> dict[str, Any]:
     """Serialize a spec, omitting default values."""
     document: dict[str, Any] = {}
-    for one in KEYS.values():
-        value = getattr(spec, one.attribute)
-        if not one.is_needed and value == one.default:
+    for key in KEYS.values():
+        value = getattr(spec, key.attribute)
+        if not key.is_needed and value == key.default:
             continue
-        *above, last = one.path.split(".")
+        *above, last = key.path.split(".")
         place = document
         for name in above:
             place = place.setdefault(name, {})
-        place[last] = plain_value(one, value)
+        place[last] = plain_value(key, value)
     return document
 
 
@@ -201,7 +201,7 @@ def _flat(document: Mapping[Any, Any], above: str, lines: list[str]) -> Iterator
 
 
 def _needed() -> Iterator[SpecKey]:
-    return (one for one in KEYS.values() if one.is_needed)
+    return (key for key in KEYS.values() if key.is_needed)
 
 
 def _unknown_line(path: str) -> str:

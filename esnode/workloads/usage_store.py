@@ -26,10 +26,10 @@ async def persist_usage(
     while True:
         await trio.sleep(KEEP_SECONDS)
         for job in live():
-            kept = meter.kept(job)
-            if kept is not None:
+            usage = meter.kept(job)
+            if usage is not None:
                 path = folder_of(job.id) / NAME
-                await trio.to_thread.run_sync(_write, path, kept, abandon_on_cancel=True)
+                await trio.to_thread.run_sync(_write, path, usage, abandon_on_cancel=True)
 
 
 async def load_usage(folder: Path) -> dict[str, Any] | None:
@@ -37,9 +37,9 @@ async def load_usage(folder: Path) -> dict[str, Any] | None:
     return await trio.to_thread.run_sync(_read, folder / NAME, abandon_on_cancel=True)
 
 
-def _write(path: Path, kept: dict[str, Any]) -> None:
+def _write(path: Path, usage: dict[str, Any]) -> None:
     with contextlib.suppress(CredentialsError):
-        replace_file(path, json.dumps(kept).encode())
+        replace_file(path, json.dumps(usage).encode())
 
 
 def _read(path: Path) -> dict[str, Any] | None:

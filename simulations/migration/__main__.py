@@ -59,27 +59,33 @@ def play(
 
     `has_power` adds the rack power ledger and is ten times slower.
     """
-    began = monotonic_seconds()
-    hall = (
+    started_at = monotonic_seconds()
+    chaos = (
         PoweredMigrationChaos(nodes, seed, make=make)
         if has_power
         else MigrationChaos(nodes, seed, make=make)
     )
     try:
-        hall.play()
+        chaos.play()
     except Exception as error:
         what = describe_exception(error)
-        hall.witness.violations.append(Violation(at_seconds=hall.world.now, node="all", what=what))
+        chaos.witness.violations.append(
+            Violation(at_seconds=chaos.world.now, node="all", what=what)
+        )
     return Report(
         scenario="migration",
         nodes=nodes,
         seed=seed,
-        violations=tuple(hall.witness.violations),
-        violations_total=len(hall.witness.violations),
-        trace_digest=hall.world.trace_digest,
-        virtual_seconds=hall.world.now,
-        wall_seconds=monotonic_seconds() - began,
-        figures={**hall.figures, "starts": hall.witness.starts_total, "events": hall.events_total},
+        violations=tuple(chaos.witness.violations),
+        violations_total=len(chaos.witness.violations),
+        trace_digest=chaos.world.trace_digest,
+        virtual_seconds=chaos.world.now,
+        wall_seconds=monotonic_seconds() - started_at,
+        figures={
+            **chaos.figures,
+            "starts": chaos.witness.starts_total,
+            "events": chaos.events_total,
+        },
     )
 
 
@@ -147,8 +153,8 @@ def _storm(options: argparse.Namespace) -> int:
         elif not report.is_ok or options.seeds == 1:
             emit(report.table())
     if not options.json and options.seeds > 1:
-        told = ", ".join(f"{value} {name.replace('_', ' ')}" for name, value in totals.items())
-        sys.stdout.write(f"{options.seeds} seeds, {broken} with a violation: {told}\n")
+        summary = ", ".join(f"{value} {name.replace('_', ' ')}" for name, value in totals.items())
+        sys.stdout.write(f"{options.seeds} seeds, {broken} with a violation: {summary}\n")
     return VIOLATED if broken else OK
 
 
@@ -156,7 +162,7 @@ def _mistakes(options: argparse.Namespace) -> int:
     is_each_caught = True
     seeds = range(options.seed, options.seed + options.seeds)
     for name, make in MUTANTS.items():
-        caught = [one for seed in seeds if not (one := play(options.nodes, seed, make)).is_ok]
+        caught = [report for seed in seeds if not (report := play(options.nodes, seed, make)).is_ok]
         is_each_caught = is_each_caught and bool(caught)
         first = caught[0].violations[0].what if caught else "nothing"
         sys.stdout.write(f"{name:<22} caught in {len(caught)} of {len(seeds)} seeds: {first}\n")
@@ -166,13 +172,14 @@ def _mistakes(options: argparse.Namespace) -> int:
 
 def _shortage(options: argparse.Namespace) -> int:
     """Print ten-minute throughput relative to an uncapped rack."""
-    for one in compare(SHORT_RATIOS):
+    for comparison in compare(SHORT_RATIOS):
         if options.json:
-            emit(json.dumps({"schema": SCHEMA, **asdict(one)}))
+            emit(json.dumps({"schema": SCHEMA, **asdict(comparison)}))
             continue
         sys.stdout.write(
-            f"short by {one.short_ratio:.0%}: capping alone {one.capping_ratio:.1%}, with "
-            f"{one.moves} moves {one.moving_ratio:.1%}\n"
+            f"short by {comparison.short_ratio:.0%}: "
+            f"capping alone {comparison.capping_ratio:.1%}, with "
+            f"{comparison.moves} moves {comparison.moving_ratio:.1%}\n"
         )
     return OK
 

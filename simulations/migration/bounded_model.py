@@ -75,11 +75,11 @@ class MigrationModel:
         self._make = make
         keyring = KeyedHashKeyring()
         self._signers = [
-            keyring.new_signer(lambda size, place=place: bytes([place + 1]) * size)  # type: ignore[misc]
-            for place in range(plan.nodes)
+            keyring.new_signer(lambda size, place=index: bytes([place + 1]) * size)  # type: ignore[misc]
+            for index in range(plan.nodes)
         ]
-        self.ids = [NodeId.of_public_key(one.public_key) for one in self._signers]
-        self.places = {node_id: place for place, node_id in enumerate(self.ids)}
+        self.ids = [NodeId.of_public_key(signer.public_key) for signer in self._signers]
+        self.places = {node_id: index for index, node_id in enumerate(self.ids)}
         self._numbers: dict[bytes, int] = {}
         """Message numbers, shared by all states."""
 
@@ -109,55 +109,55 @@ class MigrationModel:
 
     def events(self, state: MigrationModelState) -> Iterator[Event]:
         """Yield the enabled events."""
-        for place, node in enumerate(state.nodes):
+        for index, node in enumerate(state.nodes):
             if not node.is_up:
-                yield "restart", place, 0
+                yield "restart", index, 0
                 continue
-            yield from self._own(state, place, node)
+            yield from self._own(state, index, node)
         for number, sent in enumerate(state.said.values()):
             if state.nodes[self.places[sent.to]].is_up:
                 yield "arrive", self.places[sent.to], number
                 if state.declines and not isinstance(sent.message, Reply):
                     yield "arrive-unwelcome", self.places[sent.to], number
 
-    def _own(self, state: MigrationModelState, place: int, node: MigrationNode) -> Iterator[Event]:
+    def _own(self, state: MigrationModelState, index: int, node: MigrationNode) -> Iterator[Event]:
         job = node.book.get(JOB)
         moves = self.plan.moves
-        if state.moves_begun < len(moves) and moves[state.moves_begun][0] == place:
+        if state.moves_begun < len(moves) and moves[state.moves_begun][0] == index:
             is_free = not node.is_leaving(JOB)
             if job is not None and job.phase in (Phase.QUEUED, Phase.RUNNING) and is_free:
-                yield "begin", place, moves[state.moves_begun][1]
+                yield "begin", index, moves[state.moves_begun][1]
         if job is not None:
-            yield from self._running(place, node, job)
+            yield from self._running(index, node, job)
         for digest, is_whole in node.staged.items():
             if not is_whole:
-                yield "stage", place, int.from_bytes(digest)
+                yield "stage", index, int.from_bytes(digest)
         for which in _writes(node):
-            yield "write", place, which
+            yield "write", index, which
             if state.refusals:
-                yield "refuse", place, which
+                yield "refuse", index, which
             if state.crashes:
-                yield "crash-written", place, which
+                yield "crash-written", index, which
         if state.crashes:
-            yield "crash", place, 0
+            yield "crash", index, 0
         if state.reboots:
-            yield "reboot", place, 0
+            yield "reboot", index, 0
         if state.waits and (node.trips or node.arrivals.places):
-            yield "wait", place, 0
+            yield "wait", index, 0
 
-    def _running(self, place: int, node: MigrationNode, job: Job) -> Iterator[Event]:
+    def _running(self, index: int, node: MigrationNode, job: Job) -> Iterator[Event]:
         if node.may_start(job):
-            yield "mark-started", place, 0
+            yield "mark-started", index, 0
         if job.phase is Phase.RUNNING and JOB not in node.processes:
-            yield "run", place, 0
-            yield "tend", place, 0
+            yield "run", index, 0
+            yield "tend", index, 0
         if job.phase is Phase.STOPPING:
-            yield "end", place, 0
+            yield "end", index, 0
 
     def happen(self, state: MigrationModelState, event: Event) -> MigrationModelState:
         """Return the successor state."""
-        what, place, which = event
-        node = state.nodes[place].copy()
+        what, index, which = event
+        node = state.nodes[index].copy()
         spent: dict[str, int] = {}
         match what:
             case "arrive":
@@ -179,13 +179,13 @@ class MigrationModel:
                 spent = {f"{what}es" if what == "crash" else "reboots": 0}
                 spent = {name: getattr(state, name) - 1 for name in spent}
             case "wait":
-                due = [one.departure._late_at or 0.0 for one in node.trips.values()]
-                due += [one.until_seconds for one in node.arrivals.places.values()]
+                due = [migration.departure._late_at or 0.0 for migration in node.trips.values()]
+                due += [reservation.until_seconds for reservation in node.arrivals.places.values()]
                 node.pass_time(max(due, default=0.0))
                 spent["waits"] = state.waits - 1
             case _:
                 self._run(node, what)
-        return self._after(state, place, node, spent)
+        return self._after(state, index, node, spent)
 
     def _write(
         self, state: MigrationModelState, node: MigrationNode, what: str, number: int
@@ -216,7 +216,7 @@ class MigrationModel:
                 node.end(JOB)
 
     def _after(
-        self, state: MigrationModelState, place: int, node: MigrationNode, spent: Mapping[str, int]
+        self, state: MigrationModelState, index: int, node: MigrationNode, spent: Mapping[str, int]
     ) -> MigrationModelState:
         said, said_bits = dict(state.said), state.said_bits
         for sent in node.outbox:
@@ -225,9 +225,9 @@ class MigrationModel:
                 said[number] = sent
                 said_bits |= 1 << number
         node.outbox.clear()
-        nodes = (*state.nodes[:place], node, *state.nodes[place + 1 :])
-        prints = (*state.prints[:place], _node_fingerprint(node), *state.prints[place + 1 :])
-        process, before = node.processes.get(JOB), state.nodes[place].processes.get(JOB)
+        nodes = (*state.nodes[:index], node, *state.nodes[index + 1 :])
+        prints = (*state.prints[:index], _node_fingerprint(node), *state.prints[index + 1 :])
+        process, before = node.processes.get(JOB), state.nodes[index].processes.get(JOB)
         epoch, broken = state.epoch, ""
         if process is not None and before is None:
             if process.epoch < epoch:
@@ -248,11 +248,11 @@ class MigrationModel:
         """Describe the violated invariant, or return an empty string."""
         if state.broken:
             return state.broken
-        running = [place for place, one in enumerate(state.nodes) if JOB in one.processes]
+        running = [index for index, node in enumerate(state.nodes) if JOB in node.processes]
         if len(running) > 1:
             return f"the job runs on nodes {running} at once"
-        jobs = [one.book.get(JOB) for one in state.nodes]
-        holders = [place for place, job in enumerate(jobs) if job is not None and job.phase in HELD]
+        jobs = [node.book.get(JOB) for node in state.nodes]
+        holders = [index for index, job in enumerate(jobs) if job is not None and job.phase in HELD]
         if len(holders) > 1:
             return f"nodes {holders} hold the ownership token at once"
         if not holders and not any(job is not None and job.phase is Phase.HANDED for job in jobs):
@@ -261,11 +261,13 @@ class MigrationModel:
 
     def _lost_work(self, state: MigrationModelState) -> str:
         """Report a job that resumed from before its latest checkpoint."""
-        saved = max((one.steps for node in state.nodes for one in node.folders.values()), default=0)
-        for place, node in enumerate(state.nodes):
+        saved = max(
+            (folder.steps for node in state.nodes for folder in node.folders.values()), default=0
+        )
+        for index, node in enumerate(state.nodes):
             process = node.processes.get(JOB)
             if process is not None and process.steps < saved:
-                return f"node {place} resumed from step {process.steps}, but {saved} were saved"
+                return f"node {index} resumed from step {process.steps}, but {saved} were saved"
         return ""
 
     def fingerprint(self, state: MigrationModelState) -> bytes:
@@ -283,7 +285,9 @@ class MigrationModel:
 
 def _writes(node: MigrationNode) -> list[int]:
     """Return the migrations with a pending write; 0 denotes a reply's write."""
-    writing = [trip.number for trip in node.trips.values() if trip.writing is not None]
+    writing = [
+        migration.number for migration in node.trips.values() if migration.writing is not None
+    ]
     return [*writing, 0] if node.answering is not None else writing
 
 
@@ -295,13 +299,15 @@ def _node_fingerprint(node: MigrationNode) -> bytes:
     """Hash a node's state, omitting start counts and times, which affect no decision."""
     job, answering = node.book.get(JOB), node.answering
     seen: list[object] = [node.folders, node.staged, node.processes, node.is_up, node.trips_total]
-    seen += [(one.epoch, one.giver) for one in node.arrivals.places.values()]
+    seen += [
+        (reservation.epoch, reservation.giver) for reservation in node.arrivals.places.values()
+    ]
     if job is not None:
         seen += [job.phase, job.epoch, job.came_epoch, job.from_node, job.to_node, job.is_settled]
         seen += [job.right, job.data_digest, job.stop is None]
-    for trip in node.trips.values():
-        departure, writing = trip.departure, trip.writing
-        seen += [trip.number, departure.step, departure._ends_as, trip.is_stopping]
+    for migration in node.trips.values():
+        departure, writing = migration.departure, migration.writing
+        seen += [migration.number, departure.step, departure._ends_as, migration.is_stopping]
         seen += [None if writing is None else writing.kind, departure._late_at is None]
     if answering is not None:
         seen += [answering.trip, answering.record.kind, answering.record.epoch]
@@ -309,8 +315,8 @@ def _node_fingerprint(node: MigrationNode) -> bytes:
 
 
 PLANS: Mapping[str, Plan] = {
-    one.name: one
-    for one in (
+    plan.name: plan
+    for plan in (
         Plan(name="move", summary="one migration; one agent crash at any write", waits=1),
         Plan(
             name="move-refused",

@@ -108,23 +108,23 @@ class MigrationChaos:
             signer = keyring.new_signer(keys.randbytes)
             node = make(id=NodeId.of_public_key(signer.public_key), signer=signer)
             address = Address(f"10.0.0.{number + 1}:7947")
-            place = MigrationHost(
+            host = MigrationHost(
                 node=node, address=address, gpu_count=self._chance.choice((1, 2, 2, 4))
             )
-            node.judgement = self._judgement(place)
-            self.places[node.id] = place
+            node.judgement = self._judgement(host)
+            self.places[node.id] = host
         self.events_total = 0
-        self._nodes = [place.node for place in self.places.values()]
+        self._nodes = [host.node for host in self.places.values()]
         self._is_storming = True
 
     def play(self) -> None:
         """Run the fault phase, then the recovery phase."""
         chance = self._chance
-        for place in self.places.values():
-            for _ in range(chance.randint(1, place.gpu_count)):
+        for host in self.places.values():
+            for _ in range(chance.randint(1, host.gpu_count)):
                 job = make_job_id(1.8e9 + self.world.now, chance)
-                place.node.submit(job, SPEC)
-            self.world.after(chance.random() * TICK_SECONDS, self._tick, place)
+                host.node.submit(job, SPEC)
+            self.world.after(chance.random() * TICK_SECONDS, self._tick, host)
         self.world.run_until(self.weather.storm_seconds, self._look)
         self._is_storming = False
         self.network.heal()
@@ -139,189 +139,201 @@ class MigrationChaos:
         self.witness.look(self.world.now, self._nodes)
         return False
 
-    def _tick(self, place: MigrationHost) -> None:
-        self.world.after(TICK_SECONDS, self._tick, place)
-        if place.is_dead:
+    def _tick(self, host: MigrationHost) -> None:
+        self.world.after(TICK_SECONDS, self._tick, host)
+        if host.is_dead:
             return
-        node = place.node
+        node = host.node
         for job in tuple(node.processes):
             node.work(JobId(job))
         if not node.is_up:
             return
         node.pass_time(self.world.now)
-        self._obey(place)
-        self._run_jobs(place)
+        self._obey(host)
+        self._run_jobs(host)
         if self._is_storming:
-            self._misfortune(place)
-        self._settle(place)
+            self._misfortune(host)
+        self._settle(host)
         self.witness.look_at_disks(self.world.now, self._nodes)
 
-    def _run_jobs(self, place: MigrationHost) -> None:
-        node = place.node
+    def _run_jobs(self, host: MigrationHost) -> None:
+        node = host.node
         for job in tuple(node.book):
             if job.phase is Phase.RUNNING and job.id not in node.processes:
                 node.tend(job.id)
             elif job.phase is Phase.STOPPING:
                 node.end(job.id)
-            elif self._may_start(place) and node.may_start(job) and place.free_gpus() > 0:
+            elif self._may_start(host) and node.may_start(job) and host.free_gpus() > 0:
                 node.mark_started(job.id)
                 if self._falls(self.weather.crash_at_write_ratio):
-                    self._crash(place)
+                    self._crash(host)
                     return
                 node.run(job.id)
 
-    def _may_start(self, place: MigrationHost) -> bool:
+    def _may_start(self, host: MigrationHost) -> bool:
         """Return whether the host may start jobs."""
-        return place.is_cleared
+        return host.is_cleared
 
-    def _misfortune(self, place: MigrationHost) -> None:
+    def _misfortune(self, host: MigrationHost) -> None:
         weather = self.weather
         if self._falls(weather.move_ratio * TICK_SECONDS):
-            self._move(place)
+            self._move(host)
         if self._falls(weather.cut_ratio * TICK_SECONDS):
-            self._cut(place)
+            self._cut(host)
         if self._falls(weather.death_ratio * TICK_SECONDS):
-            self._die(place)
+            self._die(host)
         elif self._falls(weather.crash_ratio * TICK_SECONDS):
-            self._crash(place)
+            self._crash(host)
 
     def _falls(self, ratio: float) -> bool:
         return self._is_storming and self._chance.random() < ratio
 
-    def _move(self, place: MigrationHost) -> None:
-        node = place.node
+    def _move(self, host: MigrationHost) -> None:
+        node = host.node
         going = [
             job
             for job in node.book
             if job.phase in (Phase.QUEUED, Phase.RUNNING) and not node.is_leaving(job.id)
         ]
-        others = [one for one in self.places if one != node.id]
-        if going and place.is_cleared:
+        others = [node_id for node_id in self.places if node_id != node.id]
+        if going and host.is_cleared:
             self.figures["moves_begun"] += 1
             job = self._chance.choice(going)
             node.begin(job.id, self._chance.choice(others), stop_seconds=30.0)
 
-    def _cut(self, place: MigrationHost) -> None:
+    def _cut(self, host: MigrationHost) -> None:
         """Temporarily cut the link to a random host, in one or both directions."""
-        other = self._chance.choice([one for one in self.places.values() if one is not place])
-        ways = [(place, other), (other, place)][: self._chance.choice((1, 2))]
-        for one, two in ways:
-            self.network.link(one.address, two.address, CUT)
+        other = self._chance.choice(
+            [
+                migration_host
+                for migration_host in self.places.values()
+                if migration_host is not host
+            ]
+        )
+        ways = [(host, other), (other, host)][: self._chance.choice((1, 2))]
+        for migration_host, two in ways:
+            self.network.link(migration_host.address, two.address, CUT)
         self.world.after(self._chance.uniform(2.0, 40.0), self.network.heal)
 
-    def _crash(self, place: MigrationHost) -> None:
+    def _crash(self, host: MigrationHost) -> None:
         """Crash the agent or reboot the host."""
         is_reboot = self._chance.random() < 1 / 3
         away = self._chance.uniform(20.0, 60.0) if is_reboot else self._chance.uniform(0.5, 10.0)
-        self._fall(place, away, is_reboot=is_reboot)
+        self._fall(host, away, is_reboot=is_reboot)
 
-    def _die(self, place: MigrationHost) -> None:
+    def _die(self, host: MigrationHost) -> None:
         """Power off a host until its jobs have been reclaimed."""
         self.figures["deaths"] += 1
-        place.node.reboot()
-        place.is_dead, place.life = True, place.life + 1
+        host.node.reboot()
+        host.is_dead, host.life = True, host.life + 1
 
-    def _fall(self, place: MigrationHost, away: float, *, is_reboot: bool) -> None:
+    def _fall(self, host: MigrationHost, away: float, *, is_reboot: bool) -> None:
         self.figures["reboots" if is_reboot else "crashes"] += 1
-        place.life += 1
+        host.life += 1
         if is_reboot:
-            place.node.reboot()
+            host.node.reboot()
         else:
-            place.node.crash()
-        self.world.after(away, self._come_back, place, place.life, is_reboot)
+            host.node.crash()
+        self.world.after(away, self._come_back, host, host.life, is_reboot)
 
-    def _come_back(self, place: MigrationHost, life: int, is_new_boot: bool) -> None:
-        if life != place.life or place.is_dead:
+    def _come_back(self, host: MigrationHost, incarnation: int, is_new_boot: bool) -> None:
+        if incarnation != host.life or host.is_dead:
             return
-        place.kept.clear()
-        place.writing.clear()
-        place.is_cleared = not is_new_boot
-        place.node.now = self.world.now
-        place.node.restart()
-        if place.is_cleared:
-            place.node.go_on()
-            self._settle(place)
+        host.kept.clear()
+        host.writing.clear()
+        host.is_cleared = not is_new_boot
+        host.node.now = self.world.now
+        host.node.restart()
+        if host.is_cleared:
+            host.node.go_on()
+            self._settle(host)
         else:
-            self._clear(place, life)
+            self._clear(host, incarnation)
 
-    def _clear(self, place: MigrationHost, life: int) -> None:
+    def _clear(self, host: MigrationHost, incarnation: int) -> None:
         """Resume a rebooted host once it can learn of reclaims from a peer."""
-        if life != place.life:
+        if incarnation != host.life:
             return
-        others = [one for one in self.places.values() if one is not place and one.node.is_up]
-        if not any(self.network.is_open(place.address, one.address) for one in others):
-            self.world.after(1.0, self._clear, place, life)
+        others = [
+            migration_host
+            for migration_host in self.places.values()
+            if migration_host is not host and migration_host.node.is_up
+        ]
+        if not any(
+            self.network.is_open(host.address, migration_host.address) for migration_host in others
+        ):
+            self.world.after(1.0, self._clear, host, incarnation)
             return
-        place.is_cleared = True
-        self._obey(place)
-        place.node.go_on()
-        self._settle(place)
+        host.is_cleared = True
+        self._obey(host)
+        host.node.go_on()
+        self._settle(host)
 
-    def _settle(self, place: MigrationHost) -> None:
+    def _settle(self, host: MigrationHost) -> None:
         """Send the node's queued messages and schedule its pending writes."""
-        node = place.node
+        node = host.node
         for sent in node.outbox:
-            self._send(place, sent)
+            self._send(host, sent)
         node.outbox.clear()
         for number in [0] if node.answering is not None else []:
-            self._write_later(place, number)
-        for trip in node.trips.values():
-            if trip.writing is not None:
-                self._write_later(place, trip.number)
+            self._write_later(host, number)
+        for migration in node.trips.values():
+            if migration.writing is not None:
+                self._write_later(host, migration.number)
 
-    def _write_later(self, place: MigrationHost, number: int) -> None:
-        if number not in place.writing:
-            place.writing[number] = None
+    def _write_later(self, host: MigrationHost, number: int) -> None:
+        if number not in host.writing:
+            host.writing[number] = None
             wait = self._chance.uniform(0.0005, 0.008)
-            self.world.after(wait, self._write, place, place.life, number)
+            self.world.after(wait, self._write, host, host.life, number)
 
-    def _write(self, place: MigrationHost, life: int, number: int) -> None:
-        if life != place.life:
+    def _write(self, host: MigrationHost, incarnation: int, number: int) -> None:
+        if incarnation != host.life:
             return
-        place.writing.pop(number)
-        node = place.node
+        host.writing.pop(number)
+        node = host.node
         if self._falls(self.weather.crash_at_write_ratio):
             if self._chance.random() < 0.5:  # persisted but not acknowledged
                 node.write(number)
-            self._crash(place)
+            self._crash(host)
             return
         if self._falls(self.weather.refusal_ratio):
             self.figures["refusals"] += 1
             node.refuse(number)
         else:
-            trip = node.trips.get(number)
-            if trip is not None and isinstance(trip.writing, Released):
+            migration = node.trips.get(number)
+            if migration is not None and isinstance(migration.writing, Released):
                 self.figures["moves_done"] += 1
             node.write(number)
-        self._settle(place)
+        self._settle(host)
 
-    def _send(self, place: MigrationHost, sent: SentMessage) -> None:
+    def _send(self, host: MigrationHost, sent: SentMessage) -> None:
         other = self.places[sent.to]
         self.world.trace(repr((sent.trip, type(sent.message).__name__)).encode())
-        for delay in self.network.delays(place.address, other.address):
-            self.world.after(delay, self._arrive, other, sent, place, place.life)
+        for delay in self.network.delays(host.address, other.address):
+            self.world.after(delay, self._arrive, other, sent, host, host.life)
 
     def _arrive(
-        self, place: MigrationHost, sent: SentMessage, sender: MigrationHost, sender_life: int
+        self, host: MigrationHost, sent: SentMessage, sender: MigrationHost, sender_incarnation: int
     ) -> None:
-        if not place.node.is_up or place.is_dead or sender.life != sender_life:
+        if not host.node.is_up or host.is_dead or sender.life != sender_incarnation:
             return  # the connection closes when either agent exits
         is_question = not isinstance(sent.message, Reply)
-        if is_question and place.node.answering is not None:
-            self.world.after(0.005, self._arrive, place, sent, sender, sender_life)
+        if is_question and host.node.answering is not None:
+            self.world.after(0.005, self._arrive, host, sent, sender, sender_incarnation)
             return
-        place.node.pass_time(self.world.now)
-        place.node.receive(sent)
-        for digest, is_whole in tuple(place.node.staged.items()):
+        host.node.pass_time(self.world.now)
+        host.node.receive(sent)
+        for digest, is_whole in tuple(host.node.staged.items()):
             if not is_whole:
-                self.world.after(self._chance.uniform(0.1, 5.0), place.node.stage, digest)
-        self._settle(place)
+                self.world.after(self._chance.uniform(0.1, 5.0), host.node.stage, digest)
+        self._settle(host)
 
-    def _judgement(self, place: MigrationHost) -> AdmissionHooks:
+    def _judgement(self, host: MigrationHost) -> AdmissionHooks:
         def why_no_place(job: str) -> str:
-            if place.free_gpus() <= 0:
+            if host.free_gpus() <= 0:
                 return "no GPU is free"
-            place.kept[job] = None
+            host.kept[job] = None
             return ""
 
         def why_never(job: str) -> str:
@@ -330,33 +342,33 @@ class MigrationChaos:
         return AdmissionHooks(
             why_no_place=why_no_place,
             why_never=why_never,
-            drop_place=lambda job: place.kept.pop(job, None),
+            drop_place=lambda job: host.kept.pop(job, None),
         )
 
     def _reclaim_all(self) -> None:
         """Reassign dead hosts' jobs to their previous owners, then restart those hosts."""
-        for place in self.places.values():
-            if not place.is_dead:
+        for host in self.places.values():
+            if not host.is_dead:
                 continue
-            for job in tuple(place.node.book):
+            for job in tuple(host.node.book):
                 if job.is_held or job.phase is Phase.HANDED:
                     self._reclaim(job.id)
-        dead = [one.node.id.hex() for one in self.places.values() if one.is_dead]
-        for place in self.places.values():
-            for job in () if place.is_dead else tuple(place.node.book.held(Phase.HANDED)):
+        dead = [host.node.id.hex() for host in self.places.values() if host.is_dead]
+        for host in self.places.values():
+            for job in () if host.is_dead else tuple(host.node.book.held(Phase.HANDED)):
                 if job.to_node in dead:
                     self._reclaim(job.id)
-        for place in self.places.values():
-            if place.is_dead:
-                place.is_dead = False
-                place.life += 1
-                self.world.after(30.0, self._come_back, place, place.life, True)
+        for host in self.places.values():
+            if host.is_dead:
+                host.is_dead = False
+                host.life += 1
+                self.world.after(30.0, self._come_back, host, host.life, True)
 
     def _reclaim(self, job: JobId) -> None:
         """Reclaim a job that no live node owns, like `esnode job reclaim`."""
-        alive = [one for one in self.places.values() if not one.is_dead]
+        alive = [host for host in self.places.values() if not host.is_dead]
         known = {
-            one.node.id: found for one in alive if (found := one.node.book.get(job)) is not None
+            host.node.id: found for host in alive if (found := host.node.book.get(job)) is not None
         }
         knowing = [
             node_id
@@ -371,16 +383,16 @@ class MigrationChaos:
         epoch = max(found.epoch for found in known.values()) + 1000
         self.decrees[job] = SimulatedReclaim(job=job, epoch=epoch, to=latest)
 
-    def _obey(self, place: MigrationHost) -> None:
-        node = place.node
-        for decree in self.decrees.values():
-            if decree.to != node.id:
-                node.decreed[decree.job] = decree.epoch
-            job = node.book.get(decree.job)
-            if job is None or job.epoch >= decree.epoch:
+    def _obey(self, host: MigrationHost) -> None:
+        node = host.node
+        for command in self.decrees.values():
+            if command.to != node.id:
+                node.decreed[command.job] = command.epoch
+            job = node.book.get(command.job)
+            if job is None or job.epoch >= command.epoch:
                 continue
-            about = {"job": job.id, "epoch": decree.epoch, "at_unix_seconds": self.world.now}
-            if decree.to == node.id:
+            about = {"job": job.id, "epoch": command.epoch, "at_unix_seconds": self.world.now}
+            if command.to == node.id:
                 node.obey(Reclaimed(**about))  # type: ignore[arg-type]
             elif job.is_held or job.phase is Phase.HANDED:
-                node.obey(ReclaimedByPeer(**about, to_node=decree.to.hex()))  # type: ignore[arg-type]
+                node.obey(ReclaimedByPeer(**about, to_node=command.to.hex()))  # type: ignore[arg-type]

@@ -41,15 +41,15 @@ class MigrationChecker:
     def look(self, now: float, nodes: Sequence[MigrationNode]) -> None:
         """Check the invariants on running processes."""
         running: dict[str, int] = {}
-        for place, node in enumerate(nodes):
+        for index, node in enumerate(nodes):
             for job, process in node.processes.items():
                 if job in running:
-                    self._accuse(now, job, f"runs at {running[job]} and at {place} at once")
-                running[job] = place
-                self._see(now, job, place, process)
+                    self._accuse(now, job, f"runs at {running[job]} and at {index} at once")
+                running[job] = index
+                self._see(now, job, index, process)
             for job, folder in node.folders.items():
                 seen = self.jobs.setdefault(job, ObservedJob())
-                if not seen.is_lost and (folder.epoch >= seen.epoch or place == seen.at):
+                if not seen.is_lost and (folder.epoch >= seen.epoch or index == seen.at):
                     seen.saved_steps = max(seen.saved_steps, folder.steps)
         for job, seen in self.jobs.items():
             if job not in running:
@@ -59,14 +59,14 @@ class MigrationChecker:
         """Check the invariants on journals. Slower than `look`, so called once per tick."""
         had: dict[str, None] = {}
         known: dict[str, None] = {}
-        for place, node in enumerate(nodes):
+        for index, node in enumerate(nodes):
             for job in node.book:
                 known[job.id] = None
                 if job.phase in OWNING_PHASES:
                     had[job.id] = None
-                if job.epoch < self._epochs.get((place, job.id), 0):
-                    self._accuse(now, job.id, f"job epoch decreased on node {place}")
-                self._epochs[place, job.id] = job.epoch
+                if job.epoch < self._epochs.get((index, job.id), 0):
+                    self._accuse(now, job.id, f"job epoch decreased on node {index}")
+                self._epochs[index, job.id] = job.epoch
         for one in known:
             if one not in had:
                 self._accuse(now, one, "no journal holds the job")
@@ -78,34 +78,36 @@ class MigrationChecker:
 
     def judge_end(self, now: float, nodes: Sequence[MigrationNode]) -> None:
         """Check that no migration or reservation remains after recovery."""
-        for place, node in enumerate(nodes):
-            for trip in node.trips.values():
-                plan = trip.departure.plan
-                self._accuse(now, plan.job, f"still migrating from {place}: {trip.departure.step}")
-            for kept in node.arrivals.places:
-                self._accuse(now, kept, f"reservation remains on node {place}")
+        for index, node in enumerate(nodes):
+            for migration in node.trips.values():
+                plan = migration.departure.plan
+                self._accuse(
+                    now, plan.job, f"still migrating from {index}: {migration.departure.step}"
+                )
+            for reservation in node.arrivals.places:
+                self._accuse(now, reservation, f"reservation remains on node {index}")
             for job in node.book:
                 if job.phase is Phase.HANDED:
-                    self._accuse(now, job.id, f"ownership transfer unconfirmed on node {place}")
+                    self._accuse(now, job.id, f"ownership transfer unconfirmed on node {index}")
         holders: dict[str, list[int]] = {}
-        for place, node in enumerate(nodes):
+        for index, node in enumerate(nodes):
             for job in node.book:
                 if job.phase in OWNING_PHASES:
-                    holders.setdefault(job.id, []).append(place)
+                    holders.setdefault(job.id, []).append(index)
         for held, places in holders.items():
             if len(places) > 1:
                 self._accuse(now, held, f"owned by several nodes: {places}")
 
-    def _see(self, now: float, job: str, place: int, process: Process) -> None:
+    def _see(self, now: float, job: str, index: int, process: Process) -> None:
         seen = self.jobs.setdefault(job, ObservedJob())
-        if seen.at != place:
+        if seen.at != index:
             self.starts_total += 1
             if process.epoch < seen.epoch:
                 self._accuse(now, job, f"epoch {process.epoch} runs after epoch {seen.epoch}")
             if process.steps < seen.saved_steps:
                 steps = f"from step {process.steps}, but {seen.saved_steps} were saved"
-                self._accuse(now, job, f"resumed on node {place} {steps}")
-        seen.at, seen.epoch, seen.is_lost = place, max(seen.epoch, process.epoch), False
+                self._accuse(now, job, f"resumed on node {index} {steps}")
+        seen.at, seen.epoch, seen.is_lost = index, max(seen.epoch, process.epoch), False
 
     def _accuse(self, now: float, job: str, what: str) -> None:
         if len(self.violations) < VIOLATIONS_MAX:

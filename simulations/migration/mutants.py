@@ -24,12 +24,15 @@ class TimeoutRefundNode(MigrationNode):
     def pass_time(self, now: float) -> None:
         """Advance time and take back jobs whose commit timed out."""
         MigrationNode.pass_time(self, now)
-        for trip in tuple(self.trips.values()):
-            if trip.departure.step is not MigrationStep.COMMITTING or trip.writing is not None:
+        for migration in tuple(self.trips.values()):
+            if (
+                migration.departure.step is not MigrationStep.COMMITTING
+                or migration.writing is not None
+            ):
                 continue
-            if now - self._since.setdefault(trip.number, now) < PATIENCE_SECONDS:
+            if now - self._since.setdefault(migration.number, now) < PATIENCE_SECONDS:
                 continue
-            plan = trip.departure.plan
+            plan = migration.departure.plan
             job = JobId(plan.job)
             held = self.book.get(job)
             if held is not None and held.phase is Phase.HANDED:
@@ -42,7 +45,7 @@ class TimeoutRefundNode(MigrationNode):
                         now_unix_seconds=now,
                     )
                 )
-            del self.trips[trip.number]
+            del self.trips[migration.number]
 
 
 class EarlyReplyNode(MigrationNode):
@@ -63,12 +66,12 @@ class VolatileTransferNode(MigrationNode):
 
     def write(self, number: int) -> None:
         """Complete a pending write, but discard ownership transfer records."""
-        trip = self.trips.get(number)
-        if trip is None or not isinstance(trip.writing, HandedOver):
+        migration = self.trips.get(number)
+        if migration is None or not isinstance(migration.writing, HandedOver):
             MigrationNode.write(self, number)
             return
-        trip.writing = None
-        self._turn(trip, WritePersisted(right=trip.given))
+        migration.writing = None
+        self._turn(migration, WritePersisted(right=migration.given))
 
 
 class UnverifiedStopNode(MigrationNode):
@@ -76,9 +79,9 @@ class UnverifiedStopNode(MigrationNode):
 
     __slots__ = ()
 
-    def _stop(self, trip: SimulatedMigration, reason: str) -> None:
-        MigrationNode._stop(self, trip, reason)
-        held = self.book.get(JobId(trip.departure.plan.job))
+    def _stop(self, migration: SimulatedMigration, reason: str) -> None:
+        MigrationNode._stop(self, migration, reason)
+        held = self.book.get(JobId(migration.departure.plan.job))
         if held is not None and held.phase is Phase.STOPPING:
             self.save(held.id)
             self.tend(held.id)

@@ -150,9 +150,9 @@ class MigrationNode:
     def receive(self, sent: SentMessage) -> None:
         """Handle a message."""
         if isinstance(sent.message, Reply):
-            trip = self._trip_of(sent)
-            if trip is not None:
-                self._turn(trip, sent.message)
+            migration = self._trip_of(sent)
+            if migration is not None:
+                self._turn(migration, sent.message)
         elif self.answering is None:
             self._answer(sent, self.arrivals.receive(sent.message, sent.sender, self.now))
 
@@ -161,25 +161,25 @@ class MigrationNode:
         if number == 0:
             self._written_answer()
             return
-        trip = self.trips[number]
-        record, trip.writing = trip.writing, None
+        migration = self.trips[number]
+        record, migration.writing = migration.writing, None
         assert record is not None
         try:
             self._put(record)
         except InvalidJobTransition as contradicted:
             if isinstance(record, HandedOver):
-                self._turn(trip, PersistFailed(reason=str(contradicted)))
+                self._turn(migration, PersistFailed(reason=str(contradicted)))
                 return
-        self._turn(trip, WritePersisted(right=trip.given))
+        self._turn(migration, WritePersisted(right=migration.given))
 
     def refuse(self, number: int) -> None:
         """Fail a pending write."""
         if number == 0:
             self.answering = None
             return
-        trip = self.trips[number]
-        trip.writing = None
-        self._turn(trip, PersistFailed(reason="the disk is full"))
+        migration = self.trips[number]
+        migration.writing = None
+        self._turn(migration, PersistFailed(reason="the disk is full"))
 
     def pass_time(self, now: float) -> None:
         """Advance the clock and fire due timers."""
@@ -187,10 +187,10 @@ class MigrationNode:
         if not self.is_up:
             return
         self.arrivals.advance(self.now)
-        for trip in tuple(self.trips.values()):
-            due = trip.departure.deadline()
-            if trip.writing is None and due is not None and due <= self.now:
-                self._carry_out(trip, trip.departure.advance(self.now))
+        for migration in tuple(self.trips.values()):
+            due = migration.departure.deadline()
+            if migration.writing is None and due is not None and due <= self.now:
+                self._carry_out(migration, migration.departure.advance(self.now))
 
     def stage(self, digest: bytes) -> None:
         """Mark a checkpoint as fully received."""
@@ -203,7 +203,10 @@ class MigrationNode:
     def is_leaving(self, job: str) -> bool:
         """Return whether the job has an undecided outbound migration."""
         trips = self.trips.values()
-        return any(one.departure.plan.job == job and not one.departure.outcome for one in trips)
+        return any(
+            migration.departure.plan.job == job and not migration.departure.outcome
+            for migration in trips
+        )
 
     def mark_started(self, job: JobId) -> None:
         """Persist the start record, which permits the job to run."""
@@ -259,26 +262,28 @@ class MigrationNode:
 
     def look(self) -> None:
         """Advance the migrations whose job has stopped."""
-        for trip in tuple(self.trips.values()):
-            held = self.book.get(JobId(trip.departure.plan.job))
-            if not trip.is_stopping or held is None or held.is_live:
+        for migration in tuple(self.trips.values()):
+            held = self.book.get(JobId(migration.departure.plan.job))
+            if not migration.is_stopping or held is None or held.is_live:
                 continue
-            trip.is_stopping = False
+            migration.is_stopping = False
             if held.phase is Phase.QUEUED:
-                self._turn(trip, JobStopped(checkpoint=saved_by(held, self.folders.get(held.id))))
+                self._turn(
+                    migration, JobStopped(checkpoint=saved_by(held, self.folders.get(held.id)))
+                )
             else:
-                self._turn(trip, MigrationCancelled(reason="the job exited"))
+                self._turn(migration, MigrationCancelled(reason="the job exited"))
 
     def obey(self, record: Reclaimed | ReclaimedByPeer) -> None:
         """Persist a reclaim, then kill the local process if the job was reassigned."""
         self._put(record)
         if isinstance(record, ReclaimedByPeer):
             self.processes.pop(record.job, None)
-        for trip in tuple(self.trips.values()):
-            plan = trip.departure.plan
-            if plan.job == record.job and trip.writing is None:
+        for migration in tuple(self.trips.values()):
+            plan = migration.departure.plan
+            if plan.job == record.job and migration.writing is None:
                 later = Superseded(job=plan.job, epoch=plan.epoch, later_epoch=record.epoch)
-                self._turn(trip, later)
+                self._turn(migration, later)
 
     def crash(self) -> None:
         """Crash the agent; job processes keep running."""
@@ -312,11 +317,11 @@ class MigrationNode:
         other.folders, other.staged = dict(self.folders), dict(self.staged)
         other.processes, other.outbox = dict(self.processes), []
         other.trips = {
-            number: replace(trip, departure=copy.copy(trip.departure))
-            for number, trip in self.trips.items()
+            number: replace(migration, departure=copy.copy(migration.departure))
+            for number, migration in self.trips.items()
         }
-        for trip in other.trips.values():
-            trip.departure._effects = []
+        for migration in other.trips.values():
+            migration.departure._effects = []
         places = self.arrivals._places
         other.arrivals = other._new_arrivals()
         other.arrivals._places = dict(places)
@@ -359,41 +364,41 @@ class MigrationNode:
 
     def _start(self, departure: MigrationSource) -> None:
         self.trips_total += 1
-        trip = SimulatedMigration(number=self.trips_total, departure=departure)
-        self.trips[trip.number] = trip
-        self._carry_out(trip, departure.start(self.now))
+        migration = SimulatedMigration(number=self.trips_total, departure=departure)
+        self.trips[migration.number] = migration
+        self._carry_out(migration, departure.start(self.now))
 
     def _trip_of(self, sent: SentMessage) -> SimulatedMigration | None:
-        found = self.trips.get(sent.trip)
-        return found if found is not None and found.writing is None else None
+        migration = self.trips.get(sent.trip)
+        return migration if migration is not None and migration.writing is None else None
 
-    def _turn(self, trip: SimulatedMigration, came: Input) -> None:
-        self._carry_out(trip, trip.departure.receive(came, self.now))
+    def _turn(self, migration: SimulatedMigration, reply: Input) -> None:
+        self._carry_out(migration, migration.departure.receive(reply, self.now))
 
-    def _carry_out(self, trip: SimulatedMigration, effects: list[Effect]) -> None:
-        plan = trip.departure.plan
+    def _carry_out(self, migration: SimulatedMigration, effects: list[Effect]) -> None:
+        plan = migration.departure.plan
         for effect in effects:
             match effect:
                 case SendRequest(to=to, message=message):
-                    self._say(to, trip.number, message)
+                    self._say(to, migration.number, message)
                 case Stop(reason=reason):
-                    self._stop(trip, reason)
+                    self._stop(migration, reason)
                 case TransferOwnership(data_digest=data_digest):
                     signed = sign_ownership_token(
                         make_right(plan, self.id, data_digest), self.signer
                     )
-                    trip.given = signed
-                    trip.writing = handed_record(plan, signed, "", now_unix_seconds=self.now)
+                    migration.given = signed
+                    migration.writing = handed_record(plan, signed, "", now_unix_seconds=self.now)
                 case PersistOutcome(what=what, reason=reason):
-                    trip.given = None
-                    trip.writing = end_record(
+                    migration.given = None
+                    migration.writing = end_record(
                         what, JobId(plan.job), plan.epoch, reason, now_unix_seconds=self.now
                     )
                 case MigrationEnded():
-                    self.trips.pop(trip.number, None)
+                    self.trips.pop(migration.number, None)
 
-    def _stop(self, trip: SimulatedMigration, reason: str) -> None:
-        plan = trip.departure.plan
+    def _stop(self, migration: SimulatedMigration, reason: str) -> None:
+        plan = migration.departure.plan
         held = self.book.get(JobId(plan.job))
         if held is not None and held.phase is Phase.RUNNING:
             to, by = plan.to.hex(), "esnode"
@@ -401,8 +406,8 @@ class MigrationNode:
                 purpose=StopPurpose.MOVE, by=by, reason=reason, to_node=to, decision=plan.decision
             )
             self._put(stop_record(held, order, self.now))
-        trip.is_stopping = True
+        migration.is_stopping = True
         self.look()
 
-    def _say(self, to: NodeId, trip: int, message: Question | Reply) -> None:
-        self.outbox.append(SentMessage(sender=self.id, to=to, trip=trip, message=message))
+    def _say(self, to: NodeId, migration_id: int, message: Question | Reply) -> None:
+        self.outbox.append(SentMessage(sender=self.id, to=to, trip=migration_id, message=message))

@@ -66,46 +66,46 @@ class PoweredMigrationChaos(MigrationChaos):
 
     def crash_agent(self, power: PowerNode) -> None:
         """Crash an agent during a ledger step."""
-        node_id = next(one for one, node in self._power.items() if node is power)
+        node_id = next(node_id for node_id, node in self._power.items() if node is power)
         self._fall(self.places[node_id], self._chance.uniform(0.5, 10.0), is_reboot=False)
 
     def _look(self) -> bool:
         self.rack.check()
         for checker in self.rack.checkers.values():
-            for one in checker.violations:
-                what = f"{one.promise}: {one.detail}"
-                accused = Violation(at_seconds=one.at_seconds, node="power", what=what)
+            for violation in checker.violations:
+                what = f"{violation.promise}: {violation.detail}"
+                accused = Violation(at_seconds=violation.at_seconds, node="power", what=what)
                 if accused not in self.witness.violations:
                     self.witness.violations.append(accused)
         return MigrationChaos._look(self)
 
-    def _tick(self, place: MigrationHost) -> None:
-        MigrationChaos._tick(self, place)
-        power = self._power[place.node.id]
-        ratio = IDLE_RATIO + (1 - IDLE_RATIO) * len(place.node.processes) / place.gpu_count
+    def _tick(self, host: MigrationHost) -> None:
+        MigrationChaos._tick(self, host)
+        power = self._power[host.node.id]
+        ratio = IDLE_RATIO + (1 - IDLE_RATIO) * len(host.node.processes) / host.gpu_count
         demand_watts = int(power.machine.maximum_watts * min(1.0, ratio))
-        if not place.is_dead and power.machine.demand_watts != demand_watts:
+        if not host.is_dead and power.machine.demand_watts != demand_watts:
             power.machine.demand_watts = demand_watts
             power.push_wants()
-        if place.node.is_up and not place.is_dead:
-            self._note_shortage(place, power)
-            self._leave(place)
+        if host.node.is_up and not host.is_dead:
+            self._note_shortage(host, power)
+            self._leave(host)
 
-    def _may_start(self, place: MigrationHost) -> bool:
-        machine, trouble = self._power[place.node.id].machine, self._trouble[place.node.id]
-        return place.is_cleared and machine.is_gate_open and not trouble.drain_reason
+    def _may_start(self, host: MigrationHost) -> bool:
+        machine, conditions = self._power[host.node.id].machine, self._trouble[host.node.id]
+        return host.is_cleared and machine.is_gate_open and not conditions.drain_reason
 
-    def _note_shortage(self, place: MigrationHost, power: PowerNode) -> None:
-        trouble = self._trouble[place.node.id]
+    def _note_shortage(self, host: MigrationHost, power: PowerNode) -> None:
+        conditions = self._trouble[host.node.id]
         if power.machine.limit_watts >= power.machine.demand_watts:
-            trouble.short_since_seconds = None
-        elif trouble.short_since_seconds is None:
-            trouble.short_since_seconds = self.world.now
+            conditions.short_since_seconds = None
+        elif conditions.short_since_seconds is None:
+            conditions.short_since_seconds = self.world.now
 
-    def _leave(self, place: MigrationHost) -> None:
+    def _leave(self, host: MigrationHost) -> None:
         """Migrate the jobs chosen by the eviction policy to random undrained hosts."""
-        node, trouble = place.node, self._trouble[place.node.id]
-        if not place.is_cleared or trouble == HostConditions():
+        node, conditions = host.node, self._trouble[host.node.id]
+        if not host.is_cleared or conditions == HostConditions():
             return
         jobs = [
             MigrationCandidate(job=job.id, gpus=("gpu",), moved_at_seconds=job.moved_unix_seconds)
@@ -113,29 +113,29 @@ class PoweredMigrationChaos(MigrationChaos):
             if not node.is_leaving(job.id)
         ]
         condition = NodeConditions(
-            drain_reason=trouble.drain_reason,
-            hot={"gpu": trouble.heat} if trouble.heat else {},
-            short_since_seconds=trouble.short_since_seconds,
+            drain_reason=conditions.drain_reason,
+            hot={"gpu": conditions.heat} if conditions.heat else {},
+            short_since_seconds=conditions.short_since_seconds,
             steady_seconds=60.0,
         )
-        leaving = sum(not trip.departure.outcome for trip in node.trips.values())
+        leaving = sum(not migration.departure.outcome for migration in node.trips.values())
         proposals, _ = decide(condition, jobs, (), leaving, self.world.now)
         others = [
             node_id
-            for node_id, one in self.places.items()
-            if one is not place and not self._trouble[node_id].drain_reason
+            for node_id, migration_host in self.places.items()
+            if migration_host is not host and not self._trouble[node_id].drain_reason
         ]
-        for wish in proposals if others else ():
+        for proposal in proposals if others else ():
             self.figures["left_by_policy"] += 1
-            held = next(job for job in node.book if job.id == wish.job)
+            held = next(job for job in node.book if job.id == proposal.job)
             node.begin(held.id, self._chance.choice(others), stop_seconds=30.0)
-        self._settle(place)
+        self._settle(host)
 
-    def _misfortune(self, place: MigrationHost) -> None:
-        node_id = place.node.id
+    def _misfortune(self, host: MigrationHost) -> None:
+        node_id = host.node.id
         if self._falls(BUDGET_RATIO * TICK_SECONDS / len(self.places)):
             self.figures["budgets"] += 1
-            most = sum(one.machine.maximum_watts for one in self._power.values())
+            most = sum(node.machine.maximum_watts for node in self._power.values())
             self.rack.set_budget(self._chance.uniform(*BUDGETS) * most)
         if self._falls(DRAIN_RATIO * TICK_SECONDS):
             self.figures["drains"] += 1
@@ -145,30 +145,30 @@ class PoweredMigrationChaos(MigrationChaos):
             self.figures["heats"] += 1
             self._trouble[node_id].heat = "hot"
             self.world.after(self._chance.uniform(*LASTS_SECONDS), self._mend, node_id)
-        MigrationChaos._misfortune(self, place)
+        MigrationChaos._misfortune(self, host)
 
     def _mend(self, node_id: NodeId) -> None:
         self._trouble[node_id] = HostConditions()
 
-    def _die(self, place: MigrationHost) -> None:
-        MigrationChaos._die(self, place)
-        power = self._power[place.node.id]
+    def _die(self, host: MigrationHost) -> None:
+        MigrationChaos._die(self, host)
+        power = self._power[host.node.id]
         if power.is_up:
             power.stop()
         power.machine.power_off()
 
-    def _fall(self, place: MigrationHost, away: float, *, is_reboot: bool) -> None:
-        MigrationChaos._fall(self, place, away, is_reboot=is_reboot)
-        power = self._power[place.node.id]
+    def _fall(self, host: MigrationHost, away: float, *, is_reboot: bool) -> None:
+        MigrationChaos._fall(self, host, away, is_reboot=is_reboot)
+        power = self._power[host.node.id]
         if power.is_up:
             power.stop()
         if is_reboot:
             power.machine.reboot()
 
-    def _come_back(self, place: MigrationHost, life: int, is_new_boot: bool) -> None:
-        MigrationChaos._come_back(self, place, life, is_new_boot)
-        power = self._power[place.node.id]
-        if life != place.life or place.is_dead or power.is_up:
+    def _come_back(self, host: MigrationHost, incarnation: int, is_new_boot: bool) -> None:
+        MigrationChaos._come_back(self, host, incarnation, is_new_boot)
+        power = self._power[host.node.id]
+        if incarnation != host.life or host.is_dead or power.is_up:
             return
         if not power.machine.is_on:
             power.machine.is_on = True

@@ -97,10 +97,10 @@ class Racks:
     def _decide(self, at: int) -> None:
         own = [job for job in self.jobs if job.at == at]
         if self.gpu_watts(at) >= HIGHEST_WATTS or any(
-            one.back_at_seconds > self.now for one in own
+            job.back_at_seconds > self.now for job in own
         ):
             return
-        movers = {
+        candidates = {
             job.name: MigrationCandidate(
                 job=job.name,
                 gpus=tuple(map(str, job.gpus)),
@@ -116,32 +116,37 @@ class Racks:
             mates_moving_count=len({job.at for job in self._on_their_way()}),
         )
         moves_at = self.moves_at.setdefault(at, [])
-        wishes, _ = decide(condition, tuple(movers.values()), moves_at, 0, self.now)
-        for wish in wishes:
-            job = next(one for one in own if one.name == wish.job)
-            self._move(job, movers[wish.job], moves_at)
+        proposals, _ = decide(condition, tuple(candidates.values()), moves_at, 0, self.now)
+        for proposal in proposals:
+            job = next(job for job in own if job.name == proposal.job)
+            self._move(job, candidates[proposal.job], moves_at)
 
     def _on_their_way(self) -> list[Job]:
         return [job for job in self.jobs if job.back_at_seconds > self.now]
 
-    def _move(self, job: Job, mover: MigrationCandidate, moves_at: list[float]) -> None:
-        need = ResourceRequest(job=job.name, gpu_count=len(job.gpus), load=LOAD)
+    def _move(self, job: Job, candidate: MigrationCandidate, moves_at: list[float]) -> None:
+        request = ResourceRequest(job=job.name, gpu_count=len(job.gpus), load=LOAD)
         others = [self.machine(at) for at in range(2 * NODES) if at != job.at]
         best = next(
-            (one for one in rank(need, None, others, self.now) if one.score is not None), None
+            (
+                option
+                for option in rank(request, None, others, self.now)
+                if option.score is not None
+            ),
+            None,
         )
         if best is None:
             return
-        why_not = why_not_worth(
+        reason = why_not_worth(
             speed_here=self.speed(job),
             speed_there=speed_there(best),
-            job=mover,
+            job=candidate,
             short_seconds=self.now,
         )
-        if why_not:
+        if reason:
             return
         to = int(best.name)
-        taken = [gpu for one in self.jobs if one.at == to for gpu in one.gpus]
+        taken = [gpu for other in self.jobs if other.at == to for gpu in other.gpus]
         free = [gpu for gpu in range(GPUS) if gpu not in taken]
         job.at, job.gpus = to, tuple(free[: len(job.gpus)])
         job.back_at_seconds = self.now + MOVE_SECONDS

@@ -24,7 +24,7 @@ def forger(stage: ScenarioContext) -> None:
     fleet = stage.settle()
     liar = stage.pick(1)[0]
     others = stage.others(liar)
-    began = fleet.now
+    started_at = fleet.now
     stage.checkers.excuse(liar)
 
     def lie() -> None:
@@ -40,23 +40,23 @@ def forger(stage: ScenarioContext) -> None:
 
     _repeat(stage, lie)
     fleet.run_for(8.0)
-    took = stage.demand("views converge", AllSee(fleet, others), within_seconds=5.0)
+    elapsed = stage.demand("views converge", AllSee(fleet, others), within_seconds=5.0)
 
-    failed = stage.count_changes(MemberStatus.FAILED, began)
+    failed = stage.count_changes(MemberStatus.FAILED, started_at)
     stage.require(failed == 0, f"forgeries caused {failed} false failures")
     stage.measure(
         failed_total=failed,
-        suspicions_total=stage.count_changes(MemberStatus.SUSPECT, began),
+        suspicions_total=stage.count_changes(MemberStatus.SUSPECT, started_at),
         false_signatures_total=sum(node.told.rejected[DropReason.SIGNATURE] for node in others),
         dropped_unread_total=sum(node.told.rejected[DropReason.BUDGET] for node in others),
-        all_see_all_seconds=took,
+        all_see_all_seconds=elapsed,
     )
 
 
 def replayer(stage: ScenarioContext) -> None:
     """An attacker replays recorded datagrams, including to a restarted node."""
     fleet = stage.settle()
-    began = fleet.now
+    started_at = fleet.now
     recorded: list[tuple[Address, Address, bytes]] = []
 
     def record(node: Node, to: Address, data: bytes) -> None:
@@ -87,21 +87,21 @@ def replayer(stage: ScenarioContext) -> None:
     faults.restart(fleet, receiver)
     _repeat(stage, again)
     stage.checkers.vouch(receiver)
-    took = stage.demand("views converge", AllSee(fleet, fleet.nodes), within_seconds=5.0)
+    elapsed = stage.demand("views converge", AllSee(fleet, fleet.nodes), within_seconds=5.0)
 
-    heard = [one.message.payload for one in receiver.told.delivered]
-    heard = heard[1:] if heard[:1] == [opening] else heard
-    stage.require(heard == words, f"of {len(words)} messages {len(heard)} were delivered")
-    failed = stage.count_changes(MemberStatus.FAILED, began)
+    payloads = [step.message.payload for step in receiver.told.delivered]
+    payloads = payloads[1:] if payloads[:1] == [opening] else payloads
+    stage.require(payloads == words, f"of {len(words)} messages {len(payloads)} were delivered")
+    failed = stage.count_changes(MemberStatus.FAILED, started_at)
     stage.require(failed == 0, f"replays caused {failed} false failures")
     stage.measure(
         recorded_total=len(recorded),
         refused_as_replayed_total=sum(
-            one.told.rejected[DropReason.REPLAYED] for one in fleet.nodes
+            node.told.rejected[DropReason.REPLAYED] for node in fleet.nodes
         ),
-        delivered_total=len(heard),
-        suspicions_total=stage.count_changes(MemberStatus.SUSPECT, began),
-        all_see_all_seconds=took,
+        delivered_total=len(payloads),
+        suspicions_total=stage.count_changes(MemberStatus.SUSPECT, started_at),
+        all_see_all_seconds=elapsed,
     )
 
 
@@ -110,44 +110,44 @@ def cloned_node(stage: ScenarioContext) -> None:
     fleet = stage.settle()
     original = stage.pick(1)[0]
     others = stage.others(original)
-    began = fleet.now
+    started_at = fleet.now
 
     stage.checkers.excuse(original)
     twin = faults.clone(fleet, original, Address("10.99.0.1:7947"))
     fleet.start(twin, [others[0]])
-    told = stage.demand(
+    detected_seconds = stage.demand(
         "the clone is reported",
-        lambda: any(one.told.equivocated for one in fleet.nodes),
+        lambda: any(node.told.equivocated for node in fleet.nodes),
         within_seconds=10.0,
     )
     fleet.run_for(20.0)
 
-    well = sum(status_of(fleet, one, original) is MemberStatus.ALIVE for one in others)
+    well = sum(status_of(fleet, node, original) is MemberStatus.ALIVE for node in others)
     stage.require(well == 0, f"clone listed as alive by {well} of {len(others)} nodes")
     epoch = max(original.epoch, twin.epoch)
     stage.require(epoch <= _EPOCHS_MAX, f"the clones raised their epoch to {epoch}")
     failed = sum(
         change.after is MemberStatus.FAILED and change.node_id != original.node_id
-        for one in others
-        for when, change in one.told.changes
-        if when >= began
+        for node in others
+        for when, change in node.told.changes
+        if when >= started_at
     )
     stage.require(failed == 0, f"other nodes were marked failed {failed} times")
     stage.measure(
-        reported_seconds=told,
-        reported_by_ratio=sum(bool(one.told.equivocated) for one in others) / len(others),
+        reported_seconds=detected_seconds,
+        reported_by_ratio=sum(bool(node.told.equivocated) for node in others) / len(others),
         shown_well_by=well,
         epoch_of_original=original.epoch,
         epoch_of_twin=twin.epoch,
     )
 
 
-def _repeat(stage: ScenarioContext, attack: Callable[[], None]) -> None:
+def _repeat(context: ScenarioContext, attack: Callable[[], None]) -> None:
     for _ in range(round(_ATTACK_SECONDS / _EVERY_SECONDS)):
         attack()
-        stage.fleet.run_for(_EVERY_SECONDS)
+        context.fleet.run_for(_EVERY_SECONDS)
 
 
-def _current(stage: ScenarioContext, observer: Node, subject: Node) -> Version:
-    member = view_of(stage.fleet, observer).get(subject.node_id)
+def _current(context: ScenarioContext, observer: Node, subject: Node) -> Version:
+    member = view_of(context.fleet, observer).get(subject.node_id)
     return Version(epoch=1, sequence=1) if member is None else member.version

@@ -16,10 +16,10 @@ def mass_join(stage: ScenarioContext) -> None:
 
     fleet.start_all()
     limit = 3.0 if stage.count <= 100 else 30.0
-    took = stage.demand("views converge", AllSee(fleet, fleet.nodes), within_seconds=limit)
+    elapsed = stage.demand("views converge", AllSee(fleet, fleet.nodes), within_seconds=limit)
 
-    stage.measure(all_see_all_seconds=took)
-    stage.measure(sent_bytes_per_node=sum(one.sent_bytes for one in fleet.nodes) / stage.count)
+    stage.measure(all_see_all_seconds=elapsed)
+    stage.measure(sent_bytes_per_node=sum(node.sent_bytes for node in fleet.nodes) / stage.count)
     stage.traffic(5.0)
 
 
@@ -42,16 +42,16 @@ def rack_power_loss(stage: ScenarioContext) -> None:
         _fall(stage, dark, word, is_host_up=is_host_up, within_seconds=limit)
         for node in dark:
             fleet.start(node)
-        took = stage.demand("views converge", AllSee(fleet, fleet.nodes), within_seconds=10.0)
+        elapsed = stage.demand("views converge", AllSee(fleet, fleet.nodes), within_seconds=10.0)
         stage.checkers.vouch(*dark)
         fleet.run_for(8.0)
-        stage.measure(**{f"{word}_back_seconds": took})
+        stage.measure(**{f"{word}_back_seconds": elapsed})
 
 
 def rolling_restart(stage: ScenarioContext) -> None:
     """Nodes restart in turn with 0.5 s of downtime, as in an upgrade."""
     fleet = stage.settle()
-    began = fleet.now
+    started_at = fleet.now
     at_once = max(1, stage.count // 50)
 
     for first in range(0, stage.count, at_once):
@@ -64,60 +64,60 @@ def rolling_restart(stage: ScenarioContext) -> None:
             fleet.start(node, [other for other in fleet.nodes[:3] if other not in batch])
         fleet.run_for(1.0)
         stage.checkers.vouch(*batch)
-    took = stage.demand("views converge", AllSee(fleet, fleet.nodes), within_seconds=10.0)
+    elapsed = stage.demand("views converge", AllSee(fleet, fleet.nodes), within_seconds=10.0)
 
-    failed = stage.count_changes(MemberStatus.FAILED, began)
+    failed = stage.count_changes(MemberStatus.FAILED, started_at)
     stage.require(failed == 0, f"0.5 s restarts caused {failed} false failures")
     stage.measure(
         failed_total=failed,
-        all_see_all_seconds=took,
+        all_see_all_seconds=elapsed,
         epoch_min=min(node.epoch for node in fleet.nodes),
-        suspicions_total=stage.count_changes(MemberStatus.SUSPECT, began),
+        suspicions_total=stage.count_changes(MemberStatus.SUSPECT, started_at),
     )
 
 
 def idle(stage: ScenarioContext) -> None:
     """Measure membership traffic for 60 s without faults or state gossip."""
     fleet = stage.settle(has_states=False)
-    began = fleet.now
+    started_at = fleet.now
 
     stage.traffic(60.0)
 
-    suspicions = stage.count_changes(MemberStatus.SUSPECT, began)
+    suspicions = stage.count_changes(MemberStatus.SUSPECT, started_at)
     stage.require(suspicions == 0, f"{suspicions} suspicions in an idle cluster")
     stage.measure(suspicions_total=suspicions)
 
 
 def _fall(
-    stage: ScenarioContext,
+    context: ScenarioContext,
     victims: list[Node],
     word: str,
     *,
     is_host_up: bool,
     within_seconds: float,
 ) -> None:
-    fleet = stage.fleet
-    began = fleet.now
-    observers = [node for node in stage.others(*victims) if node.core is not None]
+    fleet = context.fleet
+    started_at = fleet.now
+    observers = [node for node in context.others(*victims) if node.core is not None]
 
-    stage.checkers.excuse(*victims)
+    context.checkers.excuse(*victims)
     for node in victims:
         faults.crash(node, is_host_up=is_host_up)
-    stage.demand(
+    context.demand(
         f"all nodes detect {len(victims)} failures ({word})",
-        _AllGaveUp(stage, observers, victims),
+        _AllGaveUp(context, observers, victims),
         within_seconds=within_seconds,
     )
     fleet.run_for(1.0)
 
-    suspect, _, _ = stage.first_and_last(MemberStatus.SUSPECT, victims, began)
-    first, last, _ = stage.first_and_last(MemberStatus.FAILED, victims, began)
+    suspect, _, _ = context.first_and_last(MemberStatus.SUSPECT, victims, started_at)
+    first, last, _ = context.first_and_last(MemberStatus.FAILED, victims, started_at)
     if not is_host_up and first is not None:
-        stage.require(
+        context.require(
             first >= SILENT_FIRST_SECONDS_MIN,
             f"silent host marked failed after {first:.2f} s; minimum {SILENT_FIRST_SECONDS_MIN} s",
         )
-    stage.measure(
+    context.measure(
         **{
             f"{word}_first_suspect_seconds": suspect,
             f"{word}_first_failed_seconds": first,
@@ -129,9 +129,11 @@ def _fall(
 class _AllGaveUp:
     """Predicate: all observers have marked all victims as failed."""
 
-    def __init__(self, stage: ScenarioContext, observers: list[Node], victims: list[Node]) -> None:
-        self._fleet = stage.fleet
-        self._pairs = [(one, other.node_id) for one in observers for other in victims]
+    def __init__(
+        self, context: ScenarioContext, observers: list[Node], victims: list[Node]
+    ) -> None:
+        self._fleet = context.fleet
+        self._pairs = [(node, other.node_id) for node in observers for other in victims]
         self._changes_total = -1
 
     def __call__(self) -> bool:

@@ -22,7 +22,7 @@ def pauses(stage: ScenarioContext) -> None:
 
     for seconds in (5, 10, 20):
         paused = stage.share(0.1)
-        began = fleet.now
+        started_at = fleet.now
         stage.checkers.excuse(*paused)
         for node in paused:
             faults.pause(node)
@@ -30,18 +30,18 @@ def pauses(stage: ScenarioContext) -> None:
         for node in paused:
             faults.resume(fleet, node)
         within = 0.5 if seconds <= 5 else 2.0
-        took = stage.demand("views converge", AllSee(fleet, fleet.nodes), within_seconds=within)
+        elapsed = stage.demand("views converge", AllSee(fleet, fleet.nodes), within_seconds=within)
         fleet.run_for(7.0)
         stage.checkers.vouch(*paused)
-        failed = stage.count_changes(MemberStatus.FAILED, began)
+        failed = stage.count_changes(MemberStatus.FAILED, started_at)
         stage.require(seconds > 5 or failed == 0, f"a 5 s pause caused {failed} false failures")
-        accused = _accused(stage, began, paused)
+        accused = _accused(stage, started_at, paused)
         stage.require(accused == 0, f"{accused} healthy nodes were suspected")
         stage.measure(
             **{
                 f"pause_{seconds}_s_failed_total": failed,
                 f"pause_{seconds}_s_healthy_suspected_total": accused,
-                f"pause_{seconds}_s_healed_seconds": took,
+                f"pause_{seconds}_s_healed_seconds": elapsed,
             }
         )
 
@@ -51,7 +51,7 @@ def flapping(stage: ScenarioContext) -> None:
     fleet = stage.settle()
     bad = stage.share(0.1)
     observer = stage.others(*bad)[0]
-    began = fleet.now
+    started_at = fleet.now
     shown: list[MemberStatus | None] = []
 
     stage.checkers.excuse(*bad)
@@ -64,8 +64,8 @@ def flapping(stage: ScenarioContext) -> None:
         fleet.run_for(0.5)
         if turn >= 3:
             shown.extend(status_of(fleet, observer, node) for node in bad)
-    failed = stage.count_changes(MemberStatus.FAILED, began)
-    well = sum(one is MemberStatus.ALIVE for one in shown)
+    failed = stage.count_changes(MemberStatus.FAILED, started_at)
+    well = sum(status is MemberStatus.ALIVE for status in shown)
     stage.require(well == 0, f"flapping nodes listed as alive in {well} of {len(shown)} samples")
     recovered = stage.demand(
         "flapping nodes recover", _LooksWell(stage, observer, bad), within_seconds=240.0
@@ -73,7 +73,7 @@ def flapping(stage: ScenarioContext) -> None:
 
     stage.measure(
         failed_total=failed,
-        suspicions_total=stage.count_changes(MemberStatus.SUSPECT, began),
+        suspicions_total=stage.count_changes(MemberStatus.SUSPECT, started_at),
         shown_unwell_ratio=1.0 - well / len(shown),
         looks_well_again_seconds=recovered,
     )
@@ -83,17 +83,17 @@ def slow_cpus(stage: ScenarioContext) -> None:
     """20% of nodes take up to 140 ms per datagram and overflow their queues."""
     fleet = stage.settle()
     lagging = stage.share(0.2)
-    began = fleet.now
+    started_at = fleet.now
 
     stage.checkers.excuse(*lagging)
     for node in lagging:
         faults.slow(fleet, node, _WORK_SECONDS)
     stage.traffic(30.0)
-    failed = stage.count_changes(MemberStatus.FAILED, began)
-    accused = _accused(stage, began, lagging)
+    failed = stage.count_changes(MemberStatus.FAILED, started_at)
+    accused = _accused(stage, started_at, lagging)
     for node in lagging:
         faults.speed_up(fleet, node)
-    took = stage.demand("views converge", AllSee(fleet, fleet.nodes), within_seconds=5.0)
+    elapsed = stage.demand("views converge", AllSee(fleet, fleet.nodes), within_seconds=5.0)
     fleet.run_for(8.0)
     stage.checkers.vouch(*lagging)
 
@@ -101,7 +101,7 @@ def slow_cpus(stage: ScenarioContext) -> None:
         slow_failed_total=failed,
         quick_suspected_total=accused,
         queue_dropped_total=sum(node.dropped_total for node in lagging),
-        recovered_seconds=took,
+        recovered_seconds=elapsed,
     )
 
 
@@ -114,14 +114,16 @@ def crowded(stage: ScenarioContext) -> None:
 
     fleet.start_all()
     limit = 1.0 + 1.5 * join_seconds
-    took = stage.demand("views converge", AllSee(fleet, fleet.nodes), within_seconds=limit)
+    elapsed = stage.demand("views converge", AllSee(fleet, fleet.nodes), within_seconds=limit)
     fleet.run_for(30.0)
     suspected, failed = (
         stage.count_changes(one, 0.0) for one in (MemberStatus.SUSPECT, MemberStatus.FAILED)
     )
     stage.require(failed == 0, f"{failed} false failures")
 
-    stage.measure(all_see_all_seconds=took, least_seconds=join_seconds, suspected_total=suspected)
+    stage.measure(
+        all_see_all_seconds=elapsed, least_seconds=join_seconds, suspected_total=suspected
+    )
 
 
 def overloaded(stage: ScenarioContext) -> None:
@@ -134,10 +136,10 @@ def overloaded(stage: ScenarioContext) -> None:
     faults.share_cpu(fleet, fleet.nodes, _CORES_COUNT, _CROWDED_SECONDS)
 
     fleet.run_for(10.0)
-    began = fleet.now
+    started_at = fleet.now
     fleet.run_for(20.0)
     suspected, failed = (
-        stage.count_changes(one, began) for one in (MemberStatus.SUSPECT, MemberStatus.FAILED)
+        stage.count_changes(one, started_at) for one in (MemberStatus.SUSPECT, MemberStatus.FAILED)
     )
     stage.require(suspected == 0, f"{suspected} suspicions long after the overload")
 
@@ -146,12 +148,12 @@ def overloaded(stage: ScenarioContext) -> None:
     )
 
 
-def _accused(stage: ScenarioContext, began: float, guilty: list[Node]) -> int:
-    """Count suspicions among healthy nodes since `began`."""
-    fleet = stage.fleet
-    sound = {node.node_id: None for node in stage.others(*guilty)}
+def _accused(context: ScenarioContext, started_at: float, guilty: list[Node]) -> int:
+    """Count suspicions among healthy nodes since `started_at`."""
+    fleet = context.fleet
+    sound = {node.node_id: None for node in context.others(*guilty)}
     return sum(
-        when >= began and change.after is MemberStatus.SUSPECT and change.node_id in sound
+        when >= started_at and change.after is MemberStatus.SUSPECT and change.node_id in sound
         for node in fleet.nodes
         if node.node_id in sound
         for when, change in node.told.changes
@@ -161,8 +163,8 @@ def _accused(stage: ScenarioContext, began: float, guilty: list[Node]) -> int:
 class _LooksWell:
     """Predicate: the observer lists all the nodes as alive. Evaluated once per second."""
 
-    def __init__(self, stage: ScenarioContext, observer: Node, nodes: list[Node]) -> None:
-        self._fleet, self._observer, self._nodes = stage.fleet, observer, nodes
+    def __init__(self, context: ScenarioContext, observer: Node, nodes: list[Node]) -> None:
+        self._fleet, self._observer, self._nodes = context.fleet, observer, nodes
         self._next_seconds = 0.0
 
     def __call__(self) -> bool:

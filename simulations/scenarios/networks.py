@@ -18,25 +18,25 @@ def loss(stage: ScenarioContext) -> None:
     fleet = stage.settle()
 
     for percent in (10, 25):
-        began = fleet.now
+        started_at = fleet.now
         fleet.network.change(loss_ratio=percent / 100, duplicate_ratio=0.02, overtaken_ratio=0.05)
         stage.traffic(_LOSS_SECONDS, prefix=f"loss_{percent}_percent_")
         stage.measure(
             **{
                 f"loss_{percent}_percent_suspicions_total": stage.count_changes(
-                    MemberStatus.SUSPECT, began
+                    MemberStatus.SUSPECT, started_at
                 ),
                 f"loss_{percent}_percent_failed_total": stage.count_changes(
-                    MemberStatus.FAILED, began
+                    MemberStatus.FAILED, started_at
                 ),
             }
         )
     fleet.network.change(loss_ratio=0.0, duplicate_ratio=0.0, overtaken_ratio=0.0)
-    took = stage.demand(
+    elapsed = stage.demand(
         "views converge", AllSee(fleet, fleet.nodes), within_seconds=_HEALED_SECONDS
     )
 
-    stage.measure(all_see_all_seconds=took)
+    stage.measure(all_see_all_seconds=elapsed)
 
 
 def states(stage: ScenarioContext) -> None:
@@ -50,11 +50,17 @@ def states(stage: ScenarioContext) -> None:
     for _ in range(seconds):
         fleet.run_for(1.0)
         for node in stage.pick(20, among=fleet.nodes):
-            mates = [
-                one for one in view_of(fleet, node).members if one.rack == node.introduction.rack
+            rack_peers = [
+                member
+                for member in view_of(fleet, node).members
+                if member.rack == node.introduction.rack
             ]
-            ages.extend(one.state_age_seconds for one in mates if one.state_age_seconds is not None)
-            missing = sum(one.state_age_seconds is None for one in mates)
+            ages.extend(
+                member.state_age_seconds
+                for member in rack_peers
+                if member.state_age_seconds is not None
+            )
+            missing = sum(member.state_age_seconds is None for member in rack_peers)
             stage.require(missing == 0, f"{node.name} has no state for {missing} rack peers")
 
     ages.sort()
@@ -70,20 +76,20 @@ def states(stage: ScenarioContext) -> None:
 def partition_heal(stage: ScenarioContext) -> None:
     """The cluster splits in half for 15 s, then heals."""
     fleet = stage.settle()
-    began = fleet.now
+    started_at = fleet.now
     here, there = fleet.nodes[: stage.count // 2], fleet.nodes[stage.count // 2 :]
 
     faults.cut_off(fleet, there, side=_APART)
     fleet.run_for(_CUT_SECONDS)
     given_up = sum(
-        one.knows_of(other.node_id) is MemberStatus.FAILED
+        node.knows_of(other.node_id) is MemberStatus.FAILED
         for side, beyond in ((here, there), (there, here))
-        for one in side
+        for node in side
         for other in beyond
     )
     stage.checkers.excuse(*fleet.nodes)
     fleet.network.heal()
-    took = stage.demand(
+    elapsed = stage.demand(
         "views converge", AllSee(fleet, fleet.nodes), within_seconds=_HEALED_SECONDS
     )
     fleet.run_for(1.0)
@@ -94,12 +100,12 @@ def partition_heal(stage: ScenarioContext) -> None:
     stage.require(
         stage.count_changes(MemberStatus.FAILED, healed) == 0, "false failure after healing"
     )
-    first, last, _ = stage.first_and_last(MemberStatus.FAILED, fleet.nodes, began)
+    first, last, _ = stage.first_and_last(MemberStatus.FAILED, fleet.nodes, started_at)
     stage.measure(
         first_failed_seconds=first,
         last_failed_seconds=last,
         given_up_ratio=given_up / max(1, 2 * len(here) * len(there)),
-        healed_seconds=took,
+        healed_seconds=elapsed,
     )
 
 
@@ -109,16 +115,16 @@ def one_way_loss(stage: ScenarioContext) -> None:
     odd = stage.share(0.05)
 
     for word, sender, receiver in (("deaf", 0, _APART), ("mute", _APART, 0)):
-        began = fleet.now
+        started_at = fleet.now
         stage.checkers.excuse(*odd)
         for node in odd:
             fleet.network.put(node.address, _APART)
         fleet.network.lead(sender, receiver, CUT)
         fleet.run_for(20.0)
-        suspect, _, _ = stage.first_and_last(MemberStatus.SUSPECT, odd, began)
-        failed, _, _ = stage.first_and_last(MemberStatus.FAILED, odd, began)
+        suspect, _, _ = stage.first_and_last(MemberStatus.SUSPECT, odd, started_at)
+        failed, _, _ = stage.first_and_last(MemberStatus.FAILED, odd, started_at)
         fleet.network.heal()
-        took = stage.demand(
+        elapsed = stage.demand(
             f"membership converges after one-way loss ({word})",
             AllSee(fleet, fleet.nodes),
             within_seconds=_HEALED_SECONDS,
@@ -129,7 +135,7 @@ def one_way_loss(stage: ScenarioContext) -> None:
             **{
                 f"{word}_first_suspect_seconds": suspect,
                 f"{word}_first_failed_seconds": failed,
-                f"{word}_healed_seconds": took,
+                f"{word}_healed_seconds": elapsed,
             }
         )
 
@@ -138,7 +144,7 @@ def grey_failure(stage: ScenarioContext) -> None:
     """The links of 10% of nodes drop 40% of packets and delay the rest."""
     fleet = stage.settle()
     grey = stage.share(0.1)
-    began = fleet.now
+    started_at = fleet.now
 
     stage.checkers.excuse(*grey)
     for node in grey:
@@ -150,18 +156,18 @@ def grey_failure(stage: ScenarioContext) -> None:
         fleet.run_for(5.0)
         observer = stage.others(*grey)[0]
         shown.extend(status_of(fleet, observer, node) for node in grey)
-    failed = stage.count_changes(MemberStatus.FAILED, began)
+    failed = stage.count_changes(MemberStatus.FAILED, started_at)
     stage.traffic(5.0)
     fleet.network.heal()
-    took = stage.demand(
+    elapsed = stage.demand(
         "views converge", AllSee(fleet, fleet.nodes), within_seconds=_HEALED_SECONDS
     )
     fleet.run_for(8.0)
     stage.checkers.vouch(*grey)
 
     stage.measure(
-        shown_unwell_ratio=sum(one is not MemberStatus.ALIVE for one in shown) / len(shown),
+        shown_unwell_ratio=sum(status is not MemberStatus.ALIVE for status in shown) / len(shown),
         failed_total=failed,
-        suspicions_total=stage.count_changes(MemberStatus.SUSPECT, began),
-        healed_seconds=took,
+        suspicions_total=stage.count_changes(MemberStatus.SUSPECT, started_at),
+        healed_seconds=elapsed,
     )

@@ -31,13 +31,13 @@ def revocation(stage: ScenarioContext) -> None:
     faults.cut_off(fleet, [lone])
 
     fleet.order(others[0], NodeRevoked(node_id=bad.node_id))
-    told = stage.demand(
+    elapsed_seconds = stage.demand(
         "peers apply the revocation", _Shows(others, bad, MemberStatus.REMOVED), within_seconds=1.0
     )
     stage.demand("the revoked node exits", lambda: bad.withdrawn is not None, within_seconds=4.0)
     _insist(stage, bad, others)
-    heard_away = lone.knows_of(bad.node_id) is MemberStatus.REMOVED
-    stage.require(not heard_away, "the revocation crossed a partition")
+    knows_of_removal = lone.knows_of(bad.node_id) is MemberStatus.REMOVED
+    stage.require(not knows_of_removal, "the revocation crossed a partition")
     fleet.network.heal()
     back = stage.demand(
         "the reconnected node applies the revocation",
@@ -48,44 +48,44 @@ def revocation(stage: ScenarioContext) -> None:
     fleet.run_for(5.0)
 
     stage.measure(
-        all_ignore_it_seconds=told,
+        all_ignore_it_seconds=elapsed_seconds,
         who_was_away_knows_seconds=back,
-        refused_total=sum(one.told.rejected[DropReason.EXCLUDED] for one in others),
+        refused_total=sum(node.told.rejected[DropReason.EXCLUDED] for node in others),
     )
 
 
-def _insist(stage: ScenarioContext, bad: Node, others: Sequence[Node]) -> None:
+def _insist(context: ScenarioContext, bad: Node, others: Sequence[Node]) -> None:
     """Keep sending member records signed with the revoked key."""
     for number in range(_INSISTED_COUNT):
         record = member_record(bad, Version(epoch=bad.epoch + 1, sequence=number))
         data = datagram([record], bad.node_id, signer=bad.signer, version=record.version)
-        stage.fleet.inject(stage.chance.choice(others), data, source=bad.address)
-        stage.fleet.run_for(_INSIST_SECONDS)
-    shown = sum(status_of(stage.fleet, one, bad) in HERE for one in others)
-    stage.require(shown == 0, f"{shown} nodes list the revoked node as active")
+        context.fleet.inject(context.chance.choice(others), data, source=bad.address)
+        context.fleet.run_for(_INSIST_SECONDS)
+    shown = sum(status_of(context.fleet, node, bad) in HERE for node in others)
+    context.require(shown == 0, f"{shown} nodes list the revoked node as active")
 
 
 def invites(stage: ScenarioContext) -> None:
     """Nodes join with an overused invite, an expired invite and one that needs approval."""
     fleet = stage.build()
-    office = fleet.office
-    assert office is not None
+    authority = fleet.office
+    assert authority is not None
     members, (one, other, late, asking) = fleet.nodes[:-4], fleet.nodes[-4:]
     fleet.begin_old(members)
     fleet.run_for(4.0)
     rack = asking.introduction.rack
 
-    rivals = _compete(stage, members, one, other)
-    loser = rivals.loser
+    competitors = _compete(stage, members, one, other)
+    loser = competitors.loser
     stage.checkers.excuse(loser)
-    ended = office.invite(rack, until_unix_seconds=fleet.now_unix_seconds - 1)
-    waiting = office.invite(rack, needs_approval=True)
+    ended = authority.invite(rack, until_unix_seconds=fleet.now_unix_seconds - 1)
+    waiting = authority.invite(rack, needs_approval=True)
     for node, invite in ((late, ended), (asking, waiting)):
         fleet.enrol(node, invite)
         stage.checkers.bar(node)
         fleet.start(node, members[:3])
     fleet.run_for(_KNOCKING_SECONDS)
-    shown = sum(status_of(fleet, mate, loser) in HERE for mate in members)
+    shown = sum(status_of(fleet, peer, loser) in HERE for peer in members)
     stage.require(shown == 0, f"the flagged node is shown by {shown} members")
     for node in (late, asking):
         stage.require(bool(node.told.refusals), f"{node.name} received no rejection reason")
@@ -99,7 +99,9 @@ def invites(stage: ScenarioContext) -> None:
         )
         took[word] = stage.demand(
             f"all members see the {word} node after approval",
-            AllSee(fleet, [node], [one for one in fleet.nodes if one not in (node, *outside)]),
+            AllSee(
+                fleet, [node], [other for other in fleet.nodes if other not in (node, *outside)]
+            ),
             within_seconds=_AGREE_SECONDS,
         )
     stage.checkers.vouch(loser)
@@ -110,7 +112,7 @@ def invites(stage: ScenarioContext) -> None:
     stage.demand("all alarms clear", lambda: not any(_alarms(insiders)), within_seconds=5.0)
 
     stage.measure(
-        one_of_two_seconds=rivals.took_seconds,
+        one_of_two_seconds=competitors.took_seconds,
         flagged_shown_by_total=shown,
         approved_waiting_seconds=took["waiting"],
         approved_flagged_seconds=took["flagged"],
@@ -126,19 +128,19 @@ class _Rivals:
     took_seconds: float | None
 
 
-def _compete(stage: ScenarioContext, members: Sequence[Node], one: Node, other: Node) -> _Rivals:
+def _compete(context: ScenarioContext, members: Sequence[Node], one: Node, other: Node) -> _Rivals:
     """Join two nodes with one single-use invite, on opposite sides of a partition."""
-    fleet, half = stage.fleet, len(members) // 2
+    fleet, half = context.fleet, len(members) // 2
     assert fleet.office is not None
     invite = fleet.office.invite(one.introduction.rack, uses=1)
     faults.cut_off(fleet, (*members[half:], other))
-    for node, mates in ((one, members[:half]), (other, members[half:])):
+    for node, rack_peers in ((one, members[:half]), (other, members[half:])):
         fleet.enrol(node, invite)
-        fleet.start(node, mates[:3])
+        fleet.start(node, rack_peers[:3])
     fleet.run_for(_CUT_SECONDS)
-    for node, mates in ((one, members[:half]), (other, members[half:])):
-        let_in = any(mate.peer.roster.identity_of(node.node_id) for mate in mates)
-        stage.require(let_in, f"{node.name} was not admitted on its side of the partition")
+    for node, rack_peers in ((one, members[:half]), (other, members[half:])):
+        let_in = any(peer.peer.roster.identity_of(node.node_id) for peer in rack_peers)
+        context.require(let_in, f"{node.name} was not admitted on its side of the partition")
 
     fleet.network.heal()
     insiders = (*members, one, other)
@@ -146,18 +148,18 @@ def _compete(stage: ScenarioContext, members: Sequence[Node], one: Node, other: 
         loser: _Agree(insiders, [node for node in insiders if node is not loser])
         for loser in (other, one)
     }
-    took = stage.demand(
+    elapsed = context.demand(
         "all rosters admit the same one of the two nodes",
         lambda: any(agree() for agree in outcomes.values()),
         within_seconds=_AGREE_SECONDS,
     )
     loser = next((loser for loser, agree in outcomes.items() if agree()), other)
-    stage.demand(
+    context.demand(
         f"all nodes report {loser.name} for exceeding the invite's use limit",
         lambda: all(loser.name in line for line in _alarms(insiders)),
         within_seconds=_AGREE_SECONDS,
     )
-    return _Rivals(loser=loser, took_seconds=took)
+    return _Rivals(loser=loser, took_seconds=elapsed)
 
 
 class _Shows:
@@ -167,7 +169,7 @@ class _Shows:
         self._observers, self._subject, self._status = observers, subject.node_id, status
 
     def __call__(self) -> bool:
-        return all(one.knows_of(self._subject) is self._status for one in self._observers)
+        return all(node.knows_of(self._subject) is self._status for node in self._observers)
 
 
 class _Agree:
@@ -179,7 +181,7 @@ class _Agree:
 
     def __call__(self) -> bool:
         return all(
-            one.peer.roster.identities().keys() == self._members.keys() for one in self._observers
+            node.peer.roster.identities().keys() == self._members.keys() for node in self._observers
         )
 
 

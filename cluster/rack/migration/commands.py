@@ -65,11 +65,11 @@ def read_workload_commands(records: Iterable[SignedRecord]) -> WorkloadCommands:
         if not isinstance(statement, OpaqueCommand) or statement.kind not in KINDS:
             continue
         try:
-            decree = decode_workload_command(statement.kind, statement.body)
+            command = decode_workload_command(statement.kind, statement.body)
         except Malformed as malformed:
             unread.append(f"record {signed.record.sequence}: {malformed}")
             continue
-        match decree:
+        match command:
             case Drain(node_id=node_id, is_on=True, reason=reason):
                 drained[node_id] = reason or "by an operator"
             case Drain(node_id=node_id):
@@ -77,7 +77,7 @@ def read_workload_commands(records: Iterable[SignedRecord]) -> WorkloadCommands:
             case Reclaim(job=job, epoch=epoch):
                 known = reclaimed.get(job)
                 if known is None or epoch > known.epoch:
-                    reclaimed[job] = decree
+                    reclaimed[job] = command
     return WorkloadCommands(drained=drained, reclaimed=reclaimed, unread=tuple(unread))
 
 

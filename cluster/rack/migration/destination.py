@@ -182,8 +182,11 @@ class MigrationDestination:
             case Reserve():
                 return self._reserve(question, giver, now)
             case Cancel():
-                place = self._places.get(question.job)
-                if place is not None and (place.giver, place.epoch) == (giver, question.epoch):
+                reservation = self._places.get(question.job)
+                if reservation is not None and (reservation.giver, reservation.epoch) == (
+                    giver,
+                    question.epoch,
+                ):
                     self._drop(question.job)
                 return InboundResponse(reply=Done(job=question.job, epoch=question.epoch))
             case Stage():
@@ -195,7 +198,11 @@ class MigrationDestination:
 
     def advance(self, now: float) -> None:
         """Release expired reservations."""
-        for job in [one.job for one in self._places.values() if now >= one.until_seconds]:
+        for job in [
+            reservation.job
+            for reservation in self._places.values()
+            if now >= reservation.until_seconds
+        ]:
             self._drop(job)
 
     def give_up(self, givers: Collection[NodeId]) -> None:
@@ -203,48 +210,55 @@ class MigrationDestination:
 
         A late commit from such a source is still accepted.
         """
-        for job in [one.job for one in self._places.values() if one.giver in givers]:
+        for job in [
+            reservation.job for reservation in self._places.values() if reservation.giver in givers
+        ]:
             self._drop(job)
 
     def deadline(self) -> float | None:
         """Return when the next reservation expires."""
-        return min((one.until_seconds for one in self._places.values()), default=None)
+        return min(
+            (reservation.until_seconds for reservation in self._places.values()), default=None
+        )
 
     def kept(self, record: InboundRecord) -> None:
         """Confirm that a record is durable."""
         if record.kind is not InboundRecordKind.SETTLED:
             self._drop(record.job)
 
-    def _reserve(self, asked: Reserve, giver: NodeId, now: float) -> InboundResponse:
+    def _reserve(self, asked: Reserve, source: NodeId, now: float) -> InboundResponse:
         known = self._rights.known(asked.job)
-        place = self._places.get(asked.job)
+        reservation = self._places.get(asked.job)
         if known is not None and known.epoch > asked.epoch:
             reason = f"the destination has the job at epoch {known.epoch}, not {asked.epoch}"
         elif known is not None and known.standing is OwnershipStatus.HELD:
             reason = "the destination already owns the job"
-        elif place is not None and (place.giver, place.epoch) != (giver, asked.epoch):
+        elif reservation is not None and (reservation.giver, reservation.epoch) != (
+            source,
+            asked.epoch,
+        ):
             reason = "another node holds a reservation for the job"
-        elif place is None and len(self._places) >= RESERVATIONS_MAX:
+        elif reservation is None and len(self._places) >= RESERVATIONS_MAX:
             reason = f"the limit of {RESERVATIONS_MAX} reservations is reached"
-        elif place is not None:
+        elif reservation is not None:
             reason = ""
         else:
-            reason = self._judge.why_no_place(asked.job, giver, asked.work)
+            reason = self._judge.why_no_place(asked.job, source, asked.work)
         if reason:
             return _refuse(asked, reason)
         self._places[asked.job] = InboundReservation(
-            job=asked.job, epoch=asked.epoch, giver=giver, until_seconds=now + TTL_SECONDS
+            job=asked.job, epoch=asked.epoch, giver=source, until_seconds=now + TTL_SECONDS
         )
         return InboundResponse(
             reply=Reserved(job=asked.job, epoch=asked.epoch, ttl_seconds=TTL_SECONDS)
         )
 
-    def _stage(self, asked: Stage, giver: NodeId, now: float) -> InboundResponse:
-        place = self._places.get(asked.job)
-        if place is None or (place.giver, place.epoch) != (giver, asked.epoch):
+    def _stage(self, asked: Stage, source: NodeId, now: float) -> InboundResponse:
+        reservation = self._places.get(asked.job)
+        if reservation is None or (reservation.giver, reservation.epoch) != (source, asked.epoch):
             return _refuse(asked, "the job has no reservation")
         self._places[asked.job] = InboundReservation(
-            job=asked.job, epoch=asked.epoch, giver=giver, until_seconds=now + TTL_SECONDS
+            job=asked.job, epoch=asked.epoch, giver=source, until_seconds=now + TTL_SECONDS
         )
         progress = self._progress_of(asked.digest)
         if progress.trouble:
@@ -253,20 +267,20 @@ class MigrationDestination:
             return InboundResponse(reply=Staged(job=asked.job, epoch=asked.epoch))
         return InboundResponse(
             reply=Staging(job=asked.job, epoch=asked.epoch, verified_bytes=progress.verified_bytes),
-            fetch=FetchCheckpoint(giver=giver, stage=asked),
+            fetch=FetchCheckpoint(giver=source, stage=asked),
         )
 
-    def _commit(self, asked: Commit, giver: NodeId) -> InboundResponse:
+    def _commit(self, asked: Commit, source: NodeId) -> InboundResponse:
         right = asked.right.right
         named = (right.job, right.epoch, right.giver, right.taker)
-        if named != (asked.job, asked.epoch + 1, giver, self._own()):
+        if named != (asked.job, asked.epoch + 1, source, self._own()):
             return _refuse(asked, "the ownership token does not match this migration")
         if right.work_digest != digest_of(asked.work):
             return _refuse(asked, "the ownership token is for a different job specification")
         known = self._rights.known(asked.job)
         if known is not None and known.epoch >= right.epoch:
-            return InboundResponse(reply=self._said_before(asked, known, giver))
-        reason = self._why_not_by(asked.job, known, giver)
+            return InboundResponse(reply=self._said_before(asked, known, source))
+        reason = self._why_not_by(asked.job, known, source)
         if reason:
             return _refuse(asked, reason)
         decreed = self._rights.decreed_epoch(asked.job)
@@ -275,7 +289,7 @@ class MigrationDestination:
             return InboundResponse(reply=later)
         if known is not None and known.standing is OwnershipStatus.HELD:
             return _refuse(asked, f"the destination already owns the job at epoch {known.epoch}")
-        reason = self._judge.why_never(giver, asked.work)
+        reason = self._judge.why_never(source, asked.work)
         if not reason and right.data_digest:
             progress = self._progress_of(right.data_digest)
             if not progress.is_whole:
@@ -290,26 +304,26 @@ class MigrationDestination:
             kind=kind,
             job=asked.job,
             epoch=right.epoch,
-            giver=giver,
+            giver=source,
             reason=reason,
             right=asked.right,
             work=b"" if reason else asked.work,
         )
         return InboundResponse(reply=reply, record=record)
 
-    def _why_not_by(self, job: str, known: JobOwnership | None, giver: NodeId) -> str:
+    def _why_not_by(self, job: str, known: JobOwnership | None, source: NodeId) -> str:
         """Return why this source cannot commit the job yet, or an empty string."""
-        place = self._places.get(job)
-        if place is not None and place.giver != giver:
+        reservation = self._places.get(job)
+        if reservation is not None and reservation.giver != source:
             return "another node holds a reservation for the job"
-        if known is not None and known.passed_to not in (None, giver):
+        if known is not None and known.passed_to not in (None, source):
             return "the destination is migrating the job to another node"
         return ""
 
-    def _said_before(self, asked: Commit, known: JobOwnership, giver: NodeId) -> Reply:
+    def _said_before(self, asked: Commit, known: JobOwnership, source: NodeId) -> Reply:
         """Repeat the earlier response to a token, or report it as superseded or conflicting."""
         epoch = asked.right.right.epoch
-        if known.came_epoch == epoch and known.giver == giver:
+        if known.came_epoch == epoch and known.giver == source:
             if known.standing is OwnershipStatus.DECLINED:
                 return Declined(job=asked.job, epoch=asked.epoch, reason="declined before")
             return Accepted(job=asked.job, epoch=asked.epoch)
@@ -321,16 +335,16 @@ class MigrationDestination:
             reason=f"another source issued a conflicting ownership token for epoch {known.epoch}",
         )
 
-    def _settle(self, asked: Settle, giver: NodeId) -> InboundResponse:
+    def _settle(self, asked: Settle, source: NodeId) -> InboundResponse:
         known = self._rights.known(asked.job)
         done = Done(job=asked.job, epoch=asked.epoch)
         came_by_it = (
-            known is not None and known.came_epoch == asked.epoch + 1 and known.giver == giver
+            known is not None and known.came_epoch == asked.epoch + 1 and known.giver == source
         )
         if not came_by_it or known is None or known.is_settled:
             return InboundResponse(reply=done)
         record = InboundRecord(
-            kind=InboundRecordKind.SETTLED, job=asked.job, epoch=asked.epoch + 1, giver=giver
+            kind=InboundRecordKind.SETTLED, job=asked.job, epoch=asked.epoch + 1, giver=source
         )
         return InboundResponse(reply=done, record=record)
 

@@ -161,8 +161,8 @@ class MigrationSource:
                 self.reason = reason
             case JobStopped(checkpoint=checkpoint):
                 self.checkpoint = checkpoint
-            case WritePersisted(right=right):
-                self._right = right or self._right
+            case WritePersisted(right=token):
+                self._right = token or self._right
             case Staging(verified_bytes=verified_bytes):
                 self._note_progress(verified_bytes, now)
                 return self._drain()
@@ -189,8 +189,8 @@ class MigrationSource:
             return None
         return min(self._say_at, float("inf") if self._late_at is None else self._late_at)
 
-    def _is_for_us(self, came: Reply) -> bool:
-        return (came.job, came.epoch) == (self.plan.job, self.plan.epoch)
+    def _is_for_us(self, reply: Reply) -> bool:
+        return (reply.job, reply.epoch) == (self.plan.job, self.plan.epoch)
 
     def _turn(self, event: Event, now: float) -> None:
         after = TABLE.get((self.step, event))
@@ -293,17 +293,17 @@ class MigrationSource:
         return Reserve(job=plan.job, epoch=plan.epoch, decision=plan.decision, work=plan.work)
 
     def _stage(self) -> Stage:
-        found = self.checkpoint
-        assert found is not None
+        checkpoint = self.checkpoint
+        assert checkpoint is not None
         return Stage(
             job=self.plan.job,
             epoch=self.plan.epoch,
-            digest=found.digest,
-            manifest_bytes=found.manifest_bytes,
-            data_bytes=found.data_bytes,
-            entries_count=found.entries_count,
-            token=found.token,
-            is_shared=found.is_shared,
+            digest=checkpoint.digest,
+            manifest_bytes=checkpoint.manifest_bytes,
+            data_bytes=checkpoint.data_bytes,
+            entries_count=checkpoint.entries_count,
+            token=checkpoint.token,
+            is_shared=checkpoint.is_shared,
         )
 
     def _commit(self) -> Commit:

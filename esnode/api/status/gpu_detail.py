@@ -18,8 +18,8 @@ def describe_detail(told: GpuDetail | None) -> GpuDetailFields:
             "tx_bytes_per_sec": told.pcie_transmit_bytes_per_second,
             "rx_bytes_per_sec": told.pcie_receive_bytes_per_second,
             "errors": {
-                one.severity: {"total": one.errors_total, **dict(one.kinds)}
-                for one in told.pcie_errors
+                errors.severity: {"total": errors.errors_total, **dict(errors.kinds)}
+                for errors in told.pcie_errors
             },
         },
         "nvlink": _links(told) if told.links else None,
@@ -33,12 +33,14 @@ def describe_detail(told: GpuDetail | None) -> GpuDetailFields:
             "problems": None if told.fabric.problems is None else list(told.fabric.problems),
         },
         "neighbours": {
-            one.uuid: {"path": one.path, "nvlink": one.has_nvlink} for one in told.neighbours
+            link.uuid: {"path": link.path, "nvlink": link.has_nvlink} for link in told.neighbours
         },
         "scope_power_watts": dict(told.scope_power_watts),
         "remap_banks": dict(told.remap_banks),
         "page_retirement_pending": told.is_retirement_pending,
-        "mig_tree": None if told.instances is None else [_instance(one) for one in told.instances],
+        "mig_tree": None
+        if told.instances is None
+        else [_instance(instance) for instance in told.instances],
     }
 
 
@@ -47,22 +49,22 @@ def absences_of(told: GpuDetail | None) -> tuple[Absence, ...]:
     return told.absent if told is not None else ()
 
 
-def _links(told: GpuDetail) -> Document:
+def _links(reading: GpuDetail) -> Document:
     errors: dict[str, int] = {}
-    for link in told.links:
+    for link in reading.links:
         for kind, count in link.errors:
             errors[kind] = errors.get(kind, 0) + count
-    sent, received = link_bytes(told.links)
+    sent, received = link_bytes(reading.links)
     return {
-        "links": len(told.links),
-        "active": sum(link.state == ACTIVE for link in told.links),
-        "version": told.links[0].version,
-        "tx_bytes_per_sec": told.nvlink_transmit_bytes_per_second,
-        "rx_bytes_per_sec": told.nvlink_receive_bytes_per_second,
+        "links": len(reading.links),
+        "active": sum(link.state == ACTIVE for link in reading.links),
+        "version": reading.links[0].version,
+        "tx_bytes_per_sec": reading.nvlink_transmit_bytes_per_second,
+        "rx_bytes_per_sec": reading.nvlink_receive_bytes_per_second,
         "tx_bytes_total": sent,
         "rx_bytes_total": received,
         "errors": errors,
-        "not_well": [_link(link) for link in told.links if _is_not_well(link)],
+        "not_well": [_link(link) for link in reading.links if _is_not_well(link)],
     }
 
 
@@ -80,14 +82,14 @@ def _link(link: GpuLink) -> Document:
     }
 
 
-def _instance(one: GpuInstance) -> Document:
+def _instance(instance: GpuInstance) -> Document:
     return {
-        "gpu_instance": one.gpu_instance,
-        "profile": one.profile,
-        "placement": one.placement,
-        "memory_total_bytes": one.memory_total_bytes,
-        "memory_used_bytes": one.memory_used_bytes,
-        "activity": dict(one.activity) or None,
+        "gpu_instance": instance.gpu_instance,
+        "profile": instance.profile,
+        "placement": instance.placement,
+        "memory_total_bytes": instance.memory_total_bytes,
+        "memory_used_bytes": instance.memory_used_bytes,
+        "activity": dict(instance.activity) or None,
         "compute_instances": [
             {
                 "compute_instance": inner.compute_instance,
@@ -96,6 +98,6 @@ def _instance(one: GpuInstance) -> Document:
                 "placement": inner.placement,
                 "multiprocessors": inner.multiprocessor_count,
             }
-            for inner in one.compute_instances
+            for inner in instance.compute_instances
         ],
     }

@@ -72,7 +72,10 @@ class OperatorSession:
         with parsing_response(self.door.shown):
             check_cluster(document, self.folder.authority, self.path)
             # Validate the fields that callers rely on.
-            _ = [(one["id"], one["name"], one["rack"], one["state"]) for one in document["nodes"]]
+            _ = [
+                (node["id"], node["name"], node["rack"], node["state"])
+                for node in document["nodes"]
+            ]
         return document
 
     def needs_authority(self, status: dict[str, Any], serial: int) -> bool:
@@ -88,8 +91,8 @@ class OperatorSession:
             return False
         if self.folder.authority_keys is not None:
             return True
-        said = verify_log(fetch_log(self.door), self.folder.authority)
-        if any(one.serial == serial for one in said.log.operators.values()):
+        operator_log = verify_log(fetch_log(self.door), self.folder.authority)
+        if any(identity.serial == serial for identity in operator_log.log.operators.values()):
             return True
         note(f"note: no node has presented certificate {serial:x}; if it is an operator's, this "
 "has no effect: only the authority key can revoke operators")  # fmt: skip
@@ -99,16 +102,16 @@ class OperatorSession:
         """Sign a statement as the next log record and submit it."""
         from esnode.cli.shared.operator_log import fetch_log, next_records, post_records, verify_log
 
-        said = verify_log(fetch_log(self.door), self.folder.authority)
-        for fork in said.log.forks:
+        operator_log = verify_log(fetch_log(self.door), self.folder.authority)
+        for fork in operator_log.log.forks:
             note(f"note: {fork.line}")
-        if said.waiting:
+        if operator_log.waiting:
             note(
-                f"note: {said.waiting} records are waiting for an earlier record that "
+                f"note: {operator_log.waiting} records are waiting for an earlier record that "
                 "this agent lacks"
             )
         records = next_records(
-            said,
+            operator_log,
             self.folder,
             statement,
             by_authority=by_authority,
@@ -167,16 +170,16 @@ def approve(
     """
     from cluster.identity.operator_records import NodeApproved
 
-    speaks = operator_session(ctx, operator_dir, cluster_name, socket_path)
+    session = operator_session(ctx, operator_dir, cluster_name, socket_path)
     found = find_node(
-        speaks.status(),
+        session.status(),
         node,
         allows_unknown=invite is not None,
         hint="for a pending node, pass ID --invite SERIAL as shown by `esnode cluster status`",
     )
     serial = parse_serial(invite) if invite is not None else invite_serial_of(found)
     statement = NodeApproved(node_id=node_id_of(found), invite_serial=serial)
-    print_accepted(speaks.say(statement), as_json=as_json)
+    print_accepted(session.say(statement), as_json=as_json)
 
 
 @click.command()
@@ -205,28 +208,28 @@ def remove(
     """
     from cluster.identity.operator_records import NodeRemoved
 
-    speaks = operator_session(ctx, operator_dir, cluster_name, socket_path)
-    found = find_node(speaks.status(), node)
+    session = operator_session(ctx, operator_dir, cluster_name, socket_path)
+    found = find_node(session.status(), node)
     statement = NodeRemoved(node_id=node_id_of(found), serial=serial_of(found))
     works = " (prefer `esnode cluster leave` on that node)" if _is_alive(found) else ""
     question = f"{_node_label(found)} is {found['state']}{works}. Remove it from the cluster?"
-    _note_reserved_power(speaks, found)
+    _note_reserved_power(session, found)
     confirm(question, is_sure=is_sure)
-    print_accepted(speaks.say(statement), as_json=as_json)
+    print_accepted(session.say(statement), as_json=as_json)
 
 
-def _note_reserved_power(speaks: OperatorSession, node: dict[str, Any]) -> None:
+def _note_reserved_power(session: OperatorSession, node: dict[str, Any]) -> None:
     """Warn that leaving the cluster does not release a node's part of a power budget."""
     from cluster.rack.ledger.domain_config import domain_configs_of
     from esnode.cli.shared.operator_log import fetch_log, verify_log
 
-    said = verify_log(fetch_log(speaks.door), speaks.folder.authority)
-    for currency, charter in domain_configs_of(said.log).items():
-        if node_id_of(node) in charter.holders:
-            option = "" if currency == f"rack:{node['rack']}" else f" --currency {currency}"
+    operator_log = verify_log(fetch_log(session.door), session.folder.authority)
+    for domain_id, config in domain_configs_of(operator_log.log).items():
+        if node_id_of(node) in config.holders:
+            option = "" if domain_id == f"rack:{node['rack']}" else f" --currency {domain_id}"
             note(
                 f"note: the watts of {node['name']} stay reserved in the power budget of "
-                f"{currency}. To release them, power the node off and run "
+                f"{domain_id}. To release them, power the node off and run "
                 f"`esnode power retire {node['name']} --powered-off{option}`"
             )
 
@@ -260,12 +263,14 @@ def forget(
     from cluster.base.ids import parse_node_name
     from cluster.identity.operator_records import NameForgotten
 
-    wanted = parse_node_name(name)
-    speaks = operator_session(ctx, operator_dir, cluster_name, socket_path)
-    found = _find_old_node(speaks.status(), wanted, old_id)
-    statement = NameForgotten(name=wanted, node_id=node_id_of(found))
-    confirm(f"Take the name {wanted} from {_node_label(found)}, {found['state']}?", is_sure=is_sure)
-    print_accepted(speaks.say(statement), as_json=as_json)
+    requested = parse_node_name(name)
+    session = operator_session(ctx, operator_dir, cluster_name, socket_path)
+    found = _find_old_node(session.status(), requested, old_id)
+    statement = NameForgotten(name=requested, node_id=node_id_of(found))
+    confirm(
+        f"Take the name {requested} from {_node_label(found)}, {found['state']}?", is_sure=is_sure
+    )
+    print_accepted(session.say(statement), as_json=as_json)
 
 
 def _find_old_node(status: dict[str, Any], name: str, old_id: str | None) -> dict[str, Any]:
@@ -274,7 +279,7 @@ def _find_old_node(status: dict[str, Any], name: str, old_id: str | None) -> dic
         fail(f"no node is called {name}; `esnode cluster members` lists them", code=EXIT_USAGE)
     if old_id is not None:
         return find_node({"nodes": candidates}, old_id)
-    silent = [one for one in candidates if not _is_alive(one)]
+    silent = [candidate for candidate in candidates if not _is_alive(candidate)]
     if len(candidates) == 1 and not silent:
         only = str(candidates[0]["id"])
         fail(
@@ -282,7 +287,7 @@ def _find_old_node(status: dict[str, Any], name: str, old_id: str | None) -> dic
             code=EXIT_USAGE,
         )
     if len(silent) != 1:
-        listed = "; ".join(f"{one['id']} {one['state']}" for one in candidates)
+        listed = "; ".join(f"{candidate['id']} {candidate['state']}" for candidate in candidates)
         fail(f"several nodes are named {name}; choose one with --id: {listed}", code=EXIT_USAGE)
     return silent[0]
 
@@ -321,22 +326,22 @@ def revoke(
     if (node is None) == (certificate is None):
         fail("pass either NODE or --certificate SERIAL", code=EXIT_USAGE)
     _check_note(reason)
-    speaks = operator_session(ctx, operator_dir, cluster_name, socket_path)
+    session = operator_session(ctx, operator_dir, cluster_name, socket_path)
     statement: OperatorStatement
-    status = speaks.status()
+    status = session.status()
     by_authority = False
     if node is not None:
         found = find_node(status, node)
         statement = NodeRevoked(node_id=node_id_of(found), note=reason)
-        _note_reserved_power(speaks, found)
+        _note_reserved_power(session, found)
         question = f"Permanently revoke the key of {_node_label(found)}?"
     else:
         serial = parse_serial(certificate or "")
         statement = CertificateRevoked(serial=serial, note=reason)
-        by_authority = speaks.needs_authority(status, serial)
+        by_authority = session.needs_authority(status, serial)
         question = f"Revoke certificate {serial:x}?"
     confirm(question, is_sure=is_sure)
-    print_accepted(speaks.say(statement, by_authority=by_authority), as_json=as_json)
+    print_accepted(session.say(statement, by_authority=by_authority), as_json=as_json)
 
 
 def _check_note(reason: str) -> None:

@@ -112,8 +112,10 @@ def init(
         "detail": joined.get("detail"),
     }
     keys_again = f" --operator-dir {shlex.quote(operator_dir)}" if operator_dir else ""
-    told = _init_summary(document, rack_id, keys_again=keys_again, agent_again=agent_options(ctx))
-    echo(json.dumps(document, indent=2) if as_json else told)
+    summary = _init_summary(
+        document, rack_id, keys_again=keys_again, agent_again=agent_options(ctx)
+    )
+    echo(json.dumps(document, indent=2) if as_json else summary)
 
 
 def _make_keys(folder: Path, cluster: "ClusterName") -> "AuthorityKeys":
@@ -194,13 +196,13 @@ def _delete_keys(made: Path | None) -> None:
         shutil.rmtree(made, ignore_errors=True)
 
 
-def _issue(keys: "AuthorityKeys", rack: "RackId", **wish: Any) -> "InviteToken":
+def _issue(keys: "AuthorityKeys", rack: "RackId", **options: Any) -> "InviteToken":
     from cluster.identity.enrolment import InviteOptions, issue_invite
 
-    seeds = wish.pop("seeds", ())
+    seeds = options.pop("seeds", ())
     return issue_invite(
         keys,
-        InviteOptions(rack=rack, **wish),
+        InviteOptions(rack=rack, **options),
         seeds=seeds,
         now_unix_seconds=now_unix_seconds(),
         random_bytes=random_bytes,

@@ -87,20 +87,20 @@ def drain(
     if node is None:
         raise click.UsageError("Name the NODE to drain, or use --dry-run to check every node.")
     wait_seconds = seconds_of("--wait", wait)  # reject a bad value before the drain is signed
-    speaks = operator_session(ctx, keys["operator_dir"], keys["cluster_name"], keys["socket_path"])
-    cluster = speaks.status()
+    session = operator_session(ctx, keys["operator_dir"], keys["cluster_name"], keys["socket_path"])
+    cluster = session.status()
     found = find_node(cluster, node)
-    print_accepted(_submit_drain(speaks, found, is_on=True, reason=reason), as_json=as_json)
+    print_accepted(_submit_drain(session, found, is_on=True, reason=reason), as_json=as_json)
     with message_on_interrupt(
         f"{found['name']} is still draining; follow it with `esnode migrations` on that node, or "
         f"cancel with `esnode cluster undrain {found['name']}`"
     ):
-        is_empty = _follow(speaks, found, wait)
+        is_empty = _follow(session, found, wait)
     if wait_seconds:
         from esnode.cli.shared.forwarding import endpoint_for_node
 
         _report_lost_progress(
-            endpoint_for_node(ctx, speaks.door, via=cluster["asked"]["id"], to=found["id"])
+            endpoint_for_node(ctx, session.door, via=cluster["asked"]["id"], to=found["id"])
         )
     if not is_empty:
         ctx.exit(EXIT_DEGRADED)
@@ -118,53 +118,53 @@ def undrain(ctx: click.Context, /, node: str, as_json: bool, **keys: str | None)
     \b
       esnode cluster undrain gpu-07
     """
-    speaks = operator_session(ctx, keys["operator_dir"], keys["cluster_name"], keys["socket_path"])
-    found = find_node(speaks.status(), node)
-    print_accepted(_submit_drain(speaks, found, is_on=False, reason=""), as_json=as_json)
+    session = operator_session(ctx, keys["operator_dir"], keys["cluster_name"], keys["socket_path"])
+    found = find_node(session.status(), node)
+    print_accepted(_submit_drain(session, found, is_on=False, reason=""), as_json=as_json)
 
 
 def _submit_drain(
-    speaks: OperatorSession, node: dict[str, Any], *, is_on: bool, reason: str
+    session: OperatorSession, node: dict[str, Any], *, is_on: bool, reason: str
 ) -> list[str]:
     from cluster.identity.operator_records import OpaqueCommand
     from cluster.rack.migration.commands import Drain, encode_workload_command
 
-    decree = Drain(node_id=node_id_of(node), is_on=is_on, reason=reason)
-    kind, body = encode_workload_command(decree)
-    return speaks.say(OpaqueCommand(kind=kind, body=body))
+    command = Drain(node_id=node_id_of(node), is_on=is_on, reason=reason)
+    kind, body = encode_workload_command(command)
+    return session.say(OpaqueCommand(kind=kind, body=body))
 
 
-def _follow(speaks: OperatorSession, node: dict[str, Any], wait: str) -> bool:
+def _follow(session: OperatorSession, node: dict[str, Any], wait: str) -> bool:
     """Wait until the node reports that it is drained; return False on timeout."""
     ends = monotonic_seconds() + seconds_of("--wait", wait)
     if monotonic_seconds() >= ends:
         return True
-    told = ""
-    told_jobs: dict[str, str] = {}
+    last_printed = ""
+    printed_by_job: dict[str, str] = {}
     while True:
-        found = next(one for one in speaks.status()["nodes"] if one["id"] == node["id"])
+        found = next(one for one in session.status()["nodes"] if one["id"] == node["id"])
         name, flags = found["name"], found["flags"] or []
         if DRAINED in flags:
             note(f"{name} is drained: no jobs or migrations remain")
             return True
-        is_heard = DRAINING in flags
+        is_acknowledged = DRAINING in flags
         line = (
             f"{name} has {_job_counts(found)}"
-            if is_heard
+            if is_acknowledged
             else f"{name} has not acknowledged the drain yet"
         )
-        if line != told:
+        if line != last_printed:
             note(line)
-            told = line
-        for job, reason in _blocked_jobs(speaks.door, found) if is_heard else ():
+            last_printed = line
+        for job, reason in _blocked_jobs(session.door, found) if is_acknowledged else ():
             words = _FIGURES.sub("", reason)  # ignore changes in countdowns
-            if told_jobs.get(job) != words:
+            if printed_by_job.get(job) != words:
                 note(f"  {job} is still there: {reason}")
-            told_jobs[job] = words
-        for text in _scheduler_obstacles(speaks.door, found) if is_heard else ():
-            if (words := _FIGURES.sub("", text)) not in told_jobs:
+            printed_by_job[job] = words
+        for text in _scheduler_obstacles(session.door, found) if is_acknowledged else ():
+            if (words := _FIGURES.sub("", text)) not in printed_by_job:
                 note(f"  {text}")
-            told_jobs[words] = text
+            printed_by_job[words] = text
         if monotonic_seconds() >= ends:
             note(f"{name} is not empty yet; run `esnode migrations` on that node for progress")
             return False
@@ -206,7 +206,11 @@ def _scheduler_obstacles(endpoint: "AgentEndpoint", node: dict[str, Any]) -> lis
         status = request_document(endpoint, f"{relay}/v1/scheduler", schema="esnode.scheduler/")
     except (AgentRefused, AgentUnreachable):
         return []
-    moving = [f"Job {one['job']} is migrating" for one in status["migrations"] if one["is_active"]]
+    moving = [
+        f"Job {migration['job']} is migrating"
+        for migration in status["migrations"]
+        if migration["is_active"]
+    ]
     return [*(condition["text"] for condition in status["conditions"]), *moving]
 
 
@@ -220,4 +224,4 @@ def _blocked_jobs(endpoint: "AgentEndpoint", node: dict[str, Any]) -> list[tuple
         )
     except (AgentRefused, AgentUnreachable):
         return []
-    return [(f"{one['name']} ({one['job'][-8:]})", one["reason"]) for one in document["jobs"]]
+    return [(f"{job['name']} ({job['job'][-8:]})", job["reason"]) for job in document["jobs"]]

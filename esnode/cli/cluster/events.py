@@ -114,17 +114,17 @@ class EventLines:
         return self._line(*_cells(event), word=str(event.get("after")))
 
     def _line(self, *cells: str, word: str = "") -> str:
-        at, node, what, why = cells
+        at, node, what, reason = cells
         if self._width is not None:
-            why = cut(why, max(20, self._width - sum(self._widths) - 6))
-        return table_row((at, node, self._paint(what, word), why), (*self._widths, 0))
+            reason = cut(reason, max(20, self._width - sum(self._widths) - 6))
+        return table_row((at, node, self._paint(what, word), reason), (*self._widths, 0))
 
 
 def _cells(event: Mapping[str, Any]) -> tuple[str, str, str, str]:
     at = cell_text(event.get("at"))
     when = f"{at[:10]} {at[11:19]}" if len(at) >= 19 else at
-    what, why = what_and_why(event)
-    return when, cell_text(event.get("node", event.get("subject"))), what, why
+    what, reason = what_and_why(event)
+    return when, cell_text(event.get("node", event.get("subject"))), what, reason
 
 
 def _fetch_timeline(
@@ -169,9 +169,9 @@ def _list(
 ) -> None:
     with parsing_response(endpoint.shown):
         shown = [
-            one
-            for one in document["events"]
-            if (after is None or one["id"] > after) and is_since(one.get("at"), start)
+            event
+            for event in document["events"]
+            if (after is None or event["id"] > after) and is_since(event.get("at"), start)
         ]
         rows.make_room(shown)
         lines = [rows.header, *map(rows.line, shown)]
@@ -186,7 +186,7 @@ def _list(
 
 
 def _follow(
-    current_door: Callable[[], "AgentEndpoint"],
+    current_endpoint: Callable[[], "AgentEndpoint"],
     after: int | None,
     start: float | None,
     rows: EventLines | None,
@@ -199,10 +199,10 @@ def _follow(
     header = None if rows is None else rows.header
     tries = 0
     while True:
-        why = "the agent ended the stream"
+        reason = "the agent ended the stream"
         try:
             path = f"{PATH}?follow=1"
-            for served in client.follow(current_door(), path, last_event_id=last_id):
+            for served in client.follow(current_endpoint(), path, last_event_id=last_id):
                 if tries:
                     note("reconnected to the agent")
                 has_answered, tries = True, 0
@@ -214,13 +214,13 @@ def _follow(
         except client.AgentUnreachable as error:
             if not has_answered:
                 raise
-            why = str(error)
+            reason = str(error)
         except client.AgentRefused as error:
             if not has_answered or error.status not in (0, 500, 502, 503, 504):
                 raise
-            why = str(error)
+            reason = str(error)
         if not tries:
-            note(f"{why}; reconnecting")
+            note(f"{reason}; reconnecting")
         time.sleep(RECONNECT_SECONDS[min(tries, len(RECONNECT_SECONDS) - 1)])
         tries += 1
 

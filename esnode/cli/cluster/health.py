@@ -58,7 +58,7 @@ def exit_code(document: dict[str, Any], conditions: Sequence[str] | None) -> int
         return EXIT_ISOLATED
     if conditions is None:
         return 0 if state == "healthy" else EXIT_DEGRADED
-    return EXIT_DEGRADED if any(_holds(document, one) for one in conditions) else 0
+    return EXIT_DEGRADED if any(_holds(document, condition) for condition in conditions) else 0
 
 
 def _holds(document: dict[str, Any], condition: str) -> bool:
@@ -77,11 +77,11 @@ def _holds(document: dict[str, Any], condition: str) -> bool:
         case "views":
             return any(view.get("disagreements") for view in document.get("views", ()))
         case "warning":
-            return any(one["severity"] in ("warning", "critical") for one in warnings)
+            return any(warning["severity"] in ("warning", "critical") for warning in warnings)
         case "critical":
-            return any(one["severity"] == "critical" for one in warnings)
+            return any(warning["severity"] == "critical" for warning in warnings)
         case code:
-            return any(one["code"] == code for one in warnings)
+            return any(warning["code"] == code for warning in warnings)
 
 
 def _is_over(rack: dict[str, Any]) -> bool:

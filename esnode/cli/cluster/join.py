@@ -95,16 +95,16 @@ def _join_with_token(
     from cluster.identity.tokens import parse_token
     from esnode.client import AgentStopped
 
-    opened = parse_token(text)
+    invite = parse_token(text)
     folder = identity_folder(ctx)
     with as_owner_of(state_folder(ctx)):
         name = default_node_name(node or previous_name(folder))
     try:
-        joined, is_running = request_join(control_endpoint(ctx), opened, name), True
+        joined, is_running = request_join(control_endpoint(ctx), invite, name), True
     except AgentStopped:
         with locked_state_folder(ctx):
-            joined, is_running = save_stopped_node(folder, opened, name), False
-    return _with_waiting(joined, opened), is_running
+            joined, is_running = save_stopped_node(folder, invite, name), False
+    return _with_waiting(joined, invite), is_running
 
 
 def _with_waiting(joined: dict[str, Any], token: "InviteToken") -> dict[str, Any]:
@@ -222,25 +222,25 @@ def renew(ctx: click.Context, token: str | None, token_file: str | None, as_json
     from esnode.client import AgentStopped, request_document
 
     text = _read_token(token, token_file)
-    opened = None if text is None else parse_token(text)
+    invite = None if text is None else parse_token(text)
     try:
         renewed = request_document(
             control_endpoint(ctx),
             "/v1/control/cluster/renew",
             schema="esnode.cluster_renew/",
-            order={} if opened is None else {"token": format_token(opened)},
+            order={} if invite is None else {"token": format_token(invite)},
             timeout_seconds=REQUEST_TIMEOUT_SECONDS,
         )
         is_refused = renewed.get("admitted") is False
     except AgentStopped as error:
-        if opened is None:
+        if invite is None:
             raise AgentStopped(f"{error}: only a running agent can contact an issuer; "
 "alternatively, pass the TOKEN of an invite") from None  # fmt: skip
         is_refused = False  # unknown until the agent starts
         with locked_state_folder(ctx):
-            renewed = renew_stopped_node(identity_folder(ctx), opened)
-    if opened is not None and "node" in renewed and "admitted" in renewed:
-        renewed = _with_waiting(renewed, opened)  # older agents omit both keys
+            renewed = renew_stopped_node(identity_folder(ctx), invite)
+    if invite is not None and "node" in renewed and "admitted" in renewed:
+        renewed = _with_waiting(renewed, invite)  # older agents omit both keys
     if as_json:
         echo(json.dumps(renewed, indent=2))
     else:

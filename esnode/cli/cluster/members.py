@@ -51,8 +51,8 @@ def members(ctx: click.Context, as_json: bool) -> None:
         echo(json.dumps(shown, indent=2))
     else:
         paint = colored if wants_color(ctx) else plain
-        look = TableStyle(width=terminal_width(), paint=paint)
-        echo_colored(lay_out(rows, MEMBER_COLUMNS, look).text)
+        style = TableStyle(width=terminal_width(), paint=paint)
+        echo_colored(lay_out(rows, MEMBER_COLUMNS, style).text)
     sys.exit(code)
 
 
@@ -75,24 +75,26 @@ def rack(ctx: click.Context, /, rack_id: str, as_json: bool, **looks: Any) -> No
     from esnode.client import request_document
 
     with usage_errors():
-        wish = parse_status_options(ctx, "nodes", **looks)
+        options = parse_status_options(ctx, "nodes", **looks)
     path = f"/v1/racks/{quote(parse_rack(rack_id))}"
     endpoint = query_endpoint(ctx)
     document = request_document(endpoint, path, schema="esnode.rack_status/")
     with parsing_response(endpoint.shown):
-        document = document | {"nodes": selected_rows(document["nodes"], wish)}
-        screen, state = _render(document, wish), document["rack"]["state"]
+        document = document | {"nodes": selected_rows(document["nodes"], options)}
+        screen, state = _render(document, options), document["rack"]["state"]
     echo(json.dumps(document, indent=2) if as_json else screen)
     if state != "ok":
         sys.exit(EXIT_DEGRADED)
 
 
-def _render(document: dict[str, Any], wish: StatusOptions) -> str:
-    wish = dataclasses.replace(wish, look=dataclasses.replace(wish.look, width=terminal_width()))
-    head = dataclasses.replace(wish, columns=None, condition=None, order=None)
+def _render(document: dict[str, Any], options: StatusOptions) -> str:
+    options = dataclasses.replace(
+        options, look=dataclasses.replace(options.look, width=terminal_width())
+    )
+    head = dataclasses.replace(options, columns=None, condition=None, order=None)
     blocks = [
         table_of([document["rack"]], RACK_COLUMNS, head, is_asked=False),
-        table_of(document["nodes"], NODE_COLUMNS, wish, is_asked=True),
-        warnings(document["warnings"], wish.look),
+        table_of(document["nodes"], NODE_COLUMNS, options, is_asked=True),
+        warnings(document["warnings"], options.look),
     ]
     return "\n\n".join(block for block in blocks if block)

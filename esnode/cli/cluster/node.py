@@ -88,10 +88,10 @@ def _gpus(node: Mapping[str, Any]) -> str:
 
 
 def _address(node: Mapping[str, Any]) -> str:
-    told, observed = node.get("address"), node.get("observed_address")
-    if observed and told and observed != told:
-        return f"{cell_text(told)} announced, {cell_text(observed)} observed"
-    return cell_text(told or observed)
+    advertised, observed = node.get("address"), node.get("observed_address")
+    if observed and advertised and observed != advertised:
+        return f"{cell_text(advertised)} announced, {cell_text(observed)} observed"
+    return cell_text(advertised or observed)
 
 
 def _certificate(node: Mapping[str, Any]) -> str:

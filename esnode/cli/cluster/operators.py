@@ -78,42 +78,44 @@ def add(
     from cluster.identity.operator_records import OperatorAdded
     from esnode.client import AgentUnreachable
 
-    wanted = parse_node_name(name)
-    speaks = operator_session(ctx, operator_dir, cluster_name, socket_path)
-    authority = speaks.folder.authority_keys
+    requested = parse_node_name(name)
+    session = operator_session(ctx, operator_dir, cluster_name, socket_path)
+    authority = session.folder.authority_keys
     if authority is None:
         fail(
-            f"{speaks.path}: authority.key is missing; it is required to create an operator",
+            f"{session.path}: authority.key is missing; it is required to create an operator",
             code=EXIT_USAGE,
         )
-    _check_new(speaks, wanted)
-    path = Path(folder) if folder else Path.cwd() / f"{authority.authority.name}-{wanted}"
+    _check_new(session, requested)
+    path = Path(folder) if folder else Path.cwd() / f"{authority.authority.name}-{requested}"
     keys = add_operator(
-        authority, wanted, now_unix_seconds=now_unix_seconds(), random_bytes=random_bytes
+        authority, requested, now_unix_seconds=now_unix_seconds(), random_bytes=random_bytes
     )
     _save(path, authority.authority, keys)
-    note(f"keys of operator {wanted} ({keys.operator.serial:x}): {path}; the operator should "
+    note(f"keys of operator {requested} ({keys.operator.serial:x}): {path}; the operator should "
 f"store them as ~/.config/esnode/{authority.authority.name}")  # fmt: skip
     try:
-        lines = speaks.say(OperatorAdded(certificate_der=keys.certificate.der), by_authority=True)
+        lines = session.say(OperatorAdded(certificate_der=keys.certificate.der), by_authority=True)
     except AgentUnreachable as error:
         note(f"note: {error}")
         lines = [
-            f"operator {wanted} created; its first signed command registers it with the cluster"
+            f"operator {requested} created; its first signed command registers it with the cluster"
         ]
     print_accepted(lines, as_json=as_json)
 
 
-def _check_new(speaks: "OperatorSession", name: "NodeName") -> None:
+def _check_new(session: "OperatorSession", name: "NodeName") -> None:
     """Exit if an operator of this name is known."""
     from esnode.cli.shared.operator_log import fetch_log, verify_log
     from esnode.client import AgentUnreachable
 
-    own = speaks.folder.operator_keys
+    own = session.folder.operator_keys
     standing = {} if own is None else {own.operator.name: own.operator.serial}
     with contextlib.suppress(AgentUnreachable):  # reported later, by `add`
-        said = verify_log(fetch_log(speaks.door), speaks.folder.authority)
-        standing |= {one.name: one.serial for one in said.log.operators.values()}
+        operator_log = verify_log(fetch_log(session.door), session.folder.authority)
+        standing |= {
+            identity.name: identity.serial for identity in operator_log.log.operators.values()
+        }
     if name in standing:
         fail(
             f"there is an operator {name} already ({standing[name]:x}): choose another name, or "
@@ -166,15 +168,18 @@ def remove_operator(
     from cluster.identity.operator_records import CertificateRevoked
     from esnode.cli.shared.operator_log import fetch_log, verify_log
 
-    speaks = operator_session(ctx, operator_dir, cluster_name, socket_path)
-    said = verify_log(fetch_log(speaks.door), speaks.folder.authority)
+    session = operator_session(ctx, operator_dir, cluster_name, socket_path)
+    operator_log = verify_log(fetch_log(session.door), session.folder.authority)
     found = [
-        one
-        for one in said.log.operators.values()
-        if name in (one.name, str(one.operator_id), f"{one.serial:x}")
+        identity
+        for identity in operator_log.log.operators.values()
+        if name in (identity.name, str(identity.operator_id), f"{identity.serial:x}")
     ]
     if len(found) != 1:
-        known = ", ".join(f"{one.name} ({one.serial:x})" for one in said.log.operators.values())
+        known = ", ".join(
+            f"{identity.name} ({identity.serial:x})"
+            for identity in operator_log.log.operators.values()
+        )
         fail(
             f"{'several operators are' if found else 'no operator is'} called {name!r} (known: "
             f"{known or 'none'}); pass a serial. To revoke an operator who is not in the log yet, "
@@ -183,7 +188,7 @@ def remove_operator(
         )
     confirm(f"Revoke operator {found[0].name} ({found[0].operator_id.short})?", is_sure=is_sure)
     statement = CertificateRevoked(serial=found[0].serial, note=reason)
-    print_accepted(speaks.say(statement, by_authority=True), as_json=as_json)
+    print_accepted(session.say(statement, by_authority=True), as_json=as_json)
 
 
 @operator.command("list")
@@ -206,21 +211,22 @@ def list_(
     """
     from esnode.cli.shared.operator_log import fetch_log, verify_log
 
-    speaks = operator_session(ctx, operator_dir, cluster_name, socket_path)
-    said = verify_log(fetch_log(speaks.door), speaks.folder.authority)
-    own = speaks.folder.operator_keys
+    session = operator_session(ctx, operator_dir, cluster_name, socket_path)
+    operator_log = verify_log(fetch_log(session.door), session.folder.authority)
+    own = session.folder.operator_keys
     rows = [
         {
-            "name": one.name,
-            "id": str(one.operator_id),
-            "serial": f"{one.serial:x}",
-            "ends_at": utc_time(one.window.end_unix_seconds),
-            "is_own": own is not None and one.operator_id == own.operator.operator_id,
+            "name": identity.name,
+            "id": str(identity.operator_id),
+            "serial": f"{identity.serial:x}",
+            "ends_at": utc_time(identity.window.end_unix_seconds),
+            "is_own": own is not None and identity.operator_id == own.operator.operator_id,
             "records": sum(
-                signed.record.signed_by == one.operator_id for signed in said.log.records
+                signed.record.signed_by == identity.operator_id
+                for signed in operator_log.log.records
             ),
         }
-        for one in said.log.operators.values()
+        for identity in operator_log.log.operators.values()
     ]
     rows.sort(key=lambda row: str(row["name"]))
     if as_json:

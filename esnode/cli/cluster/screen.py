@@ -65,8 +65,8 @@ def render(document: ClusterStatus, wish: StatusOptions) -> str:
 def selected_rows(rows: Sequence[Row], wish: StatusOptions) -> list[Row]:
     """Filter and sort rows."""
     condition = wish.condition
-    kept = [row for row in rows if condition is None or condition(row)]
-    return sort_rows(kept, wish.order)
+    matching = [row for row in rows if condition is None or condition(row)]
+    return sort_rows(matching, wish.order)
 
 
 def table_of(
@@ -125,11 +125,11 @@ def _versions(cluster: ClusterSummary) -> str:
     return ", ".join(f"{cell_text(version)} ×{count(nodes)}" for version, nodes in most_first)  # noqa: RUF001
 
 
-def _power(document: ClusterStatus, look: TableStyle) -> str:
+def _power(document: ClusterStatus, style: TableStyle) -> str:
     power = document["cluster"].get("power") or {}
 
     def shown(name: str) -> str:
-        return quantity(power.get(name), lambda value: long_watts(value, look.units))
+        return quantity(power.get(name), lambda value: long_watts(value, style.units))
 
     def is_known(name: str) -> bool:
         return figure(find(power, name, "value")) is not None
@@ -141,7 +141,7 @@ def _power(document: ClusterStatus, look: TableStyle) -> str:
         parts[0] += f" of {shown('cap_watts')} in caps{share}"
     elif is_known("cap_watts"):
         parts.append(
-            _capped_racks(document, look) or f"caps {shown('cap_watts')} (some nodes only)"
+            _capped_racks(document, style) or f"caps {shown('cap_watts')} (some nodes only)"
         )
     if is_known("budget_watts"):
         left = f" ({shown('headroom_watts')} left)" if is_known("headroom_watts") else ""
@@ -159,10 +159,10 @@ def _power(document: ClusterStatus, look: TableStyle) -> str:
     ]
     if ages:
         parts.append(f"oldest reading {short_duration(max(ages))}")
-    return _folded(parts, look.width)
+    return _folded(parts, style.width)
 
 
-def _capped_racks(document: ClusterStatus, look: TableStyle) -> str:
+def _capped_racks(document: ClusterStatus, style: TableStyle) -> str:
     """Draw against caps over the racks in which every cap is known; empty if there are none."""
     racks = [
         (draw, cap, find(rack, "power", "draw_watts", "estimated"))
@@ -175,7 +175,7 @@ def _capped_racks(document: ClusterStatus, look: TableStyle) -> str:
     draws, caps, estimated = zip(*racks, strict=True)
     return (
         f"capped racks ({len(racks)}/{len(document['racks'])}): {'~' if any(estimated) else ''}"
-        f"{long_watts(sum(draws), look.units)} of {long_watts(sum(caps), look.units)} in caps "
+        f"{long_watts(sum(draws), style.units)} of {long_watts(sum(caps), style.units)} in caps "
         f"({percent(sum(draws) / sum(caps))} %)"
     )
 

@@ -113,17 +113,17 @@ def status(
     """
     with usage_errors():
         conditions = parse_conditions(fail_on)
-        wish = parse_status_options(ctx, part, **looks)
+        options = parse_status_options(ctx, part, **looks)
     path = "/v1/cluster" if view == "local" else "/v1/cluster?view=all"
-    read = _reader(ctx, path, seconds_of("--timeout", timeout), wish)
+    read = _reader(ctx, path, seconds_of("--timeout", timeout), options)
 
     def show(document: dict[str, Any], width: int | None) -> str:
         if as_json:
             return json.dumps(document)
         if node is not None:
             found = find_node(document, node)
-            return render_node(found, units=wish.look.units, paint=wish.look.paint)
-        return render(cast("ClusterStatus", document), _at_width(wish, width))
+            return render_node(found, units=options.look.units, paint=options.look.paint)
+        return render(cast("ClusterStatus", document), _at_width(options, width))
 
     if watch is not None:
         interval = max(WATCH_SECONDS_MIN, seconds_of("--watch", watch))
@@ -154,14 +154,14 @@ def parse_status_options(
         BadExpression: an option is invalid.
     """
     paint = colored if wants_color(ctx) else plain
-    wish = StatusOptions(
+    options = StatusOptions(
         parts=("summary", "racks", "nodes") if part is None else _PARTS[part],
         look=TableStyle(units=Units(units), has_header=not no_header, paint=paint),
         is_wide=is_wide,
     )
-    known = wish.table_columns
+    known = options.table_columns
     return dataclasses.replace(
-        wish,
+        options,
         columns=None
         if columns is None
         else tuple(find_column(name, known) for name in columns.split(",") if name.strip()),
@@ -179,31 +179,31 @@ def usage_errors() -> Iterator[None]:
         fail(str(error), code=EXIT_USAGE)
 
 
-def _at_width(wish: StatusOptions, width: int | None) -> StatusOptions:
-    return dataclasses.replace(wish, look=dataclasses.replace(wish.look, width=width))
+def _at_width(options: StatusOptions, width: int | None) -> StatusOptions:
+    return dataclasses.replace(options, look=dataclasses.replace(options.look, width=width))
 
 
 def _reader(
-    ctx: click.Context, path: str, seconds: float, wish: StatusOptions
+    ctx: click.Context, path: str, seconds: float, options: StatusOptions
 ) -> Callable[[], dict[str, Any]]:
     """Return a function that fetches the status, and resolves the agent again after a failure."""
     from esnode.client import AgentUnreachable
 
-    door = query_endpoint(ctx)
+    endpoint = query_endpoint(ctx)
 
     def read() -> dict[str, Any]:
-        nonlocal door
+        nonlocal endpoint
         try:
-            return _read(door, path, seconds, wish)
+            return _read(endpoint, path, seconds, options)
         except AgentUnreachable:
-            door = query_endpoint(ctx, known=door)
+            endpoint = query_endpoint(ctx, known=endpoint)
             raise
 
     return read
 
 
 def _read(
-    endpoint: "AgentEndpoint", path: str, seconds: float, wish: StatusOptions
+    endpoint: "AgentEndpoint", path: str, seconds: float, options: StatusOptions
 ) -> dict[str, Any]:
     """Fetch the status document, with its rows filtered and sorted."""
     from esnode.client import request_document
@@ -212,8 +212,8 @@ def _read(
     with parsing_response(endpoint.shown):
         # Validate the fields that rendering relies on.
         _ = document["cluster"]["state"], document["cluster"]["nodes"], document["warnings"]
-        name = "racks" if wish.parts == ("racks",) else "nodes"
-        rows = selected_rows(document[name], wish)
+        name = "racks" if options.parts == ("racks",) else "nodes"
+        rows = selected_rows(document[name], options)
         _ = document["racks"], [row["state"] for row in (*rows, *document["nodes"])]
         return document | {name: rows}
 

@@ -23,11 +23,11 @@ def _is_over(one: dict[str, Any], word: str, _: str) -> bool:
 
 
 _MATCHERS: tuple[Callable[[dict[str, Any], str, str], bool], ...] = (
-    lambda one, _, wanted: one["id"] == wanted,
+    lambda one, _, query: one["id"] == query,
     lambda one, word, _: one["name"] == word and one["phase"] not in _OVER,
     _is_over,
-    lambda one, _, wanted: len(wanted) >= ID_CHARACTERS_MIN and one["id"].endswith(wanted),
-    lambda one, _, wanted: len(wanted) >= ID_CHARACTERS_MIN and one["id"].startswith(wanted),
+    lambda one, _, query: len(query) >= ID_CHARACTERS_MIN and one["id"].endswith(query),
+    lambda one, _, query: len(query) >= ID_CHARACTERS_MIN and one["id"].startswith(query),
 )
 """Matchers in order of precedence."""
 

@@ -65,7 +65,9 @@ def job_table(found: list[dict[str, Any]]) -> str:
         style = TableStyle(width=width)
         shown = columns if any(job["why"] for job in found) else columns[:-1]
         return with_left_out(lay_out(found, shown, style), style)
-    rows = [[*(one.write(job, Units.AUTO) for one in columns[:-1]), job["why"]] for job in found]
+    rows = [
+        [*(column.write(job, Units.AUTO) for column in columns[:-1]), job["why"]] for job in found
+    ]
     header = [column.name for column in columns]
     right = [at for at, name in enumerate(header) if name in ("PRIO", "GPUS", "ENERGY", "CAPPED")]
     return table(header, rows, right=right)

@@ -58,8 +58,10 @@ def explain(ctx: click.Context, job: str, socket_path: str | None, *, as_json: b
         echo(json.dumps({**explained, "job": document, "places": places, "decisions": decisions}))
         return
     # For a finished job, show only the actions that were executed.
-    meant = [one for one in decisions if one["ticket"] or document["phase"] in HELD]
-    told = dict.fromkeys(named_gpus(_decision_line(one, document["id"]), indices) for one in meant)
+    meant = [decision for decision in decisions if decision["ticket"] or document["phase"] in HELD]
+    decision_lines = dict.fromkeys(
+        named_gpus(_decision_line(one, document["id"]), indices) for one in meant
+    )
     found = _candidate_lines(places)
     power = [f"  {power_cap_line(explained['power_cap'])}"] if explained.get("power_cap") else []
     for line in (
@@ -67,7 +69,7 @@ def explain(ctx: click.Context, job: str, socket_path: str | None, *, as_json: b
         *power,
         *_placement_lines(document, explained),
         *found,
-        *told,
+        *decision_lines,
     ):
         echo(line)
 
@@ -118,7 +120,11 @@ def _decisions(
     from esnode.client import request_document
 
     document = request_document(endpoint, RULES, schema=SCHEMA)
-    about = [one for one in document["decisions"] if job in (*one["about"], *one["target"].split())]
+    about = [
+        decision
+        for decision in document["decisions"]
+        if job in (*decision["about"], *decision["target"].split())
+    ]
     return about, document.get("gpu_indices", {})
 
 
@@ -147,8 +153,8 @@ def _state_lines(document: dict[str, Any]) -> list[str]:
 
 def _placement_lines(document: dict[str, Any], explained: dict[str, Any]) -> list[str]:
     """Format the failed placement filters, GPU availability and score terms."""
-    told = " ".join(document["waits"])
-    filters = [one for one in explained["filters"] if one["line"] not in told]
+    reasons = " ".join(document["waits"])
+    filters = [one for one in explained["filters"] if one["line"] not in reasons]
     is_live = document["phase"] in LIVE
     lines = [
         f"  {'queued now, it would wait' if is_live else one['rule']}: {one['line']}"
@@ -158,16 +164,16 @@ def _placement_lines(document: dict[str, Any], explained: dict[str, Any]) -> lis
         lines += _gpus(explained)
     rows = [
         (
-            one["term"],
-            term_value(one),
-            *(f"{one[name]:.2f}" for name in ("ratio", "weight", "contribution")),
+            term["term"],
+            term_value(term),
+            *(f"{term[name]:.2f}" for name in ("ratio", "weight", "contribution")),
         )
-        for one in explained["terms"]
+        for term in explained["terms"]
     ]
     if not rows:
         return lines
-    total = sum(one["contribution"] for one in explained["terms"])
-    as_if = f" if the job were scheduled now{_elsewhere(explained)}" if is_live or told else ""
+    total = sum(term["contribution"] for term in explained["terms"])
+    as_if = f" if the job were scheduled now{_elsewhere(explained)}" if is_live or reasons else ""
     text = table(("TERM", "VALUE", "RATIO", "WEIGHT", "POINTS"), rows, right=(1, 2, 3, 4))
     head = f"  this node scores {total:.2f} points{as_if}:"
     return [*lines, head, *(f"    {line}" for line in text.split("\n"))]
@@ -177,9 +183,9 @@ def _elsewhere(explained: dict[str, Any]) -> str:
     """Name the GPUs that the job would get now, if they differ from its current ones."""
     now = explained.get("gpus_now") or ()
     gpus = explained.get("gpus", ())
-    if not now or {one["gpu"] for one in gpus if one["is_its"]} == set(now):
+    if not now or {gpu["gpu"] for gpu in gpus if gpu["is_its"]} == set(now):
         return ""
-    return f" on GPU {', '.join(str(one['index']) for one in gpus if one['gpu'] in now)}"
+    return f" on GPU {', '.join(str(gpu['index']) for gpu in gpus if gpu['gpu'] in now)}"
 
 
 def _gpus(explained: dict[str, Any]) -> list[str]:

@@ -100,21 +100,23 @@ def migrate(
     again = f"esnode migrate {job_id}" + (f" --to {shlex.quote(to)}" if to else "")
     with explain_if_migrated(endpoint, job_id, again, to=to):
         document = send(schema=MOVES_SCHEMA)
-    trip = document["migrations"][0]
+    migration = document["migrations"][0]
     with message_on_interrupt(
-        f"{trip['name']} is still migrating to {trip['to_name']}; see `esnode migrations`"
+        f"{migration['name']} is still migrating to {migration['to_name']}; see `esnode migrations`"
     ):
         if not no_wait:
             # For a replicated server, the migration steps belong to the replacement job.
-            trip = _follow(endpoint, trip, is_shown=not as_json and trip["job"] == job_id)
-        if trip["job"] != job_id:
-            _wait_for_replacement(ctx, endpoint, trip, is_waiting=not no_wait, as_json=as_json)
+            migration = _follow(
+                endpoint, migration, is_shown=not as_json and migration["job"] == job_id
+            )
+        if migration["job"] != job_id:
+            _wait_for_replacement(ctx, endpoint, migration, is_waiting=not no_wait, as_json=as_json)
             return
     if as_json:
-        echo(json.dumps({"schema": document["schema"], "migrations": [trip]}))
+        echo(json.dumps({"schema": document["schema"], "migrations": [migration]}))
     else:
-        echo(_outcome_line(trip))
-    if trip["outcome"] not in ("released", None) or trip.get("is_save_failed"):
+        echo(_outcome_line(migration))
+    if migration["outcome"] not in ("released", None) or migration.get("is_save_failed"):
         ctx.exit(EXIT_DEGRADED)
 
 
@@ -141,7 +143,9 @@ def migrations(
     if job is not None:
         scheduled[:] = [one for one in scheduled if one["job"] == job]
         job_id = job if scheduled else find_job(endpoint, job)
-        document["migrations"] = [one for one in document["migrations"] if one["job"] == job_id]
+        document["migrations"] = [
+            migration for migration in document["migrations"] if migration["job"] == job_id
+        ]
         for name in ("places", "held"):
             document[name] = [one for one in document[name] if one["job"] == job_id]
         document["replacements"] = [
@@ -157,43 +161,51 @@ def migrations(
         echo("no migrations from this node since the agent started")
         return
     if document["migrations"]:
-        rows = [_row(one) for one in document["migrations"]]
+        rows = [_row(migration) for migration in document["migrations"]]
         echo(table(("JOB", "NAME", "TO", "STEP", "TOOK", "DATA", "REASON"), rows, right=(4, 5)))
-    for one in replacements:
-        echo(_copy_line(one))
-    for one in document["held"]:
-        echo(f"job {one['job'][-SHORT:]} should leave ({one['cause']}): {one['reason']}")
-    for one in document["places"]:
+    for replacement in replacements:
+        echo(_copy_line(replacement))
+    for replacement in document["held"]:
         echo(
-            f"resources are reserved for job {one['job'][-SHORT:]} from {one['from_name']} (for "
-            f"{one['left_seconds']:.0f} s more)"
+            f"job {replacement['job'][-SHORT:]} should leave "
+            f"({replacement['cause']}): {replacement['reason']}"
+        )
+    for replacement in document["places"]:
+        echo(
+            f"resources are reserved for job {replacement['job'][-SHORT:]} "
+            f"from {replacement['from_name']} (for "
+            f"{replacement['left_seconds']:.0f} s more)"
         )
 
 
-def _follow(endpoint: "AgentEndpoint", trip: dict[str, Any], *, is_shown: bool) -> dict[str, Any]:
+def _follow(
+    endpoint: "AgentEndpoint", migration: dict[str, Any], *, is_shown: bool
+) -> dict[str, Any]:
     """Poll a migration until it ends, printing its progress."""
-    told = ""
+    last_printed = ""
     began: tuple[float, int] | None = None
     while True:
-        line = _progress(trip)
-        verified, now = trip["verified_bytes"], monotonic_seconds()
-        if trip["step"] == "staging" and verified is not None and not trip["detail"]:
+        line = _progress(migration)
+        verified, now = migration["verified_bytes"], monotonic_seconds()
+        if migration["step"] == "staging" and verified is not None and not migration["detail"]:
             began = began or (now, verified)
-            line += _rate(verified - began[1], trip["checkpoint_bytes"] - verified, now - began[0])
-        if is_shown and line != told:
+            line += _rate(
+                verified - began[1], migration["checkpoint_bytes"] - verified, now - began[0]
+            )
+        if is_shown and line != last_printed:
             echo(line, err=True)
-            told = line
-        if trip["outcome"] is not None:
-            return trip
+            last_printed = line
+        if migration["outcome"] is not None:
+            return migration
         time.sleep(POLL_SECONDS)
         found = _fetch_migrations(endpoint)["migrations"]
-        same = [one for one in found if one["decision"] == trip["decision"]]
+        same = [one for one in found if one["decision"] == migration["decision"]]
         if not same:
             fail(
                 "the agent restarted during the migration; check `esnode migrations`",
                 code=EXIT_DEGRADED,
             )
-        trip = same[0]
+        migration = same[0]
 
 
 def _fetch_migrations(endpoint: "AgentEndpoint") -> dict[str, Any]:
@@ -208,30 +220,32 @@ def _fetch_migrations(endpoint: "AgentEndpoint") -> dict[str, Any]:
 def _wait_for_replacement(
     ctx: click.Context,
     endpoint: "AgentEndpoint",
-    trip: dict[str, Any],
+    migration: dict[str, Any],
     *,
     is_waiting: bool,
     as_json: bool,
 ) -> None:
     """Wait until the replacement of a replicated server takes over or fails."""
-    told = ""
-    is_given = trip["outcome"] in ("released", None)
+    last_printed = ""
+    is_given = migration["outcome"] in ("released", None)
     while True:
         document = _fetch_migrations(endpoint)
-        found = [one for one in document.get("replacements", ()) if one["copy"] == trip["job"]]
-        line = _copy_line(found[0]) if found else f"{trip['name']}: its replacement is scheduled"
+        found = [one for one in document.get("replacements", ()) if one["copy"] == migration["job"]]
+        line = (
+            _copy_line(found[0]) if found else f"{migration['name']}: its replacement is scheduled"
+        )
         is_over = bool(found) and found[0]["stage"] in COPY_OVER
         if is_over or not is_given or not is_waiting:
             break
-        if line != told and not as_json:
+        if line != last_printed and not as_json:
             echo(line, err=True)
-            told = line
+            last_printed = line
         time.sleep(POLL_SECONDS)
     if as_json:
-        document = {"schema": document["schema"], "migrations": [trip], "replacements": found}
+        document = {"schema": document["schema"], "migrations": [migration], "replacements": found}
         echo(json.dumps(document))
     else:
-        echo(line if is_given else f"{trip['name']} was not migrated: {trip['detail']}")
+        echo(line if is_given else f"{migration['name']} was not migrated: {migration['detail']}")
     if not is_given or (is_over and found[0]["stage"] != COPY_OVER[0]):
         ctx.exit(EXIT_DEGRADED)
 
@@ -258,16 +272,18 @@ def _copy_line(one: dict[str, Any]) -> str:
     )
 
 
-def _progress(trip: dict[str, Any]) -> str:
-    line = f"{trip['name']}: {trip['step']}"
-    total, verified = trip["checkpoint_bytes"], trip["verified_bytes"]
-    if trip["step"] == "staging" and total:
+def _progress(migration: dict[str, Any]) -> str:
+    line = f"{migration['name']}: {migration['step']}"
+    total, verified = migration["checkpoint_bytes"], migration["verified_bytes"]
+    if migration["step"] == "staging" and total:
         share = "" if verified is None else f" {100 * verified / total:.0f} %"
         line += f"{share} of {size(total)}"
-    if trip.get("waiting_for"):
-        line += f": {trip['waiting_for']}"
-    if trip["detail"] and trip["step"] in STALL_MESSAGES:
-        line += f": {trip['to_name']} {STALL_MESSAGES[trip['step']]}: {trip['detail']}"
+    if migration.get("waiting_for"):
+        line += f": {migration['waiting_for']}"
+    if migration["detail"] and migration["step"] in STALL_MESSAGES:
+        line += (
+            f": {migration['to_name']} {STALL_MESSAGES[migration['step']]}: {migration['detail']}"
+        )
     return line
 
 
@@ -279,30 +295,32 @@ def _rate(done_bytes: int, left_bytes: int, seconds: float) -> str:
     return f", {size(rate)}/s, {duration(left_bytes / rate)} left"
 
 
-def _outcome_line(trip: dict[str, Any]) -> str:
-    job, to = f"job {trip['job']} ({trip['name']})", trip["to_name"]
-    match trip["outcome"]:
+def _outcome_line(migration: dict[str, Any]) -> str:
+    job, to = f"job {migration['job']} ({migration['name']})", migration["to_name"]
+    match migration["outcome"]:
         case "released":
-            return f"{job} migrated to {to}{_loss(trip)}"
+            return f"{job} migrated to {to}{_loss(migration)}"
         case "reowned":
-            return f"{job} was not migrated: {to} declined it: {trip['detail']}{_loss(trip)}"
+            return (
+                f"{job} was not migrated: {to} declined it: {migration['detail']}{_loss(migration)}"
+            )
         case "aborted":
-            return f"{job} was not migrated: {trip['detail']}{_loss(trip)}"
+            return f"{job} was not migrated: {migration['detail']}{_loss(migration)}"
         case _:
             pass
     return f"{job} is migrating to {to}; see `esnode migrations`"
 
 
-def _loss(trip: dict[str, Any]) -> str:
+def _loss(migration: dict[str, Any]) -> str:
     """Describe lost progress; empty if the job checkpointed."""
-    return f"; {trip['loss']}" if trip.get("loss") else ""
+    return f"; {migration['loss']}" if migration.get("loss") else ""
 
 
 def _row(one: dict[str, Any]) -> tuple[str, ...]:
     took = sum(one["step_seconds"].values())  # completed steps only
     if one["outcome"] is None and one["began_at"] is not None:
-        began = datetime.datetime.fromisoformat(one["began_at"]).timestamp()
-        took = max(0.0, unix_seconds() - began)
+        started_at = datetime.datetime.fromisoformat(one["began_at"]).timestamp()
+        took = max(0.0, unix_seconds() - started_at)
     data = UNKNOWN if one["checkpoint_bytes"] is None else size(one["checkpoint_bytes"])
     step = one["outcome"] or one["step"]
     why = one["reason"] + (f"; {one['detail']}" if one["detail"] else "") + _loss(one)

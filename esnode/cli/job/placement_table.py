@@ -20,17 +20,17 @@ def places_table(options: Sequence[dict[str, Any]]) -> str:
     """Render one row per candidate node."""
     rows = [
         (
-            one["name"] + (" (here)" if one["is_own"] else ""),
-            UNKNOWN if one["score"] is None else f"{one['score']:.2f}",
-            one["reason"] or "eligible: " + _terms(one["terms"]),
+            option["name"] + (" (here)" if option["is_own"] else ""),
+            UNKNOWN if option["score"] is None else f"{option['score']:.2f}",
+            option["reason"] or "eligible: " + _terms(option["terms"]),
         )
-        for one in options
+        for option in options
     ]
     return table(("NODE", "SCORE", "REASON"), rows, right=(1,))
 
 
 def _terms(terms: list[dict[str, Any]]) -> str:
-    known = [one for one in terms if one["raw"] is not None and one["weight"]]
+    known = [term for term in terms if term["raw"] is not None and term["weight"]]
     return ", ".join(f"{one['term']} {term_value(one)}" for one in known)
 
 

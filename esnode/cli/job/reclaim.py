@@ -96,14 +96,16 @@ def reclaim(
     from cluster.rack.migration.commands import Reclaim, encode_workload_command
     from esnode.client import request_document
 
-    speaks = operator_session(ctx, keys["operator_dir"], keys["cluster_name"], keys["socket_path"])
-    job_id = find_job(speaks.door, job)
+    session = operator_session(ctx, keys["operator_dir"], keys["cluster_name"], keys["socket_path"])
+    job_id = find_job(session.door, job)
     document = request_document(
-        speaks.door, f"{PATH}/{job_id}/whereabouts", schema=SCHEMA, timeout_seconds=TIMEOUT_SECONDS
+        session.door, f"{PATH}/{job_id}/whereabouts", schema=SCHEMA, timeout_seconds=TIMEOUT_SECONDS
     )
     _check(document, off)
     name = f"job {job_id} ({document['name']})"
-    epochs = [one[key] or 0 for one in document["others"] for key in ("epoch", "reclaimed_epoch")]
+    epochs = [
+        other[key] or 0 for other in document["others"] for key in ("epoch", "reclaimed_epoch")
+    ]
     epoch = max(document["epoch"], *epochs) + EPOCHS_AHEAD
     note(
         f"{name}: migrated to {document['to_name']} as epoch {document['epoch']}; no "
@@ -112,18 +114,18 @@ def reclaim(
     confirm(
         f"Confirm that {', '.join(off)} is powered off, and resume {name} here?", is_sure=is_sure
     )
-    decree = Reclaim(
+    command = Reclaim(
         job=job_id,
         epoch=epoch,
         from_node=NodeId.parse(document["to_node"]),
         to_node=NodeId.parse(document["node"]),
         evidence=evidence,
     )
-    kind, body = encode_workload_command(decree)
-    print_accepted(speaks.say(OpaqueCommand(kind=kind, body=body)), as_json=as_json)
+    kind, body = encode_workload_command(command)
+    print_accepted(session.say(OpaqueCommand(kind=kind, body=body)), as_json=as_json)
     ends = monotonic_seconds() + FOLLOW_SECONDS
     while monotonic_seconds() < ends:
-        if fetch_job(speaks.door, job_id)["epoch"] >= epoch:
+        if fetch_job(session.door, job_id)["epoch"] >= epoch:
             note(f"{name} was reclaimed by this node, as epoch {epoch}")
             return
         time.sleep(0.2)
@@ -138,27 +140,27 @@ def _check(document: dict[str, Any], off: tuple[str, ...]) -> None:
     if not document["is_spec_known"]:
         fail("cannot reclaim the job: this node does not have its spec", code=EXIT_DEGRADED)
     others = document["others"]
-    names = [one["name"] for one in others] + [document["to_name"]]
+    names = [other["name"] for other in others] + [document["to_name"]]
     for name in off:
         if name not in names:
             fail(f"no node {name!r}; `esnode cluster members` lists them", code=EXIT_USAGE)
-    for one in others:
-        if one["phase"] in OWNING_PHASES:
-            line = f"{one['name']} owns the job ({one['phase']}, epoch {one['epoch']})"
+    for other in others:
+        if other["phase"] in OWNING_PHASES:
+            line = f"{other['name']} owns the job ({other['phase']}, epoch {other['epoch']})"
             fail(f"{line}; nothing to reclaim", code=EXIT_DEGRADED)
-        if one["phase"] == "ended":
-            fail(f"the job ended on {one['name']}; nothing to reclaim", code=EXIT_DEGRADED)
-    to = next((one for one in others if one["node"] == document["to_node"]), None)
+        if other["phase"] == "ended":
+            fail(f"the job ended on {other['name']}; nothing to reclaim", code=EXIT_DEGRADED)
+    to = next((other for other in others if other["node"] == document["to_node"]), None)
     if to is not None and not to["trouble"] and document["to_name"] not in off:
         fail(
             f"the job migrated to {to['name']}, where it is {to['phase'] or 'not known'}: run "
             f"`esnode job where` on {to['name']}",
             code=EXIT_DEGRADED,
         )
-    alive = [one["name"] for one in others if not one["trouble"] and one["name"] in off]
+    alive = [other["name"] for other in others if not other["trouble"] and other["name"] in off]
     if alive:
         fail(f"{', '.join(alive)} is responding, so it is not powered off", code=EXIT_DEGRADED)
-    silent = [one["name"] for one in others if one["trouble"] and one["name"] not in off]
+    silent = [other["name"] for other in others if other["trouble"] and other["name"] not in off]
     if document["to_name"] not in off and document["to_name"] not in silent:
         silent = [document["to_name"], *silent]
     if silent:

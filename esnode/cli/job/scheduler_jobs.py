@@ -65,7 +65,8 @@ def run_line(run: Row) -> str:
 def migration_table(migrations: list[Row]) -> str:
     """Render migrations; empty if there are none."""
     rows = [
-        [one[key] for key in ("job", "began_at", "cause", "step", "detail")] for one in migrations
+        [migration[key] for key in ("job", "began_at", "cause", "step", "detail")]
+        for migration in migrations
     ]
     return fitted(table(_MIGRATION_HEADER, rows)) if rows else ""
 

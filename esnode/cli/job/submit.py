@@ -235,7 +235,7 @@ def _wait(endpoint: "AgentEndpoint", job_id: str) -> dict[str, Any]:
     """Wait until the job ends, on any node, and return its document."""
     from esnode.client import AgentUnreachable
 
-    told = ""
+    last_printed = ""
     while True:
         pause_seconds = WATCH_SECONDS
         try:
@@ -258,7 +258,7 @@ def _wait(endpoint: "AgentEndpoint", job_id: str) -> dict[str, Any]:
         else:
             if document["phase"] in TERMINAL_PHASES:
                 return document
-        if line != told:
+        if line != last_printed:
             echo(f"{line} ...", err=True)
-            told = line
+            last_printed = line
         time.sleep(pause_seconds)

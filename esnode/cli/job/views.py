@@ -81,17 +81,17 @@ def list_jobs(ctx: click.Context, socket_path: str | None, *, is_all: bool, as_j
         return
     if document["trouble"]:
         echo(f"esnode: jobs cannot start: {document['trouble']}", err=True)
-    jobs = [one for one in document["jobs"] if is_all or _is_open(one)]
+    jobs = [job for job in document["jobs"] if is_all or _is_open(job)]
     if not jobs:
         others = len(document["jobs"])
         hint = f"; {others} finished or migrated (--all)" if others else ""
         echo(f"no jobs{hint}")
         return
     width = None if not sys.stdout.isatty() else shutil.get_terminal_size().columns
-    text = table(HEADER, [job_row(one, job_reason(one)) for one in jobs], right=RIGHT)
+    text = table(HEADER, [job_row(job, job_reason(job)) for job in jobs], right=RIGHT)
     for line in text.split("\n"):
         echo(line if width is None else cut(line, width))
-    left = [one for one in document["jobs"] if one["phase"] == "gone"]
+    left = [job for job in document["jobs"] if job["phase"] == "gone"]
     if left and not is_all and width is not None:
         are = "1 more has" if len(left) == 1 else f"{len(left)} more have"
         note(f"{are} migrated to other nodes: `esnode cluster jobs`")
@@ -164,10 +164,10 @@ def _top(endpoint: "AgentEndpoint", *, is_live: bool) -> None:
     while True:
         now = unix_seconds()
         document = fetch_jobs(endpoint)
-        jobs = [one for one in document["jobs"] if one["state"] in LIVE_STATES]
-        rows = [one | {"cpu_ratio": _cpu_ratio(one, before.get(one["id"]), now)} for one in jobs]
+        jobs = [job for job in document["jobs"] if job["state"] in LIVE_STATES]
+        rows = [job | {"cpu_ratio": _cpu_ratio(job, before.get(job["id"]), now)} for job in jobs]
         before = {
-            one["id"]: (one["cpu_seconds"], now) for one in jobs if one["cpu_seconds"] is not None
+            job["id"]: (job["cpu_seconds"], now) for job in jobs if job["cpu_seconds"] is not None
         }
         text = lay_out(rows, _TOP_COLUMNS, TableStyle()).text if rows else "no running jobs"
         if others := document.get("others"):  # GPU workloads that esnode does not manage

@@ -57,16 +57,18 @@ def add_config_options(*, is_hidden: bool) -> Callable[[F], F]:
 
 def remember_options(ctx: click.Context, options: dict[str, Any]) -> None:
     """Store options in the context; later ones override earlier ones."""
-    kept = ctx.ensure_object(dict)
-    kept.update({name: value for name, value in options.items() if value not in (None, False)})
+    root_options = ctx.ensure_object(dict)
+    root_options.update(
+        {name: value for name, value in options.items() if value not in (None, False)}
+    )
 
 
 def flags_given(ctx: click.Context) -> dict[str, str]:
     """The configuration keys given as options, by the name that a file would use."""
-    kept: dict[str, Any] = ctx.find_root().obj or {}
+    root_options: dict[str, Any] = ctx.find_root().obj or {}
     names = {key.attribute: key.name for key in KEYS.values()}
     names |= {alias: alias for key in KEYS.values() for alias, _ in key.file_aliases}
-    return {names[option]: text for option, text in kept.items() if option in names}
+    return {names[option]: text for option, text in root_options.items() if option in names}
 
 
 def read_config(ctx: click.Context) -> LoadedConfig:
@@ -75,9 +77,9 @@ def read_config(ctx: click.Context) -> LoadedConfig:
     Raises:
         ConfigError: the configuration is invalid.
     """
-    kept: dict[str, Any] = ctx.find_root().obj or {}
+    root_options: dict[str, Any] = ctx.find_root().obj or {}
     environment = dict(os.environ)
-    file = find_file(kept.get("config_file"), environment, Path.cwd())
+    file = find_file(root_options.get("config_file"), environment, Path.cwd())
     return load(flags=flags_given(ctx), environment=environment, file=file)
 
 
@@ -151,8 +153,8 @@ def find_agent(ctx: click.Context, *, known: str | None = None) -> str:
     Raises:
         AgentNotFound: no agent has announced an address in the given state directory.
     """
-    kept: dict[str, Any] = ctx.find_root().obj or {}
-    named = kept.get("agent_url") or os.environ.get("ESNODE_AGENT")
+    root_options: dict[str, Any] = ctx.find_root().obj or {}
+    named = root_options.get("agent_url") or os.environ.get("ESNODE_AGENT")
     if named:
         text = str(named)
         return text.rstrip("/") if "://" in text else f"http://{text}".rstrip("/")
@@ -187,8 +189,10 @@ def find_agent(ctx: click.Context, *, known: str | None = None) -> str:
 
 def wants_color(ctx: click.Context) -> bool:
     """Whether output goes to a terminal and colour is not disabled (no-color.org)."""
-    kept: dict[str, Any] = ctx.find_root().obj or {}
+    root_options: dict[str, Any] = ctx.find_root().obj or {}
     refused = (
-        kept.get("no_color") or os.environ.get("NO_COLOR") or os.environ.get("ESNODE_NO_COLOR")
+        root_options.get("no_color")
+        or os.environ.get("NO_COLOR")
+        or os.environ.get("ESNODE_NO_COLOR")
     )
     return not refused and sys.stdout.isatty() and os.environ.get("TERM") != "dumb"

@@ -63,15 +63,15 @@ def verify_log(document: dict[str, Any], authority: "TrustedAuthority") -> Verif
     """
     try:
         signed = tuple(
-            read_signed_record(_decode(one["payload"]), _decode(one["signature"]))
-            for one in document["records"]
+            read_signed_record(_decode(record["payload"]), _decode(record["signature"]))
+            for record in document["records"]
         )
     except (Malformed, KeyError, TypeError) as error:
         raise AgentRefused(f"the agent's operator log cannot be read: {error}") from None
-    for one in signed:
-        if one.record.cluster_id != authority.cluster_id:
+    for record in signed:
+        if record.record.cluster_id != authority.cluster_id:
             raise PeerFault(
-                f"the agent is in cluster {one.record.cluster_id.short}, but the keys belong to "
+                f"the agent is in cluster {record.record.cluster_id.short}, but the keys belong to "
                 f"{authority.name} ({authority.cluster_id.short})"
             )
     log = _verify(signed, authority)
@@ -80,7 +80,7 @@ def verify_log(document: dict[str, Any], authority: "TrustedAuthority") -> Verif
 
 def last_record(said: VerifiedLog) -> SignedRecord | None:
     """Return the head of the longest branch, so that only one branch of a fork grows."""
-    return max(said.log.heads, key=lambda one: one.record.sequence, default=None)
+    return max(said.log.heads, key=lambda record: record.record.sequence, default=None)
 
 
 def next_records(
@@ -161,15 +161,15 @@ def check_cluster(status: dict[str, Any], authority: "TrustedAuthority", folder:
 
 
 def _check_accepted(
-    said: VerifiedLog, made: Sequence[SignedRecord], authority: "TrustedAuthority"
+    operator_log: VerifiedLog, made: Sequence[SignedRecord], authority: "TrustedAuthority"
 ) -> None:
     """Verify the new records as every member will."""
-    log = _verify((*said.signed, *made), authority)
-    mine = {one.hash for one in made}
+    log = _verify((*operator_log.signed, *made), authority)
+    mine = {record.hash for record in made}
     for signed, refused in log.refused:
         if signed.hash in mine:
             raise CannotSign(f"members would reject the record: {refused.line}")
-    if not mine <= {one.hash for one in log.records}:
+    if not mine <= {record.hash for record in log.records}:
         raise CannotSign("cannot append the record: the agent's log has a gap; try again later")
 
 

@@ -149,8 +149,8 @@ def control_endpoint(ctx: click.Context, socket_path: str | None = None) -> "Age
     from esnode.api.control_socket import NAME as SOCKET
     from esnode.client import socket_endpoint
 
-    kept: dict[str, Any] = ctx.find_root().obj or {}
-    if kept.get("agent_url"):
+    root_options: dict[str, Any] = ctx.find_root().obj or {}
+    if root_options.get("agent_url"):
         fail(
             "--agent is for read-only HTTP queries; this command needs the control socket: "
             "select it with --state-dir or --socket",

@@ -30,13 +30,13 @@ def fetch_slot_hint(door: "AgentEndpoint", node: Mapping[str, Any]) -> str:
 def slot_hint(power: Mapping[str, Any], node: Mapping[str, Any]) -> str:
     """Suggest the `power join` command for a node without a slot; otherwise empty."""
     name = node["name"]
-    for one in power["currencies"]:
-        if one["currency"] != f"rack:{node['rack']}":
+    for domain in power["currencies"]:
+        if domain["currency"] != f"rack:{node['rack']}":
             continue
-        if any(slot["node_id"] == node["id"] for slot in one["slots"]):
+        if any(slot["node_id"] == node["id"] for slot in domain["slots"]):
             return ""
-        free = [str(slot["slot"]) for slot in one["slots"] if slot["state"] in FREE]
-        taken = {slot["slot"] for slot in one["slots"]}
+        free = [str(slot["slot"]) for slot in domain["slots"] if slot["state"] in FREE]
+        taken = {slot["slot"] for slot in domain["slots"]}
         unused = (f"u{number:02}" for number in count(1) if f"u{number:02}" not in taken)
         return (
             f"rack {node['rack']} has a power budget, and {name} runs no jobs until it is added: "

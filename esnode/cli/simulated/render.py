@@ -55,9 +55,9 @@ def show_text(machine: Machine, width: int | None) -> str:
     rows = [
         dict(zip(SHOW_COLUMNS, _show_row(gpu, truth.at_seconds), strict=True)) for gpu in truth.gpus
     ]
-    look = TableStyle(width=width)
-    gpus = lay_out(rows, _COLUMNS, look)
-    return f"{at_width(head, width)}\n{with_left_out(gpus, look)}"
+    style = TableStyle(width=width)
+    gpus = lay_out(rows, _COLUMNS, style)
+    return f"{at_width(head, width)}\n{with_left_out(gpus, style)}"
 
 
 def _show_row(gpu: GpuTruth, now_seconds: float) -> tuple[str, ...]:

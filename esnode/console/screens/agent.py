@@ -73,11 +73,13 @@ def _membership(view: View) -> list[Fact]:
     own = view.route.node.id if view.route.node else cluster["asked"]["id"]
     node = {node["id"]: node for node in cluster["nodes"]}[own]
     others = [node] if view.route.node else [row for row in cluster["nodes"] if row is not node]
-    heard = [row["last_heard_seconds"] for row in others if row["last_heard_seconds"] is not None]
+    contact_ages = [
+        row["last_heard_seconds"] for row in others if row["last_heard_seconds"] is not None
+    ]
     return [
         ("Mode", f"CLUSTER {cluster['cluster']['name']} ({cluster['cluster']['id'][:8]})"),
         ("Node", f"{node['name']} ({own[:8]}) in rack {node['rack']}"),
         ("Address", node["address"] or "-"),
         ("State", state(node["state"])),
-        ("Last contact", f"{short_duration(min(heard))} ago" if heard else "-"),
+        ("Last contact", f"{short_duration(min(contact_ages))} ago" if contact_ages else "-"),
     ]

@@ -63,12 +63,12 @@ def _proposal_fields(proposal: Proposal, mode: Mode) -> Fields:
         "gpu_owner": ", ".join(proposal.gpu_owners) or None,
         "evidence": [
             {
-                "what": one.what,
-                "value": one.value,
-                "unit": one.unit,
-                "age_seconds": round(one.age_seconds, 3),
-                "source": one.source,
+                "what": evidence.what,
+                "value": evidence.value,
+                "unit": evidence.unit,
+                "age_seconds": round(evidence.age_seconds, 3),
+                "source": evidence.source,
             }
-            for one in proposal.evidence
+            for evidence in proposal.evidence
         ],
     }

@@ -131,8 +131,8 @@ def _as_int(value: object) -> int:
 
 def is_about(entry: AuditEntry, what: str) -> bool:
     """Whether an entry mentions the given job, GPU, PID, unit, controller or ticket."""
-    wanted = what.lower()
-    return any(_is_named(word.lower(), wanted) for word in _search_terms(entry.fields))
+    query = what.lower()
+    return any(_is_named(word.lower(), query) for word in _search_terms(entry.fields))
 
 
 def _search_terms(fields: Mapping[str, object]) -> Iterator[str]:
@@ -145,12 +145,12 @@ def _search_terms(fields: Mapping[str, object]) -> Iterator[str]:
         yield from (word for word in about if isinstance(word, str))
 
 
-def _is_named(word: str, wanted: str) -> bool:
-    if word == wanted:
+def _is_named(word: str, query: str) -> bool:
+    if word == query:
         return True
     if word.replace("_", "").isdigit():  # PIDs and Slurm job ids have no abbreviations
         return False
     bare = word.removeprefix("gpu-")
-    return len(wanted) >= SHORT_MIN and (
-        word.startswith(wanted) or bare.startswith(wanted) or word.endswith(wanted)
+    return len(query) >= SHORT_MIN and (
+        word.startswith(query) or bare.startswith(query) or word.endswith(query)
     )

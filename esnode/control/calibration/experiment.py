@@ -72,16 +72,16 @@ class Experiment:
 
     async def _wait_for_load(self) -> None:
         self.is_waiting_for_load = True
-        begun = self._clock()
+        started_at = self._clock()
         while True:
             await self._set_limits(self._highest)
             reason = next(self._unloaded_gpus(await self._read()), "")
             if not reason:
                 self.is_waiting_for_load = False
                 return
-            if self._clock() - begun >= LOAD_SECONDS:
+            if self._clock() - started_at >= LOAD_SECONDS:
                 raise CalibrationError(f"after {LOAD_SECONDS:g} s, {reason}")
-            if self._clock() - begun >= EXPLAIN_SECONDS:
+            if self._clock() - started_at >= EXPLAIN_SECONDS:
                 self.progress = f"waiting up to {LOAD_SECONDS:g} s: {reason}"
             await trio.sleep(10 * SAMPLE_SECONDS)
 
@@ -120,7 +120,7 @@ class Experiment:
         return step
 
     async def _sample(self, step: Step) -> None:
-        begun = self._clock()
+        started_at = self._clock()
         limits, now = await self._read(), self._clock()
         if not step.is_low:
             self._watch_limits(limits, now)
@@ -129,7 +129,7 @@ class Experiment:
             if limit.shows_watts is None:
                 continue
             if (limit.requested_watts or limit.shows_watts) <= self._lowest[gpu]:
-                step.written_seconds.setdefault(gpu, begun)
+                step.written_seconds.setdefault(gpu, started_at)
             if draw is not None:
                 sample = Sample(at_seconds=now, draw_watts=draw, limit_watts=limit.shows_watts)
                 step.samples.setdefault(gpu, []).append(sample)

@@ -212,7 +212,7 @@ class Calibrator:
 
     def _stop_reasons(self) -> Iterator[str]:
         """Yield the reasons why a calibration may neither start nor continue."""
-        power, own = self._power, self._peers.own()
+        power, local_node = self._power, self._peers.own()
         if (reason := self._limits.why_none()) or not isinstance(power.hardware, CapWriter):
             yield reason
             return
@@ -222,8 +222,8 @@ class Calibrator:
             yield PAUSED
         if not power.means.gate.is_open:
             yield f"the power gate is closed: {power.means.gate.reason}"
-        if own is not None and not why_closed(self._peers):
-            yield f"this node is not drained; run `esnode cluster drain {own.name}`"
+        if local_node is not None and not why_closed(self._peers):
+            yield f"this node is not drained; run `esnode cluster drain {local_node.name}`"
         for job in self._work.book.held(*LIVE):
             yield f"job {job.name or job.id} is running; stop or migrate it"
         yield from power.hardware.devices.unbounded

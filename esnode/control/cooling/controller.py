@@ -93,7 +93,7 @@ class CoolingController:
 
     def describe(self) -> list[dict[str, object]]:
         """Return the active thermal power limits as JSON."""
-        words = {care.gpu: care for care in self._heat.cares}
+        words = {decision.gpu: decision for decision in self._heat.cares}
         indices = self.gpu_indices()
         return [
             {
@@ -126,8 +126,8 @@ class CoolingController:
             task_status.started()
             while True:
                 await sleep_aligned(POLL_SECONDS)
-                for care in self._heat.cares:
-                    await self._look_after(care)
+                for decision in self._heat.cares:
+                    await self._look_after(decision)
                 # Persist first, or after a restart the reduction would look like an external write.
                 await self._keep()
                 for gpu, line in await self.limits.write():
@@ -159,49 +159,51 @@ class CoolingController:
             self._say(line)
             return
         self._heat.begin(memory.kept)
-        for one in memory.kept:
-            if one.ceiling_watts is not None:
-                before = dict(memory.befores).get(one.gpu)
-                self.limits.resume(one.gpu, one.ceiling_watts, before)
-                self._opened(one.gpu).rules[orders.LESS_POWER] = None
-                log.info("heat_ceiling_held", gpu=one.gpu, ceiling_watts=one.ceiling_watts)
+        for state in memory.kept:
+            if state.ceiling_watts is not None:
+                before = dict(memory.befores).get(state.gpu)
+                self.limits.resume(state.gpu, state.ceiling_watts, before)
+                self._opened(state.gpu).rules[orders.LESS_POWER] = None
+                log.info("heat_ceiling_held", gpu=state.gpu, ceiling_watts=state.ceiling_watts)
 
-    async def _look_after(self, care: ThermalDecision) -> None:
-        opened = self._opened(care.gpu)
+    async def _look_after(self, decision: ThermalDecision) -> None:
+        episode = self._opened(decision.gpu)
         facts = orders.evidence_of(
-            care, now=self._heat.now or 0.0, interval_seconds=self._interval_seconds
+            decision, now=self._heat.now or 0.0, interval_seconds=self._interval_seconds
         )
-        if care.is_taking_work:
-            if opened.rules.pop(orders.NO_NEW_WORK, "none") is None:
-                await self._acting.note(f"GPU {care.gpu} accepts new jobs again", target=care.gpu)
-            opened.told.clear()
-        elif orders.NO_NEW_WORK not in opened.rules and facts:
-            await self._ask(opened, orders.exclude_gpu(care, facts), self._keep_away)
-        await self._look_after_power(care, opened, facts)
-        jobs = self._jobs_on(care.gpu)
-        if not care.must_drain:
-            opened.rules.pop(orders.DRAIN, None)
-        elif orders.DRAIN not in opened.rules:
+        if decision.is_taking_work:
+            if episode.rules.pop(orders.NO_NEW_WORK, "none") is None:
+                await self._acting.note(
+                    f"GPU {decision.gpu} accepts new jobs again", target=decision.gpu
+                )
+            episode.told.clear()
+        elif orders.NO_NEW_WORK not in episode.rules and facts:
+            await self._ask(episode, orders.exclude_gpu(decision, facts), self._keep_away)
+        await self._look_after_power(decision, episode, facts)
+        jobs = self._jobs_on(decision.gpu)
+        if not decision.must_drain:
+            episode.rules.pop(orders.DRAIN, None)
+        elif orders.DRAIN not in episode.rules:
             # Many jobs exit after a checkpoint, so signal only those that may be stopped.
             stoppable = tuple([job for job in jobs if not await self._stop_refusal(job)])
             if stoppable:
-                proposal = orders.drain(care, facts, tuple(map(self._hot_job, stoppable)))
-                await self._ask(opened, proposal, partial(self._drain, stoppable))
-        if care.must_leave:
+                proposal = orders.drain(decision, facts, tuple(map(self._hot_job, stoppable)))
+                await self._ask(episode, proposal, partial(self._drain, stoppable))
+        if decision.must_leave:
             for job in jobs:
-                await self._send_away(care, opened, facts, job)
+                await self._send_away(decision, episode, facts, job)
 
     def _opened(self, gpu: str) -> _Episode:
         return self._open.setdefault(gpu, _Episode())
 
     async def _ask(
-        self, opened: _Episode, proposal: Proposal, do: Callable[[Ticket], Awaitable[None]]
+        self, episode: _Episode, proposal: Proposal, do: Callable[[Ticket], Awaitable[None]]
     ) -> bool:
         """Run the action if the guardrails allow it; return whether they did."""
         verdict = await self._acting.judge(proposal)
         if not isinstance(verdict, Execute):
             return False
-        opened.rules[proposal.rule] = None
+        episode.rules[proposal.rule] = None
         await do(verdict.ticket)
         return True
 
@@ -211,39 +213,41 @@ class CoolingController:
         )
 
     async def _look_after_power(
-        self, care: ThermalDecision, opened: _Episode, facts: tuple[Evidence, ...]
+        self, decision: ThermalDecision, episode: _Episode, facts: tuple[Evidence, ...]
     ) -> None:
-        gpu, wished = care.gpu, care.ceiling_watts
+        gpu, wished = decision.gpu, decision.ceiling_watts
         if self._is_frozen and self.limits.freeze(gpu):
-            opened.rules[orders.LESS_POWER] = None
+            episode.rules[orders.LESS_POWER] = None
         held = self.limits.watts(gpu)
-        if orders.LESS_POWER in opened.rules:
+        if orders.LESS_POWER in episode.rules:
             if self._is_frozen:
                 self._heat.settle(gpu, held)
             elif wished != held and self.limits.follow(gpu, wished):
-                opened.rules.pop(orders.LESS_POWER)
+                episode.rules.pop(orders.LESS_POWER)
             return
         if wished is None:
             return
-        why_not = self.limits.why_not(gpu)
-        if why_not:
+        reason = self.limits.why_not(gpu)
+        if reason:
             self._heat.settle(gpu, None)
-            self._say_once(opened, f"GPU {gpu}: cannot set a power limit: {why_not}")
+            self._say_once(episode, f"GPU {gpu}: cannot set a power limit: {reason}")
             return
         before = await self.limits.look(gpu)
         proposal = orders.lower_power_limit(
-            care,
+            decision,
             facts,
             in_force=orders.limit_evidence(
                 gpu, before, age_seconds=0.0, interval_seconds=self._interval_seconds
             ),
             jobs=tuple(map(self._hot_job, self._jobs_on(gpu))),
         )
-        if not await self._ask(opened, proposal, partial(self._lower, care, before)):
+        if not await self._ask(episode, proposal, partial(self._lower, decision, before)):
             self._heat.settle(gpu, None)
 
-    async def _lower(self, care: ThermalDecision, before_watts: int | None, ticket: Ticket) -> None:
-        gpu, wished = care.gpu, care.ceiling_watts
+    async def _lower(
+        self, decision: ThermalDecision, before_watts: int | None, ticket: Ticket
+    ) -> None:
+        gpu, wished = decision.gpu, decision.ceiling_watts
         assert wished is not None
         assert before_watts is not None  # the guardrails reject unknown evidence
         self.limits.hold(gpu, wished, before_watts)
@@ -253,14 +257,23 @@ class CoolingController:
             self._opened(gpu).rules.pop(orders.LESS_POWER, None)
             await self._acting.done(ticket, ActionResult.FAILED, read_back=self.trouble)
             return
-        self._nursery_of().start_soon(self._see_effect, ticket, care, before_watts)
+        self._nursery_of().start_soon(self._see_effect, ticket, decision, before_watts)
 
-    async def _see_effect(self, ticket: Ticket, care: ThermalDecision, before_watts: int) -> None:
+    async def _see_effect(
+        self, ticket: Ticket, decision: ThermalDecision, before_watts: int
+    ) -> None:
         await trio.sleep(EFFECT_SECONDS)
-        after = next((one for one in self._heat.cares if one.gpu == care.gpu), None)
-        in_force = self.limits.in_force_watts(care.gpu)
+        after = next(
+            (
+                thermal_decision
+                for thermal_decision in self._heat.cares
+                if thermal_decision.gpu == decision.gpu
+            ),
+            None,
+        )
+        in_force = self.limits.in_force_watts(decision.gpu)
         is_lower = None if in_force is None else in_force < before_watts
-        refusal = self.limits.refusal(care.gpu)
+        refusal = self.limits.refusal(decision.gpu)
         shown = "unknown" if in_force is None else f"{in_force} W"
         await self._acting.done(
             ticket,
@@ -271,15 +284,15 @@ class CoolingController:
             else ActionResult.FAILED,
             read_back=f"power limit {shown}, was {before_watts} W"
             + (f"; {refusal}" if refusal else ""),
-            effect=orders.effect_line(care, after),
+            effect=orders.effect_line(decision, after),
             has_effect=is_lower,
         )
 
     @property
     def _is_frozen(self) -> bool:
         """Whether limits must be neither lowered nor raised."""
-        acting = self._acting
-        return bool(acting.rules_line(FEATURE)) or acting.rules.is_settling(acting.now)
+        executor = self._acting
+        return bool(executor.rules_line(FEATURE)) or executor.rules.is_settling(executor.now)
 
     def _jobs_on(self, gpu: str) -> tuple[Job, ...]:
         return tuple(job for job in self._work.book.held(Phase.RUNNING) if gpu in job.gpus)
@@ -287,15 +300,15 @@ class CoolingController:
     def _hot_job(self, job: Job) -> HotJob:
         spec = job.spec
         assert spec is not None
-        why = "" if spec.is_preemptible else "the job is not preemptible"
-        if not why and not spec.may_run_again:
-            why = "the job is not restartable"
+        reason = "" if spec.is_preemptible else "the job is not preemptible"
+        if not reason and not spec.may_run_again:
+            reason = "the job is not restartable"
         return HotJob(
             id=job.id,
             name=spec.name,
             owner=job.owner.user or str(job.owner.uid),
             can_save=spec.checkpoint == "app",
-            why_it_stays=why,
+            why_it_stays=reason,
         )
 
     async def _stop_refusal(self, job: Job) -> str:
@@ -308,40 +321,43 @@ class CoolingController:
 
     async def _have_saved(self, jobs: tuple[Job, ...], ticket: Ticket) -> None:
         """Checkpoint the jobs concurrently, each with its own timeout."""
-        said: dict[str, str] = {}
+        last_reasons: dict[str, str] = {}
 
         async def ask(job: Job) -> None:
-            tender = self._work.tenders.get(job.id)
-            if tender is None or not self._hot_job(job).can_save:
-                said[job.name] = "does not support checkpoints"
+            runner = self._work.tenders.get(job.id)
+            if runner is None or not self._hot_job(job).can_save:
+                last_reasons[job.name] = "does not support checkpoints"
             else:
-                said[job.name] = (
-                    "checkpointed" if await tender.save() else "did not checkpoint in time"
+                last_reasons[job.name] = (
+                    "checkpointed" if await runner.save() else "did not checkpoint in time"
                 )
 
         async with trio.open_nursery() as nursery:
             for job in jobs:
                 nursery.start_soon(ask, job)
-        lines = "; ".join(f"{name} {line}" for name, line in sorted(said.items()))
+        lines = "; ".join(f"{name} {line}" for name, line in sorted(last_reasons.items()))
         await self._acting.done(ticket, ActionResult.DONE, read_back=lines, has_effect=None)
 
     async def _send_away(
-        self, care: ThermalDecision, opened: _Episode, facts: tuple[Evidence, ...], job: Job
+        self, decision: ThermalDecision, episode: _Episode, facts: tuple[Evidence, ...], job: Job
     ) -> None:
         hot = self._hot_job(job)
-        if why := await self._stop_refusal(job):
+        if reason := await self._stop_refusal(job):
             line = (
-                f"GPU {care.gpu} is {care.word} but {hot.shown} cannot be evicted: {why}; "
+                f"GPU {decision.gpu} is {decision.word} but "
+                f"{hot.shown} cannot be evicted: {reason}; "
                 "check the GPU"
             )
-            self._say_once(opened, line)
+            self._say_once(episode, line)
             return
-        verdict = await self._acting.judge(orders.stop(care, facts, hot))
+        verdict = await self._acting.judge(orders.stop(decision, facts, hot))
         if isinstance(verdict, Execute):
-            await self._stop(care, job, verdict.ticket)
+            await self._stop(decision, job, verdict.ticket)
 
-    async def _stop(self, care: ThermalDecision, job: Job, ticket: Ticket) -> None:
-        line = f"GPU {care.gpu} is {care.word}: {'; '.join(care.lines[:1])} ({ticket.id})"
+    async def _stop(self, decision: ThermalDecision, job: Job, ticket: Ticket) -> None:
+        line = (
+            f"GPU {decision.gpu} is {decision.word}: {'; '.join(decision.lines[:1])} ({ticket.id})"
+        )
         try:
             await self._work.stop(
                 job.id,
@@ -384,18 +400,24 @@ class CoolingController:
         """Persist the thermal state if needed; return False on failure."""
         if self._is_file_newer:
             return False
-        kept, befores = self._heat.keep(), self.limits.befores
-        kept = self.limits.dress(kept)
-        said = [(one.gpu, one.level, one.ceiling_watts, one.flap_count) for one in kept]
-        fact, now = (said, dict(befores)), self._acting.now
-        is_due = bool(kept) and now - self._kept_at >= PERSIST_SECONDS
+        gpu_states, original_watts = self._heat.keep(), self.limits.befores
+        gpu_states = self.limits.dress(gpu_states)
+        summary = [
+            (state.gpu, state.level, state.ceiling_watts, state.flap_count) for state in gpu_states
+        ]
+        fact, now = (summary, dict(original_watts)), self._acting.now
+        is_due = bool(gpu_states) and now - self._kept_at >= PERSIST_SECONDS
         if fact == self._kept and not is_due and not is_urgent:
             return True
-        if self._kept is None and not kept:
+        if self._kept is None and not gpu_states:
             return True
         try:
             await trio.to_thread.run_sync(
-                save_thermal_state, self._folder, kept, dict(befores), self._unix_clock()
+                save_thermal_state,
+                self._folder,
+                gpu_states,
+                dict(original_watts),
+                self._unix_clock(),
             )
         except (CredentialsError, OSError) as error:
             if not self.trouble:
@@ -410,9 +432,9 @@ class CoolingController:
         log.warning("heat", detail=line)
         self._notify(line)
 
-    def _say_once(self, opened: _Episode, line: str) -> None:
-        if line not in opened.told:
-            opened.told[line] = None
+    def _say_once(self, episode: _Episode, line: str) -> None:
+        if line not in episode.told:
+            episode.told[line] = None
             self._say(line)
 
     def _nursery_of(self) -> trio.Nursery:

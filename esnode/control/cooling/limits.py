@@ -22,4 +22,4 @@ class ThermalLimits(ClaimedLimits):
     def dress(self, kept: Iterable[SavedGpuThermalState]) -> tuple[SavedGpuThermalState, ...]:
         """Return the state to persist, with applied limits in place of the policy's targets."""
         watts = {gpu: self.persisted_watts(gpu, hold) for gpu, hold in self.holds.items()}
-        return tuple(replace(one, ceiling_watts=watts.get(one.gpu)) for one in kept)
+        return tuple(replace(state, ceiling_watts=watts.get(state.gpu)) for state in kept)

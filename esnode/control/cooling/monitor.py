@@ -66,19 +66,22 @@ class ThermalMonitor:
         ]
         self.cares = self._care.take(looks, now)
         self._evacuated = {
-            care.gpu
-            for care in self.cares
-            if care.must_drain or (care.gpu in self._evacuated and not care.is_taking_work)
+            decision.gpu
+            for decision in self.cares
+            if decision.must_drain
+            or (decision.gpu in self._evacuated and not decision.is_taking_work)
         }
-        why_not = self._rules_line("thermal")
-        for one in self.cares:
-            before = self._words.get(one.gpu, "ok")
-            self._words[one.gpu] = one.word
-            if one.word != before and {one.word, before} != {"ok", "unknown"}:
-                end = f" (no action taken: {why_not})" if why_not else ""
-                lines = "; ".join(one.lines)
-                log.warning("gpu_heat", gpu=one.gpu, word=one.word, before=before, detail=lines)
-                self._notify(f"GPU {one.gpu} is {one.word}, was {before}: {lines}{end}")
+        reason = self._rules_line("thermal")
+        for decision in self.cares:
+            before = self._words.get(decision.gpu, "ok")
+            self._words[decision.gpu] = decision.word
+            if decision.word != before and {decision.word, before} != {"ok", "unknown"}:
+                end = f" (no action taken: {reason})" if reason else ""
+                lines = "; ".join(decision.lines)
+                log.warning(
+                    "gpu_heat", gpu=decision.gpu, word=decision.word, before=before, detail=lines
+                )
+                self._notify(f"GPU {decision.gpu} is {decision.word}, was {before}: {lines}{end}")
 
     def settle(self, gpu: str, ceiling_watts: int | None) -> None:
         """Record the applied limit when it differs from the policy's target."""
@@ -101,7 +104,11 @@ class ThermalMonitor:
         """
         reasons = {
             state.gpu: f"heat level was {state.level} before the restart" for state in self._kept
-        } | {care.gpu: care.away_line for care in self.cares if not care.is_taking_work}
+        } | {
+            decision.gpu: decision.away_line
+            for decision in self.cares
+            if not decision.is_taking_work
+        }
         if not self._rules_line("thermal"):
             return reasons
         if not self._rules_line("migration"):

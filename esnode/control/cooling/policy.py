@@ -129,10 +129,10 @@ class ThermalPolicy:
 
     def take(self, looks: Iterable[ThermalSample], now: float) -> tuple[ThermalDecision, ...]:
         """Process samples, ignoring repeats, and return a decision per GPU."""
-        for look in looks:
-            gpu = self._gpus.setdefault(look.gpu, _GpuState())
-            if gpu.look is None or look.at_seconds > gpu.look.at_seconds:
-                self._take_look(gpu, look)
+        for sample in looks:
+            gpu = self._gpus.setdefault(sample.gpu, _GpuState())
+            if gpu.look is None or sample.at_seconds > gpu.look.at_seconds:
+                self._take_look(gpu, sample)
         for gpu in self._gpus.values():
             self._act(gpu, now)
         return tuple(self._describe(uuid, gpu, now) for uuid, gpu in self._gpus.items())
@@ -154,13 +154,13 @@ class ThermalPolicy:
 
     def begin(self, kept: Iterable[SavedGpuThermalState], now: float) -> None:
         """Restore persisted state."""
-        for one in kept:
-            gpu = self._gpus.setdefault(one.gpu, _GpuState())
-            gpu.level = ThermalLevel.__members__.get(one.level.upper(), ThermalLevel.WARM)
-            gpu.ceiling_watts = one.ceiling_watts
-            gpu.flap_count = one.flap_count
-            gpu.left_at_seconds = now - one.left_age_seconds
-            gpu.penalty_until_seconds = now + one.penalty_seconds
+        for state in kept:
+            gpu = self._gpus.setdefault(state.gpu, _GpuState())
+            gpu.level = ThermalLevel.__members__.get(state.level.upper(), ThermalLevel.WARM)
+            gpu.ceiling_watts = state.ceiling_watts
+            gpu.flap_count = state.flap_count
+            gpu.left_at_seconds = now - state.left_age_seconds
+            gpu.penalty_until_seconds = now + state.penalty_seconds
             gpu.severe_since = now if gpu.level >= ThermalLevel.SEVERE else None
 
     def distrust(self) -> None:
@@ -178,15 +178,15 @@ class ThermalPolicy:
         if known is not None:
             known.ceiling_watts = ceiling_watts
 
-    def _take_look(self, gpu: _GpuState, look: ThermalSample) -> None:
-        gpu.look = look
-        at = look.at_seconds
-        if look.draw_watts is not None:
-            gpu.draws.append(look.draw_watts)
+    def _take_look(self, gpu: _GpuState, sample: ThermalSample) -> None:
+        gpu.look = sample
+        at = sample.at_seconds
+        if sample.draw_watts is not None:
+            gpu.draws.append(sample.draw_watts)
             if len(gpu.draws) > self._settings.look_count:
                 gpu.draws.popleft()
-        if not look.has_core:
-            if look.is_slowed_by_heat:
+        if not sample.has_core:
+            if sample.is_slowed_by_heat:
                 gpu.newest = max(gpu.newest, ThermalLevel.SEVERE)
                 self._rise(gpu, ThermalLevel.SEVERE, at)
             gpu.clear_since.clear()
@@ -197,15 +197,15 @@ class ThermalPolicy:
             gpu.above_since.clear()
             gpu.clear_since.clear()
         gpu.core_at_seconds = at
-        worst = worst_of(look.warmths)
+        worst = worst_of(sample.warmths)
         gpu.newest = ThermalLevel.OK if worst is None else worst.level
         self._remember(gpu, at)
-        if look.is_slowed_by_heat:
+        if sample.is_slowed_by_heat:
             gpu.newest = max(gpu.newest, ThermalLevel.SEVERE)
             gpu.clear_since.clear()
             self._rise(gpu, ThermalLevel.SEVERE, at)
         self._rise(gpu, self._confirmed(gpu, at), at)
-        self._fall(gpu, look, at)
+        self._fall(gpu, sample, at)
 
     def _remember(self, gpu: _GpuState, at: float) -> None:
         gpu.levels.append((at, gpu.newest))
@@ -241,14 +241,14 @@ class ThermalPolicy:
         if level >= ThermalLevel.SEVERE and gpu.severe_since is None:
             gpu.severe_since = at
 
-    def _fall(self, gpu: _GpuState, look: ThermalSample, at: float) -> None:
-        if look.is_slowed_by_heat or gpu.level is ThermalLevel.OK:
+    def _fall(self, gpu: _GpuState, sample: ThermalSample, at: float) -> None:
+        if sample.is_slowed_by_heat or gpu.level is ThermalLevel.OK:
             return
         lowest = ThermalLevel.OK
         for level in RISING:
             is_clear = all(
                 warmth.is_clear_of(level, reset_celsius=self._settings.reset_celsius)
-                for warmth in look.warmths
+                for warmth in sample.warmths
             )
             if not is_clear:
                 gpu.clear_since.pop(level, None)
@@ -271,50 +271,50 @@ class ThermalPolicy:
         return min(seconds, self._settings.penalty_max_seconds)
 
     def _act(self, gpu: _GpuState, now: float) -> None:
-        look = gpu.look
-        if look is None or now - look.at_seconds > self._settings.stale_seconds:
+        sample = gpu.look
+        if sample is None or now - sample.at_seconds > self._settings.stale_seconds:
             return
         settings = self._settings
-        if look.is_slowed_by_heat:
+        if sample.is_slowed_by_heat:
             gpu.is_degraded = True
-        is_blind = not look.has_core
-        if is_blind and not look.is_slowed_by_heat:
+        is_blind = not sample.has_core
+        if is_blind and not sample.is_slowed_by_heat:
             return
-        judged = min(gpu.level, gpu.newest)
-        if judged >= ThermalLevel.SEVERE and now - gpu.cut_at_seconds >= settings.cut_seconds:
+        level = min(gpu.level, gpu.newest)
+        if level >= ThermalLevel.SEVERE and now - gpu.cut_at_seconds >= settings.cut_seconds:
             gpu.cut_at_seconds = now
-            self._lower(gpu, look, settings.cut_ratio, now)
-        elif judged >= ThermalLevel.HOT and now - gpu.lowered_at_seconds >= settings.lower_seconds:
-            self._lower(gpu, look, settings.lower_ratio, now)
+            self._lower(gpu, sample, settings.cut_ratio, now)
+        elif level >= ThermalLevel.HOT and now - gpu.lowered_at_seconds >= settings.lower_seconds:
+            self._lower(gpu, sample, settings.lower_ratio, now)
         elif (
             not is_blind
             and gpu.level is ThermalLevel.OK
             and now >= gpu.penalty_until_seconds
             and now - gpu.raised_at_seconds >= settings.raise_seconds
         ):
-            self._raise(gpu, look, now)
+            self._raise(gpu, sample, now)
 
-    def _lower(self, gpu: _GpuState, look: ThermalSample, ratio: float, now: float) -> None:
+    def _lower(self, gpu: _GpuState, sample: ThermalSample, ratio: float, now: float) -> None:
         gpu.lowered_at_seconds = now
-        most, least = look.maximum_watts, look.minimum_watts
+        most, least = sample.maximum_watts, sample.minimum_watts
         if most is None or least is None:
             return
         present = most if gpu.ceiling_watts is None else gpu.ceiling_watts
         draw = round_up(max(gpu.draws, default=None))
-        if draw is not None and draw < least and not look.is_slowed_by_heat:
+        if draw is not None and draw < least and not sample.is_slowed_by_heat:
             return  # draw is below the minimum limit, so no limit would cool the GPU
         if draw is not None:
             present = min(present, draw)  # a limit above the draw has no effect
         lower = max(least, present - int(ratio * most))
         gpu.ceiling_watts = lower if gpu.ceiling_watts is None else min(gpu.ceiling_watts, lower)
 
-    def _raise(self, gpu: _GpuState, look: ThermalSample, now: float) -> None:
-        if gpu.ceiling_watts is None or look.maximum_watts is None:
+    def _raise(self, gpu: _GpuState, sample: ThermalSample, now: float) -> None:
+        if gpu.ceiling_watts is None or sample.maximum_watts is None:
             return
         gpu.raised_at_seconds = now
-        step = max(1, int(self._settings.raise_ratio * look.maximum_watts))
+        step = max(1, int(self._settings.raise_ratio * sample.maximum_watts))
         higher = gpu.ceiling_watts + step
-        gpu.ceiling_watts = None if higher >= look.maximum_watts else higher
+        gpu.ceiling_watts = None if higher >= sample.maximum_watts else higher
 
     def _describe(self, uuid: str, gpu: _GpuState, now: float) -> ThermalDecision:
         was_ever_known = gpu.core_at_seconds > NEVER or gpu.flap_count > 0
@@ -340,21 +340,21 @@ class ThermalPolicy:
 
     def _is_beyond_help(self, gpu: _GpuState, now: float) -> bool:
         """Whether the GPU has long been severe, is still hot, and its limit can go no lower."""
-        since, look = gpu.severe_since, gpu.look
-        if since is None or look is None or gpu.newest < ThermalLevel.HOT:
+        since, sample = gpu.severe_since, gpu.look
+        if since is None or sample is None or gpu.newest < ThermalLevel.HOT:
             return False
-        is_fresh = now - look.at_seconds <= self._settings.stale_seconds
-        least, ceiling = look.minimum_watts, gpu.ceiling_watts
+        is_fresh = now - sample.at_seconds <= self._settings.stale_seconds
+        least, ceiling = sample.minimum_watts, gpu.ceiling_watts
         is_at_least = ceiling is None or least is None or ceiling <= least
         if least is not None and gpu.draws and max(gpu.draws) < least:
             is_at_least = True  # draw is already below the minimum limit
         return is_fresh and is_at_least and now - since >= self._settings.leave_seconds
 
     def _lines(self, gpu: _GpuState, now: float, *, is_known: bool) -> list[str]:
-        look = gpu.look
+        sample = gpu.look
         lines: list[str] = []
-        if look is not None and is_known:
-            lines += [warmth.line for warmth in look.warmths]
+        if sample is not None and is_known:
+            lines += [warmth.line for warmth in sample.warmths]
         elif gpu.core_at_seconds > NEVER:
             age = now - gpu.core_at_seconds
             lines.append(
@@ -362,11 +362,11 @@ class ThermalPolicy:
             )
         else:
             lines.append("no temperature reading available")
-        if look is not None and look.is_slowed_by_heat:
+        if sample is not None and sample.is_slowed_by_heat:
             lines.append("thermal slowdown active")
         if gpu.ceiling_watts is not None:
             lines.append(f"thermal power target {gpu.ceiling_watts} W")
-        elif gpu.level >= ThermalLevel.HOT and (look is None or look.minimum_watts is None):
+        elif gpu.level >= ThermalLevel.HOT and (sample is None or sample.minimum_watts is None):
             lines.append("power limits are not supported")
         left = gpu.penalty_until_seconds - now
         if left > 0:

@@ -39,10 +39,10 @@ def evidence_of(
     care: ThermalDecision, *, now: float, interval_seconds: float
 ) -> tuple[Evidence, ...]:
     """Return the GPU's available sensor readings as evidence."""
-    look = care.look
-    if look is None:
+    sample = care.look
+    if sample is None:
         return ()
-    age, source = max(0.0, now - look.at_seconds), f"gpu {care.gpu}"
+    age, source = max(0.0, now - sample.at_seconds), f"gpu {care.gpu}"
     found = [
         Evidence(
             what=f"{warmth.sensor} temperature" if warmth.sensor != "margin" else "margin to limit",
@@ -52,9 +52,9 @@ def evidence_of(
             interval_seconds=interval_seconds,
             source=source,
         )
-        for warmth in look.warmths
+        for warmth in sample.warmths
     ]
-    if look.is_slowed_by_heat:
+    if sample.is_slowed_by_heat:
         found.append(
             Evidence(
                 what="thermal slowdown active",
@@ -164,10 +164,10 @@ def effect_line(before: ThermalDecision, after: ThermalDecision | None) -> str:
     )
 
 
-def _figures(look: ThermalSample | None) -> tuple[float | None, float | None, float | None]:
-    if look is None:
+def _figures(sample: ThermalSample | None) -> tuple[float | None, float | None, float | None]:
+    if sample is None:
         return None, None, None
-    return look.draw_watts, look.core_celsius, look.margin_celsius
+    return sample.draw_watts, sample.core_celsius, sample.margin_celsius
 
 
 def _whole(value: float | None) -> str:

@@ -83,15 +83,15 @@ def save_thermal_state(
         "saved_at_unix_seconds": unix_seconds,
         "gpus": [
             {
-                "gpu": one.gpu,
-                "level": one.level,
-                "ceiling_watts": one.ceiling_watts,
-                "before_watts": befores.get(one.gpu),
-                "flap_count": one.flap_count,
-                "left_age_seconds": round(min(one.left_age_seconds, 1e9), 3),
-                "penalty_seconds": round(one.penalty_seconds, 3),
+                "gpu": state.gpu,
+                "level": state.level,
+                "ceiling_watts": state.ceiling_watts,
+                "before_watts": befores.get(state.gpu),
+                "flap_count": state.flap_count,
+                "left_age_seconds": round(min(state.left_age_seconds, 1e9), 3),
+                "penalty_seconds": round(state.penalty_seconds, 3),
             }
-            for one in kept
+            for state in kept
         ],
     }
     write_document(folder / FILE, document)

@@ -71,10 +71,10 @@ class Leases:
 
     def end(self, lease_id: str | None, now: float) -> tuple[Lease, ...]:
         """Expire one lease now, or all if None, and return them."""
-        ended = [one for one in self._leases.values() if lease_id in (None, one.id)]
-        for one in ended:
-            self._leases[one.id] = replace(one, until_seconds=min(now, one.until_seconds))
-        return tuple(self._leases[one.id] for one in ended)
+        ended = [lease for lease in self._leases.values() if lease_id in (None, lease.id)]
+        for lease in ended:
+            self._leases[lease.id] = replace(lease, until_seconds=min(now, lease.until_seconds))
+        return tuple(self._leases[lease.id] for lease in ended)
 
     def put_back(self, lease_id: str) -> None:
         """Remove a lease that has been reverted."""

@@ -345,14 +345,18 @@ class Guardrails:
         self, now: float, *, age_seconds: float = VERDICT_TTL_SECONDS
     ) -> list[RecentVerdict]:
         """Return the latest verdict on each recent proposal, oldest first."""
-        return [one for one in self._standing.values() if now - one.at_seconds <= age_seconds]
+        return [
+            verdict
+            for verdict in self._standing.values()
+            if now - verdict.at_seconds <= age_seconds
+        ]
 
     def _settle_standing(self, ticket: Ticket, result: ActionResult, now: float) -> None:
         proposal = ticket.proposal
         key = (proposal.feature, proposal.rule, proposal.target)
-        standing = self._standing.get(key)
-        if standing is not None and standing.verdict == Execute(ticket=ticket):
-            self._stand(key, replace(standing, result=result, at_seconds=now))
+        verdict = self._standing.get(key)
+        if verdict is not None and verdict.verdict == Execute(ticket=ticket):
+            self._stand(key, replace(verdict, result=result, at_seconds=now))
 
     def _touch(self, key: tuple[str, str, str], now: float) -> RuleState:
         conditions = self.memory.conditions
@@ -368,9 +372,9 @@ class Guardrails:
             del conditions[forgotten]
         return condition
 
-    def _stand(self, key: tuple[str, str, str], standing: RecentVerdict) -> None:
+    def _stand(self, key: tuple[str, str, str], verdict: RecentVerdict) -> None:
         self._standing.pop(key, None)
-        self._standing[key] = standing
+        self._standing[key] = verdict
         if len(self._standing) > REMEMBERED_MAX:
             del self._standing[next(iter(self._standing))]
 

@@ -33,8 +33,8 @@ def encode_guardrail_state(memory: GuardrailState, leases: Sequence[Lease], now:
         "schema": SCHEMA,
         "last_number": memory.last_number,
         "pauses": {
-            name: {"reason": one.reason, "by": one.by, "at_unix_seconds": one.at_unix_seconds}
-            for name, one in memory.pauses.items()
+            name: {"reason": pause.reason, "by": pause.by, "at_unix_seconds": pause.at_unix_seconds}
+            for name, pause in memory.pauses.items()
         },
         "tripped": dict(memory.tripped),
         "spent_ages_seconds": {
@@ -47,24 +47,24 @@ def encode_guardrail_state(memory: GuardrailState, leases: Sequence[Lease], now:
                 "feature": feature,
                 "rule": rule,
                 "target": target,
-                "acted_age_seconds": round(now - one.acted_at_seconds, 3),
-                "ineffective_count": one.ineffective_count,
-                "ticket": one.ticket,
+                "acted_age_seconds": round(now - state.acted_at_seconds, 3),
+                "ineffective_count": state.ineffective_count,
+                "ticket": state.ticket,
             }
-            for (feature, rule, target), one in memory.conditions.items()
-            if one.acted_at_seconds is not None
+            for (feature, rule, target), state in memory.conditions.items()
+            if state.acted_at_seconds is not None
         ],
         "leases": [
             {
-                "id": one.id,
-                "feature": one.feature,
-                "kind": one.kind.value,
-                "target": one.target,
-                "original": one.original,
-                "changed": one.changed,
-                "left_seconds": round(one.until_seconds - now, 3),
+                "id": lease.id,
+                "feature": lease.feature,
+                "kind": lease.kind.value,
+                "target": lease.target,
+                "original": lease.original,
+                "changed": lease.changed,
+                "left_seconds": round(lease.until_seconds - now, 3),
             }
-            for one in leases
+            for lease in leases
         ],
     }
 

@@ -46,14 +46,14 @@ def list_cards(sysfs: Path, read: ReadFile) -> tuple[Card, ...] | Unreadable:
         text = read(f"{base}/{name}/device/uevent")
         if isinstance(text, Unreadable):
             continue  # being removed, or not a device
-        told = dict(line.partition("=")[::2] for line in text.splitlines())
-        if "PCI_SLOT_NAME" in told and "DRIVER" in told:
+        uevent = dict(line.partition("=")[::2] for line in text.splitlines())
+        if "PCI_SLOT_NAME" in uevent and "DRIVER" in uevent:
             found.append(
                 Card(
-                    address=told["PCI_SLOT_NAME"].lower(),
-                    driver=told["DRIVER"],
-                    pci_id=told.get("PCI_ID", ""),
-                    subsystem_id=told.get("PCI_SUBSYS_ID", ""),
+                    address=uevent["PCI_SLOT_NAME"].lower(),
+                    driver=uevent["DRIVER"],
+                    pci_id=uevent.get("PCI_ID", ""),
+                    subsystem_id=uevent.get("PCI_SUBSYS_ID", ""),
                     device=f"{base}/{name}/device",
                     card=f"{base}/{name}",
                 )

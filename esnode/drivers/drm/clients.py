@@ -54,9 +54,9 @@ class DrmClients:
             text = self._read(path)
             if isinstance(text, Unreadable):
                 continue  # it was closed
-            told = {name: value.strip() for name, _, value in _pairs(text)}
-            if told.get("drm-pdev", "").lower() == address and "drm-client-id" in told:
-                found.setdefault(told["drm-client-id"], _client(pid, told, now))
+            fdinfo = {name: value.strip() for name, _, value in _pairs(text)}
+            if fdinfo.get("drm-pdev", "").lower() == address and "drm-client-id" in fdinfo:
+                found.setdefault(fdinfo["drm-client-id"], _client(pid, fdinfo, now))
         return tuple(found.values())
 
     def _look(self) -> tuple[tuple[int, str], ...] | Unreadable:
@@ -83,10 +83,10 @@ def _pairs(text: str) -> list[tuple[str, str, str]]:
     return [line.partition(":") for line in text.splitlines() if line.startswith("drm-")]
 
 
-def _client(pid: int, told: Mapping[str, str], now: float) -> DrmClient:
+def _client(pid: int, attributes: Mapping[str, str], now: float) -> DrmClient:
     engines: dict[str, tuple[float, float]] = {}
     memory = 0
-    for name, value in told.items():
+    for name, value in attributes.items():
         number, _, unit = value.partition(" ")
         if not number.isdecimal():
             continue
@@ -94,12 +94,14 @@ def _client(pid: int, told: Mapping[str, str], now: float) -> DrmClient:
             engines[name.removeprefix("drm-engine-")] = int(number) / 1e9, now
         elif name.startswith("drm-cycles-"):
             engine = name.removeprefix("drm-cycles-")
-            total = told.get(f"drm-total-cycles-{engine}", "")
+            total = attributes.get(f"drm-total-cycles-{engine}", "")
             if total.isdecimal():
                 engines[engine] = float(number), float(total)
         elif name.removeprefix("drm-resident-").startswith(_MEMORIES):
             memory += int(number) * _SIZES.get(unit, 1)
-    return DrmClient(id=told["drm-client-id"], pid=pid, memory_used_bytes=memory, engines=engines)
+    return DrmClient(
+        id=attributes["drm-client-id"], pid=pid, memory_used_bytes=memory, engines=engines
+    )
 
 
 def busiest_ratio(before: Iterable[DrmClient], after: Iterable[DrmClient]) -> float:

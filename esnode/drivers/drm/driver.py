@@ -102,8 +102,8 @@ class DrmDriver:
         """
         card = self._card(gpu)
         if is_asleep(card, self._read):
-            why = Absence(what=EVERYTHING, reason=ASLEEP, is_passing=True)
-            return GpuReading(identity=gpu, absent=(why,))
+            absence = Absence(what=EVERYTHING, reason=ASLEEP, is_passing=True)
+            return GpuReading(identity=gpu, absent=(absence,))
         reading = self._vendor.read(card, gpu)
         self._card(gpu)  # discard a partial reading if the card disappeared
         return reading
@@ -166,8 +166,8 @@ class DrmDriver:
             raise PowerLimitRefused(failure.reason)
         after = self._cap(gpu, self._card(gpu)).watts
         if after != watts:
-            told = "nothing" if after is None else f"{after:g} W"
-            raise PowerLimitRefused(f"{cap.path}: wrote {watts} W but read back {told}")
+            read_back = "nothing" if after is None else f"{after:g} W"
+            raise PowerLimitRefused(f"{cap.path}: wrote {watts} W but read back {read_back}")
 
     def wait_events(self, timeout_seconds: float) -> tuple[GpuEvent, ...]:
         """Always raise `DriverUnavailable`: these cards report events in the kernel log."""

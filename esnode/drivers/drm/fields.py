@@ -45,7 +45,7 @@ class SysfsFieldReader:
     @property
     def passing(self) -> Absence | None:
         """The first value missing because of a transient error."""
-        return next((one for one in self.absent if one.is_passing), None)
+        return next((absence for absence in self.absent if absence.is_passing), None)
 
     def count(self, what: str, path: str) -> int | None:
         """Read a non-negative integer."""
@@ -115,10 +115,10 @@ def labelled(folder: str, kind: str, read: ReadFile) -> Mapping[str, str]:
 
 def with_absence_reasons(reading: GpuReading, absent: list[Absence], why: str) -> GpuReading:
     """Attach a reason to every missing value, with `why` as the default."""
-    told = {one.what for one in absent}
+    explained = {absence.what for absence in absent}
     rest = [
         Absence(what=field.name, reason=why)
         for field in fields(reading)
-        if getattr(reading, field.name) is None and field.name not in {*told, *_NVIDIA_ONLY}
+        if getattr(reading, field.name) is None and field.name not in {*explained, *_NVIDIA_ONLY}
     ]
     return replace(reading, absent=(*absent, *rest))

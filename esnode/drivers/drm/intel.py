@@ -89,7 +89,7 @@ class Intel:
         fields = SysfsFieldReader(self._read)
         tiles = [f"{card.device}/{name}" for name in self._names(card.device, "tile")]
         sizes = [
-            fields.count("memory_total_bytes", f"{one}/physical_vram_size_bytes") for one in tiles
+            fields.count("memory_total_bytes", f"{tile}/physical_vram_size_bytes") for tile in tiles
         ]
         total = sum(size for size in sizes if size is not None) or None
         generation, width = read_link(Path(card.device), "current")
@@ -247,15 +247,15 @@ class Intel:
     def _throttle(self, folders: list[str], fields: SysfsFieldReader) -> tuple[str, ...] | None:
         quiet = SysfsFieldReader(self._read)
         active: set[str] = set()
-        is_told = False
+        is_reported = False
         for folder in folders:
             for beginning in (f"{folder}/throttle_reason_", f"{folder}/throttle/reason_"):
                 for reason, words in _REASONS:
                     values = [quiet.count("", f"{beginning}{word}") for word in words]
-                    is_told = is_told or any(value is not None for value in values)
+                    is_reported = is_reported or any(value is not None for value in values)
                     if any(values):
                         active.add(reason)
-        if not is_told:
+        if not is_reported:
             fields.leave_out("throttle_reasons", "not exposed by the driver")
             return None
         return tuple(reason for reason, _ in _REASONS if reason in active)

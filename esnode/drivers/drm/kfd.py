@@ -53,25 +53,25 @@ def read_topology(sysfs: Path, read: ReadFile) -> Mapping[str, KfdNode]:
     nodes: dict[str, KfdNode] = {}
     platform_devices = _platform_devices(sysfs)
     for name in () if isinstance(names, Unreadable) else sorted(names, key=lambda n: (len(n), n)):
-        told = _read_numbers(f"{base}/{name}/properties", read)
+        values = _read_numbers(f"{base}/{name}/properties", read)
         gpu_id = read(f"{base}/{name}/gpu_id")
-        if isinstance(gpu_id, Unreadable) or gpu_id.strip() == "0" or "location_id" not in told:
+        if isinstance(gpu_id, Unreadable) or gpu_id.strip() == "0" or "location_id" not in values:
             continue  # a CPU node
-        place = told["location_id"]
-        slot = f"{told.get('domain', 0):04x}:{place >> 8 & 255:02x}:{place >> 3 & 31:02x}"
+        index = values["location_id"]
+        slot = f"{values.get('domain', 0):04x}:{index >> 8 & 255:02x}:{index >> 3 & 31:02x}"
         part = KfdPart(
             # Some driver versions put the partition number in the PCI function bits.
-            number=place >> 28 & 15 or place & 7,
+            number=index >> 28 & 15 or index & 7,
             gpu_id=gpu_id.strip(),
             memory_total_bytes=_read_memory(f"{base}/{name}/mem_banks", read),
-            unique_id=told.get("unique_id", 0),
+            unique_id=values.get("unique_id", 0),
             ordinal=sum(len(node.parts) for node in nodes.values()),
-            platform_device=platform_devices.get(f"renderD{told.get('drm_render_minor')}", ""),
+            platform_device=platform_devices.get(f"renderD{values.get('drm_render_minor')}", ""),
         )
         others = nodes[slot].parts if slot in nodes else ()
         nodes[slot] = KfdNode(
-            architecture=_name(told.get("gfx_target_version", 0)),
-            parts=tuple(sorted((*others, part), key=lambda one: one.number)),
+            architecture=_name(values.get("gfx_target_version", 0)),
+            parts=tuple(sorted((*others, part), key=lambda partition: partition.number)),
         )
     return nodes
 
@@ -84,7 +84,11 @@ def _platform_devices(sysfs: Path) -> Mapping[str, str]:
 
 def partition_devices(node: KfdNode | None) -> tuple[str, ...]:
     """Name the platform devices of a card's partitions."""
-    return tuple(one.platform_device for one in node.parts if one.platform_device) if node else ()
+    return (
+        tuple(partition.platform_device for partition in node.parts if partition.platform_device)
+        if node
+        else ()
+    )
 
 
 def rocm_ids(node: KfdNode | None, board_id: str) -> tuple[str, ...]:

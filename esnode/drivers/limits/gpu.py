@@ -53,10 +53,10 @@ class GpuLimits:
             low = LOWEST_RATIO * high  # AMD and Intel drivers report no minimum
         if low is None or high is None or not 0.0 < low <= high:
             reason = "the device reports no usable power limit range"
-            why = reading.why_no_limit
-            if why is not None:
-                reason = f"the power limit range is unknown: {why.reason}"
-                if why.is_passing:
+            absence = reading.why_no_limit
+            if absence is not None:
+                reason = f"the power limit range is unknown: {absence.reason}"
+                if absence.is_passing:
                     raise DeviceFault(reason)
             return Absence(what=f"limit:{device}", reason=reason)
         return LimitRange(

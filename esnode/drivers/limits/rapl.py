@@ -153,14 +153,14 @@ class RaplLimits:
         if isinstance(enabled, Unreadable):
             return enabled
         if enabled.strip() != "1":
-            said = f"{folder}/enabled is {enabled.strip()[:20]!r}"
-            return Unreadable(reason=f"{said}: the zone enforces no limit")
+            detail = f"{folder}/enabled is {enabled.strip()[:20]!r}"
+            return Unreadable(reason=f"{detail}: the zone enforces no limit")
         name = self._read(f"{folder}/constraint_0_name")
         if isinstance(name, Unreadable):
             return name
         if name.strip() != _LONG_TERM:
-            said = f"{folder}/constraint_0_name is {name.strip()[:20]!r}"
-            return Unreadable(reason=f"{said}, not {_LONG_TERM}")
+            detail = f"{folder}/constraint_0_name is {name.strip()[:20]!r}"
+            return Unreadable(reason=f"{detail}, not {_LONG_TERM}")
         return None
 
     def _read_watts(self, device: str, file: str) -> int | Unreadable:

@@ -50,7 +50,7 @@ class Dnp3Client:
             PointSpec(address=index, sensor_type="other", unit="") for index in values
         ]
         reason = "the point is missing, offline or over range"
-        return [make_point(one, values.get(one.address), reason) for one in points[:POINTS_MAX]]
+        return [make_point(spec, values.get(spec.address), reason) for spec in points[:POINTS_MAX]]
 
     def close(self) -> None:
         """Close the connection."""

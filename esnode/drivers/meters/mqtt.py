@@ -66,12 +66,12 @@ class MqttClient:
         if self._has_ignored_retained:
             reason = "no message received, except retained ones of unknown age"
         waiting = [
-            replace(make_point(one, None, reason), name=self._name(one, one.address))
-            for one in self._options.points
-            if one not in received
+            replace(make_point(spec, None, reason), name=self._name(spec, spec.address))
+            for spec in self._options.points
+            if spec not in received
         ]
         is_ready = bool(points) and (
-            self._spec.role == "sensor" or all(one.sensor_type != "power" for one in waiting)
+            self._spec.role == "sensor" or all(point.sensor_type != "power" for point in waiting)
         )
         if not is_ready and now - self._connected_at < self._spec.max_age_seconds:
             raise MeterError(MeterState.PENDING, f"connected; {waiting[0].name}: {reason}")
@@ -158,7 +158,7 @@ class MqttClient:
 
     def _name(self, mapping: PointSpec, topic: str) -> str:
         """Name a value by its topic, and by its JSON path if the topic has several values."""
-        count = sum(topic_matches_sub(one.address, topic) for one in self._options.points)
+        count = sum(topic_matches_sub(spec.address, topic) for spec in self._options.points)
         return f"{topic}:{mapping.encoding}" if count > 1 else topic
 
 

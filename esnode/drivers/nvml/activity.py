@@ -60,7 +60,7 @@ def violation_fields(driver_version: str | None) -> dict[str, FieldId]:
     first = next(field for since, field in _REASON_FIELDS_FROM if branch >= since)
     if first is None:
         return _POLICY_FIELDS
-    reasons = {name: (first + place, 0) for place, name in enumerate(_REASON_COUNTERS)}
+    reasons = {name: (first + index, 0) for index, name in enumerate(_REASON_COUNTERS)}
     return _POLICY_FIELDS | reasons
 
 

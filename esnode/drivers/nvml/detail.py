@@ -98,7 +98,7 @@ def read_detail(
         instances = read_instances(
             fields, lambda parts, number: activity_of(memory.sampler(number).read(parts))
         )
-    memory.keep(None, *(one.gpu_instance for one in instances or ()))
+    memory.keep(None, *(instance.gpu_instance for instance in instances or ()))
     return GpuDetail(
         uuid=uuid,
         activity=activity_of(gpm),

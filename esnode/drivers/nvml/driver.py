@@ -303,14 +303,14 @@ class NvmlDriver:
         if bus_id is None or reading.pcie_link_width is not None:
             return reading
         folder = device_folder(self._sysfs_path, bus_id)
-        told: dict[str, int | None] = {}
+        link_values: dict[str, int | None] = {}
         for which, suffix in (("current", ""), ("max", "_max")):
             generation, width = read_link(folder, which)
-            told[f"pcie_link_generation{suffix}"] = generation
-            told[f"pcie_link_width{suffix}"] = width
+            link_values[f"pcie_link_generation{suffix}"] = generation
+            link_values[f"pcie_link_width{suffix}"] = width
         missing: dict[str, Any] = {
             name: value
-            for name, value in told.items()
+            for name, value in link_values.items()
             if value is not None and getattr(reading, name) is None
         }
         absent = tuple(absence for absence in reading.absent if absence.what not in missing)

@@ -65,14 +65,14 @@ class EventSet:
         """
         refusal: DriverUnavailable | None = None
         for uuid, handle in handles.items():
-            place = _address(handle)
-            if place in self._uuids:
+            index = _address(handle)
+            if index in self._uuids:
                 continue
             try:
                 kinds = pynvml.nvmlDeviceGetSupportedEventTypes(handle) & _ALL
                 if kinds:
                     pynvml.nvmlDeviceRegisterEvents(handle, kinds, self._set)
-                    self._uuids[place] = uuid
+                    self._uuids[index] = uuid
             except pynvml.NVMLError as error:
                 function = "nvmlDeviceRegisterEvents"
                 _raise_if_void(function, error.value)

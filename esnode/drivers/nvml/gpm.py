@@ -82,14 +82,14 @@ class Sampler:
         answer.version = pynvml.NVML_GPM_METRICS_GET_VERSION
         answer.numMetrics = len(_METRICS)
         answer.sample1, answer.sample2 = before, after
-        for place, number in enumerate(_METRICS.values()):
-            answer.metrics[place].metricId = number
+        for index, number in enumerate(_METRICS.values()):
+            answer.metrics[index].metricId = number
         if fields.take(self._name, pynvml.nvmlGpmMetricsGet, answer) is None:
             return {}
         values = {}
         first_absent = len(fields.absent)
-        for place, name in enumerate(_METRICS):
-            metric = answer.metrics[place]
+        for index, name in enumerate(_METRICS):
+            metric = answer.metrics[index]
             what = f"{self._name}.{name}"
             if metric.nvmlReturn != pynvml.NVML_SUCCESS:
                 fields.refuse(what, f"nvmlGpmMetricsGet {metric.metricId}", metric.nvmlReturn)

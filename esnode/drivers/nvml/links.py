@@ -96,9 +96,9 @@ def read_links(fields: NvmlFieldReader, memory: LinkCache) -> tuple[GpuLink, ...
 def _count_links(fields: NvmlFieldReader) -> int:
     """Return the reported link count, or else probe the links one by one."""
     first_absent = len(fields.absent)
-    told = fields.take_field_values({"links": (_LINK_COUNT, 0)}).get("links")
-    if told is not None:
-        return int(told)
+    link_count = fields.take_field_values({"links": (_LINK_COUNT, 0)}).get("links")
+    if link_count is not None:
+        return int(link_count)
     count = 0
     while (
         count < pynvml.NVML_NVLINK_MAX_LINKS
@@ -116,7 +116,9 @@ def _drop_unsupported(fields: NvmlFieldReader, memory: LinkCache, first_absent: 
     skipped = {what for what in memory.wanted if fields.is_skipped(what)}
     names = {what.rpartition(".")[0] for what in skipped}
     memory.wanted = {what: one for what, one in memory.wanted.items() if what not in skipped}
-    memory.absent = tuple(one for one in fields.absent[first_absent:] if one.what in names)
+    memory.absent = tuple(
+        absence for absence in fields.absent[first_absent:] if absence.what in names
+    )
 
 
 def _wanted_fields(count: int) -> dict[str, FieldId]:
@@ -130,12 +132,14 @@ def _wanted_fields(count: int) -> dict[str, FieldId]:
         "receive_bytes": _RECEIVE_BYTES,
         **{f"errors.{kind}": field for kind, field in _ERRORS.items()},
     }
-    wanted = {f"links.{name}.{n}": (field, n) for name, field in each.items() for n in range(count)}
+    field_ids = {
+        f"links.{name}.{n}": (field, n) for name, field in each.items() for n in range(count)
+    }
     for name, by_link in _ERRORS_BY_LINK.items():
-        wanted |= {
+        field_ids |= {
             f"links.errors.{name}.{n}": (field, 0) for n, field in enumerate(by_link[:count])
         }
-    return wanted
+    return field_ids
 
 
 def _read_facts(fields: NvmlFieldReader, link: int) -> GpuLink:

@@ -246,19 +246,21 @@ class Session:
             pynvml.nvmlDeviceSetPowerManagementLimit(device.handle, milliwatts)
         except pynvml.NVMLError as error:
             raise_if_gone(function, error.value)
-            said = describe(function, error.value)
+            description = describe(function, error.value)
             if error.value == pynvml.NVML_ERROR_INVALID_ARGUMENT:
                 bounds = _format_bounds(device.handle)
-                raise PowerLimitRefused(f"{watts} W is {bounds} [{said}]") from error
+                raise PowerLimitRefused(f"{watts} W is {bounds} [{description}]") from error
             if error.value == pynvml.NVML_ERROR_NO_PERMISSION:
                 raise PowerLimitRefused(
-                    f"setting a power limit needs root or CAP_SYS_ADMIN [{said}]"
+                    f"setting a power limit needs root or CAP_SYS_ADMIN [{description}]"
                 ) from error
             if error.value in UNSUPPORTED_CODES:
                 raise PowerLimitRefused(
-                    f"this device does not support power limits [{said}]"
+                    f"this device does not support power limits [{description}]"
                 ) from error
-            raise DeviceFault(f"the result of setting {watts} W is unknown [{said}]") from error
+            raise DeviceFault(
+                f"the result of setting {watts} W is unknown [{description}]"
+            ) from error
 
     def set_clock_limit(self, gpu: GpuIdentity, megahertz: int | None) -> None:
         """Cap the SM clock; None removes the cap."""
@@ -284,7 +286,7 @@ class Session:
         if self._events is None:
             self._events = EventSet()
         try:
-            self._events.listen({uuid: one.handle for uuid, one in self._devices.items()})
+            self._events.listen({uuid: device.handle for uuid, device in self._devices.items()})
             return self._events.wait(timeout_seconds)
         except (DeviceGone, DeviceFault) as error:
             events, self._events = self._events, None

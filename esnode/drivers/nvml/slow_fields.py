@@ -63,7 +63,7 @@ class _CachedGroup:
         for step in self.steps:
             values |= step(identity, fields)
         self.values, self.absent = values, tuple(fields.absent[count:])
-        has_error = any(one.is_passing for one in self.absent)
+        has_error = any(absence.is_passing for absence in self.absent)
         self.errors = min(self.errors + 1, self.times) if has_error else 0
         self.asked_at_seconds = now
         return values

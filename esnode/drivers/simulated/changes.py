@@ -71,8 +71,8 @@ def boot_id(machine: Machine) -> str:
 def create(event: Created, now_seconds: float) -> Machine:
     """Create a machine at idle equilibrium with default limits."""
     gpus = tuple(
-        _new_gpu(f"GPU-{uuid_text(event.seed, f'gpu/{index}')}", index, part, event.inlet_celsius)
-        for index, part in enumerate(parse_spec(event.spec))
+        _new_gpu(f"GPU-{uuid_text(event.seed, f'gpu/{index}')}", index, model, event.inlet_celsius)
+        for index, model in enumerate(parse_spec(event.spec))
     )
     return Machine(
         spec=event.spec,
@@ -87,15 +87,15 @@ def create(event: Created, now_seconds: float) -> Machine:
     )
 
 
-def _new_gpu(uuid: str, index: int, part: GpuModel, inlet_celsius: float) -> Gpu:
+def _new_gpu(uuid: str, index: int, model: GpuModel, inlet_celsius: float) -> Gpu:
     return Gpu(
         uuid=uuid,
         index=index,
-        part=part.key,
-        limit_requested_watts=part.limit_default_watts,
-        limit_in_force_watts=part.limit_default_watts,
-        temperature_celsius=idle_celsius(part, uuid, inlet_celsius),
-        power_average_watts=board_variation(part.key, uuid).idle_watts,
+        part=model.key,
+        limit_requested_watts=model.limit_default_watts,
+        limit_in_force_watts=model.limit_default_watts,
+        temperature_celsius=idle_celsius(model, uuid, inlet_celsius),
+        power_average_watts=board_variation(model.key, uuid).idle_watts,
     )
 
 
@@ -197,13 +197,13 @@ def check_load(load: Load) -> None:
 
 def check_limit(gpu: Gpu, watts: int) -> None:
     """Raise `ChangeRefused` if the GPU would reject this power limit."""
-    part = PARTS[gpu.part]
+    model = PARTS[gpu.part]
     if REFUSE_LIMIT in gpu.faults:
         raise ChangeRefused(f"GPU {gpu.index} refuses power limits (simulated fault)")
-    if not part.limit_min_watts <= watts <= part.limit_max_watts:
+    if not model.limit_min_watts <= watts <= model.limit_max_watts:
         raise ChangeRefused(
-            f"GPU {gpu.index} ({part.name}) takes {part.limit_min_watts} to"
-            f" {part.limit_max_watts} W, not {watts} W"
+            f"GPU {gpu.index} ({model.name}) takes {model.limit_min_watts} to"
+            f" {model.limit_max_watts} W, not {watts} W"
         )
 
 
@@ -285,8 +285,8 @@ def _restart(gpu: Gpu, machine: Machine, event: Rebooted, *, keeps_limit: bool) 
 
     The GPU cools during a host reboot but not during a simulated one, which is instantaneous.
     """
-    part = PARTS[gpu.part]
-    fresh = _new_gpu(gpu.uuid, gpu.index, part, machine.inlet_celsius)
+    model = PARTS[gpu.part]
+    fresh = _new_gpu(gpu.uuid, gpu.index, model, machine.inlet_celsius)
     is_cold = event.is_host_reboot or gpu.is_shut_down
     fresh = replace(
         fresh,
@@ -297,5 +297,5 @@ def _restart(gpu: Gpu, machine: Machine, event: Rebooted, *, keeps_limit: bool) 
         ecc_corrected_aggregate_total=gpu.ecc_corrected_aggregate_total,
         ecc_uncorrected_aggregate_total=gpu.ecc_uncorrected_aggregate_total,
     )
-    watts = gpu.limit_requested_watts if keeps_limit else part.limit_default_watts
+    watts = gpu.limit_requested_watts if keeps_limit else model.limit_default_watts
     return _limit_at_once(fresh, watts)

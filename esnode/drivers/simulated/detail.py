@@ -49,15 +49,15 @@ _OCCUPANCY_RATIO = 0.5
 
 def read_detail(gpu: Gpu, machine: Machine, *, has_instances: bool) -> GpuDetail:
     """Return a GPU's detailed metrics. `machine` supplies inlet temperature and topology."""
-    part = PARTS[gpu.part]
+    model = PARTS[gpu.part]
     operation = operate(gpu, machine.inlet_celsius)
     done_ratio = gpu.load.ratio * (performance_ratio(gpu, operation) or 0.0)
-    traffic = link_bytes_per_second(gpu, operation) * part.links
-    is_joined = part.links > 0 and part.has_activity
-    absent = () if part.has_activity else (NO_ACTIVITY,)
+    traffic = link_bytes_per_second(gpu, operation) * model.links
+    is_joined = model.links > 0 and model.has_activity
+    absent = () if model.has_activity else (NO_ACTIVITY,)
     return GpuDetail(
         uuid=gpu.uuid,
-        activity=_activity(gpu, part, done_ratio),
+        activity=_activity(gpu, model, done_ratio),
         pcie_transmit_bytes_per_second=PCIE_TRANSMIT_BYTES * done_ratio,
         pcie_receive_bytes_per_second=PCIE_RECEIVE_BYTES * done_ratio,
         pcie_errors=tuple(
@@ -65,8 +65,8 @@ def read_detail(gpu: Gpu, machine: Machine, *, has_instances: bool) -> GpuDetail
             for severity in ("correctable", "nonfatal", "fatal")
         ),
         links=_links(gpu.part, int(gpu.link_bytes), gpu.link_errors_total),
-        nvlink_transmit_bytes_per_second=traffic if part.links else None,
-        nvlink_receive_bytes_per_second=traffic if part.links else None,
+        nvlink_transmit_bytes_per_second=traffic if model.links else None,
+        nvlink_receive_bytes_per_second=traffic if model.links else None,
         fabric=GpuFabric(state="completed", status="success", clique_id=0, problems=())
         if is_joined
         else None,
@@ -74,13 +74,15 @@ def read_detail(gpu: Gpu, machine: Machine, *, has_instances: bool) -> GpuDetail
         is_sram_threshold_exceeded=False,
         remap_banks=(("max", BANKS), ("high", 0), ("partial", 0), ("low", 0), ("none", 0)),
         neighbours=tuple(_neighbours(gpu, machine)),
-        instances=_instances(gpu, part, done_ratio) if has_instances and gpu.mig_profiles else None,
-        absent=absent if part.links else (*absent, NO_LINKS),
+        instances=_instances(gpu, model, done_ratio)
+        if has_instances and gpu.mig_profiles
+        else None,
+        absent=absent if model.links else (*absent, NO_LINKS),
     )
 
 
-def _activity(gpu: Gpu, part: GpuModel, done_ratio: float) -> Activity:
-    if not part.has_activity:
+def _activity(gpu: Gpu, model: GpuModel, done_ratio: float) -> Activity:
+    if not model.has_activity:
         return ()
     busy_ratio = gpu.load.ratio if done_ratio else 0.0
     tensor_ratio = _TENSOR_RATIOS[gpu.load.kind] * done_ratio
@@ -101,20 +103,20 @@ def _activity(gpu: Gpu, part: GpuModel, done_ratio: float) -> Activity:
 
 @lru_cache(maxsize=8)  # constant while the GPU is idle
 def _links(part_name: str, carried_bytes: int, errors_total: int) -> tuple[GpuLink, ...]:
-    part = PARTS[part_name]
+    model = PARTS[part_name]
     return tuple(
         GpuLink(
             link=number,
             state=ACTIVE,
-            version=part.link_version,
-            speed_bytes_per_second=part.link_bytes_per_second,
+            version=model.link_version,
+            speed_bytes_per_second=model.link_bytes_per_second,
             peer=f"00000000:{7 + number % SWITCHES:02x}:00.0",
             peer_kind=SWITCH,
             transmit_bytes_total=carried_bytes,
             receive_bytes_total=carried_bytes,
             errors=(("replay", 0), ("recovery", 0), ("crc", 0 if number else errors_total)),
         )
-        for number in range(part.links)
+        for number in range(model.links)
     )
 
 
@@ -133,22 +135,22 @@ def _neighbours(gpu: Gpu, machine: Machine) -> Iterable[GpuNeighbour]:
             )
 
 
-def _instances(gpu: Gpu, part: GpuModel, done_ratio: float) -> tuple[GpuInstance, ...]:
+def _instances(gpu: Gpu, model: GpuModel, done_ratio: float) -> tuple[GpuInstance, ...]:
     """Return the MIG instances, all equally loaded."""
-    activity = _activity(gpu, part, done_ratio)
+    activity = _activity(gpu, model, done_ratio)
     used = memory_used_bytes(gpu)
-    return tuple(_instance(one, part, activity, used) for one in slices_of(gpu))
+    return tuple(_instance(one, model, activity, used) for one in slices_of(gpu))
 
 
-def _instance(one: Slice, part: GpuModel, activity: Activity, used_bytes: int) -> GpuInstance:
-    usable = part.memory_total_bytes - part.memory_reserved_bytes
+def _instance(one: Slice, model: GpuModel, activity: Activity, used_bytes: int) -> GpuInstance:
+    usable = model.memory_total_bytes - model.memory_reserved_bytes
     return GpuInstance(
         gpu_instance=one.gpu_instance,
         profile=one.profile,
         placement=f"{one.first}:{one.memory_slices}",
         memory_total_bytes=int(usable * one.memory_ratio),
         memory_used_bytes=int(used_bytes * one.memory_ratio),
-        bar1_total_bytes=int(part.bar1_total_bytes * one.memory_ratio),
+        bar1_total_bytes=int(model.bar1_total_bytes * one.memory_ratio),
         bar1_used_bytes=0,
         ecc=(EccCount(error="uncorrected", scope="volatile", location="sram", errors_total=0),),
         activity=activity,

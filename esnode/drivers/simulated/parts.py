@@ -274,7 +274,7 @@ L40S = replace(
 sheet's 350 W and 2520 MHz; GDDR6 without a memory sensor. The 100 W minimum, temperatures and
 thermal constants are taken by us without a capture of the part."""
 
-PARTS = {part.key: part for part in (H100, H200, B200, A100, L40S)}
+PARTS = {model.key: model for model in (H100, H200, B200, A100, L40S)}
 
 SUPPLY_EFFICIENCY_RATIO = 0.94
 """Near the peak efficiency of an 80 PLUS Titanium supply."""
@@ -301,13 +301,13 @@ def parse_spec(text: str) -> tuple[GpuModel, ...]:
                 f"{text!r} is not a simulated machine: write PARTxCOUNT, joined by +, such as"
                 f" h100x8 or {MIXED_SPEC}, or mixed (parts: {known})"
             )
-        part = PARTS.get(match["part"])
-        if part is None:
+        model = PARTS.get(match["part"])
+        if model is None:
             raise UnknownSpec(f"{text!r} has no known part {match['part']!r} (parts: {known})")
         count = int(match["count"]) if len(match["count"]) <= len(str(GPUS_MAX)) else GPUS_MAX + 1
         if not 1 <= count <= GPUS_MAX - len(parts):
             raise UnknownSpec(f"{text!r} has no GPU or more than {GPUS_MAX} (parts: {known})")
-        parts.extend([part] * count)
+        parts.extend([model] * count)
     return tuple(parts)
 
 
@@ -318,11 +318,11 @@ def canonical_spec(text: str) -> str:
         UnknownSpec: as `parse_spec`.
     """
     groups: list[tuple[str, int]] = []
-    for part in parse_spec(text):
-        if groups and groups[-1][0] == part.key:
-            groups[-1] = (part.key, groups[-1][1] + 1)
+    for model in parse_spec(text):
+        if groups and groups[-1][0] == model.key:
+            groups[-1] = (model.key, groups[-1][1] + 1)
         else:
-            groups.append((part.key, 1))
+            groups.append((model.key, 1))
     return "+".join(f"{key}x{count}" for key, count in groups)
 
 
@@ -343,12 +343,12 @@ def board_variation(part_key: str, uuid: str) -> BoardVariation:
     Real boards differ in idle draw and cooling. The assumed spreads of a few percent keep each
     board within its model's range.
     """
-    part = PARTS[part_key]
+    model = PARTS[part_key]
     digest = hashlib.sha256(uuid.encode()).digest()
     idle, demand, cooling = (byte / 255 for byte in digest[:3])
     return BoardVariation(
-        idle_watts=part.idle_watts * (0.95 + 0.1 * idle),
+        idle_watts=model.idle_watts * (0.95 + 0.1 * idle),
         demand_ratio=0.97 + 0.03 * demand,
-        thermal_resistance_celsius_per_watt=part.thermal_resistance_celsius_per_watt
+        thermal_resistance_celsius_per_watt=model.thermal_resistance_celsius_per_watt
         * (0.94 + 0.12 * cooling),
     )

@@ -57,21 +57,24 @@ def board(gpu: Gpu) -> tuple[GpuModel, BoardVariation]:
 
 def full_demand_watts(gpu: Gpu, kind: str) -> float:
     """Return the unthrottled draw of this workload type at full load."""
-    part, own = board(gpu)
+    model, variation = board(gpu)
     if gpu.sweep is not UNSET:
-        return max(own.idle_watts, part.limit_max_watts * gpu.sweep[-1].draw_ratio)
-    return max(own.idle_watts, part.limit_max_watts * CURVES[kind].knee_ratio * own.demand_ratio)
+        return max(variation.idle_watts, model.limit_max_watts * gpu.sweep[-1].draw_ratio)
+    return max(
+        variation.idle_watts,
+        model.limit_max_watts * CURVES[kind].knee_ratio * variation.demand_ratio,
+    )
 
 
 def demanded_watts(gpu: Gpu) -> float:
     """Return the unthrottled draw of the current load. A lost GPU idles."""
-    _, own = board(gpu)
+    _, variation = board(gpu)
     if gpu.is_shut_down:
         return 0.0
     if LOST in gpu.faults:
-        return own.idle_watts
+        return variation.idle_watts
     full = full_demand_watts(gpu, gpu.load.kind)
-    return own.idle_watts + gpu.load.ratio * (full - own.idle_watts)
+    return variation.idle_watts + gpu.load.ratio * (full - variation.idle_watts)
 
 
 def _clock_ratio(gpu: Gpu) -> float:
@@ -82,28 +85,28 @@ def _clock_ratio(gpu: Gpu) -> float:
 
 def _limited_watts(gpu: Gpu, demanded: float) -> float:
     """Return the draw under the power limit. A measured draw is usually well below the limit."""
-    part, own = board(gpu)
+    model, variation = board(gpu)
     if gpu.sweep is not UNSET:
         draws = [(point.limit_ratio, point.draw_ratio) for point in gpu.sweep]
-        draw_ratio = interpolate(draws, gpu.limit_in_force_watts / part.limit_max_watts)
-        demanded = min(demanded, max(own.idle_watts, draw_ratio * part.limit_max_watts))
+        draw_ratio = interpolate(draws, gpu.limit_in_force_watts / model.limit_max_watts)
+        demanded = min(demanded, max(variation.idle_watts, draw_ratio * model.limit_max_watts))
     return min(demanded, float(gpu.limit_in_force_watts))
 
 
 def operate(gpu: Gpu, inlet_celsius: float) -> OperatingPoint:
     """Compute the operating point from demand, cap and temperature."""
-    part, own = board(gpu)
-    resistance = own.thermal_resistance_celsius_per_watt / gpu.cooling_ratio
+    model, variation = board(gpu)
+    resistance = variation.thermal_resistance_celsius_per_watt / gpu.cooling_ratio
     demanded = demanded_watts(gpu)
-    clocked = demanded - (1 - _clock_ratio(gpu)) * max(0.0, demanded - own.idle_watts)
+    clocked = demanded - (1 - _clock_ratio(gpu)) * max(0.0, demanded - variation.idle_watts)
     capped = _limited_watts(gpu, clocked)
-    is_hot = gpu.temperature_celsius >= part.slowdown_celsius - HELD_CELSIUS
+    is_hot = gpu.temperature_celsius >= model.slowdown_celsius - HELD_CELSIUS
     settling = inlet_celsius + capped * resistance
     draw = capped
-    is_held = is_hot and settling > part.slowdown_celsius + HELD_CELSIUS
+    is_held = is_hot and settling > model.slowdown_celsius + HELD_CELSIUS
     if is_held:
-        sustainable = (part.slowdown_celsius - inlet_celsius) / resistance
-        draw = max(min(capped, own.idle_watts), min(capped, sustainable))
+        sustainable = (model.slowdown_celsius - inlet_celsius) / resistance
+        draw = max(min(capped, variation.idle_watts), min(capped, sustainable))
         settling = inlet_celsius + draw * resistance
     return OperatingPoint(
         demanded_watts=demanded,
@@ -126,13 +129,13 @@ def _seconds_until(
 
 def _pass(gpu: Gpu, operation: OperatingPoint, duration_seconds: float) -> Gpu:
     """Advance a GPU through one segment of constant draw."""
-    part = PARTS[gpu.part]
+    model = PARTS[gpu.part]
     settling = operation.settling_celsius
     if operation.is_thermally_held and abs(settling - gpu.temperature_celsius) < HELD_CELSIUS:
         temperature = gpu.temperature_celsius
     else:
         temperature = settling + (gpu.temperature_celsius - settling) * math.exp(
-            -duration_seconds / part.thermal_time_constant_seconds
+            -duration_seconds / model.thermal_time_constant_seconds
         )
     draw = operation.draw_watts
     average = draw + (gpu.power_average_watts - draw) * math.exp(
@@ -153,7 +156,7 @@ def _pass(gpu: Gpu, operation: OperatingPoint, duration_seconds: float) -> Gpu:
 
 def advance_gpu(gpu: Gpu, inlet_celsius: float, since_seconds: float, until_seconds: float) -> Gpu:
     """Advance a GPU from one time to a later one."""
-    part = PARTS[gpu.part]
+    model = PARTS[gpu.part]
     now = since_seconds
     while True:
         if gpu.limits_pending and gpu.limits_pending[0].takes_effect_seconds <= now:
@@ -163,17 +166,17 @@ def advance_gpu(gpu: Gpu, inlet_celsius: float, since_seconds: float, until_seco
         if now >= until_seconds:
             return gpu
         operation = operate(gpu, inlet_celsius)
-        constant = part.thermal_time_constant_seconds
-        slowdown_at = now + _seconds_until(part.slowdown_celsius, gpu, operation, constant)
-        shutdown_at = now + _seconds_until(part.shutdown_celsius, gpu, operation, constant)
+        constant = model.thermal_time_constant_seconds
+        slowdown_at = now + _seconds_until(model.slowdown_celsius, gpu, operation, constant)
+        shutdown_at = now + _seconds_until(model.shutdown_celsius, gpu, operation, constant)
         limit_at = gpu.limits_pending[0].takes_effect_seconds if gpu.limits_pending else math.inf
         end = min(until_seconds, limit_at, slowdown_at, shutdown_at)
         gpu = _pass(gpu, operation, end - now)
         now = end
         if end == slowdown_at:
-            gpu = replace(gpu, temperature_celsius=part.slowdown_celsius)
+            gpu = replace(gpu, temperature_celsius=model.slowdown_celsius)
         elif end == shutdown_at:
-            gpu = replace(gpu, temperature_celsius=part.shutdown_celsius, is_shut_down=True)
+            gpu = replace(gpu, temperature_celsius=model.shutdown_celsius, is_shut_down=True)
 
 
 def advance(machine: Machine, now_seconds: float) -> Machine:
@@ -189,8 +192,8 @@ def advance(machine: Machine, now_seconds: float) -> Machine:
 
 def idle_celsius(part: GpuModel, uuid: str, inlet_celsius: float) -> float:
     """Return the steady-state idle temperature."""
-    own = board_variation(part.key, uuid)
-    return inlet_celsius + own.idle_watts * own.thermal_resistance_celsius_per_watt
+    variation = board_variation(part.key, uuid)
+    return inlet_celsius + variation.idle_watts * variation.thermal_resistance_celsius_per_watt
 
 
 def throttle_reasons(gpu: Gpu, operation: OperatingPoint) -> tuple[str, ...]:
@@ -215,9 +218,9 @@ def _busy_power_ratio(gpu: Gpu, draw_watts: float) -> float:
 
     The load is a duty cycle: at 0.25, busy power above idle is four times the average.
     """
-    part, own = board(gpu)
-    busy_watts = own.idle_watts + (draw_watts - own.idle_watts) / gpu.load.ratio
-    return busy_watts / (part.limit_max_watts * own.demand_ratio)
+    model, variation = board(gpu)
+    busy_watts = variation.idle_watts + (draw_watts - variation.idle_watts) / gpu.load.ratio
+    return busy_watts / (model.limit_max_watts * variation.demand_ratio)
 
 
 def performance_ratio(gpu: Gpu, operation: OperatingPoint) -> float | None:
@@ -242,20 +245,20 @@ def link_bytes_per_second(gpu: Gpu, operation: OperatingPoint) -> float:
 
 def clock_sm_hertz(gpu: Gpu, operation: OperatingPoint) -> float:
     """The SM clock: compute-bound throughput follows it, so it follows the compute curve."""
-    part, own = board(gpu)
+    model, variation = board(gpu)
     if utilization_ratio(gpu) == 0.0:
-        return part.clock_idle_hertz
-    full = full_demand_watts(gpu, gpu.load.kind) / (part.limit_max_watts * own.demand_ratio)
+        return model.clock_idle_hertz
+    full = full_demand_watts(gpu, gpu.load.kind) / (model.limit_max_watts * variation.demand_ratio)
     unhindered = COMPUTE.throughput_ratio(full)
     present = COMPUTE.throughput_ratio(_busy_power_ratio(gpu, operation.draw_watts))
     share = min(1.0, present / unhindered) if unhindered else 1.0
-    return max(part.clock_idle_hertz, part.clock_max_hertz * min(share, _clock_ratio(gpu)))
+    return max(model.clock_idle_hertz, model.clock_max_hertz * min(share, _clock_ratio(gpu)))
 
 
 def memory_used_bytes(gpu: Gpu) -> int:
     """Return the load's declared memory, or else 80% of usable memory times its ratio."""
-    part = PARTS[gpu.part]
-    available = part.memory_total_bytes - part.memory_reserved_bytes
+    model = PARTS[gpu.part]
+    available = model.memory_total_bytes - model.memory_reserved_bytes
     if gpu.is_lost:
         return 0
     if gpu.load.memory_bytes is not None:

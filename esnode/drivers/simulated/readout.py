@@ -46,59 +46,59 @@ NO_MIG = Absence(what="is_mig_enabled", reason="this model does not support MIG"
 
 def identify(machine: Machine, gpu: Gpu) -> GpuIdentity:
     """Return a GPU's identity, which is stable for the life of the state file."""
-    part = PARTS[gpu.part]
+    model = PARTS[gpu.part]
     digits = hashlib.sha256(gpu.uuid.encode()).hexdigest()
     slot = 0x18 + 0x10 * (gpu.index % 8)
     return GpuIdentity(
         uuid=gpu.uuid,
         index=gpu.index,
-        name=part.name,
+        name=model.name,
         vendor="nvidia",
         pci_bus_id=f"{gpu.index // 8:08x}:{slot:02x}:00.0",
         serial=str(10**12 + int(digits[:9], 16)),
         vbios_version=VBIOS_VERSION,
-        architecture=part.architecture,
+        architecture=model.architecture,
         minor_number=gpu.index,
         numa_node=2 * gpu.index // len(machine.gpus),
-        pci_device_id=part.pci_device_id,
+        pci_device_id=model.pci_device_id,
         board_id=(gpu.index // 8 << 16) + (slot << 8),
-        is_mig_supported=part.is_mig_supported,
+        is_mig_supported=model.is_mig_supported,
     )
 
 
 @lru_cache(maxsize=256)
 def nameplate(identity: GpuIdentity, part_key: str) -> GpuReading:
     """Return a reading with only the board's constant fields."""
-    part = PARTS[part_key]
+    model = PARTS[part_key]
     return GpuReading(
         identity=identity,
         encoder_utilization_ratio=0.0,
         decoder_utilization_ratio=0.0,
-        memory_total_bytes=part.memory_total_bytes,
-        memory_reserved_bytes=part.memory_reserved_bytes,
-        bar1_total_bytes=part.bar1_total_bytes,
+        memory_total_bytes=model.memory_total_bytes,
+        memory_reserved_bytes=model.memory_reserved_bytes,
+        bar1_total_bytes=model.bar1_total_bytes,
         bar1_used_bytes=1024 * 1024,
-        slowdown_celsius=part.slowdown_celsius,
-        shutdown_celsius=part.shutdown_celsius,
-        power_limit_default_watts=float(part.limit_default_watts),
-        power_limit_min_watts=float(part.limit_min_watts),
-        power_limit_max_watts=float(part.limit_max_watts),
-        clock_sm_max_hertz=part.clock_max_hertz,
-        clock_memory_max_hertz=part.clock_memory_hertz,
-        clock_graphics_max_hertz=part.clock_max_hertz,
-        clock_video_max_hertz=part.clock_video_max_hertz,
+        slowdown_celsius=model.slowdown_celsius,
+        shutdown_celsius=model.shutdown_celsius,
+        power_limit_default_watts=float(model.limit_default_watts),
+        power_limit_min_watts=float(model.limit_min_watts),
+        power_limit_max_watts=float(model.limit_max_watts),
+        clock_sm_max_hertz=model.clock_max_hertz,
+        clock_memory_max_hertz=model.clock_memory_hertz,
+        clock_graphics_max_hertz=model.clock_max_hertz,
+        clock_video_max_hertz=model.clock_video_max_hertz,
         is_ecc_enabled=True,
         remapped_rows=(("corrected", 0), ("uncorrected", 0)),
         is_remap_pending=False,
         is_remap_failed=False,
-        pcie_link_generation=part.pcie_link_generation,
-        pcie_link_generation_max=part.pcie_link_generation,
+        pcie_link_generation=model.pcie_link_generation,
+        pcie_link_generation_max=model.pcie_link_generation,
         pcie_link_width=PCIE_LINK_WIDTH,
         pcie_link_width_max=PCIE_LINK_WIDTH,
         pcie_replays_total=0,
         is_persistence_enabled=True,
-        is_mig_enabled=False if part.is_mig_supported else None,
-        absent=_absent(part),
+        is_mig_enabled=False if model.is_mig_supported else None,
+        absent=_absent(model),
     )
 
 
@@ -123,7 +123,7 @@ def read_out(
     read_process_name: Callable[[int], str | None],
 ) -> GpuReading:
     """Return a GPU's sensor and counter readings."""
-    part = PARTS[gpu.part]
+    model = PARTS[gpu.part]
     operation = operate(gpu, inlet_celsius)
     busy_ratio = utilization_ratio(gpu)
     curve = CURVES[gpu.load.kind]
@@ -131,26 +131,28 @@ def read_out(
     memory_used = memory_used_bytes(gpu)
     temperature, average, instant = _sensors(gpu, operation)
     clock = round(clock_sm_hertz(gpu, operation) / 15e6) * 15e6
-    memory_celsius = _memory_celsius(part, temperature, busy_ratio * curve.memory_utilization_ratio)
+    memory_celsius = _memory_celsius(
+        model, temperature, busy_ratio * curve.memory_utilization_ratio
+    )
     reading = replace(
         nameplate(identity, gpu.part),
         utilization_ratio=round(busy_ratio, 2),
         memory_utilization_ratio=round(busy_ratio * curve.memory_utilization_ratio, 2),
         memory_used_bytes=memory_used,
-        memory_free_bytes=part.memory_total_bytes - part.memory_reserved_bytes - memory_used,
+        memory_free_bytes=model.memory_total_bytes - model.memory_reserved_bytes - memory_used,
         temperature_celsius=temperature,
         memory_temperature_celsius=memory_celsius,
-        temperature_margin_celsius=part.max_operating_celsius - temperature,
+        temperature_margin_celsius=model.max_operating_celsius - temperature,
         power_average_watts=average,
         power_instant_watts=instant,
         power_limit_requested_watts=float(gpu.limit_requested_watts),
         power_limit_enforced_watts=float(gpu.limit_in_force_watts),
         energy_joules_total=round(gpu.energy_joules, 3),
         clock_sm_hertz=clock,
-        clock_memory_hertz=part.clock_memory_idle_hertz if is_idle else part.clock_memory_hertz,
+        clock_memory_hertz=model.clock_memory_idle_hertz if is_idle else model.clock_memory_hertz,
         clock_graphics_hertz=clock,
-        clock_video_hertz=min(part.clock_video_max_hertz, clock),
-        performance_state=part.idle_performance_state if is_idle else 0,
+        clock_video_hertz=min(model.clock_video_max_hertz, clock),
+        performance_state=model.idle_performance_state if is_idle else 0,
         throttle_reasons=throttle_reasons(gpu, operation),
         violation_seconds_total=(
             ("power", gpu.power_violation_seconds),
@@ -186,18 +188,18 @@ def _sensors(gpu: Gpu, operation: OperatingPoint) -> tuple[float, float, float]:
     return float(round(temperature)), round(average, 3), round(instant, 3)
 
 
-def _memory_celsius(part: GpuModel, celsius: float, memory_busy_ratio: float) -> float | None:
-    offset = part.memory_temperature_offset_celsius
+def _memory_celsius(model: GpuModel, celsius: float, memory_busy_ratio: float) -> float | None:
+    offset = model.memory_temperature_offset_celsius
     if offset is None:
         return None
     return float(round(celsius + offset + MEMORY_LOAD_CELSIUS * memory_busy_ratio))
 
 
-def _absent(part: GpuModel) -> tuple[Absence, ...]:
+def _absent(model: GpuModel) -> tuple[Absence, ...]:
     absent = [NO_FAN]
-    if part.memory_temperature_offset_celsius is None:
+    if model.memory_temperature_offset_celsius is None:
         absent.append(NO_MEMORY_SENSOR)
-    if not part.is_mig_supported:
+    if not model.is_mig_supported:
         absent.append(NO_MIG)
     return tuple(absent)
 

@@ -54,10 +54,10 @@ def check_split(gpu: Gpu, wanted: tuple[str, ...]) -> None:
     """Raise `ChangeRefused` if the device would reject this MIG configuration."""
     if wanted == gpu.mig_profiles:
         return
-    part = PARTS[gpu.part]
-    known = profiles(part)
+    model = PARTS[gpu.part]
+    known = profiles(model)
     if not known:
-        raise ChangeRefused(f"GPU {gpu.index} ({part.name}) cannot be split into MIG instances")
+        raise ChangeRefused(f"GPU {gpu.index} ({model.name}) cannot be split into MIG instances")
     if gpu.load.ratio > 0:
         raise ChangeRefused(f"GPU {gpu.index} is busy: remove its load first")
     for profile in wanted:
@@ -76,8 +76,8 @@ def check_split(gpu: Gpu, wanted: tuple[str, ...]) -> None:
 
 def slices_of(gpu: Gpu) -> tuple[Slice, ...]:
     """Return a GPU's MIG instances in placement order."""
-    part = PARTS[gpu.part]
-    known = profiles(part)
+    model = PARTS[gpu.part]
+    known = profiles(model)
     found: list[Slice] = []
     first = 0
     for number, profile in enumerate(gpu.mig_profiles, start=1):
@@ -92,7 +92,7 @@ def slices_of(gpu: Gpu) -> tuple[Slice, ...]:
                 profile=profile,
                 first=first,
                 memory_slices=memory,
-                multiprocessor_count=_MULTIPROCESSORS[compute] * part.multiprocessors // 132,
+                multiprocessor_count=_MULTIPROCESSORS[compute] * model.multiprocessors // 132,
             )
         )
         first += memory

@@ -122,21 +122,21 @@ class Store:
             UnknownSpec: there is no such machine.
             StoreFailed: the files cannot be used, or hold another machine.
         """
-        wanted = canonical_spec(spec)
+        canonical = canonical_spec(spec)
         with self._locked(make_parent=True):
             try:
                 loaded = self._load()
             except NoMachine:
                 event = Created(
-                    spec=wanted,
+                    spec=canonical,
                     seed=make_seed(),
                     host_boot_id=self.clocks.host_boot_id(),
                     inlet_celsius=inlet_celsius,
                 )
                 return self._write(None, [event], "created")
-            if loaded.machine.spec != wanted:
+            if loaded.machine.spec != canonical:
                 raise StoreFailed(
-                    f"{self.path} holds a {loaded.machine.spec}, not a {wanted}: use"
+                    f"{self.path} holds a {loaded.machine.spec}, not a {canonical}: use"
                     f" simulated:{loaded.machine.spec}, or remove {self.path} and"
                     f" {self.history_path} for a new machine"
                 )

@@ -122,8 +122,8 @@ class PhysicalTruth:
 
     def machine_at(self, seconds: float) -> Machine | None:
         """Return the machine at a time, after all changes made at that time."""
-        place = bisect.bisect_right(self._instants, seconds) - 1
-        return advance(self._machines[place], seconds) if place >= 0 else None
+        index = bisect.bisect_right(self._instants, seconds) - 1
+        return advance(self._machines[index], seconds) if index >= 0 else None
 
     def at(self, seconds: float) -> MachineTruth | None:
         """Return the actual state at a time."""
@@ -141,9 +141,9 @@ class PhysicalTruth:
         Caps are constant in between, so checking these times is exhaustive.
         """
         instants: set[float] = set(self._instants)
-        for place, machine in enumerate(self._machines):
-            is_last = place + 1 == len(self._machines)
-            end = until_seconds if is_last else self._instants[place + 1]
+        for index, machine in enumerate(self._machines):
+            is_last = index + 1 == len(self._machines)
+            end = until_seconds if is_last else self._instants[index + 1]
             instants |= {
                 pending.takes_effect_seconds
                 for gpu in machine.gpus

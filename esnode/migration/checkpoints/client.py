@@ -137,9 +137,9 @@ class CheckpointDownload:
         deadline = self._clock() + self._settings.stall_seconds
         while len(gathered) < claim.manifest_bytes:
             size = min(MANIFEST_RANGE_BYTES, claim.manifest_bytes - len(gathered))
-            wanted = ManifestRange(offset_bytes=len(gathered), size_bytes=size)
+            request = ManifestRange(offset_bytes=len(gathered), size_bytes=size)
             try:
-                parts = await self._ask(wanted, size)
+                parts = await self._ask(request, size)
             except TransferFailed as error:
                 line, failures_count = str(error), failures_count + 1
                 is_over = isinstance(error, TransferRefused) and (
@@ -164,9 +164,9 @@ class CheckpointDownload:
         seconds = self._settings.retry_seconds_min * 2.0 ** min(failures_count - 1, 16)
         return min(seconds, self._settings.retry_seconds_max) * self._rng.uniform(0.5, 1.0)
 
-    async def _ask(self, wanted: ManifestRange | Pieces, size_bytes: int) -> tuple[bytes, ...]:
+    async def _ask(self, request: ManifestRange | Pieces, size_bytes: int) -> tuple[bytes, ...]:
         ticket = self._ticket
-        question = CheckpointRequest(passage=ticket.passage, token=ticket.token, wanted=wanted)
+        question = CheckpointRequest(passage=ticket.passage, token=ticket.token, wanted=request)
         parts = await self._carrier.ask(encode_checkpoint_request(question))
         if sum(map(len, parts)) != size_bytes:
             raise TransferFailed(f"received {sum(map(len, parts))} bytes, expected {size_bytes}")
@@ -202,14 +202,14 @@ class CheckpointDownload:
     async def _carry_out(
         self, ask: FetchRequest, fetching: FetchState, filling: CheckpointWriter
     ) -> None:
-        began = self._clock()
+        started_at = self._clock()
         try:
             parts = await self._ask(Pieces(pieces=ask.pieces), ask.size_bytes)
         except TransferFailed as error:
             is_refused = isinstance(error, TransferRefused)
             fetching.failed(ask.number, str(error), self._clock(), is_refused=is_refused)
             return
-        fetching.arrived(self._clock() - began)
+        fetching.arrived(self._clock() - started_at)
         folder = filling.staged.folder
         await self._threads.run(folder, partial(filling.store, ask.pieces, parts))
         complete = fetching.stored(ask.number)

@@ -58,7 +58,7 @@ class FetchRequest:
     @property
     def size_bytes(self) -> int:
         """The expected response size."""
-        return sum(one.size_bytes for one in self.pieces)
+        return sum(piece.size_bytes for piece in self.pieces)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -163,20 +163,20 @@ class FetchState:
 
     def next(self, now: float) -> FetchAction:
         """Return the next action. A returned request counts as in flight."""
-        troubles = self._troubles
-        if troubles.end is not None:
-            return FetchAborted(line=troubles.end)
+        problems = self._troubles
+        if problems.end is not None:
+            return FetchAborted(line=problems.end)
         if self._next_fresh is None and not self._begun:
             return Finished()
         stalled_at = self._verified_at_seconds + self._settings.stall_seconds
         if now >= stalled_at:
-            because = f": {troubles.line}" if troubles.line else "; the source is too slow"
+            because = f": {problems.line}" if problems.line else "; the source is too slow"
             line = f"no byte was verified for {self._settings.stall_seconds:g} s{because}"
             return self._give_up(line)
         if len(self._under_way) >= self._settings.window_count:
             return Wait(until_seconds=stalled_at)
         soonest = max(
-            troubles.not_before_seconds, self._paced_until_seconds - self._settings.burst_seconds
+            problems.not_before_seconds, self._paced_until_seconds - self._settings.burst_seconds
         )
         if now < soonest:
             return Wait(until_seconds=min(soonest, stalled_at))
@@ -195,9 +195,9 @@ class FetchState:
             chunk = self._choose(left_bytes, is_first=not count)
             if chunk is None:
                 return
-            begun = self._begun[chunk]
-            offset_bytes, size_bytes = begun.take(left_bytes)
-            if begun.is_all_asked:
+            partial_chunk = self._begun[chunk]
+            offset_bytes, size_bytes = partial_chunk.take(left_bytes)
+            if partial_chunk.is_all_asked:
                 del self._open[chunk]
             yield Piece(
                 entry=chunk[0], chunk=chunk[1], offset_bytes=offset_bytes, size_bytes=size_bytes
@@ -248,20 +248,20 @@ class FetchState:
         complete = []
         for piece in self._under_way.pop(number).pieces:
             chunk = (piece.entry, piece.chunk)
-            begun = self._begun[chunk]
-            begun.stored_bytes += piece.size_bytes
-            if begun.stored_bytes == begun.size_bytes:
+            partial_chunk = self._begun[chunk]
+            partial_chunk.stored_bytes += piece.size_bytes
+            if partial_chunk.stored_bytes == partial_chunk.size_bytes:
                 complete.append(chunk)
         return tuple(complete)
 
     def checked(self, complete: Sequence[Chunk], wrong: Sequence[Chunk], now: float) -> None:
         """Record verification results; `wrong` lists the chunks with a hash mismatch."""
         for chunk in complete:
-            begun = self._begun.pop(chunk)
+            partial_chunk = self._begun.pop(chunk)
             if chunk in wrong:
                 self._spoil(chunk)
             else:
-                self._meter.add(begun.size_bytes, now)
+                self._meter.add(partial_chunk.size_bytes, now)
                 self._verified_at_seconds = now
 
     def failed(self, number: int, line: str, now: float, *, is_refused: bool = False) -> None:
@@ -271,16 +271,16 @@ class FetchState:
             self._begun[chunk].again.append((piece.offset_bytes, piece.size_bytes))
             self._open[chunk] = None
         self._range_bytes = max(self._range_bytes // 2, RANGE_BYTES_MIN)
-        troubles = self._troubles
-        troubles.line = line
-        troubles.refusals_count = troubles.refusals_count + 1 if is_refused else 0
-        if troubles.refusals_count >= self._settings.refusals_max:
+        problems = self._troubles
+        problems.line = line
+        problems.refusals_count = problems.refusals_count + 1 if is_refused else 0
+        if problems.refusals_count >= self._settings.refusals_max:
             self._give_up(line)
             return
-        seconds = self._settings.retry_seconds_min * 2.0 ** min(troubles.failures_count, 16)
+        seconds = self._settings.retry_seconds_min * 2.0 ** min(problems.failures_count, 16)
         seconds = min(seconds, self._settings.retry_seconds_max) * self._rng.uniform(0.5, 1.0)
-        troubles.failures_count += 1
-        troubles.not_before_seconds = max(troubles.not_before_seconds, now + seconds)
+        problems.failures_count += 1
+        problems.not_before_seconds = max(problems.not_before_seconds, now + seconds)
 
     def _spoil(self, chunk: Chunk) -> None:
         self._troubles.spoils[chunk] += 1

@@ -89,7 +89,7 @@ class Manifest:
     @property
     def content_bytes(self) -> int:
         """The total size of all files."""
-        return sum(one.size_bytes for one in self.entries if isinstance(one, FileEntry))
+        return sum(entry.size_bytes for entry in self.entries if isinstance(entry, FileEntry))
 
     def files(self) -> Iterator[tuple[int, FileEntry]]:
         """Yield each file with its entry index."""

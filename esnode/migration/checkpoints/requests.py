@@ -75,7 +75,7 @@ class Pieces:
     @property
     def size_bytes(self) -> int:
         """The expected response size."""
-        return sum(one.size_bytes for one in self.pieces)
+        return sum(piece.size_bytes for piece in self.pieces)
 
 
 RequestedRanges: TypeAlias = ManifestRange | Pieces
@@ -92,8 +92,8 @@ class CheckpointRequest:
 
 def make_token(secret: bytes, passage: TransferId, taker_id: bytes) -> bytes:
     """Return a token valid for one destination and one transfer (HMAC-SHA-256, RFC 2104)."""
-    said = (_TOKEN_LABEL, passage.job, passage.epoch, taker_id, passage.digest)
-    return hmac.digest(secret, encode_document(said), hashlib.sha256)
+    signed_fields = (_TOKEN_LABEL, passage.job, passage.epoch, taker_id, passage.digest)
+    return hmac.digest(secret, encode_document(signed_fields), hashlib.sha256)
 
 
 def is_token(token: bytes, secret: bytes, passage: TransferId, taker_id: bytes) -> bool:
@@ -111,7 +111,10 @@ def encode_checkpoint_request(question: CheckpointRequest) -> bytes:
         case Pieces(pieces=pieces):
             rest = (
                 "pieces",
-                tuple((one.entry, one.chunk, one.offset_bytes, one.size_bytes) for one in pieces),
+                tuple(
+                    (piece.entry, piece.chunk, piece.offset_bytes, piece.size_bytes)
+                    for piece in pieces
+                ),
             )
     return encode_document((*head, *rest))
 
@@ -145,10 +148,10 @@ def _read_wanted(kind: Value, fields: Sequence[Value]) -> RequestedRanges:
         case "pieces", [tuple(pieces), *_]:
             if not 0 < len(pieces) <= PIECES_MAX:
                 raise Malformed(f"checkpoint request must have 1 to {PIECES_MAX} pieces")
-            wanted = Pieces(pieces=tuple(map(_read_piece, pieces)))
-            if wanted.size_bytes > RANGE_BYTES_MAX:
+            request = Pieces(pieces=tuple(map(_read_piece, pieces)))
+            if request.size_bytes > RANGE_BYTES_MAX:
                 raise Malformed(f"checkpoint request for more than {RANGE_BYTES_MAX} bytes")
-            return wanted
+            return request
         case _:
             raise Malformed("checkpoint request of an unknown kind")
 

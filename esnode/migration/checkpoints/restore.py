@@ -86,7 +86,7 @@ async def restore_checkpoint(
     aside = TreeLocation(base=folder.with_name(f".{folder.name}.new"), within=within)
     run_tree = partial(threads.run, folder, seconds=WHOLE_TREE_SECONDS)
     await run_tree(partial(_begin, folder, aside, manifest))
-    every = (one for _, file in manifest.files() for one in chunks(file.path, file.size_bytes))
+    every = (chunk for _, file in manifest.files() for chunk in chunks(file.path, file.size_bytes))
     files = {file.path: file for _, file in manifest.files()}
     for batch in batches(every):
         await threads.run(folder, partial(_copy, staged.tree, aside, batch, files))
@@ -129,21 +129,21 @@ def _copy(
     batch: tuple[FileChunk, ...],
     files: dict[str, FileEntry],
 ) -> None:
-    for one in batch:
-        sha, offset_bytes = hashlib.sha256(), one.chunk * CHUNK_BYTES
+    for chunk in batch:
+        sha, offset_bytes = hashlib.sha256(), chunk.chunk * CHUNK_BYTES
         with (
-            translate_os_errors(f"{aside}/{one.path}"),
-            opened_file(source, one.path) as give,
-            opened_file(aside, one.path, os.O_WRONLY) as take,
+            translate_os_errors(f"{aside}/{chunk.path}"),
+            opened_file(source, chunk.path) as give,
+            opened_file(aside, chunk.path, os.O_WRONLY) as take,
         ):
-            for data in read_range(give, offset_bytes, one.size_bytes):
+            for data in read_range(give, offset_bytes, chunk.size_bytes):
                 sha.update(data)
                 write_range(take, offset_bytes, data)
                 offset_bytes += len(data)
-        if sha.digest() != files[one.path].chunk_hash(one.chunk):
-            where = escape_name(f"{source}/{one.path}")
+        if sha.digest() != files[chunk.path].chunk_hash(chunk.chunk):
+            where = escape_name(f"{source}/{chunk.path}")
             raise ManifestMismatch(
-                f"{where}: chunk {one.chunk} is damaged; transfer the checkpoint again"
+                f"{where}: chunk {chunk.chunk} is damaged; transfer the checkpoint again"
             )
 
 

@@ -75,8 +75,8 @@ def opened_file(place: TreeLocation, path: str, flags: int = os.O_RDONLY) -> Ite
     above, _, name = path.rpartition("/")
     with opened_folder(place, above) as folder:
         # O_NONBLOCK: a FIFO must not block the thread.
-        wanted = flags | os.O_NOFOLLOW | os.O_NONBLOCK | os.O_CLOEXEC
-        descriptor = os.open(name, wanted, FILE_MODE, dir_fd=folder)
+        open_flags = flags | os.O_NOFOLLOW | os.O_NONBLOCK | os.O_CLOEXEC
+        descriptor = os.open(name, open_flags, FILE_MODE, dir_fd=folder)
     try:
         if not stat.S_ISREG(os.fstat(descriptor).st_mode):
             raise CheckpointRefused(f"{escape_name(f'{place}/{path}')}: is not a plain file")

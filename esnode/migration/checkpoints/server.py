@@ -143,15 +143,15 @@ class CheckpointServer:
                 weakref.finalize(parts, self._release, offer.taker_id)
         return parts
 
-    def _release(self, taker_id: KeyId) -> None:
-        self._held[taker_id] -= 1
-        if not self._held[taker_id]:
-            del self._held[taker_id]
+    def _release(self, destination_id: KeyId) -> None:
+        self._held[destination_id] -= 1
+        if not self._held[destination_id]:
+            del self._held[destination_id]
 
 
-def _read(offer: CheckpointOffer, wanted: Pieces) -> bytes:
+def _read(offer: CheckpointOffer, request: Pieces) -> bytes:
     gathered: list[bytes] = []
-    for piece in wanted.pieces:
+    for piece in request.pieces:
         entry = offer.manifest.file(piece.entry)
         if entry is None or piece.chunk >= entry.chunk_count:
             raise PeerFault("requested file or chunk does not exist")

@@ -46,7 +46,7 @@ class SharedVerification:
     @property
     def checked_bytes(self) -> int:
         """The total size of the verified chunks."""
-        return sum(one.size_bytes for one in self.checked)
+        return sum(chunk.size_bytes for chunk in self.checked)
 
 
 async def sync_checkpoint(
@@ -60,18 +60,18 @@ async def sync_checkpoint(
     await threads.run(place, partial(_sync_all, place, owner_id), seconds=SYNC_SECONDS)
 
 
-def _sync_all(place: TreeLocation, owner_id: int | None) -> None:
-    for one in scan_tree(place, owner_id).found:
-        with translate_os_errors(f"{place}/{one.path}"):
+def _sync_all(location: TreeLocation, owner_id: int | None) -> None:
+    for one in scan_tree(location, owner_id).found:
+        with translate_os_errors(f"{location}/{one.path}"):
             if isinstance(one, FolderEntry):
-                with opened_folder(place, one.path) as descriptor:
+                with opened_folder(location, one.path) as descriptor:
                     os.fsync(descriptor)
             elif isinstance(one, FoundFile):
-                with opened_file(place, one.path) as descriptor:
+                with opened_file(location, one.path) as descriptor:
                     os.fsync(descriptor)
-    with translate_os_errors(place), opened_folder(place) as descriptor:
+    with translate_os_errors(location), opened_folder(location) as descriptor:
         os.fsync(descriptor)
-    sync_file_system(place)
+    sync_file_system(location)
 
 
 def sample(
@@ -86,8 +86,8 @@ def sample(
     if manifest.content_bytes <= above_bytes:
         return tuple(every)
 
-    def rank(one: FileChunk) -> bytes:
-        where = one.chunk.to_bytes(8, "big") + one.path.encode()
+    def rank(chunk: FileChunk) -> bytes:
+        where = chunk.chunk.to_bytes(8, "big") + chunk.path.encode()
         return hashlib.sha256(digest + where).digest()
 
     return tuple(heapq.nsmallest(count, every, key=rank))
@@ -121,11 +121,11 @@ async def verify_shared(
     chosen = sample(manifest, digest, above_bytes=above_bytes)
     found = await hash_all(place, chosen, {}, threads)
     files: dict[str, FileEntry] = {file.path: file for _, file in manifest.files()}
-    for one in chosen:
-        if found[one] != files[one.path].chunk_hash(one.chunk):
-            where = escape_name(f"{place}/{one.path}")
+    for chunk in chosen:
+        if found[chunk] != files[chunk.path].chunk_hash(chunk.chunk):
+            where = escape_name(f"{place}/{chunk.path}")
             raise ManifestMismatch(
-                f"{where}: chunk {one.chunk} differs from the source; the destination does not "
+                f"{where}: chunk {chunk.chunk} differs from the source; the destination does not "
                 "see the same file system, or the writes are not visible yet"
             )
     return SharedVerification(is_sampled=manifest.content_bytes > above_bytes, checked=chosen)

@@ -101,11 +101,11 @@ class StagingArea:
         """
         check_claim(claim)
         held = self.held()
-        for one in held:
-            if one.claim == claim:
-                return one
-            if one.claim.digest == claim.digest and one.is_whole:
-                raise CheckpointRefused(f"{one.folder}: size differs from the declared size")
+        for checkpoint in held:
+            if checkpoint.claim == claim:
+                return checkpoint
+            if checkpoint.claim.digest == claim.digest and checkpoint.is_whole:
+                raise CheckpointRefused(f"{checkpoint.folder}: size differs from the declared size")
         self._check_room(f"checkpoint {claim.digest.hex()[:12]}", claim.room_bytes, held)
         part = self.folder / f"{claim.digest.hex()}{PART}"
         with translate_os_errors(self.folder):
@@ -127,7 +127,7 @@ class StagingArea:
 
     def _check_room(self, what: str, room_bytes: int, held: Collection[StagedCheckpoint]) -> None:
         limits = self._limits
-        taken_bytes = sum(one.claim.room_bytes for one in held)
+        taken_bytes = sum(checkpoint.claim.room_bytes for checkpoint in held)
         left_bytes = limits.budget_bytes - taken_bytes
         if room_bytes > left_bytes:
             raise NoDiskSpace(
@@ -136,11 +136,11 @@ class StagingArea:
                 "released, or raise the quota"
             )
         with translate_os_errors(self.folder):
-            existing = next(one for one in (self.folder, *self.folder.parents) if one.exists())
+            existing = next(path for path in (self.folder, *self.folder.parents) if path.exists())
             promised_bytes = sum(
-                max(one.claim.room_bytes - _written_bytes(one.folder), 0)
-                for one in held
-                if not one.is_whole
+                max(checkpoint.claim.room_bytes - _written_bytes(checkpoint.folder), 0)
+                for checkpoint in held
+                if not checkpoint.is_whole
             )
             free_now_bytes = self._free(existing) - promised_bytes
         if free_now_bytes - room_bytes < limits.free_bytes_min:
@@ -166,7 +166,9 @@ class StagingArea:
 
     def find(self, digest: Digest) -> StagedCheckpoint | None:
         """Return the staged checkpoint with this digest, if any."""
-        return next((one for one in self.held() if one.claim.digest == digest), None)
+        return next(
+            (checkpoint for checkpoint in self.held() if checkpoint.claim.digest == digest), None
+        )
 
     def _names(self) -> list[str]:
         with translate_os_errors(self.folder):

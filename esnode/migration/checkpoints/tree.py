@@ -112,11 +112,11 @@ def scan_tree(place: TreeLocation, owner_id: int | None = None) -> TreeScan:
 
 
 def _check_owner(
-    place: TreeLocation, path: str, status: os.stat_result, owner_id: int | None
+    location: TreeLocation, path: str, status: os.stat_result, owner_id: int | None
 ) -> None:
     """Prevent the privileged agent from reading another user's files for a job."""
     if owner_id is not None and status.st_uid != owner_id:
-        where = escape_name(f"{place}/{path}" if path else str(place))
+        where = escape_name(f"{location}/{path}" if path else str(location))
         raise CheckpointRefused(
             f"{where}: belongs to user {status.st_uid}, but the job runs as user {owner_id}; "
             "change its owner, or save to a directory that the job's user owns"
@@ -124,39 +124,39 @@ def _check_owner(
 
 
 def _walk(
-    place: TreeLocation, folder: int, above: str, device: int
+    location: TreeLocation, folder: int, above: str, device: int
 ) -> Iterator[tuple[FoundFile | FolderEntry | LinkEntry, os.stat_result]]:
     for name in sorted(os.listdir(folder)):
         path = f"{above}{name}"
         if (fault := fault_of_path(path)) is not None:
-            raise _refused(place, path, fault)
+            raise _refused(location, path, fault)
         status = os.stat(name, dir_fd=folder, follow_symlinks=False)
         mode = stat.S_IMODE(status.st_mode) & 0o777
         if stat.S_ISLNK(status.st_mode):
             target = os.readlink(name, dir_fd=folder)
             if (fault := fault_of_link(path, target)) is not None:
-                raise _refused(place, path, fault)
+                raise _refused(location, path, fault)
             yield LinkEntry(path=path, target=target), status
         elif stat.S_ISREG(status.st_mode):
             yield FoundFile(path=path, mode=mode, mark=file_fingerprint(status)), status
         elif stat.S_ISDIR(status.st_mode):
             if status.st_dev != device:
                 raise _refused(
-                    place, path, "is another file system; keep the checkpoint on one file system"
+                    location, path, "is another file system; keep the checkpoint on one file system"
                 )
             yield FolderEntry(path=path, mode=mode), status
             flags = os.O_RDONLY | os.O_DIRECTORY | os.O_NOFOLLOW | os.O_CLOEXEC
             deeper = os.open(name, flags, dir_fd=folder)
             try:
-                yield from _walk(place, deeper, f"{path}/", device)
+                yield from _walk(location, deeper, f"{path}/", device)
             finally:
                 os.close(deeper)
         else:
-            raise _refused(place, path, "is neither file, folder nor link; remove it")
+            raise _refused(location, path, "is neither file, folder nor link; remove it")
 
 
-def _refused(place: TreeLocation, path: str, fault: str) -> CheckpointRefused:
-    return CheckpointRefused(f"{escape_name(f'{place}/{path}')}: {fault}")
+def _refused(location: TreeLocation, path: str, fault: str) -> CheckpointRefused:
+    return CheckpointRefused(f"{escape_name(f'{location}/{path}')}: {fault}")
 
 
 def changed(place: TreeLocation, path: str) -> CheckpointRefused:
@@ -188,12 +188,12 @@ def batches(of: Iterable[FileChunk]) -> Iterator[tuple[FileChunk, ...]]:
     """Group small chunks into batches of about `CHUNK_BYTES`, to reduce thread overhead."""
     held: list[FileChunk] = []
     held_bytes = 0
-    for one in of:
-        if held and (held_bytes + one.size_bytes > CHUNK_BYTES or len(held) == PIECES_AT_ONCE):
+    for chunk in of:
+        if held and (held_bytes + chunk.size_bytes > CHUNK_BYTES or len(held) == PIECES_AT_ONCE):
             yield tuple(held)
             held, held_bytes = [], 0
-        held.append(one)
-        held_bytes += one.size_bytes
+        held.append(chunk)
+        held_bytes += chunk.size_bytes
     if held:
         yield tuple(held)
 
@@ -213,7 +213,7 @@ async def hash_all(
     waiting = batches(of)
 
     def hash_batch(batch: tuple[FileChunk, ...]) -> list[bytes]:
-        return [hash_chunk(place, one, marks.get(one.path)) for one in batch]
+        return [hash_chunk(place, chunk, marks.get(chunk.path)) for chunk in batch]
 
     async def hash_on() -> None:
         for batch in waiting:
@@ -232,16 +232,16 @@ async def hash_tree(
     Raises:
         CheckpointRefused: the tree is invalid or changed during hashing.
     """
-    look = partial(scan_tree, place, owner_id)
-    seen = await threads.run(place, look, seconds=SURVEY_SECONDS)
-    marks = {one.path: one.mark for one in seen.files()}
-    wanted = (one for path, mark in marks.items() for one in chunks(path, mark.size_bytes))
-    hashes = await hash_all(place, wanted, marks, threads)
+    scan = partial(scan_tree, place, owner_id)
+    seen = await threads.run(place, scan, seconds=SURVEY_SECONDS)
+    marks = {file.path: file.mark for file in seen.files()}
+    to_hash = (chunk for path, mark in marks.items() for chunk in chunks(path, mark.size_bytes))
+    hashes = await hash_all(place, to_hash, marks, threads)
     by_path: dict[str, bytearray] = {path: bytearray() for path in marks}
-    for chunk in sorted(hashes, key=lambda one: one.chunk):
+    for chunk in sorted(hashes, key=lambda chunk: chunk.chunk):
         by_path[chunk.path] += hashes[chunk]
     entries = tuple(_entry(one, by_path) for one in seen.found)
-    finish = partial(_finish, place, entries, marks, look)
+    finish = partial(_finish, place, entries, marks, scan)
     return await threads.run(place, finish, seconds=SURVEY_SECONDS)
 
 
@@ -257,20 +257,20 @@ def _entry(one: FoundFile | FolderEntry | LinkEntry, hashes: Mapping[str, bytear
 
 
 def _finish(
-    place: TreeLocation,
+    location: TreeLocation,
     entries: tuple[Entry, ...],
     marks: Mapping[str, FileFingerprint],
-    look: Callable[[], TreeScan],
+    scan: Callable[[], TreeScan],
 ) -> HashedTree:
     manifest = Manifest(entries=entries)
     try:
         encoded = encode_manifest(manifest)
     except Malformed as error:
-        raise CheckpointRefused(f"{place}: {error}") from None
-    again = {one.path: one.mark for one in look().files()}
+        raise CheckpointRefused(f"{location}: {error}") from None
+    again = {file.path: file.mark for file in scan().files()}
     if again != marks:
         paths = sorted(set(again) ^ set(marks)) or sorted(
             path for path in marks if again[path] != marks[path]
         )
-        raise changed(place, paths[0])
+        raise changed(location, paths[0])
     return HashedTree(manifest=manifest, encoded=encoded, digest=digest_of(encoded), marks=marks)

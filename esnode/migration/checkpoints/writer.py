@@ -73,11 +73,11 @@ class CheckpointWriter:
             elif isinstance(entry, FileEntry):
                 self._make_file(entry)
 
-    def _make_folder(self, place: TreeLocation, path: str) -> None:
+    def _make_folder(self, location: TreeLocation, path: str) -> None:
         above, _, name = path.rpartition("/")
         with (
-            translate_os_errors(f"{place}/{path}"),
-            opened_folder(place, above) as folder,
+            translate_os_errors(f"{location}/{path}"),
+            opened_folder(location, above) as folder,
             contextlib.suppress(FileExistsError),
         ):
             os.mkdir(name, FOLDER_MODE, dir_fd=folder)
@@ -125,8 +125,8 @@ class CheckpointWriter:
         wrong = []
         for chunk in complete:
             path, size_bytes = self._file(chunk[0]).path, self._file(chunk[0]).chunk_bytes(chunk[1])
-            one = FileChunk(path=path, chunk=chunk[1], size_bytes=size_bytes)
-            if hash_chunk(self._tree, one) != self.hash_of(chunk):
+            file_chunk = FileChunk(path=path, chunk=chunk[1], size_bytes=size_bytes)
+            if hash_chunk(self._tree, file_chunk) != self.hash_of(chunk):
                 wrong.append(chunk)
             elif size_bytes == CHUNK_BYTES:
                 # Sync full chunks incrementally; small files are synced at the end.
@@ -176,14 +176,14 @@ def check_same_names(place: TreeLocation, manifest: Manifest, owner_id: int | No
     Raises:
         ManifestMismatch: an entry differs.
     """
-    wanted = {one.path: _shape(one) for one in manifest.entries}
+    expected = {entry.path: _shape(entry) for entry in manifest.entries}
     found = {one.path: _shape(one) for one in scan_tree(place, owner_id).found}
-    for path in (*wanted, *found):
-        if wanted.get(path) != found.get(path):
+    for path in (*expected, *found):
+        if expected.get(path) != found.get(path):
             where = escape_name(f"{place}/{path}")
             raise ManifestMismatch(
                 f"{where}: is {found.get(path, 'missing')} and should be"
-                f" {wanted.get(path, 'missing')}; the two are not the same checkpoint"
+                f" {expected.get(path, 'missing')}; the two are not the same checkpoint"
             )
 
 

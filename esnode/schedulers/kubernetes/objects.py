@@ -122,7 +122,9 @@ def taints_of(node: Object) -> dict[str, str]:
 def has_condition(node: Object, kind: str) -> bool:
     """Whether a condition of the node is true."""
     conditions = node["status"].get("conditions", ())
-    return any((one["type"], one["status"]) == (kind, "True") for one in conditions)
+    return any(
+        (condition["type"], condition["status"]) == (kind, "True") for condition in conditions
+    )
 
 
 def admits(node: Object, pod: Object) -> bool:

@@ -102,9 +102,9 @@ class Marker(Struct, frozen=True):
 
 def read_marker(admin_comment: str) -> Marker | None:
     """Return the marker in a job's AdminComment."""
-    if (found := _MARKER.search(admin_comment)) is None:
+    if (match := _MARKER.search(admin_comment)) is None:
         return None
-    return Marker(Phase(found[1]), found[2], int(found[3]), int(found[4]), found[5], found[6])
+    return Marker(Phase(match[1]), match[2], int(match[3]), int(match[4]), match[5], match[6])
 
 
 def with_marker(admin_comment: str, marker: Marker | None) -> str:

@@ -27,10 +27,10 @@ class CheckpointSignal(Struct, frozen=True):
 
 def parse_signal(text: str) -> CheckpointSignal | None:
     """Parse sbatch's syntax, such as ``B:USR1@60``; None unless it names a checkpoint signal."""
-    found = _SIGNAL.fullmatch(text.upper())
-    if found is None or (name := _BY_NUMBER.get(found[2], found[2])) not in NAMES:
+    match = _SIGNAL.fullmatch(text.upper())
+    if match is None or (name := _BY_NUMBER.get(match[2], match[2])) not in NAMES:
         return None
-    return CheckpointSignal(name, "B" in (found[1] or ""))
+    return CheckpointSignal(name, "B" in (match[1] or ""))
 
 
 def choose_signal(

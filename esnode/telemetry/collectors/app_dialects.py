@@ -154,26 +154,30 @@ def is_of_interest(name: str) -> bool:
 
 def read_samples(endpoint: str, samples: Iterable[ScrapedSample]) -> AppReading:
     """Convert samples to a reading, using the first dialect that matches any of them."""
-    kept = _one_spelling(list(samples))
-    present = {sample.name for sample in kept}
+    selected = _one_spelling(list(samples))
+    present = {sample.name for sample in selected}
     for dialect in DIALECTS:
         if not present.isdisjoint(dialect.names()):
-            return _apply_dialect(endpoint, dialect, kept)
-    return _apply_dialect(endpoint, _generic_dialect(kept), kept)
+            return _apply_dialect(endpoint, dialect, selected)
+    return _apply_dialect(endpoint, _generic_dialect(selected), selected)
 
 
 def _one_spelling(samples: list[ScrapedSample]) -> list[ScrapedSample]:
     """Give metrics their canonical names, and drop copies under other spellings."""
-    kept = _one_name(samples, lambda name: _CANONICAL_NAMES.get(name, name))
-    return [replace(one, name=_CANONICAL_NAMES.get(one.name, one.name)) for one in kept]
+    selected = _one_name(samples, lambda name: _CANONICAL_NAMES.get(name, name))
+    return [
+        replace(sample, name=_CANONICAL_NAMES.get(sample.name, sample.name)) for sample in selected
+    ]
 
 
 def _one_name(samples: list[ScrapedSample], meaning: Callable[[str], str]) -> list[ScrapedSample]:
     """Of a model's metrics with the same meaning, keep the metric with the shortest name."""
     chosen: dict[tuple[str, str], str] = {}
-    for one in sorted(samples, key=lambda one: (len(one.name), one.name)):
-        chosen.setdefault((_model(one), meaning(one.name)), one.name)
-    return [one for one in samples if chosen[_model(one), meaning(one.name)] == one.name]
+    for sample in sorted(samples, key=lambda sample: (len(sample.name), sample.name)):
+        chosen.setdefault((_model(sample), meaning(sample.name)), sample.name)
+    return [
+        sample for sample in samples if chosen[_model(sample), meaning(sample.name)] == sample.name
+    ]
 
 
 def _model(sample: ScrapedSample) -> str:
@@ -260,14 +264,14 @@ def _sum_gauge(
     what: str, gauges: Iterable[Gauge], samples: Iterable[ScrapedSample], absent: list[Absence]
 ) -> float | None:
     """Sum the first of the gauges that the endpoint has."""
-    kept = list(samples)
+    selected = list(samples)
     for gauge in gauges:
-        series = disjoint_series(filter(gauge.selects, kept), is_gauge=True)
+        series = disjoint_series(filter(gauge.selects, selected), is_gauge=True)
         if not series:
             continue
-        if all(one.is_count for one in series):
-            return sum(one.value for one in series)
-        bad = next(one.value for one in series if not one.is_count)
+        if all(sample.is_count for sample in series):
+            return sum(sample.value for sample in series)
+        bad = next(sample.value for sample in series if not sample.is_count)
         absent.append(Absence(what=what, reason=f"{gauge.name} is {bad}"))
         return None
     return None

@@ -40,11 +40,14 @@ def disjoint_series(samples: Iterable[ScrapedSample], *, is_gauge: bool) -> list
     for sample in samples:
         shards.setdefault(_key(sample, _SHARD_LABELS), []).append(sample)
     # Shards that do not report stay at 0. An invalid value is kept, to invalidate the sum.
-    kept = [max(group, key=lambda one: (not one.is_count, one.value)) for group in shards.values()]
+    selected = [
+        max(group, key=lambda sample: (not sample.is_count, sample.value))
+        for group in shards.values()
+    ]
     for label in _BREAKDOWN_LABELS:
-        kept = _prefer_totals(kept, label, _TOTAL_VALUES)
+        selected = _prefer_totals(selected, label, _TOTAL_VALUES)
     # On a counter, an empty priority means requests without a priority, not the total.
-    return _prefer_totals(kept, "priority", ("",)) if is_gauge else kept
+    return _prefer_totals(selected, "priority", ("",)) if is_gauge else selected
 
 
 def _prefer_totals(
@@ -53,11 +56,13 @@ def _prefer_totals(
     """Drop the breakdown by `label` wherever its total is present."""
     ignored = _SHARD_LABELS | {label}
     totals = {
-        _key(one, ignored): one for one in samples if one.labels.get(label, "") in total_values
+        _key(sample, ignored): sample
+        for sample in samples
+        if sample.labels.get(label, "") in total_values
     }
     if not totals:
         return samples
-    return [one for one in samples if totals.get(_key(one, ignored), one) is one]
+    return [sample for sample in samples if totals.get(_key(sample, ignored), sample) is sample]
 
 
 def _key(sample: ScrapedSample, ignored: Collection[str]) -> _Key:

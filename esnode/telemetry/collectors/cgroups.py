@@ -60,16 +60,16 @@ class CgroupCollector:
         names = {uid: f"{namespace}/{name}" for uid, namespace, name in pods}
         groups: dict[tuple[str, str], GroupReading] = {}
         slices: list[GroupReading] = []
-        for keeper, folder, is_top in self._walk(base, absent) if base else ():
-            if keeper.kind == "kubernetes":
-                keeper = replace(keeper, name=names.get(keeper.name, keeper.name))
-            reading = self._read_group(keeper, folder)
+        for owner, folder, is_top in self._walk(base, absent) if base else ():
+            if owner.kind == "kubernetes":
+                owner = replace(owner, name=names.get(owner.name, owner.name))
+            reading = self._read_group(owner, folder)
             if reading is None:
                 continue
             if is_top:
                 slices.append(reading)
             else:
-                key = (keeper.kind, keeper.name)
+                key = (owner.kind, owner.name)
                 groups[key] = _add(groups[key], reading) if key in groups else reading
         return WorkReading(
             cpu_seconds_total=self._cpu_seconds(base) if base else None,
@@ -104,32 +104,32 @@ class CgroupCollector:
                     continue
                 if not depth:
                     yield ProcessOwner(kind="slice", name=_printable(child)), base + within, True
-                keeper = parse_process_owner(f"0::{within}\n")
-                if keeper is None or self._holds_jobs(keeper, base + within):
+                owner = parse_process_owner(f"0::{within}\n")
+                if owner is None or self._holds_jobs(owner, base + within):
                     if depth < DEPTH_MAX:
                         waiting.append((within, depth + 1))
                 else:
-                    yield keeper, base + within, False
+                    yield owner, base + within, False
 
     def _has_processes_in(self, folder: str) -> bool:
         """Whether the cgroup is populated. Finished jobs may leave empty cgroups behind."""
         text = self._read_file(f"{folder}/cgroup.events")
         return isinstance(text, Unreadable) or "populated 0" not in text
 
-    def _holds_jobs(self, keeper: ProcessOwner, folder: str) -> bool:
-        if keeper.kind != "systemd":
+    def _holds_jobs(self, owner: ProcessOwner, folder: str) -> bool:
+        if owner.kind != "systemd":
             return False
-        is_manager = keeper.name.startswith("user@")  # a per-user systemd instance
+        is_manager = owner.name.startswith("user@")  # a per-user systemd instance
         return is_manager or any(map(_HOLDS_JOBS.fullmatch, _list_groups(folder)))
 
-    def _read_group(self, keeper: ProcessOwner, folder: str) -> GroupReading | None:
+    def _read_group(self, owner: ProcessOwner, folder: str) -> GroupReading | None:
         cpu_seconds = self._cpu_seconds(folder)
         if cpu_seconds is None:  # the cgroup was removed
             return None
         memory = read_number(f"{folder}/memory.current", parse_count, self._read_file)
         return GroupReading(
-            kind=keeper.kind,
-            name=keeper.name,
+            kind=owner.kind,
+            name=owner.name,
             cpu_seconds_total=cpu_seconds,
             memory_bytes=None if isinstance(memory, Unreadable) else memory,
         )
@@ -148,7 +148,7 @@ class CgroupCollector:
         """
         listed = list_folder(self._root.within("/var/log/pods"))
         parts = [name.split("_") for name in (() if isinstance(listed, Unreadable) else listed)]
-        return tuple((one[2], one[0], one[1]) for one in parts if len(one) == 3)
+        return tuple((part[2], part[0], part[1]) for part in parts if len(part) == 3)
 
     def _read_processes(self) -> Iterator[ProcessReading]:
         procfs = os.fspath(self._root.procfs)
@@ -180,18 +180,18 @@ class CgroupCollector:
 def _list_groups(folder: str) -> list[str]:
     try:
         with os.scandir(folder) as entries:
-            return sorted(one.name for one in entries if one.is_dir(follow_symlinks=False))
+            return sorted(entry.name for entry in entries if entry.is_dir(follow_symlinks=False))
     except OSError:  # the cgroup was removed
         return []
 
 
-def _add(one: GroupReading, other: GroupReading) -> GroupReading:
+def _add(reading: GroupReading, other: GroupReading) -> GroupReading:
     """Sum two cgroups of one workload, such as a pod's separate containers."""
-    known = [of.memory_bytes for of in (one, other) if of.memory_bytes is not None]
+    known = [of.memory_bytes for of in (reading, other) if of.memory_bytes is not None]
     return GroupReading(
-        kind=one.kind,
-        name=one.name,
-        cpu_seconds_total=one.cpu_seconds_total + other.cpu_seconds_total,
+        kind=reading.kind,
+        name=reading.name,
+        cpu_seconds_total=reading.cpu_seconds_total + other.cpu_seconds_total,
         memory_bytes=sum(known) if known else None,
     )
 

@@ -135,7 +135,7 @@ class ClockCollector:
         """
         lead = self._read_lead()
         try:
-            found = self._ask_safely()
+            discipline = self._ask_safely()
         except (OSError, AttributeError) as error:  # AttributeError: a C library without it
             reason = f"adjtimex: {getattr(error, 'strerror', None) or error}"
             if lead is None:
@@ -144,17 +144,17 @@ class ClockCollector:
             return ClockReading(
                 unix_seconds=self._wall_clock(), wall_lead_seconds=lead, absent=(absence,)
             )
-        unit = 1e-9 if found.status & STA_NANO else 1e-6
+        unit = 1e-9 if discipline.status & STA_NANO else 1e-6
         return ClockReading(
-            is_synchronized=found.state != TIME_ERROR,
-            offset_seconds=found.offset * unit,
-            maximum_error_seconds=found.maximum_error / 1e6,
-            estimated_error_seconds=found.estimated_error / 1e6,
-            frequency_ratio=1 + found.frequency / _FREQUENCY_UNIT,
-            tai_offset_seconds=found.tai,
-            status_bits=found.status,
-            loop_constant=found.constant,
-            tick_seconds=found.tick / 1e6,
+            is_synchronized=discipline.state != TIME_ERROR,
+            offset_seconds=discipline.offset * unit,
+            maximum_error_seconds=discipline.maximum_error / 1e6,
+            estimated_error_seconds=discipline.estimated_error / 1e6,
+            frequency_ratio=1 + discipline.frequency / _FREQUENCY_UNIT,
+            tai_offset_seconds=discipline.tai,
+            status_bits=discipline.status,
+            loop_constant=discipline.constant,
+            tick_seconds=discipline.tick / 1e6,
             unix_seconds=self._wall_clock(),
             wall_lead_seconds=lead,
         )

@@ -114,7 +114,7 @@ class GpuCollector:
             inventory = self._driver.discover()
         except DriverUnavailable as error:
             kind = CollectUnavailable if error.is_absent else CollectFailed
-            reasons = (*(one.reason for one in self._unlisted(())), str(error))
+            reasons = (*(absence.reason for absence in self._unlisted(())), str(error))
             raise kind("; ".join(reasons)) from error
         known = (*inventory.gpus, *self._still_missed(inventory))
         selection = select_visible(known, self._visible_devices)
@@ -144,9 +144,9 @@ class GpuCollector:
 
         A GPU that was never seen has only an index, so any UUID entry counts as a match.
         """
-        seen = self._seen.get(loss.what)
-        if seen is not None:
-            return bool(select_visible((seen,), self._visible_devices).gpus)
+        identity = self._seen.get(loss.what)
+        if identity is not None:
+            return bool(select_visible((identity,), self._visible_devices).gpus)
         text = (self._visible_devices or "").strip().lower()
         if text in _ALL or text in _NONE:
             return text in _ALL
@@ -174,26 +174,27 @@ class GpuCollector:
         if not reading.processes:
             return reading
         largest = keep_largest(reading.processes, self._process_count_max)
-        kept = tuple(map(self._with_keeper, largest))
-        left_out = len(reading.processes) - len(kept)
+        with_owners = tuple(map(self._with_keeper, largest))
+        left_out = len(reading.processes) - len(with_owners)
         if not left_out:
-            return replace(reading, processes=kept)
+            return replace(reading, processes=with_owners)
         absence = Absence(
             what="processes",
-            reason=f"only the top {len(kept)} by memory are listed; {left_out} more are omitted",
+            reason=f"only the top {len(with_owners)} by memory are listed; "
+            f"{left_out} more are omitted",
         )
         return replace(
             reading,
-            processes=kept,
+            processes=with_owners,
             unlisted_process_count=left_out,
             absent=(*reading.absent, absence),
         )
 
     def _with_keeper(self, process: GpuProcess) -> GpuProcess:
-        keeper = read_process_owner(self._procfs, process.pid)
+        owner = read_process_owner(self._procfs, process.pid)
         return replace(
             process,
-            keeper=None if keeper == self._own_keeper else keeper,
+            keeper=None if owner == self._own_keeper else owner,
             user=read_user(self._procfs, process.pid),
         )
 

@@ -84,12 +84,12 @@ class HardwareCollector:
     def _read_kernel(self) -> KernelReading:
         """Read the uname(2) fields from the host's /proc."""
         names = ("hostname", "domainname", "osrelease", "version")
-        told = [self._text(self._root.proc(f"sys/kernel/{name}")) for name in names]
+        values = [self._text(self._root.proc(f"sys/kernel/{name}")) for name in names]
         return KernelReading(
-            hostname=told[0],
-            domain=told[1],
-            release=told[2],
-            version=told[3],
+            hostname=values[0],
+            domain=values[1],
+            release=values[2],
+            version=values[3],
             machine=os.uname().machine,
         )
 
@@ -118,9 +118,9 @@ class HardwareCollector:
                     files = names if is_row else ("dimm_ce_count", "dimm_ue_count")
                     found.append(self._count_errors(f"{folder}/{place}", number, place, files))
         return tuple(
-            one
-            for one in found
-            if (one.corrected_errors_total, one.uncorrected_errors_total) != (None, None)
+            reading
+            for reading in found
+            if (reading.corrected_errors_total, reading.uncorrected_errors_total) != (None, None)
         )
 
     def _count_errors(
@@ -144,13 +144,15 @@ class HardwareCollector:
         if not names:
             absent.append(Absence(what="drives", reason=f"no NVMe drive: {base} lists none"))
             return ()
-        told = self._nvme.read({name: self._root.within(f"/dev/{name}") for name in names})
-        whys = {name: why for name, why in told.items() if isinstance(why, str)}
+        health_by_drive = self._nvme.read(
+            {name: self._root.within(f"/dev/{name}") for name in names}
+        )
+        whys = {name: why for name, why in health_by_drive.items() if isinstance(why, str)}
         if len(whys) == len(names) and len(set(whys.values())) == 1:
             absent.append(Absence(what="drive_wear", reason=whys[names[0]]))
         else:
             absent.extend(
-                Absence(what=f"drive_wear:{one}", reason=why) for one, why in whys.items()
+                Absence(what=f"drive_wear:{one}", reason=reason) for one, reason in whys.items()
             )
         return tuple(
             NvmeReading(
@@ -161,7 +163,7 @@ class HardwareCollector:
                 state=self._text(f"{base}/{name}/state"),
                 health=None if isinstance(health, str) else health,
             )
-            for name, health in told.items()
+            for name, health in health_by_drive.items()
         )
 
     def _read_pcie(self, absent: list[Absence]) -> tuple[PcieErrorsReading, ...]:

@@ -85,10 +85,10 @@ class IpmiCollector:
         )
 
     def _ask_supplies(self, absent: list[Absence]) -> tuple[SupplyReading, ...]:
-        told, failed = self._ask(SUPPLIES_COMMAND)
-        states = list(parse_supply_states(told.output))
-        absent.extend(one for one in states if isinstance(one, Absence))
-        supplies = tuple(one for one in states if isinstance(one, SupplyReading))
+        outcome, failed = self._ask(SUPPLIES_COMMAND)
+        states = list(parse_supply_states(outcome.output))
+        absent.extend(state for state in states if isinstance(state, Absence))
+        supplies = tuple(state for state in states if isinstance(state, SupplyReading))
         if not supplies:
             reason = failed or "the BMC reports no power supply status"
             absent.append(Absence(what="supplies", reason=reason))

@@ -89,7 +89,7 @@ class MemoryCollector:
         if sizes is None and counters is None:
             raise CollectFailed(absent[0].reason)
         sized, counted = sizes or {}, counters or {}
-        found = MemoryReading(
+        reading = MemoryReading(
             total_bytes=sized.get("MemTotal"),
             free_bytes=sized.get("MemFree"),
             available_bytes=sized.get("MemAvailable"),
@@ -112,7 +112,7 @@ class MemoryCollector:
             huge_pages=tuple(pages),
         )
         if sizes is not None:
-            note_missing(MEMINFO_WORDS, found, path=meminfo, absent=absent)
+            note_missing(MEMINFO_WORDS, reading, path=meminfo, absent=absent)
         if counters is not None:
-            note_missing(VMSTAT_WORDS, found, path=vmstat, absent=absent)
-        return replace(found, absent=tuple(absent))
+            note_missing(VMSTAT_WORDS, reading, path=vmstat, absent=absent)
+        return replace(reading, absent=tuple(absent))

@@ -163,7 +163,7 @@ class NetworkCollector:
             raise CollectFailed(absent[0].reason)
         segments, drops = tcp or {}, extended or {}
         tracking, tracked_max = read_conntrack(self._root, net)
-        found = NetworkReading(
+        reading = NetworkReading(
             tcp_retransmitted_segments_total=segments.get("Tcp_RetransSegs"),
             tcp_sent_segments_total=segments.get("Tcp_OutSegs"),
             tcp_received_segments_total=segments.get("Tcp_InSegs"),
@@ -176,11 +176,11 @@ class NetworkCollector:
             tracked_connections_max=tracked_max,
         )
         if tcp is not None:
-            note_missing(_TCP_WORDS, found, path=f"{net}/snmp", absent=absent)
+            note_missing(_TCP_WORDS, reading, path=f"{net}/snmp", absent=absent)
         if extended is not None:
-            note_missing(_EXTENDED_WORDS, found, path=f"{net}/netstat", absent=absent)
+            note_missing(_EXTENDED_WORDS, reading, path=f"{net}/netstat", absent=absent)
         read = self._read_interfaces(interfaces, f"{net}/dev", absent) if interfaces else ()
-        return replace(found, interfaces=read, absent=tuple(absent))
+        return replace(reading, interfaces=read, absent=tuple(absent))
 
     def _find_net(self) -> str:
         """Return PID 1's net directory (the host's namespace) if readable, else the agent's.

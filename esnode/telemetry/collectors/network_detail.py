@@ -114,8 +114,8 @@ class NetworkDetailCollector:
             names = ()
         names = tuple(filter(self._is_wanted, names))
         bonds = filter(self._is_wanted, self._text(f"{base}/bonding_masters").split())
-        neighbours = self._read_net("arp")
-        if neighbours is None:
+        arp_table = self._read_net("arp")
+        if arp_table is None:
             reason = "/proc/net/arp cannot be read"
             absent.append(Absence(what="neighbours", reason=reason))
         return NetworkDetail(
@@ -124,7 +124,7 @@ class NetworkDetailCollector:
             ),
             bonds=tuple(map(self._read_bond, bonds)),
             neighbours=tuple(
-                row for row in parse_neighbours(neighbours or "") if self._is_wanted(row[0])
+                row for row in parse_neighbours(arp_table or "") if self._is_wanted(row[0])
             ),
             udp_queues_bytes=tuple(self._read_queues()),
             queue_drops=tuple(self._read_queue_drops(names, absent)),

@@ -49,8 +49,8 @@ def parse_process_owner(text: str) -> ProcessOwner | None:
         ("container", _CONTAINER),
     ):
         for path in paths:
-            if found := pattern.search(path):
-                return ProcessOwner(kind=kind, name=found[1].replace("_", "-"))
+            if match := pattern.search(path):
+                return ProcessOwner(kind=kind, name=match[1].replace("_", "-"))
     for path in paths:
         if session := _SESSION.search(path):
             return ProcessOwner(

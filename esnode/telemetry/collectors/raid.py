@@ -87,7 +87,7 @@ def read_disks(root: HostRoot) -> tuple[DiskIdentity, ...]:
         major, _, minor = numbers.strip().partition(":")
         text = read_text(root.within(f"/run/udev/data/b{major}:{minor}"))
         lines = [] if isinstance(text, Unreadable) else text.splitlines()
-        told = dict(line.removeprefix("E:").partition("=")[::2] for line in lines)
-        known = {field: told[word] for word, field in _UDEV.items() if word in told}
+        properties = dict(line.removeprefix("E:").partition("=")[::2] for line in lines)
+        known = {field: properties[word] for word, field in _UDEV.items() if word in properties}
         found.append(DiskIdentity(device=name, major=major, minor=minor, **known))
     return tuple(found)

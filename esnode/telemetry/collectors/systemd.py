@@ -56,9 +56,9 @@ class UnitsCollector:
             raise kind(str(unavailable)) from None
         if outcome.is_overdue:
             raise CollectFailed(f"systemctl timed out after {DEADLINE_SECONDS:g} s")
-        found = parse_units(outcome.output)
-        if found is None or outcome.exit_status != 0:
-            said = " ".join(outcome.errors.split())[:200] or "it listed no unit"
-            kind = CollectUnavailable if any(w in said for w in _NO_SYSTEMD) else CollectFailed
-            raise kind(f"systemctl: {said}")
-        return found
+        reading = parse_units(outcome.output)
+        if reading is None or outcome.exit_status != 0:
+            detail = " ".join(outcome.errors.split())[:200] or "it listed no unit"
+            kind = CollectUnavailable if any(w in detail for w in _NO_SYSTEMD) else CollectFailed
+            raise kind(f"systemctl: {detail}")
+        return reading

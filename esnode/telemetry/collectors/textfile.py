@@ -53,13 +53,13 @@ def parse_text(text: str) -> tuple[TextfileFamily, ...]:
     Raises:
         BadLine: a line is malformed, is a duplicate or has a timestamp.
     """
-    told: dict[tuple[str, str], str] = {}
+    metadata: dict[tuple[str, str], str] = {}
     found: dict[str, _Family] = {}
     for number, raw in enumerate(text.split("\n"), start=1):
         line = raw.strip()
         if line.startswith("#") or not line:
             if about := _ABOUT.fullmatch(line):
-                told[about[1], about[2]] = about[3]
+                metadata[about[1], about[2]] = about[3]
             continue
         sample = _SAMPLE.fullmatch(line)
         if sample is None:
@@ -77,30 +77,30 @@ def parse_text(text: str) -> tuple[TextfileFamily, ...]:
         except ValueError:
             raise BadLine(f"line {number} has a non-numeric value") from None
         family.samples[labels] = _format_value(value)
-    return tuple(_finish(name, family, told) for name, family in found.items())
+    return tuple(_finish(name, family, metadata) for name, family in found.items())
 
 
 def _format_value(value: float) -> str:
     return {"inf": "+Inf", "-inf": "-Inf", "nan": "NaN"}.get(repr(value), repr(value))
 
 
-def _escape(found: re.Match[str]) -> str:
+def _escape(match: re.Match[str]) -> str:
     """Normalize an escape sequence; an unknown one would fail the whole scrape."""
-    if found[1] in ("\\", "n"):
-        return found[0]
-    return '"' if found[1] == '"' else f"\\\\{found[1]}"
+    if match[1] in ("\\", "n"):
+        return match[0]
+    return '"' if match[1] == '"' else f"\\\\{match[1]}"
 
 
-def _finish(name: str, family: _Family, told: dict[tuple[str, str], str]) -> TextfileFamily:
+def _finish(name: str, family: _Family, metadata: dict[tuple[str, str], str]) -> TextfileFamily:
     kind: Literal["gauge", "counter", "untyped"] = "untyped"
-    match told.get(("TYPE", name), "").strip():
+    match metadata.get(("TYPE", name), "").strip():
         case "gauge":
             kind = "gauge"
         case "counter" if name.endswith("_total"):  # OpenMetrics requires the suffix
             kind = "counter"
         case _:
             pass
-    text = _ESCAPE.sub(_escape, told.get(("HELP", name), ""))
+    text = _ESCAPE.sub(_escape, metadata.get(("HELP", name), ""))
     return TextfileFamily(name=name, kind=kind, help=text, samples=tuple(family.samples.items()))
 
 
@@ -128,7 +128,7 @@ class TextfileCollector:
             raise CollectFailed(listed.reason)
         names = [name for name in listed if name.endswith(".prom")]
         joined = _FamilyMerger()
-        files, absent, kept = [], [], {}
+        files, absent, cache = [], [], {}
         room_bytes = FOLDER_BYTES_MAX
         for name in names[:FILES_MAX]:
             path = f"{self._folder}/{name}"
@@ -145,7 +145,7 @@ class TextfileCollector:
                 mark = (status.st_dev, status.st_ino, status.st_mtime_ns, status.st_size)
                 known = self._kept.get(name)
                 content = known[1] if known and known[0] == mark else _read_file(path)
-                kept[name] = (mark, content)
+                cache[name] = (mark, content)
                 problem = content if isinstance(content, str) else joined.add(content)
             if problem:
                 absent.append(Absence(what=f"file:{name}", reason=f"{path}: {problem}"))
@@ -159,7 +159,7 @@ class TextfileCollector:
         if len(names) > FILES_MAX:
             reason = f"{self._folder} has {len(names)} files: the first {FILES_MAX} are read"
             absent.append(Absence(what="files", reason=reason))
-        self._kept = kept
+        self._kept = cache
         return TextfileReading(
             families=tuple(joined.families()), files=tuple(files), absent=tuple(absent)
         )

@@ -97,19 +97,19 @@ def _allocated(
 ) -> Iterator[GpuJob]:
     if sample is None or now - sample.taken_at_seconds > RETENTION_SECONDS:
         return
-    for one in sample.value.allocations:
-        uuid, mig_uuid = find_gpu(one.device, gpus, parents)
+    for allocation in sample.value.allocations:
+        uuid, mig_uuid = find_gpu(allocation.device, gpus, parents)
         if uuid is None:
-            unplaced[one.device] = None
+            unplaced[allocation.device] = None
             continue
         yield GpuJob(
             uuid=uuid,
-            kind=one.kind,
-            job_id=one.job,
-            namespace=one.namespace,
-            pod=one.pod,
-            container=one.container,
-            user=one.user,
+            kind=allocation.kind,
+            job_id=allocation.job,
+            namespace=allocation.namespace,
+            pod=allocation.pod,
+            container=allocation.container,
+            user=allocation.user,
             mig_uuid=mig_uuid,
             age_seconds=now - sample.taken_at_seconds,
         )
@@ -122,9 +122,9 @@ def _jobs_from_processes(
     for gpu in gpus:
         processes = () if gpu.reading is None else gpu.reading.processes or ()
         found = {
-            (one.keeper.kind, one.keeper.name, one.user): one
-            for one in processes
-            if one.keeper is not None
+            (process.keeper.kind, process.keeper.name, process.user): process
+            for process in processes
+            if process.keeper is not None
         }
         for kind, name, user in found:
             namespace, pod = pods.get(name, ("", "")) if kind == "kubernetes" else ("", "")
@@ -142,5 +142,7 @@ def _jobs_from_processes(
 def _duplicates_process_job(job: GpuJob, seen: list[GpuJob]) -> bool:
     """Whether a mapping file entry duplicates a process-derived one, which also has the user."""
     return job.kind == "hpc" and any(
-        (one.uuid, one.job_id) == (job.uuid, job.job_id) for one in seen if one.kind == "slurm"
+        (gpu_job.uuid, gpu_job.job_id) == (job.uuid, job.job_id)
+        for gpu_job in seen
+        if gpu_job.kind == "slurm"
     )

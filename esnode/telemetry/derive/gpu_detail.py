@@ -36,10 +36,10 @@ class GpuDetailDeriver:
         self.transmit.fold(detail.pcie_transmit_bytes_per_second, at, gap_seconds=gap_seconds)
         self.receive.fold(detail.pcie_receive_bytes_per_second, at, gap_seconds=gap_seconds)
         self.links.update(
-            (one.link, _fill_missing_counters(self.links.get(one.link), one))
-            for one in detail.links
+            (link.link, _fill_missing_counters(self.links.get(link.link), link))
+            for link in detail.links
         )
-        detail = replace(detail, links=tuple(self.links[one.link] for one in detail.links))
+        detail = replace(detail, links=tuple(self.links[link.link] for link in detail.links))
         self.served = detail
         if last is None or detail.nvlink_transmit_bytes_per_second is not None:
             return
@@ -50,10 +50,10 @@ class GpuDetailDeriver:
         self.served = replace(
             detail,
             nvlink_transmit_bytes_per_second=_rate(
-                before, after, seconds, lambda one: one.transmit_bytes_total
+                before, after, seconds, lambda link: link.transmit_bytes_total
             ),
             nvlink_receive_bytes_per_second=_rate(
-                before, after, seconds, lambda one: one.receive_bytes_total
+                before, after, seconds, lambda link: link.receive_bytes_total
             ),
         )
 
@@ -79,9 +79,9 @@ def _rate(
     count: Callable[[GpuLink], int | None],
 ) -> float | None:
     """Return the total rate of links with a value in both samples; ``None`` if there are none."""
-    then = {one.link: count(one) for one in before}
-    pairs = [(then.get(one.link), count(one)) for one in after]
-    both = [(begun, ended) for begun, ended in pairs if begun is not None and ended is not None]
+    then = {link.link: count(link) for link in before}
+    pairs = [(then.get(link.link), count(link)) for link in after]
+    both = [(start, ended) for start, ended in pairs if start is not None and ended is not None]
     if not both:
         return None
     return rate_per_second(sum(one for one, _ in both), sum(one for _, one in both), seconds)

@@ -13,9 +13,14 @@ _PLAUSIBLE_CELSIUS_MAX = 80.0
 def inlet_celsius(ipmi: IpmiReading | None) -> float | None:
     """Return the lowest inlet reading, because sensors further inside see preheated air."""
     readings = (
-        one.temperature_celsius for one in (ipmi.sensors if ipmi else ()) if _is_inlet(one.sensor)
+        sensor.temperature_celsius
+        for sensor in (ipmi.sensors if ipmi else ())
+        if _is_inlet(sensor.sensor)
     )
-    return min((one for one in readings if one and 0 < one < _PLAUSIBLE_CELSIUS_MAX), default=None)
+    return min(
+        (reading for reading in readings if reading and 0 < reading < _PLAUSIBLE_CELSIUS_MAX),
+        default=None,
+    )
 
 
 def _is_inlet(name: str) -> bool:

@@ -74,7 +74,7 @@ def _draw(source: str, watts: float, age: float, *, is_estimated: bool = False) 
 
 def _configured_total(ipmi: IpmiReading, age: float) -> Candidate:
     sensors = (*ipmi.power_sensors, *ipmi.zero_sensors)
-    watts = {one.sensor.casefold(): one.power_watts for one in sensors}
+    watts = {sensor.sensor.casefold(): sensor.power_watts for sensor in sensors}
     missing = [name for name in ipmi.total_sensors if name.casefold() not in watts]
     if not missing and (total := sum(watts[name.casefold()] for name in ipmi.total_sensors)):
         return _draw("bmc", total, age)
@@ -87,9 +87,11 @@ def _configured_total(ipmi: IpmiReading, age: float) -> Candidate:
 
 def _bmc_total(ipmi: IpmiReading, age: float) -> Iterator[NodePower]:
     # A repeated name has a numeric suffix in `sensor`, and so is not a total.
-    totals = [one for one in ipmi.power_sensors if is_node_total(one.sensor, one.entity)]
+    totals = [
+        sensor for sensor in ipmi.power_sensors if is_node_total(sensor.sensor, sensor.entity)
+    ]
     if totals:
-        best = max(totals, key=lambda one: (not is_average(one.sensor), one.power_watts))
+        best = max(totals, key=lambda sensor: (not is_average(sensor.sensor), sensor.power_watts))
         yield _draw("bmc", best.power_watts, age)
 
 
@@ -139,14 +141,16 @@ def _has_unread_supply(ipmi: IpmiReading, side: SupplySide, read_count: int) -> 
 
 
 def _acpi_meter(power: PowerReading, age: float) -> Iterator[Candidate]:
-    meters = [one for one in power.sensors if one.chip_driver in ACPI_METER_CHIPS]
-    labels = [*(one.label for one in meters), *power.unread_meters]
+    meters = [sensor for sensor in power.sensors if sensor.chip_driver in ACPI_METER_CHIPS]
+    labels = [*(sensor.label for sensor in meters), *power.unread_meters]
     if len(labels) == 1:
         totals = [label for label in labels if not names_component(label)]
     else:
         totals = [label for label in labels if is_node_total(label)]
     if len(totals) == 1:
-        yield from (_draw("hwmon", one.power_watts, age) for one in meters if one.label in totals)
+        yield from (
+            _draw("hwmon", sensor.power_watts, age) for sensor in meters if sensor.label in totals
+        )
     elif meters:
         reason = "no ACPI power meter covers the node: each names a component or is one of several"
         yield Absence(what="hwmon", reason=reason)
@@ -157,8 +161,8 @@ def socket_watts(power: PowerReading, component: str) -> float | None:
 
     A module contains its GPUs and its Grace CPU, which contains the CPU and SysIO rails.
     """
-    meters = [one for one in power.sensors if one.chip_driver in ACPI_METER_CHIPS]
-    labels = map(split_words, (*(one.label for one in meters), *power.unread_meters))
+    meters = [sensor for sensor in power.sensors if sensor.chip_driver in ACPI_METER_CHIPS]
+    labels = map(split_words, (*(sensor.label for sensor in meters), *power.unread_meters))
     sockets = {words[-1] for words in labels if "socket" in words}
     watts = {
         words[-1]: meter.power_watts

@@ -165,7 +165,9 @@ def model_node_power(
     if processors is None:
         return None
     # The node draws at least as much as any of its parts.
-    parts = (one.power_watts for one in power.sensors if one.chip_driver in ACPI_METER_CHIPS)
+    parts = (
+        sensor.power_watts for sensor in power.sensors if sensor.chip_driver in ACPI_METER_CHIPS
+    )
     return _estimate(max((processors + gpu_watts, *parts)), now - reading.cpu.taken_at_seconds)
 
 
@@ -177,7 +179,7 @@ def _processor_watts(
         return grace
     measured = sum(zone.power_watts or 0.0 for zone in zones if zone.zone in ("package", "dram"))
     packages = [zone.power_watts for zone in zones if zone.zone == "package"]
-    has_unread = any(_UNREAD_PACKAGE.fullmatch(one.what) for one in power.absent)
+    has_unread = any(_UNREAD_PACKAGE.fullmatch(absence.what) for absence in power.absent)
     if packages and all(packages) and not has_unread:
         return measured
     if utilization is None or not cpus:

@@ -71,9 +71,13 @@ class CgroupDeriver:
         processes = self._largest(work.processes, grown, count_max)
         self._shown = frozenset({*map(_key, groups), *map(_key, processes)})
         self._state = WorkState(
-            groups=tuple(GroupUse(group=one, energy_joules_total=self._of(one)) for one in groups),
+            groups=tuple(
+                GroupUse(group=group_reading, energy_joules_total=self._of(group_reading))
+                for group_reading in groups
+            ),
             processes=tuple(
-                ProcessUse(process=one, energy_joules_total=self._of(one)) for one in processes
+                ProcessUse(process=process_reading, energy_joules_total=self._of(process_reading))
+                for process_reading in processes
             ),
             slices=work.slices,
             unlisted_count=len(work.groups) - len(groups),
@@ -113,13 +117,13 @@ class CgroupDeriver:
         self, units: Iterable[Unit], grown: Mapping[Hashable, float], count_max: int
     ) -> list[Unit]:
         units = list(units)
-        seconds = sum(grown.get(_key(one), 0.0) for one in units) or 1.0
-        memory = sum(one.memory_bytes or 0 for one in units) or 1
+        seconds = sum(grown.get(_key(unit), 0.0) for unit in units) or 1.0
+        memory = sum(unit.memory_bytes or 0 for unit in units) or 1
 
-        def weight(one: Unit) -> tuple[float, str]:
-            share = grown.get(_key(one), 0.0) / seconds
-            share += MEMORY_WEIGHT * (one.memory_bytes or 0) / memory
-            return share * (HYSTERESIS_FACTOR if _key(one) in self._shown else 1.0), one.name
+        def weight(unit: Unit) -> tuple[float, str]:
+            share = grown.get(_key(unit), 0.0) / seconds
+            share += MEMORY_WEIGHT * (unit.memory_bytes or 0) / memory
+            return share * (HYSTERESIS_FACTOR if _key(unit) in self._shown else 1.0), unit.name
 
         return heapq.nlargest(count_max, units, key=weight)
 

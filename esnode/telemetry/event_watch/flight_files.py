@@ -58,7 +58,7 @@ def describe(flight: FlightRecording) -> Document:
         "also": list(flight.also),
         "is_over": flight.is_over,
         "columns": list(SAMPLE_FIELDS),
-        "samples": [[getattr(one, name) for name in SAMPLE_FIELDS] for one in flight.samples],
+        "samples": [[getattr(sample, name) for name in SAMPLE_FIELDS] for sample in flight.samples],
     }
 
 

@@ -77,13 +77,13 @@ class SourceHealth:
 
     def status(self) -> SourceStatus:
         """Return the current status; ``stalled`` if a call has exceeded its deadline."""
-        now, begun = self._clock(), self._begun_at
-        if begun is not None and now - begun > DEADLINE_SECONDS:
+        now, started_at = self._clock(), self._begun_at
+        if started_at is not None and now - started_at > DEADLINE_SECONDS:
             return replace(
                 self._status,
                 state="stalled",
                 reason=f"no response within {DEADLINE_SECONDS:g} s; the read is still pending",
-                stalled_since_seconds=begun,
+                stalled_since_seconds=started_at,
             )
         if self._status.state != "ok":
             return self._status

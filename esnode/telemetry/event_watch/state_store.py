@@ -54,9 +54,9 @@ def load_event_state(folder: Path) -> StoredEventState:
         return StoredEventState()
     if missing := _document(StoredEventState()).keys() - document.keys() - {"position"}:
         raise InvalidEventState(f"missing fields: {', '.join(sorted(missing))}")
-    book = convert(document, EventTrackerState, InvalidEventState)
-    book = replace(book, next_id=max(1, book.next_id))
-    return replace(convert(document, StoredEventState, InvalidEventState), book=book)
+    tracker_state = convert(document, EventTrackerState, InvalidEventState)
+    tracker_state = replace(tracker_state, next_id=max(1, tracker_state.next_id))
+    return replace(convert(document, StoredEventState, InvalidEventState), book=tracker_state)
 
 
 def set_aside(folder: Path) -> None:
@@ -76,5 +76,5 @@ def save_event_state(folder: Path, memory: StoredEventState) -> None:
 
 def _document(memory: StoredEventState) -> dict[str, object]:
     fields = asdict(memory)
-    book = fields.pop("book")
-    return {"schema": SCHEMA, **fields, **book}
+    tracker_state = fields.pop("book")
+    return {"schema": SCHEMA, **fields, **tracker_state}

@@ -150,7 +150,7 @@ class EventWatch:
         served, has_log = self._served, bool(self._deps.kernel_log_path)
         return EventStats(
             counts=served.book.counts,
-            is_listening=any(one.progress.status().state == "ok" for one in self._sources),
+            is_listening=any(source.progress.status().state == "ok" for source in self._sources),
             kernel_log_gaps_total=served.gaps_total if has_log else None,
             kernel_log_lost_messages_total=served.lost_messages_total if has_log else None,
         )
@@ -174,22 +174,24 @@ class EventWatch:
         Raises:
             AmbiguousGpu: the UUID prefix `gpu` matches several GPUs.
         """
-        troubles = self._book.troubles()
+        faults = self._book.troubles()
         present = () if self._inventory is None else self._inventory.gpus
-        known = dict.fromkeys([*(one.uuid for one in present), *(one.gpu for one in troubles)])
+        known = dict.fromkeys(
+            [*(identity.uuid for identity in present), *(fault.gpu for fault in faults)]
+        )
         meant = [one for one in known if one.lower().startswith(gpu.lower())]
         exact = [one for one in meant if one.lower() == gpu.lower()]
         if len(meant) > 1 and not exact:
             raise AmbiguousGpu(f"{gpu[:60]!r} matches {len(meant)} GPUs: "
 f"{', '.join(meant[:4])}{' ...' if len(meant) > 4 else ''}")  # fmt: skip
-        resolved = [one for one in troubles if one.gpu in (exact or meant)]
-        for one in resolved:
-            self._book.settle(one.gpu)
-            log.info("gpu_resolved", gpu=one.gpu, detail=one.line)
-            self._deps.tell(f"GPU {one.gpu} fault cleared by an operator: {one.line}")
+        resolved = [fault for fault in faults if fault.gpu in (exact or meant)]
+        for fault in resolved:
+            self._book.settle(fault.gpu)
+            log.info("gpu_resolved", gpu=fault.gpu, detail=fault.line)
+            self._deps.tell(f"GPU {fault.gpu} fault cleared by an operator: {fault.line}")
         if resolved:
             self._urgent.set()
-        return [one.line for one in resolved]
+        return [fault.line for fault in resolved]
 
     async def flight(self, event_id: int) -> flight_files.Document | None:
         """Return an event's flight recording, if there is one."""
@@ -203,7 +205,10 @@ f"{', '.join(meant[:4])}{' ...' if len(meant) > 4 else ''}")  # fmt: skip
         for event in self._book.take(findings, now, booted_at=booted_at):
             if event.at_unix_seconds >= booted_at:  # skip events of earlier boots
                 self._announce(event, now)
-        if any(isinstance(one, EventReport) and one.kind not in QUIET_KINDS for one in findings):
+        if any(
+            isinstance(finding, EventReport) and finding.kind not in QUIET_KINDS
+            for finding in findings
+        ):
             self._urgent.set()
         changed, self._changed = self._changed, trio.Event()
         changed.set()

@@ -31,7 +31,7 @@ class EventCounters:
     """The event counters of one node."""
 
     def __init__(self, kept: Iterable[EventCount] = ()) -> None:
-        self._counts = {one.subject: one for one in kept}
+        self._counts = {count.subject: count for count in kept}
 
     def add(self, subject: Subject, at_unix_seconds: float) -> None:
         """Count one occurrence. New subjects are ignored at the series limit."""
@@ -76,29 +76,29 @@ class EventCounters:
 
 def xid_counts(counts: Iterable[EventCount]) -> list[EventCount]:
     """Return Xid counts by GPU and code."""
-    return [one for one in counts if one.kind == XID]
+    return [count for count in counts if count.kind == XID]
 
 
 def sxid_counts(counts: Iterable[EventCount]) -> list[EventCount]:
     """Return SXid counts by switch and code."""
-    return [one for one in counts if one.kind == SXID]
+    return [count for count in counts if count.kind == SXID]
 
 
 def event_counts(counts: Iterable[EventCount], *, of_gpus: bool) -> list[EventCount]:
     """Sum counts over codes: GPU events by device and kind, or node events by kind."""
     merged: dict[tuple[str, str], EventCount] = {}
-    for one in counts:
-        if (one.kind in NODE_EVENT_KINDS) == of_gpus:
+    for count in counts:
+        if (count.kind in NODE_EVENT_KINDS) == of_gpus:
             continue
-        key = (one.device if of_gpus else "", one.kind)
+        key = (count.device if of_gpus else "", count.kind)
         there = merged.get(key)
         merged[key] = replace(
-            one,
+            count,
             device=key[0],
             code=None,
-            events_total=one.events_total + (there.events_total if there else 0),
+            events_total=count.events_total + (there.events_total if there else 0),
             last_at_unix_seconds=max(
-                one.last_at_unix_seconds, there.last_at_unix_seconds if there else 0.0
+                count.last_at_unix_seconds, there.last_at_unix_seconds if there else 0.0
             ),
         )
     return list(merged.values())

@@ -47,14 +47,14 @@ class EventDeduplicator:
 
     def find(self, report: EventReport, subject: Subject) -> Occurrence | None:
         """Return the matching occurrence and add the report's source; ``None`` if it is new."""
-        for one in self._recent.get(subject, ()):
-            if abs(one.at_unix_seconds - report.at_unix_seconds) > WINDOW_SECONDS:
+        for occurrence in self._recent.get(subject, ()):
+            if abs(occurrence.at_unix_seconds - report.at_unix_seconds) > WINDOW_SECONDS:
                 continue
             if report.is_echo:
-                return one
-            if report.source not in one.sources:
-                one.sources = (*one.sources, report.source)
-                return one
+                return occurrence
+            if report.source not in occurrence.sources:
+                occurrence.sources = (*occurrence.sources, report.source)
+                return occurrence
         return None
 
     def add(self, occurrence: Occurrence) -> None:
@@ -74,9 +74,9 @@ class EventDeduplicator:
     def rename(self, old: str, new: str) -> None:
         """Move occurrences from a PCI address to the GPU's UUID."""
         for subject in [subject for subject in self._recent if subject[0] == old]:
-            for one in self._recent.pop(subject):
-                one.subject = (new, *subject[1:])
-                self.add(one)
+            for occurrence in self._recent.pop(subject):
+                occurrence.subject = (new, *subject[1:])
+                self.add(occurrence)
 
     def kept(self) -> Iterator[Occurrence]:
         """Yield the most recent occurrences for persistence."""
@@ -85,5 +85,5 @@ class EventDeduplicator:
 
     def begin(self, kept: Iterable[Occurrence]) -> None:
         """Restore persisted occurrences."""
-        for one in kept:
-            self.add(one)
+        for occurrence in kept:
+            self.add(occurrence)

@@ -82,9 +82,11 @@ class FlightRecorder:
             while samples and samples[0].at_unix_seconds < begins - BEFORE_SECONDS:
                 samples.popleft()
         over = [
-            one for one in self._open.values() if now - one.began_at_unix_seconds >= AFTER_SECONDS
+            recording
+            for recording in self._open.values()
+            if now - recording.began_at_unix_seconds >= AFTER_SECONDS
         ]
-        return tuple(self._end(one) for one in over)
+        return tuple(self._end(recording) for recording in over)
 
     def begin(self, event_id: int, gpu: str, now: float) -> FlightRecording | None:
         """Start a recording; ``None`` if the GPU is unknown or is already being recorded."""
@@ -101,7 +103,9 @@ class FlightRecorder:
 
     def end_all(self) -> tuple[FlightRecording, ...]:
         """Close and return all open recordings, marked incomplete, at shutdown."""
-        return tuple(replace(self._end(one), is_over=False) for one in list(self._open.values()))
+        return tuple(
+            replace(self._end(recording), is_over=False) for recording in list(self._open.values())
+        )
 
     def _end(self, flight: FlightRecording) -> FlightRecording:
         del self._open[flight.gpu]
@@ -131,4 +135,6 @@ def _sample(state: GpuState, node: NodePower | None, now: float) -> FlightSample
 
 def peak_watts(samples: Iterable[FlightSample]) -> float | None:
     """The highest draw of the GPU."""
-    return max((one.power_watts for one in samples if one.power_watts is not None), default=None)
+    return max(
+        (sample.power_watts for sample in samples if sample.power_watts is not None), default=None
+    )

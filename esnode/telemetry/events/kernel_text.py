@@ -40,14 +40,14 @@ def read_message(text: str, at_unix_seconds: float) -> Finding | None:
     """Parse a kernel message; return None if it is not a recognized event."""
     for first_word, form, make in _FORMS:
         if text.startswith(first_word) or not first_word:
-            found = re.match(form, text)
-            if found is not None:
-                return make(found, at_unix_seconds)
+            match = re.match(form, text)
+            if match is not None:
+                return make(match, at_unix_seconds)
     return None
 
 
-def _xid(found: Found, at: float) -> EventReport:
-    rest = found[3] or ""
+def _xid(match: Found, at: float) -> EventReport:
+    rest = match[3] or ""
     process = ""
     who = _PROCESS.match(rest)
     if who is not None:
@@ -58,17 +58,17 @@ def _xid(found: Found, at: float) -> EventReport:
         source=KERNEL_LOG,
         kind=XID,
         at_unix_seconds=at,
-        device=short_address(found[1]),
-        code=int(found[2]),
+        device=short_address(match[1]),
+        code=int(match[2]),
         text=rest.strip()[:TEXT_CHARACTERS_MAX],
         process=process,
     )
 
 
-def _fell_off(found: Found, at: float) -> EventReport | None:
+def _fell_off(match: Found, at: float) -> EventReport | None:
     # Equivalent to Xid 79. Some drivers omit the number, and all do for a GPU that is already lost
     # at driver load.
-    address = _ANY_ADDRESS.search(found[0])
+    address = _ANY_ADDRESS.search(match[0])
     if address is None:
         return None
     return EventReport(
@@ -82,22 +82,22 @@ def _fell_off(found: Found, at: float) -> EventReport | None:
     )
 
 
-def _sxid(found: Found, at: float) -> EventReport:
-    rest = found[3].strip()[:TEXT_CHARACTERS_MAX]
+def _sxid(match: Found, at: float) -> EventReport:
+    rest = match[3].strip()[:TEXT_CHARACTERS_MAX]
     return EventReport(
         source=KERNEL_LOG,
         kind=SXID,
         at_unix_seconds=at,
-        device=short_address(found[1]),
-        code=int(found[2]),
+        device=short_address(match[1]),
+        code=int(match[2]),
         text=rest,
         # "Severity ..." and "Data ..." lines are the registers of the line before them.
         is_echo=not rest.lower().startswith(("fatal", "non-fatal", "nonfatal")),
     )
 
 
-def _naming(found: Found, at: float) -> GpuAddressMapping:
-    return GpuAddressMapping(address=short_address(found[1]), uuid=found[2])
+def _naming(match: Found, at: float) -> GpuAddressMapping:
+    return GpuAddressMapping(address=short_address(match[1]), uuid=match[2])
 
 
 def _loaded(found: Found, at: float) -> DriverLoaded:
@@ -107,9 +107,9 @@ def _loaded(found: Found, at: float) -> DriverLoaded:
 def _plain(kind: str) -> Callable[[Found, float], EventReport]:
     """Return a factory for node-wide reports of this kind."""
 
-    def make(found: Found, at: float) -> EventReport:
+    def make(match: Found, at: float) -> EventReport:
         return EventReport(
-            source=KERNEL_LOG, kind=kind, at_unix_seconds=at, text=found.string[:300]
+            source=KERNEL_LOG, kind=kind, at_unix_seconds=at, text=match.string[:300]
         )
 
     return make
@@ -118,66 +118,66 @@ def _plain(kind: str) -> Callable[[Found, float], EventReport]:
 def _of_device(kind: str) -> Callable[[Found, float], EventReport]:
     """Return a factory for reports about the PCI device named in the message."""
 
-    def make(found: Found, at: float) -> EventReport:
-        address = _ANY_ADDRESS.search(found.string[:120])
+    def make(match: Found, at: float) -> EventReport:
+        address = _ANY_ADDRESS.search(match.string[:120])
         return EventReport(
             source=KERNEL_LOG,
             kind=kind,
             at_unix_seconds=at,
             device="" if address is None else short_address(address[1]),
-            text=found.string[:300],
+            text=match.string[:300],
         )
 
     return make
 
 
-def _killed(found: Found, at: float) -> EventReport:
+def _killed(match: Found, at: float) -> EventReport:
     return EventReport(
         source=KERNEL_LOG,
         kind="oom_kill",
         at_unix_seconds=at,
-        text=found.string[:300],
-        process=f"{found[2]} (pid {found[1]})",
+        text=match.string[:300],
+        process=f"{match[2]} (pid {match[1]})",
     )
 
 
-def _hung(found: Found, at: float) -> EventReport:
+def _hung(match: Found, at: float) -> EventReport:
     return EventReport(
         source=KERNEL_LOG,
         kind="hung_task",
         at_unix_seconds=at,
-        text=found.string[:300],
-        process=f"{found[1]} (pid {found[2]})",
+        text=match.string[:300],
+        process=f"{match[1]} (pid {match[2]})",
     )
 
 
-def _bus_error(found: Found, at: float) -> EventReport:
-    is_corrected = found[1].startswith("Correct")  # newer kernels say "Correctable"
-    return _of_device("pcie_corrected" if is_corrected else "pcie_uncorrected")(found, at)
+def _bus_error(match: Found, at: float) -> EventReport:
+    is_corrected = match[1].startswith("Correct")  # newer kernels say "Correctable"
+    return _of_device("pcie_corrected" if is_corrected else "pcie_uncorrected")(match, at)
 
 
-def _memory_error(found: Found, at: float) -> EventReport:
-    return _plain("memory_corrected" if found[1] == "CE" else "memory_uncorrected")(found, at)
+def _memory_error(match: Found, at: float) -> EventReport:
+    return _plain("memory_corrected" if match[1] == "CE" else "memory_uncorrected")(match, at)
 
 
-def _firmware_report(found: Found, at: float) -> EventReport | None:
-    return None if found[1] in ("corrected", "info") else _plain("hardware_error")(found, at)
+def _firmware_report(match: Found, at: float) -> EventReport | None:
+    return None if match[1] in ("corrected", "info") else _plain("hardware_error")(match, at)
 
 
-def _bank_status(found: Found, at: float) -> EventReport:
-    is_corrected = not int(found[1], 16) & _UNCORRECTED_OR_DEFERRED
-    return _plain("machine_check_corrected" if is_corrected else "machine_check")(found, at)
+def _bank_status(match: Found, at: float) -> EventReport:
+    is_corrected = not int(match[1], 16) & _UNCORRECTED_OR_DEFERRED
+    return _plain("machine_check_corrected" if is_corrected else "machine_check")(match, at)
 
 
 def _echo(make: Callable[[Found, float], EventReport]) -> Make:
     """Mark a message as one of several that the kernel logs for the same fault."""
-    return lambda found, at: replace(make(found, at), is_echo=True)
+    return lambda match, at: replace(make(match, at), is_echo=True)
 
 
-def _driver_message(found: Found, at: float) -> Finding | None:
+def _driver_message(match: Found, at: float) -> Finding | None:
     for form, make in _DRIVER_FORMS:
-        if re.search(form, found.string[:300]):
-            return make(found, at)
+        if re.search(form, match.string[:300]):
+            return make(match, at)
     return None
 
 

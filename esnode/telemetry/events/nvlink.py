@@ -74,10 +74,10 @@ class LinkReport:
 
 def read_link_report(text: str) -> LinkReport | None:
     """Parse the text after the Xid number; ``None`` if the format is not recognized."""
-    found = _LINE.search(text)
-    if found is None:
+    match = _LINE.search(text)
+    if match is None:
         return None
-    unit, word, link, interrupt, status = found.groups()
+    unit, word, link, interrupt, status = match.groups()
     return LinkReport(
         unit=unit,
         is_fatal=word == "Fatal",
@@ -101,9 +101,12 @@ def explain_link(code: int, text: str) -> EventExplanation:
         severity = Severity.APPLICATION
     where = "" if report.link is None else f", link {report.link}"
     cause = _CAUSES.get(report.sub_code or 0, f"cause {report.sub_code}")
-    why = f" ({cause})" if _is_link_down(report.unit) else ""
+    reason = f" ({cause})" if _is_link_down(report.unit) else ""
     return replace(
-        general, name=f"{general.name}, {report.unit}{where}{why}", severity=severity, remedy=remedy
+        general,
+        name=f"{general.name}, {report.unit}{where}{reason}",
+        severity=severity,
+        remedy=remedy,
     )
 
 

@@ -99,34 +99,34 @@ class EventTracker:
         """Restore the persisted state, if given."""
         kept = kept or EventTrackerState()
         self._next_id = kept.next_id
-        self._events = {one.id: one for one in kept.events}
+        self._events = {event.id: event for event in kept.events}
         self._tally = EventCounters(kept.counts)
-        self._troubles = {one.device: one for one in kept.troubles}
+        self._troubles = {fault.device: fault for fault in kept.troubles}
         self._names = dict(kept.names)
         self._matcher = EventDeduplicator()
         self._matcher.begin(kept.occurrences)
         self._energies: dict[str, float] = {}
         self._booted_at = 0.0
-        self._latest = {(one.device, one.kind, one.code): one.id for one in kept.events}
+        self._latest = {(event.device, event.kind, event.code): event.id for event in kept.events}
 
     def take(
         self, findings: Iterable[Finding], now: float, *, booted_at: float = 0.0
     ) -> tuple[HardwareEvent, ...]:
         """Apply findings and return the new events. `now` and `booted_at` are Unix times."""
         self._booted_at = booted_at
-        news = []
+        new_events = []
         for finding in findings:
             match finding:
                 case EventReport():
                     event = self._report(finding)
                     if event is not None:
-                        news.append(event)
+                        new_events.append(event)
                 case GpuAddressMapping(address=address, uuid=uuid):
                     self.name(address, uuid)
                 case DriverLoaded(at_unix_seconds=at):
                     self._settle_before(at)
         self._matcher.forget(now)
-        return tuple(self._events.get(one.id, one) for one in news)
+        return tuple(self._events.get(event.id, event) for event in new_events)
 
     def name(self, address: str, uuid: str) -> None:
         """Map a PCI address to a GPU UUID, and reattribute its earlier events."""
@@ -135,7 +135,7 @@ class EventTracker:
         self._names[address] = uuid
         self._matcher.rename(address, uuid)
         self._tally.rename(address, uuid)
-        for event in [one for one in self._events.values() if one.device == address]:
+        for event in [event for event in self._events.values() if event.device == address]:
             self._events[event.id] = replace(event, device=uuid)
             self._latest[uuid, event.kind, event.code] = event.id
         if address in self._troubles:
@@ -148,16 +148,16 @@ class EventTracker:
     def read_energy(self, device: str, energy_joules: float, now: float) -> None:
         """Record a GPU's energy counter, and clear its fault if the counter was reset."""
         self._energies[device] = energy_joules
-        trouble = self._troubles.get(device)
-        if trouble is None:
+        fault = self._troubles.get(device)
+        if fault is None:
             return
-        least = trouble.energy_joules
+        least = fault.energy_joules
         if least is None:  # no reading at the time of the fault
-            least = IDLE_WATTS * (now - trouble.at_unix_seconds)
+            least = IDLE_WATTS * (now - fault.at_unix_seconds)
         if energy_joules < least:
             self.settle(device)
-        elif trouble.energy_joules is None:
-            self._troubles[device] = replace(trouble, energy_joules=energy_joules)
+        elif fault.energy_joules is None:
+            self._troubles[device] = replace(fault, energy_joules=energy_joules)
 
     def settle_all(self) -> None:
         """Clear all faults after a reboot."""
@@ -174,8 +174,8 @@ class EventTracker:
     def troubles(self) -> tuple[GpuFault, ...]:
         """Return the unresolved GPU faults."""
         return tuple(
-            GpuFault(gpu=one.device, line=one.line, is_lost=one.remedy in _REBOOT_REMEDIES)
-            for one in self._troubles.values()
+            GpuFault(gpu=fault.device, line=fault.line, is_lost=fault.remedy in _REBOOT_REMEDIES)
+            for fault in self._troubles.values()
         )
 
     def keep(self) -> EventTrackerState:
@@ -214,8 +214,8 @@ class EventTracker:
 
     def _echoed(self, device: str, subject: Subject) -> int:
         """Return the ID of the event that an echo repeats during an open fault, or 0."""
-        trouble, last = self._troubles.get(device), self._latest.get(subject, 0)
-        return last if trouble is not None and last >= trouble.event_id else 0
+        fault, last = self._troubles.get(device), self._latest.get(subject, 0)
+        return last if fault is not None and last >= fault.event_id else 0
 
     def _list(self, device: str, report: EventReport) -> tuple[HardwareEvent, bool]:
         subject = (device, report.kind, report.code)
@@ -291,10 +291,10 @@ class EventTracker:
         )
 
     def _settle_before(self, at_unix_seconds: float) -> None:
-        for one in list(self._troubles.values()):
-            probed_seconds = PROBE_SECONDS if one.remedy in _REBOOT_REMEDIES else 0.0
-            if one.at_unix_seconds <= at_unix_seconds - probed_seconds:
-                self.settle(one.device)
+        for fault in list(self._troubles.values()):
+            probed_seconds = PROBE_SECONDS if fault.remedy in _REBOOT_REMEDIES else 0.0
+            if fault.at_unix_seconds <= at_unix_seconds - probed_seconds:
+                self.settle(fault.device)
 
 
 def title_of(event: HardwareEvent) -> str:
@@ -309,8 +309,8 @@ def _is_same(last: HardwareEvent, report: EventReport) -> bool:
     """Whether a report repeats the last event, including the meaning of any sub-code."""
     if not 0 <= report.at_unix_seconds - last.last_at_unix_seconds <= SAME_EVENT_SECONDS:
         return False
-    told = EventSignature(kind=report.kind, code=report.code, text=report.text or last.text)
-    return explain(told) == last.meaning
+    signature = EventSignature(kind=report.kind, code=report.code, text=report.text or last.text)
+    return explain(signature) == last.meaning
 
 
 def _with(sources: tuple[str, ...], source: str) -> tuple[str, ...]:

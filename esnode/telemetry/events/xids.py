@@ -178,5 +178,5 @@ def explain_action(action: int) -> EventExplanation:
 
 def read_action(text: str) -> int | None:
     """Parse the new action from an Xid 154: "... changed from 0x0 (None) to 0x1 (...)"."""
-    found = _ACTION.search(text)
-    return None if found is None else int(found[1], 16)
+    match = _ACTION.search(text)
+    return None if match is None else int(match[1], 16)

@@ -126,7 +126,7 @@ def peak_work(model: str, load: str) -> float | None:
     geometric mean.
     """
     name = model.lower()
-    peak = next((one for key, one in PEAKS.items() if key in name), None)
+    peak = next((peak for key, peak in PEAKS.items() if key in name), None)
     if peak is None:
         return None
     arithmetic = peak.tensor_teraflops_per_second / REFERENCE.tensor_teraflops_per_second

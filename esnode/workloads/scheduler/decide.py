@@ -106,7 +106,7 @@ def decide(
         choose=choose,
         now=now,
     )
-    return tuple(_decide_one(need, state) for need in queueing.order(needs, now))
+    return tuple(_decide_one(request, state) for request in queueing.order(needs, now))
 
 
 def explain_places(
@@ -116,29 +116,29 @@ def explain_places(
     return explain(need, ReservationTable(machines, now).candidates(need))
 
 
-def _decide_one(need: ResourceRequest, state: _Pass) -> Decision:
-    found = state.rooms.candidates(need)
-    candidates, why_patient = worth_taking(need, state.rooms, found, state.now)
+def _decide_one(request: ResourceRequest, state: _Pass) -> Decision:
+    found = state.rooms.candidates(request)
+    candidates, why_patient = worth_taking(request, state.rooms, found, state.now)
     if why_patient:
-        return _wait(need, state, (why_patient,), kept_on="")
+        return _wait(request, state, (why_patient,), kept_on="")
     if candidates:
-        chosen = candidates[state.choose(need, candidates)]
-        room = state.rooms.room_of(chosen.machine.node)
-        state.rooms.place(need, room, chosen.fitted)
-        return _placed(need, chosen)
+        chosen = candidates[state.choose(request, candidates)]
+        reservations = state.rooms.room_of(chosen.machine.node)
+        state.rooms.place(request, reservations, chosen.fitted)
+        return _placed(request, chosen)
     return (
-        _backfilled(need, state)
-        or _waiting_for_preemption(need, state)
-        or _preempted(need, state)
-        or _waiting(need, state)
+        _backfilled(request, state)
+        or _waiting_for_preemption(request, state)
+        or _preempted(request, state)
+        or _waiting(request, state)
     )
 
 
-def _placed(need: ResourceRequest, chosen: Candidate, *, has_passed: bool = False) -> Placed:
+def _placed(request: ResourceRequest, chosen: Candidate, *, has_passed: bool = False) -> Placed:
     packing = chosen.fitted.packing
     assert packing is not None
     return Placed(
-        job=need.job,
+        job=request.job,
         node=chosen.machine.node,
         gpus=tuple(gpu.uuid for gpu in packing.gpus),
         level=packing.level,
@@ -147,50 +147,56 @@ def _placed(need: ResourceRequest, chosen: Candidate, *, has_passed: bool = Fals
     )
 
 
-def _backfilled(need: ResourceRequest, state: _Pass) -> Placed | None:
+def _backfilled(request: ResourceRequest, state: _Pass) -> Placed | None:
     """Backfill a job into a reservation if it will finish in time."""
-    if need.runs_for_seconds is None:
+    if request.runs_for_seconds is None:
         return None
-    for room in state.rooms.rooms:
-        found = state.rooms.passing(need, room)
-        if found is not None and queueing.may_backfill(need, found[1], state.now):
-            chosen = Candidate(machine=room.plain, fitted=found[0], raw=())
-            state.rooms.place_within(need, room, found[0])
-            return _placed(need, chosen, has_passed=True)
+    for reservations in state.rooms.rooms:
+        found = state.rooms.passing(request, reservations)
+        if found is not None and queueing.may_backfill(request, found[1], state.now):
+            chosen = Candidate(machine=reservations.plain, fitted=found[0], raw=())
+            state.rooms.place_within(request, reservations, found[0])
+            return _placed(request, chosen, has_passed=True)
     return None
 
 
-def _waiting_for_preemption(need: ResourceRequest, state: _Pass) -> Waiting | None:
+def _waiting_for_preemption(request: ResourceRequest, state: _Pass) -> Waiting | None:
     """Wait for preemptions in progress instead of starting more."""
-    for room in state.rooms.rooms:
-        yielding = room.yielding
-        if yielding and state.rooms.claim(need, room, room.future):
-            name = room.plain.shown
-            line = f"preemption in progress on {name}: waiting for {', '.join(yielding)} to yield"
-            return _wait(need, state, (line,), kept_on=name)
+    for reservations in state.rooms.rooms:
+        being_preempted = reservations.yielding
+        if being_preempted and state.rooms.claim(request, reservations, reservations.future):
+            name = reservations.plain.shown
+            line = (
+                f"preemption in progress on {name}: "
+                f"waiting for {', '.join(being_preempted)} to yield"
+            )
+            return _wait(request, state, (line,), kept_on=name)
     return None
 
 
-def _preempted(need: ResourceRequest, state: _Pass) -> Preempt | None:
+def _preempted(request: ResourceRequest, state: _Pass) -> Preempt | None:
     history = PreemptionHistory(preemptions=(*state.history.preemptions, *state.planned))
     found: list[tuple[NodeReservations, PreemptionPlan]] = []
-    for room in state.rooms.rooms:
-        if any(one.is_preemptible and one.priority < need.priority for one in room.future.running):
-            made = plan(need, room.future, history, state.policy, state.now)
+    for reservations in state.rooms.rooms:
+        if any(
+            job.is_preemptible and job.priority < request.priority
+            for job in reservations.future.running
+        ):
+            made = plan(request, reservations.future, history, state.policy, state.now)
             if made is not None:
-                found.append((room, made))
+                found.append((reservations, made))
     if not found:
         return None
-    room, made = min(found, key=lambda one: one[1].cost)
-    if not state.rooms.claim(need, room, made.after):
+    reservations, made = min(found, key=lambda one: one[1].cost)
+    if not state.rooms.claim(request, reservations, made.after):
         return None
     state.planned += [
-        Preemption(job=one.job, node=made.node, at_seconds=state.now)
-        for one in made.victims
-        if one.level != "L1"
+        Preemption(job=victim.job, node=made.node, at_seconds=state.now)
+        for victim in made.victims
+        if victim.level != "L1"
     ]
     return Preempt(
-        job=need.job,
+        job=request.job,
         node=made.node,
         level=made.level,
         victims=made.victims,
@@ -198,53 +204,60 @@ def _preempted(need: ResourceRequest, state: _Pass) -> Preempt | None:
     )
 
 
-def _waiting(need: ResourceRequest, state: _Pass) -> Waiting:
-    lines = _reasons(need, state)
+def _waiting(request: ResourceRequest, state: _Pass) -> Waiting:
+    lines = _reasons(request, state)
     kept_on = ""
-    if queueing.may_reserve(need, state.keepers, state.now):
-        kept_on = state.rooms.keep_one(need)
+    if queueing.may_reserve(request, state.keepers, state.now):
+        kept_on = state.rooms.keep_one(request)
         state.keepers += bool(kept_on)
-    return _wait(need, state, lines, kept_on=kept_on)
+    return _wait(request, state, lines, kept_on=kept_on)
 
 
-def _wait(need: ResourceRequest, state: _Pass, lines: tuple[str, ...], *, kept_on: str) -> Waiting:
+def _wait(
+    request: ResourceRequest, state: _Pass, lines: tuple[str, ...], *, kept_on: str
+) -> Waiting:
     return Waiting(
-        job=need.job,
-        priority=effective_priority(need, state.now),
+        job=request.job,
+        priority=effective_priority(request, state.now),
         lines=lines,
         kept_on=kept_on,
     )
 
 
-def _reasons(need: ResourceRequest, state: _Pass) -> tuple[str, ...]:
+def _reasons(request: ResourceRequest, state: _Pass) -> tuple[str, ...]:
     """Return one reason per failed filter, with the number of nodes affected."""
     if not state.rooms.rooms:
         return ("no machine is known",)
-    number = state.rooms.number_of(need.shape)
+    number = state.rooms.number_of(request.shape)
     if number not in state.told:
-        state.told[number] = _summarize_refusals(need, state.rooms)
+        state.told[number] = _summarize_refusals(request, state.rooms)
     kept_for = [
-        one.shown
-        for room in state.rooms.rooms
-        for one in room.asides
-        if need.gpu_count <= len(room.plain.gpus)  # otherwise the node is too small anyway
+        resource_request.shown
+        for reservations in state.rooms.rooms
+        for resource_request in reservations.asides
+        if request.gpu_count
+        <= len(reservations.plain.gpus)  # otherwise the node is too small anyway
     ]
     if not kept_for:
         return state.told[number]
-    kept = f"capacity is reserved for {', '.join(kept_for)}, ahead in the queue"
-    return (*state.told[number], kept)
+    reserved_reason = f"capacity is reserved for {', '.join(kept_for)}, ahead in the queue"
+    return (*state.told[number], reserved_reason)
 
 
-def _summarize_refusals(need: ResourceRequest, rooms: ReservationTable) -> tuple[str, ...]:
+def _summarize_refusals(
+    request: ResourceRequest, reservation_table: ReservationTable
+) -> tuple[str, ...]:
     counts: dict[str, int] = {}
     first: dict[str, str] = {}
-    for fitted in rooms.fits(need):
-        for refusal in fitted.refusals:
+    for fit in reservation_table.fits(request):
+        for refusal in fit.refusals:
             counts[refusal.what] = counts.get(refusal.what, 0) + 1
             first.setdefault(refusal.what, refusal.line)
     order = sorted(counts, key=lambda what: (what in UNRESOLVABLE_FILTERS, -counts[what], what))
-    only = len(rooms.rooms) == 1
+    only = len(reservation_table.rooms) == 1
     return tuple(
-        first[what] if only else f"{counts[what]} of {len(rooms.rooms)} machines: {first[what]}"
+        first[what]
+        if only
+        else f"{counts[what]} of {len(reservation_table.rooms)} machines: {first[what]}"
         for what in order[:LINES_MAX]
     )

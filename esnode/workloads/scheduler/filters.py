@@ -93,8 +93,10 @@ def reserve_free_resources(
     gpus = free_gpus(need, machine)[: need.gpu_count]
     minimum = {gpu.uuid: _minimum_watts(need, gpu) or 0.0 for gpu in gpus}
     after = occupy(machine, _started(need, gpus, now), minimum)
-    kept = {gpu.uuid for gpu in gpus}
-    shown = (replace(one, is_set_aside=one.uuid in kept or one.is_set_aside) for one in after.gpus)
+    reserved = {gpu.uuid for gpu in gpus}
+    shown = (
+        replace(gpu, is_set_aside=gpu.uuid in reserved or gpu.is_set_aside) for gpu in after.gpus
+    )
     return replace(after, gpus=tuple(shown))
 
 
@@ -103,26 +105,28 @@ def gpu_refusal(need: ResourceRequest, gpu: GpuCapacity) -> str:
     return _unsuitable(need, gpu) or _taken(gpu)
 
 
-def _started(need: ResourceRequest, gpus: Sequence[GpuCapacity], now: float) -> RunningJob:
+def _started(request: ResourceRequest, gpus: Sequence[GpuCapacity], now: float) -> RunningJob:
     return RunningJob(
-        job=need.job,
-        name=need.name,
+        job=request.job,
+        name=request.name,
         gpus=tuple(gpu.uuid for gpu in gpus),
-        cpu_count=need.cpu_count,
-        memory_bytes=need.memory_bytes,
-        priority=need.priority,
+        cpu_count=request.cpu_count,
+        memory_bytes=request.memory_bytes,
+        priority=request.priority,
         started_at_seconds=now,
-        ends_at_seconds=None if need.runs_for_seconds is None else now + need.runs_for_seconds,
+        ends_at_seconds=None
+        if request.runs_for_seconds is None
+        else now + request.runs_for_seconds,
     )
 
 
-def _machine_refusals(need: ResourceRequest, machine: NodeCapacity) -> list[Refusal]:
+def _machine_refusals(request: ResourceRequest, machine: NodeCapacity) -> list[Refusal]:
     refused = []
-    if need.nodes and machine.node not in need.nodes and machine.name not in need.nodes:
-        line = f"{machine.shown} is not in placement.nodes: {', '.join(need.nodes)}"
+    if request.nodes and machine.node not in request.nodes and machine.name not in request.nodes:
+        line = f"{machine.shown} is not in placement.nodes: {', '.join(request.nodes)}"
         refused.append(Refusal(what="node", line=line))
-    if need.racks and machine.rack not in need.racks:
-        line = f"{machine.shown} is not in placement.racks: {', '.join(need.racks)}"
+    if request.racks and machine.rack not in request.racks:
+        line = f"{machine.shown} is not in placement.racks: {', '.join(request.racks)}"
         refused.append(Refusal(what="rack", line=line))
     if machine.is_draining:
         refused.append(Refusal(what="gate", line=f"{machine.shown} is draining"))
@@ -131,39 +135,41 @@ def _machine_refusals(need: ResourceRequest, machine: NodeCapacity) -> list[Refu
         refused.append(Refusal(what="gate", line=line))
     if machine.is_paused:
         refused.append(Refusal(what="gate", line=f"{machine.shown} is paused by its operator"))
-    refused += _short("cpu", "CPUs", need.cpu_count, machine.cpu_free_count, machine.shown, 1)
+    refused += _short("cpu", "CPUs", request.cpu_count, machine.cpu_free_count, machine.shown, 1)
     free = machine.memory_free_bytes
-    refused += _short("memory", "GiB of memory", need.memory_bytes, free, machine.shown, GIB)
+    refused += _short("memory", "GiB of memory", request.memory_bytes, free, machine.shown, GIB)
     return refused
 
 
 def _short(
-    what: str, noun: str, wanted: int, free: float | None, name: str, unit: int
+    what: str, noun: str, requested: int, free: float | None, name: str, unit: int
 ) -> list[Refusal]:
     """Reject a non-zero request that exceeds the free amount."""
-    if not wanted:
+    if not requested:
         return []
     if free is None:
-        line = f"needs {wanted / unit:g} {noun}; the capacity of {name} is not known"
-    elif wanted > free:
-        line = f"needs {wanted / unit:.4g} {noun}; {name} has {free / unit:.4g} free"
+        line = f"needs {requested / unit:g} {noun}; the capacity of {name} is not known"
+    elif requested > free:
+        line = f"needs {requested / unit:.4g} {noun}; {name} has {free / unit:.4g} free"
     else:
         return []
     return [Refusal(what=what, line=line)]
 
 
-def _unsuitable(need: ResourceRequest, gpu: GpuCapacity) -> str:
+def _unsuitable(request: ResourceRequest, gpu: GpuCapacity) -> str:
     """Return why the GPU would be rejected even if idle."""
     if not gpu.is_up:
         return "does not answer"
-    if need.gpu_models and not any(one.lower() in gpu.model.lower() for one in need.gpu_models):
+    if request.gpu_models and not any(
+        one.lower() in gpu.model.lower() for one in request.gpu_models
+    ):
         return f"is a {gpu.model}"
-    if need.gpu_memory_bytes:
+    if request.gpu_memory_bytes:
         if gpu.memory_total_bytes is None:
             return "does not report memory size"
-        if gpu.memory_total_bytes < need.gpu_memory_bytes:
+        if gpu.memory_total_bytes < request.gpu_memory_bytes:
             return f"has {gpu.memory_total_bytes / GIB:.3g} GiB"
-    least, most = need.minimum_watts, gpu.highest_watts
+    least, most = request.minimum_watts, gpu.highest_watts
     if least is not None and most is not None and least > most:
         return f"is limited to {most:.0f} W, less than the job's minimum"
     if not gpu.is_taking_work:
@@ -197,22 +203,22 @@ def _empty_bytes_max(gpu: GpuCapacity) -> int:
     return gpu.memory_baseline_bytes + BASELINE_SLACK_BYTES
 
 
-def _too_few(need: ResourceRequest, free_count: int, reasons: Sequence[str]) -> Refusal:
+def _too_few(request: ResourceRequest, free_count: int, reasons: Sequence[str]) -> Refusal:
     counts: dict[str, int] = {}
     for reason in reasons:
         counts[reason] = counts.get(reason, 0) + 1
-    told = [f"{count} {_plural(reason, count)}" for reason, count in counts.items()]
-    if len(told) > LINES_MAX:
-        told[LINES_MAX:] = [f"{sum(list(counts.values())[LINES_MAX:])} more for other reasons"]
-    wanted = "1 GPU" if need.gpu_count == 1 else f"{need.gpu_count} GPUs"
-    if need.gpu_count > len(reasons) + free_count:
-        line = f"needs {wanted} on one node, but the node has {len(reasons) + free_count}"
+    parts = [f"{count} {_plural(reason, count)}" for reason, count in counts.items()]
+    if len(parts) > LINES_MAX:
+        parts[LINES_MAX:] = [f"{sum(list(counts.values())[LINES_MAX:])} more for other reasons"]
+    requested = "1 GPU" if request.gpu_count == 1 else f"{request.gpu_count} GPUs"
+    if request.gpu_count > len(reasons) + free_count:
+        line = f"needs {requested} on one node, but the node has {len(reasons) + free_count}"
         return Refusal(what="gpu", line=line)
     are_free = (
         f"{free_count} of {len(reasons) + free_count} {'is' if free_count == 1 else 'are'} free"
     )
-    why = f": {', '.join(told)}" if told else ""
-    return Refusal(what="gpu", line=f"needs {wanted}, and {are_free}{why}")
+    why = f": {', '.join(parts)}" if parts else ""
+    return Refusal(what="gpu", line=f"needs {requested}, and {are_free}{why}")
 
 
 def _plural(reason: str, count: int) -> str:
@@ -221,20 +227,20 @@ def _plural(reason: str, count: int) -> str:
     return reason if count == 1 else f"{PLURALS.get(verb, verb)}{space}{rest}"
 
 
-def _minimum_watts(need: ResourceRequest, gpu: GpuCapacity) -> float | None:
+def _minimum_watts(request: ResourceRequest, gpu: GpuCapacity) -> float | None:
     """Return the power to guarantee, at least the GPU's minimum limit."""
-    if need.minimum_watts is None:
+    if request.minimum_watts is None:
         return gpu.lowest_watts
-    return max(need.minimum_watts, gpu.lowest_watts or 0.0)
+    return max(request.minimum_watts, gpu.lowest_watts or 0.0)
 
 
-def _admit(need: ResourceRequest, machine: NodeCapacity, packing: Packing) -> Fit:
+def _admit(request: ResourceRequest, machine: NodeCapacity, packing: Packing) -> Fit:
     """Check that the GPUs' guaranteed power fits under the node's power bound."""
     bound = machine.power.bound_watts
     minimum: dict[str, float] = {}
     added = 0.0
     for gpu in packing.gpus:
-        watts = _minimum_watts(need, gpu)
+        watts = _minimum_watts(request, gpu)
         if watts is None and bound is not None:
             line = (
                 f"the lowest limit of GPU {gpu.index} of {machine.shown} is not known; set "

@@ -88,8 +88,8 @@ def score(task: Task, device: Device) -> float:
 
 def choose(task: Task, devices: Iterable[Device], *, is_thermal_on: bool = False) -> Device | None:
     """Return the eligible device with the highest score; ties go to the lowest id."""
-    open_ones = [one for one in devices if _takes(task, one, is_thermal_on=is_thermal_on)]
-    return min(open_ones, key=lambda one: (-score(task, one), one.id), default=None)
+    open_ones = [device for device in devices if _takes(task, device, is_thermal_on=is_thermal_on)]
+    return min(open_ones, key=lambda device: (-score(task, device), device.id), default=None)
 
 
 def submit(task: Task, devices: Sequence[Device], *, is_thermal_on: bool = False) -> Submission:
@@ -100,7 +100,9 @@ def submit(task: Task, devices: Sequence[Device], *, is_thermal_on: bool = False
     return Submission(
         status="Assigned",
         assigned_device=chosen.id,
-        devices=tuple(assign(task, one) if one.id == chosen.id else one for one in devices),
+        devices=tuple(
+            assign(task, device) if device.id == chosen.id else device for device in devices
+        ),
     )
 
 

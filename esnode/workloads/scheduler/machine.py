@@ -215,7 +215,7 @@ def occupy(
 
 def release(machine: NodeCapacity, jobs: Collection[str]) -> NodeCapacity:
     """Return the node with these jobs removed. Power is freed only where idle draw is known."""
-    gone = [one for one in machine.running if one.job in jobs]
+    gone = [job for job in machine.running if job.job in jobs]
     freed_watts = 0.0
     gpus = []
     for gpu in machine.gpus:
@@ -226,7 +226,7 @@ def release(machine: NodeCapacity, jobs: Collection[str]) -> NodeCapacity:
             gpus.append(emptied)
         else:
             gpus.append(replace(gpu, holders=left))
-    freed_bytes = sum(one.memory_bytes for one in gone)
+    freed_bytes = sum(job.memory_bytes for job in gone)
     return replace(
         _without_cpus(machine, gone),
         gpus=tuple(gpus),
@@ -275,14 +275,14 @@ def _empty_bytes(gpu: GpuCapacity) -> int | None:
 
 
 def _without_cpus(machine: NodeCapacity, gone: Collection[RunningJob]) -> NodeCapacity:
-    cpus = sum(one.cpu_count for one in gone)
+    cpus = sum(job.cpu_count for job in gone)
     busy = machine.cpu_busy_count
-    names = [one.job for one in gone]
+    names = [job.job for job in gone]
     return replace(
         machine,
         cpu_reserved_count=max(0, machine.cpu_reserved_count - cpus),
         cpu_busy_count=None if busy is None else max(0.0, busy - cpus),
-        running=tuple(one for one in machine.running if one.job not in names),
+        running=tuple(job for job in machine.running if job.job not in names),
     )
 
 

@@ -49,14 +49,14 @@ def worth_taking(
     fastest, name = there.work, there.name
     if need.pace_elsewhere > fastest:
         fastest, name = need.pace_elsewhere, need.fastest_elsewhere
-    paces = [_pace(need, _gpus_of(one)) for one in candidates]
-    kept = [
-        one
-        for one, pace in zip(candidates, paces, strict=True)
+    paces = [_pace(need, _gpus_of(candidate)) for candidate in candidates]
+    acceptable = [
+        candidate
+        for candidate, pace in zip(candidates, paces, strict=True)
         if pace is None or FASTER_RATIO * pace > fastest
     ]
-    if kept:
-        return kept, ""
+    if acceptable:
+        return acceptable, ""
     best = max(pace for pace in paces if pace is not None)
     left = patient_until(need) - now
     return (), (
@@ -67,27 +67,29 @@ def worth_taking(
 
 def best_speed(need: ResourceRequest, rooms: ReservationTable) -> NodeSpeed:
     """Return the job's best speed on any of these nodes if idle."""
-    found = NodeSpeed()
-    for room, fitted in zip(rooms.rooms, rooms.fits(need), strict=True):
-        models = {gpu.model for gpu in room.plain.gpus}
-        if max((peak_work(one, need.load) or 0.0 for one in models), default=0.0) <= found.work:
+    speed = NodeSpeed()
+    for reservations, fit in zip(rooms.rooms, rooms.fits(need), strict=True):
+        models = {gpu.model for gpu in reservations.plain.gpus}
+        if max((peak_work(model, need.load) or 0.0 for model in models), default=0.0) <= speed.work:
             continue  # cheap check before the costly GPU filter
-        if not any(one.what in UNRESOLVABLE_FILTERS for one in fitted.refusals):
-            work = _pace_of(need, room.plain)
-            if work > found.work:
-                found = NodeSpeed(work=work, node=room.plain.node, name=room.plain.shown)
-    return found
+        if not any(refusal.what in UNRESOLVABLE_FILTERS for refusal in fit.refusals):
+            work = _pace_of(need, reservations.plain)
+            if work > speed.work:
+                speed = NodeSpeed(
+                    work=work, node=reservations.plain.node, name=reservations.plain.shown
+                )
+    return speed
 
 
-def _pace_of(need: ResourceRequest, machine: NodeCapacity) -> float:
-    paces = [peak_work(gpu.model, need.load) or 0.0 for gpu in usable_gpus(need, machine)]
+def _pace_of(request: ResourceRequest, machine: NodeCapacity) -> float:
+    paces = [peak_work(gpu.model, request.load) or 0.0 for gpu in usable_gpus(request, machine)]
     paces.sort(reverse=True)
-    return paces[need.gpu_count - 1] if len(paces) >= need.gpu_count else 0.0
+    return paces[request.gpu_count - 1] if len(paces) >= request.gpu_count else 0.0
 
 
-def _pace(need: ResourceRequest, gpus: Sequence[GpuCapacity]) -> float | None:
+def _pace(request: ResourceRequest, gpus: Sequence[GpuCapacity]) -> float | None:
     """Return the speed of the slowest GPU; None if a model is unknown."""
-    paces = [peak_work(gpu.model, need.load) for gpu in gpus]
+    paces = [peak_work(gpu.model, request.load) for gpu in gpus]
     known = [pace for pace in paces if pace is not None]
     return min(known) if len(known) == len(paces) else None
 

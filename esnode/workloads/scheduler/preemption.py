@@ -58,8 +58,8 @@ class PreemptionHistory:
         """Return how many preemptions remain in the node's hourly limit."""
         recent = sum(
             1
-            for one in self.preemptions
-            if one.node == node and 0.0 <= now - one.at_seconds < HOUR_SECONDS
+            for preemption in self.preemptions
+            if preemption.node == node and 0.0 <= now - preemption.at_seconds < HOUR_SECONDS
         )
         return max(0, policy.preemptions_per_hour - recent)
 
@@ -67,9 +67,9 @@ class PreemptionHistory:
         """Return whether the job is still immune after an earlier preemption."""
         # Ignore future timestamps, which predate a backward clock step.
         times = [
-            one.at_seconds
-            for one in self.preemptions
-            if one.job == job.job and one.at_seconds <= now
+            preemption.at_seconds
+            for preemption in self.preemptions
+            if preemption.job == job.job and preemption.at_seconds <= now
         ]
         if not times:
             return False
@@ -112,20 +112,21 @@ class PreemptionPlan:
     @property
     def lost_gpu_seconds(self) -> float:
         """The total work lost by the victims."""
-        return sum(one.lost_gpu_seconds for one in self.victims)
+        return sum(victim.lost_gpu_seconds for victim in self.victims)
 
     @property
     def cost(self) -> tuple[object, ...]:
         """Sort key across nodes; lowest is best."""
-        gpus = sum(len(one.gpus) for one in self.victims)
+        gpus = sum(len(victim.gpus) for victim in self.victims)
         return (self.level, self.priority_max, self.lost_gpu_seconds, gpus, self.node)
 
     def lines(self) -> tuple[str, ...]:
         """Return one audit line per victim."""
         return tuple(
-            f"{one.job} is preempted for {self.job} on {self.node}: {STEP_OF[one.level].line} "
-            f"({one.lost_gpu_seconds:.0f} GPU seconds), grace {one.grace_seconds:g} s"
-            for one in self.victims
+            f"{victim.job} is preempted for {self.job} on {self.node}: "
+            f"{STEP_OF[victim.level].line} "
+            f"({victim.lost_gpu_seconds:.0f} GPU seconds), grace {victim.grace_seconds:g} s"
+            for victim in self.victims
         )
 
 
@@ -188,14 +189,14 @@ def can_be_preempted(
 
 
 def _units(
-    need: ResourceRequest,
+    request: ResourceRequest,
     machine: NodeCapacity,
     history: PreemptionHistory,
     policy: PreemptionPolicy,
     now: float,
 ) -> list[_Unit]:
     """Return the eligible victims in preemption order."""
-    counted = effective_priority(need, now)
+    counted = effective_priority(request, now)
     groups: dict[tuple[str, str], list[RunningJob]] = {}
     for job in machine.running:
         groups.setdefault(("gang", job.gang) if job.gang else ("job", job.job), []).append(job)
@@ -206,7 +207,7 @@ def _units(
         and all(
             job.is_preemptible
             and not job.is_stopping
-            and job.priority < need.priority
+            and job.priority < request.priority
             and job.started_priority < counted
             and not history.is_immune(job, policy, now)
             for job in jobs
@@ -230,27 +231,27 @@ def _may_stop(unit: _Unit, policy: PreemptionPolicy) -> bool:
 
 
 def _fewest(
-    need: ResourceRequest, machine: NodeCapacity, units: Sequence[_Unit], change: Change
+    request: ResourceRequest, machine: NodeCapacity, units: Sequence[_Unit], change: Change
 ) -> list[_Unit] | None:
     """Add victims in order until the job fits, then drop the unnecessary ones."""
     chosen: list[_Unit] = []
     for unit in units:
         chosen.append(unit)
-        if _fits(need, machine, chosen, change):
+        if _fits(request, machine, chosen, change):
             break
     else:
         return None
     for unit in reversed(chosen[:-1]):
         fewer = [one for one in chosen if one is not unit]
-        if _fits(need, machine, fewer, change):
+        if _fits(request, machine, fewer, change):
             chosen = fewer
     return chosen
 
 
 def _fits(
-    need: ResourceRequest, machine: NodeCapacity, units: Sequence[_Unit], change: Change
+    request: ResourceRequest, machine: NodeCapacity, units: Sequence[_Unit], change: Change
 ) -> bool:
-    return fit(need, change(machine, _names(units))).packing is not None
+    return fit(request, change(machine, _names(units))).packing is not None
 
 
 def _names(units: Sequence[_Unit]) -> list[str]:
@@ -258,7 +259,7 @@ def _names(units: Sequence[_Unit]) -> list[str]:
 
 
 def _planned(
-    need: ResourceRequest,
+    request: ResourceRequest,
     machine: NodeCapacity,
     chosen: Sequence[_Unit],
     level: str,
@@ -271,7 +272,7 @@ def _planned(
         for job in sorted((job for unit in chosen for job in unit.jobs), key=lambda job: job.job)
     )
     return PreemptionPlan(
-        job=need.job,
+        job=request.job,
         node=machine.node,
         victims=victims,
         level=max(victim.level for victim in victims),

@@ -42,11 +42,11 @@ def order(needs: Iterable[ResourceRequest], now: float) -> list[ResourceRequest]
     """Sort requests into queue order."""
     return sorted(
         needs,
-        key=lambda need: (
-            not need.room_node,
-            -effective_priority(need, now),
-            need.waiting_since_seconds,
-            need.job,
+        key=lambda request: (
+            not request.room_node,
+            -effective_priority(request, now),
+            request.waiting_since_seconds,
+            request.job,
         ),
     )
 

@@ -48,13 +48,13 @@ class ReservationTable:
     def __init__(self, machines: Sequence[NodeCapacity], now: float) -> None:
         self._now = now
         self.rooms = [
-            NodeReservations(plain=one, kept=one, future=_without_stopping(one))
-            for one in sorted(machines, key=lambda one: one.node)
+            NodeReservations(plain=machine, kept=machine, future=_without_stopping(machine))
+            for machine in sorted(machines, key=lambda node: node.node)
         ]
-        self._by_node = {room.plain.node: room for room in self.rooms}
+        self._by_node = {reservations.plain.node: reservations for reservations in self.rooms}
         self._racks: dict[str, list[NodeReservations]] = {}
-        for room in self.rooms:
-            self._racks.setdefault(room.plain.rack, []).append(room)
+        for reservations in self.rooms:
+            self._racks.setdefault(reservations.plain.rack, []).append(reservations)
         self._shapes: dict[ResourceRequest, int] = {}
         self._refused: dict[int, None] = {}
 
@@ -64,8 +64,8 @@ class ReservationTable:
         number = self.number_of(shape)
         if number in self._refused:
             return []
-        said = (_cached_fit(room, shape, number) for room in self.rooms)
-        found = [one for one in said if isinstance(one, Candidate)]
+        results = (_cached_fit(reservations, shape, number) for reservations in self.rooms)
+        found = [one for one in results if isinstance(one, Candidate)]
         if not found:
             self._refused[number] = None
         return found
@@ -74,8 +74,8 @@ class ReservationTable:
         """Return each node's filter result, in the order of `rooms`."""
         shape = need.shape
         number = self.number_of(shape)
-        said = [_cached_fit(room, shape, number) for room in self.rooms]
-        return [one.fitted if isinstance(one, Candidate) else one for one in said]
+        results = [_cached_fit(reservations, shape, number) for reservations in self.rooms]
+        return [one.fitted if isinstance(one, Candidate) else one for one in results]
 
     def number_of(self, shape: ResourceRequest) -> int:
         """Intern a shape as an integer, for faster lookups."""
@@ -100,31 +100,34 @@ class ReservationTable:
         fitted = fit(need, room.plain)
         if fitted.packing is None:
             return None
-        return fitted, min(self._ready_at(one, room.plain) for one in room.asides)
+        return fitted, min(self._ready_at(request, room.plain) for request in room.asides)
 
     def place_within(self, need: ResourceRequest, room: NodeReservations, fitted: Fit) -> None:
         """Backfill the job and rebuild the node's reservations."""
         self._take(room, fitted.added_watts)
         room.plain = apply_allocation(need, room.plain, fitted, self._now)
         room.kept = room.plain
-        for one in room.asides:
-            room.kept = reserve_free_resources(one, room.kept, self._now)
+        for request in room.asides:
+            room.kept = reserve_free_resources(request, room.kept, self._now)
         room.future = _without_stopping(room.kept)
         room.known.clear()
 
     def keep_one(self, need: ResourceRequest) -> str:
         """Reserve on the node missing the fewest GPUs; return its name, or an empty string."""
         missing: list[tuple[int, int]] = []
-        for number, room in enumerate(self.rooms):
-            if len(usable_gpus(need, room.plain)) >= need.gpu_count and not room.is_claimed:
-                free = len(free_gpus(need, room.kept))
+        for number, reservations in enumerate(self.rooms):
+            if (
+                len(usable_gpus(need, reservations.plain)) >= need.gpu_count
+                and not reservations.is_claimed
+            ):
+                free = len(free_gpus(need, reservations.kept))
                 missing.append((max(0, need.gpu_count - free), number))
         for _, number in sorted(missing):
-            room = self.rooms[number]
-            empty = release(room.plain, [job.job for job in room.plain.running])
+            reservations = self.rooms[number]
+            empty = release(reservations.plain, [job.job for job in reservations.plain.running])
             if fit(need, empty).packing is not None:
-                self._set_aside(need, room)
-                return room.plain.shown
+                self._set_aside(need, reservations)
+                return reservations.plain.shown
         return ""
 
     def claim(self, need: ResourceRequest, room: NodeReservations, future: NodeCapacity) -> bool:
@@ -144,43 +147,45 @@ class ReservationTable:
         room.known.clear()
         return True
 
-    def _set_aside(self, need: ResourceRequest, room: NodeReservations) -> None:
-        after = reserve_free_resources(need, room.kept, self._now).committed_watts or 0.0
-        self._take(room, after - (room.kept.committed_watts or 0.0))
-        room.kept = reserve_free_resources(need, room.kept, self._now)
-        room.future = reserve_free_resources(need, room.future, self._now)
-        room.asides.append(need)
-        room.known.clear()
+    def _set_aside(self, request: ResourceRequest, reservations: NodeReservations) -> None:
+        after = reserve_free_resources(request, reservations.kept, self._now).committed_watts or 0.0
+        self._take(reservations, after - (reservations.kept.committed_watts or 0.0))
+        reservations.kept = reserve_free_resources(request, reservations.kept, self._now)
+        reservations.future = reserve_free_resources(request, reservations.future, self._now)
+        reservations.asides.append(request)
+        reservations.known.clear()
 
-    def _ready_at(self, need: ResourceRequest, machine: NodeCapacity) -> float:
-        usable = [gpu.uuid for gpu in usable_gpus(need, machine)]
-        missing = need.gpu_count - len(free_gpus(need, machine))
+    def _ready_at(self, request: ResourceRequest, machine: NodeCapacity) -> float:
+        usable = [gpu.uuid for gpu in usable_gpus(request, machine)]
+        missing = request.gpu_count - len(free_gpus(request, machine))
         return ready_at_seconds(machine, usable, missing)
 
-    def _take(self, room: NodeReservations, watts: float) -> None:
+    def _take(self, reservations: NodeReservations, watts: float) -> None:
         """Deduct transferred power from the rack's pool. Call before updating the node."""
-        power, committed = room.kept.power, room.kept.committed_watts
+        power, committed = reservations.kept.power, reservations.kept.committed_watts
         if power.obtainable_watts is None or committed is None or power.transferable_watts <= 0:
             return
         own = max(0.0, power.obtainable_watts - power.transferable_watts - committed)
         taken = min(power.transferable_watts, max(0.0, watts - own))
         if taken <= 0:
             return
-        for mate in self._racks[room.plain.rack]:
-            is_taker = mate is room
-            mate.plain = _with_less(mate.plain, taken, is_taker=is_taker)
-            mate.kept = _with_less(mate.kept, taken, is_taker=is_taker)
-            mate.future = _with_less(mate.future, taken, is_taker=is_taker)
-            mate.known.clear()
+        for rack_peer in self._racks[reservations.plain.rack]:
+            is_target = rack_peer is reservations
+            rack_peer.plain = _with_less(rack_peer.plain, taken, is_taker=is_target)
+            rack_peer.kept = _with_less(rack_peer.kept, taken, is_taker=is_target)
+            rack_peer.future = _with_less(rack_peer.future, taken, is_taker=is_target)
+            rack_peer.known.clear()
 
 
-def _cached_fit(room: NodeReservations, shape: ResourceRequest, number: int) -> Candidate | Fit:
-    said = room.known.get(number)
-    if said is None:
-        fitted = fit(shape, room.kept)
-        said = fitted if fitted.packing is None else candidate(shape, room.kept, fitted)
-        room.known[number] = said
-    return said
+def _cached_fit(
+    reservations: NodeReservations, shape: ResourceRequest, number: int
+) -> Candidate | Fit:
+    cached = reservations.known.get(number)
+    if cached is None:
+        fitted = fit(shape, reservations.kept)
+        cached = fitted if fitted.packing is None else candidate(shape, reservations.kept, fitted)
+        reservations.known[number] = cached
+    return cached
 
 
 def _without_stopping(machine: NodeCapacity) -> NodeCapacity:

@@ -112,8 +112,8 @@ def scores(need: ResourceRequest, candidates: Sequence[Candidate]) -> list[float
     totals = [0.0] * len(candidates)
     for (name, term), column in zip(TERMS.items(), _columns(candidates), strict=True):
         weight = _weight(need, name, term)
-        for place, ratio in enumerate(column):
-            totals[place] += weight * ratio
+        for index, ratio in enumerate(column):
+            totals[index] += weight * ratio
     return totals
 
 
@@ -121,7 +121,7 @@ def best(need: ResourceRequest, candidates: Sequence[Candidate]) -> int:
     """Return the index of the best candidate; ties go to the lowest node id."""
     totals = scores(need, candidates)
     places = range(len(candidates))
-    return min(places, key=lambda place: (-totals[place], candidates[place].machine.node))
+    return min(places, key=lambda index: (-totals[index], candidates[index].machine.node))
 
 
 def explain(need: ResourceRequest, candidates: Sequence[Candidate]) -> tuple[TermRow, ...]:
@@ -133,14 +133,14 @@ def explain(need: ResourceRequest, candidates: Sequence[Candidate]) -> tuple[Ter
     )
     return tuple(
         TermRow(
-            node=candidates[place].machine.node,
+            node=candidates[index].machine.node,
             term=name,
-            raw=candidates[place].value(number),
+            raw=candidates[index].value(number),
             unit=term.unit,
-            normalised_ratio=columns[number][place],
+            normalised_ratio=columns[number][index],
             weight=_weight(need, name, term),
         )
-        for place in order
+        for index in order
         for number, (name, term) in enumerate(TERMS.items())
     )
 
@@ -151,14 +151,14 @@ def _columns(candidates: Sequence[Candidate]) -> list[list[float]]:
         name: _normalised([one.value(number) for one in candidates], term)
         for number, (name, term) in enumerate(TERMS.items())
     }
-    for place, one in enumerate(candidates):
+    for index, one in enumerate(candidates):
         if one.machine.power.bound_watts is None:
-            columns["free watts"][place] = 1.0
+            columns["free watts"][index] = 1.0
     return list(columns.values())
 
 
-def _weight(need: ResourceRequest, name: str, term: Term) -> float:
-    return SPEED_WEIGHTS.get(need.latency, term.weight) if name == "speed" else term.weight
+def _weight(request: ResourceRequest, name: str, term: Term) -> float:
+    return SPEED_WEIGHTS.get(request.latency, term.weight) if name == "speed" else term.weight
 
 
 def _normalised(values: Sequence[float | None], term: Term) -> list[float]:
@@ -179,34 +179,34 @@ def _normalised(values: Sequence[float | None], term: Term) -> list[float]:
 
 
 def _work_and_watts(
-    need: ResourceRequest, machine: NodeCapacity, fitted: Fit, free_watts: float | None
+    request: ResourceRequest, machine: NodeCapacity, fit: Fit, free_watts: float | None
 ) -> tuple[float | None, float | None]:
     """Estimate throughput at the available power, and the draw that the job would add uncapped.
 
     Dividing by the capped draw instead would make the most starved node look the most efficient.
     """
-    assert fitted.packing is not None
-    gpus = fitted.packing.gpus
+    assert fit.packing is not None
+    gpus = fit.packing.gpus
     extra = _extra_watts(machine, len(gpus), free_watts)
     slowest: float | None = None
     added = 0.0
     for gpu in gpus:
-        peak, highest = peak_work(gpu.model, need.load), gpu.highest_watts
-        wanted = _wanted_watts(need, gpu)
-        if peak is None or not highest or wanted is None:
+        peak, highest = peak_work(gpu.model, request.load), gpu.highest_watts
+        demand_watts = _wanted_watts(request, gpu)
+        if peak is None or not highest or demand_watts is None:
             return None, None
-        limit = fitted.minimum_watts[gpu.uuid] + extra
-        expected = need.expected_watts or gpu.expected_watts
-        curve = need.curve or default_curve(need.load, expected and expected / highest)
+        limit = fit.minimum_watts[gpu.uuid] + extra
+        expected = request.expected_watts or gpu.expected_watts
+        curve = request.curve or default_curve(request.load, expected and expected / highest)
         ratio = curve.work_ratio(limit / highest)
         slowest = peak * ratio if slowest is None else min(slowest, peak * ratio)
-        added += max(0.0, wanted - (gpu.idle_watts or 0.0))
+        added += max(0.0, demand_watts - (gpu.idle_watts or 0.0))
     if slowest is None:
         return None, None
     return slowest * len(gpus), added / machine.power.supply_efficiency_ratio
 
 
-def _free_watts(machine: NodeCapacity, fitted: Fit) -> float | None:
+def _free_watts(machine: NodeCapacity, fit: Fit) -> float | None:
     """Return spare inlet power after the job's guarantee; negative if others are throttled."""
     bound, committed, spare = (
         machine.power.bound_watts,
@@ -215,7 +215,7 @@ def _free_watts(machine: NodeCapacity, fitted: Fit) -> float | None:
     )
     if bound is None or committed is None:
         return None
-    return (bound - committed if spare is None else spare) - fitted.added_watts
+    return (bound - committed if spare is None else spare) - fit.added_watts
 
 
 def _extra_watts(machine: NodeCapacity, gpu_count: int, free_watts: float | None) -> float:
@@ -226,22 +226,24 @@ def _extra_watts(machine: NodeCapacity, gpu_count: int, free_watts: float | None
     return each * machine.power.supply_efficiency_ratio
 
 
-def _wanted_watts(need: ResourceRequest, gpu: GpuCapacity) -> float | None:
+def _wanted_watts(request: ResourceRequest, gpu: GpuCapacity) -> float | None:
     """Estimate the job's uncapped draw on a GPU."""
     highest = gpu.highest_watts
-    knee = None if highest is None else (need.curve or CURVES[need.load]).knee_ratio * highest
-    told = need.expected_watts if need.expected_watts is not None else gpu.expected_watts
-    wanted = knee if told is None else told
-    if wanted is None or highest is None:
-        return wanted
-    return min(wanted, highest)
+    knee = None if highest is None else (request.curve or CURVES[request.load]).knee_ratio * highest
+    declared_watts = (
+        request.expected_watts if request.expected_watts is not None else gpu.expected_watts
+    )
+    demand_watts = knee if declared_watts is None else declared_watts
+    if demand_watts is None or highest is None:
+        return demand_watts
+    return min(demand_watts, highest)
 
 
-def _resident_gib(need: ResourceRequest, machine: NodeCapacity) -> float | None:
+def _resident_gib(request: ResourceRequest, machine: NodeCapacity) -> float | None:
     if machine.resident is None:
         return None
-    return sum(machine.resident.get(path, 0) for path in need.data) / GIB
+    return sum(machine.resident.get(path, 0) for path in request.data) / GIB
 
 
-def _moved_gib(need: ResourceRequest, machine: NodeCapacity) -> float:
-    return 0.0 if need.state_node == machine.node else need.state_bytes / GIB
+def _moved_gib(request: ResourceRequest, machine: NodeCapacity) -> float:
+    return 0.0 if request.state_node == machine.node else request.state_bytes / GIB

@@ -103,8 +103,8 @@ class JobSupervisor:
         }
         wake_read, wake_write = os.pipe2(os.O_CLOEXEC | os.O_NONBLOCK)
         signal.set_wakeup_fd(wake_write, warn_on_full_buffer=False)
-        for heard in (signal.SIGTERM, signal.SIGQUIT, signal.SIGUSR1, signal.SIGCHLD):
-            signal.signal(heard, lambda *_: None)
+        for signal_number in (signal.SIGTERM, signal.SIGQUIT, signal.SIGUSR1, signal.SIGCHLD):
+            signal.signal(signal_number, lambda *_: None)
         for ignored in (signal.SIGINT, signal.SIGHUP, signal.SIGPIPE):
             signal.signal(ignored, signal.SIG_IGN)
         signal.pthread_sigmask(signal.SIG_SETMASK, ())
@@ -179,7 +179,7 @@ class JobSupervisor:
 
     def fork(self) -> int:
         """The child's pid; in the child this does not return."""
-        self.told, told = os.pipe2(os.O_CLOEXEC)
+        self.told, error_write_fd = os.pipe2(os.O_CLOEXEC)
         self.pipe, written = os.pipe2(os.O_CLOEXEC | os.O_NONBLOCK)
         os.set_blocking(written, True)
         # Block signals until the child resets its handlers, or they would reach our wakeup pipe.
@@ -187,20 +187,20 @@ class JobSupervisor:
         try:
             pid = os.fork()
             if pid == 0:
-                exec_job(self.launch, self.cgroup, written, told)
+                exec_job(self.launch, self.cgroup, written, error_write_fd)
         finally:
             signal.pthread_sigmask(signal.SIG_SETMASK, ())
             os.close(written)
-            os.close(told)
+            os.close(error_write_fd)
         return pid
 
     def begun(self) -> None:
         """Handle the result of the child's exec."""
-        trouble = os.read(self.told, 4096).decode(errors="replace")
+        error = os.read(self.told, 4096).decode(errors="replace")
         os.close(self.told)
         self.told = -1
-        if trouble:
-            self.asked, self.start_error = "refused", trouble
+        if error:
+            self.asked, self.start_error = "refused", error
         elif self.state["phase"] == "starting":
             self.state["phase"] = "running"
             self.keep()

@@ -301,10 +301,10 @@ def tagged_processes(
         values = [] if isinstance(environment, OSError) else environment.split(b"\0")
         if b"ESNODE_JOB_ID=" + job.encode() not in values:
             continue
-        agents = [one for one in values if one.startswith(b"ESNODE_JOB_AGENT=")]
+        agents = [value for value in values if value.startswith(b"ESNODE_JOB_AGENT=")]
         if agents and own_agent and agents[0] != own_agent:
             continue  # same job, but under another agent on this host
-        of = [one[17:] for one in values if one.startswith(b"ESNODE_JOB_EPOCH=")]
+        of = [value[17:] for value in values if value.startswith(b"ESNODE_JOB_EPOCH=")]
         ticks = start_ticks(pid)
         if ticks and not (of and epoch_of(of[0]) > epoch):
             found[pid] = ticks
