@@ -44,7 +44,7 @@ def test_a_datagram_that_is_too_large_is_noticed() -> None:
     assert "n001: sent 1401 bytes in one datagram to 10.0.0.2:7947" in said(checkers)
 
 
-def test_a_healthy_member_that_is_given_up_is_noticed_and_one_that_is_not_well_is_not() -> None:
+def test_checker_flags_only_healthy_members_marked_failed() -> None:
     fleet, checkers = watched()
     observer, well, ill = fleet.nodes[1:4]
     checkers.excuse(ill)
@@ -61,7 +61,7 @@ def test_a_healthy_member_that_is_given_up_is_noticed_and_one_that_is_not_well_i
     assert said(checkers) == "n001: marked healthy, reachable node n002 as failed: a whim"
 
 
-def test_one_that_is_cut_off_may_be_given_up_by_those_who_cannot_reach_it() -> None:
+def test_checker_allows_failing_a_partitioned_node() -> None:
     fleet, checkers = watched()
 
     faults.cut_off(fleet, [fleet.nodes[2]])
@@ -98,7 +98,7 @@ def state_by_another(victim: Node, liar: Node) -> bytes:
         pytest.param(state_by_another, "that its key never signed", id="a-false-state"),
     ],
 )
-def test_what_a_broken_core_believes_of_others_is_noticed(
+def test_checker_flags_false_member_state(
     make_lie: Callable[[Node, Node], bytes], complaint: str
 ) -> None:
     fleet, checkers = watched(is_trusting=True)
@@ -133,7 +133,7 @@ def peers(count: int = 5) -> tuple[Fleet, MembershipChecker]:
     return fleet, checkers
 
 
-def test_more_members_than_an_invite_was_for_are_noticed() -> None:
+def test_checker_flags_invite_overuse() -> None:
     fleet, checkers = peers()
     assert fleet.office is not None
     invite = fleet.office.invite(fleet.nodes[0].introduction.rack, uses=2)
@@ -148,7 +148,7 @@ def test_more_members_than_an_invite_was_for_are_noticed() -> None:
     assert "n000: admitted 2 nodes on an invite for 1" in said(checkers)
 
 
-def test_a_member_for_whom_no_operator_has_spoken_is_noticed() -> None:
+def test_checker_flags_admission_without_approval() -> None:
     fleet, checkers = peers()
     assert fleet.office is not None
     invite = fleet.office.invite(fleet.nodes[0].introduction.rack)
@@ -161,7 +161,7 @@ def test_a_member_for_whom_no_operator_has_spoken_is_noticed() -> None:
     assert "n000: admitted n004 without operator approval" in said(checkers)
 
 
-def test_one_that_may_not_be_let_in_and_is_shown_is_noticed() -> None:
+def test_checker_flags_a_listed_unadmitted_node() -> None:
     fleet, checkers = peers()
     stranger = fleet.nodes[-1]
 
@@ -176,7 +176,7 @@ def test_one_that_may_not_be_let_in_and_is_shown_is_noticed() -> None:
     assert checkers.violations_total == before
 
 
-def test_a_witness_remembers_what_was_signed_and_by_whom() -> None:
+def test_witness_records_signed_statements_by_signer() -> None:
     fleet = Fleet(2)
     node, other = fleet.nodes
     keyring = KeyedHashKeyring()

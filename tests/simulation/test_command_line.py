@@ -64,7 +64,7 @@ def test_several_seeds_are_one_report_a_line(capsys: pytest.CaptureFixture[str])
     assert seeds == [5, 6, 7]
 
 
-def test_people_get_a_table(capsys: pytest.CaptureFixture[str]) -> None:
+def test_default_output_is_a_table(capsys: pytest.CaptureFixture[str]) -> None:
     code = main(["run", "mass-join", "--nodes", "4"])
 
     lines = capsys.readouterr().out.splitlines()
@@ -73,7 +73,7 @@ def test_people_get_a_table(capsys: pytest.CaptureFixture[str]) -> None:
     assert any(line.split()[0] == "all_see_all_seconds" for line in lines)
 
 
-def test_a_violation_ends_with_code_1_and_the_line_that_repeats_it(
+def test_violation_exits_1_with_a_reproduce_command(
     capsys: pytest.CaptureFixture[str],
 ) -> None:
     code = main(["run", "fail", "--nodes", "3", "--seed", "9"], BROKEN)
@@ -85,7 +85,7 @@ def test_a_violation_ends_with_code_1_and_the_line_that_repeats_it(
     assert lines[-1] == "  to repeat: python -m simulations run fail --nodes 3 --seed 9"
 
 
-def test_with_json_the_line_that_repeats_it_is_on_standard_error(
+def test_json_mode_prints_the_reproduce_command_on_stderr(
     capsys: pytest.CaptureFixture[str],
 ) -> None:
     code = main(["run", "fail", "--nodes", "3", "--json"], BROKEN)
@@ -97,7 +97,7 @@ def test_with_json_the_line_that_repeats_it_is_on_standard_error(
     assert said.err == "to repeat: python -m simulations run fail --nodes 3 --seed 1\n"
 
 
-def test_an_error_of_the_code_is_a_violation_that_names_its_place(
+def test_exception_is_reported_as_violation_with_location(
     capsys: pytest.CaptureFixture[str],
 ) -> None:
     code = main(["run", "stumble", "--nodes", "3"], BROKEN)
@@ -134,9 +134,7 @@ def test_a_wrong_command_line_is_one_clear_line_and_code_2(
 
 
 @pytest.mark.parametrize("arguments", ["", "run", "run crash --no-such-option"])
-def test_what_argparse_refuses_is_one_line_too(
-    arguments: str, capsys: pytest.CaptureFixture[str]
-) -> None:
+def test_argparse_error_is_one_line(arguments: str, capsys: pytest.CaptureFixture[str]) -> None:
     with pytest.raises(SystemExit) as ended:
         main(arguments.split())
 
@@ -144,7 +142,7 @@ def test_what_argparse_refuses_is_one_line_too(
     assert len(capsys.readouterr().err.splitlines()) == 1
 
 
-def test_help_shows_what_to_type(capsys: pytest.CaptureFixture[str]) -> None:
+def test_help_shows_an_example(capsys: pytest.CaptureFixture[str]) -> None:
     with pytest.raises(SystemExit) as ended:
         main(["--help"])
 

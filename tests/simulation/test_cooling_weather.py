@@ -18,9 +18,7 @@ HOUR_SECONDS = 3600.0
 
 
 @pytest.mark.parametrize("seed", [0, 1, *later(range(2, 8))])
-async def test_fans_come_and_go_and_all_work_and_all_power_is_back_afterwards(
-    tmp_path, mock_clock, seed: int
-) -> None:
+async def test_jobs_and_power_recover_after_fan_failures(tmp_path, mock_clock, seed: int) -> None:
     rng = random.Random(seed)
     hall = CoolingHall(tmp_path, mock_clock, spec="h100x4")
     async with hall.life():

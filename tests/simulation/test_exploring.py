@@ -21,7 +21,7 @@ class _Watched(MigrationModel):
         return 0 if self._is_whole else super().freedom(state)
 
 
-def test_each_look_of_the_places_is_seen_though_most_states_are_left_out() -> None:
+def test_reduced_exploration_still_visits_every_placement_state() -> None:
     whole, thinned = _Watched("move", is_whole=True), _Watched("move", is_whole=False)
 
     every = ModelChecker("every", whole).explore(100_000)

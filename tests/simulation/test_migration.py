@@ -18,7 +18,7 @@ SEEDS_LATER = 60
 
 
 @pytest.mark.parametrize("first", [*range(0, SEEDS, 10), *later(range(SEEDS, SEEDS_LATER, 10))])
-def test_no_storm_makes_two_copies_or_loses_a_job(first: int) -> None:
+def test_chaos_never_duplicates_or_loses_a_job(first: int) -> None:
     for seed in range(first, first + 10):
         report = play(6, seed)
 
@@ -26,20 +26,20 @@ def test_no_storm_makes_two_copies_or_loses_a_job(first: int) -> None:
 
 
 @pytest.mark.parametrize("seed", [*range(3), *later(range(3, 10))])
-def test_no_storm_breaks_a_promise_of_work_or_of_watts_where_both_are_tried(seed: int) -> None:
+def test_combined_chaos_keeps_job_and_power_invariants(seed: int) -> None:
     report = play(6, seed, has_power=True)
 
     assert report.is_ok, report.table()
 
 
-def test_a_storm_moves_jobs_and_kills_agents_or_it_proves_nothing() -> None:
+def test_chaos_run_includes_migrations_and_agent_kills() -> None:
     figures = [play(6, seed).figures for seed in range(5)]
 
     for name in ("moves_done", "crashes", "reboots", "refusals"):
         assert sum(int(one[name] or 0) for one in figures) > 5, name
 
 
-def test_a_seed_repeats_a_storm_exactly() -> None:
+def test_chaos_run_is_reproducible_from_its_seed() -> None:
     first, again = play(6, 3), play(6, 3)
 
     assert first.trace_digest == again.trace_digest
@@ -47,7 +47,7 @@ def test_a_seed_repeats_a_storm_exactly() -> None:
 
 
 @pytest.mark.parametrize("name", MUTANTS)
-def test_a_mistake_that_others_have_made_is_caught_by_the_storm(name: str) -> None:
+def test_chaos_run_detects_each_mutant(name: str) -> None:
     assert any(not play(6, seed, MUTANTS[name]).is_ok for seed in range(10))
 
 
@@ -56,7 +56,7 @@ LONGER = [name for name in PLANS if name not in QUICK]
 
 
 @pytest.mark.parametrize("name", QUICK)
-def test_no_order_of_events_breaks_a_promise(name: str) -> None:
+def test_no_event_order_violates_an_invariant(name: str) -> None:
     found = ModelChecker(name, MigrationModel(PLANS[name])).explore(100_000)
 
     assert found.violations == ()

@@ -44,7 +44,7 @@ def fill(folder: Path) -> Path:
     return file_of(folder / "control", 1)
 
 
-def test_tail_shows_the_last_lines_for_people(tmp_path: Path) -> None:
+def test_tail_prints_recent_entries_as_text(tmp_path: Path) -> None:
     fill(tmp_path)
 
     result = run(tmp_path, "tail", "-n", "2")
@@ -60,7 +60,7 @@ def test_tail_shows_the_last_lines_for_people(tmp_path: Path) -> None:
     )
 
 
-def test_tail_about_one_thing_as_json(tmp_path: Path) -> None:
+def test_tail_filters_by_subject_as_json(tmp_path: Path) -> None:
     fill(tmp_path)
 
     result = run(tmp_path, "tail", "--about", "GPU-b", "--json")
@@ -69,7 +69,7 @@ def test_tail_about_one_thing_as_json(tmp_path: Path) -> None:
     assert json.loads(line)["phase"] == "would"
 
 
-def test_verify_says_that_it_is_whole_and_where_it_ends(tmp_path: Path) -> None:
+def test_verify_reports_an_intact_chain_and_its_head(tmp_path: Path) -> None:
     fill(tmp_path)
 
     people = run(tmp_path, "verify")
@@ -93,13 +93,13 @@ def test_verify_names_the_first_broken_place(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("words", [("tail",), ("verify",)])
-def test_without_an_audit_there_is_nothing_and_no_error(
+def test_missing_audit_gives_empty_output_and_success(
     tmp_path: Path, words: tuple[str, ...]
 ) -> None:
     assert run(tmp_path, *words).exit_code == 0
 
 
-def test_what_is_no_folder_is_one_line(tmp_path: Path) -> None:
+def test_audit_path_that_is_no_directory_gives_one_line_error(tmp_path: Path) -> None:
     (tmp_path / "control").write_text("")
 
     result = run(tmp_path, "tail")

@@ -30,7 +30,7 @@ MOUNTS = (
 )
 
 
-def test_every_check_is_one_line_and_says_what_to_do_where_something_is_to_be_done(
+def test_every_check_is_one_line_with_advice_when_action_is_needed(
     tmp_path: Path,
 ) -> None:
     checks = list(
@@ -62,13 +62,13 @@ def test_every_check_is_one_line_and_says_what_to_do_where_something_is_to_be_do
         pytest.param({"class/powercap/intel-rapl:0/energy_uj": "1\n"}, "ok", id="readable"),
     ],
 )
-def test_energy_counters_are_there_or_not(
+def test_energy_counter_check_reports_availability(
     tmp_path: Path, files: dict[str, str], state: str
 ) -> None:
     assert check_energy_counters(write_tree(tmp_path / "sys", files)).state == state
 
 
-def test_without_the_kernel_module_there_is_no_gpu(tmp_path: Path) -> None:
+def test_missing_kernel_module_is_reported(tmp_path: Path) -> None:
     check = check_nvidia_module(tmp_path)
 
     assert (check.state, check.detail) == ("missing", "the NVIDIA kernel module is not loaded")
@@ -85,7 +85,7 @@ def test_cards_of_other_vendors_are_named_with_their_drivers(tmp_path: Path) -> 
     assert check.detail == "amdgpu at 0000:10:00.0, xe at 0000:11:00.0"
 
 
-def test_a_port_is_free_or_held() -> None:
+def test_port_check_reports_free_or_in_use() -> None:
     with socket.create_server(("127.0.0.1", 0)) as taken:
         held = check_port(Address("127.0.0.1", taken.getsockname()[1]))
     free = check_port(Address("127.0.0.1", 0))
@@ -93,7 +93,7 @@ def test_a_port_is_free_or_held() -> None:
     assert (held.state, free.state) == ("broken", "ok")
 
 
-def test_a_state_folder_that_does_not_exist_yet_is_judged_by_the_one_above(
+def test_missing_state_directory_is_checked_by_its_parent(
     tmp_path: Path,
 ) -> None:
     procfs = write_tree(tmp_path / "proc", {"self/mountinfo": MOUNTS})
@@ -124,7 +124,7 @@ def test_a_file_in_place_of_the_state_folder_is_broken(tmp_path: Path) -> None:
 
 
 @pytest.mark.skipif(os.geteuid() == 0, reason="root may enter every folder")
-def test_a_state_folder_behind_a_locked_one_is_broken_and_not_a_crash(tmp_path: Path) -> None:
+def test_inaccessible_state_directory_is_reported_broken(tmp_path: Path) -> None:
     (tmp_path / "locked").mkdir(mode=0)
 
     assert check_state_dir(tmp_path / "locked" / "state", tmp_path).state == "broken"
@@ -154,13 +154,13 @@ def test_the_filesystem_is_that_of_the_nearest_mount(tmp_path: Path, path: str, 
         pytest.param("", "none mounted", id="none"),
     ],
 )
-def test_the_generation_of_cgroups_is_told(tmp_path: Path, mounts: str, detail: str) -> None:
+def test_cgroup_version_is_reported(tmp_path: Path, mounts: str, detail: str) -> None:
     procfs = write_tree(tmp_path, {"self/mountinfo": mounts})
 
     assert check_cgroups(procfs).detail == detail
 
 
-def test_the_clock_is_told_with_its_source(tmp_path: Path) -> None:
+def test_clock_check_reports_the_clock_source(tmp_path: Path) -> None:
     name = "devices/system/clocksource/clocksource0/current_clocksource"
     sysfs = write_tree(tmp_path, {name: "tsc\n"})
 

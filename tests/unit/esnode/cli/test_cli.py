@@ -63,14 +63,14 @@ def test_without_a_command_a_guide_of_one_screen_is_shown() -> None:
     assert len(result.output.splitlines()) < 24
 
 
-def test_the_version_is_told() -> None:
+def test_version_flag_prints_the_version() -> None:
     result = run("--version")
 
     assert (result.exit_code, result.output) == (0, f"esnode, version {__version__}\n")
 
 
 @pytest.mark.parametrize("path", list(every_command()), ids=lambda path: " ".join(path) or "esnode")
-def test_every_command_explains_itself_with_an_example(path: tuple[str, ...]) -> None:
+def test_every_command_help_has_an_example(path: tuple[str, ...]) -> None:
     result = run(*path, "--help")
 
     assert result.exit_code == 0
@@ -129,14 +129,14 @@ def test_options_may_stand_before_and_after_the_command(words: tuple[str, ...]) 
     }
 
 
-def test_an_option_of_the_command_itself_stays_the_commands() -> None:
+def test_subcommand_option_is_not_taken_as_global() -> None:
     result = run("demo", "--hardware", "k80x8")
 
     assert result.exit_code == 2
     assert "'k80x8' has no known part 'k80'" in result.output
 
 
-def test_what_follows_two_dashes_is_no_option() -> None:
+def test_arguments_after_double_dash_are_not_options() -> None:
     result = run("config", "set", "--", "--scrape-interval")
 
     assert result.exit_code == 2
@@ -157,7 +157,7 @@ def test_a_demo_with_more_racks_than_agents_is_wrong_usage() -> None:
     assert "--racks 7 needs at least one node per rack, but --nodes is 3" in result.output
 
 
-def test_every_mistake_in_the_configuration_is_a_line_of_its_own() -> None:
+def test_each_configuration_error_gets_its_own_line() -> None:
     result = run("agent", "--scrape-interval", "1", "--enable-cpu", "perhaps")
 
     assert result.exit_code == 2
@@ -185,7 +185,7 @@ def test_an_agent_that_does_not_answer_is_exit_code_3_and_one_line(command: str)
 
 
 @pytest.mark.parametrize("command", ["status", "metrics"])
-def test_a_url_that_is_none_is_one_line(command: str) -> None:
+def test_invalid_agent_url_gives_one_line_error(command: str) -> None:
     for url in ("gopher://x", "http://127.0.0.1:99999"):
         result = run(command, "--agent", url)
 
@@ -212,7 +212,7 @@ def test_completion_of_an_unknown_shell_is_wrong_usage() -> None:
     assert run("completion", "tcsh").exit_code == 2
 
 
-def test_the_profiles_are_those_that_the_agent_knows() -> None:
+def test_cli_profiles_match_the_agents_profiles() -> None:
     result = run("profiles")
 
     assert set(PROFILES) == set(SERVED_PROFILES)
@@ -251,9 +251,7 @@ HEALTHY = Snapshot(taken_at_seconds=1.0, sequence=1)
         pytest.param(rich_snapshot(), 1, "node-07  NOT HEALTHY", id="failing"),
     ],
 )
-def test_the_exit_code_says_whether_the_node_is_well(
-    snapshot: Snapshot, code: int, word: str
-) -> None:
+def test_status_exit_code_reflects_node_health(snapshot: Snapshot, code: int, word: str) -> None:
     with serve(answer_with(status_bytes(snapshot))) as url:
         result = run("status", "--agent", url)
 
@@ -262,7 +260,7 @@ def test_the_exit_code_says_whether_the_node_is_well(
     assert "up 1 d 1 h" in result.output
 
 
-def test_a_folder_that_is_named_and_has_no_agent_is_not_answered_by_another(
+def test_explicit_state_dir_does_not_fall_back_to_another_agent(
     tmp_path: Path,
 ) -> None:
     result = run("status", "--state-dir", str(tmp_path))
@@ -271,7 +269,7 @@ def test_a_folder_that_is_named_and_has_no_agent_is_not_answered_by_another(
     assert f"no agent runs in {tmp_path}; start one with" in result.output
 
 
-def test_the_screen_does_not_call_a_gpu_down_that_was_not_asked_yet() -> None:
+def test_status_does_not_show_an_unpolled_gpu_as_down() -> None:
     snapshot = rich_snapshot()
     waiting = replace(snapshot.gpus[-1], is_up=None, reason="not read yet")
     gpus = (*snapshot.gpus[:-1], waiting)
@@ -283,7 +281,7 @@ def test_the_screen_does_not_call_a_gpu_down_that_was_not_asked_yet() -> None:
     assert "DOWN" not in output
 
 
-def test_the_screen_shows_gpus_troubles_and_what_is_missing() -> None:
+def test_status_shows_gpus_faults_and_missing_sources() -> None:
     with serve(answer_with(status_bytes(rich_snapshot()))) as url:
         output = run("status", "--agent", url).output
 
@@ -339,7 +337,9 @@ def test_the_status_as_json_is_the_agents_document() -> None:
         ),
     ],
 )
-def test_another_program_at_that_address_is_one_line(body: bytes, code: int, expected: str) -> None:
+def test_foreign_server_at_the_agent_address_gives_one_line_error(
+    body: bytes, code: int, expected: str
+) -> None:
     with serve(answer_with(body, code=code)) as url:
         result = run("status", "--agent", url)
 
@@ -355,7 +355,7 @@ def test_metrics_prints_what_the_agent_serves_of_one_profile() -> None:
     assert (result.exit_code, result.output) == (0, "esnode_cpu_load1 1.5\n")
 
 
-def test_a_proxy_of_the_environment_is_not_asked_for_an_agent() -> None:
+def test_proxy_environment_variables_are_ignored() -> None:
     with serve(answer_with(status_bytes(HEALTHY))) as url:
         result = run("status", "--agent", url, HTTP_PROXY=UNREACHABLE, http_proxy=UNREACHABLE)
 
@@ -370,7 +370,7 @@ def test_the_agent_is_found_by_variable_and_by_listen_address() -> None:
     assert (by_variable.exit_code, by_address.exit_code) == (0, 0)
 
 
-def test_a_reader_that_has_seen_enough_is_no_failure() -> None:
+def test_broken_pipe_is_not_an_error() -> None:
     read_end, write_end = os.pipe()
     os.close(read_end)
     command = [sys.executable, "-m", "esnode", "config", "show"]

@@ -32,7 +32,7 @@ def shown(*words: str, **environment: str) -> dict[str, dict[str, object]]:
     return {entry["key"]: entry for entry in document["values"]}
 
 
-def test_each_value_is_shown_with_where_it_comes_from(tmp_path: Path) -> None:
+def test_config_show_lists_each_value_with_its_source(tmp_path: Path) -> None:
     file = write(tmp_path, 'scrape_interval = "2s"\ntags = { row = "7" }\n')
 
     values = shown("--enable-cpu", "false", ESNODE_LISTEN_ADDRESS="[::1]:9200")
@@ -59,7 +59,7 @@ def test_every_duration_is_shown_with_its_unit() -> None:
     assert [name for name in durations if not str(values[name]["value"]).endswith("s")] == []
 
 
-def test_a_place_that_is_worked_out_is_shown_as_the_place(tmp_path: Path) -> None:
+def test_derived_path_is_shown_resolved(tmp_path: Path) -> None:
     words = ("--state-dir", str(tmp_path / "state"), "--hardware", "simulated:l40sx2")
 
     values, real = shown(*words), shown(*words[:2])
@@ -161,7 +161,7 @@ def test_keys_are_set_in_the_file_that_is_named_and_it_need_not_exist(tmp_path: 
         ),
     ],
 )
-def test_what_cannot_be_set_is_one_line_and_exit_code_2(
+def test_invalid_config_set_gives_one_line_and_exit_code_2(
     tmp_path: Path, assignment: str, expected: str
 ) -> None:
     file = write(tmp_path, "enable_cpu = true\n")
@@ -202,13 +202,11 @@ def test_a_set_of_collectors_is_switched_in_the_file(
         (("config", "set", "scrape_interval=1s"), ""),
     ],
 )
-def test_a_key_that_nothing_reads_is_said_to_have_no_effect(
-    words: tuple[str, ...], note: str
-) -> None:
+def test_setting_an_unused_key_prints_a_no_effect_note(words: tuple[str, ...], note: str) -> None:
     assert run(*words).stderr == note
 
 
-def test_the_sets_together_are_all_and_name_real_keys() -> None:
+def test_metric_sets_cover_all_and_name_valid_keys() -> None:
     singles = [key for name, keys in SETS.items() if name != "all" for key in keys]
 
     assert list(SETS["all"]) == singles

@@ -24,7 +24,7 @@ from tests.support.fakes.agent_api import pretended_agent
         pytest.param("Größe 5 µs\nnext", "Größe 5 µs\nnext"),
     ],
 )
-def test_only_what_can_be_shown_is_printed(text: str, shown: str) -> None:
+def test_printable_replaces_control_characters(text: str, shown: str) -> None:
     assert printable(text) == shown
 
 
@@ -46,14 +46,14 @@ def test_lines_are_broken_between_words(text: str, shown: str) -> None:
     assert wrapped(text, 12) == shown
 
 
-def test_one_long_cell_sticks_out_and_moves_no_other() -> None:
+def test_long_cell_overflows_without_widening_its_column() -> None:
     rows = [["a", "1"], ["b" * 9, "2"]]
 
     assert table(["X", "Y"], rows).splitlines()[1] == "a          1"
     assert table(["X", "Y"], rows, widest={0: 4}).splitlines() == ["X  Y", "a  1", "bbbbbbbbb  2"]
 
 
-def test_a_screen_keeps_its_head_and_says_how_much_is_hidden() -> None:
+def test_clipped_screen_keeps_its_top_and_counts_hidden_lines() -> None:
     text = "\n".join(f"line {number}" for number in range(30))
 
     lines = at_size(text, columns=80, rows=24).splitlines()
@@ -65,7 +65,7 @@ def test_a_screen_keeps_its_head_and_says_how_much_is_hidden() -> None:
 STEERING = "x\x1b[31mred\x1b]0;title\x07\nnext"
 
 
-def test_the_tags_of_a_machine_stand_in_their_line_and_colour_nothing(tmp_path: Path) -> None:
+def test_control_characters_in_tags_are_escaped(tmp_path: Path) -> None:
     document = describe(
         Snapshot(taken_at_seconds=1.0, sequence=1),
         hostname="node-07",
@@ -79,7 +79,7 @@ def test_the_tags_of_a_machine_stand_in_their_line_and_colour_nothing(tmp_path: 
     assert result.output.splitlines()[1] == "a=x?[31mred?]0;title??next"
 
 
-def test_a_value_of_the_configuration_stands_in_its_line_and_colours_nothing(
+def test_control_characters_in_config_values_are_escaped(
     tmp_path: Path,
 ) -> None:
     file = tmp_path / "esnode.toml"
@@ -92,7 +92,7 @@ def test_a_value_of_the_configuration_stands_in_its_line_and_colours_nothing(
     assert not any(line.startswith("next") for line in result.output.splitlines())
 
 
-def test_a_screen_keeps_our_colours_alone(capsys: pytest.CaptureFixture[str]) -> None:
+def test_screen_output_keeps_only_own_color_codes(capsys: pytest.CaptureFixture[str]) -> None:
     echo_colored("\x1b[31mred\x1b[0m\x1b]0;title\x07")
 
     assert capsys.readouterr().out == "red?]0;title?\n"

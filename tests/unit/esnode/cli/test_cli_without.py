@@ -40,7 +40,7 @@ def run(*words: str, **environment: str) -> Result:
         pytest.param("hardware = 'simulatd:h100x8'", "is not auto or simulated", id="bad-value"),
     ],
 )
-def test_a_mistake_in_the_file_keeps_nobody_from_a_running_agent(
+def test_config_error_does_not_block_commands_to_a_running_agent(
     tmp_path: Path, text: str, told: str
 ) -> None:
     file = tmp_path / "wrong.toml"
@@ -58,7 +58,7 @@ def test_a_mistake_in_the_file_keeps_nobody_from_a_running_agent(
     assert begun.exit_code == 2
 
 
-def test_what_is_right_in_the_file_counts_beside_a_mistake(tmp_path: Path) -> None:
+def test_valid_config_keys_apply_despite_an_invalid_one(tmp_path: Path) -> None:
     file = tmp_path / "wrong.toml"
 
     with pretended_agent(tmp_path / "state", answers={"/status": (200, dict(STATUS))}) as agent:

@@ -26,7 +26,7 @@ def founded(machine: Machine) -> Machine:
     return found(machine)
 
 
-def test_init_makes_the_keys_and_this_machine_the_first_node(machine: Machine) -> None:
+def test_init_creates_keys_and_the_first_node(machine: Machine) -> None:
     result = machine.run("init", "lab", "--rack", "r07", "--name", "gpu-01")
 
     assert result.exit_code == 0, result.output
@@ -41,7 +41,7 @@ def test_init_makes_the_keys_and_this_machine_the_first_node(machine: Machine) -
     assert "  esnode cluster invite --rack r07 --ttl 24h" in result.output
 
 
-def test_init_says_what_to_type_next_with_the_folders_that_were_named(
+def test_init_prints_next_steps_with_the_given_directories(
     machine: Machine, tmp_path: Path
 ) -> None:
     state, keys = str(tmp_path / "its state"), str(tmp_path / "keys")
@@ -57,14 +57,14 @@ def test_init_says_what_to_type_next_with_the_folders_that_were_named(
     assert f"  esnode cluster status --state-dir '{state}'" in result.output.splitlines()
 
 
-def test_an_invite_without_an_agent_says_how_to_name_it(founded: Machine) -> None:
+def test_invite_without_an_agent_suggests_state_dir(founded: Machine) -> None:
     result = founded.run("invite", "--rack", "r01")
 
     assert result.exit_code == 2
     assert "pass the agent's --state-dir" in result.output
 
 
-def test_what_init_prints_as_json_names_the_cluster_and_the_node(machine: Machine) -> None:
+def test_init_json_names_the_cluster_and_node(machine: Machine) -> None:
     document = json.loads(machine.run("init", "lab", "--name", "gpu-01", "--json").stdout)
 
     assert document["schema"] == "esnode.cluster_init/1"
@@ -72,7 +72,7 @@ def test_what_init_prints_as_json_names_the_cluster_and_the_node(machine: Machin
     assert document["operator_folder"] == str(machine.keys)
 
 
-def test_keys_are_for_their_owner_alone(founded: Machine) -> None:
+def test_key_files_are_owner_only(founded: Machine) -> None:
     for folder in (founded.keys, founded.state / "identity"):
         assert stat.S_IMODE(folder.stat().st_mode) == 0o700
         assert {stat.S_IMODE(file.stat().st_mode) for file in folder.iterdir()} == {0o600}
@@ -115,7 +115,7 @@ def test_an_init_whose_node_cannot_be_written_leaves_no_keys(machine: Machine) -
     assert not machine.keys.exists()
 
 
-def test_an_init_that_the_agent_refuses_leaves_no_keys(machine: Machine) -> None:
+def test_init_refused_by_the_agent_leaves_no_keys(machine: Machine) -> None:
     refusal = (409, {"error": "this agent is a node already", "code": "is-node"})
     with pretended_agent(machine.state, answers={"/v1/control/cluster/join": refusal}):
         result = machine.run("init", "lab", "--name", "gpu-01")
@@ -124,7 +124,7 @@ def test_an_init_that_the_agent_refuses_leaves_no_keys(machine: Machine) -> None
     assert not machine.keys.exists()
 
 
-def test_an_init_of_which_nobody_knows_how_it_ended_keeps_the_keys(machine: Machine) -> None:
+def test_init_with_unknown_outcome_keeps_the_keys(machine: Machine) -> None:
     broken = (500, {"error": "the disk is full", "code": "failed"})
     with pretended_agent(machine.state, answers={"/v1/control/cluster/join": broken}):
         result = machine.run("init", "lab", "--name", "gpu-01")
@@ -134,7 +134,7 @@ def test_an_init_of_which_nobody_knows_how_it_ended_keeps_the_keys(machine: Mach
     assert (machine.keys / OPERATOR_KEY).exists()
 
 
-def test_a_running_agent_is_told_to_join_by_a_founding_invite(machine: Machine) -> None:
+def test_init_sends_a_founding_invite_to_a_running_agent(machine: Machine) -> None:
     answers = {"/v1/control/cluster/join": joined_answer()}
     with pretended_agent(machine.state, answers=answers) as agent:
         result = machine.run("init", "lab", "--name", "gpu-01")
@@ -149,7 +149,7 @@ def test_a_running_agent_is_told_to_join_by_a_founding_invite(machine: Machine) 
     assert order["token"] not in result.output
 
 
-def test_keys_alone_are_made_for_a_first_node_elsewhere(machine: Machine) -> None:
+def test_init_can_create_only_keys_for_a_remote_first_node(machine: Machine) -> None:
     result = machine.run("init", "lab", "--keys-only")
     founding = machine.run("invite", "--rack", "r01", "--founding")
 
@@ -190,7 +190,7 @@ def test_wrong_usage_is_one_line_and_exit_code_2(
     assert len(result.output.splitlines()) == 1
 
 
-def test_without_a_home_folder_one_is_told_what_to_say(machine: Machine) -> None:
+def test_init_without_a_home_directory_gives_advice(machine: Machine) -> None:
     result = machine.run("init", "lab", "--name", "a", HOME="", XDG_CONFIG_HOME="/proc/nowhere")
 
     assert result.exit_code == 1
@@ -205,7 +205,7 @@ def test_a_relative_folder_in_the_environment_is_ignored(machine: Machine) -> No
     assert machine.keys.is_dir()
 
 
-def test_an_invite_prints_the_token_alone_and_its_terms_beside_it(founded: Machine) -> None:
+def test_invite_prints_token_on_stdout_and_terms_on_stderr(founded: Machine) -> None:
     result = founded.run(
         "invite", "--rack", "r02", "--ttl", "2h", "--uses", "16", "--name-prefix", "gpu-",
         "--approve", "--seed", "10.0.0.1:7947", "--seed", "[fd00::1]:7947",
@@ -222,7 +222,7 @@ def test_an_invite_prints_the_token_alone_and_its_terms_beside_it(founded: Machi
     )
 
 
-def test_an_invite_names_the_members_that_the_agent_knows_itself_first(founded: Machine) -> None:
+def test_invite_seeds_list_the_local_node_first(founded: Machine) -> None:
     keys = load_operator(founded.keys).authority_keys
     assert keys is not None
     document = of_cluster(
@@ -248,7 +248,7 @@ def test_an_invite_names_the_members_that_the_agent_knows_itself_first(founded: 
         pytest.param([node("a", address=None)], True, "knows no member's address", id="unknown"),
     ],
 )
-def test_an_invite_without_a_member_to_name_says_to_pass_a_seed(
+def test_invite_without_known_members_suggests_seed_option(
     founded: Machine, nodes: list[dict[str, object]], is_ours: bool, line: str
 ) -> None:
     document = status_document(*nodes)
@@ -272,7 +272,7 @@ def test_an_invite_without_the_authoritys_key_says_what_is_missing(founded: Mach
     assert f"{founded.keys}: authority.key is missing" in result.output
 
 
-def test_with_keys_of_two_clusters_one_has_to_choose(founded: Machine) -> None:
+def test_keys_of_two_clusters_require_choosing_one(founded: Machine) -> None:
     founded.run("init", "other", "--keys-only")
 
     unsaid = founded.run("invite", "--rack", "r01", "--seed", "a:1")

@@ -16,7 +16,7 @@ ONE_RUNS = {"running": 1, "migrating": 0, "held": 0, "queued": 0}
 WHY = "it can neither save its state nor be run again"
 
 
-def test_what_keeps_a_job_is_told_at_once_and_once(
+def test_drain_prints_each_blocking_reason_promptly_and_once(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(drain, "FOLLOW_SECONDS", 0.01)

@@ -47,7 +47,7 @@ ROWS = (
         pytest.param("STATE = 'Failed'", ["n03"], id="case-quotes-and-spaces"),
     ],
 )
-def test_a_filter_lets_through_what_it_says(expression: str, names: list[str]) -> None:
+def test_filter_selects_matching_rows(expression: str, names: list[str]) -> None:
     condition = parse_filter(expression, NODE_COLUMNS)
 
     assert [row["name"] for row in ROWS if condition(row)] == names
@@ -72,7 +72,7 @@ def test_a_filter_lets_through_what_it_says(expression: str, names: list[str]) -
         pytest.param("draw~3", "~ applies to text columns only", id="a-figure-contains-nothing"),
     ],
 )
-def test_an_expression_that_is_none_says_where(expression: str, line: str) -> None:
+def test_invalid_filter_error_gives_the_position(expression: str, line: str) -> None:
     with pytest.raises(BadExpression) as caught:
         parse_filter(expression, NODE_COLUMNS)
 
@@ -167,6 +167,6 @@ def test_conditions_look_at_racks_nodes_and_warnings(
         pytest.param("none,failed", "none cannot be combined", id="none-and"),
     ],
 )
-def test_a_condition_that_is_none_is_named(text: str, line: str) -> None:
+def test_unknown_fail_on_condition_is_named_in_the_error(text: str, line: str) -> None:
     with pytest.raises(BadExpression, match=line):
         parse_conditions(text)

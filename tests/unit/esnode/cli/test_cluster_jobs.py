@@ -40,7 +40,7 @@ def answer(jobs: list[dict[str, Any]], *nodes: dict[str, Any]) -> tuple[int, dic
     return 200, {"schema": "esnode.cluster_jobs/1", "jobs": jobs, "nodes": list(nodes)}
 
 
-def test_each_job_has_its_node_and_who_is_silent_is_named(
+def test_jobs_list_shows_nodes_and_names_unreachable_ones(
     machine: Machine, agent: PretendedAgent
 ) -> None:
     jobs = [job("train", "n1", "needs 2 GPUs"), job("serve", "gpu-02")]

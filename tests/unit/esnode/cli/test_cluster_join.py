@@ -24,7 +24,7 @@ def founded(machine: Machine) -> Machine:
 
 
 @pytest.mark.parametrize("way", ["argument", "dash", "typed", "file"])
-def test_a_stopped_machine_joins_by_a_token_from_anywhere(
+def test_join_works_without_an_agent_from_any_token_source(
     founded: Machine, tmp_path: Path, way: str
 ) -> None:
     token = token_of(founded)
@@ -50,9 +50,7 @@ def test_a_stopped_machine_joins_by_a_token_from_anywhere(
     assert "esnode-invite" not in result.output
 
 
-def test_a_machine_that_needs_approval_prints_what_the_operator_has_to_say(
-    founded: Machine, tmp_path: Path
-) -> None:
+def test_pending_join_prints_the_approve_command(founded: Machine, tmp_path: Path) -> None:
     token = token_of(founded, "--approve")
     second = Machine(tmp_path / "second")
 
@@ -62,7 +60,7 @@ def test_a_machine_that_needs_approval_prints_what_the_operator_has_to_say(
     assert f"`esnode cluster approve {own.node_id} --invite {own.rights.serial:x}`" in result.output
 
 
-def test_a_running_agent_joins_by_itself(founded: Machine, tmp_path: Path) -> None:
+def test_join_is_delegated_to_a_running_agent(founded: Machine, tmp_path: Path) -> None:
     token = token_of(founded)
     second = Machine(tmp_path / "second")
     answers = {"/v1/control/cluster/join": joined_answer("gpu-02")}
@@ -81,7 +79,7 @@ def test_a_running_agent_joins_by_itself(founded: Machine, tmp_path: Path) -> No
         pytest.param(("--approve",), "`esnode cluster approve ", id="waits-for-a-word"),
     ],
 )
-def test_a_running_agent_that_is_not_let_in_is_exit_code_1_with_what_to_do(
+def test_rejected_join_exits_1_with_advice(
     founded: Machine, tmp_path: Path, wish: tuple[str, ...], told: str
 ) -> None:
     token = token_of(founded, *wish)
@@ -100,7 +98,7 @@ def test_a_running_agent_that_is_not_let_in_is_exit_code_1_with_what_to_do(
     assert json.loads(as_json.stdout)["admitted"] is False
 
 
-def test_an_agent_without_a_control_socket_is_not_written_under(
+def test_join_does_not_write_under_an_agent_without_control_socket(
     founded: Machine, tmp_path: Path
 ) -> None:
     token = token_of(founded)
@@ -133,7 +131,7 @@ def test_an_invite_for_some_names_refuses_others(
     assert len(result.output.splitlines()) <= 2
 
 
-def test_a_machine_that_is_a_node_does_not_join_again(founded: Machine) -> None:
+def test_existing_member_cannot_join_again(founded: Machine) -> None:
     key = founded.node().signer.public_key
 
     result = founded.run("join", "--name", "gpu-09", typed=token_of(founded))
@@ -143,7 +141,7 @@ def test_a_machine_that_is_a_node_does_not_join_again(founded: Machine) -> None:
     assert founded.node().signer.public_key == key
 
 
-def test_after_leave_a_machine_comes_back_under_its_key(founded: Machine) -> None:
+def test_rejoin_after_leave_keeps_the_node_key(founded: Machine) -> None:
     key = founded.node().signer.public_key
     (founded.state / "identity" / "left").touch()
 
@@ -154,7 +152,7 @@ def test_after_leave_a_machine_comes_back_under_its_key(founded: Machine) -> Non
     assert not (founded.state / "identity" / "left").exists()
 
 
-def test_after_leave_a_fresh_token_renews_what_the_machine_has(founded: Machine) -> None:
+def test_rejoin_with_a_new_token_renews_the_identity(founded: Machine) -> None:
     before = founded.node()
     assert before.seeds == ()
     (founded.state / "identity" / "left").touch()
@@ -170,7 +168,7 @@ def test_after_leave_a_fresh_token_renews_what_the_machine_has(founded: Machine)
     assert not (founded.state / "identity" / "left").exists()
 
 
-def test_join_without_a_token_needs_something_to_come_back_to(machine: Machine) -> None:
+def test_join_without_token_requires_a_previous_cluster(machine: Machine) -> None:
     result = machine.run("join")
 
     assert result.exit_code == 2
@@ -206,7 +204,7 @@ def leaving(agent: PretendedAgent) -> None:
     )
 
 
-def test_leave_is_told_to_the_agent_and_says_who_knows(founded: Machine) -> None:
+def test_leave_reports_how_many_members_confirmed(founded: Machine) -> None:
     with pretended_agent(founded.state) as agent:
         leaving(agent)
         result = founded.run("leave", "--yes")
@@ -215,7 +213,7 @@ def test_leave_is_told_to_the_agent_and_says_who_knows(founded: Machine) -> None
     assert "this machine has left; 3 members confirmed it" in result.output
 
 
-def test_leave_is_not_done_where_nobody_can_be_asked(founded: Machine) -> None:
+def test_leave_needs_a_terminal_or_yes_flag(founded: Machine) -> None:
     with pretended_agent(founded.state) as agent:
         leaving(agent)
         result = founded.run("leave")
@@ -233,7 +231,7 @@ def test_leave_needs_an_agent_to_tell_the_others(founded: Machine) -> None:
     assert "esnode cluster remove NODE" in result.output
 
 
-def test_an_order_to_an_agent_elsewhere_is_refused(founded: Machine) -> None:
+def test_command_to_a_remote_agent_is_refused(founded: Machine) -> None:
     result = founded.run("leave", "--yes", "--agent", "http://gpu-09:9100")
 
     assert result.exit_code == 2
@@ -249,7 +247,7 @@ def test_an_order_to_an_agent_elsewhere_is_refused(founded: Machine) -> None:
         pytest.param(("--authority",), "authority", None, id="authority"),
     ],
 )
-def test_a_certificate_is_shown_by_its_files(
+def test_show_certificate_reads_the_identity_files(
     founded: Machine, which: tuple[str, ...], kind: str, name: str | None
 ) -> None:
     document = json.loads(founded.run("show-certificate", *which, "--json").stdout)
@@ -287,7 +285,7 @@ def test_root_writes_a_state_folder_as_its_owner(founded: Machine) -> None:
         assert {path.stat().st_uid for path in (identity, *identity.iterdir())} == {12345}
 
 
-def test_a_name_without_a_token_is_told_what_is_missing(machine: Machine) -> None:
+def test_join_with_name_but_no_token_asks_for_the_token(machine: Machine) -> None:
     result = machine.run("join", "--name", "n4")
 
     assert result.exit_code == 2

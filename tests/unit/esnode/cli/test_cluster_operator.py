@@ -95,7 +95,7 @@ ORDERS = [
 
 
 @pytest.mark.parametrize(("words", "statement"), ORDERS)
-def test_an_order_stands_in_the_log_of_every_member(
+def test_signed_command_is_accepted_by_the_operator_log(
     machine: Machine, agent: PretendedAgent, words: tuple[str, ...], statement: object
 ) -> None:
     result = machine.run(*words, *(() if words[0] == "approve" else ("--yes",)))
@@ -107,7 +107,7 @@ def test_an_order_stands_in_the_log_of_every_member(
     assert (log.refused, log.waiting, log.forks) == ((), (), ())
 
 
-def test_an_operator_is_introduced_once_and_each_order_follows_the_one_before(
+def test_operator_is_introduced_once_and_commands_are_chained(
     machine: Machine, agent: PretendedAgent
 ) -> None:
     machine.run("revoke", "gpu-09", "--yes")
@@ -121,7 +121,7 @@ def test_an_operator_is_introduced_once_and_each_order_follows_the_one_before(
     assert {one.record.signed_by for one in records} == {own.operator.operator_id}
 
 
-def test_nothing_is_said_where_nobody_can_be_asked(machine: Machine, agent: PretendedAgent) -> None:
+def test_command_is_not_sent_without_confirmation(machine: Machine, agent: PretendedAgent) -> None:
     result = machine.run("revoke", "gpu-09")
 
     assert result.exit_code == 2
@@ -130,9 +130,7 @@ def test_nothing_is_said_where_nobody_can_be_asked(machine: Machine, agent: Pret
     assert agent.orders == []
 
 
-def test_a_node_that_works_is_not_removed_without_a_word(
-    machine: Machine, agent: PretendedAgent
-) -> None:
+def test_removing_a_live_node_warns_first(machine: Machine, agent: PretendedAgent) -> None:
     result = machine.run("remove", "gpu-01")
 
     assert "gpu-01 (cccccc00, rack r01) is alive (prefer `esnode cluster leave`" in result.output
@@ -159,7 +157,7 @@ def test_a_node_that_works_is_not_removed_without_a_word(
         pytest.param(("approve", "gpu-77"), ("--invite SERIAL",), id="approve-one-that-waits"),
     ],
 )
-def test_what_is_not_clear_is_asked_back_in_one_line(
+def test_ambiguous_arguments_give_one_line_error(
     machine: Machine, agent: PretendedAgent, words: tuple[str, ...], lines: tuple[str, ...]
 ) -> None:
     result = machine.run(*words, *(() if words[0] == "approve" else ("--yes",)))
@@ -171,7 +169,7 @@ def test_what_is_not_clear_is_asked_back_in_one_line(
     assert agent.orders == []
 
 
-def test_an_agent_that_knows_the_invite_of_a_node_spares_naming_it(
+def test_approve_looks_up_the_invite_from_the_agent(
     machine: Machine, agent: PretendedAgent
 ) -> None:
     waiting = node("gpu-20", certificate={"serial": "1", "invite": "beef"})
@@ -184,7 +182,7 @@ def test_an_agent_that_knows_the_invite_of_a_node_spares_naming_it(
     assert statement == NodeApproved(node_id=NodeId.parse(waiting["id"]), invite_serial=0xBEEF)
 
 
-def test_an_agent_of_another_cluster_is_told_nothing(
+def test_command_is_not_sent_to_an_agent_of_another_cluster(
     machine: Machine, agent: PretendedAgent
 ) -> None:
     agent.answers["/v1/cluster"] = (200, status_document(*NODES))
@@ -196,7 +194,7 @@ def test_an_agent_of_another_cluster_is_told_nothing(
     assert agent.orders == []
 
 
-def test_without_an_agent_an_order_goes_nowhere(machine: Machine) -> None:
+def test_command_fails_without_an_agent(machine: Machine) -> None:
     result = machine.run("revoke", "gpu-09", "--yes")
 
     assert result.exit_code == 3
@@ -222,7 +220,7 @@ def test_a_caller_whom_the_agent_does_not_allow_gets_exit_code_4(
     assert result.output == "esnode: only root, the agent's user and the group esnode\n"
 
 
-def test_an_operator_without_the_authoritys_key_gives_orders_but_revokes_no_operator(
+def test_operator_without_authority_key_cannot_revoke_operators(
     machine: Machine, agent: PretendedAgent, tmp_path: Path
 ) -> None:
     added = machine.run("operator", "add", "ada", "--to", str(tmp_path / "ada"))
@@ -243,7 +241,7 @@ def test_an_operator_without_the_authoritys_key_gives_orders_but_revokes_no_oper
     ]
 
 
-def test_an_operator_whom_no_member_knows_is_revoked_for_good(
+def test_unknown_operator_can_be_revoked_permanently(
     machine: Machine, agent: PretendedAgent, tmp_path: Path
 ) -> None:
     nobody = str(tmp_path / "no-agent")
@@ -262,7 +260,7 @@ def test_an_operator_whom_no_member_knows_is_revoked_for_good(
     assert agent.log().operators == {}
 
 
-def test_whoever_lacks_the_authoritys_key_hears_what_a_revocation_may_be_worth(
+def test_revocation_without_authority_key_prints_a_caveat(
     machine: Machine, agent: PretendedAgent, tmp_path: Path
 ) -> None:
     """An invite that nobody has used yet may be in a chat: it can be revoked all the same."""
@@ -306,7 +304,7 @@ def test_an_operator_made_while_no_agent_runs_is_introduced_later(
 @pytest.mark.parametrize(
     "name", [pytest.param("ada", id="in-the-log"), pytest.param("first", id="our-own")]
 )
-def test_two_operators_do_not_have_one_name(
+def test_duplicate_operator_name_is_rejected(
     machine: Machine, agent: PretendedAgent, tmp_path: Path, name: str
 ) -> None:
     machine.run("operator", "add", "ada", "--to", str(tmp_path / "ada"))
@@ -332,7 +330,7 @@ def test_the_name_of_a_removed_operator_is_free_again(
     assert result.exit_code == 0, result.output
 
 
-def test_the_operators_that_count_are_listed(
+def test_operator_list_shows_valid_operators(
     machine: Machine, agent: PretendedAgent, tmp_path: Path
 ) -> None:
     machine.run("operator", "add", "ada", "--to", str(tmp_path / "ada"))
@@ -350,7 +348,7 @@ def test_the_operators_that_count_are_listed(
     assert text.splitlines()[2].endswith("you")
 
 
-def test_the_log_is_shown_and_a_fork_is_told_and_is_exit_code_1(
+def test_log_command_reports_a_fork_with_exit_code_1(
     machine: Machine, agent: PretendedAgent
 ) -> None:
     machine.run("revoke", "gpu-09", "--yes")
@@ -376,7 +374,7 @@ def test_the_log_is_shown_and_a_fork_is_told_and_is_exit_code_1(
     assert "note: operator log forks at record 1" in next_order.stderr
 
 
-def test_records_that_cannot_be_read_end_in_one_line(
+def test_unreadable_operator_log_gives_one_line_error(
     machine: Machine, agent: PretendedAgent
 ) -> None:
     agent.authority = None

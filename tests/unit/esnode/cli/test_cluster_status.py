@@ -33,7 +33,7 @@ def agent(machine: Machine) -> Iterator[PretendedAgent]:
         pytest.param("isolated", 5, id="isolated"),
     ],
 )
-def test_the_exit_code_says_how_the_cluster_is(
+def test_exit_code_reflects_cluster_health(
     machine: Machine, agent: PretendedAgent, state: str, code: int
 ) -> None:
     agent.answers["/v1/cluster"] = (200, status_document(node("n01"), state=state))
@@ -43,9 +43,7 @@ def test_the_exit_code_says_how_the_cluster_is(
     assert machine.run("members").exit_code == code
 
 
-def test_the_whole_screen_is_printed_in_full_where_no_terminal_is(
-    machine: Machine, agent: PretendedAgent
-) -> None:
+def test_piped_status_is_complete_and_uncolored(machine: Machine, agent: PretendedAgent) -> None:
     agent.answers["/v1/cluster"] = (200, small_cluster())
 
     result = machine.run("status")
@@ -76,7 +74,9 @@ def test_filter_and_order_hold_for_json_too(
     assert [one["name"] for one in document["nodes"]] == names
 
 
-def test_columns_parts_and_headers_are_as_asked(machine: Machine, agent: PretendedAgent) -> None:
+def test_options_select_columns_sections_and_headers(
+    machine: Machine, agent: PretendedAgent
+) -> None:
     agent.answers["/v1/cluster"] = (200, small_cluster() | {"warnings": []})
 
     nodes = machine.run("status", "--nodes", "--columns", "node,draw,id", "--no-header")
@@ -102,9 +102,7 @@ def test_one_node_is_shown_by_name_or_by_the_beginning_of_its_id(
     assert (nobody.exit_code, nobody.stdout) == (2, "")
 
 
-def test_every_member_is_asked_for_its_view_when_that_is_wanted(
-    machine: Machine, agent: PretendedAgent
-) -> None:
+def test_views_option_queries_every_member(machine: Machine, agent: PretendedAgent) -> None:
     view = {"id": "1", "name": "n02", "answered": False, "digest": None, "sees": {}}
     agent.answers["/v1/cluster?view=all"] = (200, HEALTHY | {"views": [view]})
 
@@ -152,7 +150,7 @@ def test_an_agent_without_a_cluster_is_exit_code_2_in_its_own_words(
 
 
 @pytest.mark.parametrize("words", EVERY_READER, ids=lambda words: words[0])
-def test_an_older_agent_is_exit_code_3_and_to_be_updated(
+def test_older_agent_gives_exit_code_3_and_upgrade_advice(
     machine: Machine, agent: PretendedAgent, words: tuple[str, ...]
 ) -> None:
     agent.answers.clear()
@@ -184,7 +182,7 @@ def test_without_an_agent_readers_end_with_exit_code_3(
         pytest.param(HEALTHY | {"cluster": []}, id="a-cluster-that-is-none"),
     ],
 )
-def test_a_document_that_is_none_is_one_line(
+def test_invalid_document_gives_one_line_error(
     machine: Machine, agent: PretendedAgent, document: dict[str, object]
 ) -> None:
     agent.answers["/v1/cluster"] = (200, document)
@@ -205,7 +203,7 @@ def test_a_document_that_is_none_is_one_line(
         pytest.param(("log",), "cluster/operator-log", "operator_log", id="log"),
     ],
 )
-def test_an_answer_that_lacks_what_it_should_hold_is_one_line(
+def test_incomplete_response_gives_one_line_error(
     machine: Machine, agent: PretendedAgent, words: tuple[str, ...], path: str, schema: str
 ) -> None:
     agent.answers[f"/v1/{path}"] = (200, {"schema": f"esnode.{schema}/1"})
@@ -277,9 +275,7 @@ def events_document() -> tuple[int, dict[str, object]]:
     return 200, {"schema": "esnode.cluster_events/1", "events": EVENTS}
 
 
-def test_events_are_lines_that_say_when_whom_what_and_why(
-    machine: Machine, agent: PretendedAgent
-) -> None:
+def test_events_show_time_node_event_and_reason(machine: Machine, agent: PretendedAgent) -> None:
     agent.answers["/v1/cluster/events"] = events_document()
 
     result = machine.run("events")
@@ -322,9 +318,7 @@ def test_events_since_an_id_are_those_after_it(machine: Machine, agent: Pretende
     assert (nothing.exit_code, nothing.stdout) == (0, "")
 
 
-def test_following_goes_on_where_it_was_when_the_agent_restarts(
-    machine: Machine, agent: PretendedAgent
-) -> None:
+def test_follow_resumes_after_an_agent_restart(machine: Machine, agent: PretendedAgent) -> None:
     first, second = (
         ["retry: 2000", "", f"id: {event['id']}", f"data: {json.dumps(event)}", "", ": still here"]
         for event in EVENTS

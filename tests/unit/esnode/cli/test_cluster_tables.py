@@ -51,7 +51,7 @@ WIDE = StatusOptions(look=TableStyle())
         pytest.param({"value": True}, "-", id="no-number-either"),
     ],
 )
-def test_a_quantity_carries_its_marks(value: Any, expected: str) -> None:
+def test_quantity_is_formatted_with_its_markers(value: Any, expected: str) -> None:
     assert quantity(value, watts) == expected
 
 
@@ -91,7 +91,7 @@ def test_time_spans_are_short(seconds: float | None, expected: str) -> None:
     assert short_duration(seconds) == expected
 
 
-def test_a_text_of_another_machine_cannot_steer_the_terminal() -> None:
+def test_control_characters_from_peers_are_escaped() -> None:
     assert cell_text("0.4\x1b[2J\nx") == "0.4?[2J?x"
 
 
@@ -103,13 +103,13 @@ def test_a_node_of_which_nothing_is_known_shows_dashes_and_no_zero() -> None:
     assert table.text.split() == ["n09", "r01", "alive", *["-"] * 11]
 
 
-def test_what_a_silent_node_said_last_is_marked() -> None:
+def test_stale_values_of_a_silent_node_are_marked() -> None:
     table = lay_out([node("n05", state="failed")], NODE_COLUMNS[:12], TableStyle(has_header=False))
 
     assert table.text.split()[5:] == ["3.21k?", "3.40k?", "8/8?", "92?", "71?", "81?", "6?"]
 
 
-def test_the_summary_names_state_view_and_what_there_is() -> None:
+def test_summary_shows_health_view_and_counts() -> None:
     text = summary(small_cluster(), TableStyle())
 
     assert text.splitlines() == [
@@ -122,7 +122,7 @@ def test_the_summary_names_state_view_and_what_there_is() -> None:
     ]
 
 
-def test_watts_go_on_below_where_the_screen_ends() -> None:
+def test_power_summary_wraps_on_a_narrow_screen() -> None:
     document = small_cluster()
     document["cluster"]["power"] |= {
         "budget_watts": known(45_000.0),
@@ -138,7 +138,7 @@ def test_watts_go_on_below_where_the_screen_ends() -> None:
     ]
 
 
-def test_caps_of_a_part_of_the_nodes_are_no_measure_of_what_all_draw() -> None:
+def test_partial_caps_are_not_compared_with_total_draw() -> None:
     document = small_cluster()
     part = known(2850.0, estimated=True)
     document["cluster"]["power"] |= {"draw_watts": known(5720.0), "cap_watts": part}
@@ -152,7 +152,7 @@ def test_caps_of_a_part_of_the_nodes_are_no_measure_of_what_all_draw() -> None:
     ]  # fmt: skip
 
 
-def test_a_cluster_of_which_little_is_known_is_not_made_up() -> None:
+def test_summary_omits_unknown_figures() -> None:
     document = status_document(silent_node("n01"))
     document["cluster"] |= {
         "view": {"digest": None, "members": 1, "agreeing": None, "asked": None},
@@ -170,13 +170,13 @@ def test_a_cluster_of_which_little_is_known_is_not_made_up() -> None:
     ]
 
 
-def test_being_cut_off_stands_in_capitals() -> None:
+def test_isolation_is_shown_in_capitals() -> None:
     document = status_document(node("n01"), state="isolated")
 
     assert "  ISOLATED  " in summary(document, TableStyle())
 
 
-def test_racks_count_those_that_work_of_those_that_should() -> None:
+def test_rack_row_shows_alive_of_expected_nodes() -> None:
     row = rack("r02", "alive", "degraded", "failed", "left", "removed")
 
     table = lay_out([row], RACK_COLUMNS[:11], TableStyle(has_header=False))
@@ -206,7 +206,7 @@ def test_columns_for_which_there_is_no_room_are_named() -> None:
     assert "(no room for ver, cap, vram, score)" in text
 
 
-def test_columns_that_say_nothing_go_first() -> None:
+def test_empty_columns_are_dropped_first() -> None:
     rows = [
         node(
             "n01",
@@ -220,7 +220,7 @@ def test_columns_that_say_nothing_go_first() -> None:
     assert table.left_out == ("VER", "DRAW", "CAP", "FLAGS")
 
 
-def test_colours_are_added_to_the_words_and_never_stand_for_them() -> None:
+def test_output_without_color_has_the_same_text() -> None:
     document = small_cluster()
 
     bare = render(document, WIDE)
@@ -232,7 +232,7 @@ def test_colours_are_added_to_the_words_and_never_stand_for_them() -> None:
     assert click.unstyle(painted) == bare
 
 
-def test_warnings_stand_below_the_worst_first() -> None:
+def test_warnings_are_listed_worst_first() -> None:
     text = warnings(
         [
             warning("a-b", "info", "cluster", "one agent is newer"),
@@ -260,7 +260,7 @@ def test_a_long_warning_is_broken_between_words(width: int) -> None:
     assert " ".join(line.strip() for line in lines) == f"! warning: n05: {text} (for 6m)"
 
 
-def test_flags_are_read_before_figures_of_less_use() -> None:
+def test_flags_column_outranks_less_useful_columns() -> None:
     rows = [node("n05", state="suspect", accusers=["n01", "n03"], flags=["stale"])]
 
     table = lay_out(rows, NODE_COLUMNS[:14], TableStyle(width=80))
@@ -269,7 +269,7 @@ def test_flags_are_read_before_figures_of_less_use() -> None:
     assert "VRAM" in table.left_out
 
 
-def test_views_that_differ_are_told_with_what_differs() -> None:
+def test_differing_views_are_listed_with_their_differences() -> None:
     own = "4182ab90cd12ef34"
     document = status_document(
         node("n01"),
@@ -296,7 +296,7 @@ def test_views_that_differ_are_told_with_what_differs() -> None:
     ]
 
 
-def test_one_node_is_told_in_full() -> None:
+def test_node_detail_shows_all_fields() -> None:
     known = render_node(
         node("n05", state="suspect", accusers=["n01"], observed_address="10.9.0.1:7947"),
         units=Units.AUTO,
@@ -361,7 +361,7 @@ def test_members_have_headings_like_all_tables() -> None:
     assert text.splitlines()[2].split() == ["n09", "-", "alive", "r01", "-", "0000d755", "-"]
 
 
-def test_a_filter_that_lets_nothing_through_says_so() -> None:
+def test_empty_filter_result_prints_a_message() -> None:
     """As `cluster status` hands it over: the rows are chosen before they are drawn."""
     document = small_cluster() | {"nodes": [], "warnings": []}
     wish = StatusOptions(

@@ -45,7 +45,7 @@ def started(machine: Machine, *words: str, **options: object) -> "subprocess.Pop
     )
 
 
-def test_watching_prints_one_document_a_line_and_ends_well_with_ctrl_c(
+def test_watch_prints_json_lines_and_exits_cleanly_on_interrupt(
     machine: Machine, agent: PretendedAgent
 ) -> None:
     watching = started(

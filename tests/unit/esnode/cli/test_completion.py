@@ -50,7 +50,9 @@ def place(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> dict[str, str]:
         pytest.param("esnode cluster init lab --operator-dir /t", ["dir,/t"], id="folders"),
     ],
 )
-def test_names_are_offered(place: dict[str, str], words: str, names: list[str]) -> None:
+def test_completion_offers_job_and_node_names(
+    place: dict[str, str], words: str, names: list[str]
+) -> None:
     answers: dict[str, Any] = {
         "/v1/jobs": (200, JOBS),
         "/v1/cluster": (200, status_document(node("n02"), node("n01"))),
@@ -60,7 +62,5 @@ def test_names_are_offered(place: dict[str, str], words: str, names: list[str]) 
 
 
 @pytest.mark.parametrize("words", ["esnode job logs ", "esnode cluster drain "])
-def test_without_an_agent_nothing_is_offered_and_nothing_said(
-    place: dict[str, str], words: str
-) -> None:
+def test_completion_is_silent_without_an_agent(place: dict[str, str], words: str) -> None:
     assert offered(words, place) == []

@@ -56,7 +56,7 @@ async def living(
         yield bench, acting
 
 
-async def test_the_document_has_modes_budgets_and_what_was_decided(tmp_path: Path) -> None:
+async def test_control_document_has_modes_budgets_and_decisions(tmp_path: Path) -> None:
     async with living(tmp_path) as (_, acting):
         await acting.judge(proposal())
         document = (await client_of(acting).get(PATH)).json()
@@ -69,7 +69,7 @@ async def test_the_document_has_modes_budgets_and_what_was_decided(tmp_path: Pat
     assert decision["evidence"] == ["temperature 91 C (gpu, 1 s ago)"]
 
 
-async def test_orders_pause_and_resume(tmp_path: Path) -> None:
+async def test_pause_and_resume_requests_take_effect(tmp_path: Path) -> None:
     async with living(tmp_path) as (_, acting):
         client = client_of(acting)
         paused = await client.post(
@@ -93,7 +93,7 @@ async def test_orders_pause_and_resume(tmp_path: Path) -> None:
         pytest.param("undo", {"lease": "act-9"}, id="no-such-lease"),
     ],
 )
-async def test_an_order_about_nothing_is_refused(
+async def test_request_for_unknown_controller_or_lease_is_refused(
     tmp_path: Path, verb: str, order: dict[str, str]
 ) -> None:
     async with living(tmp_path) as (_, acting):
@@ -103,7 +103,7 @@ async def test_an_order_about_nothing_is_refused(
     assert ("unknown controller" if verb == "pause" else "not an active lease") in answer.text
 
 
-async def test_the_figures_say_modes_actions_and_what_was_not_done(tmp_path: Path) -> None:
+async def test_control_stats_count_modes_actions_and_skips(tmp_path: Path) -> None:
     async with living(tmp_path, Mode.OBSERVE) as (bench, acting):
         await acting.judge(proposal())
         await acting.judge(proposal("reaping"))
@@ -114,7 +114,7 @@ async def test_the_figures_say_modes_actions_and_what_was_not_done(tmp_path: Pat
     assert stats.skipped_total == ((("reaping", "dwell"), 1),)
 
 
-def test_with_the_agent_down_a_pause_is_made_and_ended_as_a_file(tmp_path: Path) -> None:
+def test_pause_and_resume_use_files_when_the_agent_is_down(tmp_path: Path) -> None:
     paused = run(tmp_path, "control", "pause", "thermal", "--reason", "fans are changed")
     found = read_pauses(tmp_path / "control")
     resumed = run(tmp_path, "control", "resume")
@@ -126,7 +126,7 @@ def test_with_the_agent_down_a_pause_is_made_and_ended_as_a_file(tmp_path: Path)
     assert read_pauses(tmp_path / "control") == {}
 
 
-def test_with_the_agent_down_a_pause_of_nothing_known_is_refused(tmp_path: Path) -> None:
+def test_offline_pause_of_unknown_controller_is_refused(tmp_path: Path) -> None:
     result = run(tmp_path, "control", "pause", "thermals")
 
     assert result.exit_code == 2
@@ -134,7 +134,9 @@ def test_with_the_agent_down_a_pause_of_nothing_known_is_refused(tmp_path: Path)
 
 
 @pytest.mark.parametrize("words", [("status",), ("plan",), ("undo", "--all")])
-def test_what_needs_the_agent_says_so(tmp_path: Path, words: tuple[str, ...]) -> None:
+def test_command_needing_the_agent_gives_one_line_error(
+    tmp_path: Path, words: tuple[str, ...]
+) -> None:
     result = run(tmp_path, "control", *words)
 
     assert result.exit_code == 3
@@ -146,7 +148,7 @@ def test_undo_needs_one_lease_or_all(tmp_path: Path) -> None:
     assert run(tmp_path, "control", "undo", "act-1", "--all").exit_code == 2
 
 
-def test_why_answers_from_the_files_and_says_that_no_agent_does(tmp_path: Path) -> None:
+def test_why_reads_audit_files_when_the_agent_is_down(tmp_path: Path) -> None:
     async def act() -> None:
         async with living(tmp_path) as (_, acting):
             await acting.judge(proposal())

@@ -81,7 +81,7 @@ def test_top_level_help_is_grouped_by_task():
         assert f"\n{title}:\n  {names[0]} " in output
 
 
-def test_version():
+def test_version_command_matches_version_flag():
     assert run("version").output == run("--version").output
 
 
@@ -105,7 +105,7 @@ def test_output_json_works_wherever_json_does():
         ("job migrate", "migrate"),
     ],
 )
-def test_aliases(alias, command):
+def test_aliases_have_the_same_help_as_their_commands(alias, command):
     assert run(f"{alias} -h").output.split("\n")[1:] == run(f"{command} -h").output.split("\n")[1:]
 
 

@@ -8,7 +8,7 @@ from esnode.cli.demo.cluster import DemoCluster, DemoNode
 from tests.support.builders.cluster_documents import node, status_document
 
 
-def test_who_was_in_doubt_while_all_started_has_met_the_others(
+def test_demo_settles_despite_suspicion_during_startup(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     document = status_document(node("n1"), node("n2", state="degraded"))

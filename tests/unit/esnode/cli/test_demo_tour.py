@@ -21,6 +21,6 @@ def test_a_job_that_continues_from_its_checkpoint_passes():
         pytest.param([("start", 1), ("step", 3), ("step", 2)], id="two copies"),
     ],
 )
-def test_any_other_outcome_fails(after):
+def test_job_that_does_not_resume_from_its_checkpoint_fails_the_demo(after):
     with pytest.raises(DemoFailed):
         resumed_step([*SAVED, *after])

@@ -52,7 +52,7 @@ def witness(paths: Sequence[Path], *, allowed_watts: float, since: float = 10.0)
     return BudgetChecker(paths, allowed_watts=allowed_watts, since_seconds=since)
 
 
-def test_the_figures_are_those_of_the_parts() -> None:
+def test_witness_constants_match_the_simulated_parts() -> None:
     assert set(BOARDS) == set(PARTS)
     for key, part in PARTS.items():
         assert BOARDS[key].maximum_watts == part.limit_max_watts >= part.limit_default_watts
@@ -106,7 +106,7 @@ def test_the_figures_are_those_of_the_parts() -> None:
         ),
     ],
 )
-def test_the_worst_sum_is_of_all_that_may_still_be_drawn(
+def test_worst_case_sum_includes_all_limits_still_in_effect(
     tmp_path: Path, a: list[Event], b: list[Event], worst: tuple[int, int]
 ) -> None:
     paths = [
@@ -139,9 +139,7 @@ def test_only_instants_since_the_rack_is_protected_count(tmp_path: Path) -> None
         pytest.param("", 1, id="a change without its last line"),
     ],
 )
-def test_what_was_not_written_whole_has_not_happened(
-    tmp_path: Path, torn: str, open_last: int
-) -> None:
+def test_partly_written_history_line_is_ignored(tmp_path: Path, torn: str, open_last: int) -> None:
     last = limit(12.0, "a", 700)
     events = [created(), limit(5.0, "a", 300), limit(11.0, "a", 200)]
     path = history(tmp_path, "a", *events, *([last] if open_last else []), torn=torn,
@@ -157,7 +155,7 @@ def test_what_was_not_written_whole_has_not_happened(
     assert second.now_watts == pytest.approx(inlet_watts(700))
 
 
-def test_it_finds_what_the_simulated_machine_itself_would_say(tmp_path: Path) -> None:
+def test_witness_agrees_with_the_simulated_machine(tmp_path: Path) -> None:
     store = Store(tmp_path / "m.json")
     store.create("h100x2")
 

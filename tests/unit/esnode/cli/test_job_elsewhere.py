@@ -120,7 +120,7 @@ def test_submit_waits_for_a_job_that_goes_to_other_nodes(
         pytest.param("job cancel counter", f": run `esnode job cancel {JOB}` there", id="cancel"),
     ],
 )
-def test_an_order_says_where_it_is_to_be_given_and_how(
+def test_command_on_a_migrated_job_names_its_node_and_a_hint(
     agent: PretendedAgent, order: str, hint: str
 ) -> None:
     done = run(*order.split())
@@ -129,7 +129,7 @@ def test_an_order_says_where_it_is_to_be_given_and_how(
     assert done.stderr == f"esnode: job {JOB} (counter) is running on n3{hint}\n"
 
 
-def test_there_is_nothing_to_order_where_a_job_has_ended(agent: PretendedAgent) -> None:
+def test_stop_of_a_job_ended_elsewhere_names_the_node(agent: PretendedAgent) -> None:
     agent.answers[f"/v1/jobs/{JOB}/trace"] = traced("ended", "succeeded")
 
     assert run("job", "stop", "counter").stderr.endswith("(counter) ended on n3\n")
@@ -149,9 +149,7 @@ def test_logs_name_the_node_where_it_is_now(agent: PretendedAgent) -> None:
     )
 
 
-def test_a_job_that_is_not_taken_in_is_no_wrong_usage(
-    agent: PretendedAgent, tmp_path: Path
-) -> None:
+def test_failed_submit_is_not_a_usage_error(agent: PretendedAgent, tmp_path: Path) -> None:
     refused = {"error": "not taken in: No space left on device", "code": REFUSED}
     agent.answers["/v1/jobs"] = (409, refused)
 
@@ -170,7 +168,7 @@ def test_a_job_that_is_not_taken_in_is_no_wrong_usage(
         ),
     ],
 )
-def test_who_has_other_nodes_asked_waits_longer_than_the_agent_does(
+def test_client_timeout_exceeds_the_agents_fan_out_timeout(
     agent: PretendedAgent,
     monkeypatch: pytest.MonkeyPatch,
     order: tuple[str, ...],
@@ -204,7 +202,7 @@ def moves(*trips: dict[str, Any]) -> Answer:
     return 200, {**schema, "migrations": list(trips), "places": [], "held": []}
 
 
-def test_a_move_that_is_stuck_shows_since_when_it_goes_on(agent: PretendedAgent) -> None:
+def test_stuck_migration_shows_its_start_time_and_error(agent: PretendedAgent) -> None:
     agent.answers["/v1/migrations"] = moves(trip(detail="Connection refused"))
 
     done = run("migrations")
@@ -213,7 +211,7 @@ def test_a_move_that_is_stuck_shows_since_when_it_goes_on(agent: PretendedAgent)
     assert "Connection refused" in done.stdout
 
 
-def test_who_follows_a_move_is_told_what_holds_it_up(
+def test_following_a_migration_prints_the_blocking_reason(
     agent: PretendedAgent, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(migrate, "POLL_SECONDS", 0.01)
@@ -243,7 +241,7 @@ def test_who_follows_a_move_is_told_what_holds_it_up(
         ),
     ],
 )  # fmt: skip
-def test_who_stops_waiting_is_told_what_goes_on(
+def test_interrupted_wait_reports_what_continues(
     agent: PretendedAgent,
     tmp_path: Path,
     monkeypatch: pytest.MonkeyPatch,
@@ -275,7 +273,7 @@ def interrupt(_: float) -> None:
         pytest.param(("audit", "tail", "--follow"), id="audit"),
     ],
 )
-def test_who_stops_following_has_not_failed(
+def test_interrupted_follow_exits_zero(
     agent: PretendedAgent, monkeypatch: pytest.MonkeyPatch, order: tuple[str, ...]
 ) -> None:
     monkeypatch.setattr(time, "sleep", interrupt)

@@ -67,7 +67,7 @@ def explain(agent: PretendedAgent, found: dict[str, Any], why: dict[str, Any]) -
     return done.stdout.splitlines()
 
 
-def test_points_of_a_job_that_runs_say_for_which_gpus_they_are(agent: PretendedAgent) -> None:
+def test_score_of_a_running_job_names_its_gpus(agent: PretendedAgent) -> None:
     elsewhere = explain(agent, job(), explained(36.0, 53.0, terms=[TERM], gpus_now=[GPUS[1]]))
     same = explain(agent, job(), explained(36.0, 53.0, terms=[TERM], gpus_now=[GPUS[0]]))
 
@@ -76,7 +76,7 @@ def test_points_of_a_job_that_runs_say_for_which_gpus_they_are(agent: PretendedA
     assert f"{head}:" in same
 
 
-def test_a_job_that_runs_on_a_hot_gpu_does_not_need_one(agent: PretendedAgent) -> None:
+def test_running_job_on_a_hot_gpu_is_not_shown_as_needing_one(agent: PretendedAgent) -> None:
     refused = [{"rule": "gpu", "line": "needs 1 GPU, and 0 of 2 are free"}]
 
     assert explain(agent, job(), explained(-2.0, 5.0, filters=refused)) == [
@@ -89,7 +89,7 @@ def test_a_job_that_runs_on_a_hot_gpu_does_not_need_one(agent: PretendedAgent) -
     ]
 
 
-def test_what_might_have_been_done_is_not_told_of_a_job_that_is_over(
+def test_ended_job_shows_no_hypothetical_actions(
     agent: PretendedAgent,
 ) -> None:
     over = job(phase="ended", state="succeeded", reason="ended with code 0")

@@ -18,5 +18,7 @@ from esnode.cli.job.placement_table import term_value
         pytest.param("thermal margin", None, "C", "-", id="unknown"),
     ],
 )
-def test_a_term_is_written_out(term: str, raw: float | None, unit: str, shown: str) -> None:
+def test_score_term_is_formatted_with_its_unit(
+    term: str, raw: float | None, unit: str, shown: str
+) -> None:
     assert term_value({"term": term, "raw": raw, "unit": unit}) == shown

@@ -12,7 +12,7 @@ from esnode.client import AgentEndpoint, AgentRefused
 
 
 @pytest.mark.parametrize("command", ["stop", "cancel"])
-def test_a_job_that_has_just_ended_keeps_no_other_one_running(
+def test_stop_continues_past_an_already_ended_job(
     command: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def ask(door: AgentEndpoint, path: str, *, schema: str, order: object = None) -> dict[str, Any]:

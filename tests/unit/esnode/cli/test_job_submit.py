@@ -42,7 +42,7 @@ def submit(state_dir: Path, **more: str) -> Result:
     return CliRunner().invoke(cli, ["job", "submit", "--state-dir", str(state_dir), str(job)])
 
 
-def test_an_agent_that_dies_over_an_order_leaves_it_unknown_whether_the_job_was_taken_in(
+def test_agent_crash_during_submit_reports_unknown_outcome(
     tmp_path: Path,
 ) -> None:
     with agent_killed_while_it_answers(tmp_path):
@@ -52,7 +52,7 @@ def test_an_agent_that_dies_over_an_order_leaves_it_unknown_whether_the_job_was_
     assert "may or may not have been submitted: check `esnode job list`" in result.output
 
 
-def test_a_job_that_was_handed_to_nobody_is_not_called_unknown(tmp_path: Path) -> None:
+def test_undelivered_submit_is_not_reported_as_unknown(tmp_path: Path) -> None:
     result = submit(tmp_path)
 
     assert result.exit_code == 3
@@ -60,7 +60,7 @@ def test_a_job_that_was_handed_to_nobody_is_not_called_unknown(tmp_path: Path) -
     assert "may or may not" not in result.output
 
 
-def test_an_order_over_which_the_agent_breaks_off_may_still_be_done(tmp_path: Path) -> None:
+def test_dropped_connection_warns_that_the_request_may_take_effect(tmp_path: Path) -> None:
     with (
         agent_killed_while_it_answers(tmp_path),
         pytest.raises(
@@ -70,7 +70,7 @@ def test_an_order_over_which_the_agent_breaks_off_may_still_be_done(tmp_path: Pa
         request_document(socket_endpoint(tmp_path / "agent.sock"), "/order", schema="x", order={})
 
 
-def test_who_hands_in_a_job_that_cannot_start_is_told_as_by_lint(tmp_path: Path) -> None:
+def test_submit_prints_lint_warnings(tmp_path: Path) -> None:
     taken = {"schema": "esnode.job/1", "id": "01jd", "name": "j", "state": "waiting"}
     with pretended_agent(tmp_path, answers={"/v1/jobs": (200, taken)}):
         result = submit(tmp_path, workdir="runs/a")

@@ -9,7 +9,7 @@ from esnode.cli.job import submit
 from esnode.client import AgentEndpoint, AgentUnreachable
 
 
-def test_who_waits_is_told_once_that_the_agent_does_not_answer(
+def test_wait_reports_an_unreachable_agent_once(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     def fetch(door: AgentEndpoint, job_id: str) -> dict[str, Any]:

@@ -22,7 +22,7 @@ def job(job_id: str, phase: str, name: str = "ticker") -> dict[str, Any]:
         pytest.param([job("01abc", "ended"), job("02", "gone")], "abc", "01abc", id="end of id"),
     ],
 )
-def test_a_word_means_one_job(
+def test_name_or_id_resolves_to_one_job(
     monkeypatch: pytest.MonkeyPatch, jobs: list[dict[str, Any]], word: str, meant: str
 ) -> None:
     monkeypatch.setattr(client, "request_document", lambda *_, **__: {"jobs": jobs})
@@ -30,7 +30,7 @@ def test_a_word_means_one_job(
     assert find_job(AgentEndpoint(base_url="http://unused"), word) == meant
 
 
-def test_two_that_live_under_one_name_are_told_apart_by_their_ids(
+def test_ambiguous_job_name_lists_the_candidate_ids(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     jobs = [job("01a", "running"), job("01b", "queued")]

@@ -36,7 +36,7 @@ def agent(machine: Machine) -> Iterator[PretendedAgent]:
 # -- genesis --------------------------------------------------------------------------------------
 
 
-def test_a_genesis_is_shown_and_then_stands_in_the_log(
+def test_genesis_is_previewed_then_appended_to_the_log(
     machine: Machine, agent: PretendedAgent
 ) -> None:
     result = machine.power("genesis", "--file", "r01.toml", *UNDER_BUDGET)
@@ -60,9 +60,7 @@ def test_a_dry_run_signs_nothing(machine: Machine, agent: PretendedAgent) -> Non
     assert "FIRST CAP" in result.stdout
 
 
-def test_nothing_is_signed_where_nobody_can_be_asked(
-    machine: Machine, agent: PretendedAgent
-) -> None:
+def test_nothing_is_signed_without_confirmation(machine: Machine, agent: PretendedAgent) -> None:
     result = machine.power("genesis", "--file", "r01.toml")
 
     assert (result.exit_code, agent.orders) == (2, [])
@@ -81,7 +79,7 @@ def test_nothing_is_signed_where_nobody_can_be_asked(
                      "floor: 900}\n", id="yaml"),
     ],
 )  # fmt: skip
-def test_files_of_other_kinds_say_the_same(
+def test_genesis_accepts_other_file_formats(
     machine: Machine, agent: PretendedAgent, name: str, text: str
 ) -> None:
     if name.endswith("yaml"):
@@ -138,7 +136,7 @@ def test_a_file_that_cannot_be_read_is_wrong_usage(
         ),
     ],
 )
-def test_what_does_not_add_up_is_not_signed(
+def test_inconsistent_genesis_is_not_signed(
     machine: Machine, agent: PretendedAgent, old: str, new: str, code: int, says: str
 ) -> None:
     Path("r01.toml").write_text(FILE.replace(old, new, 1))
@@ -159,7 +157,7 @@ def test_a_second_genesis_is_refused(machine: Machine, agent: PretendedAgent) ->
     assert len(agent.log().records) == 2
 
 
-def test_a_proposal_can_be_founded_as_it_is(machine: Machine, agent: PretendedAgent) -> None:
+def test_proposed_file_is_accepted_unchanged(machine: Machine, agent: PretendedAgent) -> None:
     proposal = machine.power("genesis", "--propose", "--budget", "25kW")
     Path("proposed.toml").write_text(proposal.stdout)
 
@@ -182,7 +180,7 @@ def test_a_proposal_can_be_founded_as_it_is(machine: Machine, agent: PretendedAg
         pytest.param(("--propose", "--rack", "r09"), id="unknown-rack"),
     ],
 )
-def test_a_genesis_from_nowhere_is_wrong_usage(
+def test_genesis_without_a_source_is_a_usage_error(
     machine: Machine, agent: PretendedAgent, words: tuple[str, ...]
 ) -> None:
     assert machine.power("genesis", *words).exit_code == 2
@@ -211,7 +209,7 @@ def test_a_budget_is_shown_and_set(machine: Machine, agent: PretendedAgent) -> N
         pytest.param(("r01", "much"), 2, "'much' is not a power value", id="no-watts"),
     ],
 )
-def test_a_budget_that_cannot_be_is_not_signed(
+def test_invalid_budget_is_not_signed(
     machine: Machine, agent: PretendedAgent, words: tuple[str, ...], code: int, says: str
 ) -> None:
     found(machine, agent)
@@ -223,7 +221,7 @@ def test_a_budget_that_cannot_be_is_not_signed(
     assert len(agent.log().records) == 2
 
 
-def test_who_would_be_parked_is_told_before_anything_is_signed(
+def test_budget_preview_lists_nodes_that_would_be_parked(
     machine: Machine, agent: PretendedAgent
 ) -> None:
     found(machine, agent)
@@ -271,7 +269,7 @@ def test_budget_set_previews_and_creates_the_first_budget(machine, agent):
     assert "! 200,000 W is" in machine.power("budget", "set", "r01", "200kW", "--dry-run").stdout
 
 
-def test_the_new_budget_is_watched_until_all_keep_it(
+def test_budget_set_waits_until_all_nodes_enforce_it(
     machine: Machine, agent: PretendedAgent
 ) -> None:
     found(machine, agent)

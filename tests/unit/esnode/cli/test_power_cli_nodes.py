@@ -99,7 +99,7 @@ RETIREMENTS = [
 
 
 @pytest.mark.parametrize(("words", "code", "says"), RETIREMENTS)
-def test_a_retirement_that_would_break_the_promise_is_refused(
+def test_unsafe_retirement_is_refused(
     machine: Machine, agent: PretendedAgent, words: tuple[str, ...], code: int, says: str
 ) -> None:
     found(machine, agent)
@@ -112,7 +112,7 @@ def test_a_retirement_that_would_break_the_promise_is_refused(
     assert len(agent.log().records) == 2
 
 
-def test_an_absent_signer_is_named_and_an_operator_may_insist(
+def test_absent_signer_blocks_retirement_unless_forced(
     machine: Machine, agent: PretendedAgent
 ) -> None:
     found(machine, agent)
@@ -165,7 +165,7 @@ def test_without_an_operators_key_nothing_is_signed(
         ),
     ],
 )
-def test_an_agent_that_cannot_answer_is_told_in_a_line(
+def test_agent_error_gives_one_line(
     machine: Machine, agent: PretendedAgent, answer: Any, code: int, says: str
 ) -> None:
     agent.answers["/v1/power"] = answer
@@ -176,12 +176,12 @@ def test_an_agent_that_cannot_answer_is_told_in_a_line(
         assert says in result.stderr
 
 
-def test_without_an_agent_nothing_is_known(machine: Machine) -> None:
+def test_power_commands_exit_3_without_an_agent(machine: Machine) -> None:
     assert machine.power("status").exit_code == 3
     assert machine.power("budget", "set", "r01", "9kW", "--yes").exit_code == 3
 
 
-def test_an_order_is_not_signed_after_records_that_nobody_looked_at(
+def test_command_is_not_signed_if_the_log_changed_after_preview(
     machine: Machine, agent: PretendedAgent, capsys: pytest.CaptureFixture[str]
 ) -> None:
     found(machine, agent)
@@ -260,7 +260,7 @@ def rack_power(**more: Any) -> dict[str, Any]:
         ),
     ],
 )
-def test_of_a_rack_that_tells_nothing_the_totals_are_shown(
+def test_nonreporting_rack_still_shows_its_totals(
     machine: Machine, other: PretendedAgent, answer: tuple[int, dict[str, Any]], says: str
 ) -> None:
     other.answers["/v1/racks/r02/power"] = answer
@@ -300,7 +300,7 @@ def test_a_rack_without_a_budget_says_so_and_an_unknown_one_is_refused(
     assert (unknown.exit_code, "known racks: r01, r02" in unknown.stderr) == (2, True)
 
 
-def test_explain_says_it_in_sentences_and_as_json(machine: Machine, agent: PretendedAgent) -> None:
+def test_explain_prints_text_and_json(machine: Machine, agent: PretendedAgent) -> None:
     agent.answers["/v1/power"] = (200, power_document(founded()))
 
     text = machine.power("explain", "gpu-01").stdout
@@ -326,7 +326,7 @@ GATES = [
 
 
 @pytest.mark.parametrize(("document", "code", "says"), GATES)
-def test_the_gate_ends_with_0_only_when_it_is_open_beyond_doubt(
+def test_gate_exits_zero_only_when_certainly_open(
     machine: Machine, agent: PretendedAgent, document: dict[str, Any], code: int, says: str
 ) -> None:
     agent.answers["/v1/power"] = (200, document)

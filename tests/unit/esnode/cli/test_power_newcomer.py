@@ -27,7 +27,7 @@ def node(**more: str) -> dict[str, str]:
 
 
 @pytest.mark.parametrize("state", ["empty", "off"])
-def test_a_free_slot_is_named_with_the_order_that_gives_it(state: str) -> None:
+def test_hint_names_a_free_slot_and_the_join_command(state: str) -> None:
     line = slot_hint(power({"slot": "u07", "node_id": None, "state": state}), node())
 
     assert line.endswith("`esnode power join gpu-04 --slot u07`")
@@ -37,13 +37,13 @@ def test_a_full_rack_suggests_a_new_slot() -> None:
     assert slot_hint(power(), node()).endswith("`esnode power join gpu-04 --slot u02`")
 
 
-def test_nothing_is_said_to_who_has_a_slot_or_needs_none() -> None:
+def test_no_hint_if_the_node_has_or_needs_no_slot() -> None:
     assert slot_hint(power(), node(id="a" * 32)) == ""
     assert slot_hint(power(), node(rack="r02")) == ""
     assert slot_hint({"currencies": []}, node()) == ""
 
 
-def test_join_says_so(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_cluster_join_prints_the_slot_hint(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     token = token_of(found(new_machine(tmp_path, monkeypatch)))
     second = Machine(tmp_path / "second")
     answers: Any = {

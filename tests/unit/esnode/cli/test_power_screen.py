@@ -30,7 +30,7 @@ def document(**more: Any) -> dict[str, Any]:
     return power_document(founded(), currencies=[currency_document(founded(), **more)])
 
 
-def test_the_whole_screen() -> None:
+def test_power_status_matches_expected_screen() -> None:
     assert render(document(), WIDE) == (
         "NODE gpu-01  enforcing   draws 3.00 kW of 5.99 kW (shares of rack:r01)   gate open\n"
         "\n"
@@ -52,7 +52,7 @@ def test_the_whole_screen() -> None:
     )
 
 
-def test_without_a_budget_it_says_how_to_begin() -> None:
+def test_status_without_budget_suggests_budget_set() -> None:
     shown = render(power_document(), WIDE)
 
     assert shown.startswith("NODE gpu-01  ungoverned\n")
@@ -60,7 +60,7 @@ def test_without_a_budget_it_says_how_to_begin() -> None:
     assert "esnode power budget set" in shown
 
 
-def test_a_draw_of_which_a_part_is_unknown_is_no_headroom() -> None:
+def test_partly_unknown_draw_shows_no_headroom() -> None:
     slots = [slot_document("u01", 1), slot_document("u02", 2, draw_watts=None), switch_document()]
 
     shown = render(document(slots=slots, draw_watts=3000, draw_known_count=1), WIDE)
@@ -79,7 +79,7 @@ def test_nothing_unknown_is_shown_as_0() -> None:
         assert f"\n {name:<9} -" in shown
 
 
-def test_trouble_is_told_in_words() -> None:
+def test_status_shows_faults_and_alarms_as_text() -> None:
     slots = [
         slot_document("u01", 1),
         slot_document("u02", 2, state="silent", age_seconds=420.0, cap_watts=None, is_behind=True,
@@ -123,7 +123,7 @@ def test_a_machine_whose_gate_is_shut_is_not_said_to_enforce() -> None:
 
 
 @pytest.mark.parametrize("width", [80, 120])
-def test_reasons_and_alarms_are_told_in_full_within_the_screen(width: int) -> None:
+def test_reasons_and_alarms_are_wrapped_not_truncated(width: int) -> None:
     why = "it keeps the cap that it had; its watts stay reserved until somebody retires the node"
     slots = [slot_document(f"u0{number}", number, state="silent", why=why) for number in (1, 2)]
     alarm = f"gpu:1: does not answer; {why}, and nothing bounds the machine while it is so"
@@ -136,7 +136,7 @@ def test_reasons_and_alarms_are_told_in_full_within_the_screen(width: int) -> No
     assert f"! rack:r01: {alarm}" in words
 
 
-def test_a_narrow_terminal_loses_what_matters_least_and_says_so() -> None:
+def test_narrow_terminal_drops_least_important_columns_with_a_note() -> None:
     narrow = render(document(), TableStyle(width=60))
 
     table = narrow[narrow.index("SLOT") :]
@@ -145,7 +145,7 @@ def test_a_narrow_terminal_loses_what_matters_least_and_says_so() -> None:
     assert "CAP" in table.splitlines()[0]
 
 
-def test_colours_are_never_the_only_sign() -> None:
+def test_colored_states_also_have_text() -> None:
     painted = render(document(), TableStyle(paint=lambda text, word: f"<{word}>{text}</>"))
 
     assert "<ok>enforcing" in painted
@@ -165,7 +165,7 @@ def test_devices_are_shown_on_request() -> None:
     assert "esnode (policy)" in render(document() | {"devices": claimed}, WIDE, has_gpus=True)
 
 
-def test_what_other_machines_say_does_not_steer_the_terminal() -> None:
+def test_control_characters_from_peers_are_escaped() -> None:
     shown = render(document(grade_reason="\x1b[2Jnice") | {"alarms": ["a\nb\x07"]}, WIDE)
 
     assert "\x1b" not in shown
@@ -175,7 +175,7 @@ def test_what_other_machines_say_does_not_steer_the_terminal() -> None:
 # -- explain --------------------------------------------------------------------------------------
 
 
-def test_the_own_cap_is_explained_from_shares_to_hardware() -> None:
+def test_explain_traces_the_cap_from_shares_to_hardware() -> None:
     assert explain(document(), "gpu-01") == [
         "gpu-01 is allocated 6,166 W in rack:r01: the 1,000 W floor of slot u01 plus 5,166 W of "
         "shared power (33.3 % of the pool).",
@@ -197,7 +197,7 @@ def test_the_own_cap_is_explained_from_shares_to_hardware() -> None:
         pytest.param(None, "the cap has settled.", id="an agent that does not tell"),
     ],
 )
-def test_it_is_said_whether_draws_agree_with_the_limits(source: str | None, says: str) -> None:
+def test_explain_states_whether_draws_comply_with_limits(source: str | None, says: str) -> None:
     told = document()
     told["cap"] = told["cap"] | {"bound_source": source}
 
@@ -225,9 +225,7 @@ def test_another_node_is_explained_as_far_as_it_is_known() -> None:
                      id="closing"),
     ],
 )  # fmt: skip
-def test_what_holds_the_whole_rack_up_is_part_of_the_reason(
-    more: dict[str, Any], says: str
-) -> None:
+def test_explain_includes_rack_wide_blockers(more: dict[str, Any], says: str) -> None:
     assert any(says in one for one in explain(document(**more), "gpu-01"))
 
 
@@ -243,7 +241,7 @@ def test_what_holds_the_whole_rack_up_is_part_of_the_reason(
         pytest.param({"is_settled": False}, "the cap has not settled yet", id="unsettled"),
     ],
 )
-def test_what_else_holds_the_own_cap_down_is_told(cap: dict[str, Any], says: str) -> None:
+def test_explain_lists_other_limits_on_the_cap(cap: dict[str, Any], says: str) -> None:
     known = document()
     known["cap"] |= cap
 
@@ -284,7 +282,7 @@ def test_without_a_budget_there_is_nothing_to_explain() -> None:
         pytest.param("parked", True, True, True, id="idle-in-its-slot"),
     ],
 )
-def test_the_gate_is_open_only_where_both_are_said(
+def test_gate_is_open_only_if_both_conditions_hold(
     state: str, is_open: bool, is_settled: bool | None, expected: bool
 ) -> None:
     told = power_document(founded()) | {"state": state, "gate": {"is_open": is_open, "reason": ""}}
@@ -293,7 +291,7 @@ def test_the_gate_is_open_only_where_both_are_said(
     assert evaluate_gate(told)[0] is expected
 
 
-def test_a_node_in_no_slot_starts_no_work_whatever_its_gate_says() -> None:
+def test_gate_is_closed_for_a_node_without_a_slot() -> None:
     outside = document(slots=[slot_document("u02", 2)]) | {"state": "parked"}
 
     is_open, line = evaluate_gate(outside)
@@ -320,7 +318,7 @@ def ask(typed: str) -> RackSpec:
         return prompt_rack_spec(look_around(1, 2), None)
 
 
-def test_enter_takes_what_is_proposed() -> None:
+def test_wizard_accepts_defaults_on_enter() -> None:
     wish = ask("\n" * 20)
 
     assert wish == RackSpec(
@@ -334,7 +332,7 @@ def test_enter_takes_what_is_proposed() -> None:
     )
 
 
-def test_answers_are_asked_again_until_they_can_be_read() -> None:
+def test_wizard_repeats_a_prompt_after_invalid_input() -> None:
     typed = "r01\nlots\n12kW\n70 %\n5 %\na1\n2.4kW\n-\ny\nu40\nmany\n500\nn\ny\nu41\n900\nn\n"
 
     wish = ask(typed)
@@ -347,7 +345,7 @@ def test_answers_are_asked_again_until_they_can_be_read() -> None:
     )
 
 
-def test_shares_may_be_weighed() -> None:
+def test_wizard_accepts_share_weights() -> None:
     wish = ask("\n\n\n\n\n\n\nn\n2\n0\n1\n\n\n")
 
     assert [slot.weight for slot in wish.slots] == [2, 1]

@@ -20,7 +20,7 @@ from esnode.cli.bundle.redaction import Redactor
         "580.65.06",
     ],
 )
-def test_addresses_of_devices_and_versions_stay(text):
+def test_device_addresses_and_versions_are_not_redacted(text):
     assert Redactor().redact(f"at {text}: failed") == f"at {text}: failed"
 
 

@@ -40,7 +40,7 @@ def test_a_load_is_put_on_all_gpus_or_on_one_by_index_or_uuid(path: Path) -> Non
     assert (first.index, second.index) == (0, 1)
 
 
-def test_heat_warms_the_air_or_spoils_a_cooler(path: Path) -> None:
+def test_heat_command_changes_inlet_temperature_or_cooling(path: Path) -> None:
     assert run(path, "heat", "--ambient", "45").exit_code == 0
     assert run(path, "heat", "1", "--cooling-ratio", "0.6").exit_code == 0
     assert run(path, "heat", "--cooling-ratio", "0.9", "--ambient", "-5").exit_code == 0
@@ -62,7 +62,7 @@ def test_a_standing_fault_is_injected_and_cleared(path: Path, words: tuple[str, 
     assert gpus(path)[0].faults == ()
 
 
-def test_counted_faults_take_their_number(path: Path) -> None:
+def test_counted_faults_accept_a_count(path: Path) -> None:
     assert run(path, "fault", "0", "ecc", "corrected", "12").exit_code == 0
     assert run(path, "fault", "0", "ecc", "uncorrected", "2").exit_code == 0
     assert run(path, "fault", "0", "xid", "63").exit_code == 0
@@ -72,7 +72,7 @@ def test_counted_faults_take_their_number(path: Path) -> None:
     assert [xid.code for xid in gpu.xids] == [63]
 
 
-def test_a_gpu_is_split_and_made_whole_again(path: Path) -> None:
+def test_mig_is_enabled_and_disabled(path: Path) -> None:
     assert run(path, "mig", "1", "3g.40gb", "1g.10gb").exit_code == 0
     assert [gpu.mig_profiles for gpu in gpus(path)] == [(), ("3g.40gb", "1g.10gb"), ()]
 
@@ -90,7 +90,7 @@ def test_a_gpu_is_split_and_made_whole_again(path: Path) -> None:
         pytest.param(("mig", "1", "1g.10gb"), "GPU 1 is busy", id="busy"),
     ],
 )
-def test_a_split_that_cannot_be_is_refused_in_one_line(
+def test_invalid_mig_layout_gives_one_line_error(
     path: Path, words: tuple[str, ...], message: str
 ) -> None:
     run(path, "load", "1", "0.5")
@@ -155,7 +155,7 @@ def test_show_as_json_names_its_schema_and_holds_the_truth(path: Path) -> None:
     assert document["chassis_power_watts"] > sum(gpu["draw_watts"] for gpu in document["gpus"])
 
 
-def test_history_tells_when_who_and_why(path: Path) -> None:
+def test_history_lists_time_author_and_reason(path: Path) -> None:
     run(path, "load", "1", "0.5")
     run(path, "heat", "--ambient", "40")
 
@@ -235,7 +235,7 @@ def _cut_history(path: Path) -> None:
         pytest.param(_cut_history, "was cut", id="a cut history"),
     ],
 )  # fmt: skip
-def test_a_machine_that_cannot_be_used_is_one_line(path: Path, spoil, message, words) -> None:
+def test_unusable_machine_file_gives_one_line_error(path: Path, spoil, message, words) -> None:
     spoil(path)
 
     result = run(path, *words)
@@ -246,7 +246,7 @@ def test_a_machine_that_cannot_be_used_is_one_line(path: Path, spoil, message, w
     assert len(result.output.splitlines()) == 1
 
 
-def test_a_path_below_a_file_is_one_line(tmp_path: Path) -> None:
+def test_path_below_a_file_gives_one_line_error(tmp_path: Path) -> None:
     (tmp_path / "file").write_text("")
 
     result = run(tmp_path / "file" / "machine.json", "load", "all", "1")
@@ -261,7 +261,7 @@ def test_a_huge_number_of_errors_is_refused_by_the_machine(path: Path) -> None:
     assert "needs a number from 1 to 1000000000" in result.output
 
 
-def test_a_torn_history_is_mended_and_told(path: Path) -> None:
+def test_torn_history_is_repaired_and_reported(path: Path) -> None:
     with path.with_name("machine.json.history").open("a") as file:
         file.write('{"seq')
 

@@ -63,7 +63,7 @@ def run(*words: str) -> Result:
 
 
 @pytest.mark.parametrize("what", ["counter", JOB[-8:], "GPU-a6a", "GPU 0", "0"])
-def test_why_says_each_deed_and_its_gpu_once(
+def test_why_lists_each_action_and_gpu_once(
     agent: PretendedAgent, tmp_path: Path, what: str
 ) -> None:
     audit = AuditJournal(tmp_path / "state" / "control", lambda: 1_800_000_000.0)
@@ -81,7 +81,7 @@ def test_why_says_each_deed_and_its_gpu_once(
     ]
 
 
-def test_why_is_a_document_for_programs(agent: PretendedAgent, tmp_path: Path) -> None:
+def test_why_prints_json(agent: PretendedAgent, tmp_path: Path) -> None:
     audit = AuditJournal(tmp_path / "state" / "control", lambda: 1_800_000_000.0)
     audit.add(entry_dry_run(less_power(493), DryRun(line="would lower its power limit to 493 W")))
 
@@ -91,7 +91,7 @@ def test_why_is_a_document_for_programs(agent: PretendedAgent, tmp_path: Path) -
     assert [one["target"] for one in (*known["now"], *known["before"])] == [f"gpu {HOT}"] * 2
 
 
-def test_a_job_about_which_nothing_was_decided_is_explained_elsewhere(
+def test_why_without_decisions_points_to_job_explain(
     agent: PretendedAgent,
 ) -> None:
     quiet = {"id": JOB[:-1] + "9", "name": "quiet", "phase": "ended"}
@@ -103,7 +103,7 @@ def test_a_job_about_which_nothing_was_decided_is_explained_elsewhere(
     assert told.stderr.endswith("; `esnode job explain quiet` explains its placement\n")
 
 
-def test_a_plan_has_one_figure_the_latest(agent: PretendedAgent) -> None:
+def test_plan_shows_only_the_latest_value(agent: PretendedAgent) -> None:
     planned = run("control", "plan")
 
     assert planned.exit_code == 1
@@ -115,12 +115,12 @@ def test_a_plan_has_one_figure_the_latest(agent: PretendedAgent) -> None:
     ]
 
 
-def test_a_gpu_that_is_not_known_here_keeps_its_first_letters() -> None:
+def test_unknown_gpu_is_shown_by_uuid_prefix() -> None:
     assert named_gpus(f"gpu {HOT} and {OTHER}", {OTHER: 1}) == "GPU-a6a1f2b0 and GPU 1"
 
 
 @pytest.mark.parametrize("job", ["1", "812345"])
-def test_a_slurm_job_id_names_no_gpu_and_no_longer_id(agent, tmp_path, job):
+def test_slurm_job_id_does_not_match_gpus_or_longer_ids(agent, tmp_path, job):
     row = {
         "id": job, "name": "fit", "scheduler": "slurm", "node": "ab", "node_name": "n2",
         "state": "running", "phase": "running", "priority": 3, "why": "", "started_at": None,

@@ -50,7 +50,7 @@ def dripping_server() -> Iterator[str]:
     listener.close()
 
 
-def test_a_server_that_drips_does_not_hold_the_command(
+def test_slow_response_does_not_extend_the_deadline(
     dripping_server: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(client, "TIMEOUT_SECONDS", 0.3)
@@ -62,7 +62,7 @@ def test_a_server_that_drips_does_not_hold_the_command(
     assert monotonic_seconds() - started < 5
 
 
-def test_an_order_that_is_not_answered_in_time_may_still_be_done(dripping_server: str) -> None:
+def test_timed_out_request_warns_that_it_may_take_effect(dripping_server: str) -> None:
     with pytest.raises(AgentUnreachable, match="the request may still take effect"):
         request_document(
             url_endpoint(dripping_server), "/x", schema="x", order={}, timeout_seconds=0.3
@@ -73,7 +73,7 @@ SCHEMA = "esnode.cluster_leave/"
 LEFT = (200, {"schema": "esnode.cluster_leave/1", "informed": 1})
 
 
-def test_an_order_goes_through_the_socket(tmp_path: Path) -> None:
+def test_request_is_sent_over_the_control_socket(tmp_path: Path) -> None:
     with pretended_agent(tmp_path, answers={"/order": LEFT}) as agent:
         answer = request_document(
             socket_endpoint(agent.socket_path), "/order", schema=SCHEMA, order={"a": 1}
@@ -83,7 +83,7 @@ def test_an_order_goes_through_the_socket(tmp_path: Path) -> None:
     assert agent.orders == [("/order", {"a": 1})]
 
 
-def test_a_socket_that_nobody_holds_is_an_agent_that_is_stopped(tmp_path: Path) -> None:
+def test_stale_socket_raises_agent_stopped(tmp_path: Path) -> None:
     with socket.socket(socket.AF_UNIX) as left_behind, tempfile.TemporaryDirectory() as short:
         path = Path(short) / "s"
         left_behind.bind(str(path))
@@ -94,13 +94,13 @@ def test_a_socket_that_nobody_holds_is_an_agent_that_is_stopped(tmp_path: Path) 
                 request_document(door, "/order", schema=SCHEMA, order={})
 
 
-def test_a_path_too_long_for_a_socket_is_said_to_be() -> None:
+def test_too_long_socket_path_gives_a_clear_error() -> None:
     with pytest.raises(AgentUnreachable, match="at most 107 bytes; give the agent a shorter"):
         request_document(socket_endpoint(Path("/" + "x" * 120)), "/order", schema=SCHEMA)
 
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root can become another user")
-def test_a_socket_for_others_says_who_may(tmp_path: Path) -> None:
+def test_socket_permission_error_says_who_has_access(tmp_path: Path) -> None:
     with pretended_agent(tmp_path, answers={"/order": LEFT}) as agent:
         os.seteuid(65534)
         try:
@@ -133,7 +133,7 @@ def test_a_socket_for_others_says_who_may(tmp_path: Path) -> None:
         pytest.param((200, {"schema": "other/1"}), AgentRefused, "not an esnode", "", id="other"),
     ],
 )  # fmt: skip
-def test_a_refusal_is_told_in_the_agents_own_words(
+def test_refusal_carries_the_agents_message(
     tmp_path: Path,
     answer: tuple[int, dict[str, object]],
     kind: type[AgentRefused],
@@ -174,7 +174,7 @@ def test_a_stream_gives_its_events_and_ends(tmp_path: Path) -> None:
     assert agent.followed_from == ["6"]
 
 
-def test_a_stream_that_falls_silent_is_an_agent_that_does_not_answer(
+def test_silent_stream_times_out(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(client, "STREAM_SILENT_SECONDS", 0.3)

@@ -43,7 +43,7 @@ def test_lines_are_chained_numbered_and_private(tmp_path: Path) -> None:
     assert stat.S_IMODE(path.parent.stat().st_mode) == 0o700
 
 
-def test_the_chain_goes_on_after_a_restart(tmp_path: Path) -> None:
+def test_hash_chain_continues_after_restart(tmp_path: Path) -> None:
     fill(tmp_path)
     head = verify(tmp_path).head
 
@@ -82,7 +82,7 @@ def change_a_letter(lines: list[bytes]) -> list[bytes]:
         ),
     ],
 )
-def test_whatever_was_changed_shows_with_its_place(
+def test_verify_locates_any_modification(
     tmp_path: Path, tamper: Callable[[list[bytes]], list[bytes]], place: str
 ) -> None:
     path = fill(tmp_path)
@@ -93,7 +93,7 @@ def test_whatever_was_changed_shows_with_its_place(
     assert place in verify(tmp_path).broken
 
 
-def test_a_wrong_number_shows_although_the_hash_fits(tmp_path: Path) -> None:
+def test_verify_detects_a_wrong_sequence_number(tmp_path: Path) -> None:
     path = fill(tmp_path, 1)
     lines = path.read_bytes()
     second = {"number": 7, "previous": verify(tmp_path).head}
@@ -103,7 +103,7 @@ def test_a_wrong_number_shows_although_the_hash_fits(tmp_path: Path) -> None:
     assert verify(tmp_path).broken == "audit-000001.jsonl:2: sequence number is 7, expected 2"
 
 
-def test_lines_off_the_end_show_only_by_the_head_that_was_noted(tmp_path: Path) -> None:
+def test_truncated_audit_is_detectable_only_by_recorded_head(tmp_path: Path) -> None:
     path = fill(tmp_path)
     noted = verify(tmp_path).head
 
@@ -114,7 +114,7 @@ def test_lines_off_the_end_show_only_by_the_head_that_was_noted(tmp_path: Path) 
 
 
 @pytest.mark.parametrize("kept", [1, 20, 60])
-def test_a_torn_line_is_cut_told_and_chained_over(tmp_path: Path, kept: int) -> None:
+def test_torn_line_is_truncated_and_the_chain_continues(tmp_path: Path, kept: int) -> None:
     path = fill(tmp_path)
     whole = path.read_bytes()
     path.write_bytes(whole + whole.splitlines()[-1][:kept])
@@ -138,7 +138,7 @@ def test_a_line_torn_at_the_very_beginning_leaves_an_empty_chain(tmp_path: Path)
     assert (verify(tmp_path).broken, verify(tmp_path).line_count) == ("", 2)
 
 
-def test_files_are_followed_by_files_and_the_oldest_go(tmp_path: Path) -> None:
+def test_audit_files_rotate_and_the_oldest_are_removed(tmp_path: Path) -> None:
     audit = journal(tmp_path, bytes_max=1000, files_max=3)
     for number in range(60):
         audit.add({"phase": "note", "line": f"line {number}"})
@@ -156,7 +156,7 @@ def test_files_are_followed_by_files_and_the_oldest_go(tmp_path: Path) -> None:
     assert verify(tmp_path).broken == ""
 
 
-def test_a_change_before_a_file_ended_shows_in_the_next(tmp_path: Path) -> None:
+def test_change_at_the_end_of_a_file_breaks_the_next_files_chain(tmp_path: Path) -> None:
     audit = journal(tmp_path, bytes_max=1000)
     for number in range(20):
         audit.add({"phase": "note", "line": f"line {number}"})
@@ -180,7 +180,7 @@ def no_room() -> Callable[[int], None]:
     resource.setrlimit(resource.RLIMIT_FSIZE, (soft, hard))
 
 
-def test_a_full_disk_refuses_the_line_whole_and_the_next_goes_on(
+def test_full_disk_rejects_a_whole_line_and_the_chain_continues(
     tmp_path: Path, no_room: Callable[[int], None]
 ) -> None:
     audit = journal(tmp_path)
@@ -200,7 +200,7 @@ def test_a_full_disk_refuses_the_line_whole_and_the_next_goes_on(
 
 
 @pytest.mark.parametrize("kind", ["folder", "link", "pipe"])
-def test_what_is_no_file_is_refused_in_one_line(tmp_path: Path, kind: str) -> None:
+def test_audit_path_that_is_no_file_gives_one_line_error(tmp_path: Path, kind: str) -> None:
     path = file_of(tmp_path, 1)
     if kind == "folder":
         path.mkdir()
@@ -250,7 +250,7 @@ def test_an_action_is_two_lines_with_one_id(tmp_path: Path) -> None:
         pytest.param("GPU", False, id="too-short"),
     ],
 )
-def test_lines_are_found_by_what_they_are_about(tmp_path: Path, what: str, is_it: bool) -> None:
+def test_entries_are_matched_by_subject(tmp_path: Path, what: str, is_it: bool) -> None:
     assert rules(Mode.OBSERVE).mode("cooling") is Mode.OBSERVE
     audit = journal(tmp_path)
     audit.add(entry_dry_run(proposal(), DryRun(line="would drain")))

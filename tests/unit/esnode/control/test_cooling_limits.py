@@ -77,9 +77,7 @@ def found(watts: int) -> MemoryDevice:
 
 
 @pytest.mark.parametrize("watts", [350, 700])
-async def test_nothing_is_written_before_it_is_known_whether_a_share_bounds_the_machine(
-    tmp_path: Path, watts: int
-) -> None:
+async def test_no_limit_is_written_until_budget_status_is_known(tmp_path: Path, watts: int) -> None:
     bench = await begin(tmp_path, found(watts))
 
     assert await bench.write() == []
@@ -96,7 +94,7 @@ async def test_nothing_is_written_before_it_is_known_whether_a_share_bounds_the_
         pytest.param(700, [600], [600, 700], id="the machine has started anew"),
     ],
 )
-async def test_what_an_earlier_agent_held_lowers_and_never_raises(
+async def test_resumed_thermal_limit_only_lowers(
     tmp_path: Path, watts: int, held: list[int], back: list[int]
 ) -> None:
     bench = await begin(tmp_path, found(watts))
@@ -110,7 +108,7 @@ async def test_what_an_earlier_agent_held_lowers_and_never_raises(
     assert bench.limits.holds == {}
 
 
-async def test_a_way_back_that_began_before_the_first_look_ends_at_what_was_found(
+async def test_restore_begun_before_first_read_ends_at_the_found_limit(
     tmp_path: Path,
 ) -> None:
     bench = await begin(tmp_path, found(350))
@@ -123,7 +121,7 @@ async def test_a_way_back_that_began_before_the_first_look_ends_at_what_was_foun
     assert bench.limits.holds == {}
 
 
-async def test_a_limit_that_only_the_baseboard_holds_lower_is_no_other_before(
+async def test_baseboard_limit_is_not_recorded_as_the_original(
     tmp_path: Path,
 ) -> None:
     bench = await begin(tmp_path, MemoryDevice(enforced_watts=350, requested_watts=600))
@@ -134,7 +132,7 @@ async def test_a_limit_that_only_the_baseboard_holds_lower_is_no_other_before(
     assert bench.limits.befores == {"gpu0": 700}
 
 
-async def test_a_gpu_that_does_not_say_what_it_obeys_is_left_alone_until_it_does(
+async def test_gpu_with_unknown_enforced_limit_is_skipped_until_readable(
     tmp_path: Path,
 ) -> None:
     device = found(700)
@@ -148,7 +146,7 @@ async def test_a_gpu_that_does_not_say_what_it_obeys_is_left_alone_until_it_does
     assert await bench.write() == [600]
 
 
-async def test_a_raise_that_a_device_refuses_is_no_limit_of_somebody_else_for_the_next_agent(
+async def test_refused_raise_is_not_seen_as_external_after_restart(
     tmp_path: Path,
 ) -> None:
     device = found(600)
@@ -164,7 +162,7 @@ async def test_a_raise_that_a_device_refuses_is_no_limit_of_somebody_else_for_th
 
 
 @pytest.mark.parametrize("watts", [600, 700])
-async def test_a_limit_that_somebody_lowers_stays_and_the_next_agent_can_tell_it_from_a_cut(
+async def test_externally_lowered_limit_is_kept_and_recognized_after_restart(
     tmp_path: Path, watts: int
 ) -> None:
     device = found(watts)

@@ -29,14 +29,14 @@ def test_a_hot_gpu_gets_no_new_work_and_the_others_do():
     assert any("GPU-0 is hot" in line for line in told)
 
 
-def test_while_it_is_only_observed_it_is_told_and_nothing_is_done():
+def test_observe_mode_reports_a_hot_gpu_without_acting():
     watch, told = watched("control_thermal is observe", margin=3.0)
 
     assert watch.refusals() == {}
     assert any("no action taken: control_thermal is observe" in line for line in told)
 
 
-def test_cool_gpus_are_not_talked_about():
+def test_cool_gpus_produce_no_messages():
     watch, told = watched("", margin=40.0)
 
     assert (watch.refusals(), told) == ({}, [])

@@ -74,14 +74,14 @@ class Life:
         pytest.param(look(0.0, 20.0, inlet_celsius=60.0), ThermalLevel.WARM, id="inlet-never-more"),
     ],
 )
-def test_the_worst_sensor_says_the_level(seen: ThermalSample, level: ThermalLevel) -> None:
+def test_worst_sensor_sets_the_thermal_level(seen: ThermalSample, level: ThermalLevel) -> None:
     worst = worst_of(seen.warmths)
 
     assert worst is not None
     assert worst.level is level
 
 
-def test_one_wrong_look_changes_nothing() -> None:
+def test_single_hot_reading_changes_nothing() -> None:
     life = Life()
     life.feel(20.0, 5.0)
 
@@ -92,7 +92,7 @@ def test_one_wrong_look_changes_nothing() -> None:
     assert care.is_taking_work
 
 
-def test_three_of_four_looks_are_enough() -> None:
+def test_three_of_four_hot_readings_trigger_the_level() -> None:
     life = Life()
     life.feel(20.0, 5.0)
     life.feel(7.0, 2.0)
@@ -105,7 +105,7 @@ def test_three_of_four_looks_are_enough() -> None:
     assert care.ceiling_watts is None
 
 
-def test_where_looks_are_rare_ten_seconds_are_enough() -> None:
+def test_sparse_readings_trigger_the_level_after_ten_seconds() -> None:
     care = ThermalPolicy()
     care.take([look(0.0, 3.0)], 0.0)
 
@@ -114,7 +114,7 @@ def test_where_looks_are_rare_ten_seconds_are_enough() -> None:
     assert after.word == "hot"
 
 
-def test_the_same_look_shown_again_does_not_count_twice() -> None:
+def test_repeated_sample_does_not_count_twice() -> None:
     care = ThermalPolicy()
     for now in (0.0, 1.0, 2.0, 3.0):
         (after,) = care.take([look(0.0, 1.0)], now)
@@ -122,7 +122,7 @@ def test_the_same_look_shown_again_does_not_count_twice() -> None:
     assert after.word == "ok"
 
 
-def test_hot_lowers_by_steps_from_the_draw_to_the_lowest_and_no_further() -> None:
+def test_hot_gpu_is_stepped_down_from_its_draw_to_the_minimum_limit() -> None:
     life = Life()
 
     first = life.feel(3.0, 3.0, draw_watts=600.0)
@@ -158,7 +158,7 @@ def test_critical_stops_preemptible_work_only_while_it_is_critical() -> None:
     assert cooler.must_drain
 
 
-def test_a_device_that_slows_itself_down_is_cut_now_and_degraded() -> None:
+def test_hardware_throttling_cuts_power_at_once_and_marks_degraded() -> None:
     life = Life()
     life.feel(20.0, 5.0)
 
@@ -170,7 +170,7 @@ def test_a_device_that_slows_itself_down_is_cut_now_and_degraded() -> None:
     assert not life.feel(20.0, 130.0).is_degraded
 
 
-def test_the_device_is_believed_even_without_a_temperature() -> None:
+def test_hardware_throttling_counts_without_a_temperature() -> None:
     life = Life()
 
     care = life.feel(None, is_slowed_by_heat=True)
@@ -180,7 +180,7 @@ def test_the_device_is_believed_even_without_a_temperature() -> None:
     assert care.is_degraded
 
 
-def test_a_level_is_left_five_degrees_below_it_for_two_minutes() -> None:
+def test_level_clears_after_two_minutes_five_degrees_below_threshold() -> None:
     life = Life()
     life.feel(7.0, 3.0)
 
@@ -211,7 +211,7 @@ def test_power_comes_back_by_two_per_cent_each_half_minute() -> None:
     assert last.ceiling_watts is None
 
 
-def test_the_penalty_doubles_with_each_flap_up_to_half_an_hour_and_is_forgotten() -> None:
+def test_flap_penalty_doubles_up_to_half_an_hour_then_resets() -> None:
     life = Life()
     waits = []
     for _ in range(7):
@@ -231,7 +231,7 @@ def test_the_penalty_doubles_with_each_flap_up_to_half_an_hour_and_is_forgotten(
     assert is_taking_after_a_minute
 
 
-def test_old_looks_hold_everything() -> None:
+def test_stale_readings_freeze_the_thermal_state() -> None:
     life = Life()
     held = life.feel(3.0, 3.0)
 
@@ -243,7 +243,7 @@ def test_old_looks_hold_everything() -> None:
     assert "no temperature reading for 3600 s" in care.lines[0]
 
 
-def test_calm_that_nobody_saw_does_not_count() -> None:
+def test_unobserved_time_does_not_count_as_cool() -> None:
     life = Life()
     life.feel(7.0, 3.0)
     life.feel(20.0, 1.0)
@@ -254,7 +254,7 @@ def test_calm_that_nobody_saw_does_not_count() -> None:
     assert care.word == "warm"
 
 
-def test_a_gpu_that_never_said_a_temperature_is_unknown_and_left_alone() -> None:
+def test_gpu_without_temperature_is_unknown_and_not_limited() -> None:
     life = Life()
 
     care = life.feel(None, 30.0)
@@ -274,7 +274,7 @@ def test_a_gpu_without_settable_power_is_drained_and_says_so() -> None:
     assert "power limits are not supported" in care.lines
 
 
-def test_a_restart_goes_on_where_it_was() -> None:
+def test_thermal_state_resumes_after_restart() -> None:
     before = Life()
     held = before.feel(1.0, 3.0)
     kept = before.care.keep(before.now)
@@ -297,7 +297,7 @@ def test_a_gpu_whose_work_has_gone_keeps_its_limit_while_it_cools() -> None:
     assert (idle.word, idle.ceiling_watts) == ("hot", None)
 
 
-def test_work_that_draws_less_than_any_limit_and_stays_too_hot_has_to_leave() -> None:
+def test_hot_job_drawing_below_the_minimum_limit_must_migrate() -> None:
     life = Life()
     first = life.feel(1.0, 5.0, draw_watts=300.0)
     assert first.ceiling_watts is not None
@@ -308,7 +308,7 @@ def test_work_that_draws_less_than_any_limit_and_stays_too_hot_has_to_leave() ->
     assert last.must_leave
 
 
-def test_why_a_gpu_takes_no_work_is_said_in_a_few_words() -> None:
+def test_excluded_gpu_has_a_short_reason() -> None:
     life = Life()
 
     said = [

@@ -50,11 +50,11 @@ async def until_paused(acting: ActionExecutor, feature: str) -> None:
             await trio.sleep(0.02)
 
 
-async def test_before_it_has_begun_nothing_is_done(bench: Bench) -> None:
+async def test_no_action_runs_during_startup_settling(bench: Bench) -> None:
     assert why(await bench.make().judge(proposal())) == "settling"
 
 
-async def test_a_deed_has_a_line_before_it_and_one_after(bench: Bench) -> None:
+async def test_action_is_audited_before_and_after(bench: Bench) -> None:
     async with bench.life() as acting:
         ticket = ticket_of(await acting.judge(proposal()))
         before = bench.entries("before")
@@ -70,7 +70,7 @@ async def test_a_deed_has_a_line_before_it_and_one_after(bench: Bench) -> None:
     assert verify(bench.control).broken == ""
 
 
-async def test_what_would_be_done_is_in_the_audit_too(bench: Bench) -> None:
+async def test_dry_run_action_is_audited(bench: Bench) -> None:
     async with bench.life(Mode.OBSERVE) as acting:
         verdict = await acting.judge(proposal())
 
@@ -78,7 +78,7 @@ async def test_what_would_be_done_is_in_the_audit_too(bench: Bench) -> None:
     assert [one.text("line") for one in bench.entries("would")] == ["would drain: gpu GPU-a"]
 
 
-async def test_a_silent_disk_stops_all_deeds_and_neither_the_rules_nor_the_agents_end(
+async def test_hung_disk_blocks_actions_but_not_decisions_or_shutdown(
     bench: Bench, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(executor, "DISK_SECONDS", 0.1)
@@ -99,7 +99,7 @@ async def test_a_silent_disk_stops_all_deeds_and_neither_the_rules_nor_the_agent
     assert "disk I/O timed out" in verdict.line
 
 
-async def test_a_disk_that_is_silent_at_the_start_is_waited_for_and_nothing_lent_is_forgotten(
+async def test_hung_disk_at_startup_is_awaited_and_leases_are_kept(
     bench: Bench, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async with bench.life() as acting:
@@ -116,7 +116,7 @@ async def test_a_disk_that_is_silent_at_the_start_is_waited_for_and_nothing_lent
         assert [one.id for one in acting.leases.all] == [LEASE.id]
 
 
-async def test_without_room_for_its_line_a_deed_is_not_done(bench: Bench) -> None:
+async def test_action_is_not_run_if_its_audit_line_cannot_be_written(bench: Bench) -> None:
     soft, hard = resource.getrlimit(resource.RLIMIT_FSIZE)
     async with bench.life() as acting:
         await acting.judge(proposal(target="gpu GPU-b"))
@@ -132,7 +132,7 @@ async def test_without_room_for_its_line_a_deed_is_not_done(bench: Bench) -> Non
     assert isinstance(again, Execute)
 
 
-async def test_a_file_that_a_person_touches_stops_everything_at_once(bench: Bench) -> None:
+async def test_pause_file_stops_all_actions_immediately(bench: Bench) -> None:
     async with bench.life() as acting:
         (bench.control / "PAUSED").touch()
         verdict = await acting.judge(proposal())
@@ -140,7 +140,7 @@ async def test_a_file_that_a_person_touches_stops_everything_at_once(bench: Benc
     assert why(verdict) == "paused"
 
 
-async def test_the_file_is_seen_within_a_second_without_anybody_asking(bench: Bench) -> None:
+async def test_pause_file_is_noticed_within_a_second(bench: Bench) -> None:
     async with bench.life() as acting:
         (bench.control / "PAUSED.cooling").write_text("fans are being changed\n")
         await until_paused(acting, "cooling")
@@ -152,7 +152,7 @@ async def test_the_file_is_seen_within_a_second_without_anybody_asking(bench: Be
     assert other is None
 
 
-async def test_a_signal_stops_everything_within_a_second_and_over_restarts(bench: Bench) -> None:
+async def test_pause_signal_acts_within_a_second_and_survives_restart(bench: Bench) -> None:
     async with bench.life() as acting:
         os.kill(os.getpid(), signal.SIGUSR2)
         await until_paused(acting, "reaping")
@@ -165,7 +165,7 @@ async def test_a_signal_stops_everything_within_a_second_and_over_restarts(bench
     assert isinstance(resumed, Execute)
 
 
-async def test_a_pause_by_command_says_who_and_why_and_is_in_the_audit(bench: Bench) -> None:
+async def test_pause_command_records_user_and_reason_in_the_audit(bench: Bench) -> None:
     async with bench.life() as acting:
         trouble = await acting.pause("cooling", reason="maintenance", by="alice")
         verdict = await acting.judge(proposal())
@@ -176,7 +176,7 @@ async def test_a_pause_by_command_says_who_and_why_and_is_in_the_audit(bench: Be
     assert "paused: cooling" in [one.text("line") for one in bench.entries("note")]
 
 
-async def test_a_pause_whose_file_cannot_be_made_holds_all_the_same(tmp_path: Path) -> None:
+async def test_pause_applies_even_if_its_file_cannot_be_written(tmp_path: Path) -> None:
     bench = Bench(tmp_path)
     async with bench.life() as acting:
         (bench.control / "PAUSED").mkdir()  # no file can be opened there
@@ -186,7 +186,7 @@ async def test_a_pause_whose_file_cannot_be_made_holds_all_the_same(tmp_path: Pa
     assert paused is not None
 
 
-async def test_a_spent_budget_is_an_alarm_and_outlives_a_restart(bench: Bench) -> None:
+async def test_exhausted_action_budget_alarms_and_survives_restart(bench: Bench) -> None:
     async with bench.life() as acting:
         for number in range(4):
             await acting.judge(proposal("reaping", target=f"pid {number}"))
@@ -202,7 +202,7 @@ async def test_a_spent_budget_is_an_alarm_and_outlives_a_restart(bench: Bench) -
     assert mode is Mode.OBSERVE
 
 
-async def test_what_a_killed_agent_was_doing_is_told_as_unknown(bench: Bench) -> None:
+async def test_action_interrupted_by_a_crash_is_audited_as_unknown(bench: Bench) -> None:
     async with bench.life() as acting:
         ticket = ticket_of(await acting.judge(proposal()))
     async with bench.life():
@@ -215,7 +215,7 @@ async def test_what_a_killed_agent_was_doing_is_told_as_unknown(bench: Bench) ->
 @pytest.mark.parametrize(
     "content", ['{"schema": ', f'{{"saved_at_unix_seconds": {"9" * 400}}}', "[" * 100_000]
 )
-async def test_a_memory_that_cannot_be_read_pauses_until_somebody_looked(
+async def test_unreadable_state_file_pauses_actions_until_resumed(
     bench: Bench, content: str
 ) -> None:
     bench.control.mkdir()
@@ -233,9 +233,7 @@ async def test_a_memory_that_cannot_be_read_pauses_until_somebody_looked(
 
 
 @pytest.mark.parametrize("clock", ["wall", "sleep"])
-async def test_a_step_of_the_clock_and_a_sleep_stop_it_for_a_minute(
-    bench: Bench, clock: str
-) -> None:
+async def test_clock_step_or_suspend_blocks_actions_for_a_minute(bench: Bench, clock: str) -> None:
     async with bench.life() as acting:
         bench.unix += 30.0 if clock == "wall" else 0.0
         bench.now += 0.0 if clock == "wall" else 30.0
@@ -245,7 +243,7 @@ async def test_a_step_of_the_clock_and_a_sleep_stop_it_for_a_minute(
     assert why(verdict) == "settling"
 
 
-async def test_a_lease_is_put_back_when_it_ends_and_tried_again_where_that_fails(
+async def test_expired_lease_is_reverted_with_retries(
     bench: Bench,
 ) -> None:
     lease = Lease(

@@ -51,7 +51,7 @@ def again(
     )
 
 
-def test_pauses_falls_and_given_up_targets_outlive_a_restart() -> None:
+def test_pauses_fallbacks_and_abandoned_targets_survive_restart() -> None:
     held = rules()
     held.pause(EVERYTHING, Pause(reason="r", by="alice", at_unix_seconds=5.0))
     held.memory.tripped["reaping"] = "why"
@@ -62,7 +62,7 @@ def test_pauses_falls_and_given_up_targets_outlive_a_restart() -> None:
     assert after.mode("reaping") is Mode.OBSERVE
 
 
-def test_budgets_and_owners_age_while_nobody_runs() -> None:
+def test_budgets_and_ownership_expire_during_downtime() -> None:
     held = rules()
     held.judge(proposal(owner="alice"), 100.0)
 
@@ -75,7 +75,7 @@ def test_budgets_and_owners_age_while_nobody_runs() -> None:
     assert late.memory.owner_at_seconds is None
 
 
-def test_what_was_being_done_is_told_as_unknown_and_may_be_tried_again() -> None:
+def test_interrupted_action_is_unknown_and_can_be_retried() -> None:
     held = rules()
     ticket = ticket_of(held.judge(proposal(), 100.0))
 
@@ -100,14 +100,14 @@ def test_what_was_being_done_is_told_as_unknown_and_may_be_tried_again() -> None
         pytest.param({"leases": [{"kind": "power-limit"}]}, "value 'power-limit'", id="power"),
     ],
 )
-def test_a_memory_that_is_none_is_refused_in_one_line(change: dict[str, object], line: str) -> None:
+def test_invalid_guardrail_state_gives_one_line_error(change: dict[str, object], line: str) -> None:
     document = encode_guardrail_state(rules().memory, (), 0.0) | change
 
     with pytest.raises(InvalidGuardrailState, match=line):
         decode_guardrail_state(document, now=0.0, elapsed_seconds=0.0)
 
 
-def test_a_lease_expires_and_stays_until_it_was_put_back() -> None:
+def test_expired_lease_remains_until_reverted() -> None:
     leases = Leases((LEASE,))
 
     assert leases.expired(199.0) == ()
@@ -127,7 +127,7 @@ def test_a_second_change_keeps_the_first_original() -> None:
     ]
 
 
-def test_one_lease_or_all_are_ended_by_a_word() -> None:
+def test_one_lease_or_all_can_be_ended_on_request() -> None:
     other = replace(LEASE, id="act-2", target="gpu GPU-b")
     leases = Leases((LEASE, other))
 
@@ -138,7 +138,7 @@ def test_one_lease_or_all_are_ended_by_a_word() -> None:
     assert len(leases.expired(11.0)) == 2
 
 
-def test_leases_outlive_a_restart_with_what_is_left_of_them() -> None:
+def test_leases_keep_their_remaining_time_across_restart() -> None:
     document = json.loads(json.dumps(encode_guardrail_state(rules().memory, (LEASE,), 150.0)))
 
     _, leases = decode_guardrail_state(document, now=1000.0, elapsed_seconds=20.0)
@@ -150,7 +150,7 @@ def test_no_lease_can_be_one_of_power_or_clocks() -> None:
     assert not [kind for kind in LeaseKind if "power" in kind or "clock" in kind or "cap" in kind]
 
 
-def test_a_plain_job_of_a_user_may_be_touched() -> None:
+def test_ordinary_user_job_is_not_protected() -> None:
     assert protection_reason(JOB) is None
 
 
@@ -181,13 +181,13 @@ def test_a_plain_job_of_a_user_may_be_touched() -> None:
         pytest.param({"has_terminal": None}, "terminal", id="unknown-terminal"),
     ],
 )
-def test_what_the_machine_needs_may_never_be_touched(change: dict[str, object], line: str) -> None:
+def test_system_processes_are_protected(change: dict[str, object], line: str) -> None:
     described = replace(JOB, **change)  # type: ignore[arg-type]  # by name
 
     assert line in (protection_reason(described) or "")
 
 
-def test_listing_a_system_user_lifts_that_rule_alone() -> None:
+def test_allowed_uid_lifts_only_the_system_user_rule() -> None:
     service = replace(JOB, uid=998)
 
     assert protection_reason(service, allowed_uids=(998,)) is None

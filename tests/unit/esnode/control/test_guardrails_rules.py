@@ -29,7 +29,7 @@ def reason(verdict: object) -> str:
     return verdict.reason
 
 
-def test_what_this_version_can_do_observes_by_default() -> None:
+def test_every_feature_defaults_to_observe() -> None:
     rules = Guardrails(FEATURES, now=0.0)
 
     assert [rules.mode(feature.name) for feature in FEATURES] == [Mode.OBSERVE] * len(FEATURES)
@@ -43,7 +43,7 @@ def test_what_this_version_can_do_observes_by_default() -> None:
         pytest.param(Mode.ENFORCE, Execute, id="enforce"),
     ],
 )
-def test_the_mode_says_how_far_it_goes(mode: Mode, kind: type) -> None:
+def test_mode_determines_the_verdict(mode: Mode, kind: type) -> None:
     assert isinstance(rules(mode).judge(proposal(), 100.0), kind)
 
 
@@ -57,7 +57,7 @@ def test_the_mode_says_how_far_it_goes(mode: Mode, kind: type) -> None:
         pytest.param((evidence(), evidence(age=99.0)), "stale", id="one-of-two"),
     ],
 )
-def test_without_fresh_evidence_nothing_is_done(facts: tuple[Evidence, ...], word: str) -> None:
+def test_stale_evidence_blocks_an_action(facts: tuple[Evidence, ...], word: str) -> None:
     verdict = rules().judge(proposal(facts=facts), 100.0)
 
     assert reason(verdict) == word
@@ -67,7 +67,7 @@ def test_evidence_of_exactly_three_intervals_is_fresh() -> None:
     assert isinstance(rules().judge(proposal(facts=(evidence(age=15.0),)), 100.0), Execute)
 
 
-def test_nothing_is_done_within_a_minute_of_a_start_a_wake_or_a_step_of_the_clock() -> None:
+def test_actions_wait_a_minute_after_start_resume_or_clock_step() -> None:
     held = rules()
 
     at_start = held.judge(proposal(), 59.0)
@@ -80,7 +80,7 @@ def test_nothing_is_done_within_a_minute_of_a_start_a_wake_or_a_step_of_the_cloc
     assert reason(unsettled) == "settling"
 
 
-def test_a_condition_has_to_last_and_a_gap_begins_it_anew() -> None:
+def test_condition_must_persist_and_a_gap_resets_the_dwell_time() -> None:
     held = rules()
 
     words = [held.judge(proposal("reaping"), now) for now in (100.0, 109.0, 145.0, 154.0, 155.0)]
@@ -89,7 +89,7 @@ def test_a_condition_has_to_last_and_a_gap_begins_it_anew() -> None:
     assert isinstance(words[4], Execute)
 
 
-def test_what_is_being_done_is_not_done_twice_and_then_cools_down() -> None:
+def test_running_action_is_not_repeated_and_has_a_cooldown() -> None:
     held = rules()
     held.judge(proposal("reaping"), 100.0)
     ticket = ticket_of(held.judge(proposal("reaping"), 110.0))
@@ -106,7 +106,7 @@ def test_what_is_being_done_is_not_done_twice_and_then_cools_down() -> None:
     assert isinstance(later, Execute)
 
 
-def test_observing_says_it_once_per_cool_down_and_costs_no_budget() -> None:
+def test_observe_mode_reports_once_per_cooldown_and_uses_no_budget() -> None:
     held = rules(Mode.OBSERVE)
 
     words = [held.judge(proposal("reaping"), 100.0 + now) for now in range(0, 61, 5)]
@@ -116,7 +116,7 @@ def test_observing_says_it_once_per_cool_down_and_costs_no_budget() -> None:
     assert held.actions["reaping", "observe", "would"] == 1
 
 
-def test_a_pause_stops_all_or_one_until_it_is_ended() -> None:
+def test_pause_blocks_one_or_all_features_until_resumed() -> None:
     held = rules()
     held.pause("cooling", STOPPED)
 
@@ -144,7 +144,7 @@ def test_to_resume_one_feature_does_not_end_a_pause_of_all() -> None:
     assert reason(held.judge(proposal(), 100.0)) == "paused"
 
 
-def test_a_spent_budget_makes_it_observe_with_one_alarm_until_somebody_looks() -> None:
+def test_exhausted_budget_falls_back_to_observe_with_one_alarm() -> None:
     held = rules()
     for number in range(4):
         held.judge(proposal("reaping", target=f"pid {number}"), 100.0)
@@ -162,7 +162,7 @@ def test_a_spent_budget_makes_it_observe_with_one_alarm_until_somebody_looks() -
     assert held.mode("reaping") is Mode.ENFORCE
 
 
-def test_the_budget_comes_back_with_the_hour() -> None:
+def test_action_budget_refills_after_an_hour() -> None:
     held = rules()
     for number in range(3):
         held.judge(proposal("reaping", target=f"pid {number}"), 100.0)
@@ -172,7 +172,7 @@ def test_the_budget_comes_back_with_the_hour() -> None:
     assert held.remaining_count("reaping", 3710.0) == 3
 
 
-def test_one_owner_of_gpus_in_ten_minutes() -> None:
+def test_only_one_feature_may_act_on_gpus_per_ten_minutes() -> None:
     held = rules()
 
     first = held.judge(proposal(target="a", owner="alice"), 100.0)
@@ -203,7 +203,7 @@ def test_an_action_without_effect_three_times_in_a_row_is_given_up_for_that_targ
     assert isinstance(held.judge(proposal(), 104.0), Execute)
 
 
-def test_an_effect_in_between_or_an_unknown_one_does_not_give_up() -> None:
+def test_effective_or_unknown_outcome_prevents_giving_up() -> None:
     held = rules()
     for now, effect in enumerate([False, False, True, False, None, False]):
         ticket = ticket_of(held.judge(proposal(), 100.0 + now))
@@ -212,7 +212,7 @@ def test_an_effect_in_between_or_an_unknown_one_does_not_give_up() -> None:
     assert isinstance(held.judge(proposal(), 110.0), Execute)
 
 
-def test_what_could_not_be_written_down_was_not_done() -> None:
+def test_unaudited_action_does_not_count_as_done() -> None:
     held = rules()
     ticket = ticket_of(held.judge(proposal(), 100.0))
 
@@ -223,7 +223,7 @@ def test_what_could_not_be_written_down_was_not_done() -> None:
     assert isinstance(held.judge(proposal(), 101.0), Execute)
 
 
-def test_what_is_remembered_is_bounded_and_what_stands_is_recent() -> None:
+def test_decision_history_is_bounded_and_recent() -> None:
     held = rules(Mode.OBSERVE)
     for number in range(1500):
         held.judge(proposal(target=f"gpu {number}"), 100.0 + number)
@@ -232,6 +232,6 @@ def test_what_is_remembered_is_bounded_and_what_stands_is_recent() -> None:
     assert [one.word for one in held.standing(1599.0, age_seconds=0.0)] == ["would"]
 
 
-def test_a_feature_that_is_not_there_is_our_own_mistake() -> None:
+def test_unknown_feature_raises_key_error() -> None:
     with pytest.raises(KeyError):
         Guardrails((REAPING,), now=0.0).judge(proposal("cooling"), 100.0)

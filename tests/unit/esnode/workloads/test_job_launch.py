@@ -64,7 +64,7 @@ def test_launch_document_is_complete_plain_json(tmp_path):
     assert document["workdir"] == str(tmp_path / "work")
 
 
-def test_a_job_cannot_give_itself_another_name_or_other_gpus(tmp_path):
+def test_job_environment_cannot_override_job_id_or_visible_gpus(tmp_path):
     forged = (("ESNODE_JOB_ID", "x"), ("ESNODE_JOB_EPOCH", "9"), ("CUDA_VISIBLE_DEVICES", "0"))
 
     environment = told(tmp_path, environment=forged)["environment"]
@@ -92,7 +92,7 @@ def test_a_job_cannot_give_itself_another_name_or_other_gpus(tmp_path):
         pytest.param(("PCI-0000:10:00.0",), {}, id="one-without-an-id"),
     ],
 )
-def test_each_vendor_is_told_its_own_gpus(gpus, shown):
+def test_visible_devices_are_set_per_vendor(gpus, shown):
     assert visible_devices(gpus) == shown
 
 
@@ -101,7 +101,7 @@ def test_a_workdir_that_is_not_absolute_is_refused(tmp_path):
         told(tmp_path, workdir="here")
 
 
-def test_a_state_is_read_as_it_was_kept(tmp_path):
+def test_supervisor_state_round_trips(tmp_path):
     (tmp_path / "state.json").write_text(json.dumps(STATE))
 
     state = read_state(tmp_path)
@@ -113,7 +113,7 @@ def test_a_state_is_read_as_it_was_kept(tmp_path):
     assert (state.exit_code, state.exit_signal, state.exit_reason) == (3, None, "exited")
 
 
-def test_a_state_of_an_earlier_version_is_read_with_what_it_says(tmp_path):
+def test_older_supervisor_state_is_read_with_defaults(tmp_path):
     earlier = {key: value for key, value in STATE.items() if key not in ("attempt", "trouble")}
     (tmp_path / "state.json").write_text(json.dumps(earlier))
 
@@ -123,7 +123,7 @@ def test_a_state_of_an_earlier_version_is_read_with_what_it_says(tmp_path):
     assert (state.attempt, state.trouble) == (None, "")
 
 
-def test_where_nothing_is_kept_there_is_no_state(tmp_path):
+def test_missing_state_file_returns_none(tmp_path):
     assert read_state(tmp_path) is None
 
 
@@ -144,7 +144,7 @@ def test_where_nothing_is_kept_there_is_no_state(tmp_path):
         pytest.param(b'{"schema": "esnode.job_launch/1"}', "not a job state file", id="alien"),
     ],
 )
-def test_a_state_that_cannot_be_believed_is_told_in_one_line(tmp_path, content, words):
+def test_invalid_state_file_gives_one_line_error(tmp_path, content, words):
     path = tmp_path / "state.json"
     path.write_bytes(content)
 

@@ -33,11 +33,11 @@ def group(parent, job=JOB, epoch=1, pids=""):
         pytest.param(".probe-123", None, id="our own trial"),
     ],
 )
-def test_groups_that_are_not_named_for_a_job_are_nobodys(name, whose):
+def test_only_cgroups_named_after_a_job_are_attributed_to_it(name, whose):
     assert split_group(name, "0123abcd") == whose
 
 
-def test_a_group_that_cannot_be_read_is_no_proof(tmp_path):
+def test_unreadable_cgroup_does_not_prove_a_job_dead(tmp_path):
     parent = tmp_path / "groups"
     path = group(parent)
     (path / "cgroup.procs").unlink()
@@ -49,7 +49,7 @@ def test_a_group_that_cannot_be_read_is_no_proof(tmp_path):
     assert line == f"cannot inspect processes: {path}/cgroup.procs: Is a directory"
 
 
-def test_groups_that_cannot_be_listed_now_are_left_for_later(tmp_path):
+def test_cleanup_skips_cgroups_that_cannot_be_listed(tmp_path):
     """It is the last thing that is done for a run, and nothing depends on it."""
     parent = tmp_path / "groups"
     parent.write_text("in the way")
@@ -57,7 +57,7 @@ def test_groups_that_cannot_be_listed_now_are_left_for_later(tmp_path):
     LeftoverProcesses(tmp_path / "jobs", Cgroups(kind="v2", parents=(parent,))).clean(RUNS)
 
 
-def test_empty_groups_of_any_epoch_so_far_are_a_proof_and_are_taken_away(tmp_path):
+def test_empty_cgroups_prove_a_job_dead_and_are_removed(tmp_path):
     parent = tmp_path / "groups"
     for epoch in (1, 2, 3):
         group(parent, epoch=epoch)
@@ -80,7 +80,7 @@ def test_empty_groups_of_any_epoch_so_far_are_a_proof_and_are_taken_away(tmp_pat
         pytest.param({"epoch": 3}, "", id="of a later run"),
     ],
 )
-def test_a_supervisor_that_has_the_job_is_in_the_way_of_a_proof(tmp_path, state, line):
+def test_live_supervisor_prevents_proving_a_job_dead(tmp_path, state, line):
     folder = tmp_path / JOB
     folder.mkdir()
     if isinstance(state, dict):
@@ -98,7 +98,7 @@ def test_a_supervisor_that_has_the_job_is_in_the_way_of_a_proof(tmp_path, state,
     assert LeftoverProcesses(tmp_path, NO_GROUPS).why_not_dead(RUNS) == ""
 
 
-def test_groups_of_jobs_that_are_another_agents_are_left(tmp_path):
+def test_cgroups_of_another_agent_are_left_alone(tmp_path):
     parent = tmp_path / "groups"
     group(parent, OTHER)
 
@@ -108,5 +108,5 @@ def test_groups_of_jobs_that_are_another_agents_are_left(tmp_path):
     assert (parent / f"{OTHER}-1").is_dir()
 
 
-def test_a_lock_is_nobodys_where_there_is_no_file(tmp_path):
+def test_missing_lock_file_is_not_locked(tmp_path):
     assert not is_locked(tmp_path / "nothing" / "lock")

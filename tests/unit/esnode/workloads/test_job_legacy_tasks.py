@@ -15,7 +15,7 @@ from esnode.workloads.legacy_tasks import job_spec_of, read_task
         pytest.param(f"{'a' * 62}-b", "a" * 62, id="cut at a hyphen"),
     ],
 )
-def test_every_id_of_a_task_gives_a_name_that_a_job_may_have(task: str, name: str) -> None:
+def test_any_task_id_maps_to_a_valid_job_name(task: str, name: str) -> None:
     body = {"id": task, "est_flops": 1.0, "command": ["true"]}
 
     spec = job_spec_of(body, read_task(body))
@@ -24,7 +24,7 @@ def test_every_id_of_a_task_gives_a_name_that_a_job_may_have(task: str, name: st
     assert spec.name == name
 
 
-def test_every_id_of_a_task_gives_a_job_an_id_of_its_own() -> None:
+def test_task_ids_map_to_distinct_valid_job_ids() -> None:
     ids = {job_id_of_key(f"task 0 {task}") for task in ("", "a", "\ud800", "\ud801")}
 
     assert len(ids) == 4

@@ -32,7 +32,7 @@ def one(**more: object) -> ListedJob:
     return replace(listed(view), **more)  # type: ignore[arg-type]
 
 
-def test_no_more_is_told_than_everybody_may_see() -> None:
+def test_job_list_contains_only_public_fields() -> None:
     (view,) = views(submitted(), starting(), waits=("needs 2 GPUs",))
 
     told = describe_listed(listed(view))
@@ -43,13 +43,13 @@ def test_no_more_is_told_than_everybody_may_see() -> None:
     assert "true" not in repr(told)  # its command
 
 
-def test_an_answer_is_read_as_it_was_told() -> None:
+def test_job_list_round_trips() -> None:
     told = [one(), one(priority=None, gpu_count=None, started_unix_seconds=int(NOW))]
 
     assert decode_job_list(encode_job_list(told, 7)) == (told, 7)
 
 
-def test_those_that_run_come_first_and_those_that_are_over_only_if_wanted() -> None:
+def test_running_jobs_come_first_and_ended_jobs_only_on_request() -> None:
     known = views(
         submitted(), starting(), ended(), submitted(OTHER), submitted(THIRD), starting(THIRD)
     )
@@ -58,7 +58,7 @@ def test_those_that_run_come_first_and_those_that_are_over_only_if_wanted() -> N
     assert [told.job for told in select(known, is_all=True)[0]] == [THIRD, OTHER, JOB]
 
 
-def test_what_does_not_fit_in_an_answer_is_counted() -> None:
+def test_jobs_omitted_from_a_full_response_are_counted() -> None:
     (view,) = views(submitted(), waits=("ü" * 300,))
 
     told, more_count = select([view] * 500, is_all=False)
@@ -68,7 +68,7 @@ def test_what_does_not_fit_in_an_answer_is_counted() -> None:
     assert len(told) + more_count == 500
 
 
-def test_a_job_on_its_way_is_listed_once_where_it_is() -> None:
+def test_migrating_job_is_listed_once_at_its_current_node() -> None:
     (given,) = views(submitted(), handed())
     giver = listed(given)
     taker = one(epoch=giver.epoch)
@@ -96,6 +96,6 @@ def test_a_job_on_its_way_is_listed_once_where_it_is() -> None:
         ),
     ],
 )
-def test_an_answer_that_is_none_is_refused(document: tuple[object, ...]) -> None:
+def test_malformed_job_list_is_rejected(document: tuple[object, ...]) -> None:
     with pytest.raises(Malformed):
         decode_job_list(encode_document(document))  # type: ignore[arg-type]

@@ -82,7 +82,7 @@ def test_a_free_gpu_is_given_to_one_of_two_that_want_it():
     assert "GPU" in waits_of(decided, OTHER)
 
 
-def test_a_gpu_that_somebody_else_uses_is_not_free_whatever_the_journal_says():
+def test_gpu_used_by_an_external_process_is_not_free():
     process = GpuProcess(pid=812, kind="compute", name="python3", memory_used_bytes=1)
     decided = placer().decide(book(submitted()), machine(gpu(0, processes=(process,))), NOW)
 
@@ -90,7 +90,7 @@ def test_a_gpu_that_somebody_else_uses_is_not_free_whatever_the_journal_says():
 
 
 @pytest.mark.parametrize("why_not", ["", "control_preemption is observe"])
-def test_a_place_that_is_kept_for_another_nodes_job_is_asked_of_nobody(why_not):
+def test_capacity_reserved_for_a_remote_job_triggers_no_preemption(why_not):
     made = placer(why_no_preemption=lambda: why_not, policy=PreemptionPolicy())
     coming = book(submitted(spec=VICTIM, at=NOW - 5000)).get(JOB)
     assert made.keep_place(coming, book(), machine(gpu(0)), NOW) == ()
@@ -101,7 +101,7 @@ def test_a_place_that_is_kept_for_another_nodes_job_is_asked_of_nobody(why_not):
     assert "is held by victim" in waits_of(decided, OTHER)
 
 
-def test_a_gpu_is_not_taken_for_free_because_the_clock_was_set_back():
+def test_clock_rollback_does_not_free_a_busy_gpu():
     process = GpuProcess(pid=812, kind="compute", name="python3", memory_used_bytes=1)
     made = placer()
     made.freed(["GPU-0"], NOW + 3600)
@@ -111,7 +111,7 @@ def test_a_gpu_is_not_taken_for_free_because_the_clock_was_set_back():
     assert "python3 (pid 812)" in waits_of(decided)
 
 
-def test_a_job_does_not_wait_for_a_time_of_before_the_clock_was_set_back():
+def test_clock_rollback_does_not_delay_a_job():
     records = (submitted(), starting(), stopped(not_before_unix_seconds=NOW + 3600))
 
     decided = placer().decide(book(*records), machine(gpu(0)), NOW)
@@ -119,7 +119,7 @@ def test_a_job_does_not_wait_for_a_time_of_before_the_clock_was_set_back():
     assert [one.job for one in decided.starts] == [JOB]
 
 
-def test_a_gpu_that_the_journal_gave_away_is_not_free_whatever_is_seen():
+def test_gpu_assigned_in_the_journal_is_not_free_even_if_idle():
     decided = placer().decide(
         book(submitted(), starting(gpus=("GPU-0",)), submitted(OTHER)), machine(gpu(0)), NOW
     )
@@ -128,13 +128,13 @@ def test_a_gpu_that_the_journal_gave_away_is_not_free_whatever_is_seen():
     assert "is held by ticker" in waits_of(decided, OTHER)
 
 
-def test_a_gpu_that_does_not_answer_is_given_to_nobody():
+def test_unresponsive_gpu_is_not_assigned():
     silent = GpuState(uuid="GPU-0", index=0, is_up=False, reason="lost")
 
     assert "not answer" in waits_of(placer().decide(book(submitted()), machine(silent), NOW))
 
 
-def test_a_job_whose_minimum_cannot_be_had_waits_for_watts_and_one_that_needs_less_starts():
+def test_job_short_of_minimum_watts_waits_while_a_smaller_job_starts():
     room = PowerHeadroom(cap_watts=1000, lowest_watts=900)
     hungry = submitted(spec=replace(SPEC, minimum_watts=600))
     modest = submitted(OTHER, spec=replace(SPEC, minimum_watts=250))
@@ -145,7 +145,7 @@ def test_a_job_whose_minimum_cannot_be_had_waits_for_watts_and_one_that_needs_le
     assert [one.job for one in decided.starts] == [OTHER]
 
 
-def test_what_a_running_job_was_promised_is_not_promised_again():
+def test_watts_reserved_for_a_running_job_are_not_reserved_again():
     room = PowerHeadroom(cap_watts=1200, lowest_watts=900)
     spec = replace(SPEC, minimum_watts=400)
     records = (submitted(spec=spec), starting(gpus=("GPU-0",)), submitted(OTHER, spec=spec))
@@ -168,7 +168,7 @@ def preempting(why_not: str):
     return made.decide(book(*PREEMPTING), machine(gpu(0)), NOW)
 
 
-def test_a_job_that_may_run_again_makes_room_and_is_promised_to_be_on_again():
+def test_restartable_job_is_preempted_with_a_resume_time():
     decided = preempting("")
 
     (room,) = decided.rooms
@@ -180,13 +180,13 @@ def test_a_job_that_may_run_again_makes_room_and_is_promised_to_be_on_again():
     assert "lost work: all" in making.line
 
 
-def test_what_would_be_done_is_worked_out_where_it_is_only_observed_and_the_rules_are_asked():
+def test_observe_mode_plans_preemption_without_acting():
     (room,) = preempting("control_preemption is observe").rooms
 
     assert room.told(JobActionPermit(why_not="it is observed")).startswith("would preempt victim")
 
 
-def test_where_nobody_may_be_asked_at_all_nothing_is_worked_out():
+def test_preemption_off_plans_nothing():
     assert preempting("control_preemption is off").rooms == ()
 
 
@@ -194,7 +194,7 @@ def test_pause_reason_ending_in_off_is_not_taken_for_the_mode():
     assert len(preempting("preemption is paused: fans switched off").rooms) == 1
 
 
-def test_who_made_room_is_spared_and_the_place_is_for_whom_it_was_made():
+def test_preempted_job_is_immune_and_capacity_goes_to_the_preemptor():
     made = placer(why_no_preemption=lambda: "", policy=PreemptionPolicy())
     (room,) = made.decide(book(*PREEMPTING), machine(gpu(0)), NOW).rooms
 
@@ -203,7 +203,7 @@ def test_who_made_room_is_spared_and_the_place_is_for_whom_it_was_made():
     assert made.decide(book(*PREEMPTING), machine(gpu(0)), NOW + 1).rooms == ()
 
 
-def test_a_job_that_could_go_much_faster_elsewhere_does_not_start_here_while_it_has_patience():
+def test_job_waits_for_a_much_faster_node_until_its_patience_ends():
     patient = submitted(spec=replace(SPEC, gpu_count=1, load="compute", patience_seconds=600.0))
     made = placer(pace_elsewhere=lambda _: NodeSpeed(work=1e6, node="cd", name="fast"))
 
@@ -217,7 +217,7 @@ def test_a_job_that_could_go_much_faster_elsewhere_does_not_start_here_while_it_
     assert starts(NOW - 3600) == [JOB]  # a clock that was ahead makes nobody wait longer
 
 
-def test_only_a_job_that_comes_for_a_kept_place_goes_before_those_that_wait_here():
+def test_only_a_job_with_a_reservation_skips_the_local_queue():
     """One that was promised that others make room is subject to the rules, which may refuse."""
     made = placer(why_no_preemption=lambda: "", policy=PreemptionPolicy())
     coming = replace(JobTable([submitted()]).get(JOB), phase=Phase.RUNNING)
@@ -239,7 +239,7 @@ def test_only_a_job_that_comes_for_a_kept_place_goes_before_those_that_wait_here
     assert starts_first() == [JOB]
 
 
-def test_room_is_no_longer_for_a_job_that_waits_here_no_more():
+def test_preemption_reservation_is_dropped_when_its_job_leaves():
     made = placer()
     coming = replace(JobTable([submitted()]).get(JOB), phase=Phase.RUNNING)
     made.keep_place(coming, book(), machine(gpu(0)), NOW)
@@ -250,7 +250,7 @@ def test_room_is_no_longer_for_a_job_that_waits_here_no_more():
     assert made._room_for == {}
 
 
-def test_others_are_told_what_it_takes_to_have_somebody_make_room_here():
+def test_node_advertises_the_priority_needed_to_preempt():
     made = placer(why_no_preemption=lambda: "", policy=PreemptionPolicy(preemptions_per_hour=1))
     aged = book(submitted(spec=VICTIM, at=NOW - 3600), starting(gpus=("GPU-0",), at=NOW - 1200))
 
@@ -291,9 +291,7 @@ def test_a_job_gets_gpus_that_are_linked_to_each_other():
         pytest.param(None, 8, True, id="use is not known"),
     ],
 )
-def test_processors_that_are_busy_are_not_given_away_whoever_has_them(
-    busy_ratio, wanted, is_started
-):
+def test_busy_cpus_are_not_allocated_whoever_uses_them(busy_ratio, wanted, is_started):
     seen = replace(
         machine(),
         cpu=CpuReading(cpu_mode_seconds=tuple((number, CpuTimes()) for number in range(8))),
@@ -306,7 +304,7 @@ def test_processors_that_are_busy_are_not_given_away_whoever_has_them(
     assert bool(decided.starts) == is_started
 
 
-def test_who_has_just_saved_makes_room_before_who_would_lose_hours():
+def test_recently_checkpointed_job_is_preempted_first():
     saving = replace(VICTIM, checkpoint="app")
     running = book(
         submitted(spec=saving, at=NOW - 8000),
@@ -330,7 +328,7 @@ def test_who_has_just_saved_makes_room_before_who_would_lose_hours():
     assert goes(of_first=NOW - 60) == (JOB, 60.0)
 
 
-def test_the_same_room_is_promised_to_one_job_of_other_nodes_alone():
+def test_preemption_capacity_is_reserved_for_one_remote_job_only():
     made = placer(why_no_preemption=lambda: "", policy=PreemptionPolicy())
     running = book(submitted(spec=VICTIM, at=NOW - 5000), starting(gpus=("GPU-0",), at=NOW - 5000))
     first, second = (
@@ -348,7 +346,7 @@ def test_the_same_room_is_promised_to_one_job_of_other_nodes_alone():
     assert paused.promise_room(first, running, machine(gpu(0)), NOW) == ("it is paused",)
 
 
-def test_a_gpu_is_free_once_its_job_is_proved_gone_whatever_an_older_reading_shows():
+def test_gpu_of_a_dead_job_is_free_despite_an_older_reading():
     process = GpuProcess(pid=812, kind="compute", name="python3", memory_used_bytes=1 << 30)
     busy = gpu(0, processes=(process,), memory_used_bytes=60 << 30, utilization_ratio=1.0)
     made = placer()
@@ -361,7 +359,7 @@ def test_a_gpu_is_free_once_its_job_is_proved_gone_whatever_an_older_reading_sho
     assert [one.starts == () for one in (before, freed, later)] == [True, False, True]
 
 
-def test_a_job_that_was_queued_again_a_moment_ago_is_not_tried_at_once():
+def test_requeued_job_waits_before_retry():
     records = (submitted(), starting(), stopped(not_before_unix_seconds=NOW + 10))
 
     decided = placer().decide(book(*records), machine(gpu(0)), NOW)
@@ -370,7 +368,7 @@ def test_a_job_that_was_queued_again_a_moment_ago_is_not_tried_at_once():
     assert "retrying in 10 s" in waits_of(decided)
 
 
-def test_the_rack_is_asked_for_what_jobs_need_beyond_the_lowest_limits_also_for_those_that_wait():
+def test_extra_watts_include_running_and_waiting_jobs():
     hungry = replace(SPEC, minimum_watts=380, gpu_count=2)
     records = (submitted(spec=hungry), submitted(OTHER, spec=replace(SPEC, minimum_watts=150)))
 
@@ -382,7 +380,7 @@ def test_the_rack_is_asked_for_what_jobs_need_beyond_the_lowest_limits_also_for_
     assert extra_watts(book(*records), None) == 0
 
 
-def test_a_job_behind_one_for_whom_a_place_is_kept_is_explained_by_that():
+def test_explain_names_the_reservation_ahead_of_a_job():
     wide = replace(SPEC, name="wide", gpu_count=2)
     third = JobId("01jd0000000000000000000002")
     known = book(submitted(JOB), starting(JOB, gpus=("GPU-0",)), submitted(OTHER, spec=wide),
@@ -398,7 +396,7 @@ def test_a_job_behind_one_for_whom_a_place_is_kept_is_explained_by_that():
     assert here.explain(known.get(third), known, seen, NOW)["terms"] == []
 
 
-def test_a_job_too_large_for_a_machine_waits_for_nobody_there():
+def test_job_too_large_for_the_node_reports_its_size_as_the_reason():
     wide, huge = (replace(SPEC, name=f"for-{count}", gpu_count=count) for count in (2, 3))
     third = JobId("01jd0000000000000000000002")
     known = book(submitted(JOB), starting(JOB, gpus=("GPU-0",)), submitted(OTHER, spec=wide),

@@ -17,7 +17,7 @@ def turn(folder: Path, text: str) -> None:
     (folder / NAME).write_text(text)
 
 
-def test_nothing_is_missed_or_told_twice_while_the_files_go_round(
+def test_log_rotation_loses_and_repeats_no_output(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     turn(tmp_path, "one\n")
@@ -36,7 +36,7 @@ def test_nothing_is_missed_or_told_twice_while_the_files_go_round(
     assert (piece.text, piece.has_gap) == ("two\nthree\n", False)
 
 
-def test_what_went_round_before_it_was_read_is_told(tmp_path: Path) -> None:
+def test_output_rotated_away_unread_is_reported_as_a_gap(tmp_path: Path) -> None:
     turn(tmp_path, "one\n")
     cursor = read_output(tmp_path).cursor
     (tmp_path / NAME).unlink()
@@ -49,7 +49,7 @@ def test_what_went_round_before_it_was_read_is_told(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("cursor", ["x", "1:", f"{'9' * 5000}:1", "²:1"])
-def test_a_cursor_that_is_none_reads_what_there_is(tmp_path: Path, cursor: str) -> None:
+def test_invalid_cursor_reads_available_output_with_a_gap(tmp_path: Path, cursor: str) -> None:
     turn(tmp_path, "one\n")
 
     piece = read_output(tmp_path, cursor)
@@ -57,7 +57,7 @@ def test_a_cursor_that_is_none_reads_what_there_is(tmp_path: Path, cursor: str) 
     assert (piece.text, piece.has_gap) == ("one\n", True)
 
 
-def test_more_than_a_piece_is_read_piece_by_piece_without_cutting_characters(
+def test_long_output_is_paged_on_character_boundaries(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(output_module, "PIECE_BYTES_MAX", 10)
@@ -71,7 +71,7 @@ def test_more_than_a_piece_is_read_piece_by_piece_without_cutting_characters(
     assert "".join(piece.text for piece in pieces) == "€" * 7 + "é" * 9
 
 
-def test_half_a_character_waits_for_its_rest_while_the_job_runs(tmp_path: Path) -> None:
+def test_partial_utf8_character_is_held_while_the_job_runs(tmp_path: Path) -> None:
     (tmp_path / NAME).write_bytes("so €".encode()[:-1])
     first = read_output(tmp_path, is_growing=True)
     (tmp_path / NAME).write_bytes("so €".encode())
@@ -80,7 +80,7 @@ def test_half_a_character_waits_for_its_rest_while_the_job_runs(tmp_path: Path) 
     assert read_output(tmp_path, first.cursor).text == "€"
 
 
-def test_half_a_character_of_a_job_that_has_ended_is_shown_as_such(tmp_path: Path) -> None:
+def test_partial_utf8_character_is_replaced_after_the_job_ends(tmp_path: Path) -> None:
     (tmp_path / NAME).write_bytes("so €".encode()[:-1])
 
     assert read_output(tmp_path).text == "so \ufffd"

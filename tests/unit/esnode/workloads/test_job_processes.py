@@ -44,14 +44,14 @@ def nothing_can_be_opened():
         resource.setrlimit(resource.RLIMIT_NOFILE, before)
 
 
-def test_a_process_that_cannot_be_looked_at_is_not_taken_for_gone(sleeper):
+def test_uninspectable_process_is_not_treated_as_dead(sleeper):
     with nothing_can_be_opened(), pytest.raises(OSError, match="Too many open files"):
         processes.start_ticks(sleeper.pid)
     with nothing_can_be_opened():
         assert not processes.send(sleeper.pid, 1, signal.SIGTERM)
 
 
-def test_nobody_is_missed_because_nothing_more_can_be_opened(sleeper, monkeypatch):
+def test_process_scan_raises_when_file_descriptors_run_out(sleeper, monkeypatch):
     listed = [processes.PROC / str(sleeper.pid)]
     monkeypatch.setattr(type(processes.PROC), "iterdir", lambda folder: listed)
 
@@ -79,7 +79,7 @@ def test_a_signal_reaches_exactly_its_process(sleeper):
     assert sleeper.wait() == -signal.SIGTERM
 
 
-def test_another_process_with_its_pid_is_left_alone(sleeper):
+def test_reused_pid_is_not_signalled(sleeper):
     ticks = processes.start_ticks(sleeper.pid)
     assert ticks is not None
 
@@ -91,7 +91,7 @@ def test_another_process_with_its_pid_is_left_alone(sleeper):
     assert sleeper.poll() is None
 
 
-def test_a_zombie_does_not_live(sleeper):
+def test_zombie_process_counts_as_dead(sleeper):
     ticks = processes.start_ticks(sleeper.pid)
     assert ticks is not None
     os.kill(sleeper.pid, signal.SIGKILL)
@@ -130,7 +130,7 @@ def test_a_process_whose_first_thread_has_ended_lives_while_another_does():
         pytest.param("X", 1, None, id="dead"),
     ],
 )
-def test_when_a_process_started_is_read_whatever_its_name_is(tmp_path, state, threads, ticks):
+def test_start_time_is_parsed_for_any_process_name(tmp_path, state, threads, ticks):
     make_process(tmp_path, 7, state=state, threads=threads)
 
     assert processes.start_ticks(7, tmp_path) == ticks
@@ -153,7 +153,7 @@ def test_when_a_process_started_is_read_whatever_its_name_is(tmp_path, state, th
         pytest.param("", [], id="a kernel thread"),
     ],
 )
-def test_who_carries_the_name_of_a_job_is_found(tmp_path, environment, found):
+def test_processes_are_found_by_job_id_in_their_environment(tmp_path, environment, found):
     make_process(tmp_path, 7, environment=environment.encode(errors="surrogateescape"))
     (tmp_path / "self").mkdir()
     (tmp_path / "9").mkdir()  # went away between two looks
@@ -164,7 +164,7 @@ def test_who_carries_the_name_of_a_job_is_found(tmp_path, environment, found):
     assert all((one.pid, one.start_ticks, one.uid) == (7, 500, os.getuid()) for one in named)
 
 
-def test_who_becomes_another_program_all_the_time_is_found_at_every_look(tmp_path):
+def test_repeatedly_execing_process_is_found_in_every_scan(tmp_path):
     script = tmp_path / "again.sh"
     script.write_text(f"exec /bin/sh {script}\n")
     names = {"ESNODE_JOB_ID": JOB, "ESNODE_JOB_EPOCH": "1"}
@@ -180,7 +180,7 @@ def test_who_becomes_another_program_all_the_time_is_found_at_every_look(tmp_pat
             process.kill()
 
 
-def test_an_environment_that_is_still_laid_out_is_asked_for_again(tmp_path, monkeypatch):
+def test_environment_read_is_retried_during_exec(tmp_path, monkeypatch):
     # The kernel tells it as empty, at an address that is not 0, until all of it is there.
     fields = [b"0"] * 50
     fields[0], fields[47], fields[48] = b"R", b"4096", b"4096"
@@ -198,7 +198,7 @@ def test_an_environment_that_is_still_laid_out_is_asked_for_again(tmp_path, monk
 
 
 @pytest.mark.parametrize("bytes_before", [100, 1 << 16, 900_000])
-def test_a_name_is_found_behind_however_much_else(bytes_before: int) -> None:
+def test_job_id_is_found_in_a_very_large_environment(bytes_before: int) -> None:
     # A single variable may have 128 KiB.
     rest = {
         f"V{at}": "x" * min(100_000, bytes_before - at) for at in range(0, bytes_before, 100_000)
@@ -212,7 +212,7 @@ def test_a_name_is_found_behind_however_much_else(bytes_before: int) -> None:
             process.kill()
 
 
-def test_the_supervisor_finds_who_carries_its_name_but_no_later_epoch():
+def test_supervisor_finds_tagged_processes_except_later_epochs():
     def run(epoch):
         return subprocess.Popen(
             ["sleep", "600"], env={"ESNODE_JOB_ID": JOB, "ESNODE_JOB_EPOCH": str(epoch)}

@@ -33,7 +33,7 @@ def first():
     return RetentionClock(last_unix_seconds=NOW).at(NOW, [JOB])
 
 
-def test_an_end_is_forgotten_after_a_week(first):
+def test_ended_job_is_forgotten_after_a_week(first):
     assert not forgets(looked(first, 6.9))
     assert forgets(looked(first, 7.1))
 
@@ -42,7 +42,7 @@ def test_an_end_is_forgotten_after_a_week(first):
     "jump",
     [pytest.param(30 * 365 * DAY, id="ahead"), pytest.param(-30 * 365 * DAY, id="back")],
 )
-def test_a_clock_that_jumps_makes_nothing_old_and_keeps_nothing_for_ever(first, jump):
+def test_clock_jump_does_not_affect_retention(first, jump):
     """As after a boot without a battery: 1970 until somebody tells the time."""
     after = first.at(NOW + jump, [JOB])
 
@@ -50,7 +50,7 @@ def test_a_clock_that_jumps_makes_nothing_old_and_keeps_nothing_for_ever(first, 
     assert forgets(looked(after, 7.1))
 
 
-def test_a_machine_that_is_off_every_weekend_forgets_as_well(first):
+def test_retention_accumulates_across_downtime(first):
     one_week = looked(first, 4.5)
     second = looked(one_week, 2.4, now=NOW + 7 * DAY)
 
@@ -58,7 +58,7 @@ def test_a_machine_that_is_off_every_weekend_forgets_as_well(first):
     assert forgets(looked(second, 0.3))
 
 
-def test_a_machine_that_was_off_for_a_month_still_shows_how_its_jobs_ended(first):
+def test_downtime_does_not_count_toward_retention(first):
     assert not forgets(looked(first, 1).at(NOW + 31 * DAY, [JOB]))
 
 
@@ -72,7 +72,7 @@ def test_a_machine_that_was_off_for_a_month_still_shows_how_its_jobs_ended(first
         pytest.param('{"since": 1, "last": 1}', id="of an earlier version"),
     ],
 )
-async def test_what_cannot_be_read_was_never_seen(tmp_path, monkeypatch, kept):
+async def test_unreadable_retention_file_keeps_ended_jobs(tmp_path, monkeypatch, kept):
     monkeypatch.setattr(retention, "POLL_SECONDS", 0.01)
     journal = JobJournal(tmp_path, lambda: NOW)
     journal.load()
@@ -87,7 +87,7 @@ async def test_what_cannot_be_read_was_never_seen(tmp_path, monkeypatch, kept):
     assert journal.book.get(JOB) is not None
 
 
-async def test_for_how_long_it_has_looked_outlives_the_agent(tmp_path, monkeypatch):
+async def test_observed_retention_time_survives_restart(tmp_path, monkeypatch):
     monkeypatch.setattr(retention, "POLL_SECONDS", 0.01)
     journal = JobJournal(tmp_path, lambda: NOW)
     journal.load()

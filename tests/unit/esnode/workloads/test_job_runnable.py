@@ -11,7 +11,7 @@ def spec(*command: str, **more: object) -> JobSpec:
     return spec_of({"name": "train", "command": list(command), **more})
 
 
-def test_what_the_command_names_and_is_here_is_needed_elsewhere(tmp_path: Path) -> None:
+def test_local_files_in_the_command_are_required_on_the_destination(tmp_path: Path) -> None:
     program, data = tmp_path / "train.py", tmp_path / "data"
     program.write_text("")
     data.mkdir()
@@ -23,7 +23,7 @@ def test_what_the_command_names_and_is_here_is_needed_elsewhere(tmp_path: Path) 
     assert found == (str(program), str(data))
 
 
-def test_a_machine_without_the_program_or_a_file_says_what_is_missing(tmp_path: Path) -> None:
+def test_missing_program_or_file_is_reported(tmp_path: Path) -> None:
     missing = str(tmp_path / "train.py")
 
     assert why_not_runnable(spec("sh", missing), ()) == ""

@@ -21,7 +21,7 @@ def job_that_names(path: Path) -> Job:
     return Job(id=JOB, epoch=1, phase=Phase.RUNNING, spec=spec, attempt=1)
 
 
-def test_a_file_that_a_job_names_is_neither_removed_nor_taken_for_a_new_one(
+def test_existing_marker_file_is_neither_removed_nor_counted_as_new(
     tmp_path: Path,
 ) -> None:
     file = tmp_path / "somebody-else-s"
@@ -37,7 +37,7 @@ def test_a_file_that_a_job_names_is_neither_removed_nor_taken_for_a_new_one(
     assert adapter.is_saved(replace(job, epoch=2))
 
 
-def test_when_a_run_has_last_saved_is_seen_whoever_asked_it(tmp_path: Path) -> None:
+def test_last_checkpoint_time_is_seen_without_a_request(tmp_path: Path) -> None:
     file = tmp_path / "ready"
     adapter = LocalProcesses(tmp_path / "jobs")
     job = replace(job_that_names(file), started_unix_seconds=1000.0)

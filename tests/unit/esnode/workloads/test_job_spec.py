@@ -16,13 +16,13 @@ def test_the_smallest_spec_has_a_default_for_everything_else():
     assert spec.stop_grace_seconds == 30.0
 
 
-def test_json_is_read_as_well():
+def test_spec_can_be_json():
     spec = read_spec('{"name": "a", "command": ["true"], "restart": {"policy": "always"}}')
 
     assert spec.restart_policy == "always"
 
 
-def test_a_spec_is_kept_without_its_defaults_and_read_again_as_the_same():
+def test_spec_round_trips_without_storing_defaults():
     spec = read_spec(
         SMALLEST
         + "environment: {A: 1, B: text}\nstop: {grace: 90s}\nmemory: 40GiB\n"
@@ -39,7 +39,7 @@ def test_a_spec_is_kept_without_its_defaults_and_read_again_as_the_same():
 
 
 @pytest.mark.parametrize("grace", ["12d", "12345.678s", "0.1234567s", "1ms"])
-def test_a_time_span_is_kept_to_its_last_digit(grace):
+def test_duration_round_trips_exactly(grace):
     spec = read_spec(f"{SMALLEST}stop: {{grace: {grace}}}")
 
     assert spec_of(document_of(spec)) == spec
@@ -54,7 +54,7 @@ def test_a_time_span_is_kept_to_its_last_digit(grace):
         pytest.param(f'power: {{minimum: "{"9" * 5000}W"}}', id="as text"),
     ],
 )
-def test_a_number_that_nobody_can_show_is_a_mistake_like_any_other(more):
+def test_unrepresentable_number_is_a_spec_error(more):
     with pytest.raises(SpecRefused):
         read_spec(SMALLEST + more)
 
@@ -159,7 +159,7 @@ def test_a_number_that_nobody_can_show_is_a_mistake_like_any_other(more):
         pytest.param("x" * 200_000, "is too long", id="large"),
     ],
 )
-def test_a_mistake_is_one_line_that_says_what_and_where(text, line):
+def test_spec_error_is_one_line_with_cause_and_location(text, line):
     with pytest.raises(SpecRefused) as refused:
         read_spec(text)
 
@@ -167,7 +167,7 @@ def test_a_mistake_is_one_line_that_says_what_and_where(text, line):
     assert all("\n" not in one and len(one) < 300 for one in refused.value.lines)
 
 
-def test_all_mistakes_are_told_at_once():
+def test_all_spec_errors_are_reported_together():
     with pytest.raises(SpecRefused) as refused:
         read_spec("name: A b\ncommand: x\npriority: 99\ncpu: 4\n")
 
@@ -183,7 +183,7 @@ def test_all_mistakes_are_told_at_once():
         pytest.param("workdir: runs/a", "is not an absolute path", id="relative workdir"),
     ],
 )
-def test_what_may_not_be_meant_is_noted(more, note):
+def test_suspicious_spec_values_get_a_note(more, note):
     text = f"name: a\n{more}\n" + ("" if more.startswith("command") else "command: [x]\n")
 
     assert any(note in one for one in spec_notes(read_spec(text)))
@@ -194,6 +194,6 @@ def test_a_shell_script_gets_no_note(script):
     assert spec_notes(read_spec(f"name: a\ncommand: [bash, {script}]")) == ()
 
 
-def test_every_key_says_why_one_would_change_it():
+def test_every_spec_key_has_help_text():
     assert all(one.why and one.metavar for one in KEYS.values())
     assert list(KEYS)[:2] == ["name", "command"]

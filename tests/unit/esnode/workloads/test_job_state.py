@@ -39,7 +39,7 @@ def test_a_job_is_queued_runs_and_ends():
     assert (job.phase, job.result, job.energy_joules) == (Phase.ENDED, Result.SUCCEEDED, 5.0)
 
 
-def test_a_job_that_made_room_is_queued_again_and_what_it_used_is_added_up():
+def test_preempted_job_is_requeued_and_its_usage_accumulates():
     book = JobTable([submitted(), starting(), stop_asked(purpose=StopPurpose.REQUEUE)])
     assert phase_of(book) is Phase.STOPPING
 
@@ -79,7 +79,7 @@ def test_a_job_that_made_room_is_queued_again_and_what_it_used_is_added_up():
         ),
     ],
 )
-def test_what_would_make_two_copies_or_none_is_refused(records, next_record):
+def test_transition_that_would_duplicate_or_lose_a_job_is_rejected(records, next_record):
     book = JobTable(records)
     before = list(book)
 
@@ -90,7 +90,7 @@ def test_what_would_make_two_copies_or_none_is_refused(records, next_record):
     assert list(book) == before
 
 
-def test_a_right_that_was_given_away_comes_back_with_a_higher_epoch():
+def test_transferred_ownership_returns_with_a_higher_epoch():
     book = JobTable([submitted(), handed(), released()])
     assert phase_of(book) is Phase.GONE
 
@@ -99,7 +99,7 @@ def test_a_right_that_was_given_away_comes_back_with_a_higher_epoch():
     assert (phase_of(book), book.get(JOB).epoch) == (Phase.QUEUED, 3)
 
 
-def test_a_right_that_nobody_took_is_this_nodes_again():
+def test_unclaimed_ownership_returns_to_this_node():
     book = JobTable([submitted(), handed(), reowned()])
 
     assert (phase_of(book), book.get(JOB).epoch) == (Phase.QUEUED, 3)
@@ -117,7 +117,7 @@ HISTORIES = [
 
 
 @pytest.mark.parametrize("records", HISTORIES)
-def test_a_book_that_was_summed_up_is_the_same_book(records):
+def test_compacted_job_table_equals_the_original(records):
     book = JobTable(records)
 
     summed = [decode_record(encode_record(record)) for record in book.sum_up(NOW)]
@@ -126,17 +126,17 @@ def test_a_book_that_was_summed_up_is_the_same_book(records):
 
 
 @pytest.mark.parametrize("records", HISTORIES)
-def test_records_are_read_as_they_were_written(records):
+def test_journal_records_round_trip(records):
     assert [decode_record(encode_record(record)) for record in records] == records
 
 
-def test_a_record_of_a_later_version_keeps_what_this_one_knows():
+def test_newer_record_is_decoded_ignoring_unknown_fields():
     data = encode_record(submitted()).replace(b'"uid"', b'"colour":"red","uid"')
 
     assert decode_record(data) == submitted()
 
 
-def test_a_job_that_a_later_version_summed_up_keeps_what_this_one_knows():
+def test_job_compacted_by_a_newer_version_is_readable():
     """Who goes back to the version before finds the jobs, and not a journal that contradicts."""
     book = JobTable([submitted(), starting(), stop_asked()])
     (summed,) = book.sum_up(NOW)

@@ -60,7 +60,7 @@ def test_gpus_that_are_all_linked_to_each_other_are_one_island(
     assert parts(found.switches) == ["01", "23", "45", "67"]
 
 
-def test_a_gpu_that_tells_nothing_is_in_no_group() -> None:
+def test_gpu_without_topology_data_is_in_no_group() -> None:
     gpus = machine(3, lambda one, other: True, lambda one, other: "PIX")
     gpus[1] = GpuState(uuid="g1", index=1, is_up=False)
 

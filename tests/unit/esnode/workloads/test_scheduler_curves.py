@@ -8,7 +8,7 @@ from esnode.workloads.scheduler.curves import CURVES, peak_work
 
 
 @pytest.mark.parametrize("kind", ["compute", "decode"])
-def test_a_curve_is_that_of_the_simulated_machine(kind: str) -> None:
+def test_scheduler_curves_match_the_simulator(kind: str) -> None:
     for percent in range(0, 121, 5):
         ratio = percent / 100
 
@@ -21,7 +21,7 @@ def test_every_simulated_model_has_a_peak(key: str, load: str) -> None:
     assert (peak_work(PARTS[key].name, load) or 0.0) > 0.0
 
 
-def test_work_is_counted_in_h100s_and_by_what_the_load_is_bound_by() -> None:
+def test_peak_work_is_relative_to_h100_per_workload_type() -> None:
     assert [peak_work("NVIDIA H100 80GB HBM3", load) for load in CURVES] == [1.0, 1.0, 1.0]
     assert peak_work("NVIDIA H200", "compute") == 1.0
     assert (peak_work("NVIDIA H200", "decode") or 0.0) > 1.4

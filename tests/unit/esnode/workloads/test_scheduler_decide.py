@@ -36,7 +36,7 @@ def come(job: str, gpu_count: int = 1, *, waited: float = 0.0, **values: Any) ->
     return need(job, gpu_count, waiting_since_seconds=NOW - waited, **values)
 
 
-def test_nothing_is_given_twice_within_a_pass() -> None:
+def test_no_gpu_is_assigned_twice_in_a_pass() -> None:
     needs = [come(f"j{number}", 3) for number in range(4)]
 
     made = passed(needs, machine("n1"), machine("n2"))
@@ -47,7 +47,7 @@ def test_nothing_is_given_twice_within_a_pass() -> None:
     assert len(taken) == len(dict.fromkeys(taken)) == 12
 
 
-def test_the_queue_is_gone_through_in_its_order() -> None:
+def test_jobs_are_placed_in_queue_order() -> None:
     needs = [come("low", 8, priority=3), come("high", 8, priority=6)]
 
     made = passed(needs, machine())
@@ -61,7 +61,7 @@ def test_the_queue_is_gone_through_in_its_order() -> None:
     )
 
 
-def test_the_watts_of_a_rack_are_given_once() -> None:
+def test_rack_watts_are_allocated_only_once() -> None:
     power = PowerCapacity(
         draw_watts=2000.0,
         obtainable_watts=2200.0,
@@ -79,7 +79,7 @@ def test_the_watts_of_a_rack_are_given_once() -> None:
     assert "n3" in nodes
 
 
-def test_why_a_job_waits_is_counted_over_the_machines() -> None:
+def test_waiting_reasons_are_counted_across_nodes() -> None:
     machines = [
         machine("n1", is_draining=True),
         with_jobs(machine("n2"), *(running(f"a{index}", index) for index in range(8))),
@@ -94,7 +94,7 @@ def test_why_a_job_waits_is_counted_over_the_machines() -> None:
     assert waiting.lines[1] == "1 of 3 machines: n1 is draining"
 
 
-def test_without_machines_a_job_is_told_so() -> None:
+def test_job_waits_with_a_reason_when_there_are_no_nodes() -> None:
     assert passed([come("new")]) == {
         "new": Waiting(job="new", priority=4, lines=("no machine is known",))
     }
@@ -106,7 +106,7 @@ def half_full(**values: Any) -> NodeCapacity:
     return with_jobs(machine(), job)
 
 
-def test_a_smaller_job_does_not_pass_a_blocked_one_where_its_place_is_kept() -> None:
+def test_smaller_job_cannot_use_a_blocked_jobs_reservation() -> None:
     made = passed([come("large", 8, waited=10.0), come("small", 1)], half_full())
 
     assert isinstance(made["large"], Waiting)
@@ -116,7 +116,7 @@ def test_a_smaller_job_does_not_pass_a_blocked_one_where_its_place_is_kept() -> 
     assert small.lines[-1] == "capacity is reserved for large, ahead in the queue"
 
 
-def test_a_smaller_job_passes_on_another_machine() -> None:
+def test_smaller_job_starts_on_an_unreserved_node() -> None:
     other = machine("n2", gpus(2))
 
     made = passed([come("large", 8, waited=10.0), come("small", 1)], half_full(), other)
@@ -126,7 +126,7 @@ def test_a_smaller_job_passes_on_another_machine() -> None:
     assert (small.node, small.has_passed) == ("n2", False)
 
 
-def test_a_smaller_job_passes_with_what_the_blocked_one_cannot_use() -> None:
+def test_smaller_job_uses_gpus_the_blocked_job_cannot() -> None:
     mixed = machine(places=[*gpus(4), *(replace(one, model="L40S") for one in gpus(8)[4:])])
     place = with_jobs(mixed, running("long", 0, is_preemptible=False))
     large = come("large", 4, waited=10.0, gpu_models=("h100",))
@@ -147,7 +147,7 @@ def test_a_smaller_job_passes_with_what_the_blocked_one_cannot_use() -> None:
         pytest.param(None, Waiting, id="nobody knows"),
     ],
 )
-def test_a_short_job_passes_if_it_is_over_before_its_place_is_needed(
+def test_short_job_backfills_if_it_ends_before_the_reservation(
     runs_for: float | None, kind: type[Decision]
 ) -> None:
     place = half_full(ends_at_seconds=NOW + 1000.0)
@@ -160,7 +160,7 @@ def test_a_short_job_passes_if_it_is_over_before_its_place_is_needed(
         assert made["small"].has_passed
 
 
-def test_short_jobs_that_pass_do_not_take_the_same_gpu() -> None:
+def test_backfilled_jobs_get_distinct_gpus() -> None:
     place = half_full(ends_at_seconds=NOW + 1000.0)
     small = [come(f"small{number}", 1, runs_for_seconds=60.0) for number in range(6)]
 
@@ -170,7 +170,7 @@ def test_short_jobs_that_pass_do_not_take_the_same_gpu() -> None:
     assert sorted(gpus_taken) == ["g4", "g5", "g6", "g7"]
 
 
-def test_only_the_head_keeps_a_place_until_others_have_waited_long() -> None:
+def test_only_queue_head_reserves_until_other_jobs_have_aged() -> None:
     places = [half_full(), replace(half_full(), node="n2", name="n2")]
 
     def kept(waited: float) -> list[str]:
@@ -182,7 +182,7 @@ def test_only_the_head_keeps_a_place_until_others_have_waited_long() -> None:
     assert kept(1000.0) == ["n1", "n2"]
 
 
-def test_a_more_important_job_has_room_made_for_it_once() -> None:
+def test_higher_priority_job_triggers_one_preemption() -> None:
     place = with_jobs(machine(places=gpus(2)), running("a", 0), running("b", 1))
     needs = [come("first", priority=8), come("second", priority=8), come("third", priority=8)]
 
@@ -194,7 +194,7 @@ def test_a_more_important_job_has_room_made_for_it_once() -> None:
     assert preempts[0].lines[0].startswith("a is preempted for first on n1: L4")
 
 
-def test_what_is_freed_for_one_is_not_given_to_a_later_one() -> None:
+def test_preempted_capacity_is_not_given_to_a_later_job() -> None:
     place = with_jobs(machine(places=gpus(4)), running("a", 0, 1))
     needs = [come("large", 4, priority=8), come("small", 1, priority=1)]
 
@@ -204,7 +204,7 @@ def test_what_is_freed_for_one_is_not_given_to_a_later_one() -> None:
     assert isinstance(made["small"], Waiting)
 
 
-def test_while_room_is_being_made_nobody_else_is_driven_out() -> None:
+def test_preemption_in_progress_prevents_further_victims() -> None:
     place = with_jobs(machine(places=gpus(2)), running("a", 0, is_stopping=True), running("b", 1))
 
     made = passed([come("first", priority=8)], place)
@@ -217,7 +217,7 @@ def test_while_room_is_being_made_nobody_else_is_driven_out() -> None:
     )
 
 
-def test_while_a_share_of_power_is_being_lowered_nobody_else_is_asked() -> None:
+def test_power_reduction_in_progress_prevents_further_victims() -> None:
     power = PowerCapacity(draw_watts=2000.0, obtainable_watts=2050.0, supply_efficiency_ratio=1.0)
     jobs = (running("a", 0), running("b", 1))
     before = with_jobs(machine(power=power), *jobs)
@@ -232,7 +232,7 @@ def test_while_a_share_of_power_is_being_lowered_nobody_else_is_asked() -> None:
     assert second.lines == ("preemption in progress on n1: waiting for a to yield",)
 
 
-def test_the_budget_of_a_node_holds_within_a_pass() -> None:
+def test_node_preemption_limit_holds_within_a_pass() -> None:
     place = with_jobs(machine(places=gpus(2)), running("a", 0), running("b", 1))
     policy = PreemptionPolicy(preemptions_per_hour=1)
 
@@ -242,7 +242,7 @@ def test_the_budget_of_a_node_holds_within_a_pass() -> None:
     assert isinstance(made["second"], Waiting)
 
 
-def test_room_is_made_where_the_least_is_lost() -> None:
+def test_preemption_picks_the_node_with_least_lost_work() -> None:
     costly = with_jobs(machine("n1", gpus(1)), running("a", 0, started_at_seconds=NOW - 500))
     cheap = with_jobs(machine("n2", gpus(1)), running("b", 0, started_at_seconds=NOW - 5))
 
@@ -264,7 +264,7 @@ def test_once_the_victim_is_gone_the_job_is_placed_and_the_victim_waits() -> Non
     assert isinstance(made["a"], Waiting)
 
 
-def test_the_same_is_decided_in_whatever_order_it_is_told() -> None:
+def test_decisions_are_independent_of_input_order() -> None:
     needs = [come(f"j{number}", 1 + number % 4, priority=number % 5) for number in range(20)]
     machines = [machine(f"n{number}", gpus(4)) for number in range(5)]
 
@@ -274,7 +274,7 @@ def test_the_same_is_decided_in_whatever_order_it_is_told() -> None:
     assert one == other
 
 
-def test_the_terms_of_every_place_can_be_asked_for() -> None:
+def test_score_terms_are_available_for_each_placement() -> None:
     rows = explain_places(come("new"), [machine("n1"), machine("n2", is_paused=True)], NOW)
 
     assert {row.node for row in rows} == {"n1"}

@@ -10,7 +10,7 @@ from esnode.workloads.scheduler.machine import PowerCapacity
 from tests.support.builders.placing_places import GIB, gpu, gpus, machine, need, running, with_jobs
 
 
-def test_a_job_that_fits_is_told_its_gpus_and_what_they_are_promised() -> None:
+def test_fitting_job_gets_gpus_and_reserved_watts() -> None:
     fitted = fit(need(gpu_count=2), machine())
 
     assert fitted.packing is not None
@@ -66,7 +66,7 @@ def test_a_job_that_fits_is_told_its_gpus_and_what_they_are_promised() -> None:
         ),
     ],
 )
-def test_a_machine_that_may_not_take_it_says_why(
+def test_ineligible_node_gives_a_reason(
     wanted: dict[str, Any], place: dict[str, Any], what: str, line: str
 ) -> None:
     fitted = fit(need(**wanted), machine(**place))
@@ -117,7 +117,7 @@ def test_a_machine_that_may_not_take_it_says_why(
         pytest.param({"minimum_watts": 701.0}, {}, "is limited to 700 W", id="too weak"),
     ],
 )
-def test_a_gpu_that_it_cannot_have_says_why(
+def test_ineligible_gpu_gives_a_reason(
     wanted: dict[str, Any], place: dict[str, Any], reason: str
 ) -> None:
     fitted = fit(need(**wanted), machine(places=[gpu(**place)]))
@@ -137,17 +137,17 @@ def test_a_gpu_that_it_cannot_have_says_why(
         pytest.param({"numa_node": None, "island": None, "switch": None}, id="topology"),
     ],
 )
-def test_what_is_not_known_refuses_nobody_who_does_not_depend_on_it(place: dict[str, Any]) -> None:
+def test_unknown_value_blocks_only_jobs_that_depend_on_it(place: dict[str, Any]) -> None:
     assert fit(need(), machine(places=[gpu(**place)])).refusals == ()
 
 
-def test_a_job_without_gpus_does_not_mind_their_state() -> None:
+def test_cpu_job_ignores_gpu_state() -> None:
     place = machine(places=gpus(2, is_up=False), cpu_count=4)
 
     assert fit(need(gpu_count=0, cpu_count=4), place).refusals == ()
 
 
-def test_reasons_of_gpus_are_counted_together() -> None:
+def test_gpu_refusal_reasons_are_aggregated() -> None:
     place = with_jobs(machine(places=[*gpus(3), gpu(3, is_up=False)]), running("a", 0, 1))
 
     line = fit(need(gpu_count=4), place).refusals[0].line
@@ -160,7 +160,7 @@ def test_reasons_of_gpus_are_counted_together() -> None:
     ("obtainable", "is_admitted"),
     [pytest.param(2130.0, True, id="just enough"), pytest.param(2129.0, False, id="a watt short")],
 )
-def test_a_job_starts_only_if_its_least_power_can_be_had(
+def test_job_starts_only_if_its_minimum_power_is_available(
     obtainable: float, is_admitted: bool
 ) -> None:
     power = PowerCapacity(
@@ -175,7 +175,7 @@ def test_a_job_starts_only_if_its_least_power_can_be_had(
         assert [one.line for one in fitted.refusals] == [line]
 
 
-def test_what_was_promised_and_is_not_drawn_yet_counts() -> None:
+def test_reserved_but_undrawn_watts_count_as_used() -> None:
     power = PowerCapacity(draw_watts=2000.0, obtainable_watts=2200.0, supply_efficiency_ratio=1.0)
     first = need("first")
     before = machine(power=power)
@@ -186,7 +186,7 @@ def test_what_was_promised_and_is_not_drawn_yet_counts() -> None:
     assert [one.what for one in fit(need("second"), after).refusals] == ["watts"]
 
 
-def test_what_it_loses_in_the_supply_counts() -> None:
+def test_added_watts_include_power_supply_loss() -> None:
     power = PowerCapacity(draw_watts=0.0, obtainable_watts=1000.0, supply_efficiency_ratio=0.5)
 
     assert fit(need(gpu_count=2), machine(power=power)).added_watts == 520.0
@@ -201,7 +201,7 @@ def test_what_it_loses_in_the_supply_counts() -> None:
         pytest.param({}, {"lowest_watts": None}, "the lowest limit of GPU 0 of n1", id="the limit"),
     ],
 )
-def test_unknown_watts_refuse_where_a_cap_has_to_be_kept(
+def test_unknown_power_blocks_placement_on_a_capped_node(
     power: dict[str, Any], place: dict[str, Any], line: str
 ) -> None:
     capped = replace(PowerCapacity(cap_watts=5000.0, draw_watts=100.0), **power)
@@ -212,13 +212,13 @@ def test_unknown_watts_refuse_where_a_cap_has_to_be_kept(
     assert fitted.refusals[0].line.startswith(line)
 
 
-def test_unknown_watts_refuse_nobody_where_nothing_is_capped() -> None:
+def test_unknown_power_does_not_block_an_uncapped_node() -> None:
     place = machine(places=[gpu(lowest_watts=None, draw_watts=None)], power=PowerCapacity())
 
     assert fit(need(), place).refusals == ()
 
 
-def test_gpus_that_can_be_admitted_are_found_behind_those_that_cannot() -> None:
+def test_packing_skips_gpus_that_fail_power_admission() -> None:
     power = PowerCapacity(draw_watts=500.0, obtainable_watts=600.0, supply_efficiency_ratio=1.0)
     small = gpu(1, model="NVIDIA L40S", lowest_watts=100.0, island=None)
 

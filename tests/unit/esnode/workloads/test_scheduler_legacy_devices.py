@@ -37,7 +37,7 @@ TASK = Task(id="t", est_flops=1e14, est_bytes=2e9, latency_class="high")
         pytest.param({"est_flops": 0.0}, {}, -0.6, id="nothing to compute"),
     ],
 )
-def test_the_score_is_the_predecessors(
+def test_device_score_matches_esnode_core(
     task: dict[str, Any], device: dict[str, Any], expected: float
 ) -> None:
     assert score(replace(TASK, **task), replace(GPU, **device)) == pytest.approx(expected)
@@ -78,7 +78,7 @@ def test_a_task_that_no_device_takes_is_queued(
         pytest.param({"temperature_celsius": None}, id="no sensor"),
     ],
 )
-def test_heat_forbids_nothing_where_it_is_not_managed_or_not_known(device: dict[str, Any]) -> None:
+def test_unmanaged_or_unknown_temperature_does_not_block_assignment(device: dict[str, Any]) -> None:
     is_thermal_on = device["temperature_celsius"] is None
 
     result = submit(TASK, [replace(GPU, **device)], is_thermal_on=is_thermal_on)

@@ -34,7 +34,7 @@ def chosen(
         pytest.param(1, [3, 4, 5, 6, 7], "nvlink", [3], id="the last one of an island"),
     ],
 )
-def test_gpus_that_are_near_each_other_go_together(
+def test_packing_prefers_closely_connected_gpus(
     count: int, free: Sequence[int], level: str, indexes: list[int]
 ) -> None:
     every = gpus(8)
@@ -42,7 +42,7 @@ def test_gpus_that_are_near_each_other_go_together(
     assert chosen(count, [every[index] for index in free], every) == (level, indexes)
 
 
-def test_without_nvlink_one_switch_goes_before_one_numa_node() -> None:
+def test_without_nvlink_same_switch_is_preferred_to_same_numa_node() -> None:
     every = [
         gpu(0, island=None, switch=0, numa_node=0),
         gpu(1, island=None, switch=1, numa_node=0),
@@ -54,7 +54,7 @@ def test_without_nvlink_one_switch_goes_before_one_numa_node() -> None:
     assert chosen(2, every[:3], every) == ("numa", [0, 1])
 
 
-def test_one_model_goes_before_a_mixture() -> None:
+def test_packing_prefers_one_gpu_model() -> None:
     every = [gpu(0, model="A", **PLAIN), gpu(1, model="B", **PLAIN), gpu(2, model="B", **PLAIN)]
 
     assert chosen(2, every, every) == ("model", [1, 2])
@@ -67,7 +67,7 @@ def test_islands_of_two_models_are_not_one_island() -> None:
     assert chosen(2, every, every)[0] != "nvlink"
 
 
-def test_among_equals_the_coolest_go_then_those_of_lowest_index() -> None:
+def test_ties_prefer_coolest_then_lowest_index() -> None:
     alike = {"island": 0, "switch": 0, "numa_node": 0}
     every = [
         gpu(0, margin_celsius=20.0, **alike),
@@ -91,13 +91,13 @@ def test_among_equals_the_coolest_go_then_those_of_lowest_index() -> None:
         pytest.param([0, 1, 2, 4], 4, id="two broken islands"),
     ],
 )
-def test_gpus_of_broken_islands_are_stranded(free: Sequence[int], stranded: int) -> None:
+def test_free_gpus_of_partly_used_islands_are_stranded(free: Sequence[int], stranded: int) -> None:
     every = gpus(8)
 
     assert stranded_count([every[index] for index in free], every) == stranded
 
 
-def test_filling_a_broken_island_is_told_as_a_gain() -> None:
+def test_filling_a_partly_used_island_reduces_stranded_count() -> None:
     every = gpus(8)
 
     best = next(packings(1, every[3:], every))
@@ -105,7 +105,7 @@ def test_filling_a_broken_island_is_told_as_a_gain() -> None:
     assert best.stranded_change_count == -1
 
 
-def test_a_job_without_gpus_has_one_empty_packing_and_too_few_gpus_none() -> None:
+def test_packings_handle_zero_and_too_many_requested_gpus() -> None:
     every = gpus(2)
 
     assert [one.gpus for one in packings(0, every, every)] == [()]

@@ -23,7 +23,7 @@ def decided(*machines: NodeCapacity, waited: float = 60.0, **values: object) -> 
     return made
 
 
-def test_it_waits_for_them_and_says_so():
+def test_job_waits_for_much_faster_gpus_with_a_reason():
     made = decided(SLOW, BUSY)
 
     assert isinstance(made, Waiting)
@@ -34,7 +34,7 @@ def test_it_waits_for_them_and_says_so():
     )
 
 
-def test_what_is_fast_and_free_is_taken_whatever_else_speaks_for_the_other():
+def test_free_fast_gpus_win_over_other_score_terms():
     cold = tuple(replace(gpu, highest_watts=100.0, lowest_watts=50.0) for gpu in SLOW.gpus)
 
     made = decided(replace(SLOW, gpus=cold), FAST)
@@ -57,14 +57,14 @@ def test_what_is_fast_and_free_is_taken_whatever_else_speaks_for_the_other():
         pytest.param((SLOW, BUSY), {"gpu_count": 0}, id="it needs none"),
     ],
 )
-def test_else_it_takes_what_there_is(machines, values):
+def test_job_takes_slower_gpus_when_it_should_not_wait(machines, values):
     made = decided(*machines, **values)
 
     assert isinstance(made, Placed)
     assert made.node == "n1"
 
 
-def test_the_search_of_a_node_leaves_out_what_is_too_slow():
+def test_node_search_excludes_nodes_that_are_too_slow():
     one = need(patience_seconds=600.0, waiting_since_seconds=NOW - 60.0, load="compute")
 
     assert why_patient(one, SLOW, [FAST], NOW) == (frozenset({"n1"}), "")

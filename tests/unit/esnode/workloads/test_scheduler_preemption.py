@@ -36,7 +36,7 @@ def started(job: str, *indexes: int, ago: float = 100.0, **values: Any) -> Runni
     return running(job, *indexes, started_at_seconds=NOW - ago, **values)
 
 
-def test_a_job_that_fits_drives_nobody_out() -> None:
+def test_fitting_job_preempts_nothing() -> None:
     place = with_jobs(machine(), running("a", 0))
 
     assert plan(need(priority=9), place, PreemptionHistory(), POLICY, NOW) is None
@@ -53,14 +53,14 @@ def test_a_job_that_fits_drives_nobody_out() -> None:
         pytest.param({"has_checkpoint": False}, id="it would be lost for good"),
     ],
 )
-def test_who_is_never_a_victim(values: dict[str, Any]) -> None:
+def test_protected_jobs_are_never_victims(values: dict[str, Any]) -> None:
     place = full(started("a", 0, **values))
     fresh = need(priority=5, waiting_since_seconds=NOW)
 
     assert plan(fresh, place, PreemptionHistory(), POLICY, NOW) is None
 
 
-def test_age_alone_drives_nobody_out() -> None:
+def test_aged_priority_does_not_allow_preemption() -> None:
     aged = need(priority=2, waiting_since_seconds=0.0)
 
     assert plan(aged, full(started("a", 0)), PreemptionHistory(), POLICY, NOW) is None
@@ -74,7 +74,7 @@ def test_age_alone_drives_nobody_out() -> None:
         pytest.param({"gpu_count": 5}, id="more GPUs than there are"),
     ],
 )
-def test_nobody_makes_room_that_would_be_of_no_use(wanted: dict[str, Any]) -> None:
+def test_no_preemption_if_the_job_would_still_not_fit(wanted: dict[str, Any]) -> None:
     place = full(started("a", 0), started("b", 1))
 
     assert plan(need(priority=5, **wanted), place, PreemptionHistory(), POLICY, NOW) is None
@@ -91,19 +91,21 @@ def test_nobody_makes_room_that_would_be_of_no_use(wanted: dict[str, Any]) -> No
         pytest.param({"ago": 0.0}, {"ago": 0.0}, id="id"),
     ],
 )
-def test_the_order_of_victims(first: dict[str, Any], second: dict[str, Any]) -> None:
+def test_victims_are_chosen_in_preference_order(
+    first: dict[str, Any], second: dict[str, Any]
+) -> None:
     place = full(started("b", 1, **second), started("a", 0, **first))
 
     assert victims(plan(need(priority=5), place, PreemptionHistory(), POLICY, NOW)) == [("a", "L4")]
 
 
-def test_of_equal_losses_the_one_with_fewer_gpus_goes() -> None:
+def test_equal_loss_preempts_the_job_with_fewer_gpus() -> None:
     place = full(started("a", 0, 1, ago=0.0), started("b", 2, ago=0.0))
 
     assert victims(plan(need(priority=5), place, PreemptionHistory(), POLICY, NOW)) == [("b", "L4")]
 
 
-def test_a_victim_that_turns_out_not_to_be_needed_stays() -> None:
+def test_unneeded_victim_is_dropped_from_the_plan() -> None:
     place = full(started("small", 0, ago=10.0), started("large", 1, 2, ago=20.0))
 
     made = plan(need(gpu_count=2, priority=5), place, PreemptionHistory(), POLICY, NOW)
@@ -111,7 +113,7 @@ def test_a_victim_that_turns_out_not_to_be_needed_stays() -> None:
     assert victims(made) == [("large", "L4")]
 
 
-def test_a_gang_goes_whole() -> None:
+def test_gang_is_preempted_as_a_whole() -> None:
     place = full(
         started("rank0", 0, gang="g", gang_count=2, ago=1.0),
         started("rank1", 1, gang="g", gang_count=2, ago=1.0),
@@ -145,7 +147,7 @@ def test_a_victim_is_stopped_by_the_mildest_step_that_it_allows() -> None:
     assert ("neither", "L6") in victims(allowed)
 
 
-def test_a_plan_tells_what_is_lost_the_grace_and_the_promise() -> None:
+def test_plan_reports_lost_work_grace_period_and_resume_time() -> None:
     place = full(started("a", 0, 1, ago=300.0, saved_at_seconds=NOW - 60, grace_seconds=45.0))
 
     made = plan(need(priority=5), place, PreemptionHistory(), POLICY, NOW)
@@ -167,7 +169,7 @@ def watts_short(*jobs: RunningJob) -> NodeCapacity:
     return with_jobs(machine(power=power), *jobs)
 
 
-def test_where_only_watts_are_short_a_lower_share_of_power_is_enough() -> None:
+def test_power_shortage_only_lowers_the_victims_power_share() -> None:
     place = watts_short(started("a", 0), started("b", 1, ago=10.0))
 
     made = plan(need(priority=5), place, PreemptionHistory(), POLICY, NOW)
@@ -178,7 +180,7 @@ def test_where_only_watts_are_short_a_lower_share_of_power_is_enough() -> None:
     assert made.victims[0].promised_at_seconds is None
 
 
-def test_a_lower_share_of_power_needs_no_budget() -> None:
+def test_power_share_reduction_is_exempt_from_the_preemption_limit() -> None:
     none = PreemptionPolicy(preemptions_per_hour=0)
 
     made = plan(need(priority=5), watts_short(started("a", 0)), PreemptionHistory(), none, NOW)
@@ -187,7 +189,7 @@ def test_a_lower_share_of_power_needs_no_budget() -> None:
 
 
 @pytest.mark.parametrize("memory_bytes", [GIB, 900 * GIB])
-def test_a_job_without_gpus_is_stopped_and_never_halted(memory_bytes: int) -> None:
+def test_cpu_job_is_stopped_not_suspended(memory_bytes: int) -> None:
     batch = started("batch", cpu_count=60, memory_bytes=memory_bytes)
 
     made = plan(
@@ -197,7 +199,7 @@ def test_a_job_without_gpus_is_stopped_and_never_halted(memory_bytes: int) -> No
     assert victims(made) == [("batch", "L4")]
 
 
-def test_a_gpu_job_is_never_halted_however_shortly_the_newcomer_stays() -> None:
+def test_gpu_job_is_never_suspended_even_for_a_short_job() -> None:
     wanted = need(priority=5, gpu_memory_bytes=8 * GIB, runs_for_seconds=60.0)
 
     made = plan(wanted, full(started("a", 0)), PreemptionHistory(), POLICY, NOW)
@@ -205,7 +207,7 @@ def test_a_gpu_job_is_never_halted_however_shortly_the_newcomer_stays() -> None:
     assert victims(made) == [("a", "L4")]
 
 
-def test_a_node_makes_room_a_bounded_number_of_times_in_an_hour() -> None:
+def test_preemptions_per_node_and_hour_are_limited() -> None:
     place = full(started("a", 0))
     recent = tuple(
         Preemption(job=f"x{number}", node="n1", at_seconds=NOW - 10 * number)
@@ -235,7 +237,7 @@ def test_a_node_makes_room_a_bounded_number_of_times_in_an_hour() -> None:
         pytest.param(9, 8 * 3600.0, True, id="eight hours at most"),
     ],
 )
-def test_who_has_made_room_is_immune_for_a_time(
+def test_preempted_job_is_temporarily_immune(
     times: int, since_start: float, is_victim: bool
 ) -> None:
     place = full(started("a", 0, ago=since_start))
@@ -249,7 +251,7 @@ def test_who_has_made_room_is_immune_for_a_time(
     assert bool(victims(plan(need(priority=5), place, history, POLICY, NOW))) is is_victim
 
 
-def test_what_was_done_by_a_clock_that_was_ahead_protects_nobody_for_the_difference() -> None:
+def test_future_timestamps_do_not_extend_preemption_immunity() -> None:
     later = NOW + 86_400.0
     ahead = tuple(
         Preemption(job="a", node="n1", at_seconds=later) for _ in range(POLICY.preemptions_per_hour)

@@ -32,7 +32,7 @@ NOW = 10_000.0
         pytest.param(4, -50.0, 4, id="from the future"),
     ],
 )
-def test_a_job_grows_more_important_while_it_waits(
+def test_effective_priority_rises_with_waiting_time(
     priority: int, waited: float, expected: int
 ) -> None:
     one = need(priority=priority, waiting_since_seconds=NOW - waited)
@@ -40,7 +40,7 @@ def test_a_job_grows_more_important_while_it_waits(
     assert effective_priority(one, NOW) == expected
 
 
-def test_a_broken_promise_counts_as_the_highest_age() -> None:
+def test_missed_resume_time_gives_the_maximum_age_bonus() -> None:
     one = need(priority=1, waiting_since_seconds=NOW, promised_at_seconds=NOW - 1)
 
     assert effective_priority(one, NOW) == AGED_PRIORITY_MAX
@@ -72,7 +72,9 @@ def test_a_broken_promise_counts_as_the_highest_age() -> None:
         ),
     ],
 )
-def test_who_goes_first(first: dict[str, Any], second: dict[str, Any]) -> None:
+def test_queue_order_follows_precedence_rules(
+    first: dict[str, Any], second: dict[str, Any]
+) -> None:
     one = need(**{"job": "one", "waiting_since_seconds": NOW, **first})
     two = need(**{"job": "two", "waiting_since_seconds": NOW, **second})
 
@@ -88,7 +90,7 @@ def test_who_goes_first(first: dict[str, Any], second: dict[str, Any]) -> None:
         pytest.param(RESERVATIONS_MAX, 1e9, False, id="not too many"),
     ],
 )
-def test_who_sets_something_aside(already: int, waited: float, expected: bool) -> None:
+def test_may_reserve_allows_only_eligible_jobs(already: int, waited: float, expected: bool) -> None:
     one = need(waiting_since_seconds=NOW - waited)
 
     assert may_reserve(one, already, NOW) is expected
@@ -105,7 +107,7 @@ def test_who_sets_something_aside(already: int, waited: float, expected: bool) -
         pytest.param(0, float("inf"), id="something else is missing"),
     ],
 )
-def test_when_gpus_are_expected_to_be_free(missing: int, expected: float) -> None:
+def test_ready_time_estimates_when_gpus_become_free(missing: int, expected: float) -> None:
     place = machine(
         running=(
             running("a", 0, ends_at_seconds=200.0),
@@ -126,5 +128,7 @@ def test_when_gpus_are_expected_to_be_free(missing: int, expected: float) -> Non
         pytest.param(60.0, float("inf"), False, id="nobody knows when it is needed"),
     ],
 )
-def test_who_may_pass(runs_for: float | None, ready_at: float, expected: bool) -> None:
+def test_may_backfill_requires_ending_before_the_reservation(
+    runs_for: float | None, ready_at: float, expected: bool
+) -> None:
     assert may_backfill(need(runs_for_seconds=runs_for), ready_at, NOW) is expected

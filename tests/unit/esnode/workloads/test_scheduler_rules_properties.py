@@ -163,7 +163,7 @@ def test_no_islands_are_mixed_where_one_is_enough(places, count, data) -> None:
 
 @settings(max_examples=60, deadline=None)
 @given(queues, fleets)
-def test_nothing_is_given_twice_or_beyond_what_there_is(queue, fleet) -> None:
+def test_gpus_are_never_assigned_twice_or_overcommitted(queue, fleet) -> None:
     made = decide(queue, fleet, PreemptionHistory(), NOW)
 
     wanted = {need.job: need for need in queue}
@@ -184,7 +184,7 @@ def test_nothing_is_given_twice_or_beyond_what_there_is(queue, fleet) -> None:
 
 @settings(max_examples=60, deadline=None)
 @given(queues, fleets)
-def test_no_machine_and_no_rack_gives_watts_that_it_has_not(queue, fleet) -> None:
+def test_node_and_rack_watts_are_never_overcommitted(queue, fleet) -> None:
     made = decide(queue, fleet, PreemptionHistory(), NOW)
 
     beyond: dict[str, float] = {}
@@ -209,7 +209,7 @@ def test_no_machine_and_no_rack_gives_watts_that_it_has_not(queue, fleet) -> Non
 
 @settings(max_examples=60, deadline=None)
 @given(queues, fleets, st.randoms(use_true_random=False))
-def test_the_order_in_which_things_are_told_does_not_matter(queue, fleet, rng) -> None:
+def test_decisions_are_independent_of_input_order(queue, fleet, rng) -> None:
     mixed_queue, mixed_fleet = list(queue), list(fleet)
     rng.shuffle(mixed_queue)
     rng.shuffle(mixed_fleet)
@@ -223,7 +223,7 @@ def test_the_order_in_which_things_are_told_does_not_matter(queue, fleet, rng) -
 
 @settings(max_examples=120, deadline=None)
 @given(needs(), machines())
-def test_a_plan_takes_no_more_than_is_needed_and_only_from_who_may_be_asked(wanted, place) -> None:
+def test_preemption_plan_is_minimal_and_uses_eligible_victims(wanted, place) -> None:
     made = plan(wanted, place, PreemptionHistory(), PreemptionPolicy(), NOW)
 
     if made is None:
@@ -249,7 +249,7 @@ def test_a_plan_takes_no_more_than_is_needed_and_only_from_who_may_be_asked(want
 
 @settings(max_examples=60, deadline=None)
 @given(needs(), fleets)
-def test_no_victim_of_a_pass_is_asked_twice(wanted, fleet) -> None:
+def test_no_job_is_preempted_twice_in_a_pass(wanted, fleet) -> None:
     others = [replace(wanted, job=f"k{number}", priority=9) for number in range(4)]
 
     made = decide(others, fleet, PreemptionHistory(), NOW)
@@ -260,7 +260,7 @@ def test_no_victim_of_a_pass_is_asked_twice(wanted, fleet) -> None:
 
 @settings(max_examples=60, deadline=None)
 @given(needs(), fleets)
-def test_terms_lie_between_nothing_and_one(wanted, fleet) -> None:
+def test_score_terms_are_between_zero_and_one(wanted, fleet) -> None:
     said = [(one, fit(wanted, one)) for one in fleet]
     found = [candidate(wanted, one, fitted) for one, fitted in said if fitted.packing is not None]
     uncapped = {one.node for one in fleet if one.power.bound_watts is None}
@@ -275,7 +275,7 @@ def test_terms_lie_between_nothing_and_one(wanted, fleet) -> None:
 
 @settings(max_examples=80, deadline=None)
 @given(queues, st.integers(0, 50_000))
-def test_who_has_waited_long_comes_before_all_who_came_later(queue, later) -> None:
+def test_aged_job_precedes_later_jobs(queue, later) -> None:
     at = NOW + later
     long = AGED_PRIORITY_MAX * AGEING_SECONDS
 

@@ -59,26 +59,26 @@ def power(obtainable: float) -> PowerCapacity:
         ),
     ],
 )
-def test_what_speaks_for_a_machine(
+def test_each_score_term_prefers_the_better_node(
     wanted: dict[str, Any], better: dict[str, Any], worse: dict[str, Any]
 ) -> None:
     assert chosen(need(**wanted), machine("n1", **worse), machine("n2", **better)) == "n2"
 
 
-def test_a_machine_whose_broken_island_is_filled_goes_before_an_empty_one() -> None:
+def test_node_with_partly_used_island_is_preferred_to_empty_node() -> None:
     part_used = with_jobs(machine("n2"), running("a", 0, 1, 2))
 
     assert chosen(need(), machine("n1"), part_used) == "n2"
 
 
-def test_equal_machines_go_by_the_lowest_id_in_whatever_order_they_are_told() -> None:
+def test_tied_nodes_resolve_to_the_lowest_id() -> None:
     machines = [machine(name) for name in ("n3", "n1", "n2")]
 
     assert chosen(need(), *machines) == "n1"
     assert chosen(need(), *reversed(machines)) == "n1"
 
 
-def test_an_urgent_job_takes_the_faster_machine_and_a_patient_one_the_thriftier() -> None:
+def test_urgent_job_prefers_speed_and_relaxed_job_efficiency() -> None:
     fast = machine("n1", gpus(model="NVIDIA B200", highest_watts=1400.0))
     thrifty = machine("n2", gpus(model="NVIDIA H100", highest_watts=500.0))
 
@@ -86,7 +86,7 @@ def test_an_urgent_job_takes_the_faster_machine_and_a_patient_one_the_thriftier(
     assert chosen(need(load="compute", latency="low"), fast, thrifty) == "n2"
 
 
-def test_small_differences_are_not_blown_up() -> None:
+def test_normalization_does_not_amplify_small_differences() -> None:
     warm, cool = machine("n1", gpus(margin_celsius=30.0)), machine("n2", gpus(margin_celsius=30.5))
     wanted = need()
 
@@ -116,7 +116,7 @@ def test_every_term_of_every_candidate_can_be_printed() -> None:
     assert all(0.0 <= one.normalised_ratio <= 1.0 for one in rows)
 
 
-def test_watts_on_offer_count_and_not_only_those_that_it_would_draw() -> None:
+def test_predicted_speed_depends_on_available_watts() -> None:
     wanted = need(load="compute")
     plenty, short = machine("n1"), machine("n2", power=power(2230.0))
 
@@ -156,7 +156,7 @@ def test_migration_destination_is_the_node_with_spare_power() -> None:
     assert options[0].name == "n2"
 
 
-def test_a_model_of_which_nothing_is_known_is_shown_so() -> None:
+def test_unknown_gpu_model_has_unknown_speed() -> None:
     wanted = need()
     place = machine("n1", [replace(one, model="a card of tomorrow") for one in gpus()])
 

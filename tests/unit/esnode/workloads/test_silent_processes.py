@@ -62,14 +62,14 @@ def thread_count():
     return len(os.listdir("/proc/self/task"))
 
 
-def test_who_hangs_is_left_out_and_the_others_are_found(proc):
+def test_hung_process_is_skipped_and_others_are_found(proc):
     environments = EnvironmentReader()
 
     assert found(proc, environments) == [7, 9]
     assert silent(proc, environments) == {8: 500}
 
 
-def test_who_hangs_is_asked_by_one_thread_alone(proc):
+def test_hung_process_blocks_only_one_thread(proc):
     environments = EnvironmentReader()
     before = thread_count()
 
@@ -79,7 +79,7 @@ def test_who_hangs_is_asked_by_one_thread_alone(proc):
     wait_until(lambda: thread_count() <= before + 1, seconds=5, why="only one to be stuck")
 
 
-def test_who_was_only_slow_is_found_later(proc):
+def test_slow_process_is_found_in_a_later_scan(proc):
     environments = EnvironmentReader()
     found(proc, environments)
 
@@ -93,7 +93,7 @@ def test_who_was_only_slow_is_found_later(proc):
     os.mkfifo(proc / "8" / "environ")
 
 
-def test_another_process_with_the_pid_of_one_that_hung_is_asked(proc):
+def test_reused_pid_of_a_hung_process_is_read_again(proc):
     environments = EnvironmentReader()
     found(proc, environments)
 
@@ -102,7 +102,7 @@ def test_another_process_with_the_pid_of_one_that_hung_is_asked(proc):
     assert silent(proc, environments) == {8: 501}
 
 
-def test_without_another_thread_it_is_waited_for(proc, monkeypatch):
+def test_scan_reads_inline_when_no_thread_can_start(proc, monkeypatch):
     def none_left(*_):
         raise RuntimeError("can't start new thread")
 
@@ -140,7 +140,7 @@ def keep_state(folder, begun_at_ticks):
         pytest.param("v2", 400, False, id="in no group of the job"),
     ],
 )
-def test_a_job_is_not_held_up_by_strangers_that_hang(
+def test_unrelated_hung_process_does_not_block_a_job(
     proc, tmp_path, monkeypatch, kind, begun_at_ticks, is_in_doubt
 ):
     only_who_hangs(proc, monkeypatch)
@@ -155,7 +155,7 @@ def test_a_job_is_not_held_up_by_strangers_that_hang(
     assert line == (wanted if is_in_doubt else "")
 
 
-def test_who_answers_right_after_the_look_is_in_doubt_all_the_same(proc, tmp_path, monkeypatch):
+def test_process_answering_after_the_scan_is_still_uncertain(proc, tmp_path, monkeypatch):
     """It was not found, so nothing says that it is not of the job."""
     only_who_hangs(proc, monkeypatch)
     keep_state(tmp_path / "jobs" / JOB, 400)
@@ -175,7 +175,7 @@ def test_who_answers_right_after_the_look_is_in_doubt_all_the_same(proc, tmp_pat
     assert line == "process 8 may belong to the job, but hangs and cannot be inspected"
 
 
-def test_who_forks_and_ends_before_it_is_asked_is_found_by_its_child(proc, monkeypatch):
+def test_process_that_forks_and_exits_is_found_through_its_child(proc, monkeypatch):
     read = by_supervisor.environment_of
 
     def fork_away(pid, folder):
@@ -188,7 +188,7 @@ def test_who_forks_and_ends_before_it_is_asked_is_found_by_its_child(proc, monke
     assert found(proc, EnvironmentReader()) == [9, 10]
 
 
-def test_many_that_hang_cost_no_more_time_than_one(proc, monkeypatch):
+def test_many_hung_processes_cost_one_timeout(proc, monkeypatch):
     monkeypatch.setattr(by_supervisor, "SILENT_SECONDS", 0.5)
     for pid in range(20, 40):
         (proc / str(pid)).mkdir()
@@ -206,7 +206,7 @@ def test_many_that_hang_cost_no_more_time_than_one(proc, monkeypatch):
         (proc / str(pid) / "environ").open("w").close()
 
 
-def test_several_that_look_at_once_wait_for_one_answer(proc):
+def test_concurrent_scans_share_one_read(proc):
     environments = EnvironmentReader()
     before = thread_count()
     seen = []
@@ -222,7 +222,7 @@ def test_several_that_look_at_once_wait_for_one_answer(proc):
     wait_until(lambda: thread_count() <= before + 1, seconds=5, why="only one to be stuck")
 
 
-def test_who_was_never_asked_is_not_taken_for_silent(proc, monkeypatch):
+def test_unread_process_is_not_marked_hung(proc, monkeypatch):
     class Late:
         """Threads that begin long after they were asked for, as on a machine that is too full."""
 
