@@ -105,6 +105,18 @@ def set_(
     name = rack.removeprefix("rack:")
     peak_notes: tuple[str, ...] = ()
     if peak_watts is not None:
+        look = poll_power_context(
+            speaks,
+            look,
+            lambda now: (
+                now.power["rack"] != name
+                or all(
+                    one.node_id.hex() in now.power.get("peak_support", {})
+                    for one in now.machines
+                    if one.rack == name and one.is_heard
+                )
+            ),
+        )
         peak_notes = check_peak(
             name,
             wanted,
