@@ -65,7 +65,7 @@ def test_no_event_order_violates_an_invariant(name: str) -> None:
 
 
 @pytest.mark.parametrize("name", LONGER)
-def test_the_first_states_of_each_longer_plan_break_nothing(name: str) -> None:
+def test_long_plans_keep_invariants_in_their_first_states(name: str) -> None:
     found = ModelChecker(name, MigrationModel(PLANS[name])).explore(2000)
 
     assert found.violations == ()
@@ -74,7 +74,7 @@ def test_the_first_states_of_each_longer_plan_break_nothing(name: str) -> None:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("name", LONGER)
-def test_the_whole_space_of_each_longer_plan_breaks_nothing(name: str) -> None:
+def test_long_plans_keep_invariants_in_all_states(name: str) -> None:
     found = ModelChecker(name, MigrationModel(PLANS[name])).explore(2_000_000)
 
     assert found.violations == ()
@@ -89,7 +89,7 @@ def test_the_whole_space_of_each_longer_plan_breaks_nothing(name: str) -> None:
         ("stop-not-proved", "at once"),
     ],
 )
-def test_a_mistake_is_found_with_the_way_to_it(name: str, words: str) -> None:
+def test_explorer_detects_a_mutant_and_gives_its_trace(name: str, words: str) -> None:
     found = ModelChecker("move", MigrationModel(PLANS["move"], make=MUTANTS[name])).explore(100_000)
 
     what, events = found.violations[0]
@@ -97,7 +97,7 @@ def test_a_mistake_is_found_with_the_way_to_it(name: str, words: str) -> None:
     assert events[0][0] == "begin"
 
 
-def test_moving_work_from_a_short_rack_brings_more_than_capping_alone_or_is_not_done() -> None:
+def test_migration_from_a_starved_rack_beats_capping_or_is_skipped() -> None:
     slight, much = compare((0.05, 0.3))
 
     assert slight.moves == 0

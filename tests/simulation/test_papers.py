@@ -33,7 +33,7 @@ def together(count: int = 6) -> Fleet:
     return fleet
 
 
-def test_a_founder_and_whoever_it_lets_in_become_a_cluster() -> None:
+def test_founder_and_admitted_nodes_form_a_cluster() -> None:
     fleet = together()
 
     admissions = [one for one in fleet.nodes[3].papers if isinstance(one, SignedAdmission)]
@@ -43,7 +43,7 @@ def test_a_founder_and_whoever_it_lets_in_become_a_cluster() -> None:
     assert all(node.told.alarms == [] for node in fleet.nodes)
 
 
-def test_nodes_without_a_founder_stay_strangers() -> None:
+def test_nodes_without_a_founder_form_no_cluster() -> None:
     fleet = Fleet(4, has_papers=True)
     _, *others = fleet.nodes
 
@@ -56,7 +56,7 @@ def test_nodes_without_a_founder_stay_strangers() -> None:
 
 
 @pytest.mark.parametrize("seed", [1, 2, 3])
-def test_a_renewed_certificate_is_shown_also_where_gossip_has_met_the_others(seed: int) -> None:
+def test_renewed_certificate_reaches_peers_that_already_know_the_node(seed: int) -> None:
     fleet = Fleet(3, has_papers=True, seed=seed)
     fleet.start_all()
     fleet.run_for(5.0)
@@ -72,7 +72,7 @@ def test_a_renewed_certificate_is_shown_also_where_gossip_has_met_the_others(see
     assert first.peer.roster.identity_of(renewed.node_id) == renewed.identity
 
 
-def test_a_restart_begins_with_the_papers_on_disk() -> None:
+def test_restart_uses_persisted_membership_records() -> None:
     fleet = together()
     node = fleet.nodes[4]
 
@@ -82,7 +82,7 @@ def test_a_restart_begins_with_the_papers_on_disk() -> None:
     assert fleet.run_for(3.0, until=AllSee(fleet, fleet.nodes))
 
 
-def test_a_member_whose_disk_is_a_new_one_needs_no_second_invite() -> None:
+def test_member_that_lost_its_state_needs_no_new_invite() -> None:
     fleet = together()
     node = fleet.nodes[4]
 
@@ -97,7 +97,7 @@ def test_a_member_whose_disk_is_a_new_one_needs_no_second_invite() -> None:
     assert members_of(node) == names(fleet.nodes)
 
 
-def test_an_old_fleet_is_one_that_has_long_let_everybody_in() -> None:
+def test_preformed_fleet_starts_with_all_nodes_admitted() -> None:
     fleet = Fleet(6, rack_size=3, has_papers=True)
 
     fleet.begin_old()
@@ -109,7 +109,7 @@ def test_an_old_fleet_is_one_that_has_long_let_everybody_in() -> None:
 
 
 @pytest.mark.parametrize("is_key_revoked", [True, False], ids=["revoked", "removed"])
-def test_whom_an_operator_withdraws_is_told_and_ends(is_key_revoked: bool) -> None:
+def test_removed_node_is_notified_and_stops(is_key_revoked: bool) -> None:
     fleet = together()
     bad, others = fleet.nodes[4], [node for node in fleet.nodes if node.number != 4]
     statement = (
@@ -127,7 +127,7 @@ def test_whom_an_operator_withdraws_is_told_and_ends(is_key_revoked: bool) -> No
     assert [len(node.told.records) for node in others] == [1, 2, 2, 2, 2]
 
 
-def test_who_was_withdrawn_is_so_still_after_all_have_restarted() -> None:
+def test_removal_survives_a_full_cluster_restart() -> None:
     fleet = together()
     bad, others = fleet.nodes[4], [node for node in fleet.nodes if node.number != 4]
     removed: list[str] = []
@@ -147,7 +147,7 @@ def test_who_was_withdrawn_is_so_still_after_all_have_restarted() -> None:
     assert {node.knows_of(bad.node_id) for node in others} <= {None, MemberStatus.REMOVED}
 
 
-def test_one_that_waits_for_an_operator_is_told_so_and_let_in_by_a_word() -> None:
+def test_pending_node_joins_after_operator_approval() -> None:
     fleet = Fleet(4, has_papers=True)
     members, late = fleet.nodes[:3], fleet.nodes[3]
     assert fleet.office is not None
@@ -166,7 +166,7 @@ def test_one_that_waits_for_an_operator_is_told_so_and_let_in_by_a_word() -> Non
     assert came
 
 
-def test_papers_do_not_pass_a_cut_and_whoever_is_silent_is_waited_for() -> None:
+def test_membership_sync_waits_out_a_partition_or_silent_peer() -> None:
     fleet = Fleet(4, has_papers=True)
     members, late = fleet.nodes[:3], fleet.nodes[3]
     fleet.begin_old(members)
@@ -182,7 +182,7 @@ def test_papers_do_not_pass_a_cut_and_whoever_is_silent_is_waited_for() -> None:
     assert came
 
 
-def test_one_verifier_knows_hashed_keys_and_real_ones() -> None:
+def test_verifier_accepts_simulated_and_real_keys() -> None:
     keys, chance = Keys(), random.Random(1)
     hashed, real = keys.new_signer(chance.randbytes), Ed25519Signer.generate(chance.randbytes)
 
@@ -195,7 +195,7 @@ def test_one_verifier_knows_hashed_keys_and_real_ones() -> None:
     assert outcomes == [True, False, False, True]
 
 
-def test_certificates_that_no_office_has_made_prove_nothing() -> None:
+def test_certificates_not_issued_by_the_simulation_are_rejected() -> None:
     office = SimulatedAuthority(random.Random(1).randbytes)
 
     with pytest.raises(Malformed, match="not certificates of this cluster"):

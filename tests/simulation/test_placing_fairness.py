@@ -24,7 +24,7 @@ def test_every_job_ends_and_preemptions_are_bounded(seed: int) -> None:
     assert max(life.preempted_count for life in shift.jobs.values()) <= PREEMPTED_MAX
 
 
-def test_without_budget_and_immunity_the_bounds_are_seen_to_break() -> None:
+def test_preemption_bound_breaks_without_rate_limit_and_immunity() -> None:
     lax = PreemptionPolicy(preemptions_per_hour=1000, immunity_seconds=0.0)
 
     shift = busy_shift(2, lax, hours=6, job_count=60)
@@ -54,7 +54,7 @@ def test_a_large_job_starts_although_small_ones_keep_coming(seed: int) -> None:
     assert 0 < waited <= levels * AGEING_SECONDS + RUN_SECONDS + 2 * STEP_SECONDS
 
 
-def test_two_jobs_do_not_drive_each_other_out() -> None:
+def test_two_jobs_do_not_preempt_each_other_repeatedly() -> None:
     shift = Shift(node_count=1, gpu_count=4)
     shift.submit(
         ResourceRequest(job="low", gpu_count=4, priority=3, is_preemptible=True), 4 * 3600.0

@@ -28,7 +28,7 @@ ONE_TRANSFER = Plan(
         pytest.param(replace(PLANS["add-load"], crashes=0, gifts=()), 100, id="a new load"),
     ],
 )
-def test_no_order_of_events_breaks_a_promise(plan: Plan, states_min: int) -> None:
+def test_no_event_order_violates_an_invariant(plan: Plan, states_min: int) -> None:
     found = Explorer(plan).explore()
 
     assert found.violations == ()
@@ -37,7 +37,7 @@ def test_no_order_of_events_breaks_a_promise(plan: Plan, states_min: int) -> Non
 
 
 @pytest.mark.parametrize("name", PLANS)
-def test_the_first_states_of_each_plan_break_nothing(name: str) -> None:
+def test_plans_keep_invariants_in_their_first_states(name: str) -> None:
     found = Explorer(PLANS[name]).explore(1000)
 
     assert found.violations == ()
@@ -51,7 +51,7 @@ def test_the_first_states_of_each_plan_break_nothing(name: str) -> None:
         pytest.param(HastyLedger, "shares too many", id="sending before keeping"),
     ],
 )
-def test_a_mistake_is_found_with_the_way_to_it(make: type[Ledger], words: str) -> None:
+def test_explorer_detects_a_mutant_and_gives_its_trace(make: type[Ledger], words: str) -> None:
     found = Explorer(ONE_TRANSFER, make=make).explore()
 
     what, events = found.violations[0]

@@ -45,7 +45,7 @@ def test_gpu_limits_never_exceed_the_budget(seed):
 
 
 @pytest.mark.parametrize("bug", later(BUGS))
-def test_a_bug_in_that_code_is_detected(bug, monkeypatch):
+def test_gpu_chaos_run_detects_each_mutant(bug, monkeypatch):
     *patch, message = BUGS[bug]
     monkeypatch.setattr(*patch)
     assert any(message in found.detail for seed in range(1, 9) for found in run(seed).violations)

@@ -25,7 +25,7 @@ SECONDS_MAX = {
 
 
 @pytest.mark.parametrize("name", SECONDS_MAX)
-def test_a_calm_rack_does_it_in_time_and_breaks_nothing(name: str) -> None:
+def test_fault_free_scenario_meets_its_deadline_and_invariants(name: str) -> None:
     figure, most = SECONDS_MAX[name]
 
     outcome = play(RunRequest(scenario=name, nodes=8, seed=3, loss_ratio=0.2))
@@ -37,7 +37,7 @@ def test_a_calm_rack_does_it_in_time_and_breaks_nothing(name: str) -> None:
 
 
 @pytest.mark.parametrize("seed", [1, 2])
-def test_machines_of_four_kinds_keep_the_promise_in_the_storm(seed: int) -> None:
+def test_heterogeneous_rack_keeps_its_budget_under_chaos(seed: int) -> None:
     outcome = play(RunRequest(scenario="mixed", nodes=8, seed=seed, loss_ratio=0.2))
 
     assert outcome.violations == ()
@@ -45,7 +45,7 @@ def test_machines_of_four_kinds_keep_the_promise_in_the_storm(seed: int) -> None
     assert outcome.figures["quarantined_total"] == 0
 
 
-def test_two_operators_at_once_are_told_to_everybody_and_settled_by_one() -> None:
+def test_concurrent_operator_commands_alarm_and_are_resolved() -> None:
     outcome = play(RunRequest(scenario="two-operators", nodes=8, seed=5, loss_ratio=0.2))
 
     assert outcome.violations == ()
@@ -53,7 +53,7 @@ def test_two_operators_at_once_are_told_to_everybody_and_settled_by_one() -> Non
     assert outcome.figures["settled_seconds"] is not None
 
 
-def test_one_feed_can_carry_what_both_did() -> None:
+def test_one_feed_carries_the_load_after_losing_the_other() -> None:
     outcome = play(RunRequest(scenario="two-feeds", nodes=8, seed=5, loss_ratio=0.2))
 
     carried = outcome.figures["carried_by_one_feed_ratio"]
@@ -74,7 +74,7 @@ def test_siblings_of_a_gang_are_equally_fast() -> None:
     assert wasted <= 0.02
 
 
-def test_watts_are_served_nearly_as_by_an_ideal_controller() -> None:
+def test_served_watts_are_close_to_an_ideal_controller() -> None:
     outcome = play(RunRequest(scenario="contrasts", nodes=8, seed=1, loss_ratio=0.2))
 
     ours = outcome.figures["ours_of_central_ratio"]
@@ -90,7 +90,7 @@ def test_a_run_is_repeated_exactly_by_its_seed() -> None:
     assert play(ticket) == play(ticket)
 
 
-def test_the_list_names_everything_that_can_be_played(capsys: pytest.CaptureFixture[str]) -> None:
+def test_list_names_every_scenario(capsys: pytest.CaptureFixture[str]) -> None:
     code = main(["list"])
 
     names = [line.split()[0] for line in capsys.readouterr().out.splitlines() if line]
@@ -98,7 +98,7 @@ def test_the_list_names_everything_that_can_be_played(capsys: pytest.CaptureFixt
     assert set(SCENARIOS) <= set(names)
 
 
-def test_documents_come_one_a_line_with_their_sum_at_the_end(
+def test_json_output_is_one_run_per_line_plus_a_summary(
     capsys: pytest.CaptureFixture[str],
 ) -> None:
     code = main(["cut", "--nodes", "8", "--seeds", "2", "--seed", "5", "--json"])
@@ -111,7 +111,7 @@ def test_documents_come_one_a_line_with_their_sum_at_the_end(
     assert total["figures"]["to_the_new_budget_seconds"]["never_total"] == 0
 
 
-def test_a_mistake_that_is_switched_in_ends_with_the_line_that_repeats_it(
+def test_mutant_failure_prints_the_reproduce_command(
     capsys: pytest.CaptureFixture[str],
 ) -> None:
     code = main(["shift", "--nodes", "8", "--mistake", "grant-before-lowering"])

@@ -17,7 +17,7 @@ SEEDS_MAX = 8
 
 
 @pytest.mark.parametrize("seed", [*range(1, 4), *later((*range(4, 20), 32))])
-def test_the_sum_of_caps_never_exceeds_the_budget_in_the_storm(seed: int) -> None:
+def test_caps_never_exceed_the_budget_under_chaos(seed: int) -> None:
     outcome = play(RunRequest(scenario="chaos", nodes=NODES, seed=seed, loss_ratio=0.2))
 
     assert outcome.violations == ()
@@ -27,7 +27,7 @@ def test_the_sum_of_caps_never_exceeds_the_budget_in_the_storm(seed: int) -> Non
 
 
 @pytest.mark.parametrize("seed", [1, *later(range(2, 10))])
-def test_three_overlapping_deaths_end_in_one_epoch(seed: int) -> None:
+def test_three_overlapping_node_failures_resolve_to_one_epoch(seed: int) -> None:
     outcome = play(RunRequest(scenario="overlap", nodes=NODES, seed=seed, loss_ratio=0.2))
 
     assert outcome.violations == ()
@@ -36,7 +36,7 @@ def test_three_overlapping_deaths_end_in_one_epoch(seed: int) -> None:
 
 
 @pytest.mark.parametrize("seed", [1, *later((3, 4))])
-def test_disks_that_are_set_back_and_a_liar_break_no_budget(seed: int) -> None:
+def test_disk_rollbacks_and_a_lying_node_never_break_the_budget(seed: int) -> None:
     outcome = play(RunRequest(scenario="set-back", nodes=NODES, seed=seed, loss_ratio=0.2))
 
     assert outcome.violations == ()
@@ -69,7 +69,7 @@ SLOWLY_CAUGHT = ("refund-on-time-out", "send-before-persist")
     "mistake",
     [*(one for one in MUTANTS if one not in SLOWLY_CAUGHT), *later(SLOWLY_CAUGHT)],
 )
-def test_a_mistake_is_caught(mistake: str) -> None:
+def test_chaos_run_detects_each_mutant(mistake: str) -> None:
     for seed in range(1, SEEDS_MAX + 1):
         outcome = play(
             RunRequest(scenario="chaos", nodes=NODES, seed=seed, loss_ratio=0.2, mistake=mistake)

@@ -21,7 +21,7 @@ def digest(name: str, count: int, seed: int) -> str:
     return report.trace_digest
 
 
-def test_the_same_seed_gives_the_same_trace_and_another_another() -> None:
+def test_trace_depends_only_on_the_seed() -> None:
     first, again, other = (digest("partition-heal", 8, seed) for seed in (7, 7, 8))
 
     assert first == again
@@ -40,7 +40,7 @@ def run_crash(*, is_checked: bool, has_papers: bool) -> str:
 
 
 @pytest.mark.parametrize("has_papers", [False, True], ids=["gossip", "peers"])
-def test_checkers_change_nothing(has_papers: bool) -> None:
+def test_checkers_do_not_affect_the_trace(has_papers: bool) -> None:
     digests = [
         run_crash(is_checked=is_checked, has_papers=has_papers) for is_checked in (True, False)
     ]
@@ -49,7 +49,7 @@ def test_checkers_change_nothing(has_papers: bool) -> None:
 
 
 @pytest.mark.parametrize("name", ["grey-failure", "invites"])
-def test_the_hashes_of_texts_and_bytes_decide_nothing(name: str) -> None:
+def test_trace_is_independent_of_python_hash_seed(name: str) -> None:
     command = ["run", name, "--nodes", "8", "--seed", "3", "--json"]
     reports = [
         json.loads(

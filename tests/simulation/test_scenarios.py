@@ -16,7 +16,7 @@ def run(name: str, count: int, seed: int) -> Report:
 
 
 @pytest.mark.parametrize("name", SCENARIOS)
-def test_nothing_goes_wrong_in_a_small_fleet(name: str) -> None:
+def test_small_fleet_has_no_violations(name: str) -> None:
     report = run(name, FEW, seed=1)
 
     assert report.violations == (), report.table()
@@ -26,20 +26,20 @@ def test_nothing_goes_wrong_in_a_small_fleet(name: str) -> None:
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", range(2, 12))
 @pytest.mark.parametrize("name", SCENARIOS)
-def test_nothing_goes_wrong_in_a_larger_one_whatever_the_seed(name: str, seed: int) -> None:
+def test_large_fleet_has_no_violations_for_any_seed(name: str, seed: int) -> None:
     report = run(name, MANY, seed)
 
     assert report.violations == (), report.table()
 
 
 @pytest.mark.parametrize("name", SCENARIOS)
-def test_the_smallest_fleet_that_a_scenario_allows_is_enough_for_it(name: str) -> None:
+def test_scenario_passes_at_its_minimum_fleet_size(name: str) -> None:
     report = run(name, SCENARIOS[name].nodes_min, seed=1)
 
     assert report.violations == (), report.table()
 
 
-def test_a_hundred_that_have_long_known_each_other_notice_one_that_dies() -> None:
+def test_hundred_node_fleet_detects_a_crash() -> None:
     report = run("crash", 100, seed=1)
 
     assert report.violations == (), report.table()

@@ -63,7 +63,7 @@ def ceilings(hall: Hall) -> list[int | None]:
         pytest.param(6, "l40sx2", 5.0, id="l40s-every-5-seconds"),
     ],
 )
-def test_bad_weather_is_borne_and_full_power_comes_back(
+def test_gpus_survive_a_heat_event_and_return_to_full_power(
     seed: int, spec: str, look_seconds: float
 ) -> None:
     hall = Hall(spec, seed=str(seed), look_seconds=look_seconds)
@@ -76,7 +76,7 @@ def test_bad_weather_is_borne_and_full_power_comes_back(
     assert set(ceilings(hall)) == {None}
 
 
-def test_a_lasting_wave_ends_in_a_steady_ceiling() -> None:
+def test_lasting_heat_wave_settles_at_a_steady_limit() -> None:
     hall = Hall("h100x1")
     hall.load(1.0)
     hall.heat(50.0)
@@ -122,7 +122,7 @@ def test_a_fan_that_stands_still_drains_the_gpu_and_stops_its_work() -> None:
     assert not sound.drained
 
 
-def test_work_that_comes_and_goes_at_a_weak_fan_is_turned_around_ever_less() -> None:
+def test_bursty_load_on_a_weak_fan_causes_few_limit_reversals() -> None:
     hall = Hall("h100x1", look_seconds=2.0)
     hall.cool(0, 0.5)
     for _ in range(18):
@@ -138,7 +138,7 @@ def test_work_that_comes_and_goes_at_a_weak_fan_is_turned_around_ever_less() -> 
     assert seen.turns() <= TURNS_PER_HOUR_MAX * 6
 
 
-def test_a_sensor_that_sticks_while_cool_is_made_up_for_by_the_devices_own_word() -> None:
+def test_stuck_sensor_is_compensated_by_hardware_throttle_flags() -> None:
     hall = Hall("h100x1")
     hall.load(0.1)
     hall.run(300.0)
@@ -157,7 +157,7 @@ def test_a_sensor_that_sticks_while_cool_is_made_up_for_by_the_devices_own_word(
 
 
 @pytest.mark.parametrize("loss", ["blind", "silent"])
-def test_a_sensor_that_goes_holds_the_ceiling_for_as_long_as_it_is_gone(loss: str) -> None:
+def test_lost_sensor_holds_the_current_limit(loss: str) -> None:
     hall = Hall("h100x1")
     hall.load(1.0)
     hall.heat(50.0)
@@ -181,7 +181,7 @@ def test_a_sensor_that_goes_holds_the_ceiling_for_as_long_as_it_is_gone(loss: st
     assert hall.latest[uuid].is_taking_work
 
 
-def test_without_care_the_devices_have_to_protect_themselves() -> None:
+def test_gpus_overheat_without_thermal_control() -> None:
     hall = Hall("h100x1", is_enforcing=False)
     hall.load(1.0)
     hall.heat(50.0)
@@ -203,7 +203,7 @@ def shifting_work_in_hot_air(settings: ThermalSettings | None) -> list[str]:
     return problems(hall, hours=2)
 
 
-def test_shifting_work_in_hot_air_is_borne() -> None:
+def test_varying_load_in_hot_air_stays_within_thermal_bounds() -> None:
     assert shifting_work_in_hot_air(None) == []
 
 
@@ -215,7 +215,7 @@ def test_shifting_work_in_hot_air_is_borne() -> None:
         pytest.param(GREEDY, "another state", id="no-patience"),
     ],
 )
-def test_care_without_hysteresis_is_seen_to_swing(
+def test_thermal_control_without_hysteresis_oscillates(
     settings: ThermalSettings, complaint: str
 ) -> None:
     assert any(complaint in problem for problem in shifting_work_in_hot_air(settings))

@@ -18,7 +18,7 @@ from tests.support.harness.gossip_stories import joined
 HERE, THERE = Address("10.0.0.1:1"), Address("10.0.0.2:1")
 
 
-def test_things_happen_in_the_order_of_time_and_of_asking() -> None:
+def test_events_run_in_time_then_scheduling_order() -> None:
     world = World(1)
     done: list[str] = []
 
@@ -30,7 +30,7 @@ def test_things_happen_in_the_order_of_time_and_of_asking() -> None:
     assert world.now == 5.0
 
 
-def test_what_is_asked_for_in_the_past_happens_now() -> None:
+def test_event_scheduled_in_the_past_runs_now() -> None:
     world = World(1)
     moments: list[float] = []
     world.run_until(5.0)
@@ -41,7 +41,7 @@ def test_what_is_asked_for_in_the_past_happens_now() -> None:
     assert moments == [5.0]
 
 
-def test_chance_of_one_concern_is_not_that_of_another_nor_of_another_seed() -> None:
+def test_random_streams_differ_by_name_and_seed() -> None:
     draws = [
         World(seed).chance(concern).random() for seed, concern in ((1, "a"), (1, "b"), (2, "a"))
     ]
@@ -58,7 +58,7 @@ def arrivals(net: Network, sender: Address, receiver: Address, count: int = 1000
     return [delay for _ in range(count) for delay in net.delays(sender, receiver)]
 
 
-def test_a_cut_in_one_direction_leaves_the_other_open_but_no_stream() -> None:
+def test_one_way_partition_passes_reverse_datagrams_but_no_streams() -> None:
     net = network()
     net.put(THERE, 1)
 
@@ -72,7 +72,7 @@ def test_a_cut_in_one_direction_leaves_the_other_open_but_no_stream() -> None:
     assert len(arrivals(net, HERE, THERE)) == 1000
 
 
-def test_losses_doubles_and_delays_are_as_asked() -> None:
+def test_loss_duplication_and_delay_match_their_settings() -> None:
     net = network()
 
     net.change(loss_ratio=0.25, duplicate_ratio=0.5, delay_seconds=(0.1, 0.2))
@@ -83,7 +83,7 @@ def test_losses_doubles_and_delays_are_as_asked() -> None:
     assert 0.19 < max(delays) <= 0.2
 
 
-def test_some_are_overtaken_by_what_was_sent_later() -> None:
+def test_datagrams_can_be_reordered() -> None:
     net = network()
 
     net.change(overtaken_ratio=0.1)
@@ -102,14 +102,14 @@ def test_one_link_can_be_worse_than_all_others() -> None:
     assert arrivals(net, THERE, HERE, 1)[0] < 0.01
 
 
-def test_a_clock_that_runs_wrong_comes_back_to_the_same_moment() -> None:
+def test_skewed_clock_conversion_round_trips() -> None:
     clock = Clock(rate_ratio=1.0001, offset_seconds=12345.0)
 
     assert clock.local(100.0) == pytest.approx(12445.01)
     assert clock.world(clock.local(100.0)) == pytest.approx(100.0)
 
 
-def test_a_fleet_whose_clocks_differ_finds_together_and_notices_a_crash() -> None:
+def test_fleet_with_clock_skew_converges_and_detects_a_crash() -> None:
     fleet = Fleet(6, drift_ppm=500.0)
     fleet.start_all()
     together = fleet.run_for(3.0, until=AllSee(fleet, fleet.nodes))
@@ -123,7 +123,7 @@ def test_a_fleet_whose_clocks_differ_finds_together_and_notices_a_crash() -> Non
     assert len(changes_to(fleet, MemberStatus.FAILED)) == 5
 
 
-def test_what_comes_for_a_stopped_process_waits_as_far_as_there_is_room() -> None:
+def test_paused_node_buffers_a_bounded_number_of_datagrams() -> None:
     fleet = joined(3)
     node = fleet.nodes[1]
     faults.pause(node)
@@ -138,7 +138,7 @@ def test_what_comes_for_a_stopped_process_waits_as_far_as_there_is_room() -> Non
     assert node.inbox == node.inbox.__class__()
 
 
-def test_a_slow_machine_does_one_thing_after_the_other() -> None:
+def test_slow_node_processes_events_sequentially() -> None:
     fleet = joined(3)
     node = fleet.nodes[1]
     faults.slow(fleet, node, (0.1, 0.1))
@@ -157,7 +157,7 @@ def test_a_slow_machine_does_one_thing_after_the_other() -> None:
     assert AllSee(fleet, fleet.nodes)()
 
 
-def test_a_fleet_that_begins_old_is_one_that_has_joined() -> None:
+def test_preformed_fleet_matches_one_that_joined_normally() -> None:
     old, new = Fleet(8, rack_size=4), joined(8, rack_size=4)
 
     old.begin_old()
@@ -175,7 +175,7 @@ def test_a_fleet_that_begins_old_is_one_that_has_joined() -> None:
         ]
 
 
-def test_of_an_old_fleet_one_that_restarts_comes_back_by_what_others_tell_it() -> None:
+def test_restarted_node_of_a_preformed_fleet_rejoins_through_gossip() -> None:
     fleet = Fleet(8, rack_size=4)
     fleet.begin_old()
     fleet.run_for(3.0)

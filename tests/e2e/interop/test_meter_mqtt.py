@@ -88,13 +88,13 @@ def test_sensors_with_wildcards_give_one_value_per_topic(broker):
         soon(lambda: {point.name: point.value for point in poll().points} == expected)
 
 
-def test_a_wrong_password(broker):
+def test_wrong_password_is_reported_as_denied(broker):
     assert poll_once(meter(broker, password="hunter2-wrong")).state == "denied"
 
 
 # After a failed handshake, paho leaves its socket to the garbage collector.
 @pytest.mark.filterwarnings("ignore:unclosed <ssl.SSLSocket:ResourceWarning")
-def test_mutual_tls(tmp_path):
+def test_mutual_tls_requires_a_client_certificate(tmp_path):
     authority, ca, pem = trustme.CA(), str(tmp_path / "ca.pem"), str(tmp_path / "both.pem")
     authority.cert_pem.write_to_path(ca)
     authority.issue_cert("127.0.0.1").private_key_and_cert_chain_pem.write_to_path(pem)

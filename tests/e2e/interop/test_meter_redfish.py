@@ -45,7 +45,7 @@ BOTH = {"EnvironmentMetrics": reading(None), "Power": legacy_power(344)}
         (linked_pdus(6438, 1000, 500), {"role": "rack"}, 7938),
     ],
 )
-def test_readings(tree, keys, watts):
+def test_power_is_read_from_each_redfish_layout(tree, keys, watts):
     with redfish_service(tree) as service:
         assert read(service, **keys) == watts
 
@@ -67,7 +67,7 @@ def test_readings(tree, keys, watts):
         ({"": drip}, {"timeout": "0.3s"}, "no complete response"),
     ],
 )
-def test_unknown_readings(tree, keys, reason):
+def test_unusable_reading_is_unknown_with_a_reason(tree, keys, reason):
     with redfish_service(tree) as service:
         assert reason in read(service, **keys)
 
@@ -81,7 +81,7 @@ def test_links_and_redirects_to_another_server_are_not_followed():
         assert other.requests == []
 
 
-def test_credentials_and_a_private_certificate(tmp_path):
+def test_credentials_and_private_ca_are_applied(tmp_path):
     certificate, pinned = trustme.CA().issue_cert("bmc.example"), str(tmp_path / "bmc.pem")
     certificate.cert_chain_pems[0].write_to_path(pinned)
     tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)

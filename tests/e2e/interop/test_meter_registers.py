@@ -45,7 +45,7 @@ def modbus():
         ("0:power:f32", {"slave_id": "9"}, "slave_id"),
     ],
 )
-def test_modbus(modbus, registers, keys, expected):
+def test_modbus_registers_decode_to_watts(modbus, registers, keys, expected):
     status = poll_once(table("modbus", modbus.port, registers=registers, **keys))
 
     if isinstance(expected, str):
@@ -69,7 +69,7 @@ def test_a_missing_library_names_the_extra(modbus, monkeypatch):
     assert "esnode[meters]" in poll_once(table("modbus", modbus.port, registers="0:power:1")).reason
 
 
-def test_dnp3(capsys):
+def test_dnp3_points_are_read_from_an_outstation(capsys):
     pytest.importorskip("opendnp3")
     with python_server("dnp3_outstation.py") as server:
         sensor = table("dnp3", server.port, role="sensor")

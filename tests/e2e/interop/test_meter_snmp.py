@@ -69,7 +69,7 @@ def v3(pdu, auth="SHA", priv="AES", **keys):
         ("eaton", rows(f"{EATON}.4.0.1", 10, 20, 30, -1) | rows(f"{EATON}.2.0.1", 1, 2, 3, 4), 60),
     ],
 )
-def test_presets(pdu, preset, served, expected):
+def test_each_preset_reads_its_pdu(pdu, preset, served, expected):
     pdu.serve(served)
     status = poll_once(v2(pdu, preset=preset))
 
@@ -80,7 +80,7 @@ def test_presets(pdu, preset, served, expected):
     ("walk", "preset", "watts"),
     [("sentry4", "servertech", 2966), ("vertiv-pdu_mn03edr1", "vertiv", 4399)],
 )
-def test_walks_recorded_by_librenms(pdu, walk, preset, watts):
+def test_presets_read_walks_recorded_by_librenms(pdu, walk, preset, watts):
     path = SHARED_FIXTURES / "pdu" / f"{walk}.snmprec"
     if not path.exists():
         pytest.skip("the recorded walks are not available")
@@ -101,7 +101,7 @@ def test_a_linked_unit_that_vanishes_makes_the_total_unknown(pdu):
 
 
 @pytest.mark.parametrize("version", ["1", "v2c"])
-def test_listed_oids(pdu, version):
+def test_configured_oids_are_read_and_scaled(pdu, version):
     pdu.serve(rows("9.9", 15, 2301))
     oids = [
         ".1.3.6.1.4.1.9.9.1:power:100",
@@ -115,7 +115,7 @@ def test_listed_oids(pdu, version):
 
 
 @pytest.mark.parametrize(("auth", "priv"), Snmpd.USERS)
-def test_version_3(pdu, auth, priv):
+def test_snmpv3_reads_with_each_auth_and_privacy_protocol(pdu, auth, priv):
     pdu.serve({SENTRY_CORD: 900})
 
     assert poll_once(v3(pdu, auth, priv)).watts == 900

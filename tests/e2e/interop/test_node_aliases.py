@@ -100,7 +100,7 @@ def _series(
                 yield (metric.name, labels_of(named.items())), float(value)
 
 
-def test_what_we_serve_is_what_node_exporter_serves(ours: Series, theirs: Series) -> None:
+def test_alias_values_match_node_exporter(ours: Series, theirs: Series) -> None:
     different = {
         key: (value, theirs.get(key))
         for key, value in ours.items()
@@ -135,7 +135,7 @@ def test_a_family_has_every_series_that_node_exporter_has(
     assert [key for key in missing if not is_our_own_way(key[1])] == []
 
 
-def test_an_old_name_sends_its_reader_to_the_family_with_the_same_values(view: MetricsView) -> None:
+def test_deprecated_name_points_to_a_family_with_the_same_values(view: MetricsView) -> None:
     def values_of(name: str) -> set[float]:
         (metric,) = (one for one in (*METRICS, *ALIASES["node"]) if one.name == name)
         return {value for _, value in metric.read(view) if value is not None}

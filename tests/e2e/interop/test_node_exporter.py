@@ -73,7 +73,7 @@ def by(series: Mapping[str, float], name: str) -> dict[str, float]:
         ("esnode_boot_time_seconds", "node_boot_time_seconds"),
     ],
 )
-def test_what_does_not_change_is_equal(both: Both, ours: str, theirs: str) -> None:
+def test_static_values_equal_node_exporter(both: Both, ours: str, theirs: str) -> None:
     assert both.ours(ours)[""] == both.theirs(theirs)[""]
 
 
@@ -85,7 +85,7 @@ def test_what_does_not_change_is_equal(both: Both, ours: str, theirs: str) -> No
         ("esnode_cpu_load1", "node_load1", 0.3),
     ],
 )
-def test_what_changes_slowly_is_close(
+def test_slowly_changing_values_are_close_to_node_exporter(
     both: Both, ours: str, theirs: str, tolerance_ratio: float
 ) -> None:
     assert both.ours(ours)[""] == pytest.approx(
@@ -104,7 +104,7 @@ def test_what_changes_slowly_is_close(
         ("esnode_tcp_sent_segments_total", "node_netstat_Tcp_OutSegs"),
     ],
 )
-def test_what_is_counted_agrees(both: Both, ours: str, theirs: str) -> None:
+def test_counters_agree_with_node_exporter(both: Both, ours: str, theirs: str) -> None:
     both.assert_counts(ours, theirs)
 
 

@@ -20,7 +20,7 @@ NVITOP = shutil.which("nvitop")
 
 
 @pytest.mark.skipif(NVITOP is None, reason="nvitop is not installed: pip install nvitop")
-def test_it_shows_the_gpus_processes_and_instances_that_the_agent_serves(tmp_path: Path) -> None:
+def test_nvitop_and_agent_show_the_same_gpus_processes_and_instances(tmp_path: Path) -> None:
     library = NvmlLibrary(tmp_path)
     library.change(
         {

@@ -34,7 +34,7 @@ def check(exposition: bytes) -> str:
     return (done.stdout + done.stderr).decode()
 
 
-def test_promtool_finds_nothing_to_say_of_our_names(agent: AgentProcess) -> None:
+def test_promtool_accepts_the_exposition(agent: AgentProcess) -> None:
     exposition = agent.get("/metrics").body
 
     assert exposition.count(b"\nesnode_gpu_") > 300

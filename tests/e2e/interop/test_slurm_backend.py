@@ -247,7 +247,9 @@ def submit_with_trap(slurm, handler, option=""):
         ("'scancel $SLURM_JOB_ID'", "", "", "0"),
     ],
 )
-async def test_a_job_that_exits_on_the_signal(slurm, connect, handler, option, blocked, restarts):
+async def test_job_exiting_on_the_signal_has_expected_restart_count(
+    slurm, connect, handler, option, blocked, restarts
+):
     job, backend = submit_with_trap(slurm, handler, option), await connect()
     signalled = await drive(backend, begin(job), Step.CHECKPOINTING)
     await drive(backend, signalled, Step.STARTING, blocked)
@@ -259,7 +261,9 @@ async def test_a_job_that_exits_on_the_signal(slurm, connect, handler, option, b
     [(1, 600, "0"), (3, 600, "1"), (3, -600, "0")],
     ids=["never-signalled", "signalled", "signalled-long-ago"],
 )
-async def test_a_job_that_ends_during_a_crash(slurm, connect, writes, seconds_left, restarts):
+async def test_job_ending_during_agent_crash_has_expected_restart_count(
+    slurm, connect, writes, seconds_left, restarts
+):
     job = submit_with_trap(slurm, "true")
     saved = await drive(await connect(client=Client(slurm, crash_after=writes)), begin(job))
     (slurm.folder / job).unlink()

@@ -24,7 +24,9 @@ RECORDED = ("nvidia-h100-80gb-hbm3__590.48.01.txt", "nvidia-h100-mig__590.48.01.
 
 @pytest.mark.parametrize("moment", ["idle", "load"])
 @pytest.mark.parametrize("name", ["", *RECORDED], ids=["own", "h100", "h100-mig"])
-def test_the_agent_says_what_the_vendors_tool_said(name: str, moment: str, tmp_path: Path) -> None:
+def test_served_values_match_recorded_nvidia_smi_output(
+    name: str, moment: str, tmp_path: Path
+) -> None:
     path = SHARED_FIXTURES / "gpu" / name if name else OWN
     if not path.is_file():
         pytest.skip(f"no {name}: the recorded GPUs are not beside this checkout")

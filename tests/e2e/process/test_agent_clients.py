@@ -107,7 +107,9 @@ def assert_well(agent: AgentProcess) -> None:
         ),
     ],
 )
-def test_nonsense_is_answered_or_dropped(agent: AgentProcess, request_bytes: bytes) -> None:
+def test_malformed_request_is_rejected_or_dropped(
+    agent: AgentProcess, request_bytes: bytes
+) -> None:
     with connect(agent) as client:
         try:
             client.sendall(request_bytes)
@@ -121,7 +123,7 @@ def test_nonsense_is_answered_or_dropped(agent: AgentProcess, request_bytes: byt
     assert_well(agent)
 
 
-def test_a_client_that_closes_its_half_is_answered(agent: AgentProcess) -> None:
+def test_half_closed_client_is_handled_cleanly(agent: AgentProcess) -> None:
     with connect(agent) as client:
         client.sendall(b"GET /metrics HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n")
         client.shutdown(socket.SHUT_WR)
@@ -134,7 +136,7 @@ def test_a_client_that_closes_its_half_is_answered(agent: AgentProcess) -> None:
 
 @pytest.mark.parametrize("path", ["/metrics", "/status", "/healthz", "/nowhere"])
 @pytest.mark.parametrize("version", ["1.0", "1.1"])
-def test_a_client_that_asks_for_the_end_of_the_connection_gets_it(
+def test_connection_close_header_closes_the_connection(
     agent: AgentProcess, path: str, version: str
 ) -> None:
     with connect(agent) as client:
@@ -147,7 +149,7 @@ def test_a_client_that_asks_for_the_end_of_the_connection_gets_it(
 
 @pytest.mark.parametrize("path", ["/metrics", "/status"])
 @pytest.mark.parametrize("host", ["http://node1:9100", "http://[::1]:9100", "http://["])
-def test_a_target_that_names_its_host_is_a_path_all_the_same(
+def test_absolute_form_request_target_is_accepted(
     agent: AgentProcess, path: str, host: str
 ) -> None:
     with connect(agent) as client:
@@ -156,7 +158,7 @@ def test_a_target_that_names_its_host_is_a_path_all_the_same(
         assert all_of(client).startswith(b"HTTP/1.1 200 ")
 
 
-def test_requests_on_one_connection_are_answered_in_their_order(agent: AgentProcess) -> None:
+def test_pipelined_requests_are_answered_in_order(agent: AgentProcess) -> None:
     with connect(agent) as client:
         client.sendall(SCRAPE + b"GET /healthz HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n")
 
@@ -168,7 +170,7 @@ def test_requests_on_one_connection_are_answered_in_their_order(agent: AgentProc
 
 
 @pytest.mark.parametrize("path", ["/metrics", "/events", "/status"])
-def test_clients_that_reset_in_the_middle_do_no_harm(agent: AgentProcess, path: str) -> None:
+def test_connection_resets_leak_no_clients(agent: AgentProcess, path: str) -> None:
     for _ in range(50):
         with connect(agent) as client:
             client.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, RESET)
@@ -181,7 +183,7 @@ def test_clients_that_reset_in_the_middle_do_no_harm(agent: AgentProcess, path: 
     )
 
 
-def test_slow_senders_hold_up_nobody(agent: AgentProcess) -> None:
+def test_slow_senders_do_not_delay_other_requests(agent: AgentProcess) -> None:
     with ExitStack() as clients:
         slow = [clients.enter_context(connect(agent)) for _ in range(100)]
         request = iter(SCRAPE[:-2] + b"X-Slow: " + b"a" * 100)
@@ -223,7 +225,7 @@ def stalled_reader(agent: AgentProcess, path: bytes) -> socket.socket:
         pytest.param(b"/metrics", lambda agent: agent.get("/healthz").status == 200, id="metrics"),
     ],
 )
-def test_readers_that_do_not_read_cost_little_and_delay_nothing(
+def test_stalled_readers_use_little_memory_and_delay_nothing(
     tmp_path: Path, path: bytes, is_there: Callable[[AgentProcess], bool]
 ) -> None:
     flags = ("--hardware=simulated:h100x8", "--scrape-interval=100ms")
@@ -266,7 +268,7 @@ def test_a_client_that_never_reads_is_dropped_in_the_end(tmp_path: Path) -> None
         assert_well(agent)
 
 
-def test_no_connection_can_end_the_agent_however_it_is_broken(agent: AgentProcess) -> None:
+def test_broken_connections_never_crash_the_agent(agent: AgentProcess) -> None:
     broken = b"POST /status HTTP/1.1\r\nHost: x\r\nTransfer-Encoding: chunked\r\n\r\nzzz\r\n"
     for _ in range(100):
         with connect(agent) as client:
@@ -275,9 +277,7 @@ def test_no_connection_can_end_the_agent_however_it_is_broken(agent: AgentProces
 
 
 @pytest.mark.parametrize("request_bytes", [b"", SCRAPE.replace(b"/metrics", b"/events")])
-def test_nobody_is_shut_out_however_many_connections_are_open(
-    tmp_path: Path, request_bytes: bytes
-) -> None:
+def test_new_client_is_served_at_the_connection_limit(tmp_path: Path, request_bytes: bytes) -> None:
     with running_agent(tmp_path, "--scrape-interval=200ms") as agent:
         wait_until(lambda: agent.get("/readyz").status == 200, seconds=10, why="all have answered")
         with ExitStack() as clients:
@@ -292,7 +292,7 @@ def test_nobody_is_shut_out_however_many_connections_are_open(
         assert len(agent.events("connections_full")) == 1
 
 
-def test_where_few_files_may_be_open_clients_leave_some_to_the_sources(tmp_path: Path) -> None:
+def test_clients_cannot_exhaust_file_descriptors(tmp_path: Path) -> None:
     within = ("sh", "-c", 'ulimit -n 64; exec "$@"', "sh")
     with running_agent(tmp_path, "--scrape-interval=200ms", within=within) as agent:
         with ExitStack() as clients:

@@ -46,7 +46,7 @@ def simulated_agent(folder: Path, log: Path) -> Iterator[AgentProcess]:
         yield agent
 
 
-def test_what_the_kernel_said_while_no_agent_ran_is_counted_once(tmp_path: Path) -> None:
+def test_kernel_events_logged_while_agent_was_down_are_counted_once(tmp_path: Path) -> None:
     log = tmp_path / "kern.log"
     log.write_text(xid_line(31, 5.0))
     first, again = (ADDRESS, "31"), (ADDRESS, "119")
@@ -66,7 +66,7 @@ def test_what_the_kernel_said_while_no_agent_ran_is_counted_once(tmp_path: Path)
             assert [event["id"] for event in events(agent)] == [1, 2, 3]
 
 
-def test_the_driver_and_the_kernel_tell_of_one_fault(tmp_path: Path) -> None:
+def test_driver_and_kernel_reports_merge_into_one_fault(tmp_path: Path) -> None:
     log = tmp_path / "kern.log"
     log.touch()
     library = NvmlLibrary(tmp_path)
@@ -101,7 +101,7 @@ def sources(agent: AgentProcess) -> list[str]:
     return [source for event in events(agent) for source in event["sources"]]  # type: ignore[attr-defined]
 
 
-def test_a_fault_that_a_person_injects_is_told_with_what_to_do(tmp_path: Path) -> None:
+def test_injected_fault_is_reported_with_advice(tmp_path: Path) -> None:
     log = tmp_path / "kern.log"
     log.touch()
     with simulated_agent(tmp_path, log) as agent:
@@ -150,7 +150,7 @@ def test_a_missing_log_is_one_line_and_no_fault(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("what", ["79", "Xid 79", "NVRM: Xid (PCI:0000:18:00): 79, GPU has"])
-def test_a_number_is_explained_without_an_agent(tmp_path: Path, what: str) -> None:
+def test_xid_is_explained_without_an_agent(tmp_path: Path, what: str) -> None:
     shown = run_esnode(tmp_path, "xid", what)
 
     assert shown.returncode == 0

@@ -65,7 +65,7 @@ def test_a_bad_value_is_one_line_and_exit_code_2(
     assert list(tmp_path.iterdir()) == []
 
 
-def test_all_mistakes_are_told_at_once(tmp_path: Path) -> None:
+def test_all_configuration_errors_are_reported_together(tmp_path: Path) -> None:
     file = tmp_path / "esnode.toml"
     file.write_text("enable_cpu = 'perhaps'\nenable_gpus = true\n")
 
@@ -91,9 +91,7 @@ def test_all_mistakes_are_told_at_once(tmp_path: Path) -> None:
         pytest.param(["--config=none.toml", "agent"], "none.toml", id="a file"),
     ],
 )
-def test_a_slip_of_the_pen_is_answered_with_what_was_meant(
-    tmp_path: Path, arguments: Sequence[str], said: str
-) -> None:
+def test_typo_gets_a_suggestion(tmp_path: Path, arguments: Sequence[str], said: str) -> None:
     done = run_esnode(tmp_path, *arguments)
 
     assert done.returncode == 2
@@ -101,7 +99,7 @@ def test_a_slip_of_the_pen_is_answered_with_what_was_meant(
     assert "Traceback" not in done.stderr
 
 
-def test_a_host_that_is_not_ours_says_so(tmp_path: Path) -> None:
+def test_nonlocal_listen_address_gives_a_clear_error(tmp_path: Path) -> None:
     done = run_esnode(
         tmp_path, "agent", "--listen-address=192.0.2.1:0", f"--state-dir={tmp_path}/s"
     )

@@ -42,7 +42,7 @@ def test_links_and_activity_are_served(agent: AgentProcess) -> None:
     assert set(rates.values()) == {2.0 * 2**20}
 
 
-def test_a_gpu_that_is_split_tells_its_instances(agent: AgentProcess, library: NvmlLibrary) -> None:
+def test_mig_gpu_reports_its_instances(agent: AgentProcess, library: NvmlLibrary) -> None:
     library.switch_mig_on(0, 3, 1)
 
     wait_until(lambda: gpus(agent)["0"]["mig_tree"], seconds=10, why="its instances")
@@ -57,9 +57,7 @@ def test_a_gpu_that_is_split_tells_its_instances(agent: AgentProcess, library: N
     assert len(agent.samples("esnode_gpu_mig_info")) == 2
 
 
-def test_instances_that_take_long_to_ask_keep_no_gpu_waiting_at_the_start(
-    library: NvmlLibrary, tmp_path: Path
-) -> None:
+def test_slow_mig_query_does_not_delay_gpu_startup(library: NvmlLibrary, tmp_path: Path) -> None:
     for gpu in (0, 1):
         library.switch_mig_on(gpu, *[1] * 7)
     slow = "hang.nvmlDeviceGetMigDeviceHandleByIndex"
@@ -75,7 +73,7 @@ def test_instances_that_take_long_to_ask_keep_no_gpu_waiting_at_the_start(
         )
 
 
-def test_a_slow_reading_that_hangs_takes_nothing_else_along(
+def test_hung_detail_read_does_not_block_other_metrics(
     agent: AgentProcess, library: NvmlLibrary
 ) -> None:
     wait_until(lambda: gpus(agent)["0"]["nvlink"], seconds=10, why="its links")

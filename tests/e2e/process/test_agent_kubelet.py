@@ -22,7 +22,7 @@ def api_server() -> Iterator[socket.socket]:
         yield listener
 
 
-def test_pods_are_named_without_a_word_to_the_api_server(
+def test_pods_are_resolved_without_contacting_the_api_server(
     tmp_path: Path, api_server: socket.socket
 ) -> None:
     library = NvmlLibrary(tmp_path)
@@ -43,7 +43,7 @@ def test_pods_are_named_without_a_word_to_the_api_server(
         api_server.accept()
 
 
-def test_a_kubelet_that_never_answers_costs_no_scrape_anything(tmp_path: Path) -> None:
+def test_hung_kubelet_does_not_delay_scrapes(tmp_path: Path) -> None:
     library = NvmlLibrary(tmp_path)
 
     with (

@@ -45,7 +45,7 @@ def make_full_pipe(path: Path) -> int:
 
 
 @pytest.mark.parametrize("redirection", [FULL_DISK, CLOSED, READER_LEFT, READER_HANGS])
-def test_an_agent_whose_log_takes_nothing_serves_reloads_and_ends(
+def test_agent_with_unwritable_log_serves_reloads_and_exits(
     tmp_path: Path, redirection: str
 ) -> None:
     hanging_reader = make_full_pipe(tmp_path / "hangs")
@@ -61,7 +61,7 @@ def test_an_agent_whose_log_takes_nothing_serves_reloads_and_ends(
     os.close(hanging_reader)
 
 
-def test_the_first_line_after_lost_ones_says_how_many(tmp_path: Path) -> None:
+def test_first_log_line_after_a_loss_reports_the_count(tmp_path: Path) -> None:
     reader = make_full_pipe(tmp_path / "hangs")
     with serving_agent(tmp_path, READER_HANGS) as agent:
         order(agent, "list")  # control requests wait until start-up has been logged
@@ -95,7 +95,7 @@ def test_a_live_table_whose_terminal_is_closed_ends_its_agent(tmp_path: Path) ->
         assert agent.process.wait(5) == 0
 
 
-def test_a_command_whose_output_has_no_room_says_so_in_one_line(tmp_path: Path) -> None:
+def test_full_output_device_gives_one_line_error(tmp_path: Path) -> None:
     within = ("sh", "-c", 'exec "$@" >/dev/full', "sh")
     done = run_esnode(tmp_path, "config", "show", within=within)
     assert done.stderr == "esnode: the output cannot be written: No space left on device\n"

@@ -33,9 +33,7 @@ def of_gpu(agent: AgentProcess, name: str, gpu: int) -> float | None:
     return found[0] if found else None
 
 
-def test_what_the_driver_says_is_served_within_a_moment(
-    agent: AgentProcess, library: NvmlLibrary
-) -> None:
+def test_driver_changes_are_served_promptly(agent: AgentProcess, library: NvmlLibrary) -> None:
     library.change({"field.186": 412_000, "field.185": 398_500, "temperature.0": 71}, gpu=1)
 
     wait_until(lambda: of_gpu(agent, "temperature_celsius", 1) == 71, seconds=5, why="its heat")
@@ -105,7 +103,7 @@ def test_a_driver_mismatch_shows_both_versions_until_the_module_is_loaded(
         wait_for_ups(agent, True, True, True)
 
 
-def test_mig_that_is_switched_on_shows_and_utilisation_is_absent(
+def test_enabling_mig_is_reported_and_utilization_is_absent(
     agent: AgentProcess, library: NvmlLibrary
 ) -> None:
     library.switch_mig_on(1, 3, 2, 1)
@@ -150,9 +148,7 @@ def test_persistence_mode_off_is_warned_about_once(
     assert len(warnings()) == 1
 
 
-def test_a_value_that_fails_takes_its_own_series_alone(
-    agent: AgentProcess, library: NvmlLibrary
-) -> None:
+def test_failing_value_omits_only_its_own_series(agent: AgentProcess, library: NvmlLibrary) -> None:
     library.fail("nvmlDeviceGetPcieReplayCounter", 999, gpu=0)
     library.change({"clock.1": UNSUPPORTED}, gpu=0)
 

@@ -26,7 +26,7 @@ def is_told(agent: AgentProcess, heat: float) -> bool:
     return heat in agent.samples("esnode_gpu_temperature_celsius").values()
 
 
-def test_a_gpu_that_hangs_already_at_the_start_keeps_no_other_from_being_served(
+def test_gpu_hung_at_startup_does_not_block_the_others(
     library: NvmlLibrary, tmp_path: Path
 ) -> None:
     library.hang(1)
@@ -40,9 +40,7 @@ def test_a_gpu_that_hangs_already_at_the_start_keeps_no_other_from_being_served(
         wait_for_ups(agent, True, True, True)
 
 
-def test_a_driver_whose_opening_hangs_costs_only_the_gpus(
-    library: NvmlLibrary, tmp_path: Path
-) -> None:
+def test_hung_driver_init_affects_only_gpu_metrics(library: NvmlLibrary, tmp_path: Path) -> None:
     library.change({"hang.nvmlInit_v2": 1})
 
     with agent_over(library, tmp_path) as agent:
@@ -53,7 +51,7 @@ def test_a_driver_whose_opening_hangs_costs_only_the_gpus(
         assert agent.process.returncode == 0
 
 
-def test_a_driver_that_comes_after_the_agent_is_found(library: NvmlLibrary, tmp_path: Path) -> None:
+def test_driver_loaded_after_agent_start_is_detected(library: NvmlLibrary, tmp_path: Path) -> None:
     library.fail("nvmlInit_v2", DRIVER_NOT_LOADED)
 
     with agent_over(library, tmp_path) as agent:
@@ -76,7 +74,7 @@ def test_a_driver_is_opened_once_and_not_for_each_reading(
         assert ups(agent) == {"0": True, "1": True, "2": True}
 
 
-def test_a_slow_gpu_is_late_alone_and_its_errors_are_told(
+def test_slow_gpu_delays_only_itself_and_reports_errors(
     library: NvmlLibrary, tmp_path: Path
 ) -> None:
     with agent_over(library, tmp_path) as agent:
@@ -114,9 +112,7 @@ def test_an_agent_that_ends_closes_the_driver_itself(library: NvmlLibrary, tmp_p
     assert library.read("closed_by") == str(agent.pid)
 
 
-def test_a_gpu_that_goes_silent_is_told_in_the_log_once(
-    library: NvmlLibrary, tmp_path: Path
-) -> None:
+def test_unresponsive_gpu_is_logged_once(library: NvmlLibrary, tmp_path: Path) -> None:
     with agent_over(library, tmp_path) as agent:
         wait_for_ups(agent, True, True, True)
         library.hang(1)
@@ -140,9 +136,7 @@ def test_no_program_is_run_to_read_a_gpu(library: NvmlLibrary, tmp_path: Path) -
     assert not trace.exists()
 
 
-def test_a_value_that_comes_to_be_supported_is_served_then(
-    library: NvmlLibrary, tmp_path: Path
-) -> None:
+def test_newly_supported_value_starts_being_served(library: NvmlLibrary, tmp_path: Path) -> None:
     library.fail("nvmlDeviceGetPcieReplayCounter", NOT_SUPPORTED, gpu=0)
 
     with agent_over(library, tmp_path) as agent:
@@ -170,9 +164,7 @@ def test_processes_that_an_old_driver_does_not_list_are_absent_with_the_reason(
         assert uuid_of(0) not in str(agent.samples("esnode_gpu_processes"))
 
 
-def test_a_lost_gpu_beside_one_that_hangs_keeps_no_other_waiting(
-    library: NvmlLibrary, tmp_path: Path
-) -> None:
+def test_lost_and_hung_gpus_do_not_block_the_others(library: NvmlLibrary, tmp_path: Path) -> None:
     with agent_over(library, tmp_path) as agent:
         wait_for_ups(agent, True, True, True)
         library.hang(0)

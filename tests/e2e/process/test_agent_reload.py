@@ -21,7 +21,7 @@ def hang_up(agent: AgentProcess) -> None:
     agent.process.send_signal(signal.SIGHUP)
 
 
-def test_a_good_file_is_applied(tmp_path: Path) -> None:
+def test_valid_config_is_applied_on_reload(tmp_path: Path) -> None:
     file = tmp_path / "esnode.toml"
     file.write_text('scrape_interval = "1s"\n')
     with running_agent(tmp_path, "--hardware=simulated:h100x2") as agent:
@@ -77,7 +77,9 @@ def test_a_good_file_is_applied(tmp_path: Path) -> None:
         pytest.param("scrape_interval = '1ms'\n", "below the minimum of 100ms", id="a bad value"),
     ],
 )
-def test_a_bad_file_is_refused_whole_and_counted(tmp_path: Path, text: str, problem: str) -> None:
+def test_invalid_config_is_rejected_entirely_and_counted(
+    tmp_path: Path, text: str, problem: str
+) -> None:
     file = tmp_path / "esnode.toml"
     file.write_text('scrape_interval = "500ms"\n')
     with running_agent(tmp_path) as agent:
@@ -122,7 +124,7 @@ def test_keys_that_need_a_restart_are_named_and_keep_their_values(tmp_path: Path
         )
 
 
-def test_a_reload_lets_the_gpus_go(tmp_path: Path) -> None:
+def test_reload_can_release_the_gpus(tmp_path: Path) -> None:
     file = tmp_path / "esnode.toml"
     with running_agent(tmp_path, "--hardware=simulated:h100x2", "--scrape-interval=200ms") as agent:
         wait_until(lambda: len(agent.samples("esnode_gpu_up")) == 2, seconds=5, why="two GPUs")
@@ -140,7 +142,7 @@ def test_a_reload_lets_the_gpus_go(tmp_path: Path) -> None:
         wait_until(lambda: len(agent.samples("esnode_gpu_up")) == 2, seconds=5, why="they are back")
 
 
-def test_many_reloads_at_once_do_no_harm(tmp_path: Path) -> None:
+def test_rapid_reloads_do_not_crash_the_agent(tmp_path: Path) -> None:
     (tmp_path / "esnode.toml").write_text('scrape_interval = "100ms"\n')
     with running_agent(tmp_path, "--hardware=simulated:h100x8") as agent:
         for _ in range(50):

@@ -35,7 +35,7 @@ def read_joules(agent: AgentProcess) -> float:
     return sum(agent.samples("esnode_gpu_energy_joules_total").values())
 
 
-def test_an_agent_killed_is_started_again_on_its_folder(tmp_path: Path) -> None:
+def test_killed_agent_restarts_on_its_state_directory(tmp_path: Path) -> None:
     state = tmp_path / "state"
     flags = ("--hardware=simulated:h100x2",)
     with running_agent(tmp_path, *flags, state_dir=state, name="one") as one:
@@ -74,7 +74,7 @@ def test_a_second_agent_on_the_folder_is_refused_in_one_line(tmp_path: Path) -> 
         assert json.loads((agent.state_dir / "agent.json").read_text())["pid"] == agent.pid
 
 
-def test_a_port_in_use_names_who_holds_it(tmp_path: Path) -> None:
+def test_port_in_use_error_names_the_owning_process(tmp_path: Path) -> None:
     holder = subprocess.Popen(
         [sys.executable, "-c", LISTENER],
         stdin=subprocess.PIPE,
@@ -101,7 +101,7 @@ def test_a_port_in_use_names_who_holds_it(tmp_path: Path) -> None:
     assert after.returncode == 3
 
 
-def test_the_port_is_free_again_at_once(tmp_path: Path) -> None:
+def test_port_is_reusable_immediately_after_exit(tmp_path: Path) -> None:
     with socket.create_server(("127.0.0.1", 0)) as reserved:
         port = reserved.getsockname()[1]
     listen = f"127.0.0.1:{port}"
@@ -112,7 +112,7 @@ def test_the_port_is_free_again_at_once(tmp_path: Path) -> None:
             assert agent.process.returncode == 0
 
 
-def test_it_serves_without_a_state_folder_that_can_be_written(tmp_path: Path) -> None:
+def test_agent_serves_without_a_writable_state_directory(tmp_path: Path) -> None:
     in_the_way = tmp_path / "a-file"
     in_the_way.write_text("")
     state = in_the_way / "state"
@@ -126,7 +126,7 @@ def test_it_serves_without_a_state_folder_that_can_be_written(tmp_path: Path) ->
 
 
 @needs_root
-def test_it_serves_where_the_folder_is_read_only(tmp_path: Path) -> None:
+def test_agent_serves_with_a_read_only_state_directory(tmp_path: Path) -> None:
     state = tmp_path / "state"
     state.mkdir()
     with running_agent(

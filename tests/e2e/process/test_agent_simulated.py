@@ -99,7 +99,7 @@ def test_one_broken_gpu_is_down_and_the_others_stay_on_time(
     assert agent.status()["healthy"] is True
 
 
-def test_all_gpus_hang_and_the_agent_does_not(agent: AgentProcess) -> None:
+def test_agent_stays_responsive_when_all_gpus_hang(agent: AgentProcess) -> None:
     simulate(agent, "fault", "all", "hang")
 
     wait_until(lambda: set(up(agent).values()) == {0.0}, seconds=10, why="all GPUs are down")
@@ -112,7 +112,7 @@ def test_all_gpus_hang_and_the_agent_does_not(agent: AgentProcess) -> None:
     assert agent.process.returncode == 0
 
 
-def test_faults_that_are_not_silence_show_as_what_they_are(agent: AgentProcess) -> None:
+def test_gpu_faults_are_reported_by_kind(agent: AgentProcess) -> None:
     simulate(agent, "fault", "1", "ecc", "uncorrected", "2")
     simulate(agent, "fault", "2", "refuse-limit")
     simulate(agent, "fault", "4", "sensor-stuck")
@@ -127,7 +127,7 @@ def test_faults_that_are_not_silence_show_as_what_they_are(agent: AgentProcess) 
     assert any("ecc" in labels for labels in agent.samples("esnode_degradation_flag"))
 
 
-def test_the_exit_code_of_status_tells_a_broken_gpu(agent: AgentProcess) -> None:
+def test_status_exit_code_reports_a_broken_gpu(agent: AgentProcess) -> None:
     where = f"--state-dir={agent.state_dir}"
     assert run_esnode(agent.state_dir, where, "status").returncode == 0
 

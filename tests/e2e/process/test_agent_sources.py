@@ -88,7 +88,7 @@ def test_an_agent_that_ends_leaves_no_ipmitool_behind(tmp_path: Path) -> None:
 
 @needs_root
 @pytest.mark.skipif(not os.path.exists("/dev/fuse"), reason="no FUSE in this kernel")
-def test_a_mount_that_never_answers_hides_no_other(tmp_path: Path) -> None:
+def test_hung_mount_does_not_hide_other_mounts(tmp_path: Path) -> None:
     good, hung = tmp_path / "good", tmp_path / "hung"
     good.mkdir()
     hung.mkdir()
@@ -118,7 +118,9 @@ def test_a_mount_that_never_answers_hides_no_other(tmp_path: Path) -> None:
         assert agent.process.returncode == 0
 
 
-def test_the_host_is_read_where_it_is_mounted(tmp_path: Path, linux_host_tree: Path) -> None:
+def test_host_metrics_are_read_from_the_configured_root(
+    tmp_path: Path, linux_host_tree: Path
+) -> None:
     with running_agent(
         tmp_path,
         *QUICK,
@@ -132,7 +134,7 @@ def test_the_host_is_read_where_it_is_mounted(tmp_path: Path, linux_host_tree: P
         assert agent.get("/healthz").status == 200
 
 
-def test_a_host_without_anything_is_still_served(tmp_path: Path) -> None:
+def test_agent_serves_with_empty_host_filesystems(tmp_path: Path) -> None:
     nothing = tmp_path / "nothing"
     nothing.mkdir()
     with running_agent(
@@ -152,7 +154,7 @@ def test_a_host_without_anything_is_still_served(tmp_path: Path) -> None:
         assert not agent.events("collector_bug")
 
 
-def test_a_meter_that_may_not_be_read_fills_no_log(tmp_path: Path) -> None:
+def test_unreadable_meter_does_not_flood_the_log(tmp_path: Path) -> None:
     zone = "class/powercap/intel-rapl:0"
     files = {f"{zone}/name": "package-0\n", f"{zone}/energy_uj": FOLDER}
     sysfs = write_tree(tmp_path / "sys", files)
@@ -176,7 +178,7 @@ def open_files(pid: int) -> list[str]:
 
 
 @pytest.mark.parametrize("is_on", [True, False], ids=["on", "off"])
-def test_gpus_that_are_off_load_no_driver_library(tmp_path: Path, is_on: bool) -> None:
+def test_disabled_gpu_collection_loads_no_driver_library(tmp_path: Path, is_on: bool) -> None:
     # Any library under the driver's name: it is opened, and found to be another one.
     mapped = {line.split()[-1] for line in Path("/proc/self/maps").read_text().splitlines()}
     (some_library, *_) = [path for path in sorted(mapped) if "libc.so" in path or "libm.so" in path]

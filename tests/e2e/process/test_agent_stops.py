@@ -42,7 +42,7 @@ def kept_connection(agent: AgentProcess) -> Iterator[socket.socket]:
 
 
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGINT], ids=lambda s: s.name)
-def test_a_signal_ends_it_within_two_seconds_with_clients_and_a_hung_source(
+def test_signal_stops_agent_in_two_seconds_despite_clients_and_hung_source(
     tmp_path: Path, number: signal.Signals
 ) -> None:
     # A pipe that nobody writes to: opening it for reading never returns.
@@ -69,7 +69,7 @@ def test_a_signal_ends_it_within_two_seconds_with_clients_and_a_hung_source(
         assert not (agent.state_dir / "agent.json").exists()
 
 
-def test_a_signal_during_the_start_ends_it_too(tmp_path: Path) -> None:
+def test_signal_during_startup_stops_the_agent(tmp_path: Path) -> None:
     for delay_seconds in (0.05, 0.2, 0.35, 0.5):
         with started_agent(tmp_path, name=f"agent-{delay_seconds}") as agent:
             time.sleep(delay_seconds)
@@ -81,7 +81,7 @@ def test_a_signal_during_the_start_ends_it_too(tmp_path: Path) -> None:
             assert "Traceback" not in agent.log_path.read_text()
 
 
-def test_streams_end_with_a_whole_event(tmp_path: Path) -> None:
+def test_shutdown_ends_streams_on_an_event_boundary(tmp_path: Path) -> None:
     with running_agent(tmp_path) as agent, open_stream(agent) as client:
         agent.end(signal.SIGTERM)
 
@@ -91,7 +91,7 @@ def test_streams_end_with_a_whole_event(tmp_path: Path) -> None:
         assert rest == b"" or rest.endswith(b"0\r\n\r\n")
 
 
-def test_further_signals_change_nothing_at_any_moment_of_the_end(tmp_path: Path) -> None:
+def test_repeated_signals_during_shutdown_are_harmless(tmp_path: Path) -> None:
     others = (signal.SIGINT, signal.SIGHUP, signal.SIGUSR2, signal.SIGTERM)
     with running_agent(tmp_path) as agent:
         agent.process.send_signal(signal.SIGTERM)

@@ -60,7 +60,7 @@ def test_the_agent_serves_https_and_the_command_line_finds_it(tmp_path: Path) ->
         ),
     ],
 )
-def test_an_unusable_certificate_is_one_line(
+def test_unusable_certificate_gives_one_line_error(
     tmp_path: Path, chain_text: str | None, said: str
 ) -> None:
     chain = tmp_path / "chain.pem"

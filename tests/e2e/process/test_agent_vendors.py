@@ -11,7 +11,7 @@ from tests.support.harness.agents import run_esnode, running_agent, wait_until
 pytestmark = pytest.mark.process
 
 
-def test_cards_of_two_vendors_are_served_and_one_that_is_unbound_is_missed(tmp_path: Path) -> None:
+def test_amd_and_intel_gpus_are_served_and_unbound_gpu_is_reported(tmp_path: Path) -> None:
     device = write_amd(tmp_path, 0)
     write_amd(tmp_path, 1)
     write_xe(tmp_path, 2)

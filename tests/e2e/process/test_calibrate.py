@@ -73,7 +73,7 @@ def check_result(process, part, count):
 
 @pytest.mark.slow
 @pytest.mark.parametrize(("model", "count"), [("a100", 4), ("b200", 8), ("l40s", 1)])
-def test_a_standalone_node(tmp_path, stack, model, count):
+def test_standalone_node_calibrates_and_restores_its_limits(tmp_path, stack, model, count):
     rack = PowerRack(tmp_path, stack, [ONE], [f"--hardware=simulated:{model}x{count}"])
     rack.start(ONE)
     check_result(calibrate(rack, stack), PARTS[model], count)

@@ -20,7 +20,7 @@ def command(source: Path, state: Path, *, rate: int = FAST, free: int = 0) -> li
     return [*program, str(source), str(state), str(rate), str(free)]
 
 
-def test_a_taker_that_is_killed_again_and_again_ends_with_the_same_tree(tmp_path: Path) -> None:
+def test_repeatedly_killed_download_resumes_to_the_same_tree(tmp_path: Path) -> None:
     files = {f"small/{number}": bytes_of(number, 900) for number in range(50)}
     source = make_tree(tmp_path / "source", files | {"big": bytes_of(99, 70 * MIB)})
     state = tmp_path / "state"
@@ -56,7 +56,7 @@ def test_a_taker_that_is_killed_again_and_again_ends_with_the_same_tree(tmp_path
         pytest.param(2**40, "big: No space left on device; free some disk space", id="met"),
     ],
 )
-def test_a_full_disk_is_one_line(free: int, line: str, tmp_path: Path) -> None:
+def test_full_disk_gives_one_line_error(free: int, line: str, tmp_path: Path) -> None:
     source = make_tree(tmp_path / "source", {"big": bytes_of(1, 40 * MIB)})
     state = tmp_path / "state"
     state.mkdir()

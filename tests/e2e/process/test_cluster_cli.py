@@ -66,7 +66,7 @@ def rack(tmp_path: Path) -> Iterator[Rack]:
         yield Rack(tmp_path, stack)
 
 
-def test_three_machines_become_a_cluster_that_any_of_them_shows(rack: Rack) -> None:
+def test_three_nodes_form_a_cluster_visible_from_each(rack: Rack) -> None:
     first, second = rack.start("a"), rack.start("b")
 
     rack.run(first, "init", "lab", "--name", "gpu-01")
@@ -83,7 +83,7 @@ def test_three_machines_become_a_cluster_that_any_of_them_shows(rack: Rack) -> N
     assert rack.run(second, "members").count(" alive ") == 3
 
 
-def test_a_node_that_dies_is_told_followed_and_removed(rack: Rack) -> None:
+def test_dead_node_is_reported_and_can_be_removed(rack: Rack) -> None:
     first, second = rack.start("a"), rack.start("b")
     rack.run(first, "init", "lab", "--name", "gpu-01")
     rack.run(second, "join", "--name", "gpu-02", typed=rack.run(first, "invite", "--rack", "r01"))
@@ -102,7 +102,7 @@ def test_a_node_that_dies_is_told_followed_and_removed(rack: Rack) -> None:
     assert "was removed" in rack.run(first, "log")
 
 
-def test_a_node_leaves_in_good_order_and_comes_back(rack: Rack) -> None:
+def test_node_leaves_gracefully_and_rejoins(rack: Rack) -> None:
     first, second = rack.start("a"), rack.start("b")
     rack.run(first, "init", "lab", "--name", "gpu-01")
     rack.run(second, "join", "--name", "gpu-02", typed=rack.run(first, "invite", "--rack", "r01"))
@@ -116,7 +116,7 @@ def test_a_node_leaves_in_good_order_and_comes_back(rack: Rack) -> None:
     rack.wait_for(first, gpu_01="alive", gpu_02="alive")
 
 
-def test_a_machine_that_needs_approval_comes_when_an_operator_says_so(rack: Rack) -> None:
+def test_pending_node_joins_after_approval(rack: Rack) -> None:
     first, second = rack.start("a"), rack.start("b")
     rack.run(first, "init", "lab", "--name", "gpu-01")
     token = rack.run(first, "invite", "--rack", "r02", "--approve")
@@ -131,7 +131,7 @@ def test_a_machine_that_needs_approval_comes_when_an_operator_says_so(rack: Rack
     rack.wait_for(first, gpu_01="alive", gpu_02="alive")
 
 
-def test_a_reimaged_machine_comes_under_its_old_name_and_the_old_key_is_forgotten(
+def test_reimaged_node_reuses_its_name_after_forget(
     rack: Rack,
 ) -> None:
     first, second = rack.start("a"), rack.start("b")

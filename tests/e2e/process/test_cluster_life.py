@@ -26,7 +26,7 @@ def certificate(rack: Rack, agent: AgentProcess, name: str) -> dict[str, Any]:
     return {"id": node["id"], **node["certificate"]}
 
 
-def test_a_cluster_lives_through_all_that_its_operator_does(rack: Rack) -> None:
+def test_cluster_survives_a_full_operator_lifecycle(rack: Rack) -> None:
     first, second = rack.start("a"), rack.start("b")
     rack.run(first, "init", "lab", "--name", "gpu-01")
     token = rack.run(first, "invite", "--rack", "r01")

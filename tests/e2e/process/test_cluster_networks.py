@@ -41,7 +41,7 @@ def fleet(standing: Fleet) -> Fleet:
     return standing
 
 
-def test_a_cut_is_seen_on_both_sides_and_heals(fleet: Fleet) -> None:
+def test_partition_is_detected_on_both_sides_and_heals(fleet: Fleet) -> None:
     large, small = fleet.machines[:3], fleet.machines[3:]
 
     fleet.network.cut([one.place for one in large], [one.place for one in small])
@@ -54,7 +54,7 @@ def test_a_cut_is_seen_on_both_sides_and_heals(fleet: Fleet) -> None:
     fleet.all_here()
 
 
-def test_one_that_cannot_hear_another_accuses_nobody_for_long(fleet: Fleet) -> None:
+def test_broken_link_causes_no_lasting_suspicion(fleet: Fleet) -> None:
     first, *_, last = fleet.machines
     before = {one.name: len(one.changes("n1")) for one in fleet.machines}
 
@@ -66,7 +66,7 @@ def test_one_that_cannot_hear_another_accuses_nobody_for_long(fleet: Fleet) -> N
     assert last.sees()["n1"] in (*HERE, "suspect")
 
 
-def test_one_that_hears_nobody_is_in_doubt_and_knows_that_it_is_alone(fleet: Fleet) -> None:
+def test_node_receiving_nothing_is_suspected_and_reports_isolation(fleet: Fleet) -> None:
     *others, last = fleet.machines
 
     last.place.deaf_to(*(one.place.address for one in others))
@@ -76,7 +76,7 @@ def test_one_that_hears_nobody_is_in_doubt_and_knows_that_it_is_alone(fleet: Fle
     assert "unanswered" in last.warnings()
 
 
-def test_a_killed_agent_comes_back_at_another_address_as_who_it_was(fleet: Fleet) -> None:
+def test_killed_agent_keeps_its_identity_at_a_new_address(fleet: Fleet) -> None:
     *others, last = fleet.machines
     before = others[0].node("n5")
 
@@ -120,7 +120,7 @@ def test_a_paused_agent_is_suspect_and_accuses_nobody_when_it_is_back(
         assert set(last.changes(machine.name)[own[machine.name] :]) <= {"alive", "degraded"}
 
 
-def test_a_torn_epoch_file_is_reported_and_peers_say_how_far_the_node_was(fleet: Fleet) -> None:
+def test_torn_epoch_file_is_reported_and_recovered_from_peers(fleet: Fleet) -> None:
     first, *_, last = fleet.machines
     last.kill()
     last.start()  # so that it is in a life that an empty disk would not count to
@@ -195,7 +195,7 @@ def introduced(cluster: Cluster) -> dict[str, str]:
     }
 
 
-def test_an_agent_whose_disk_fills_up_goes_on_says_so_and_recovers(tmp_path: Path) -> None:
+def test_agent_reports_a_full_disk_and_recovers(tmp_path: Path) -> None:
     with ExitStack() as stack:
         fleet = Fleet(tmp_path, stack)
         first, second = fleet.add("n1"), fleet.add("n2")
@@ -240,7 +240,7 @@ def hog(machine: Machine, stack: ExitStack) -> "subprocess.Popen[bytes]":
     return process
 
 
-def test_an_agent_whose_port_is_taken_serves_says_so_and_joins_when_it_is_free(
+def test_agent_with_occupied_cluster_port_serves_and_joins_later(
     tmp_path: Path,
 ) -> None:
     with ExitStack() as stack:
@@ -266,7 +266,7 @@ def test_an_agent_whose_port_is_taken_serves_says_so_and_joins_when_it_is_free(
         wait_for(first, n1="here", n2="here")
 
 
-def test_a_node_behind_a_translator_is_told_where_peers_see_it(tmp_path: Path) -> None:
+def test_node_behind_nat_is_warned_of_its_observed_address(tmp_path: Path) -> None:
     with ExitStack() as stack:
         fleet = Fleet(tmp_path, stack)
         first = fleet.add("n1")
@@ -291,7 +291,7 @@ def test_a_node_behind_a_translator_is_told_where_peers_see_it(tmp_path: Path) -
         assert "address-differs" not in behind.warnings()
 
 
-def test_nobody_is_given_up_where_a_tenth_is_lost(fleet: Fleet) -> None:
+def test_ten_percent_packet_loss_marks_no_node_failed(fleet: Fleet) -> None:
     before = {
         one.name: {name: len(one.changes(name)) for name in one.sees()} for one in fleet.machines
     }
@@ -306,7 +306,7 @@ def test_nobody_is_given_up_where_a_tenth_is_lost(fleet: Fleet) -> None:
             assert "failed" not in machine.changes(name)[count:]
 
 
-def test_a_cluster_comes_together_over_a_slow_line_that_loses_some(tmp_path: Path) -> None:
+def test_cluster_forms_over_a_slow_lossy_link(tmp_path: Path) -> None:
     if not NETLAG.is_file():
         pytest.skip(f"no {NETLAG.name}: what delays packets is not beside this checkout")
     with ExitStack() as stack:

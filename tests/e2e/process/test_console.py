@@ -40,7 +40,7 @@ def confirm(terminal, key, question):
     terminal.press("y")
 
 
-def test_operating_a_cluster(tmp_path_factory):
+def test_console_operates_a_running_cluster(tmp_path_factory):
     home, folder = tmp_path_factory.mktemp("home"), tmp_path_factory.mktemp("c")
     with running_demo(folder, nodes=2, racks=1, hardware="h100x2", tell=print) as demo:
         first, second = demo.machines
@@ -100,7 +100,7 @@ def test_operating_a_cluster(tmp_path_factory):
 
 
 @pytest.mark.parametrize("is_released", [False, True])
-def test_every_screen_without_gpu_or_colour_at_80x24(tmp_path_factory, request, is_released):
+def test_every_screen_renders_without_gpu_or_color_at_80x24(tmp_path_factory, request, is_released):
     folder = tmp_path_factory.mktemp("c")
     (folder / "esnode.toml").write_text("# mine\n")
     environment = request.getfixturevalue("release").environment if is_released else {}
@@ -150,7 +150,7 @@ def test_closing_the_terminal_ends_the_console(tmp_path):
             process.kill()
 
 
-def test_without_a_terminal(tmp_path):
+def test_console_without_a_terminal_prints_the_overview(tmp_path):
     state = f"--state-dir={tmp_path}"
     assert "pass --once" in run_esnode(tmp_path, "cli", state).stderr
     done = run_esnode(tmp_path, "console", "--once", state)

@@ -37,7 +37,7 @@ def held_watts(agent) -> dict[str, int]:
     return {one["gpu"]: one["in_force_watts"] for one in document["held_limits"]}
 
 
-def test_a_dying_fan_costs_power_and_moves_the_job_once_over_a_kill_of_the_agent(place):
+def test_fan_failure_lowers_power_and_migrates_once_despite_agent_kill(place):
     with running_agent(place, *FLAGS) as agent:
         job = submit(agent, SAVING.format(place=place), MOVABLE)
         wait_for(agent, job, "running")
@@ -66,7 +66,7 @@ def test_a_dying_fan_costs_power_and_moves_the_job_once_over_a_kill_of_the_agent
         assert "intact" in esnode(agent, "audit", "verify")
 
 
-def test_a_pause_keeps_a_job_where_it_is_however_hot_it_gets(place):
+def test_pause_prevents_thermal_migration(place):
     with running_agent(place, *FLAGS) as agent:
         job = submit(agent, "sleep 600", "devices: {gpu: 1}\npreemptible: true\nidempotent: true\n")
         wait_for(agent, job, "running")

@@ -27,7 +27,7 @@ def started_demo(folder: Path, *arguments: str) -> "subprocess.Popen[str]":
     )
 
 
-def test_once_prints_the_settled_state_and_leaves_nothing(tmp_path: Path) -> None:
+def test_demo_once_prints_settled_state_and_cleans_up(tmp_path: Path) -> None:
     output, errors = started_demo(tmp_path, "--hardware", "h100x2", "--json").communicate(
         timeout=60
     )
@@ -53,7 +53,7 @@ def agent_under_load(folder: Path) -> int:
 
 
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGHUP, signal.SIGINT])
-def test_a_signal_ends_it_with_its_agent(tmp_path: Path, number: signal.Signals) -> None:
+def test_signal_stops_the_demo_and_its_agent(tmp_path: Path, number: signal.Signals) -> None:
     demo = started_demo(tmp_path)
     agent = agent_under_load(tmp_path)
 
@@ -64,7 +64,7 @@ def test_a_signal_ends_it_with_its_agent(tmp_path: Path, number: signal.Signals)
     assert list(tmp_path.iterdir()) == []
 
 
-def test_an_agent_that_is_killed_ends_it_in_one_line(tmp_path: Path) -> None:
+def test_killed_agent_ends_the_demo_with_one_line_error(tmp_path: Path) -> None:
     demo = started_demo(tmp_path)
     os.kill(agent_under_load(tmp_path), signal.SIGKILL)
     _, errors = demo.communicate(timeout=60)

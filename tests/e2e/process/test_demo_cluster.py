@@ -48,7 +48,7 @@ def test_six_agents_in_two_racks_settle_and_leave_nothing(tmp_path: Path) -> Non
     assert list(tmp_path.iterdir()) == []
 
 
-def test_once_shows_a_rack_under_a_budget_and_what_its_machines_files_say(tmp_path: Path) -> None:
+def test_demo_once_shows_a_capped_rack_and_witness_result(tmp_path: Path) -> None:
     demo = started_demo(tmp_path, "--nodes", "3", "--once", "--budget", "2.6kW")
     output, errors = demo.communicate(timeout=120)
 
@@ -61,7 +61,7 @@ def test_once_shows_a_rack_under_a_budget_and_what_its_machines_files_say(tmp_pa
     assert list(tmp_path.iterdir()) == []
 
 
-def test_a_budget_holds_under_chaos_and_the_last_word_is_the_files(tmp_path: Path) -> None:
+def test_demo_budget_holds_under_chaos_per_witness_files(tmp_path: Path) -> None:
     demo = started_demo(tmp_path, "--nodes", "4", "--chaos", "--seconds", "15")
     output, errors = demo.communicate(timeout=150)
 
@@ -99,7 +99,7 @@ def test_a_budget_for_one_agent_is_refused_in_a_line(tmp_path: Path) -> None:
         ),
     ],
 )
-def test_a_budget_that_makes_no_sense_ends_it_in_a_line(
+def test_invalid_budget_gives_one_line_error(
     tmp_path: Path, wish: tuple[str, ...], code: int, words: str
 ) -> None:
     demo = started_demo(tmp_path, "--nodes", "2", "--once", *wish)
@@ -111,7 +111,7 @@ def test_a_budget_that_makes_no_sense_ends_it_in_a_line(
     assert list(tmp_path.iterdir()) == []
 
 
-def test_more_racks_than_nodes_and_other_wishes_end_in_a_line_or_work(tmp_path: Path) -> None:
+def test_unusual_demo_options_work_or_give_one_line_error(tmp_path: Path) -> None:
     demo = started_demo(tmp_path, "--nodes", "0")
     _, errors = demo.communicate(timeout=30)
 
@@ -121,7 +121,7 @@ def test_more_racks_than_nodes_and_other_wishes_end_in_a_line_or_work(tmp_path: 
 
 
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGINT])
-def test_a_signal_ends_all_of_its_agents(tmp_path: Path, number: signal.Signals) -> None:
+def test_signal_stops_all_demo_agents(tmp_path: Path, number: signal.Signals) -> None:
     demo = started_demo(tmp_path, "--nodes", "3")
     wait_until(lambda: len(agents_of(tmp_path)) == 3, seconds=60, why="three agents run")
     agents = agents_of(tmp_path)

@@ -14,7 +14,7 @@ PODS = pod("team-a", "llama-0", container("vllm", {"nvidia.com/gpu": ["nvidia0",
 EIGHT = "--hardware=simulated:h100x8"
 
 
-def test_pods_and_jobs_join_the_gpus_that_they_have(tmp_path: Path) -> None:
+def test_pods_and_jobs_are_attributed_to_their_gpus(tmp_path: Path) -> None:
     jobs = write_tree(tmp_path / "jobs", {"2": "4711\n"})
     with (
         kubelet(tmp_path, answering(PODS)) as path,
@@ -34,7 +34,7 @@ def test_pods_and_jobs_join_the_gpus_that_they_have(tmp_path: Path) -> None:
     assert found == {(True, "llama-0", ""), (True, "", "4711")}
 
 
-def test_a_kubelet_that_hangs_keeps_nobody_waiting(tmp_path: Path) -> None:
+def test_hung_kubelet_blocks_nothing(tmp_path: Path) -> None:
     with (
         kubelet(tmp_path, silent) as path,
         running_agent(

@@ -54,7 +54,7 @@ def place(tmp_path):
     end_all(tmp_path / "agent-state")
 
 
-def test_a_model_server_is_stopped_only_once_nothing_is_under_way(place):
+def test_model_server_stops_only_after_requests_drain(place):
     port = free_port()
     (place / "server.py").write_text(SERVER)
     (place / "running").write_text("3")
@@ -80,7 +80,7 @@ def test_a_model_server_is_stopped_only_once_nothing_is_under_way(place):
         wait_for(agent, job, "stopped", seconds=15)
 
 
-def test_a_job_that_saves_is_stopped_after_its_save_and_goes_on_from_there(place):
+def test_job_is_stopped_after_checkpoint_and_resumes_from_it(place):
     more = "checkpoint: {class: app}"
     with running_agent(place, HARDWARE) as agent:
         job = submit(agent, SAVER, more)
@@ -103,7 +103,7 @@ def test_a_job_that_saves_is_stopped_after_its_save_and_goes_on_from_there(place
     assert not is_alive(first)
 
 
-def test_a_job_that_does_not_save_in_time_is_stopped_all_the_same_and_it_is_said(place):
+def test_checkpoint_timeout_stops_the_job_and_reports_lost_progress(place):
     more = "checkpoint: {class: app, timeout: 1s}"
     with running_agent(place, HARDWARE) as agent:
         job = submit(agent, "trap : USR1; sleep 600", more)
@@ -127,7 +127,7 @@ def test_a_cancel_does_not_wait_for_a_drain_or_a_save(place):
         wait_for(agent, job, "stopped", seconds=10)
 
 
-def test_a_stop_that_an_agent_did_not_live_to_finish_is_finished_by_the_next(place):
+def test_stop_interrupted_by_agent_crash_is_finished_after_restart(place):
     with running_agent(place, HARDWARE) as agent:
         job = submit(agent, "trap '' TERM; sleep 600; sleep 600", "stop: {grace: 3s}")
         wait_for(agent, job, "running")
@@ -141,7 +141,7 @@ def test_a_stop_that_an_agent_did_not_live_to_finish_is_finished_by_the_next(pla
     assert not is_alive(pid)
 
 
-def test_a_job_that_may_run_again_makes_room_for_a_more_important_one_and_comes_back(place):
+def test_restartable_job_is_preempted_and_resumes_later(place):
     low = "devices: {gpu: 2}\npriority: 2\npreemptible: true\nidempotent: true\n"
     modes = ("--control-preemption=enforce", "--control-settle=1s")
     with running_agent(place, HARDWARE, *modes) as agent:
@@ -170,7 +170,7 @@ def test_a_job_that_may_run_again_makes_room_for_a_more_important_one_and_comes_
         assert part in told
 
 
-def test_nobody_makes_room_while_that_is_only_observed(place):
+def test_observe_mode_does_not_preempt(place):
     low = "devices: {gpu: 2}\npriority: 2\npreemptible: true\nidempotent: true\n"
     with running_agent(place, HARDWARE) as agent:
         victim = submit(agent, "sleep 600", low)

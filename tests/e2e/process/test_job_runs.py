@@ -31,7 +31,7 @@ def open_place():
             yield made
 
 
-def test_a_flood_of_output_stays_within_its_files_and_blocks_nothing(place):
+def test_output_flood_is_bounded_and_does_not_block_the_job(place):
     job = place.bash("yes | head -c 1073741824", logs={"size": "1MiB", "files": 3})
 
     seen = place.wait_for_end(job, seconds=60)
@@ -43,7 +43,7 @@ def test_a_flood_of_output_stays_within_its_files_and_blocks_nothing(place):
     assert seen.output_lost_bytes == 0
 
 
-def test_a_limit_on_files_loses_output_and_not_the_job(place):
+def test_file_size_limit_loses_output_but_not_the_job(place):
     """The supervisor itself is under the limit, as on a disk that takes no more."""
     job = place.job("bash", "-c", "head -c 3000000 /dev/zero; echo done > done")
     place.prepare(job)
@@ -82,7 +82,7 @@ def test_a_job_of_another_user_has_that_users_rights_only(open_place):
     assert (log.st_uid, log.st_mode & 0o777) == (NOBODY, 0o600)
 
 
-def test_nothing_of_the_agent_is_in_the_jobs_environment(place, monkeypatch):
+def test_job_inherits_no_agent_environment_or_descriptors(place, monkeypatch):
     monkeypatch.setenv("ESNODE_TOKEN", "secret")
     job = place.bash("env; ls /proc/self/fd", environment={"WANTED": "yes"})
     place.wait_for_end(job)
@@ -104,12 +104,12 @@ def test_nothing_of_the_agent_is_in_the_jobs_environment(place, monkeypatch):
         pytest.param(("true",), {"workdir": "/no/where"}, "/no/where: No such", id="no workdir"),
     ],
 )
-def test_what_cannot_be_started_is_refused_in_one_line(place, command, more, line):
+def test_unstartable_job_gives_one_line_error(place, command, more, line):
     with pytest.raises(StartRefused, match=f"^{line}"):
         place.start(*command, **more)
 
 
-def test_odd_bytes_reach_the_program_as_they_are(place):
+def test_non_utf8_arguments_reach_the_program_unchanged(place):
     odd = "a b\n\udcff\u00e9$HOME'\""
     job = place.start("printf", "%s", odd)
     place.wait_for_end(job)
@@ -117,7 +117,7 @@ def test_odd_bytes_reach_the_program_as_they_are(place):
     assert place.path(job, "output.log").read_bytes() == odd.encode(errors="surrogateescape")
 
 
-def test_a_supervisor_is_small_and_sleeps(place):
+def test_supervisor_uses_little_memory_and_is_idle(place):
     job = place.bash("sleep 600")
     place.wait_for_phase(job, "running")
     supervisor = place.supervisor_pid(job)
@@ -130,7 +130,7 @@ def test_a_supervisor_is_small_and_sleeps(place):
     assert memory_kibibytes(supervisor)["Rss"] <= 12 * 1024
 
 
-def test_more_memory_than_its_limit_ends_a_job_by_the_kernel(place):
+def test_job_above_its_memory_limit_is_oom_killed(place):
     files = ("memory.limit_in_bytes", "memory.max")
     if not any((path / name).exists() for path in place.groups.parents for name in files):
         pytest.skip("no memory controller here")
@@ -141,14 +141,14 @@ def test_more_memory_than_its_limit_ends_a_job_by_the_kernel(place):
     assert (seen.exit_signal, seen.end) == (9, "exited")
 
 
-def test_a_job_that_ends_at_once_does_not_end_who_starts_it(place):
+def test_instantly_exiting_job_does_not_kill_its_launcher(place):
     """Whoever starts a supervisor carries the job's name until it has ended."""
     jobs = [place.start("true") for _ in range(30)]
 
     assert [place.wait_for_end(job).exit_code for job in jobs] == [0] * 30
 
 
-def test_twenty_jobs_at_once_each_have_their_end(place):
+def test_twenty_concurrent_jobs_each_record_their_exit(place):
     jobs = [place.bash(f"sleep 0.5; exit {number}") for number in range(20)]
 
     ends = [place.wait_for_end(job, seconds=20).exit_code for job in jobs]
@@ -157,7 +157,7 @@ def test_twenty_jobs_at_once_each_have_their_end(place):
 
 
 @needs_root
-def test_what_another_user_calls_by_a_jobs_name_is_left_alone(open_place):
+def test_other_users_process_with_the_job_id_is_left_alone(open_place):
     place = open_place
     job = place.bash("sleep 600", uid=NOBODY)
     environment = {"ESNODE_JOB_ID": job.id, "ESNODE_JOB_EPOCH": "1"}
@@ -173,7 +173,7 @@ def test_what_another_user_calls_by_a_jobs_name_is_left_alone(open_place):
 
 
 @needs_root
-def test_a_full_disk_keeps_the_supervisor_until_the_end_is_kept(tmp_path):
+def test_supervisor_waits_on_a_full_disk_until_the_exit_is_persisted(tmp_path):
     """In mounts of its own, so that nothing else sees the full disk."""
     folder = tmp_path / "small"
     folder.mkdir()

@@ -54,7 +54,7 @@ def place(tmp_path):
         pytest.param("kill -KILL $$", None, 9, id="killed"),
     ],
 )
-def test_how_a_job_ended_is_kept(place, script, code, by_signal):
+def test_job_exit_status_is_persisted(place, script, code, by_signal):
     job = place.bash(script)
 
     seen = place.wait_for_end(job)
@@ -65,7 +65,7 @@ def test_how_a_job_ended_is_kept(place, script, code, by_signal):
 
 
 @pytest.mark.parametrize("kind", KINDS)
-def test_whatever_forked_away_and_ignores_the_signal_is_killed(tmp_path, kind):
+def test_detached_child_ignoring_the_signal_is_killed(tmp_path, kind):
     with bench(tmp_path / "jobs", kind) as place:
         assert place.groups.kind == kind
         job = place.bash(FORKED_AWAY, stop={"grace": "300ms"})
@@ -101,7 +101,7 @@ def test_a_job_whose_supervisor_was_killed_is_seen_and_killed(tmp_path, kind):
 
 
 @pytest.mark.parametrize("kind", KINDS)
-def test_who_forks_all_the_time_is_ended(tmp_path, kind):
+def test_continuously_forking_job_is_killed(tmp_path, kind):
     script = "fork() { while :; do sleep 0.01 & done; }; trap '' TERM; fork & fork"
     with bench(tmp_path / "jobs", kind) as place:
         job = place.bash(f"ulimit -u 4000; {script}", stop={"grace": "100ms"})
@@ -112,7 +112,7 @@ def test_who_forks_all_the_time_is_ended(tmp_path, kind):
         assert place.wait_for_end(job, seconds=15).end == "killed"
 
 
-def test_what_the_main_process_leaves_behind_is_asked_to_end_and_then_killed(place):
+def test_leftover_children_are_terminated_then_killed(place):
     job = place.bash(
         '(setsid bash -c \'trap "echo asked > asked" TERM; echo $$ > pid; while :; do sleep 0.1; '
         "done' &) ; while [ ! -s pid ]; do sleep 0.01; done; exit 4",
@@ -126,7 +126,7 @@ def test_what_the_main_process_leaves_behind_is_asked_to_end_and_then_killed(pla
     assert not is_alive(int(place.path(job, "work/pid").read_text()))
 
 
-def test_a_stopped_job_hears_its_signal(place):
+def test_suspended_job_receives_its_stop_signal(place):
     job = place.bash("trap 'exit 5' USR2; kill -STOP $$; sleep 600", stop={"signal": "USR2"})
     time.sleep(0.2)
 
@@ -136,7 +136,7 @@ def test_a_stopped_job_hears_its_signal(place):
     assert (seen.exit_code, seen.end) == (5, "stopped")
 
 
-def test_quit_ends_it_at_once(place):
+def test_sigquit_kills_the_job_immediately(place):
     job = place.bash("trap '' TERM; sleep 600")
 
     place.adapter.kill(job)
@@ -176,7 +176,7 @@ def test_a_supervisor_of_an_earlier_epoch_refuses(place):
         pytest.param('{"schema": "esnode.job_launch/2"}', "another version", id="later"),
     ],
 )
-def test_a_launch_file_that_is_none_starts_nothing(tmp_path, text, words):
+def test_invalid_launch_file_starts_nothing(tmp_path, text, words):
     path = tmp_path / "launch-1.json"
     path.write_text(text)
 
@@ -199,7 +199,7 @@ def test_a_raised_fence_ends_the_job(place, is_told):
     assert place.wait_for_end(job, seconds=1.0 if is_told else 4.0).end == "fenced"
 
 
-def test_a_job_is_run_again_with_longer_and_longer_pauses(place):
+def test_job_restarts_with_increasing_backoff(place):
     job = place.bash(
         "date +%s.%N >> began; exit 3",
         restart={"policy": "on-failure", "maximum": 3, "backoff": "200ms"},
@@ -213,7 +213,7 @@ def test_a_job_is_run_again_with_longer_and_longer_pauses(place):
     assert pauses == pytest.approx([0.2, 0.4, 0.8], abs=0.15)
 
 
-def test_a_job_that_waits_for_its_restart_ends_at_once_and_is_not_dead_before(place):
+def test_job_in_restart_backoff_is_alive_and_stops_immediately(place):
     job = place.bash("exit 3", restart={"policy": "always", "maximum": 3, "backoff": "60s"})
     place.wait_for_phase(job, "waiting")
     assert place.adapter.why_not_dead(job) == "its supervisor still runs"
@@ -233,7 +233,7 @@ def test_a_job_that_waits_for_its_restart_ends_at_once_and_is_not_dead_before(pl
         pytest.param("stopping", "trap '' TERM; sleep 600; sleep 600", id="stopping"),
     ],
 )
-def test_a_supervisor_killed_in_any_phase_leaves_nothing_that_cannot_be_ended(place, phase, script):
+def test_job_can_be_ended_after_supervisor_kill_in_any_phase(place, phase, script):
     policy = "always" if phase == "waiting" else "never"
     job = place.bash(script, restart={"policy": policy, "maximum": 3, "backoff": "60s"})
     if phase == "stopping":
@@ -280,7 +280,7 @@ def _names(job):
     return {"ESNODE_JOB_ID": job.id, "ESNODE_JOB_EPOCH": str(job.epoch)}
 
 
-def test_a_later_attempt_does_not_take_the_end_of_the_one_before(place):
+def test_new_attempt_does_not_inherit_the_previous_exit_status(place):
     job = place.bash("exit 0")
     place.wait_for_end(job)
 
@@ -289,7 +289,7 @@ def test_a_later_attempt_does_not_take_the_end_of_the_one_before(place):
     assert (seen.is_ended, seen.exit_code) == (False, None)
 
 
-def test_what_has_no_right_is_swept_and_what_has_stays(place):
+def test_sweep_kills_only_processes_without_job_ownership(place):
     kept = place.bash("sleep 600")
     later = place.bash("sleep 600", epoch=2)
     waiting = place.bash("exit 1", restart={"policy": "always", "maximum": 9, "backoff": "1s"})

@@ -34,7 +34,7 @@ def place(tmp_path):
     end_all(tmp_path / "agent-state")
 
 
-def test_a_job_runs_with_its_gpus_and_its_end_and_output_are_kept(place):
+def test_job_runs_on_its_gpus_and_exit_and_output_are_recorded(place):
     with running_agent(place, HARDWARE) as agent:
         job = submit(
             agent, "echo $CUDA_VISIBLE_DEVICES $ESNODE_JOB_EPOCH; exit 3", "devices: {gpu: 2}"
@@ -51,7 +51,7 @@ def test_a_job_runs_with_its_gpus_and_its_end_and_output_are_kept(place):
     assert printed == f"{','.join(gpus)} 1\n"
 
 
-def test_the_smallest_file_runs_and_is_followed_by_name(place):
+def test_minimal_job_file_runs_and_is_addressable_by_name(place):
     with running_agent(place, HARDWARE) as agent:
         path = place / "ticker.yaml"
         path.write_text('name: ticker\ncommand: [bash, -c, "while date; do sleep 0.1; done"]\n')
@@ -86,7 +86,7 @@ def test_jobs_outlive_a_killed_agent_and_are_adopted_and_none_runs_twice(place):
     assert not any(map(is_alive, pids.values()))
 
 
-def test_an_end_while_no_agent_runs_is_known_afterwards(place):
+def test_job_exit_while_agent_is_down_is_recorded(place):
     with running_agent(place, HARDWARE) as agent:
         job = submit(agent, "sleep 1; echo done; exit 0", "devices: {gpu: 1}")
         wait_for(agent, job, "running")
@@ -107,7 +107,7 @@ def test_an_end_while_no_agent_runs_is_known_afterwards(place):
         pytest.param("idempotent: true", ("running",), id="that may run again"),
     ],
 )
-def test_a_job_whose_supervisor_is_killed_is_ended_and_told(place, more, states):
+def test_job_with_killed_supervisor_is_ended_and_requeued(place, more, states):
     with running_agent(place, HARDWARE) as agent:
         job = submit(agent, f"echo begun >> {place}/begun; (setsid sleep 600 &) ; sleep 600", more)
         wait_for(agent, job, "running")
@@ -122,7 +122,7 @@ def test_a_job_whose_supervisor_is_killed_is_ended_and_told(place, more, states)
             assert jobs(agent)[job]["requeues"] == 1
 
 
-def test_a_job_that_is_killed_has_failed_by_that_signal(place):
+def test_killed_job_is_recorded_as_failed_with_its_signal(place):
     with running_agent(place, HARDWARE) as agent:
         job = submit(agent, "sleep 600")
         wait_for(agent, job, "running")
@@ -149,7 +149,7 @@ def test_a_job_that_ignores_its_signal_is_killed_after_its_grace_with_all_it_for
     assert not is_alive(forked)
 
 
-def test_a_job_waits_for_gpus_that_another_has_and_says_so(place):
+def test_job_waits_for_busy_gpus_with_a_reason(place):
     with running_agent(place, HARDWARE) as agent:
         first = submit(agent, "sleep 600", "devices: {gpu: 3}")
         wait_for(agent, first, "running")
@@ -162,7 +162,7 @@ def test_a_job_waits_for_gpus_that_another_has_and_says_so(place):
         order(agent, "cancel", second)
 
 
-def test_the_same_id_is_the_same_job_and_never_another(place):
+def test_resubmitting_a_job_id_does_not_run_it_twice(place):
     from esnode.client import AgentRefused, socket_endpoint
     from esnode.client import request_document as ask
 
@@ -181,7 +181,7 @@ def test_the_same_id_is_the_same_job_and_never_another(place):
     assert (place / "begun").read_text() == "begun\n"
 
 
-def test_a_flood_of_output_fills_no_more_than_its_files(place):
+def test_job_output_is_bounded_by_rotation(place):
     with running_agent(place, HARDWARE) as agent:
         job = submit(
             agent, "head -c 50000000 /dev/zero | tr '\\0' x", "logs: {size: 1MiB, files: 2}"
@@ -195,7 +195,7 @@ def test_a_flood_of_output_fills_no_more_than_its_files(place):
     assert document["output_bytes_total"] == 50_000_000
 
 
-def test_a_command_that_is_none_has_failed_with_its_reason(place):
+def test_missing_command_fails_the_job_with_a_reason(place):
     with running_agent(place, HARDWARE) as agent:
         (place / "bad.yaml").write_text("name: bad\ncommand: [/nowhere/program]\n")
         order(agent, "submit", "--wait", str(place / "bad.yaml"), code=1)
@@ -205,14 +205,14 @@ def test_a_command_that_is_none_has_failed_with_its_reason(place):
         assert "/nowhere" not in str(agent.get("/v1/cluster/events").json())
 
 
-def test_nobody_takes_orders_about_jobs_over_tcp(place):
+def test_job_commands_are_not_accepted_over_tcp(place):
     from tests.support.harness.agents import ask
 
     with running_agent(place, HARDWARE) as agent:
         assert ask(agent.port, "/v1/jobs", method="POST").status in (404, 405)
 
 
-def test_a_torn_journal_loses_only_what_was_not_answered(place):
+def test_torn_journal_loses_only_unacknowledged_requests(place):
     with running_agent(place, HARDWARE) as agent:
         job = submit(agent, "sleep 600")
         wait_for(agent, job, "running")
@@ -228,7 +228,7 @@ def test_a_torn_journal_loses_only_what_was_not_answered(place):
         wait_for(agent, job, *ENDED)
 
 
-def test_what_runs_without_a_right_is_ended_before_anything_is_started(place):
+def test_unowned_job_processes_are_killed_before_new_jobs_start(place):
     with running_agent(place, HARDWARE) as agent:
         job = submit(agent, "sleep 600")
         wait_for(agent, job, "running")

@@ -30,7 +30,7 @@ def rack(tmp_path: Path) -> Iterator[MovingRack]:
         yield rack
 
 
-def test_a_job_goes_on_at_another_node_from_what_it_saved_and_comes_back(rack: MovingRack) -> None:
+def test_job_migrates_with_its_checkpoint_and_back(rack: MovingRack) -> None:
     job = rack.submit(ONE, "placement: {nodes: [gpu-01, gpu-02]}\n")
     rack.wait_for(job, ONE)
     wait_until(lambda: rack.output.stat().st_size > 100, seconds=10, why="some work")
@@ -51,7 +51,7 @@ def test_a_job_goes_on_at_another_node_from_what_it_saved_and_comes_back(rack: M
     assert "gone" in rack.run("job", "where", "counter", on=TWO)
 
 
-def test_a_job_that_does_not_save_in_time_goes_on_where_it_is(rack: MovingRack) -> None:
+def test_checkpoint_timeout_leaves_the_job_running_in_place(rack: MovingRack) -> None:
     job = rack.submit(ONE, "checkpoint: {class: app, ready: never, timeout: 1s}\n")
     rack.wait_for(job, ONE)
 
@@ -65,7 +65,7 @@ def test_a_job_that_does_not_save_in_time_goes_on_where_it_is(rack: MovingRack) 
     assert len({line.split()[2] for line in lines}) == 1  # one process from the beginning
 
 
-def test_a_job_for_which_there_is_no_room_goes_where_there_is(rack: MovingRack) -> None:
+def test_job_that_does_not_fit_is_placed_on_another_node(rack: MovingRack) -> None:
     filling = [rack.submit(ONE, "placement: {pinned: true}\n") for _ in range(2)]
     for one in filling:
         wait_until(lambda one=one: rack.job(ONE, one)["state"] == "running", seconds=20, why="on")
@@ -86,7 +86,9 @@ def test_a_job_for_which_there_is_no_room_goes_where_there_is(rack: MovingRack) 
         assert f"is stopped on {name}" in told[1].stdout
 
 
-def test_a_job_whose_state_has_no_room_there_is_not_stopped_for_nothing(rack: MovingRack) -> None:
+def test_job_is_not_stopped_if_its_checkpoint_does_not_fit_the_destination(
+    rack: MovingRack,
+) -> None:
     rack.agents[TWO].end(signal.SIGKILL)
     rack.start(TWO, ESNODE_CHECKPOINT_FREE_GIB="1000000")
     job = rack.submit(ONE)
@@ -127,7 +129,7 @@ def test_a_job_is_not_sent_where_its_files_are_not(rack: MovingRack, tmp_path: P
     assert rack.running_at(job) == [ONE]
 
 
-def test_a_drained_node_is_left_by_its_jobs_and_gets_none_until_it_is_undrained(
+def test_drained_node_loses_its_jobs_and_gets_none_until_undrained(
     rack: MovingRack,
 ) -> None:
     job = rack.submit(ONE, "placement: {nodes: [gpu-01, gpu-02]}\n")
@@ -166,7 +168,7 @@ def test_killing_either_agent_at_any_record_makes_no_second_copy_and_loses_nothi
     assert len(runs) > len(GIVER)
 
 
-def test_a_job_of_a_machine_that_is_off_is_reclaimed_by_an_operators_word_alone(
+def test_job_of_a_powered_off_node_is_reclaimed_only_by_an_operator(
     rack: MovingRack,
 ) -> None:
     job = rack.submit(ONE, "placement: {nodes: [gpu-01, gpu-02]}\n")
@@ -191,7 +193,7 @@ def test_a_job_of_a_machine_that_is_off_is_reclaimed_by_an_operators_word_alone(
     assert len({epoch for epoch, _ in rack.judge()}) >= 2
 
 
-def test_a_job_that_its_taker_never_took_is_reclaimed_and_not_offered_any_more(
+def test_unaccepted_migration_is_reclaimed_and_no_longer_offered(
     rack: MovingRack,
 ) -> None:
     job = rack.submit(ONE, "placement: {nodes: [gpu-01, gpu-02]}\n")
@@ -213,7 +215,7 @@ def test_a_job_that_its_taker_never_took_is_reclaimed_and_not_offered_any_more(
     rack.judge()
 
 
-def test_a_job_that_comes_first_goes_where_others_make_room_for_it(tmp_path: Path) -> None:
+def test_high_priority_job_preempts_on_another_node(tmp_path: Path) -> None:
     """Nobody does where it was handed in; whoever does is on again later."""
     with ExitStack() as stack:
         rack = MovingRack(tmp_path, stack, ("--control-preemption=enforce", "--control-settle=1s"))

@@ -82,7 +82,7 @@ def agent(place):
         pytest.param({"Origin": "http://127.0.0.1"}, 403, "foreign-origin", id="web page"),
     ],
 )
-def test_whoever_may_not_is_refused_in_one_line(agent, more, code, word):
+def test_unauthorized_request_gives_one_line_error(agent, more, code, word):
     for method, path in (
         ("POST", "/orchestrator/register"),
         ("POST", "/orchestrator/submit"),
@@ -94,7 +94,7 @@ def test_whoever_may_not_is_refused_in_one_line(agent, more, code, word):
         assert TOKEN not in json.dumps(document)
 
 
-def test_devices_are_registered_and_tasks_placed_with_the_predecessors_shapes(agent):
+def test_device_and_task_routes_use_esnode_core_json_format(agent):
     assert ask(agent, "POST", "/orchestrator/register", DEVICE) == (
         200,
         {"status": "ok", "message": "Device 'npu-7' registered/updated."},
@@ -155,7 +155,7 @@ def test_a_task_that_names_a_command_really_runs_once(agent, place):
         pytest.param({**TASK, "id": "x" * 1000}, id="long id"),
     ],
 )
-def test_a_body_that_is_no_task_is_one_line(agent, body):
+def test_invalid_task_body_gives_one_line_error(agent, body):
     status, document = ask(agent, "POST", "/orchestrator/submit", body)
 
     assert status == 400
@@ -163,7 +163,7 @@ def test_a_body_that_is_no_task_is_one_line(agent, body):
 
 
 @needs_root
-def test_with_the_token_jobs_are_handed_in_seen_and_stopped_over_tcp(agent, place):
+def test_token_allows_submit_list_and_stop_over_tcp(agent, place):
     spec = {"name": "remote", "command": ["bash", "-c", "id -un; exec sleep 600"]}
     status, job = ask(agent, "POST", "/v1/jobs", {"spec": spec}, Idempotency_Key="k1")
     path = f"/v1/jobs/{job['id']}"

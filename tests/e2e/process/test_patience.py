@@ -32,7 +32,7 @@ def rack(tmp_path: Path) -> Iterator[MixedRack]:
         yield rack
 
 
-def test_patience_outlives_a_restart_and_the_loss_of_a_race_for_the_fast_gpu(
+def test_wait_for_a_fast_gpu_survives_restart_and_a_lost_race(
     rack: MixedRack,
 ) -> None:
     filling = rack.submit(FAST, "placement: {pinned: true}\n")

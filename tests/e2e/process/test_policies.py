@@ -59,7 +59,7 @@ def test_limits_step_down_survive_a_crash_and_are_released(folder):
         assert "intact" in esnode(agent, "audit", "verify")
 
 
-def test_edit_rollback_pause_and_delete(folder):
+def test_policy_can_be_edited_rolled_back_paused_and_deleted(folder):
     with policy_agent(folder) as agent:
         apply(agent, policy(ALWAYS, "throttle_power", limit=500), matchTags={"gpu_index": 1})
         wait_for_limits(agent, 500, 700)
@@ -77,7 +77,7 @@ def test_edit_rollback_pause_and_delete(folder):
         wait_for_limits(agent, 700, 700)
 
 
-def test_monitor_mode_and_a_file_that_breaks(folder):
+def test_monitor_mode_and_a_broken_policy_file_leave_limits_unchanged(folder):
     file = write_profile(folder, policy(ALWAYS, "throttle_power", limit=300))
     with policy_agent(
         folder, "--enforcement-mode=monitor", f"--efficiency-profile-path={file}"
@@ -124,7 +124,7 @@ def test_killing_a_job_stops_it_despite_its_restart_policy(folder):
         assert "job ended" in esnode(agent, "efficiency")
 
 
-def test_clock_limits_through_nvml(folder):
+def test_clock_limits_are_set_and_removed_through_nvml(folder):
     library = NvmlLibrary(folder)
     library.fail("nvmlDeviceSetGpuLockedClocks", 4, gpu=1)
     with agent_over(library, folder, *FLAGS) as agent:
@@ -136,7 +136,7 @@ def test_clock_limits_through_nvml(folder):
         assert library.read("gpu.0.locked_clock") == "0"
 
 
-def test_failure_risk_and_backtest(folder):
+def test_failure_risk_policy_fires_and_can_be_backtested(folder):
     with policy_agent(
         folder, "--enable-local-tsdb=true", f"--local-tsdb-path={folder}/db"
     ) as agent:

@@ -62,7 +62,7 @@ def test_an_operator_runs_a_rack_from_the_command_line(rack: PowerRack) -> None:
     assert "decommissioned from rack:r01 as powered off" in log
 
 
-def test_a_machine_whose_cap_is_not_set_for_a_torn_file_is_called_faulty(tmp_path: Path) -> None:
+def test_node_with_cap_unset_by_a_torn_file_is_reported_faulty(tmp_path: Path) -> None:
     with ExitStack() as stack:
         rack = PowerRack(tmp_path, stack, names=NAMES[:1])
         rack.form()

@@ -66,7 +66,7 @@ def alarms(agent: AgentProcess, words: str) -> list[str]:
     return [line for line in agent.log_path.read_text().splitlines() if words in line]
 
 
-def test_a_torn_end_of_a_ledger_is_cut_and_told_and_nothing_is_lost(rack: PowerRack) -> None:
+def test_torn_ledger_tail_is_truncated_and_reported_without_loss(rack: PowerRack) -> None:
     even = found(rack)
     let_watts_come(rack, even)
     kill(rack, FIRST)
@@ -93,7 +93,7 @@ def test_a_torn_end_of_a_ledger_is_cut_and_told_and_nothing_is_lost(rack: PowerR
     assert rack.verdict().over == 0
 
 
-def test_an_old_copy_of_a_ledger_is_not_believed_and_its_node_never_raises(
+def test_rolled_back_ledger_is_quarantined_and_its_cap_never_rises(
     rack: PowerRack,
 ) -> None:
     found(rack)
@@ -125,7 +125,7 @@ def test_an_old_copy_of_a_ledger_is_not_believed_and_its_node_never_raises(
     assert rack.verdict().over == 0
 
 
-def test_a_node_that_stands_still_keeps_its_cap_and_trades_again_when_it_goes_on(
+def test_paused_node_keeps_its_cap_and_rebalances_after_resume(
     rack: PowerRack,
 ) -> None:
     even = found(rack)
@@ -146,7 +146,7 @@ def test_a_node_that_stands_still_keeps_its_cap_and_trades_again_when_it_goes_on
 
 
 @needs_root
-def test_a_full_disk_stops_no_agent_and_what_waits_for_it_comes_once_there_is_room(
+def test_agent_survives_a_full_disk_and_catches_up_afterwards(
     rack: PowerRack, tmp_path: Path
 ) -> None:
     if why := disks.why_none(tmp_path):
@@ -195,7 +195,7 @@ def shift_until(rack: PowerRack, is_so: Callable[[], bool]) -> None:
     raise AssertionError("the disk still takes what is written")
 
 
-def test_a_machine_with_a_copy_of_anothers_disk_ends_the_racks_protection(
+def test_node_with_a_cloned_disk_makes_the_rack_unprotected(
     rack: PowerRack,
 ) -> None:
     """It draws from the same breaker, and stands in no slot."""

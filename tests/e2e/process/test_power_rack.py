@@ -72,7 +72,7 @@ def test_a_rack_keeps_its_budget_while_work_moves_and_agents_die(rack: PowerRack
         assert "Traceback" not in agent.log_path.read_text()
 
 
-def test_a_rack_obeys_a_lower_budget_and_a_machine_that_starts_anew_waits(
+def test_rack_obeys_a_budget_cut_and_a_rebooted_node_waits_for_its_cap(
     rack: PowerRack,
 ) -> None:
     rack.form()

@@ -15,7 +15,7 @@ WISH = ("--seconds", "45", "--nodes", "6", "--seed", "7", "--faults", "kill,stop
 """An old copy of a ledger takes its node out for good: it has a test of its own."""
 
 
-def test_a_minute_of_faults_lets_a_rack_draw_too_much_at_no_instant(tmp_path: Path) -> None:
+def test_rack_stays_within_budget_through_a_minute_of_faults(tmp_path: Path) -> None:
     done = subprocess.run(
         [sys.executable, "-m", "tests.soak.power", *WISH],
         cwd=REPOSITORY,

@@ -83,7 +83,7 @@ def esnode(agent: AgentProcess, *arguments: str) -> str:
     return done.stdout
 
 
-def test_nothing_stays_open_until_it_is_told_to_come_back(agent: AgentProcess) -> None:
+def test_release_closes_all_gpus_until_resume(agent: AgentProcess) -> None:
     done = release(agent)
 
     assert (done.returncode, done.stderr) == (0, "")
@@ -103,7 +103,7 @@ def test_nothing_stays_open_until_it_is_told_to_come_back(agent: AgentProcess) -
     wait_for_ups(agent, True, True)
 
 
-def test_it_comes_back_by_itself_after_the_time_that_was_given(agent: AgentProcess) -> None:
+def test_release_ends_automatically_after_its_duration(agent: AgentProcess) -> None:
     done = release(agent, "--for", "3s")
 
     # What is left of it by then: a slow machine has used some.
@@ -112,9 +112,7 @@ def test_it_comes_back_by_itself_after_the_time_that_was_given(agent: AgentProce
     wait_for_ups(agent, True, True)
 
 
-def test_an_agent_that_is_restarted_meanwhile_keeps_its_hands_off(
-    library: NvmlLibrary, tmp_path: Path
-) -> None:
+def test_release_survives_an_agent_restart(library: NvmlLibrary, tmp_path: Path) -> None:
     with agent_over(library, tmp_path) as agent:
         wait_for_ups(agent, True, True)
         assert release(agent).returncode == 0
@@ -133,7 +131,9 @@ def test_an_agent_that_is_restarted_meanwhile_keeps_its_hands_off(
         wait_for_ups(agent, True, True)
 
 
-def test_an_upgrade_meanwhile_needs_no_restart(agent: AgentProcess, library: NvmlLibrary) -> None:
+def test_driver_upgrade_during_release_needs_no_restart(
+    agent: AgentProcess, library: NvmlLibrary
+) -> None:
     for version in ("595.10", "600.20"):
         assert release(agent).returncode == 0
         library.install(version)
@@ -149,7 +149,7 @@ def test_an_upgrade_meanwhile_needs_no_restart(agent: AgentProcess, library: Nvm
         )
 
 
-def test_a_call_that_hangs_keeps_it_open_and_that_is_said(
+def test_release_reports_a_gpu_held_open_by_a_hung_call(
     agent: AgentProcess, library: NvmlLibrary
 ) -> None:
     library.hang(1, "nvmlDeviceGetUtilizationRates")
@@ -165,7 +165,7 @@ def test_a_call_that_hangs_keeps_it_open_and_that_is_said(
     wait_until(lambda: not open_files(agent), seconds=10, why="the call is back, all is closed")
 
 
-def test_others_who_have_gpus_open_are_named(agent: AgentProcess) -> None:
+def test_release_lists_other_processes_with_gpus_open(agent: AgentProcess) -> None:
     holder = subprocess.Popen(among(agent, "sh", "-c", "exec sleep 60 9</dev/nvidia0"))
     try:
         wait_until(
@@ -183,7 +183,7 @@ def test_others_who_have_gpus_open_are_named(agent: AgentProcess) -> None:
     assert f"  pid {holder.pid:<8} sleep\n" in done.stdout
 
 
-def test_a_wrong_time_is_one_line(agent: AgentProcess) -> None:
+def test_invalid_duration_gives_one_line_error(agent: AgentProcess) -> None:
     done = release(agent, "--for", "soon")
 
     assert done.returncode == 2
@@ -207,7 +207,7 @@ def test_a_configuration_without_gpus_closes_them_all(library: NvmlLibrary, tmp_
         wait_until(lambda: not open_files(agent), seconds=10, why="nothing is open")
 
 
-def test_a_job_waits_until_the_gpus_are_taken_up_again(agent: AgentProcess) -> None:
+def test_job_waits_until_released_gpus_are_resumed(agent: AgentProcess) -> None:
     assert release(agent).returncode == 0
     wait_for_ups(agent, False, False)
 

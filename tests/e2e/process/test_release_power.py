@@ -29,7 +29,7 @@ def grades(rack: PowerRack) -> set[str]:
     return {rack.power(name)["currencies"][0]["grade"] for name in NAMES}
 
 
-def test_a_rack_is_unprotected_while_a_machine_has_let_go_of_its_gpus(rack: PowerRack) -> None:
+def test_rack_is_unprotected_while_a_node_has_released_its_gpus(rack: PowerRack) -> None:
     rack.run("release")
 
     wait_until(lambda: grades(rack) == {"C"}, seconds=20, why="both say so")

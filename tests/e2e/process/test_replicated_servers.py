@@ -26,7 +26,7 @@ def pair(tmp_path: Path) -> Iterator[ServingPair]:
         yield ServingPair(tmp_path, stack)
 
 
-def test_a_server_that_may_serve_twice_goes_on_until_its_second_copy_answers(
+def test_replicable_server_keeps_serving_until_its_replacement_is_ready(
     pair: ServingPair,
 ) -> None:
     first = pair.begin()
@@ -50,7 +50,7 @@ def test_a_server_that_may_serve_twice_goes_on_until_its_second_copy_answers(
     pair.judge()
 
 
-def test_the_first_copy_stays_where_the_second_fails(pair: ServingPair) -> None:
+def test_original_server_stays_if_its_replacement_fails(pair: ServingPair) -> None:
     first = pair.begin()
     pair.broken.touch()
 

@@ -135,7 +135,7 @@ def test_processes_that_write_at_once_lose_nothing(tmp_path: Path) -> None:
     assert set(requested_sums(lines, [400, 400])) == {800}
 
 
-def test_a_writer_without_a_pause_lets_another_have_its_turn(tmp_path: Path) -> None:
+def test_busy_writer_does_not_starve_another(tmp_path: Path) -> None:
     path = tmp_path / "machine.json"
     store = Store(path)
     one, other = (gpu.uuid for gpu in store.create("h100x2").gpus)

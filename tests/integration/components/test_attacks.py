@@ -78,7 +78,7 @@ async def ring(folder: Path, count: int, *, last_rack: str = "r01") -> AsyncIter
         yield made
 
 
-async def test_what_is_said_in_the_name_of_another_is_not_believed(tmp_path: Path) -> None:
+async def test_message_forged_for_another_node_is_rejected(tmp_path: Path) -> None:
     async with ring(tmp_path, 4) as nodes:
         target, victim = nodes.hosts[0], nodes.hosts[1]
         victim_id = victim.keys.identity.node_id
@@ -103,7 +103,7 @@ async def test_what_is_said_in_the_name_of_another_is_not_believed(tmp_path: Pat
         assert nodes.given_up() == []
 
 
-async def test_nobody_but_a_node_raises_its_version(tmp_path: Path) -> None:
+async def test_only_a_node_itself_can_raise_its_version(tmp_path: Path) -> None:
     async with ring(tmp_path, 4) as nodes:
         victim = nodes.hosts[1]
         before = victim.view().gossip.version
@@ -117,7 +117,7 @@ async def test_nobody_but_a_node_raises_its_version(tmp_path: Path) -> None:
         assert sees(nodes.hosts[0])["n1"] == "alive"
 
 
-async def test_a_repeated_datagram_costs_no_second_signature(tmp_path: Path) -> None:
+async def test_replayed_datagram_costs_no_signature_check(tmp_path: Path) -> None:
     async with AsyncExitStack() as stack:
         nodes = await stack.enter_async_context(ring(tmp_path, 1))
         target = nodes.hosts[0]
@@ -143,7 +143,7 @@ def is_in_life(observer: ClusterHost, subject: Machine, epoch: int) -> bool:
     return seen is not None and seen.is_here and seen.version.epoch == epoch
 
 
-async def test_a_node_that_restarts_is_not_fed_the_past(tmp_path: Path) -> None:
+async def test_restarted_node_rejects_replayed_datagrams(tmp_path: Path) -> None:
     quick = GossipSettings(persist_interval_seconds=0.2)
     cluster = Cluster(tmp_path)
     first = cluster.enrol("n0", may_found=True)
@@ -166,7 +166,7 @@ async def test_a_node_that_restarts_is_not_fed_the_past(tmp_path: Path) -> None:
         assert sees(observer) == {}
 
 
-async def test_another_cluster_at_an_address_that_was_ours_stays_another(tmp_path: Path) -> None:
+async def test_other_cluster_on_a_reused_address_stays_separate(tmp_path: Path) -> None:
     ours, theirs = Cluster(tmp_path / "ours"), Cluster(tmp_path / "theirs")
     founder = ours.enrol("n0", may_found=True)
     stranger = theirs.enrol("x0", may_found=True)
@@ -202,7 +202,7 @@ def is_free(port: int) -> bool:
     return True
 
 
-async def test_a_machine_whose_invite_has_ended_comes_too_late(tmp_path: Path) -> None:
+async def test_expired_invite_is_rejected(tmp_path: Path) -> None:
     async with ring(tmp_path, 2) as nodes:
         target = nodes.hosts[0]
         token = issue_invite(
@@ -229,7 +229,7 @@ async def test_a_machine_whose_invite_has_ended_comes_too_late(tmp_path: Path) -
         assert "late" not in sees(target)
 
 
-async def test_a_revoked_key_is_worth_nothing_from_then_on(tmp_path: Path) -> None:
+async def test_revoked_key_is_rejected_by_all_nodes(tmp_path: Path) -> None:
     async with ring(tmp_path, 4) as nodes:
         target, bad = nodes.hosts[0], nodes.hosts[3].keys.identity
         for record in (
@@ -272,7 +272,7 @@ async def test_a_certificate_for_another_rack_is_good_for_that_rack_only(tmp_pat
         assert seen.version.epoch == 1
 
 
-async def test_one_that_accuses_everybody_makes_nobody_fail(tmp_path: Path) -> None:
+async def test_node_accusing_all_peers_marks_none_failed(tmp_path: Path) -> None:
     async with ring(tmp_path, 6) as nodes:
         honest = nodes.hosts[:5]
         with Thief(nodes.machines[5].keys) as thief:
@@ -289,7 +289,7 @@ async def test_one_that_accuses_everybody_makes_nobody_fail(tmp_path: Path) -> N
         assert all(set(sees(one).values()) <= here for one in honest)
 
 
-async def test_two_contents_under_one_number_are_told_to_everybody(tmp_path: Path) -> None:
+async def test_equivocation_is_reported_to_all_nodes(tmp_path: Path) -> None:
     async with ring(tmp_path, 4) as nodes:
         with Thief(nodes.machines[3].keys) as thief:
             version = Version(epoch=1, sequence=500)
@@ -315,7 +315,7 @@ async def test_two_contents_under_one_number_are_told_to_everybody(tmp_path: Pat
         assert nodes.given_up(3) == []
 
 
-async def test_a_flood_of_junk_costs_few_signatures_and_nobody_is_lost(tmp_path: Path) -> None:
+async def test_junk_flood_costs_few_signature_checks_and_loses_no_member(tmp_path: Path) -> None:
     async with ring(tmp_path, 4) as nodes:
         target, other = nodes.hosts[0], nodes.hosts[1]
         chance = random.Random(5)
@@ -336,7 +336,7 @@ async def test_a_flood_of_junk_costs_few_signatures_and_nobody_is_lost(tmp_path:
         assert sees(target) == {"n1": "alive", "n2": "alive", "n3": "alive"}
 
 
-async def test_false_operators_records_leave_nothing_on_disk_and_are_judged_in_turns(
+async def test_forged_operator_records_are_rate_limited_and_not_persisted(
     tmp_path: Path,
 ) -> None:
     async with ring(tmp_path, 3) as nodes:

@@ -36,7 +36,7 @@ from tests.support.harness.hosts import until
 PATIENT = FetchSettings(retry_seconds_min=0.01, retry_seconds_max=0.1, stall_seconds=20.0)
 
 
-async def test_a_checkpoint_comes_whole_over_the_cluster_s_streams(tmp_path: Path) -> None:
+async def test_checkpoint_transfers_completely_over_cluster_streams(tmp_path: Path) -> None:
     source = some_tree(tmp_path / "source")
 
     async with both_ends(tmp_path, source) as ends:
@@ -45,7 +45,7 @@ async def test_a_checkpoint_comes_whole_over_the_cluster_s_streams(tmp_path: Pat
     assert content_of(staged.folder / "tree") == content_of(source)
 
 
-async def test_it_comes_whole_where_one_connection_in_five_is_cut(tmp_path: Path) -> None:
+async def test_transfer_completes_when_one_in_five_connections_drops(tmp_path: Path) -> None:
     files = {"big": bytes_of(1, 60 * MIB), "small/one": b"1", "small/two": bytes_of(2, 70_000)}
     source = make_tree(tmp_path / "source", files)
 
@@ -73,7 +73,7 @@ async def test_a_member_without_the_right_token_gets_nothing(tmp_path: Path) -> 
     assert str(caught.value).endswith(NO_SUCH_OFFER)
 
 
-async def test_a_giver_that_is_gone_is_given_up_and_the_next_try_goes_on(tmp_path: Path) -> None:
+async def test_transfer_aborts_on_source_loss_and_resumes_on_retry(tmp_path: Path) -> None:
     source = make_tree(tmp_path / "source", {"big": bytes_of(1, 40 * MIB)})
     impatient = FetchSettings(retry_seconds_min=0.01, retry_seconds_max=0.1, stall_seconds=1.0)
     nobody = Address("127.0.0.1:1")
@@ -120,7 +120,7 @@ async def silent_reader(ends: Ends, question: bytes) -> None:
         await conversation.cut()
 
 
-async def test_who_does_not_take_its_answers_holds_a_few_of_them_and_nobody_else(
+async def test_stalled_reader_is_bounded_and_blocks_no_other_transfer(
     tmp_path: Path,
 ) -> None:
     source = make_tree(tmp_path / "source", {"big": bytes_of(1, 20 * MIB)})
@@ -141,7 +141,7 @@ async def test_who_does_not_take_its_answers_holds_a_few_of_them_and_nobody_else
     assert staged.is_whole
 
 
-async def test_a_file_that_changes_meanwhile_is_named_to_the_taker(tmp_path: Path) -> None:
+async def test_file_changed_during_transfer_is_named_in_the_error(tmp_path: Path) -> None:
     source = make_tree(tmp_path / "source", {"big": bytes_of(1, 40 * MIB)})
 
     def change(number: int) -> None:

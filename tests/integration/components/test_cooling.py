@@ -22,7 +22,7 @@ def watts_of(hall: CoolingHall, index: int) -> list[int]:
     return [watts for _, gpu, watts in hall.limits if gpu == index]
 
 
-async def test_a_fan_that_dies_costs_power_then_the_job_and_all_of_it_comes_back(hall, mock_clock):
+async def test_fan_failure_lowers_power_then_evicts_the_job_then_recovers(hall, mock_clock):
     async with hall.life():
         job = await hall.submit()
         hot = hall.on(job)
@@ -49,9 +49,7 @@ async def test_a_fan_that_dies_costs_power_then_the_job_and_all_of_it_comes_back
     assert verify(hall.folder / "control").broken == ""
 
 
-async def test_an_agent_that_is_killed_hands_its_cut_to_the_next_one_which_gives_it_back(
-    hall, mock_clock
-):
+async def test_thermal_limit_survives_an_agent_kill_and_is_later_restored(hall, mock_clock):
     async with hall.life():
         job = await hall.submit()
         hot = hall.on(job)
@@ -75,9 +73,7 @@ async def test_an_agent_that_is_killed_hands_its_cut_to_the_next_one_which_gives
     assert hall.requested_watts(1 - hot) == 700
 
 
-async def test_a_limit_that_went_lower_while_there_was_no_agent_is_never_raised_by_the_next_one(
-    hall, mock_clock
-):
+async def test_limit_lowered_while_agent_was_down_is_never_raised(hall, mock_clock):
     async with hall.life():
         job = await hall.submit()
         hot = hall.on(job)
@@ -102,7 +98,7 @@ async def test_a_limit_that_went_lower_while_there_was_no_agent_is_never_raised_
     assert max(after) == after[-1] == lower
 
 
-async def test_a_limit_that_was_lower_before_is_what_it_comes_back_to(hall, mock_clock):
+async def test_restore_returns_to_a_lower_original_limit(hall, mock_clock):
     hall.driver.set_power_limit(hall.driver.discover().gpus[0], 500)
     hall.driver.set_power_limit(hall.driver.discover().gpus[1], 500)
     async with hall.life():
@@ -125,7 +121,7 @@ async def test_a_limit_that_was_lower_before_is_what_it_comes_back_to(hall, mock
         pytest.param(Mode.OFF, set(), id="off"),
     ],
 )
-async def test_what_is_not_enforced_changes_nothing(tmp_path, mock_clock, mode, words):
+async def test_nonenforcing_mode_changes_nothing(tmp_path, mock_clock, mode, words):
     hall = CoolingHall(tmp_path, mock_clock, mode=mode)
     async with hall.life() as life:
         job = await hall.submit()
@@ -141,7 +137,7 @@ async def test_what_is_not_enforced_changes_nothing(tmp_path, mock_clock, mode, 
     assert planned == (words or {"off"})
 
 
-async def test_a_pause_freezes_what_is_in_force_and_nothing_goes_up_or_down(hall, mock_clock):
+async def test_pause_freezes_thermal_limits(hall, mock_clock):
     async with hall.life() as life:
         job = await hall.submit(replace(MOVABLE, is_preemptible=False))
         hot = hall.on(job)
@@ -159,7 +155,7 @@ async def test_a_pause_freezes_what_is_in_force_and_nothing_goes_up_or_down(hall
         await hall.run_until(lambda: hall.requested_watts(hot) == 700)
 
 
-async def test_a_job_that_may_not_go_stays_and_people_are_told_once(hall, mock_clock):
+async def test_nonpreemptible_job_stays_and_is_reported_once(hall, mock_clock):
     async with hall.life():
         job = await hall.submit(replace(MOVABLE, is_preemptible=False))
         hot = hall.on(job)
@@ -187,7 +183,7 @@ async def test_unstoppable_job_gets_no_checkpoint_signal(hall, mock_clock, is_pr
         assert hall.rules_done() == ["no-new-work", "less-power"]
 
 
-async def test_a_job_that_holds_a_process_which_the_machine_needs_is_left_alone(hall, mock_clock):
+async def test_job_with_a_protected_process_is_left_alone(hall, mock_clock):
     hall.jobs.pids = (1,)
     async with hall.life():
         job = await hall.submit()
@@ -199,9 +195,7 @@ async def test_a_job_that_holds_a_process_which_the_machine_needs_is_left_alone(
     assert any("pid 1 is the init process" in line for line in hall.told)
 
 
-async def test_where_no_limit_may_be_written_the_job_goes_all_the_same_and_why_is_told(
-    tmp_path, mock_clock
-):
+async def test_job_is_evicted_with_a_reason_when_limits_cannot_be_written(tmp_path, mock_clock):
     hall = CoolingHall(tmp_path, mock_clock, power_reason="power_control = observe")
     async with hall.life():
         job = await hall.submit()
@@ -214,7 +208,7 @@ async def test_where_no_limit_may_be_written_the_job_goes_all_the_same_and_why_i
     assert any("cannot set a power limit: power_control = observe" in line for line in hall.told)
 
 
-async def test_a_budget_that_is_spent_ends_in_observing_and_an_alarm(tmp_path, mock_clock):
+async def test_exhausted_action_budget_switches_to_observe_with_an_alarm(tmp_path, mock_clock):
     hall = CoolingHall(tmp_path, mock_clock, thermal_per_hour=2)
     async with hall.life() as life:
         job = await hall.submit()
@@ -230,7 +224,7 @@ async def test_a_budget_that_is_spent_ends_in_observing_and_an_alarm(tmp_path, m
 
 
 @pytest.mark.parametrize("content", ['{"schema": "esno', '{"schema": "other/1"}', "[]"])
-async def test_a_torn_memory_is_one_line_and_no_gpu_gets_work_before_it_is_read(
+async def test_gpus_get_no_work_until_state_is_read_and_torn_state_is_reported(
     hall, mock_clock, content
 ):
     (hall.folder / "control").mkdir()
@@ -251,7 +245,7 @@ async def test_a_torn_memory_is_one_line_and_no_gpu_gets_work_before_it_is_read(
     assert (hall.folder / "control" / "heat.json.unreadable").exists()
 
 
-async def test_a_gpu_that_is_gone_keeps_its_ceiling_for_its_return(hall, mock_clock):
+async def test_lost_gpu_keeps_its_thermal_limit_for_its_return(hall, mock_clock):
     async with hall.life():
         job = await hall.submit()
         hot = hall.on(job)
@@ -269,7 +263,7 @@ async def test_a_gpu_that_is_gone_keeps_its_ceiling_for_its_return(hall, mock_cl
     assert hall.requested_watts(hot) == held
 
 
-async def test_a_disk_that_refuses_the_memory_lets_nothing_be_lowered(hall, mock_clock):
+async def test_limit_is_not_lowered_if_state_cannot_be_persisted(hall, mock_clock):
     async with hall.life():
         job = await hall.submit(replace(MOVABLE, is_preemptible=False))
         hot = hall.on(job)

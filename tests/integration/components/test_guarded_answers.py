@@ -15,7 +15,7 @@ async def broken(asker: NodeIdentity, body: bytes) -> Iterable[bytes]:
     raise RuntimeError("nobody foresaw this")
 
 
-async def test_an_answer_of_any_part_that_goes_wrong_is_one_line_for_who_asks(
+async def test_handler_exception_returns_one_line_error_to_the_caller(
     tmp_path: Path,
 ) -> None:
     cluster = Cluster(tmp_path / "operator")

@@ -38,7 +38,7 @@ async def test_nodes_that_were_invited_see_each_other(tmp_path: Path) -> None:
         assert len({host.view().gossip.digest for host in hosts}) == 1
 
 
-async def test_a_node_that_restarts_is_the_same_node_and_its_peers_know_it(tmp_path: Path) -> None:
+async def test_restarted_node_keeps_its_identity_among_peers(tmp_path: Path) -> None:
     cluster = Cluster(tmp_path)
     first, second = cluster.enrol("n1", may_found=True), cluster.enrol("n2")
     async with first.running() as founder:
@@ -60,7 +60,7 @@ async def test_a_node_that_restarts_is_the_same_node_and_its_peers_know_it(tmp_p
             assert again.address != mate.address
 
 
-async def test_who_leaves_is_left_and_comes_back_as_itself(tmp_path: Path) -> None:
+async def test_node_leaves_and_rejoins_with_the_same_identity(tmp_path: Path) -> None:
     cluster = Cluster(tmp_path)
     first, second = cluster.enrol("n1", may_found=True), cluster.enrol("n2")
     async with first.running() as founder:
@@ -83,9 +83,7 @@ def remembers(machine: Machine, address: Address) -> bool:
 
 
 @pytest.mark.parametrize("is_own", [False, True])
-async def test_a_seed_that_is_another_address_of_a_node_is_asked_once(
-    tmp_path: Path, is_own: bool
-) -> None:
+async def test_seed_aliasing_a_known_node_is_contacted_once(tmp_path: Path, is_own: bool) -> None:
     """A name with two addresses, a virtual one, one behind a translator."""
     cluster = Cluster(tmp_path)
     first, second = cluster.enrol("n1", may_found=True), cluster.enrol("n2")
@@ -104,7 +102,7 @@ async def test_a_seed_that_is_another_address_of_a_node_is_asked_once(
             assert asking.stream_client.exchanges_total["answered"] - asked <= 1
 
 
-async def test_who_meets_itself_at_a_seed_that_many_share_asks_there_again(tmp_path: Path) -> None:
+async def test_shared_seed_that_resolves_to_self_is_retried(tmp_path: Path) -> None:
     cluster = Cluster(tmp_path)
     cluster.enrol("n1", may_found=True)
     often = GossipSettings(reach_interval_seconds=0.1, join_interval_seconds=0.1)
@@ -115,7 +113,7 @@ async def test_who_meets_itself_at_a_seed_that_many_share_asks_there_again(tmp_p
         await until(lambda: host.stream_client.exchanges_total["answered"] >= 3)
 
 
-async def test_a_cluster_without_its_seed_finds_together_by_what_it_remembers(
+async def test_cluster_reforms_from_persisted_addresses_without_its_seed(
     tmp_path: Path,
 ) -> None:
     cluster = Cluster(tmp_path)
@@ -143,7 +141,7 @@ async def test_a_cluster_without_its_seed_finds_together_by_what_it_remembers(
         await until(lambda: sees(second).get("n3") == "alive" == sees(third).get("n2"))
 
 
-async def test_who_reaches_nobody_after_a_restart_still_remembers_where_they_were(
+async def test_isolated_restart_keeps_persisted_peer_addresses(
     tmp_path: Path,
 ) -> None:
     cluster = Cluster(tmp_path)
@@ -177,7 +175,7 @@ async def test_a_founder_that_restarts_at_another_port_finds_its_members(tmp_pat
                 await until(lambda: member.view().gossip.members[0].address == again.address)
 
 
-async def test_who_was_never_invited_is_nobody(tmp_path: Path) -> None:
+async def test_uninvited_node_is_not_admitted(tmp_path: Path) -> None:
     ours, theirs = Cluster(tmp_path / "ours"), Cluster(tmp_path / "theirs")
     first = ours.enrol("n1", may_found=True)
     stranger = theirs.enrol("n2", may_found=True)
@@ -190,7 +188,7 @@ async def test_who_was_never_invited_is_nobody(tmp_path: Path) -> None:
             assert sees(lost) == {}
 
 
-async def test_an_operator_s_word_reaches_everybody_and_the_one_it_is_about(
+async def test_revocation_reaches_all_nodes_including_its_target(
     tmp_path: Path,
 ) -> None:
     cluster = Cluster(tmp_path)
@@ -235,7 +233,7 @@ async def test_a_record_that_fits_no_datagram_reaches_everybody_by_stream(tmp_pa
         )
 
 
-async def test_a_disk_that_refuses_is_told_and_nothing_is_lost(tmp_path: Path) -> None:
+async def test_disk_failure_is_reported_and_no_record_is_lost(tmp_path: Path) -> None:
     cluster = Cluster(tmp_path)
     first, second = cluster.enrol("n1", may_found=True), cluster.enrol("n2")
     (first.folder / "roster.log").mkdir()  # nothing can be appended to a folder
@@ -260,7 +258,7 @@ def epoch_at(host: ClusterHost) -> int:
     return max((one.version.epoch for one in host.view().gossip.members), default=0)
 
 
-async def test_a_node_whose_epoch_is_lost_goes_on_above_what_its_peers_remember(
+async def test_lost_epoch_resumes_above_the_value_peers_remember(
     tmp_path: Path,
 ) -> None:
     cluster = Cluster(tmp_path)
@@ -282,7 +280,7 @@ async def test_a_node_whose_epoch_is_lost_goes_on_above_what_its_peers_remember(
             await until(lambda: EpochFile(second.folder / "epoch").read() > 3)
 
 
-async def test_a_revocation_that_a_disk_has_lost_is_had_of_a_member_at_once(tmp_path: Path) -> None:
+async def test_revocation_lost_on_disk_is_refetched_from_a_member(tmp_path: Path) -> None:
     cluster = Cluster(tmp_path)
     first, second = cluster.enrol("n1", may_found=True), cluster.enrol("n2")
     async with first.running() as founder:

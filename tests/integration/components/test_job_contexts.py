@@ -27,7 +27,7 @@ async def test_the_driver_says_which_gpu_lists_a_process(tmp_path: Path):
     assert await contexts.why_left(hall.gpus, []) == ""
 
 
-async def test_a_driver_that_hangs_is_no_proof_and_holds_one_thread(mock_clock: MockClock):
+async def test_hung_driver_check_is_inconclusive_and_holds_one_thread(mock_clock: MockClock):
     hangs, began = threading.Event(), []
 
     def make():
@@ -55,7 +55,7 @@ async def test_a_driver_that_hangs_is_no_proof_and_holds_one_thread(mock_clock: 
     assert len(began) == 1
 
 
-async def test_a_job_stays_until_its_gpus_have_let_go(tmp_path: Path, mock_clock: MockClock):
+async def test_job_is_not_ended_until_its_gpu_contexts_close(tmp_path: Path, mock_clock: MockClock):
     hall = CoolingHall(tmp_path, mock_clock)
     listed = {PID}
     asked = []
@@ -83,9 +83,7 @@ async def test_a_job_stays_until_its_gpus_have_let_go(tmp_path: Path, mock_clock
         await hall.run_until(lambda: life.work.find(job).phase is Phase.ENDED, 10)
 
 
-async def test_an_order_that_comes_while_the_journal_is_read_is_taken(
-    tmp_path: Path, mock_clock: MockClock
-):
+async def test_request_during_journal_load_is_accepted(tmp_path: Path, mock_clock: MockClock):
     hall = CoolingHall(tmp_path, mock_clock)
     work = hall._make().work
     taken = []

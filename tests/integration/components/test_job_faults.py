@@ -57,7 +57,7 @@ async def working(folder: Path, placer: Any) -> AsyncIterator[WorkloadManager]:
         nursery.cancel_scope.cancel()
 
 
-async def test_a_fault_in_placement_is_told_and_tried_again(
+async def test_placement_exception_is_reported_and_retried(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(manager, "READ_AGAIN_SECONDS", 0.1)
@@ -73,7 +73,7 @@ async def test_a_fault_in_placement_is_told_and_tried_again(
         await until(lambda: work.waits == {JOB: ("there is no room",)})
 
 
-async def test_a_hand_over_that_fails_is_gone_on_with_from_the_journal(
+async def test_failed_migration_task_resumes_from_the_journal(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(moving, "FAULT_SECONDS", 0.01)

@@ -53,7 +53,7 @@ def listing(job: Any, neighbours: Any) -> JobLister:
     return JobLister(work=work, neighbours=neighbours, clock=trio.current_time)
 
 
-async def test_a_silent_node_costs_seconds_and_is_named(autojump_clock: MockClock) -> None:
+async def test_silent_node_times_out_and_is_named(autojump_clock: MockClock) -> None:
     fine, silent, gone = node(1), node(2), node(3, is_here=False)
     members = Members(gone, silent, fine, silent=(silent,))
     began = trio.current_time()
@@ -73,7 +73,7 @@ async def test_a_silent_node_costs_seconds_and_is_named(autojump_clock: MockCloc
     ]
 
 
-async def test_many_silent_nodes_cost_no_more(autojump_clock: MockClock) -> None:
+async def test_many_silent_nodes_cost_one_timeout(autojump_clock: MockClock) -> None:
     others = tuple(node(number) for number in range(1, 101))
     members = Members(*others, silent=others)
     began = trio.current_time()
@@ -85,7 +85,7 @@ async def test_many_silent_nodes_cost_no_more(autojump_clock: MockClock) -> None
     assert [one.node.name for one in found.nodes if not one.trouble] == ["n000"]
 
 
-async def test_who_looks_again_soon_asks_nobody(autojump_clock: MockClock) -> None:
+async def test_repeated_listing_is_served_from_cache(autojump_clock: MockClock) -> None:
     members = Members(node(1))
     here = listing(JOB, members)
 

@@ -36,7 +36,7 @@ async def journal(tmp_path: Path) -> JobJournal:
     return journal
 
 
-async def test_a_job_that_is_cancelled_while_its_start_is_kept_is_stopped_and_not_forgotten(
+async def test_cancel_during_start_write_stops_the_job(
     journal: JobJournal, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     requested, run_sync = trio.Event(), trio.to_thread.run_sync
@@ -64,7 +64,7 @@ async def test_a_job_that_is_cancelled_while_its_start_is_kept_is_stopped_and_no
     assert job.phase is Phase.STOPPING
 
 
-async def test_a_job_that_may_not_run_again_and_began_meanwhile_is_not_stopped_to_be_moved(
+async def test_nonrestartable_job_that_just_started_is_not_stopped_to_migrate(
     journal: JobJournal,
 ) -> None:
     await journal.add(STARTING)

@@ -93,20 +93,20 @@ async def is_cleared(of: OwnershipMonitor, within_seconds: float) -> bool:
     return of.cleared.is_set()
 
 
-async def test_a_reclaimed_job_is_heard_of_however_many_others_there_are(tmp_path: Path) -> None:
+async def test_reclaim_is_found_among_any_number_of_records(tmp_path: Path) -> None:
     node = begun(tmp_path, JOBS, Member(reclaimed=JOBS[-1:]))
 
     assert not await is_cleared(node, 0.3)
     assert JOBS[-1] in node.why_waiting()
 
 
-async def test_a_clock_that_is_set_after_the_boot_makes_no_reclaim_old(tmp_path: Path) -> None:
+async def test_clock_set_after_boot_does_not_expire_a_reclaim(tmp_path: Path) -> None:
     node = begun(tmp_path, JOBS[:1], Member(reclaimed=JOBS[:1]))
 
     assert not await is_cleared(node, 0.3)
 
 
-async def test_a_damaged_note_of_the_last_boot_is_none(tmp_path: Path) -> None:
+async def test_damaged_boot_record_is_treated_as_missing(tmp_path: Path) -> None:
     (tmp_path / reclaim.BOOT).write_bytes(b"\xff\xfe")
 
     assert await is_cleared(begun(tmp_path, JOBS[:1], Member(reclaimed=())), 10.0)

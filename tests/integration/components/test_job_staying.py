@@ -29,7 +29,7 @@ def staying(node: NodeId, answer: Any = None) -> BlockedJobs:
     return BlockedJobs(work=work, held=lambda: (held,), neighbours=neighbours)
 
 
-async def test_a_node_tells_of_its_own_jobs_and_asks_others_for_theirs() -> None:
+async def test_drain_blockers_are_served_locally_and_fetched_from_peers() -> None:
     there = staying(OTHER)
     here = staying(OWN, there.answer)
 
@@ -37,7 +37,7 @@ async def test_a_node_tells_of_its_own_jobs_and_asks_others_for_theirs() -> None
     assert await here.at(OTHER) == (STAY,)
 
 
-async def test_an_answer_that_is_none_is_no_answer() -> None:
+async def test_invalid_response_raises_malformed() -> None:
     here = staying(OWN, lambda body: b"\x93\x01\x02\x03")
 
     with pytest.raises(PeerRequestFailed, match="invalid response"):

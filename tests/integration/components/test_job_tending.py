@@ -75,7 +75,7 @@ def tender(
     return JobRunner(means, job)
 
 
-async def test_a_job_that_another_node_gets_while_it_is_laid_out_is_not_started_here(
+async def test_job_transferred_during_restore_is_not_started_here(
     journal: JobJournal,
 ) -> None:
     async def lay_out(job: Job) -> None:
@@ -100,7 +100,7 @@ class Overtaking(MemoryJobs):
         return super().start(job, given)
 
 
-async def test_a_job_that_another_node_gets_while_it_is_started_is_ended_here(
+async def test_job_transferred_during_start_is_ended_here(
     journal: JobJournal,
 ) -> None:
     jobs = Overtaking(journal)
@@ -111,7 +111,7 @@ async def test_a_job_that_another_node_gets_while_it_is_started_is_ended_here(
     assert not jobs.running()
 
 
-async def test_a_job_that_is_cancelled_while_it_is_laid_out_is_not_started(
+async def test_job_cancelled_during_restore_is_not_started(
     journal: JobJournal,
 ) -> None:
     async def lay_out(job: Job) -> None:
@@ -127,7 +127,7 @@ async def test_a_job_that_is_cancelled_while_it_is_laid_out_is_not_started(
     assert job.result is Result.STOPPED
 
 
-async def test_a_job_that_is_cancelled_on_a_full_disk_ends_and_the_order_is_kept_with_its_end(
+async def test_cancel_on_a_full_disk_stops_the_job_and_is_persisted_later(
     journal: JobJournal, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(runner, "RETRY_SECONDS", 0.01)
@@ -157,7 +157,7 @@ async def test_a_job_that_is_cancelled_on_a_full_disk_ends_and_the_order_is_kept
     assert (job.result, job.reason) == (Result.STOPPED, "enough (alice)")
 
 
-async def test_an_order_to_go_on_later_is_not_followed_before_it_is_kept(
+async def test_requeue_is_not_executed_before_it_is_persisted(
     journal: JobJournal,
 ) -> None:
     assert not tender(journal, MemoryJobs()).end_unkept(
@@ -165,7 +165,7 @@ async def test_an_order_to_go_on_later_is_not_followed_before_it_is_kept(
     )
 
 
-async def test_nothing_is_started_whose_machine_lost_its_cap_while_it_was_laid_out(
+async def test_job_is_not_started_if_the_cap_was_lost_during_restore(
     journal: JobJournal,
 ) -> None:
     gate = PowerGate(reason="")
@@ -183,7 +183,7 @@ async def test_nothing_is_started_whose_machine_lost_its_cap_while_it_was_laid_o
     assert (job.phase, job.reason) == (Phase.QUEUED, "its power cap is not set")
 
 
-async def test_a_start_that_the_agents_end_prevented_costs_the_job_nothing(
+async def test_start_prevented_by_agent_shutdown_leaves_the_job_queued(
     journal: JobJournal,
 ) -> None:
     """It may not be run again, and it never ran: it waits for its start as before."""
@@ -195,7 +195,7 @@ async def test_a_start_that_the_agents_end_prevented_costs_the_job_nothing(
     assert (job.phase, job.reason) == (Phase.QUEUED, "the job had not started yet")
 
 
-async def test_a_run_whose_supervisor_was_told_of_it_may_have_begun(
+async def test_job_handed_to_its_supervisor_counts_as_possibly_started(
     journal: JobJournal, tmp_path: Path
 ) -> None:
     with bench(journal.folder, "none") as made:
@@ -211,7 +211,7 @@ async def test_a_run_whose_supervisor_was_told_of_it_may_have_begun(
     assert job.result is Result.INTERRUPTED
 
 
-async def test_a_supervisor_that_could_not_begin_in_time_costs_the_job_nothing(
+async def test_supervisor_start_timeout_is_retried_without_penalty(
     journal: JobJournal, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """As on a disk that is silent for a while: it is tried again."""
@@ -228,7 +228,7 @@ async def test_a_supervisor_that_could_not_begin_in_time_costs_the_job_nothing(
     assert "did not start within 0.2 s" in job.reason
 
 
-async def test_when_a_job_has_saved_by_itself_is_followed(journal: JobJournal) -> None:
+async def test_self_initiated_checkpoints_are_tracked(journal: JobJournal) -> None:
     jobs = MemoryJobs(saved_at=NOW + 60.0)
     spec = replace(SPEC, checkpoint="app")
     await journal.add(submitted(OTHER, spec=spec))
@@ -242,7 +242,7 @@ async def test_when_a_job_has_saved_by_itself_is_followed(journal: JobJournal) -
             nursery.cancel_scope.cancel()
 
 
-async def test_a_fault_in_the_care_for_one_job_ends_neither_the_agent_nor_that_care(
+async def test_exception_in_a_job_runner_ends_neither_agent_nor_runner(
     journal: JobJournal, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(runner, "FAULT_SECONDS", 0.01)

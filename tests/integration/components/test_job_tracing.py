@@ -59,7 +59,7 @@ def left(to: NodeId, epoch: int) -> JobTable:
     return JobTable([submitted(epoch=epoch), handed, gone])
 
 
-async def test_a_job_that_went_on_twice_is_found_where_it_is() -> None:
+async def test_job_is_traced_across_two_migrations() -> None:
     books = {
         ONE: left(TWO, 1),
         TWO: left(THREE, 2),
@@ -74,7 +74,7 @@ async def test_a_job_that_went_on_twice_is_found_where_it_is() -> None:
     assert found.reason == "exit 0"
 
 
-async def test_a_silent_node_is_the_last_that_is_known_and_says_why() -> None:
+async def test_trace_stops_at_a_silent_node_with_a_reason() -> None:
     books = {ONE: left(TWO, 1), TWO: left(THREE, 2)}
     job = books[ONE].get(JOB)
     assert job is not None
@@ -84,7 +84,7 @@ async def test_a_silent_node_is_the_last_that_is_known_and_says_why() -> None:
     assert (found.name, found.phase, found.trouble) == ("n3", "", "no answer within 5 s")
 
 
-async def test_nodes_that_name_each_other_are_each_asked_once() -> None:
+async def test_trace_loop_queries_each_node_once() -> None:
     books = {ONE: left(TWO, 1), TWO: left(THREE, 2), THREE: left(TWO, 2)}
     job = books[ONE].get(JOB)
     assert job is not None

@@ -49,7 +49,7 @@ async def ask_for_all(machine: Machine, address: Address) -> tuple[MembershipRec
     return decode_membership_records(answer.parts)
 
 
-async def test_who_may_not_come_is_told_so_without_waiting_for_others(tmp_path: Path) -> None:
+async def test_rejected_join_is_answered_without_batching_delay(tmp_path: Path) -> None:
     cluster = Cluster(tmp_path)
     first, late = cluster.enrol("n1", may_found=True), cluster.enrol("n2", needs_approval=True)
 
@@ -58,7 +58,7 @@ async def test_who_may_not_come_is_told_so_without_waiting_for_others(tmp_path: 
             await ask_for_all(late, founder.address)
 
 
-async def test_each_of_a_crowd_learns_of_the_others_in_its_first_answer(tmp_path: Path) -> None:
+async def test_batched_nodes_learn_each_other_in_the_first_response(tmp_path: Path) -> None:
     cluster = Cluster(tmp_path)
     first = cluster.enrol("n1", may_found=True)
     alone, *crowd = (cluster.enrol(name) for name in ("n2", "n3", "n4", "n5"))
@@ -83,7 +83,7 @@ async def test_each_of_a_crowd_learns_of_the_others_in_its_first_answer(tmp_path
     assert len(signatures["n5"]) == 3, "of the first, of n2, and of the other three together"
 
 
-async def test_who_is_withdrawn_while_its_answer_waits_is_told_that_alone(tmp_path: Path) -> None:
+async def test_node_revoked_while_waiting_receives_only_the_revocation(tmp_path: Path) -> None:
     cluster = Cluster(tmp_path)
     first = cluster.enrol("n1", may_found=True)
     alone, victim = cluster.enrol("n2"), cluster.enrol("n3")
@@ -107,7 +107,7 @@ async def test_who_is_withdrawn_while_its_answer_waits_is_told_that_alone(tmp_pa
     assert set(answers) == {introduced, revoked}
 
 
-async def test_who_is_withdrawn_the_moment_it_was_let_in_is_told_that_alone(tmp_path: Path) -> None:
+async def test_node_revoked_at_admission_receives_only_the_revocation(tmp_path: Path) -> None:
     cluster = Cluster(tmp_path)
     first, victim = cluster.enrol("n1", may_found=True), cluster.enrol("n2")
     victim_id = victim.keys.identity.node_id

@@ -25,7 +25,7 @@ from tests.support.harness.hosts import Cluster, sees, unix_seconds, until
 from tests.support.harness.peerings import agent, token_of
 
 
-async def test_an_agent_joins_while_it_runs_and_answers_for_the_whole(tmp_path: Path) -> None:
+async def test_running_agent_joins_and_serves_cluster_status(tmp_path: Path) -> None:
     cluster = Cluster(tmp_path / "operator")
     async with agent(tmp_path / "a") as first, agent(tmp_path / "b") as second:
         with pytest.raises(NotInCluster, match="in no cluster"):
@@ -72,7 +72,7 @@ async def test_an_agent_leaves_stays_away_and_comes_back(tmp_path: Path) -> None
         await until(lambda: second.host is not None)
 
 
-async def test_who_was_withdrawn_this_moment_says_why_at_once(tmp_path: Path) -> None:
+async def test_just_revoked_node_reports_the_reason_immediately(tmp_path: Path) -> None:
     cluster = Cluster(tmp_path / "operator")
     async with agent(tmp_path / "a") as first:
         await first.join(token_of(cluster, may_found=True), "n1")
@@ -107,7 +107,7 @@ async def test_a_renewal_keeps_the_key_and_everybody_has_the_new_certificate(
         await until(lambda: serial_at_first() == renewed.identity.serial)
 
 
-async def test_a_member_that_an_operator_chose_renews_others_and_admits_nobody(
+async def test_delegated_issuer_renews_others_but_admits_none(
     tmp_path: Path,
 ) -> None:
     cluster = Cluster(tmp_path / "operator")
@@ -161,7 +161,7 @@ async def test_a_node_that_was_renewed_is_removed_with_its_older_certificates(
         await until(lambda: second.trouble_code == "withdrawn")
 
 
-async def test_an_issuer_whose_right_is_over_says_so_and_goes_on(
+async def test_expired_issuer_reports_it_and_keeps_running(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     cluster = Cluster(tmp_path / "operator")
@@ -192,7 +192,7 @@ def test_a_certificate_is_renewed_two_months_before_its_end(tmp_path: Path) -> N
     assert is_due(identity, end - 59 * 86_400)
 
 
-async def test_a_withdrawn_agent_says_so_and_comes_back_only_under_a_new_key(
+async def test_revoked_agent_reports_it_and_rejoins_only_with_a_new_key(
     tmp_path: Path,
 ) -> None:
     cluster = Cluster(tmp_path / "operator")
@@ -225,7 +225,7 @@ async def test_agents_that_take_any_port_meet_again_after_all_were_stopped(tmp_p
         await until(lambda: sees(first.running()) == {"n2": "alive"})
 
 
-async def test_a_port_in_use_is_told_and_taken_once_it_is_free(
+async def test_port_in_use_is_reported_and_bound_once_free(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("esnode.federation.service.RETRY_SECONDS", 0.2)
@@ -243,7 +243,7 @@ async def test_a_port_in_use_is_told_and_taken_once_it_is_free(
         await until(lambda: peering.host is not None)
 
 
-async def test_what_is_not_a_token_or_not_for_us_changes_nothing(tmp_path: Path) -> None:
+async def test_invalid_or_foreign_token_changes_nothing(tmp_path: Path) -> None:
     ours, theirs = Cluster(tmp_path / "ours"), Cluster(tmp_path / "theirs")
     async with agent(tmp_path / "a") as peering:
         with pytest.raises(PeerFault, match="token"):
@@ -264,7 +264,7 @@ async def test_what_is_not_a_token_or_not_for_us_changes_nothing(tmp_path: Path)
         assert peering.running().keys.identity.name == "n1"
 
 
-async def test_a_broken_identity_is_told_and_the_agent_goes_on(tmp_path: Path) -> None:
+async def test_broken_identity_is_reported_and_the_agent_continues(tmp_path: Path) -> None:
     cluster = Cluster(tmp_path / "operator")
     async with agent(tmp_path / "a") as peering:
         await peering.join(token_of(cluster, may_found=True), "n1")
@@ -277,7 +277,7 @@ async def test_a_broken_identity_is_told_and_the_agent_goes_on(tmp_path: Path) -
             peering.running()
 
 
-async def test_a_node_that_waits_for_approval_is_shown_where_it_knocks(tmp_path: Path) -> None:
+async def test_pending_node_is_shown_by_the_member_it_contacted(tmp_path: Path) -> None:
     cluster = Cluster(tmp_path / "operator")
     async with agent(tmp_path / "a") as first, agent(tmp_path / "b") as second:
         await first.join(token_of(cluster, may_found=True), "n1")
@@ -291,7 +291,7 @@ async def test_a_node_that_waits_for_approval_is_shown_where_it_knocks(tmp_path:
         assert [one["code"] for one in document["warnings"]] == ["awaits-approval"]
 
 
-async def test_a_disk_that_refuses_is_told_and_the_agent_goes_on(tmp_path: Path) -> None:
+async def test_disk_failure_is_reported_and_the_agent_continues(tmp_path: Path) -> None:
     cluster = Cluster(tmp_path / "operator")
     blocked = tmp_path / "a" / "roster.log"
     blocked.mkdir(parents=True)  # nothing can be read from a folder
@@ -303,7 +303,7 @@ async def test_a_disk_that_refuses_is_told_and_the_agent_goes_on(tmp_path: Path)
         assert "roster.log" in first.trouble
 
 
-async def test_a_member_that_asks_before_or_after_our_time_is_refused_in_one_line(
+async def test_peer_request_while_not_a_member_gives_one_line_error(
     tmp_path: Path,
 ) -> None:
     cluster = Cluster(tmp_path / "operator")
@@ -315,7 +315,7 @@ async def test_a_member_that_asks_before_or_after_our_time_is_refused_in_one_lin
             await answer(keys.identity, b"")
 
 
-async def test_a_renewal_that_no_member_accepts_is_not_told_as_done(tmp_path: Path) -> None:
+async def test_renewal_that_no_member_accepts_is_not_reported_as_done(tmp_path: Path) -> None:
     cluster = Cluster(tmp_path / "operator")
     async with agent(tmp_path / "a") as first, agent(tmp_path / "b") as second:
         await first.join(token_of(cluster, may_found=True), "n1")
@@ -348,7 +348,7 @@ async def test_after_a_renewal_by_an_invite_that_is_used_up_the_old_certificate_
         assert keys.identity.node_id != others.identity.node_id
 
 
-async def test_whoever_orders_leave_and_goes_away_has_it_done_and_told(tmp_path: Path) -> None:
+async def test_leave_completes_after_the_client_disconnects(tmp_path: Path) -> None:
     cluster = Cluster(tmp_path / "operator")
     async with agent(tmp_path / "a") as first, agent(tmp_path / "b") as second:
         await first.join(token_of(cluster, may_found=True), "n1")

@@ -232,7 +232,7 @@ def rack(tmp_path: Path) -> Rack:
     return Rack(tmp_path)
 
 
-async def test_nothing_is_written_before_an_operator_says_so(rack: Rack) -> None:
+async def test_no_limit_is_written_without_a_budget(rack: Rack) -> None:
     async with rack.first.running() as node:
         await until(lambda: node.state == "ungoverned")
         await trio.sleep(0.5)
@@ -242,7 +242,7 @@ async def test_nothing_is_written_before_an_operator_says_so(rack: Rack) -> None
         assert node.device.requested_watts == 700
 
 
-async def test_two_nodes_hold_a_budget_trade_and_obey_a_cut(rack: Rack) -> None:
+async def test_two_nodes_keep_a_budget_rebalance_and_obey_a_cut(rack: Rack) -> None:
     async with AsyncExitStack() as stack:
         await rack.enter(stack)
         first, second = rack.nodes
@@ -323,7 +323,7 @@ async def test_a_lost_ledger_holds_nothing(rack: Rack) -> None:
     assert any("its ledger is missing" in line for line in node.told)
 
 
-async def test_hardware_that_refuses_keeps_its_watts_and_shuts_the_gate(rack: Rack) -> None:
+async def test_refusing_hardware_keeps_its_shares_and_closes_the_gate(rack: Rack) -> None:
     rack.first.device.refuses = True
     async with rack.first.running() as node:
         rack.sign(rack.genesis(150, node))
@@ -365,7 +365,7 @@ async def test_a_node_that_may_not_write_opens_no_ledger_and_shows_its_rack(
         assert not list((node.machine.folder / "power").glob("ledger-*"))
 
 
-async def test_a_member_that_nobody_let_in_is_parked_at_its_lowest(rack: Rack) -> None:
+async def test_member_without_a_slot_is_parked_at_its_minimum(rack: Rack) -> None:
     async with AsyncExitStack() as stack:
         await rack.enter(stack)
         first, second = rack.nodes
@@ -380,7 +380,7 @@ async def test_a_member_that_nobody_let_in_is_parked_at_its_lowest(rack: Rack) -
         assert not gate.is_open
 
 
-async def test_a_disk_that_refuses_delays_a_gift_and_nothing_is_given_without_it(
+async def test_disk_failure_delays_a_transfer_until_it_is_persisted(
     rack: Rack,
 ) -> None:
     async with AsyncExitStack() as stack:

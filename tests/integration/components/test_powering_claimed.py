@@ -29,7 +29,7 @@ def rack(tmp_path: Path) -> Rack:
     return Rack(tmp_path)
 
 
-async def test_an_agent_that_goes_on_holding_a_hot_gpu_never_raises_it_above_the_share(
+async def test_resumed_thermal_limit_never_exceeds_the_power_share(
     rack: Rack,
 ) -> None:
     device = rack.first.device = RememberingDevice()

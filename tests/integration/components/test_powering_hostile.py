@@ -13,7 +13,7 @@ from tests.integration.components.test_powering import RACK, Rack
 from tests.support.harness.hosts import until
 
 
-async def test_nothing_that_a_member_sends_ends_the_life_of_another(
+async def test_hostile_power_messages_do_not_crash_a_peer(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     rack = Rack(tmp_path)

@@ -153,7 +153,7 @@ async def test_an_observer_with_an_account_keeps_its_gate_shut_and_says_so(rack:
         assert node.device.requested_watts == 700
 
 
-async def test_a_node_whose_gpu_somebody_keeps_raising_is_unprotected_and_lowers_it_on(
+async def test_externally_raised_gpu_is_unprotected_and_lowered_repeatedly(
     rack: Rack, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(devices_module, "SETTLE_SECONDS", 0.1)
@@ -265,7 +265,7 @@ def complied(node: Node) -> int:
     return 0 if view is None else view.ledgers[0].complied.sequence
 
 
-def test_a_state_says_whether_a_cap_is_set_and_older_agents_read_the_rest() -> None:
+def test_cap_unset_flag_is_compatible_with_older_agents() -> None:
     state = NodeState(agent_version="0", power_highest_watts=900.0, is_power_unset=True)
 
     bytes_count = len(encode_node_state(state))
@@ -289,7 +289,7 @@ async def test_a_lost_ledger_holds_nothing_without_its_cluster_either(rack: Rack
         assert not node.powering.means.gate.is_open
 
 
-async def test_whoever_speaks_to_a_life_that_has_just_ended_ends_nothing(rack: Rack) -> None:
+async def test_message_to_a_stopped_power_session_is_harmless(rack: Rack) -> None:
     async with AsyncExitStack() as stack:
         await rack.enter(stack)
         first, second = rack.nodes

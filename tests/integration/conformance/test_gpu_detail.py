@@ -23,14 +23,14 @@ def read_twice(bench: GpuBench, *, place: int = 0) -> GpuDetail:
     return bench.driver.read_detail(gpu)
 
 
-def test_activity_is_in_shares_of_known_units(bench: GpuBench) -> None:
+def test_activity_ratios_are_between_zero_and_one(bench: GpuBench) -> None:
     detail = read_twice(bench)
 
     assert [unit for unit, _ in detail.activity] == list(ACTIVITY_UNITS)
     assert all(0 <= ratio <= 1 for _, ratio in detail.activity)
 
 
-def test_every_link_is_told_with_its_peer_and_its_speed(bench: GpuBench) -> None:
+def test_every_link_reports_its_peer_and_speed(bench: GpuBench) -> None:
     links = read_twice(bench).links
 
     assert [link.link for link in links] == list(range(18))
@@ -52,7 +52,7 @@ def test_the_links_counters_never_fall(bench: GpuBench) -> None:
     assert counts == sorted(counts)  # type: ignore[type-var]  # none is None
 
 
-def test_a_device_knows_the_way_to_each_of_the_others(bench: GpuBench) -> None:
+def test_gpu_reports_its_topology_path_to_each_other_gpu(bench: GpuBench) -> None:
     gpus = bench.driver.discover().gpus
 
     detail = bench.driver.read_detail(gpus[0])
@@ -61,11 +61,11 @@ def test_a_device_knows_the_way_to_each_of_the_others(bench: GpuBench) -> None:
     assert {one.path for one in detail.neighbours} <= {"PIX", "PXB", "PHB", "NODE", "SYS"}
 
 
-def test_a_whole_device_has_no_instances(bench: GpuBench) -> None:
+def test_gpu_without_mig_has_no_instances(bench: GpuBench) -> None:
     assert read_twice(bench).instances is None
 
 
-def test_a_split_device_tells_its_instances_and_what_each_does(bench: GpuBench) -> None:
+def test_mig_gpu_reports_its_instances_and_their_activity(bench: GpuBench) -> None:
     gpu = bench.driver.discover().gpus[0]
     bench.split(gpu.uuid)
 
@@ -81,14 +81,14 @@ def test_a_split_device_tells_its_instances_and_what_each_does(bench: GpuBench) 
     assert bench.driver.read(gpu).is_mig_enabled is True
 
 
-def test_instances_that_nobody_wants_are_not_read(bench: GpuBench) -> None:
+def test_instances_are_not_read_unless_requested(bench: GpuBench) -> None:
     gpu = bench.driver.discover().gpus[0]
     bench.split(gpu.uuid)
 
     assert bench.driver.read_detail(gpu, has_instances=False).instances is None
 
 
-def test_a_lost_device_is_a_fault_here_as_well(bench: GpuBench) -> None:
+def test_detail_read_of_a_lost_gpu_raises(bench: GpuBench) -> None:
     gpu = bench.driver.discover().gpus[0]
     bench.lose(gpu.uuid)
 

@@ -46,7 +46,7 @@ def test_an_inventory_counts_what_it_lists(bench: GpuBench) -> None:
     assert inventory.lost == ()
 
 
-def test_an_identity_is_in_the_common_form(bench: GpuBench) -> None:
+def test_gpu_identity_is_normalized(bench: GpuBench) -> None:
     for gpu in bench.driver.discover().gpus:
         assert gpu.uuid.strip() == gpu.uuid != ""
         assert gpu.name
@@ -60,7 +60,7 @@ def test_a_reading_is_of_the_device_asked_for(bench: GpuBench) -> None:
         assert bench.driver.read(gpu).identity == gpu
 
 
-def test_shares_lie_between_nought_and_one(bench: GpuBench) -> None:
+def test_ratios_are_between_zero_and_one(bench: GpuBench) -> None:
     for reading in read_all(bench):
         for entry in fields(reading):
             value = getattr(reading, entry.name)
@@ -84,7 +84,7 @@ def test_memory_in_use_fits_into_the_device(bench: GpuBench) -> None:
         assert reading.memory_used_bytes <= reading.memory_total_bytes
 
 
-def test_limits_are_in_order(bench: GpuBench) -> None:
+def test_enforced_limit_is_between_minimum_and_maximum(bench: GpuBench) -> None:
     for reading in read_all(bench):
         assert reading.power_limit_min_watts is not None
         assert reading.power_limit_enforced_watts is not None
@@ -116,7 +116,7 @@ def listen(bench: GpuBench) -> None:
         pytest.skip(f"this back end has no events: {error}")
 
 
-def test_an_xid_is_told_once_to_whoever_listens(bench: GpuBench) -> None:
+def test_xid_event_is_delivered_once(bench: GpuBench) -> None:
     first, second = bench.driver.discover().gpus[:2]
     listen(bench)
     bench.report_xid(second.uuid, 31)
@@ -132,7 +132,7 @@ def test_an_xid_is_told_once_to_whoever_listens(bench: GpuBench) -> None:
     assert bench.driver.wait_events(0.0) == ()
 
 
-def test_a_wait_for_events_keeps_nobody_from_closing_the_session(bench: GpuBench) -> None:
+def test_event_wait_does_not_block_closing_the_session(bench: GpuBench) -> None:
     bench.driver.discover()
     listen(bench)
     heard: list[object] = []
@@ -146,7 +146,7 @@ def test_a_wait_for_events_keeps_nobody_from_closing_the_session(bench: GpuBench
     assert bench.driver.discover().gpus
 
 
-def test_a_limit_that_is_taken_is_in_force_within_seconds(bench: GpuBench) -> None:
+def test_accepted_limit_is_enforced_within_seconds(bench: GpuBench) -> None:
     first, second = bench.driver.discover().gpus[:2]
     before = bench.driver.read(second).power_limit_enforced_watts
 
