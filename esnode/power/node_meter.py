@@ -2,6 +2,7 @@
 
 from collections import deque
 from math import inf
+from statistics import median
 
 from esnode.power.limits.split import Chassis
 from esnode.power.loads import METER_SECONDS_MAX
@@ -10,6 +11,9 @@ from esnode.readings.snapshot import NodePower
 _HIGHEST_RATIO = 1.5
 _STUCK_RATIO = 0.1
 """A meter that ignores a change of this part of its reading is stuck."""
+_SKEW_SECONDS = 3.0
+"""GPUs report an average, which trails an instantaneous meter by this long."""
+_OVERHEAD_READINGS = 31
 _DISTRUST_SECONDS = 60.0
 """A faulty meter looks plausible again as soon as the cap is lowered."""
 _RESERVE_RATE = 0.1
@@ -24,7 +28,9 @@ class NodeMeterCheck:
         self._devices: deque[tuple[float, float]] = deque()
         """(time, device draw), as far back as a meter may lag."""
         self._last: tuple[float, float, float] | None = None
-        """When the reading last changed, its value, and the device draw at that time."""
+        """When the reading last changed, its value, and the device draw just after that."""
+        self._overheads: deque[float] = deque(maxlen=_OVERHEAD_READINGS)
+        self._plausible_seconds: float | None = None
         self._mean_reserve, self._reserve = 0.0, 0
         self._distrusted = (-inf, "")
         self.problem = ""
@@ -33,7 +39,7 @@ class NodeMeterCheck:
     def read(
         self, meter: NodePower | None, devices_watts: float | None, highest_watts: int, now: float
     ) -> float | None:
-        """Return the draw, corrected by the devices' change since the meter's last update."""
+        """Return the draw. Between the updates of a slow meter, the devices' draw can raise it."""
         if meter is None or meter.is_estimated:
             self.problem = "is missing or does not answer"
         elif meter.age_seconds > METER_SECONDS_MAX:
@@ -41,12 +47,14 @@ class NodeMeterCheck:
         elif devices_watts is None:
             self.problem = "cannot be checked while a device's draw is unknown"
         else:
-            watts = meter.power_watts
-            change = self._change(watts, devices_watts, now)
-            if fault := self._fault(watts, highest_watts, now):
+            estimate = self._estimate(meter.power_watts, devices_watts, now)
+            fault = self._fault(meter.power_watts, highest_watts, now)
+            if not fault:
+                self._plausible_seconds = now
+            elif self._plausible_seconds is None or now - self._plausible_seconds >= _SKEW_SECONDS:
                 self._distrusted = (now + _DISTRUST_SECONDS, fault)
             self.problem = self._distrusted[1] if now < self._distrusted[0] else ""
-            return None if self.problem else max(watts + change, devices_watts)
+            return None if self.problem else estimate
         return None
 
     def reserve_watts(
@@ -60,13 +68,17 @@ class NodeMeterCheck:
                 self._reserve = round(self._mean_reserve)
         return self._reserve
 
-    def _change(self, watts: float, devices_watts: float, now: float) -> float:
+    def _estimate(self, watts: float, devices_watts: float, now: float) -> float:
         self._devices.append((now, devices_watts))
         while len(self._devices) > 1 and now - self._devices[1][0] > METER_SECONDS_MAX:
             self._devices.popleft()
+        self._overheads.append(watts - devices_watts)
         if self._last is None or self._last[1] != watts:
             self._last = (now, watts, devices_watts)
-        return devices_watts - self._last[2]
+            return watts
+        if now - self._last[0] <= _SKEW_SECONDS:
+            self._last = (self._last[0], watts, devices_watts)
+        return max(watts, devices_watts + median(self._overheads))
 
     def _fault(self, watts: float, highest_watts: int, now: float) -> str:
         assert self._last is not None

@@ -42,18 +42,32 @@ def test_unusable_reading_is_unknown(watts, devices_watts, options, problem):
 
 def test_slow_meter_is_corrected_by_the_devices():
     check = NodeMeterCheck()
-    read(check, 2500, 800, 0)
+    for now in range(20):
+        read(check, 2500, 800, now)
 
-    assert read(check, 2500, 4800, 1) == 6500
-    assert read(check, 7400, 4800, 5) == 7400
+    assert read(check, 2500, 4800, 20) == 6500
+    assert read(check, 7400, 4800, 25) == 7400
+
+
+def test_averaged_gpu_draw_does_not_discredit_an_instantaneous_meter():
+    check = NodeMeterCheck()
+    for now in range(20):
+        read(check, 8400, 5500, now)
+
+    falling = [4200, 2100, 1400, 1100, *[960] * 20]
+    readings = [read(check, 3580, watts, 20 + at) for at, watts in enumerate(falling)]
+
+    assert None not in readings
+    assert readings[-1] == 3580
 
 
 def test_stuck_meter_is_distrusted_for_a_minute():
     check = NodeMeterCheck()
-    read(check, 5000, 2000, 0)
+    for now in range(20):
+        read(check, 5000, 2000, now)
 
-    readings = [read(check, 5000, 4000, now) for now in range(1, 15)]
+    readings = [read(check, 5000, 4000, now) for now in range(20, 36)]
 
     assert (readings[0], readings[-1]) == (7000, None)
-    assert read(check, 6400, 4000, 70) is None
-    assert read(check, 6410, 4000, 75) == 6410
+    assert read(check, 6400, 4000, 90) is None
+    assert read(check, 6410, 4000, 96) == 6410
