@@ -8,7 +8,7 @@ from tests.architecture.source_files import PACKAGES, ROOT, files, name_of
 
 
 @pytest.mark.skipif(ROOT.parent.parts in (("/",), ("/", "tmp")), reason="too common a folder")
-def test_no_file_names_the_folder_in_which_this_checkout_lies() -> None:
+def test_no_file_contains_the_checkout_path() -> None:
     folder = re.compile(rf"(?<![\w.}}/-]){re.escape(str(ROOT.parent))}/")
 
     assert [

@@ -15,7 +15,7 @@ FAULTS = tomllib.loads((ROOT / "tests" / "reported_faults.toml").read_text(encod
 REPORT = re.compile(r"[\w.-]+/[\w.-]+#\d+")
 
 
-def test_all_of_them_are_there_in_order() -> None:
+def test_reported_faults_are_numbered_consecutively() -> None:
     assert [fault["number"] for fault in FAULTS] == list(range(1, 63))
 
 

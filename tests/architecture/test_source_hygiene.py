@@ -10,13 +10,13 @@ UNKEPT_PROMISE = re.compile(r"\b(TO" r"DO|FIX" r"ME|X" r"XX|Not" r"ImplementedEr
 EVERYTHING = files(*PACKAGES, "tests")
 
 
-def test_nothing_is_promised_for_later() -> None:
+def test_source_has_no_unfinished_work_markers() -> None:
     found = {name_of(path): UNKEPT_PROMISE.findall(text_of(path)) for path in EVERYTHING}
 
     assert {name: words for name, words in found.items() if words} == {}
 
 
-def test_every_module_says_what_it_is() -> None:
+def test_every_module_has_a_docstring() -> None:
     told = {name_of(path): ast.get_docstring(tree_of(path)) or "" for path in files(*PACKAGES)}
 
     assert {name: one for name, one in told.items() if not one.rstrip().endswith((".", "`"))} == {}

@@ -19,7 +19,7 @@ def ways_used(path: Path) -> set[str]:
     return {name for one in calls if (name := ast.unparse(one.func)) in WAYS}
 
 
-def test_commands_print_through_what_makes_the_words_of_others_harmless() -> None:
+def test_commands_print_only_through_the_escaping_helper() -> None:
     found = {name_of(path) for path in files("esnode/cli") if ways_used(path)}
 
     assert found == {PRINTS, *OTHERWISE}

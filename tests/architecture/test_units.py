@@ -97,13 +97,13 @@ def has_unit(name: str) -> bool:
 
 
 @pytest.mark.parametrize("module", MODULES, ids=lambda module: module.__name__)
-def test_a_number_ends_with_its_unit(module: ModuleType) -> None:
+def test_numeric_names_end_with_their_unit(module: ModuleType) -> None:
     bare = {name for name in numeric_fields(module) if not has_unit(name)}
 
     assert bare <= NUMBERS_WITHOUT_A_UNIT
 
 
-def test_the_exceptions_are_still_there() -> None:
+def test_unit_exception_list_has_no_stale_entries() -> None:
     everything = {name for module in MODULES for name in numeric_fields(module)}
 
     assert everything >= NUMBERS_WITHOUT_A_UNIT

@@ -27,7 +27,7 @@ def test_twenty_thousand_hostile_datagrams_change_no_member_and_leave_no_memory(
         pytest.param("tokens", 5_000, id="tokens"),
     ],
 )
-def test_spoiled_documents_are_read_or_refused(kind: str, count: int) -> None:
+def test_corrupted_documents_decode_or_are_rejected(kind: str, count: int) -> None:
     outcome = documents.run(kind, count, 1, no_progress)
 
     assert outcome.violations == []
@@ -41,7 +41,7 @@ def test_a_run_is_repeated_by_its_seed() -> None:
     assert first.figures["effects"] == second.figures["effects"]
 
 
-def test_the_command_reports_and_exits_with_what_came_of_it(
+def test_fuzz_command_reports_its_result_and_exit_code(
     capsys: pytest.CaptureFixture[str],
 ) -> None:
     code = main(["tokens", "--count", "50", "--seed", "3", "--json"])

@@ -76,7 +76,7 @@ def verify(
 
 
 @pytest.mark.parametrize("case", [pytest.param(case, id=case.id) for case in ALL_CASES])
-def test_openssl_and_we_agree_on_every_written_case(
+def test_chain_validation_agrees_with_openssl_on_fixed_cases(
     case: ChainCase, openssl: str, tmp_path: Path
 ) -> None:
     chain, root = case.build()
@@ -92,7 +92,7 @@ def test_openssl_and_we_agree_on_every_written_case(
 
 
 @pytest.mark.parametrize("purpose", ["sslserver", "sslclient"])
-def test_a_good_chain_serves_tls_by_openssl_s_strictest_rules(
+def test_valid_chain_passes_openssl_strict_tls_checks(
     purpose: str, openssl: str, tmp_path: Path
 ) -> None:
     chain, root = planned()
@@ -102,7 +102,9 @@ def test_a_good_chain_serves_tls_by_openssl_s_strictest_rules(
     assert is_accepted, said
 
 
-def test_the_authority_and_the_invite_are_no_peers_for_tls(openssl: str, tmp_path: Path) -> None:
+def test_authority_and_invite_certificates_are_not_valid_tls_peers(
+    openssl: str, tmp_path: Path
+) -> None:
     (_, invite), root = planned()
 
     is_accepted, _ = verify(openssl, tmp_path, (invite,), root, "-purpose", "sslserver")

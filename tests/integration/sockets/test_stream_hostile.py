@@ -38,7 +38,7 @@ async def still_serves(served: Served, end: End) -> bool:
     return answer.parts == (b"well?",)
 
 
-async def test_who_never_shakes_hands_is_cut(tmp_path: Path) -> None:
+async def test_missing_tls_handshake_times_out(tmp_path: Path) -> None:
     end = End.make(tmp_path)
 
     async with serving(end, limits=QUICK) as served:
@@ -51,7 +51,7 @@ async def test_who_never_shakes_hands_is_cut(tmp_path: Path) -> None:
     assert served.notes == ["too slow"]
 
 
-async def test_who_shakes_hands_and_says_nothing_is_cut(tmp_path: Path) -> None:
+async def test_missing_hello_times_out(tmp_path: Path) -> None:
     end = End.make(tmp_path)
 
     async with serving(end, limits=QUICK) as served:
@@ -63,7 +63,7 @@ async def test_who_shakes_hands_and_says_nothing_is_cut(tmp_path: Path) -> None:
     assert served.server.connections_total == {"too-slow": 1}
 
 
-async def test_a_hello_byte_by_byte_is_cut_in_mid_word(tmp_path: Path) -> None:
+async def test_slowly_sent_hello_times_out(tmp_path: Path) -> None:
     end = End.make(tmp_path)
     hello = encode_frame(end.introduce(ADDRESS))
 
@@ -84,7 +84,7 @@ async def test_a_hello_byte_by_byte_is_cut_in_mid_word(tmp_path: Path) -> None:
     assert served.server.connections_total == {"too-slow": 1}
 
 
-async def test_a_question_that_never_ends_is_cut_when_its_time_is_over(tmp_path: Path) -> None:
+async def test_endless_request_times_out(tmp_path: Path) -> None:
     end = End.make(tmp_path)
     question = encode_frame(Request(kind="echo", body=bytes(1000)))
 
@@ -110,7 +110,7 @@ async def test_a_question_that_never_ends_is_cut_when_its_time_is_over(tmp_path:
         pytest.param(struct.pack(">I", 500) + b"half", "failed", id="half-a-frame"),
     ],
 )
-async def test_junk_in_the_place_of_a_hello_ends_the_connection_alone(
+async def test_invalid_hello_closes_only_that_connection(
     junk: bytes, what: str, tmp_path: Path
 ) -> None:
     end = End.make(tmp_path)
@@ -128,7 +128,7 @@ async def test_junk_in_the_place_of_a_hello_ends_the_connection_alone(
     assert "\n" not in served.notes[0]
 
 
-async def test_junk_without_tls_ends_the_connection_alone(tmp_path: Path) -> None:
+async def test_non_tls_input_closes_only_that_connection(tmp_path: Path) -> None:
     end = End.make(tmp_path)
     rng = random.Random(1)
 
@@ -143,7 +143,7 @@ async def test_junk_without_tls_ends_the_connection_alone(tmp_path: Path) -> Non
     assert served.server.connections_total["failed"] == 20
 
 
-async def test_who_hangs_up_at_once_is_no_error(tmp_path: Path) -> None:
+async def test_immediate_disconnect_is_not_an_error(tmp_path: Path) -> None:
     end = End.make(tmp_path)
 
     async with serving(end) as served:
@@ -188,7 +188,7 @@ async def test_a_peer_without_a_certificate_is_refused(tmp_path: Path) -> None:
     assert served.server.connections_total == {"failed": 1}
 
 
-async def test_who_asks_and_never_reads_is_cut_and_its_answer_is_not_made_to_the_end(
+async def test_client_that_never_reads_is_dropped_and_its_response_cancelled(
     tmp_path: Path,
 ) -> None:
     end = End.make(tmp_path)
@@ -207,7 +207,7 @@ async def test_who_asks_and_never_reads_is_cut_and_its_answer_is_not_made_to_the
     assert served.server.requests_total == {"too-slow": 1, "answered": 1}
 
 
-async def test_who_never_says_who_it_is_gives_its_place_to_the_next(tmp_path: Path) -> None:
+async def test_unidentified_connection_is_evicted_for_a_new_one(tmp_path: Path) -> None:
     end = End.make(tmp_path)
     callers = PeerConnectionLimits(waiting_max=8, patience_seconds=0.1)
     limits = StreamLimits(handshake_seconds=30, callers=callers)
@@ -244,7 +244,7 @@ async def test_hundreds_of_connections_from_one_place_leave_room_for_others(
     assert answer.parts == (b"x",)
 
 
-async def test_a_crowd_behind_one_address_is_let_in_at_once(tmp_path: Path) -> None:
+async def test_many_clients_behind_one_address_connect_without_delay(tmp_path: Path) -> None:
     ends = [End.make(tmp_path, f"gpu-{number:03}") for number in range(1, 6)]
     answered: list[bytes] = []
 
@@ -261,7 +261,7 @@ async def test_a_crowd_behind_one_address_is_let_in_at_once(tmp_path: Path) -> N
         assert set(served.server.connections_total) == {"met"}
 
 
-async def test_connections_from_everywhere_are_bounded_too(tmp_path: Path) -> None:
+async def test_total_connections_are_bounded(tmp_path: Path) -> None:
     end = End.make(tmp_path)
     callers = PeerConnectionLimits(patience_seconds=30)
     limits = StreamLimits(handshake_seconds=30, callers=callers)
@@ -300,7 +300,7 @@ async def test_a_member_that_calls_from_many_addresses_leaves_room_for_others(
         assert await still_serves(served, end)
 
 
-async def test_who_takes_the_connection_and_says_nothing_is_given_up(tmp_path: Path) -> None:
+async def test_silent_server_times_out(tmp_path: Path) -> None:
     end = End.make(tmp_path)
     listener, address = silent_listener()
 
@@ -323,7 +323,7 @@ async def test_who_takes_the_connection_and_says_nothing_is_given_up(tmp_path: P
         pytest.param([encode_frame(Part(body=bytes(60_000)))] * 50, "too long", id="too-long"),
     ],
 )
-async def test_what_is_no_answer_is_one_line(
+async def test_invalid_response_gives_one_line_error(
     after_hello: list[bytes], line: str, tmp_path: Path
 ) -> None:
     end = End.make(tmp_path)
@@ -354,7 +354,7 @@ async def test_a_frame_of_a_later_version_is_passed_over(tmp_path: Path) -> None
     assert answer.parts == (b"x",)
 
 
-async def test_an_answer_that_is_made_too_slowly_is_given_up_by_both(tmp_path: Path) -> None:
+async def test_slow_response_times_out_on_both_sides(tmp_path: Path) -> None:
     end = End.make(tmp_path)
 
     async with serving(end, limits=QUICK) as served:
@@ -365,7 +365,7 @@ async def test_an_answer_that_is_made_too_slowly_is_given_up_by_both(tmp_path: P
     assert served.server.requests_total == {"too-slow": 1}
 
 
-async def test_a_thousand_strangers_leave_no_memory_behind(tmp_path: Path) -> None:
+async def test_thousand_unknown_peers_leak_no_memory(tmp_path: Path) -> None:
     end = End.make(tmp_path)
 
     async def knock(count: int) -> int:

@@ -17,9 +17,7 @@ from tests.support.harness.stream_ends import LAB, QUICK, End, serving
 @pytest.mark.parametrize(
     "host", [pytest.param("127.0.0.1", id="ipv4"), pytest.param("::1", id="ipv6")]
 )
-async def test_a_question_is_answered_and_each_knows_who_the_other_is(
-    host: str, tmp_path: Path
-) -> None:
+async def test_request_is_answered_and_both_peers_are_identified(host: str, tmp_path: Path) -> None:
     one, two = End.make(tmp_path, "gpu-01"), End.make(tmp_path, "gpu-02")
 
     async with serving(one, host) as served:
@@ -40,7 +38,7 @@ async def test_a_question_is_answered_and_each_knows_who_the_other_is(
     assert answer.peer.hello.seen == peer.source
 
 
-async def test_a_caller_speaks_from_the_address_that_it_is_bound_to(tmp_path: Path) -> None:
+async def test_client_connects_from_its_bound_address(tmp_path: Path) -> None:
     end = End.make(tmp_path)
 
     async with serving(end) as served:
@@ -51,7 +49,7 @@ async def test_a_caller_speaks_from_the_address_that_it_is_bound_to(tmp_path: Pa
     assert hosts == ["127.0.0.9", "127.0.0.1"]
 
 
-async def test_an_answer_has_as_many_parts_as_it_needs(tmp_path: Path) -> None:
+async def test_large_response_is_split_into_parts(tmp_path: Path) -> None:
     end = End.make(tmp_path)
     client = end.client()
 
@@ -73,7 +71,7 @@ async def test_many_small_parts_come_whole_and_in_order(tmp_path: Path) -> None:
     assert answer.parts == tuple(b"%d" % number for number in range(5000))
 
 
-async def test_questions_in_a_row_share_one_connection(tmp_path: Path) -> None:
+async def test_sequential_requests_reuse_one_connection(tmp_path: Path) -> None:
     end = End.make(tmp_path)
 
     async with serving(end) as served, end.keeping_client() as client:
@@ -83,7 +81,7 @@ async def test_questions_in_a_row_share_one_connection(tmp_path: Path) -> None:
     assert served.server.connections_total == {"met": 1}
 
 
-async def test_questions_at_once_to_one_address_take_turns(tmp_path: Path) -> None:
+async def test_concurrent_requests_to_one_address_are_serialized(tmp_path: Path) -> None:
     end = End.make(tmp_path)
     answered: list[bytes] = []
 
@@ -104,7 +102,7 @@ async def test_questions_at_once_to_one_address_take_turns(tmp_path: Path) -> No
     assert client.exchanges_total == {"answered": 20}
 
 
-async def test_a_kept_connection_is_closed_after_a_while(tmp_path: Path) -> None:
+async def test_idle_pooled_connection_is_closed(tmp_path: Path) -> None:
     end = End.make(tmp_path)
 
     limits = StreamLimits(kept_seconds=0.2)
@@ -117,7 +115,7 @@ async def test_a_kept_connection_is_closed_after_a_while(tmp_path: Path) -> None
     assert served.server.connections_total["met"] == 2
 
 
-async def test_only_so_many_connections_are_kept(tmp_path: Path) -> None:
+async def test_connection_pool_is_bounded(tmp_path: Path) -> None:
     end = End.make(tmp_path)
     limits = StreamLimits(kept_max=2)
 
@@ -147,7 +145,7 @@ async def test_a_restarted_peer_is_asked_again_over_a_new_connection(tmp_path: P
     assert served.server.connections_total["met"] == 2
 
 
-async def test_a_refusal_is_told_in_the_words_of_the_other_and_ends_nothing(
+async def test_refusal_carries_the_peers_message_and_keeps_the_connection(
     tmp_path: Path,
 ) -> None:
     end = End.make(tmp_path)
@@ -162,7 +160,7 @@ async def test_a_refusal_is_told_in_the_words_of_the_other_and_ends_nothing(
     assert served.server.connections_total == {"met": 1}
 
 
-async def test_a_stranger_s_certificate_is_refused_by_either_side(tmp_path: Path) -> None:
+async def test_foreign_certificate_is_rejected_by_either_side(tmp_path: Path) -> None:
     ours = End.make(tmp_path)
     theirs = End.make(tmp_path, lab=Lab(seed=2))
 
@@ -180,7 +178,7 @@ async def test_a_stranger_s_certificate_is_refused_by_either_side(tmp_path: Path
     assert served.server.connections_total == {"failed": 1}
 
 
-async def test_a_certificate_that_has_ended_is_let_in(tmp_path: Path) -> None:
+async def test_expired_certificate_is_accepted_for_tls(tmp_path: Path) -> None:
     """Whether its time is over is judged elsewhere: the power of its node counts all the same."""
     old = Lab(seed=3, now=1_000_000_000)
     one, two = (End.make(tmp_path, name, lab=old, lifetime_days=1) for name in ("gpu-01", "gpu-02"))
@@ -191,7 +189,7 @@ async def test_a_certificate_that_has_ended_is_let_in(tmp_path: Path) -> None:
     assert answer.parts == (b"x",)
 
 
-async def test_nobody_there_is_one_line(tmp_path: Path) -> None:
+async def test_unreachable_peer_gives_one_line_error(tmp_path: Path) -> None:
     client = End.make(tmp_path).client()
     nobody = Address(f"127.0.0.1:{unused_port('127.0.0.1')}")
     lines = []
@@ -207,7 +205,7 @@ async def test_nobody_there_is_one_line(tmp_path: Path) -> None:
     assert not any("\n" in line for line in lines)
 
 
-async def test_a_bug_in_what_answers_ends_the_server(tmp_path: Path) -> None:
+async def test_handler_exception_stops_the_server(tmp_path: Path) -> None:
     end = End.make(tmp_path)
 
     async def ask_and_stay() -> None:
@@ -222,7 +220,7 @@ async def test_a_bug_in_what_answers_ends_the_server(tmp_path: Path) -> None:
     assert caught.group_contains(KeyError, match="a bug")
 
 
-def test_the_ends_of_these_tests_are_of_one_cluster() -> None:
+def test_test_endpoints_share_one_cluster() -> None:
     assert LAB.keys.authority.cluster_id != Lab(seed=2).keys.authority.cluster_id
     assert QUICK.callers == StreamLimits().callers
 
@@ -237,8 +235,6 @@ def test_the_ends_of_these_tests_are_of_one_cluster() -> None:
         pytest.param("nowhere", id="no-port"),
     ],
 )
-async def test_whatever_a_peer_says_where_it_is_ends_in_one_line(
-    address: str, tmp_path: Path
-) -> None:
+async def test_any_invalid_peer_address_raises_stream_failed(address: str, tmp_path: Path) -> None:
     with pytest.raises(StreamFailed):
         await End.make(tmp_path).client().ask(Address(address), "echo")

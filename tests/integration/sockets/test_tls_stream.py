@@ -24,7 +24,7 @@ class Spoiled:
         return data[:-1] + bytes([data[-1] ^ 1]) if self.is_spoiling else bytes(data)
 
 
-async def test_a_record_that_was_changed_is_an_error_also_behind_good_ones() -> None:
+async def test_tampered_tls_record_raises_even_after_valid_records() -> None:
     authority = trustme.CA()
     serving, calling = (
         ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER),

@@ -31,7 +31,7 @@ def written(host: str, port: int) -> str:
 
 
 @pytest.mark.parametrize("host", HOSTS)
-async def test_what_one_sends_the_other_receives_with_its_address(host: str) -> None:
+async def test_datagram_arrives_with_the_senders_address(host: str) -> None:
     one, two = Driven(ScriptedCore(), host), Driven(ScriptedCore(), host)
 
     async with driven(one, two):
@@ -77,7 +77,7 @@ async def test_a_wildcard_of_ipv6_serves_both_families_under_their_plain_address
 
 
 @pytest.mark.parametrize("host", HOSTS)
-async def test_a_wildcard_of_ipv6_is_told_of_refusals_of_both_families(host: str) -> None:
+async def test_ipv6_wildcard_socket_reports_refusals_of_both_families(host: str) -> None:
     both = Driven(ScriptedCore(), "::")
     nobody = written(host, unused_port(host))
 
@@ -88,7 +88,7 @@ async def test_a_wildcard_of_ipv6_is_told_of_refusals_of_both_families(host: str
     assert both.core.refused == [nobody]
 
 
-async def test_a_refusal_costs_no_datagram_to_somebody_else() -> None:
+async def test_refusal_does_not_drop_datagrams_to_other_peers() -> None:
     one, two = Driven(ScriptedCore()), Driven(ScriptedCore())
     nobody = f"127.0.0.1:{unused_port('127.0.0.1')}"
 
@@ -104,7 +104,7 @@ async def test_a_refusal_costs_no_datagram_to_somebody_else() -> None:
     assert one.driver.sent.datagrams_total.total() == 200
 
 
-async def test_the_deadline_is_kept_without_traffic_and_moves_when_somebody_submits() -> None:
+async def test_timer_fires_without_traffic_and_is_rescheduled_on_submit() -> None:
     core = ScriptedCore(due_seconds=trio.current_time() + 60)
     one = Driven(core)
 
@@ -120,7 +120,7 @@ async def test_the_deadline_is_kept_without_traffic_and_moves_when_somebody_subm
     assert one.driver.take_lag_max_seconds() == 0
 
 
-async def test_a_deadline_that_was_over_when_it_was_asked_for_is_no_lag() -> None:
+async def test_deadline_set_in_the_past_is_not_counted_as_lag() -> None:
     core = ScriptedCore()
     one = Driven(core)
 
@@ -133,7 +133,7 @@ async def test_a_deadline_that_was_over_when_it_was_asked_for_is_no_lag() -> Non
     assert one.driver.take_lag_max_seconds() < 1
 
 
-async def test_a_machine_without_a_deadline_is_left_alone() -> None:
+async def test_state_machine_without_a_deadline_is_not_advanced() -> None:
     one = Driven(ScriptedCore(due_seconds=None))
 
     async with driven(one):
@@ -142,7 +142,7 @@ async def test_a_machine_without_a_deadline_is_left_alone() -> None:
     assert one.core.advanced == []
 
 
-async def test_a_late_loop_says_how_late_it_was() -> None:
+async def test_event_loop_lag_is_measured() -> None:
     core = ScriptedCore()
     one = Driven(core)
 
@@ -180,7 +180,7 @@ async def test_a_flood_starves_neither_timers_nor_other_tasks() -> None:
     assert turns > 5
 
 
-async def test_a_datagram_that_is_too_long_comes_as_too_long_and_is_not_kept_whole() -> None:
+async def test_oversized_datagram_is_truncated_and_still_detectable() -> None:
     one = Driven(ScriptedCore())
 
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as sender:
@@ -194,7 +194,7 @@ async def test_a_datagram_that_is_too_long_comes_as_too_long_and_is_not_kept_who
     assert [len(data) for data in one.core.datagrams] == [1401, 0, 5]
 
 
-async def test_what_cannot_be_sent_is_counted_and_the_rest_is_sent() -> None:
+async def test_send_failures_are_counted_and_other_datagrams_are_sent() -> None:
     one, two = Driven(ScriptedCore()), Driven(ScriptedCore())
 
     async with driven(one, two):
@@ -215,7 +215,7 @@ async def test_what_cannot_be_sent_is_counted_and_the_rest_is_sent() -> None:
     }
 
 
-async def test_effects_are_carried_out_in_order_and_what_they_lead_to_comes_after() -> None:
+async def test_effects_run_in_order_before_their_followups() -> None:
     carried: list[str] = []
     core = ScriptedCore()
 
@@ -238,7 +238,7 @@ async def test_effects_are_carried_out_in_order_and_what_they_lead_to_comes_afte
     assert carried == ["first", "second", "led to"]
 
 
-async def test_an_answer_goes_out_at_once() -> None:
+async def test_reply_is_sent_immediately() -> None:
     def echo(came: Input) -> list[Send | Noted]:
         assert isinstance(came, Datagram)
         return [Noted("heard"), Send(to=came.source, datagram=b"re: " + came.data)]
@@ -255,7 +255,7 @@ async def test_an_answer_goes_out_at_once() -> None:
     assert two.driver.sent.bytes_total == {"other": 10}
 
 
-async def test_a_bug_in_the_machine_ends_the_loop() -> None:
+async def test_state_machine_exception_ends_the_loop() -> None:
     def fail(came: Input) -> list[Send | Noted]:
         raise KeyError("a bug")
 
@@ -266,7 +266,7 @@ async def test_a_bug_in_the_machine_ends_the_loop() -> None:
         await one.driver.run()
 
 
-def test_a_port_in_use_is_one_line() -> None:
+def test_port_in_use_gives_one_line_error() -> None:
     with open_udp_socket("127.0.0.1", 0) as holder:
         port = holder.getsockname()[1]
 
@@ -285,7 +285,7 @@ def test_a_port_in_use_is_one_line() -> None:
         pytest.param("a..b", "'a..b' is not a host name", id="no-name"),
     ],
 )
-def test_a_host_that_cannot_be_bound_is_one_line(host: str, line: str) -> None:
+def test_unbindable_host_gives_one_line_error(host: str, line: str) -> None:
     for open_one in (open_udp_socket, open_tcp_socket):
         with pytest.raises(BindError) as caught:
             open_one(host, 0)
@@ -295,7 +295,7 @@ def test_a_host_that_cannot_be_bound_is_one_line(host: str, line: str) -> None:
 
 
 @pytest.mark.parametrize("host", HOSTS)
-def test_both_sockets_have_one_port(host: str) -> None:
+def test_udp_and_tcp_sockets_share_one_port(host: str) -> None:
     datagrams, streams = open_both_sockets(host, 0)
 
     with datagrams, streams:
@@ -314,7 +314,7 @@ def test_a_taken_tcp_port_leaves_no_udp_socket_behind() -> None:
         open_udp_socket("127.0.0.1", port).close()
 
 
-def test_the_kernel_keeps_more_than_by_default() -> None:
+def test_receive_buffer_is_enlarged() -> None:
     with (
         socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as plain,
         open_udp_socket("127.0.0.1", 0) as ours,
@@ -324,7 +324,7 @@ def test_the_kernel_keeps_more_than_by_default() -> None:
         assert ours.getsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF) >= usual
 
 
-async def test_what_has_waited_longer_than_a_moment_tells_that_the_node_is_behind() -> None:
+async def test_queued_datagram_delay_signals_a_receive_backlog() -> None:
     late, other = Driven(ScriptedCore()), Driven(ScriptedCore())
     other.send(late.driver.address, b"1")
     other.send(late.driver.address, b"2")
@@ -341,7 +341,7 @@ async def test_what_has_waited_longer_than_a_moment_tells_that_the_node_is_behin
     assert all(isinstance(one, Datagram) for one in rest)
 
 
-async def test_a_node_that_is_a_second_behind_reads_on_at_what_is_new() -> None:
+async def test_datagrams_older_than_a_second_are_dropped() -> None:
     late, other = Driven(ScriptedCore()), Driven(ScriptedCore())
     for number in range(100):
         other.send(late.driver.address, str(number).encode())
@@ -356,7 +356,7 @@ async def test_a_node_that_is_a_second_behind_reads_on_at_what_is_new() -> None:
     assert late.driver.errors_total["too-late"] == 99
 
 
-async def test_what_came_during_a_pause_is_thrown_away_and_what_came_since_is_read() -> None:
+async def test_datagrams_received_during_a_pause_are_dropped() -> None:
     def reply(came: Input) -> list[Paused]:
         return [Paused(pause_seconds=5.0)] if came == first else []
 

@@ -75,7 +75,7 @@ def test_a_job_that_writes_its_results_and_ends_is_no_incident():
     ],
     ids=["brief", "no requests", "fewer requests", "next job", "unknown", "heavier kernels"],
 )
-def test_no_incident(seconds, changes):
+def test_benign_changes_raise_no_incident(seconds, changes):
     assert analyse((seconds, changes), (60, {})) == []
 
 
@@ -147,7 +147,9 @@ def test_a_server_that_hangs_with_requests_is_an_ongoing_incident():
         (HOT, 60, 100, "the rack's cooling"),
     ],
 )
-def test_peers_tell_a_bad_fan_from_a_hot_rack(neighbour, peer_celsius, peer_watts, advice):
+def test_peer_temperatures_distinguish_a_bad_fan_from_a_hot_rack(
+    neighbour, peer_celsius, peer_watts, advice
+):
     analyzer = Analyzer()
     for at in range(0, 120, 5):
         first, second, celsius, watts = (

@@ -84,7 +84,7 @@ def test_a_repaired_gpu_is_flagged_for_some_days():
         ({"is_remap_pending": True}, "reset", 0),
     ],
 )
-def test_vendor_verdicts(fields, action, score):
+def test_vendor_rules_set_verdict_and_score(fields, action, score):
     found = assess(RiskTracker({}), gpu(**fields))
     assert ([verdict.action for verdict in found.verdicts], found.risk_score) == ([action], score)
 

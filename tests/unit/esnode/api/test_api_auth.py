@@ -20,9 +20,7 @@ from esnode.api.web import Request
         ("", 401),
     ],
 )
-def test_the_token_is_asked_for_whatever_the_case_of_its_scheme(
-    given: str, code: int | None
-) -> None:
+def test_token_auth_accepts_any_case_of_the_scheme(given: str, code: int | None) -> None:
     headers = [(b"host", b"localhost"), (b"authorization", given.encode())]
     request = Request({"type": "http", "client": ("127.0.0.1", 1), "headers": headers})
 

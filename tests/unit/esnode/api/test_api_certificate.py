@@ -41,7 +41,7 @@ async def shown(files: Files, connect: Connect) -> object:
     return found["serialNumber"]
 
 
-async def test_a_renewed_certificate_is_shown_to_who_comes_after(tmp_path: Path) -> None:
+async def test_renewed_certificate_is_served_to_new_connections(tmp_path: Path) -> None:
     files = Files(tmp_path)
     certificate = Certificate(str(files.chain), str(files.key), look_seconds=LOOK_SECONDS)
     async with serving(Server(nothing, certificate=certificate)) as connect:

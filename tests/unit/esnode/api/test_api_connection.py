@@ -50,9 +50,7 @@ def server_of(patience_seconds: float = 75.0) -> Server:
 
 @pytest.mark.parametrize("path", ["stream", "quiet"])
 @pytest.mark.parametrize("more_bytes", [0, 1, 16 * 1024, 1 << 20])
-async def test_a_stream_ends_with_its_client_whatever_it_has_sent(
-    path: str, more_bytes: int
-) -> None:
+async def test_stream_ends_when_its_client_disconnects(path: str, more_bytes: int) -> None:
     server = server_of()
     async with serving(server) as connect:
         client = await connect()
@@ -66,7 +64,7 @@ async def test_a_stream_ends_with_its_client_whatever_it_has_sent(
         await all_gone(server)
 
 
-async def test_after_the_head_of_a_stream_the_connection_goes_on() -> None:
+async def test_connection_stays_usable_after_head_on_a_stream() -> None:
     async with serving(server_of()) as connect:
         client = await connect()
         for _ in range(2):
@@ -78,9 +76,7 @@ async def test_after_the_head_of_a_stream_the_connection_goes_on() -> None:
 
 @pytest.mark.parametrize("head", [STREAM, ORDER], ids=["a stream", "an order"])
 @pytest.mark.parametrize("is_reset", [False, True], ids=["broken", "reset"])
-async def test_a_body_that_does_not_come_whole_is_no_fault_of_ours(
-    head: bytes, is_reset: bool
-) -> None:
+async def test_truncated_request_body_logs_no_warning(head: bytes, is_reset: bool) -> None:
     server = server_of()
     with structlog.testing.capture_logs() as lines:
         async with serving(server) as connect:
@@ -99,7 +95,7 @@ async def test_a_body_that_does_not_come_whole_is_no_fault_of_ours(
     assert [line for line in lines if line["log_level"] != "debug"] == []
 
 
-async def test_who_never_sends_the_rest_is_told_so() -> None:
+async def test_incomplete_request_body_gets_400() -> None:
     async with serving(server_of(patience_seconds=0.1)) as connect:
         client = await connect()
         await client.send_all(ORDER + b"Content-Length: 9\r\n\r\n{")

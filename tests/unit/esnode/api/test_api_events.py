@@ -79,7 +79,7 @@ async def test_only_the_last_events_are_kept(autojump_clock: MockClock) -> None:
     assert [event.number for event in kept] == list(range(101 - KEPT_EVENTS, 101))
 
 
-async def test_events_that_nobody_can_come_back_for_are_not_kept(autojump_clock: MockClock) -> None:
+async def test_unresumable_events_are_not_retained(autojump_clock: MockClock) -> None:
     board = board_with(1, 2)
     for number in range(3, 3 + KEPT_EVENTS):
         post(board, number)
@@ -101,7 +101,7 @@ async def test_a_silent_stream_is_kept_alive(autojump_clock: MockClock) -> None:
         assert await take(events, 1) == ["run1-2"]
 
 
-async def test_a_slow_reader_skips_to_the_latest_and_holds_nobody_up(
+async def test_slow_reader_skips_to_the_latest_event_without_blocking(
     autojump_clock: MockClock,
 ) -> None:
     board = board_with(1)
@@ -153,7 +153,7 @@ async def test_a_client_that_is_cut_off_is_no_longer_counted(autojump_clock: Moc
     assert board.event_clients == 0
 
 
-async def test_a_body_is_made_once_and_only_when_asked_for() -> None:
+async def test_body_is_rendered_once_and_on_demand() -> None:
     made: list[str] = []
     board = board_with()
     posted = post(board, 1)

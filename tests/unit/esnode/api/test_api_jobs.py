@@ -14,7 +14,7 @@ def client_of(app: App) -> httpx.AsyncClient:
     return httpx.AsyncClient(transport=httpx.ASGITransport(app=app), base_url="http://node")
 
 
-async def test_a_balancer_that_asks_for_a_server_where_it_is_not_hears_so() -> None:
+async def test_readiness_check_for_a_job_on_another_node_reports_no_job() -> None:
     app, workloads = App(), SimpleNamespace(views=lambda: ())
     stands_in: Any = workloads
     add_job_views(app, stands_in)
@@ -25,7 +25,7 @@ async def test_a_balancer_that_asks_for_a_server_where_it_is_not_hears_so() -> N
     assert answer.json()["error"] == "no job 'serve' on this node"
 
 
-async def test_an_order_in_which_a_key_stands_twice_is_refused_as_in_yaml() -> None:
+async def test_duplicate_json_key_is_rejected() -> None:
     app = App()
 
     @app.post("/order")

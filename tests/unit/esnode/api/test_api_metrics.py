@@ -42,7 +42,7 @@ PROMETHEUS = (
         pytest.param("application/json", False, id="a-format-that-is-not-served"),
     ],
 )
-def test_openmetrics_is_served_to_those_who_prefer_it(accept: str, expected: bool) -> None:
+def test_openmetrics_is_served_when_preferred(accept: str, expected: bool) -> None:
     assert wants_openmetrics(accept) is expected
 
 
@@ -59,7 +59,7 @@ def test_openmetrics_is_served_to_those_who_prefer_it(accept: str, expected: boo
         pytest.param("br, zstd", False, id="others"),
     ],
 )
-def test_gzip_is_served_to_those_who_take_it(encoding: str, expected: bool) -> None:
+def test_gzip_is_served_when_accepted(encoding: str, expected: bool) -> None:
     assert wants_gzip(encoding) is expected
 
 
@@ -77,7 +77,7 @@ async def test_a_scrape_is_the_body_of_the_latest_tick() -> None:
     assert answer.body == board.latest.exposition.body()
 
 
-async def test_an_event_that_is_kept_does_not_keep_its_metrics() -> None:
+async def test_retained_event_releases_its_metrics_body() -> None:
     board = board_with(1)
     body = weakref.ref(board.latest.exposition) if board.latest else None
 
@@ -116,7 +116,7 @@ async def test_head_has_the_headers_of_get_and_no_body() -> None:
 
 
 @pytest.mark.parametrize("method", ["POST", "PUT", "DELETE", "PATCH"])
-async def test_other_methods_are_told_which_are_allowed(method: str) -> None:
+async def test_other_methods_get_the_list_of_allowed_methods(method: str) -> None:
     answer = await scrape(board_with(1), method=method)
 
     assert (answer.status, answer.headers["allow"]) == (405, "GET, HEAD")
@@ -225,7 +225,7 @@ async def test_a_selection_of_nothing_is_an_empty_body() -> None:
         ),
     ],
 )
-async def test_a_bad_query_is_one_line(query: str, expected: str) -> None:
+async def test_invalid_query_gives_one_line_error(query: str, expected: str) -> None:
     answer = await scrape(board_with(1), query)
 
     assert answer.status == 400
@@ -258,7 +258,7 @@ async def test_a_scrape_of_an_agent_that_ends_before_its_first_tick_is_refused()
     assert (answer.status, answer.body) == (503, b"the agent is stopping\n")
 
 
-async def test_every_other_path_is_given_to_the_rest() -> None:
+async def test_other_paths_go_to_the_wrapped_app() -> None:
     asked: list[str] = []
 
     async def rest(scope, receive, send) -> None:  # type: ignore[no-untyped-def]

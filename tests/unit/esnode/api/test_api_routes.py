@@ -37,7 +37,7 @@ async def test_the_status_is_the_document_of_the_latest_tick(path: str) -> None:
     assert response.json()["schema"] == "esnode.status/1"
 
 
-async def test_the_status_of_an_agent_that_ends_is_refused() -> None:
+async def test_status_returns_503_during_shutdown() -> None:
     board = SnapshotCache(run_id="run1")
     board.close()
 
@@ -81,7 +81,7 @@ async def test_a_wrong_method_is_json_that_says_which_are_allowed() -> None:
         pytest.param(6.0, 503, "late", id="late"),
     ],
 )
-async def test_the_agent_is_well_while_it_ticks(
+async def test_healthz_is_ok_while_ticks_are_recent(
     autojump_clock: MockClock, age: float, code: int, word: str
 ) -> None:
     board = SnapshotCache(run_id="run1")
@@ -95,7 +95,7 @@ async def test_the_agent_is_well_while_it_ticks(
     assert response.json() == {"status": word, "tick_age_seconds": age}
 
 
-async def test_an_agent_without_a_tick_is_neither_well_nor_ready() -> None:
+async def test_agent_without_a_tick_is_neither_healthy_nor_ready() -> None:
     async with client_of(SnapshotCache(run_id="run1")) as client:
         health, ready = await client.get("/healthz"), await client.get("/readyz")
 
@@ -127,9 +127,7 @@ def source(collector: str, last: float | None, **more: object) -> SourceStatus:
         ),
     ],
 )
-async def test_readiness_is_that_data_is_fresh(
-    sources: list[SourceStatus], stale: list[str]
-) -> None:
+async def test_readiness_requires_fresh_data(sources: list[SourceStatus], stale: list[str]) -> None:
     board = SnapshotCache(run_id="run1")
     post(board, 1, snapshot_of(*sources))
 
@@ -140,7 +138,7 @@ async def test_readiness_is_that_data_is_fresh(
     assert response.json().get("stale", []) == stale
 
 
-async def test_readiness_tells_health_apart() -> None:
+async def test_readiness_reports_health_separately() -> None:
     board = SnapshotCache(run_id="run1")
     post(board, 1, snapshot_of(source("cpu", 99.0, state="failed")))
 
@@ -150,7 +148,7 @@ async def test_readiness_tells_health_apart() -> None:
     assert response.json() == {"status": "ok", "healthy": False}
 
 
-async def test_events_are_a_stream_that_proxies_leave_alone(autojump_clock: MockClock) -> None:
+async def test_event_stream_disables_proxy_buffering(autojump_clock: MockClock) -> None:
     board = board_with(1)
 
     async def end_soon() -> None:

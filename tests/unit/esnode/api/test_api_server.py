@@ -29,7 +29,7 @@ async def test_a_connection_that_was_answered_and_is_idle_is_closed(path: str) -
         assert (await all_of(client)).startswith(b"HTTP/1.1 ")
 
 
-async def test_a_client_that_is_cut_off_before_its_answer_keeps_no_place() -> None:
+async def test_disconnected_client_frees_its_connection_slot() -> None:
     async def answer_late(scope: Scope, receive: Receive, send: Send) -> None:
         asked.set()
         await trio.sleep(0.1)
@@ -62,7 +62,7 @@ async def ask(client: trio.SocketStream) -> bytes:
         return response
 
 
-async def test_whoever_comes_gets_the_place_that_was_idle_for_longest() -> None:
+async def test_new_client_evicts_the_longest_idle_connection() -> None:
     with structlog.testing.capture_logs() as lines:
         async with serving(Server(answer, places=3)) as connect:
             clients = [await connect() for _ in range(3)]
@@ -79,7 +79,7 @@ async def test_whoever_comes_gets_the_place_that_was_idle_for_longest() -> None:
     assert [line["event"] for line in lines] == ["connections_full"]
 
 
-async def test_whoever_holds_most_places_gives_one_up_also_a_stream() -> None:
+async def test_client_with_most_connections_loses_one_even_a_stream() -> None:
     async def stay(scope: Scope, receive: Receive, send: Send) -> None:
         if scope["client"][0] == "127.0.0.1":
             await answer(scope, receive, send)
@@ -113,7 +113,5 @@ async def test_whoever_holds_most_places_gives_one_up_also_a_stream() -> None:
         pytest.param(None, None, True, id="a unix socket"),
     ],
 )
-def test_who_holds_a_place_is_told_by_the_address(
-    one: Client, other: Client, is_same: bool
-) -> None:
+def test_clients_are_grouped_by_address(one: Client, other: Client, is_same: bool) -> None:
     assert (_client_key(one) == _client_key(other)) is is_same

@@ -10,7 +10,7 @@ from esnode.api.endpoints import announce
 from esnode.runtime.state_dir import StateDirectory, announced_address
 
 
-async def test_the_address_is_left_in_the_folder_once_there_is_room(
+async def test_address_file_is_written_once_the_disk_has_space(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(endpoints, "RETRY_SECONDS", 0.01)

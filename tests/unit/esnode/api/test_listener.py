@@ -12,7 +12,7 @@ from esnode.config.values import Address
 
 
 @pytest.mark.parametrize("host", ["127.0.0.1", "localhost"])
-def test_an_address_is_opened_for_all_that_its_host_stands_for(host: str) -> None:
+def test_listener_binds_every_address_of_its_host(host: str) -> None:
     sockets = open_sockets(Address(host, 0))
     try:
         assert sockets
@@ -54,7 +54,7 @@ def test_a_port_that_is_taken_names_its_holder_and_the_next_port() -> None:
         pytest.param("a..b", "listen_address: a..b: is not a host name", id="empty-label"),
     ],
 )
-def test_a_host_that_cannot_be_had_is_one_line(host: str, expected: str) -> None:
+def test_unbindable_host_gives_one_line_error(host: str, expected: str) -> None:
     with pytest.raises(ListenError) as caught:
         open_sockets(Address(host, 0))
 
@@ -77,11 +77,11 @@ def test_a_host_that_cannot_be_had_is_one_line(host: str, expected: str) -> None
         ),
     ],
 )
-def test_other_refusals_say_what_would_help(number: int, expected: str) -> None:
+def test_other_bind_errors_include_advice(number: int, expected: str) -> None:
     assert explain(OSError(number, ""), Address("0.0.0.0", 80)) == expected
 
 
-def test_a_port_that_nobody_holds_has_no_holder(tmp_path: Path) -> None:
+def test_free_port_has_no_holder(tmp_path: Path) -> None:
     with socket.create_server(("127.0.0.1", 0)) as one:
         port = one.getsockname()[1]
 

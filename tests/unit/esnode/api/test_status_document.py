@@ -33,7 +33,7 @@ def document_of(snapshot: Snapshot) -> dict[str, object]:
     return found
 
 
-def test_the_predecessors_clients_find_their_fields() -> None:
+def test_status_keeps_the_esnode_core_fields() -> None:
     document = document_of(rich_snapshot())
 
     assert set(document) >= PREDECESSORS_FIELDS
@@ -84,7 +84,7 @@ def test_a_gpu_is_told_in_percent_and_megahertz_with_its_fastest_fan() -> None:
     }
 
 
-def test_of_an_empty_node_every_figure_is_null_or_left_out() -> None:
+def test_empty_node_reports_null_or_omitted_values() -> None:
     document = document_of(Snapshot(taken_at_seconds=0.0, sequence=0))
 
     zeros = {
@@ -102,7 +102,7 @@ def test_of_an_empty_node_every_figure_is_null_or_left_out() -> None:
     }
 
 
-def test_throttle_reasons_that_are_not_told_are_not_none() -> None:
+def test_unknown_throttle_reasons_differ_from_empty() -> None:
     reading = bare_gpu(0, throttle_reasons=None)
     state = GpuState(uuid=gpu_uuid(0), is_up=True, index=0, reading=reading)
     idle = replace(state, reading=replace(reading, throttle_reasons=()))
@@ -113,7 +113,7 @@ def test_throttle_reasons_that_are_not_told_are_not_none() -> None:
     assert [gpu["health"]["throttle_reasons"] for gpu in gpus] == [None, []]
 
 
-def test_what_cannot_be_provided_is_listed_with_its_reason() -> None:
+def test_absent_values_are_listed_with_reasons() -> None:
     absent = document_of(rich_snapshot())["absent"]
 
     assert isinstance(absent, dict)
@@ -123,7 +123,7 @@ def test_what_cannot_be_provided_is_listed_with_its_reason() -> None:
     assert "app:http://127.0.0.1:8000/metrics" in absent
 
 
-def test_sources_tell_their_age_and_how_long_they_hang() -> None:
+def test_sources_report_age_and_stall_duration() -> None:
     sources = document_of(rich_snapshot())["sources"]
     assert isinstance(sources, list)
 
@@ -165,7 +165,7 @@ def test_a_machine_with_a_lost_gpu_is_not_healthy_even_when_it_was_lost_from_the
     assert not is_healthy(answering)
 
 
-def test_a_machine_that_lacks_something_is_healthy_and_one_whose_source_hangs_is_not() -> None:
+def test_missing_source_is_healthy_but_hung_source_is_not() -> None:
     lacking = replace(
         rich_snapshot(),
         sources=(SourceStatus(collector="ipmi", state="unavailable"),),

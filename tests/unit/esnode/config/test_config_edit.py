@@ -32,7 +32,7 @@ def problems_of_setting(file: Path, **changes: str) -> list[str]:
     return [problem.replace(f"{file.parent}/", "") for problem in caught.value.problems]
 
 
-def test_comments_order_and_everything_else_stay_as_they_are(tmp_path: Path) -> None:
+def test_config_edit_preserves_comments_and_order(tmp_path: Path) -> None:
     file = write(tmp_path, OPERATORS_FILE)
 
     set_keys(file, {"scrape_interval": "1s", "orchestrator.token": "s3", "enable_cpu": "off"})
@@ -200,7 +200,7 @@ def test_a_link_stays_a_link_and_its_file_is_changed(tmp_path: Path) -> None:
         ),
     ],
 )
-def test_what_is_refused_leaves_the_file_and_its_folder_untouched(
+def test_rejected_edit_leaves_file_and_directory_untouched(
     tmp_path: Path, key: str, text: str, expected: str
 ) -> None:
     file = write(tmp_path, OPERATORS_FILE)
@@ -212,7 +212,7 @@ def test_what_is_refused_leaves_the_file_and_its_folder_untouched(
     assert list(tmp_path.iterdir()) == [file]
 
 
-def test_a_mistake_that_the_file_already_holds_is_told_of_the_file(tmp_path: Path) -> None:
+def test_existing_error_is_attributed_to_the_file(tmp_path: Path) -> None:
     file = write(tmp_path, "log_level = 'loud'\n")
 
     (problem,) = problems_of_setting(file, enable_cpu="false")
@@ -220,7 +220,7 @@ def test_a_mistake_that_the_file_already_holds_is_told_of_the_file(tmp_path: Pat
     assert problem.startswith("esnode.toml:1: log_level: 'loud' is not one of ")
 
 
-def test_a_table_written_in_one_line_is_not_taken_apart(tmp_path: Path) -> None:
+def test_inline_table_is_not_edited(tmp_path: Path) -> None:
     file = write(tmp_path, "orchestrator = 7\n")
 
     problems = problems_of_setting(file, **{"orchestrator.token": "x"})
@@ -235,7 +235,7 @@ def test_a_table_written_in_one_line_is_not_taken_apart(tmp_path: Path) -> None:
         pytest.param(b"\xff", "esnode.toml: cannot be edited: ", id="not-utf-8"),
     ],
 )
-def test_a_file_that_cannot_be_read_is_one_line(
+def test_unreadable_file_gives_one_line_error(
     tmp_path: Path, content: bytes, expected: str
 ) -> None:
     (problem,) = problems_of_setting(write(tmp_path, content), enable_cpu="false")
@@ -244,7 +244,7 @@ def test_a_file_that_cannot_be_read_is_one_line(
     assert "\n" not in problem
 
 
-def test_a_folder_in_place_of_the_file_is_one_line(tmp_path: Path) -> None:
+def test_directory_in_place_of_the_file_gives_one_line_error(tmp_path: Path) -> None:
     folder = tmp_path / "esnode.toml"
     folder.mkdir()
 
@@ -253,7 +253,7 @@ def test_a_folder_in_place_of_the_file_is_one_line(tmp_path: Path) -> None:
     ]
 
 
-def test_a_folder_that_is_not_there_is_one_line(tmp_path: Path) -> None:
+def test_missing_directory_gives_one_line_error(tmp_path: Path) -> None:
     file = tmp_path / "nowhere" / "esnode.toml"
 
     assert problems_of_setting(file, enable_cpu="false") == [
@@ -262,7 +262,7 @@ def test_a_folder_that_is_not_there_is_one_line(tmp_path: Path) -> None:
 
 
 @pytest.mark.skipif(os.geteuid() == 0, reason="root may write into every folder")
-def test_a_folder_without_permission_is_one_line(tmp_path: Path) -> None:
+def test_unwritable_directory_gives_one_line_error(tmp_path: Path) -> None:
     file = write(tmp_path, "")
     tmp_path.chmod(0o500)
     try:
@@ -281,7 +281,7 @@ def test_a_folder_without_permission_is_one_line(tmp_path: Path) -> None:
     ],
     ids=["pipe", "link-to-itself"],
 )
-def test_what_is_no_file_is_refused_at_once(
+def test_nonregular_file_is_rejected_immediately(
     tmp_path: Path, make: Callable[[Path], None], why: str
 ) -> None:
     file = tmp_path / "esnode.toml"

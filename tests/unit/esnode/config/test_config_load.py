@@ -49,7 +49,7 @@ def test_flags_beat_the_environment_which_beats_the_file(
     assert origin.where == wheres[origin.source]
 
 
-def test_an_empty_variable_is_as_good_as_none(tmp_path: Path) -> None:
+def test_empty_variable_counts_as_unset(tmp_path: Path) -> None:
     loaded = load_all(tmp_path, environment={"ESNODE_SCRAPE_INTERVAL": " "})
 
     assert loaded.origins["scrape_interval"].source == "default"
@@ -167,7 +167,7 @@ def test_an_empty_variable_is_as_good_as_none(tmp_path: Path) -> None:
         ),
     ],
 )
-def test_the_predecessors_spellings_are_read(
+def test_esnode_core_key_spellings_are_accepted(
     tmp_path: Path,
     file: str | None,
     environment: dict[str, str],
@@ -218,14 +218,14 @@ def test_a_named_file_that_is_missing_is_an_error(
 
 
 @pytest.mark.skipif(os.geteuid() == 0, reason="root may look into every folder")
-def test_a_folder_that_may_not_be_entered_holds_no_file(tmp_path: Path) -> None:
+def test_inaccessible_directory_is_skipped_in_config_search(tmp_path: Path) -> None:
     locked = tmp_path / "locked"
     locked.mkdir(mode=0)
 
     assert find_file(None, {}, locked) is None
 
 
-def test_a_relative_state_folder_is_named_from_the_root_on_for_jobs_run_elsewhere(
+def test_relative_state_directory_is_made_absolute(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.chdir(tmp_path)
@@ -233,7 +233,7 @@ def test_a_relative_state_folder_is_named_from_the_root_on_for_jobs_run_elsewher
     assert state_directory(Config(state_dir="n1"), {}) == tmp_path / "n1"
 
 
-def test_state_lies_where_the_configuration_the_user_or_the_system_says(tmp_path: Path) -> None:
+def test_state_directory_comes_from_config_user_or_system_default(tmp_path: Path) -> None:
     named = Config(state_dir=str(tmp_path))
 
     assert state_directory(named, {}) == tmp_path
@@ -255,19 +255,19 @@ def test_no_two_keys_share_a_flag_a_variable_or_a_spelling() -> None:
 
 
 @pytest.mark.parametrize("key", [pytest.param(key, id=key.name) for key in KEYS.values()])
-def test_every_key_explains_itself(key) -> None:  # type: ignore[no-untyped-def]
+def test_every_key_has_help_text(key) -> None:  # type: ignore[no-untyped-def]
     assert key.help.endswith(".")
     assert key.metavar
 
 
 @pytest.mark.parametrize("name", ["state_dir", "tls_key_path", "simulated_hardware_path"])
-def test_a_text_that_no_file_can_be_called_is_refused(tmp_path: Path, name: str) -> None:
+def test_path_with_nul_byte_is_rejected(tmp_path: Path, name: str) -> None:
     assert problems_of(tmp_path, file=f'{name} = "a\\u0000b"') == [
         f"esnode.toml:1: {name}: 'a\\x00b' contains a NUL character"
     ]
 
 
-def test_digits_of_another_script_are_no_duration() -> None:
+def test_non_ascii_digits_are_not_a_duration() -> None:
     with pytest.raises(ConfigError, match="is not a duration"):
         load(flags={"scrape_interval": "\u0665s"}, environment={}, file=None)
 

@@ -27,7 +27,7 @@ def test_the_manuals_examples_load():
     assert ([spec.port for spec in specs], invalid) == ([161, 443, 502, 8883], [])
 
 
-def test_the_predecessors_tables_are_sensors():
+def test_esnode_core_driver_tables_load_as_sensors():
     params = {
         "modbus": {"slave_id": "3", "registers": "40001:voltage:1:0.1,40005:power:2:1.0"},
         "dnp3": {"local_addr": "1", "remote_addr": "1024"},

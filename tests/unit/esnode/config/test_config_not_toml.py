@@ -27,22 +27,20 @@ QUOTES = '; put text in quotes, e.g. "5s"'
         pytest.param('log_level = "info', 1, "Unterminated string", id="open-quotes"),
     ],
 )
-def test_a_file_that_is_no_toml_is_mended_by_what_is_said(
-    tmp_path: Path, text: str, line: int, hint: str
-) -> None:
+def test_non_toml_syntax_gets_a_fix_hint(tmp_path: Path, text: str, line: int, hint: str) -> None:
     (problem,) = problems_of(tmp_path, file=text)
 
     assert problem.startswith(f"esnode.toml:{line}: is not valid TOML: ")
     assert problem.endswith(hint)
 
 
-def test_what_is_said_of_it_holds_no_value(tmp_path: Path) -> None:
+def test_syntax_error_does_not_leak_values(tmp_path: Path) -> None:
     (problem,) = problems_of(tmp_path, file="orchestrator.token = hunter2")
 
     assert "hunter2" not in problem
 
 
-def test_a_section_that_does_not_exist_is_told_apart_from_a_key(tmp_path: Path) -> None:
+def test_unknown_section_is_distinguished_from_unknown_key(tmp_path: Path) -> None:
     problems = problems_of(tmp_path, file="\n[agent]\nscrape_interval = '5s'")
 
     assert problems == [

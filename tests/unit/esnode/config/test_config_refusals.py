@@ -274,19 +274,17 @@ FILE_MISTAKES = [
 
 
 @pytest.mark.parametrize(("text", "expected"), FILE_MISTAKES)
-def test_a_mistake_in_the_file_is_one_line(
-    tmp_path: Path, text: str | bytes, expected: str
-) -> None:
+def test_config_file_error_is_one_line(tmp_path: Path, text: str | bytes, expected: str) -> None:
     assert problems_of(tmp_path, file=text) == [expected]
 
 
-def test_an_integer_that_python_refuses_to_read_is_a_mistake_too(tmp_path: Path) -> None:
+def test_oversized_integer_is_a_config_error(tmp_path: Path) -> None:
     (problem,) = problems_of(tmp_path, file=f"gpu_process_count = {'9' * 5000}")
 
     assert problem.startswith("esnode.toml: is not valid TOML: ")
 
 
-def test_brackets_nested_beyond_reason_are_a_mistake_too(tmp_path: Path) -> None:
+def test_excessive_nesting_is_a_config_error(tmp_path: Path) -> None:
     (problem,) = problems_of(tmp_path, file="tags = " + "[" * 20_000)
 
     assert problem.startswith("esnode.toml: is nested too deeply")
@@ -387,7 +385,7 @@ def test_no_message_shows_a_secret(tmp_path: Path, sources: dict[str, object], s
     assert secret not in problem
 
 
-def test_a_folder_in_place_of_the_file_is_one_line(tmp_path: Path) -> None:
+def test_directory_in_place_of_the_file_gives_one_line_error(tmp_path: Path) -> None:
     with pytest.raises(ConfigError) as caught:
         load(flags={}, environment={}, file=tmp_path)
 

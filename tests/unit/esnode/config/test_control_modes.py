@@ -26,7 +26,7 @@ def test_by_default_everything_only_observes(tmp_path: Path) -> None:
         pytest.param("control_preemption", "enable_flash_preemption", id="preemption"),
     ],
 )
-def test_what_the_predecessor_enabled_is_enforced(tmp_path: Path, key: str, older: str) -> None:
+def test_esnode_core_enable_flags_map_to_enforce(tmp_path: Path, key: str, older: str) -> None:
     alone = loaded(tmp_path, f"[orchestrator]\n{older} = true")
     both = loaded(tmp_path, f'{key} = "enforce"\n[orchestrator]\n{older} = true')
     neither = loaded(tmp_path, f'{key} = "off"\n[orchestrator]\n{older} = false')
@@ -38,7 +38,7 @@ def test_what_the_predecessor_enabled_is_enforced(tmp_path: Path, key: str, olde
     assert getattr(neither.config, key) == "off"
 
 
-def test_a_contradiction_is_one_line(tmp_path: Path) -> None:
+def test_conflicting_mode_settings_give_one_line_error(tmp_path: Path) -> None:
     text = 'control_thermal = "observe"\n[orchestrator]\nenable_thermal_management = true'
 
     with pytest.raises(ConfigError) as caught:

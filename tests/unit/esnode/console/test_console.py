@@ -63,7 +63,7 @@ def test_overview_counts_a_gpu_that_was_not_read_yet(backend):
 
 
 @on_asyncio
-async def test_arrows_digits_help_mouse_and_quit(backend):
+async def test_arrows_digits_help_mouse_and_quit_work(backend):
     async with piloted(backend, (80, 24)) as console:
         await console.sees("● ONLINE", "▶1 Overview", "F5 Refresh", "Q/F3 Quit")
         await console.press("up")
@@ -84,7 +84,7 @@ async def test_arrows_digits_help_mouse_and_quit(backend):
 
 
 @on_asyncio
-async def test_filter_sort_and_drill_down(backend):
+async def test_table_can_be_filtered_sorted_and_drilled_into(backend):
     backend.documents["id29/status"] = backend.documents["/status"] | {"hostname": "far-away"}
     async with piloted(backend, screen="cluster") as console:
         await console.press(*"/r03", "enter")
@@ -184,7 +184,7 @@ def test_problems_are_marked_and_unknown_is_not_zero(backend):
     ("has_token", "is_public", "expected"),
     [(False, True, "none"), (True, False, "loopback only"), (True, True, "✗ public")],
 )
-def test_exposure(backend, has_token, is_public, expected):
+def test_orchestrator_screen_shows_exposure(backend, has_token, is_public, expected):
     api = {"enabled": True, "has_token": has_token, "allow_public": is_public}
     backend.documents["/v1/settings"]["orchestrator"] = api
     assert f"Exposure {expected}" in line_of(drawn(backend, "orchestrator"), "Exposure")
@@ -229,7 +229,7 @@ def test_spikes_are_counted_from_history(backend):
     assert "2 above 500 W, peak 950 W" in line_of(drawn(backend, "overview"), "Spikes")
 
 
-def test_gaps_stay_gaps():
+def test_missing_samples_are_drawn_as_gaps():
     trend = Trend()
     for at, value in ((0, 0), (2, 8), (2, 8), (10, 4)):
         trend.add(value, at, 2)
@@ -238,7 +238,7 @@ def test_gaps_stay_gaps():
     assert [part.text for part in bar(None, 5, 10)(10)] == ["-"]
 
 
-def test_incidents_and_the_factors_of_the_riskiest_gpu(backend):
+def test_aiops_screen_shows_incidents_and_risk_factors(backend):
     incident = {
         "timestamp_ms": 1, "ended_ms": None, "root_cause": "power_cap", "confidence": 0.9,
         "details": "clocks fell", "gpu_indices": [0], "causes": [{"next_step": "Raise the cap."}],

@@ -35,7 +35,9 @@ SIMULATED = Config(hardware="simulated:h100x2")
         ),
     ],
 )
-def test_why_a_machine_never_trades(tmp_path: Path, config: Config, reason: str) -> None:
+def test_configuration_that_prevents_rebalancing_gives_a_reason(
+    tmp_path: Path, config: Config, reason: str
+) -> None:
     powering = make_power_controller(config, Hardware(config, {}), tmp_path, lambda line: None)
 
     assert powering.static_reason == reason
@@ -44,7 +46,7 @@ def test_why_a_machine_never_trades(tmp_path: Path, config: Config, reason: str)
     assert list(tmp_path.iterdir()) == []
 
 
-def test_the_operators_figures_reach_the_parts(tmp_path: Path) -> None:
+def test_configured_power_values_reach_the_components(tmp_path: Path) -> None:
     config = replace(
         SIMULATED,
         power_settle=3.5,
@@ -61,7 +63,7 @@ def test_the_operators_figures_reach_the_parts(tmp_path: Path) -> None:
     assert powering.hardware.devices.chassis.rest_watts == 900
 
 
-def test_a_machine_has_not_started_anew_because_nothing_more_can_be_opened(
+def test_descriptor_exhaustion_does_not_change_the_boot_id(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     boot_id = tmp_path / "boot_id"

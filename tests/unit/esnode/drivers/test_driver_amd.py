@@ -33,7 +33,7 @@ def reasons(reading: GpuReading) -> dict[str, str]:
     return {absence.what: absence.reason for absence in reading.absent}
 
 
-def test_an_instinct_is_read_whole(tmp_path: Path) -> None:
+def test_instinct_card_yields_a_complete_reading(tmp_path: Path) -> None:
     write_amd(tmp_path, 0)
 
     reading = read(tmp_path)
@@ -66,7 +66,7 @@ def test_an_instinct_is_read_whole(tmp_path: Path) -> None:
     )
 
 
-def test_whatever_is_missing_has_its_reason(tmp_path: Path) -> None:
+def test_every_missing_value_has_a_reason(tmp_path: Path) -> None:
     card = "sys/class/drm/card0/device"
     uevent = "DRIVER=amdgpu\nPCI_ID=1002:164E\nPCI_SLOT_NAME=0000:0c:00.0\n"
     write_tree(tmp_path, {f"{card}/uevent": uevent})
@@ -96,7 +96,7 @@ def test_whatever_is_missing_has_its_reason(tmp_path: Path) -> None:
         pytest.param("gpu_metrics", b"\x00", "energy_joules_total", id="no-table"),
     ],
 )
-def test_a_sensor_that_lies_is_absent(
+def test_implausible_sensor_value_is_absent(
     tmp_path: Path, file: str, text: str | bytes, field: str
 ) -> None:
     device = write_amd(tmp_path, 0)
@@ -128,7 +128,7 @@ def test_a_card_that_sleeps_has_not_lost_the_range_of_its_limit(tmp_path: Path) 
         limits.limit_range(gpu)
 
 
-def test_a_processors_own_graphics_are_no_gpu_for_work(tmp_path: Path) -> None:
+def test_integrated_graphics_are_not_listed_as_gpus(tmp_path: Path) -> None:
     device = write_amd(tmp_path, 0)
     write_amd(tmp_path, 1)
     write_tree(device, {"mem_info_vram_total": f"{512 * MIB}\n"})
@@ -145,7 +145,7 @@ def test_a_card_without_an_id_is_known_by_its_slot(tmp_path: Path) -> None:
     assert read(tmp_path).identity.uuid == "PCI-0000:10:00.0"
 
 
-def test_an_unbound_card_is_missed_and_keeps_its_place(tmp_path: Path) -> None:
+def test_unbound_card_is_reported_lost_and_keeps_its_index(tmp_path: Path) -> None:
     for number in range(3):
         write_amd(tmp_path, number)
     driver = driver_of(tmp_path)
@@ -165,7 +165,7 @@ def test_an_unbound_card_is_missed_and_keeps_its_place(tmp_path: Path) -> None:
     assert again.gpus == (first, second, third)
 
 
-def test_a_card_that_was_taken_out_on_purpose_is_not_missed(tmp_path: Path) -> None:
+def test_deliberately_removed_card_is_not_reported_lost(tmp_path: Path) -> None:
     write_amd(tmp_path, 0)
     driver = driver_of(tmp_path)
     driver.discover()
@@ -196,7 +196,7 @@ def test_a_limit_that_may_not_be_written_is_refused_with_what_would_help(tmp_pat
         driver.set_power_limit(driver.discover().gpus[0], 400)
 
 
-def test_a_limit_that_did_not_move_was_refused(tmp_path: Path) -> None:
+def test_limit_that_does_not_read_back_is_refused(tmp_path: Path) -> None:
     write_amd(tmp_path, 0)
     driver = driver_of(tmp_path, write=lambda path, text: None)
 
@@ -204,7 +204,7 @@ def test_a_limit_that_did_not_move_was_refused(tmp_path: Path) -> None:
         driver.set_power_limit(driver.discover().gpus[0], 400)
 
 
-def test_errors_are_asked_of_the_firmware_seldom(tmp_path: Path) -> None:
+def test_ecc_counters_are_read_infrequently(tmp_path: Path) -> None:
     write_amd(tmp_path, 0)
     asked: list[str] = []
     now = [0.0]
@@ -240,11 +240,11 @@ def test_the_binary_table_is_read_by_its_version() -> None:
         pytest.param(b"\x00\x00\x01\x05", id="no-size"),
     ],
 )
-def test_a_table_that_is_none_tells_nothing(table: bytes) -> None:
+def test_invalid_metrics_table_parses_to_none(table: bytes) -> None:
     assert parse_metrics(table) is None
 
 
-def test_a_table_of_an_unknown_version_tells_its_version_alone() -> None:
+def test_unknown_table_version_yields_only_its_version() -> None:
     metrics = parse_metrics(b"\x40\x00\x09\x09".ljust(64, b"\x01"))
 
     assert metrics is not None
@@ -252,7 +252,7 @@ def test_a_table_of_an_unknown_version_tells_its_version_alone() -> None:
 
 
 @pytest.mark.parametrize("file", ["power1_cap", "power1_cap_max"])
-def test_a_card_in_reset_does_not_say_that_it_takes_no_limit(tmp_path: Path, file: str) -> None:
+def test_card_in_reset_is_not_reported_as_unlimitable(tmp_path: Path, file: str) -> None:
     write_amd(tmp_path, 0)
 
     def refuse(path: str) -> str | Unreadable:

@@ -21,7 +21,7 @@ def use(root: Path, pid: int, gpu_id: int, mebibytes: int) -> None:
 
 
 @pytest.mark.parametrize("is_old", [False, True], ids=["new-driver", "old-driver"])
-def test_every_part_of_a_split_card_is_told_with_its_memory(tmp_path: Path, is_old: bool) -> None:
+def test_every_partition_is_reported_with_its_memory(tmp_path: Path, is_old: bool) -> None:
     write_amd(tmp_path, 0)
     split_amd(tmp_path, 0, 4, is_old=is_old)
     use(tmp_path, 7, 6003, 512)
@@ -53,7 +53,7 @@ def test_a_process_on_any_part_of_a_card_is_seen(tmp_path: Path) -> None:
     )
 
 
-def test_a_card_that_is_split_while_it_is_watched_is_followed(tmp_path: Path) -> None:
+def test_partitioning_at_runtime_is_detected(tmp_path: Path) -> None:
     write_amd(tmp_path, 0)
     driver = driver_of(tmp_path)
     whole = driver.read_detail(driver.discover().gpus[0])

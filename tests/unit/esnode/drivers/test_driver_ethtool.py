@@ -52,7 +52,7 @@ def kernel(names: dict[str, int]) -> Callable[[int, int, bytes], int]:
         pytest.param({}, None, id="nothing"),
     ],
 )
-def test_losses_are_told_by_queue(
+def test_drops_are_reported_per_queue(
     names: dict[str, int], losses: tuple[tuple[str, str, int], ...] | None
 ) -> None:
     assert read_queue_drops("eth0", kernel(names)) == losses

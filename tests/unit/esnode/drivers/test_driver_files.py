@@ -22,14 +22,14 @@ def point_at_forbidden(path: Path) -> None:
     path.symlink_to(FORBIDDEN)
 
 
-def test_a_value_that_the_driver_does_not_know_is_told_as_such() -> None:
+def test_rejected_value_is_reported_as_rejected() -> None:
     failure = write_text("/proc/self/oom_score_adj", "much\n")
 
     assert failure is not None
     assert failure.reason == "/proc/self/oom_score_adj rejected the value"
 
 
-def test_a_processor_whose_limit_is_locked_is_told_so(tmp_path: Path) -> None:
+def test_locked_cpu_limit_is_reported_as_locked(tmp_path: Path) -> None:
     zone = "class/powercap/intel-rapl:0"
     write_tree(
         tmp_path,
@@ -62,7 +62,7 @@ def test_a_gpu_that_takes_no_limit_now_is_not_said_to_be_locked_by_firmware(tmp_
         driver.set_power_limit(driver.discover().gpus[0], 400)
 
 
-def test_a_pipe_that_somebody_put_among_the_files_is_not_waited_for(tmp_path: Path) -> None:
+def test_fifo_in_place_of_a_file_does_not_block(tmp_path: Path) -> None:
     os.mkfifo(tmp_path / "pipe")
 
     assert read_written_text(str(tmp_path / "pipe")) == ""

@@ -31,7 +31,7 @@ def test_a_chip_is_named_by_its_device_and_not_by_the_order_of_loading(tmp_path:
     ]
 
 
-def test_without_a_device_the_driver_names_the_chip_and_without_both_its_folder(
+def test_chip_name_falls_back_to_driver_then_directory(
     tmp_path: Path,
 ) -> None:
     write_tree(
@@ -172,7 +172,7 @@ def test_a_channel_with_draw_and_average_is_one_reading_of_the_draw(tmp_path: Pa
     assert [(r.sensor, r.power_watts, r.is_average) for r in readings] == [("power1", 120.0, False)]
 
 
-def test_the_average_steps_in_for_a_draw_that_fails(tmp_path: Path) -> None:
+def test_average_power_replaces_a_failed_instant_reading(tmp_path: Path) -> None:
     chip = one_chip(tmp_path, {"power1_input": "0\n", "power1_average": "118000000\n"})
 
     readings, absent = read_power(chip)
@@ -192,7 +192,7 @@ def test_the_average_steps_in_for_a_draw_that_fails(tmp_path: Path) -> None:
         pytest.param({"power1_input": "5000000\n", "power1_enable": "0\n"}, "off", id="disabled"),
     ],
 )
-def test_a_draw_that_cannot_be_is_absent_and_its_neighbour_stays(
+def test_implausible_power_is_absent_and_other_sensors_remain(
     tmp_path: Path, attributes: dict[str, str | None], reason: str
 ) -> None:
     chip = one_chip(tmp_path, {**attributes, "power2_input": "7000000\n", "power2_enable": "1\n"})
@@ -229,7 +229,7 @@ def test_the_recorded_meters_give_their_known_draws(power_meters_tree: Path) -> 
     ]
 
 
-def test_chips_are_looked_at_again_only_when_a_driver_came_or_went(tmp_path: Path) -> None:
+def test_chips_are_rescanned_only_when_drivers_change(tmp_path: Path) -> None:
     read: list[str] = []
 
     def count(path: str) -> str | Unreadable:

@@ -35,7 +35,7 @@ def reasons(reading: GpuReading) -> dict[str, str]:
     return {absence.what: absence.reason for absence in reading.absent}
 
 
-def test_draw_and_business_take_two_readings(tmp_path: Path) -> None:
+def test_power_and_utilization_need_two_readings(tmp_path: Path) -> None:
     device = write_xe(tmp_path, 0)
     bench = Bench(tmp_path)
     write_client(tmp_path, 7, 0, cycles=100, total=1000)
@@ -59,7 +59,7 @@ def test_draw_and_business_take_two_readings(tmp_path: Path) -> None:
     assert second.temperature_celsius == 55.0
 
 
-def test_who_may_not_see_the_others_does_not_say_that_the_card_is_idle(tmp_path: Path) -> None:
+def test_utilization_is_absent_without_permission_to_list_processes(tmp_path: Path) -> None:
     write_xe(tmp_path, 0)
     write_client(tmp_path, 7, 0, cycles=100, total=1000)
     bench = Bench(tmp_path)
@@ -79,7 +79,7 @@ def _list(path: str, refusal: Unreadable) -> tuple[str, ...] | Unreadable:
     return refusal if path.endswith("/fd") else ("7",)
 
 
-def test_an_older_driver_keeps_its_clocks_with_the_card(tmp_path: Path) -> None:
+def test_older_driver_clocks_are_read_from_the_card_directory(tmp_path: Path) -> None:
     card = "sys/class/drm/card0"
     write_tree(
         tmp_path,
@@ -100,7 +100,7 @@ def test_an_older_driver_keeps_its_clocks_with_the_card(tmp_path: Path) -> None:
     assert "not exposed by i915" in reasons(reading)["memory_total_bytes"]
 
 
-def test_a_processors_own_graphics_are_no_gpu_for_work(tmp_path: Path) -> None:
+def test_integrated_graphics_are_not_listed_as_gpus(tmp_path: Path) -> None:
     uevent = "DRIVER=i915\nPCI_ID=8086:4C8A\nPCI_SLOT_NAME=0000:00:02.0\n"
     write_tree(tmp_path, {"sys/class/drm/card0/device/uevent": uevent})
 
@@ -108,7 +108,7 @@ def test_a_processors_own_graphics_are_no_gpu_for_work(tmp_path: Path) -> None:
         Bench(tmp_path).driver.discover()
 
 
-def test_a_limit_of_nought_is_no_limit(tmp_path: Path) -> None:
+def test_zero_limit_means_no_limit(tmp_path: Path) -> None:
     device = write_xe(tmp_path, 0)
     write_tree(device, {"hwmon/hwmon0/power1_max": "0\n"})
     bench = Bench(tmp_path)

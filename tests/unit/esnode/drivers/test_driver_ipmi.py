@@ -32,7 +32,7 @@ def dcmi_text(now: str = "215 Watts", state: str = "activated", minimum: str = "
 """
 
 
-def test_an_active_controller_gives_its_draw() -> None:
+def test_active_dcmi_output_yields_power() -> None:
     assert parse_dcmi(dcmi_text()) == DcmiPowerReading(
         power_watts=215.0,
         minimum_watts=162.0,
@@ -79,7 +79,7 @@ def test_a_minimum_of_zero_is_unknown() -> None:
         ),
     ],
 )
-def test_what_is_no_reading_says_why(text: str, reason: str) -> None:
+def test_unusable_dcmi_output_gives_a_reason(text: str, reason: str) -> None:
     assert parse_dcmi(text) == Absence(what="dcmi", reason=reason)
 
 
@@ -119,7 +119,7 @@ def test_an_elist_gives_draws_temperatures_and_fans() -> None:
     )
 
 
-def test_numbers_that_no_machine_has_are_no_readings() -> None:
+def test_implausible_sensor_values_are_absent() -> None:
     table = parse_sensors(
         "Hot  | 04h | ok  |  7.1 | 1e300 degrees C\n"
         "Cold | 05h | ok  |  7.1 | -4000 degrees F\n"
@@ -182,7 +182,7 @@ def test_sensors_that_share_name_and_place_are_numbered() -> None:
 
 
 @pytest.mark.parametrize("text", ["", "\n\n", "Invalid command\n", "| |\n", "\x00\xff"])
-def test_text_that_is_no_table_gives_none(text: str) -> None:
+def test_unrecognized_sensor_output_parses_to_none(text: str) -> None:
     assert parse_sensors(text) is None
 
 
@@ -231,7 +231,7 @@ def test_a_failed_run_is_explained_in_one_line(errors: str, reason: str) -> None
     assert explain_exit(ProcessOutcome(exit_status=1, output="", errors=errors)) == reason
 
 
-def test_a_program_runs_to_its_end_in_plain_english(tmp_path: Path) -> None:
+def test_program_runs_to_completion_in_c_locale(tmp_path: Path) -> None:
     program = write_program(tmp_path, 'echo "$LC_ALL $*"; echo oops >&2; exit 3')
 
     outcome = ProcessRunner()((program, "sdr", "list"), 10.0)
@@ -260,7 +260,7 @@ def test_a_child_that_leaves_the_group_does_not_hold_the_runner(tmp_path: Path) 
     os.kill(int((tmp_path / "child").read_text()), 9)
 
 
-def test_beside_a_program_that_cannot_be_killed_no_second_is_started(tmp_path: Path) -> None:
+def test_unkillable_program_blocks_a_second_run(tmp_path: Path) -> None:
     hanging = write_program(tmp_path, f"echo $$ > {tmp_path}/pid; exec sleep 600")
     quick = write_program(tmp_path, "echo hello", "quick")
     run = ProcessRunner(grace_seconds=0.01, kill_group=lambda group, number: None)
@@ -295,7 +295,7 @@ def test_a_closed_runner_kills_what_runs_and_starts_nothing(tmp_path: Path) -> N
         run((hanging,), 1.0)
 
 
-def test_a_program_that_floods_is_cut_at_the_bound(tmp_path: Path) -> None:
+def test_program_output_is_truncated_at_the_limit(tmp_path: Path) -> None:
     program = write_program(tmp_path, "exec yes")
 
     outcome = ProcessRunner(max_output_bytes=256 << 10)((program,), 10.0)

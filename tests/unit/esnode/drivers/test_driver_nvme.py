@@ -49,7 +49,7 @@ def reasons(reading: HardwareReading) -> dict[str, str]:
     return {one.what: one.reason for one in reading.absent if one.what.startswith("drive")}
 
 
-def test_a_drive_tells_its_wear(tmp_path: Path) -> None:
+def test_drive_reports_its_wear(tmp_path: Path) -> None:
     reading = collector(tmp_path, answering(WORN), "nvme0").read()
 
     assert reading.drives[0].health == NvmeHealth(
@@ -64,7 +64,7 @@ def test_a_drive_tells_its_wear(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("code", [errno.EACCES, errno.EPERM])
-def test_without_the_right_no_drive_is_asked_again(tmp_path: Path, code: int) -> None:
+def test_drives_are_not_queried_again_without_privilege(tmp_path: Path, code: int) -> None:
     asked = []
 
     def refuse(descriptor: int, request: int, command: bytearray) -> int:
@@ -81,7 +81,7 @@ def test_without_the_right_no_drive_is_asked_again(tmp_path: Path, code: int) ->
     assert reasons(reading) == {"drive_wear": NEEDS_PRIVILEGE}
 
 
-def test_a_drive_that_hangs_or_refuses_takes_no_other_along(tmp_path: Path) -> None:
+def test_hung_or_failing_drive_does_not_affect_others(tmp_path: Path) -> None:
     wakes, answer = threading.Event(), answering(WORN)
 
     def one_hangs(descriptor: int, request: int, command: bytearray) -> int:

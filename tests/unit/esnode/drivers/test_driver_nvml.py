@@ -37,7 +37,7 @@ def reasons(reading: GpuReading) -> dict[str, str]:
     return {absence.what: absence.reason for absence in reading.absent}
 
 
-def test_an_identity_holds_what_does_not_change(library: StandInNvml) -> None:
+def test_identity_holds_the_static_attributes(library: StandInNvml) -> None:
     driver = NvmlDriver()
 
     inventory = driver.discover()
@@ -66,7 +66,7 @@ def test_an_identity_holds_what_does_not_change(library: StandInNvml) -> None:
     )
 
 
-def test_an_identity_is_none_where_the_device_does_not_say(gpu: StandInGpu) -> None:
+def test_unsupported_identity_fields_are_none(gpu: StandInGpu) -> None:
     gpu.texts["nvmlDeviceGetSerial"] = "0"
     gpu.numa_nodes = (0, 1)
     gpu.scalars["nvmlDeviceGetArchitecture"] = 0xFFFFFFFF
@@ -267,7 +267,7 @@ def test_every_value_but_the_identity_may_be_missing(gpu: StandInGpu) -> None:
     assert all("(3)" in absence.reason for absence in reading.absent)
 
 
-def test_text_that_is_no_text_is_absent(gpu: StandInGpu) -> None:
+def test_invalid_text_value_is_absent(gpu: StandInGpu) -> None:
     gpu.texts["nvmlDeviceGetVbiosVersion"] = "96.\udcff"
 
     identity = NvmlDriver().discover().gpus[0]
@@ -295,7 +295,7 @@ def test_an_unsupported_value_is_asked_again_after_a_while(
     assert library.calls[function] == 2
 
 
-def test_a_passing_error_is_asked_again_at_once(library: StandInNvml, gpu: StandInGpu) -> None:
+def test_transient_error_is_retried_immediately(library: StandInNvml, gpu: StandInGpu) -> None:
     driver = NvmlDriver()
     gpu.codes["nvmlDeviceGetTotalEnergyConsumption"] = UNKNOWN
     read_first(driver)
@@ -306,7 +306,7 @@ def test_a_passing_error_is_asked_again_at_once(library: StandInNvml, gpu: Stand
     assert reading.energy_joules_total == 4_521_337.25
 
 
-def test_what_hardly_changes_is_asked_for_again_once_its_time_is_over(
+def test_slowly_changing_values_are_refreshed_after_expiry(
     gpu: StandInGpu, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     driver = NvmlDriver()
@@ -323,7 +323,7 @@ def test_what_hardly_changes_is_asked_for_again_once_its_time_is_over(
     assert set(reasons(soon)) | {"is_ecc_enabled"} == set(reasons(later))
 
 
-def test_an_error_of_the_moment_hides_a_lasting_value_no_longer_than_others(
+def test_transient_error_does_not_hide_a_cached_value_for_long(
     gpu: StandInGpu, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     now = [100.0]
@@ -340,7 +340,7 @@ def test_an_error_of_the_moment_hides_a_lasting_value_no_longer_than_others(
     assert second.power_limit_max_watts == 700.0
 
 
-def test_what_a_split_device_does_not_give_is_asked_for_once_it_is_whole_again(
+def test_values_unavailable_in_mig_mode_are_reread_after_it_ends(
     gpu: StandInGpu, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(slow_fields, "CACHE_SECONDS", 0.0)
@@ -358,7 +358,7 @@ def test_what_a_split_device_does_not_give_is_asked_for_once_it_is_whole_again(
     assert whole.utilization_ratio is not None
 
 
-def test_an_error_that_stays_is_asked_about_as_seldom_as_what_lasts(
+def test_persistent_error_is_retried_at_the_cache_interval(
     gpu: StandInGpu, library: StandInNvml, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     now = [100.0]

@@ -66,14 +66,14 @@ def test_links_are_counted_one_by_one_where_the_driver_does_not(gpu: StandInGpu)
     assert "links.6" not in reasons(detail)
 
 
-def test_a_part_without_links_says_so_once(gpu: StandInGpu) -> None:
+def test_gpu_without_nvlink_reports_one_absence(gpu: StandInGpu) -> None:
     detail = read(NvmlDriver())
 
     assert detail.links == ()
     assert [what for what in reasons(detail) if what.startswith("links")] == ["links"]
 
 
-def test_what_no_link_counts_is_said_once(gpu: StandInGpu) -> None:
+def test_counter_missing_on_all_links_is_reported_once(gpu: StandInGpu) -> None:
     add_links(gpu)
 
     said = [what for what in reasons(read(NvmlDriver())) if what.startswith("links")]
@@ -83,7 +83,7 @@ def test_what_no_link_counts_is_said_once(gpu: StandInGpu) -> None:
     assert len(said) == len(set(said)) < 20
 
 
-def test_a_counter_that_one_link_lacks_is_said_with_how_many(gpu: StandInGpu) -> None:
+def test_counter_missing_on_some_links_reports_how_many(gpu: StandInGpu) -> None:
     add_links(gpu)
     del gpu.link_values[CRC, 5]
 
@@ -105,7 +105,7 @@ def test_links_of_the_newest_kind_are_counted_in_bytes(gpu: StandInGpu) -> None:
     assert [link.receive_bytes_total for link in links] == [7, 7]
 
 
-def test_traffic_is_measured_without_waiting_where_the_part_can(
+def test_pcie_traffic_avoids_the_blocking_call_where_possible(
     library: StandInNvml, gpu: StandInGpu
 ) -> None:
     gpu.gpm = {20: 100.0, 21: 200.0}
@@ -132,7 +132,7 @@ def test_activity_takes_two_readings_and_says_so(gpu: StandInGpu) -> None:
     assert second.activity == (("graphics", 0.5), ("sm", 0.25))
 
 
-def test_more_than_all_of_the_time_is_cut_and_said(gpu: StandInGpu) -> None:
+def test_activity_above_100_percent_is_clamped_and_reported(gpu: StandInGpu) -> None:
     gpu.gpm = {1: 100.4, 2: 131.0}
 
     detail = read(NvmlDriver(), times=2)
@@ -142,9 +142,7 @@ def test_more_than_all_of_the_time_is_cut_and_said(gpu: StandInGpu) -> None:
     assert "gpm.graphics" not in reasons(detail)
 
 
-def test_samples_are_given_back_when_the_session_ends(
-    library: StandInNvml, gpu: StandInGpu
-) -> None:
+def test_gpm_samples_are_freed_when_the_session_ends(library: StandInNvml, gpu: StandInGpu) -> None:
     gpu.gpm = {1: 50.0}
     driver = NvmlDriver()
     read(driver, times=4)
@@ -155,9 +153,7 @@ def test_samples_are_given_back_when_the_session_ends(
     assert library.gpm_samples == {}
 
 
-def test_samples_of_instances_that_are_gone_are_given_back(
-    library: StandInNvml, gpu: StandInGpu
-) -> None:
+def test_gpm_samples_of_removed_instances_are_freed(library: StandInNvml, gpu: StandInGpu) -> None:
     gpu.mig_mode, gpu.mig = 1, [MigDevice(uuid="MIG-a", gpm={1: 50.0})]
     driver = NvmlDriver()
     read(driver, times=3)
@@ -179,7 +175,7 @@ def test_a_link_that_is_down_hides_nothing_of_the_others(gpu: StandInGpu) -> Non
     assert "on 1 of 18 links" in reasons(detail)["links.version"]
 
 
-def test_instances_are_told_as_nvidia_smi_tells_them(gpu: StandInGpu) -> None:
+def test_mig_instances_match_nvidia_smi(gpu: StandInGpu) -> None:
     gpu.mig_mode = 1
     gpu.mig = [
         MigDevice(uuid="MIG-a", gpu_instance=2, name="H100 MIG 1c.3g.40gb", multiprocessors=20),
@@ -201,7 +197,7 @@ def test_instances_are_told_as_nvidia_smi_tells_them(gpu: StandInGpu) -> None:
     assert [count.errors_total for count in instances[1].ecc] == [0]
 
 
-def test_what_one_instance_does_not_give_is_still_had_of_the_others(gpu: StandInGpu) -> None:
+def test_value_missing_on_one_instance_is_still_read_from_others(gpu: StandInGpu) -> None:
     gpu.mig_mode = 1
     gpu.mig = [
         MigDevice(uuid="MIG-a", gpu_instance=1),
@@ -215,7 +211,7 @@ def test_what_one_instance_does_not_give_is_still_had_of_the_others(gpu: StandIn
     assert "NOT_SUPPORTED" in reasons(detail)["instances.gpm"]
 
 
-def test_an_instance_without_the_right_to_its_place_is_told_without_it(gpu: StandInGpu) -> None:
+def test_instance_is_reported_without_placement_if_permission_is_denied(gpu: StandInGpu) -> None:
     gpu.mig_mode = 1
     gpu.mig = [MigDevice(uuid="MIG-a")]
     gpu.codes["nvmlDeviceGetGpuInstanceById"] = pynvml.NVML_ERROR_NO_PERMISSION
@@ -250,7 +246,7 @@ def test_a_profile_is_named_by_its_sizes_where_the_driver_does_not(
     assert found == name
 
 
-def test_a_fabric_tells_what_ails_it(gpu: StandInGpu) -> None:
+def test_fabric_health_problems_are_reported(gpu: StandInGpu) -> None:
     driver = NvmlDriver()
     assert read(driver).fabric is None
     gpu.fabric = (3, 0x1 | 0x2 << 2 | 0x1 << 4 | 0x1 << 8)
@@ -263,7 +259,7 @@ def test_a_fabric_tells_what_ails_it(gpu: StandInGpu) -> None:
     assert fabric.problems == ("degraded_bandwidth", "route_unhealthy")
 
 
-def test_errors_of_the_port_are_the_kernels(gpu: StandInGpu, tmp_path: Path) -> None:
+def test_pcie_errors_come_from_sysfs(gpu: StandInGpu, tmp_path: Path) -> None:
     folder = tmp_path / "bus/pci/devices/0000:01:00.0"
     folder.mkdir(parents=True)
     (folder / "aer_dev_correctable").write_text("RxErr 2\nBadTLP 0\nTOTAL_ERR_COR 2\n")
@@ -278,9 +274,7 @@ def test_errors_of_the_port_are_the_kernels(gpu: StandInGpu, tmp_path: Path) -> 
     )
 
 
-def test_the_link_is_the_kernels_where_nvml_does_not_tell_it(
-    gpu: StandInGpu, tmp_path: Path
-) -> None:
+def test_pcie_link_falls_back_to_sysfs(gpu: StandInGpu, tmp_path: Path) -> None:
     for what in ("CurrPcieLinkGeneration", "CurrPcieLinkWidth"):
         gpu.codes[f"nvmlDeviceGet{what}"] = pynvml.NVML_ERROR_NOT_SUPPORTED
     folder = tmp_path / "bus/pci/devices/0000:01:00.0"
@@ -296,7 +290,7 @@ def test_the_link_is_the_kernels_where_nvml_does_not_tell_it(
     assert not [a for a in reading.absent if a.what.startswith("pcie_link")]
 
 
-def test_a_superchip_tells_the_draw_of_its_module(gpu: StandInGpu) -> None:
+def test_superchip_reports_module_power(gpu: StandInGpu) -> None:
     assert not NvmlDriver().discover().gpus[0].is_superchip
     gpu.link_values[185, 1] = 900_500
 

@@ -52,7 +52,7 @@ def test_a_refused_power_limit_leaves_the_old_one(
         pytest.param(pynvml.NVML_ERROR_TIMEOUT, False, id="timeout"),
     ],
 )
-def test_a_limit_without_an_answer_is_a_fault(
+def test_unanswered_limit_write_is_a_device_fault(
     library: StandInNvml, code: int, is_lost: bool
 ) -> None:
     driver = NvmlDriver()

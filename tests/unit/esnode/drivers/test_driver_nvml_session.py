@@ -80,9 +80,7 @@ UNAVAILABLE = [
 
 
 @pytest.mark.parametrize(("code", "line"), UNAVAILABLE)
-def test_a_driver_that_does_not_open_says_what_would_help(
-    library: StandInNvml, code: int, line: str
-) -> None:
+def test_driver_init_failure_includes_advice(library: StandInNvml, code: int, line: str) -> None:
     library.codes["nvmlInitWithFlags"] = code
 
     with pytest.raises(DriverUnavailable) as caught:
@@ -106,7 +104,7 @@ def test_a_version_mismatch_shows_both_versions(library: StandInNvml, tmp_path: 
     assert "reload the module" in str(caught.value)
 
 
-def test_no_library_on_this_machine_is_one_line() -> None:
+def test_missing_library_gives_one_line_error() -> None:
     try:
         ctypes.CDLL("libnvidia-ml.so.1")
     except OSError:
@@ -132,7 +130,7 @@ def test_a_driver_loaded_later_is_found(library: StandInNvml) -> None:
     assert len(inventory.gpus) == 3
 
 
-def test_no_devices_is_an_answer(library: StandInNvml) -> None:
+def test_zero_devices_gives_an_empty_inventory(library: StandInNvml) -> None:
     library.gpus.clear()
 
     inventory = NvmlDriver().discover()
@@ -168,7 +166,7 @@ def test_a_device_that_does_not_open_leaves_the_others(
     assert inventory.lost[0].reason == f"nvmlDeviceGetHandleByIndex_v2: {word}"
 
 
-def test_a_device_lost_at_its_first_question_leaves_the_others(library: StandInNvml) -> None:
+def test_device_lost_at_first_query_does_not_affect_others(library: StandInNvml) -> None:
     library.gpus[2].lost_code = LOST
 
     inventory = NvmlDriver().discover()
@@ -185,7 +183,7 @@ def test_a_device_lost_at_its_first_question_leaves_the_others(library: StandInN
         pytest.param(pynvml.NVML_ERROR_GPU_NOT_FOUND, id="not-found"),
     ],
 )
-def test_a_lost_device_is_a_fault_of_its_own(library: StandInNvml, code: int) -> None:
+def test_lost_device_raises_only_for_itself(library: StandInNvml, code: int) -> None:
     driver = NvmlDriver()
     first, second, _ = driver.discover().gpus
     library.gpus[0].lost_code = code
@@ -212,7 +210,7 @@ def test_a_reset_device_answers_again_after_a_fresh_session(library: StandInNvml
     assert driver.read(first).temperature_celsius == 41.0
 
 
-def test_a_device_that_stays_lost_costs_few_fresh_sessions(library: StandInNvml) -> None:
+def test_permanently_lost_device_causes_few_reinitializations(library: StandInNvml) -> None:
     now = [1000.0]
     driver = NvmlDriver(clock=lambda: now[0])
     library.gpus[0].lost_code = LOST
@@ -225,7 +223,7 @@ def test_a_device_that_stays_lost_costs_few_fresh_sessions(library: StandInNvml)
     assert library.open_count == 1
 
 
-def test_a_session_closed_behind_our_back_is_opened_anew(library: StandInNvml) -> None:
+def test_externally_closed_session_is_reopened(library: StandInNvml) -> None:
     driver = NvmlDriver()
     first = driver.discover().gpus[0]
     library.close_by_somebody()
@@ -241,7 +239,7 @@ def test_a_session_closed_behind_our_back_is_opened_anew(library: StandInNvml) -
     assert library.open_count == 1
 
 
-def test_a_discovery_notices_a_void_session_by_itself(library: StandInNvml) -> None:
+def test_discovery_detects_an_invalid_session(library: StandInNvml) -> None:
     driver = NvmlDriver()
     driver.discover()
     library.close_by_somebody()

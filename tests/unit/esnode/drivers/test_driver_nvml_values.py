@@ -142,7 +142,7 @@ def test_counters_that_nvidia_renumbered_are_asked_by_the_loaded_drivers_numbers
         pytest.param(pynvml.NVML_DEVICE_ARCH_TURING, 0x1EB810DE, None, 250.5, id="t4"),
     ],
 )
-def test_power_usage_fills_the_field_that_it_means_on_this_part(
+def test_power_usage_maps_to_instant_or_average_by_architecture(
     gpu: StandInGpu,
     architecture: int,
     device_id: int,
@@ -217,7 +217,7 @@ def test_an_old_binding_gives_the_temperature_and_no_margin(
     assert "this version of nvidia-ml-py" in reasons(reading)["temperature_margin_celsius"]
 
 
-def test_more_memory_used_than_there_is_means_a_foreign_struct(gpu: StandInGpu) -> None:
+def test_used_memory_above_total_is_rejected_as_inconsistent(gpu: StandInGpu) -> None:
     gpu.memory["used"] = gpu.memory["total"] + 1
 
     reading = read_first(NvmlDriver())

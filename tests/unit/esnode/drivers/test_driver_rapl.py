@@ -82,7 +82,7 @@ def test_zones_of_two_sockets_and_of_the_machine_have_their_place(tmp_path: Path
     assert absent == ()
 
 
-def test_the_memory_mapped_twin_of_a_package_is_left_out(tmp_path: Path) -> None:
+def test_mmio_duplicate_of_a_package_zone_is_skipped(tmp_path: Path) -> None:
     write_tree(
         tmp_path,
         {
@@ -98,7 +98,7 @@ def test_the_memory_mapped_twin_of_a_package_is_left_out(tmp_path: Path) -> None
     assert [z.path for z in zones] == ["intel-rapl-mmio:0:0", "intel-rapl:0"]
 
 
-def test_the_twin_steps_in_where_the_first_interface_gives_nothing(tmp_path: Path) -> None:
+def test_mmio_zone_is_used_when_the_primary_fails(tmp_path: Path) -> None:
     write_tree(
         tmp_path,
         {
@@ -152,7 +152,7 @@ def test_a_range_that_is_unreadable_is_unknown_and_the_counter_stays(
 
 
 @pytest.mark.parametrize("energy", [FOLDER, "", "-5\n", "a lot\n"])
-def test_a_counter_that_is_none_is_absent_and_not_zero(tmp_path: Path, energy: str | None) -> None:
+def test_invalid_counter_is_absent_not_zero(tmp_path: Path, energy: str | None) -> None:
     files = zone("intel-rapl:0", "package-0") | {"class/powercap/intel-rapl:0/energy_uj": energy}
 
     zones, absent = read_zones(str(write_tree(tmp_path, files)))

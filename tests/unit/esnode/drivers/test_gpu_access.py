@@ -29,7 +29,7 @@ class Clock:
         return self.now
 
 
-def test_letting_go_closes_every_driver_and_refuses_whatever_is_asked(library: StandInNvml) -> None:
+def test_release_closes_every_driver_and_refuses_calls(library: StandInNvml) -> None:
     access = GpuAccess()
     drivers = [GatedGpuDriver(NvmlDriver(), access) for _ in range(2)]
     gpu, _ = (driver.discover().gpus[0] for driver in drivers)
@@ -52,7 +52,7 @@ def test_letting_go_closes_every_driver_and_refuses_whatever_is_asked(library: S
     assert drivers[0].discover().gpus[0] == gpu
 
 
-def test_they_are_allowed_again_once_the_time_is_over(library: StandInNvml) -> None:
+def test_gpu_access_resumes_after_the_release_period(library: StandInNvml) -> None:
     clock = Clock()
     access = GpuAccess(clock=clock)
     driver = GatedGpuDriver(NvmlDriver(), access)
@@ -68,7 +68,7 @@ def test_they_are_allowed_again_once_the_time_is_over(library: StandInNvml) -> N
     assert len(driver.discover().gpus) == 2
 
 
-def test_what_a_call_opened_while_the_switch_was_turned_is_closed_after_it(
+def test_session_opened_during_release_is_closed_after_the_call(
     library: StandInNvml,
 ) -> None:
     access = GpuAccess()

@@ -51,7 +51,7 @@ def test_all_readers_together_leave_most_descriptors_to_others(
     assert few_descriptors / 2 < open_files() - before <= few_descriptors
 
 
-def test_what_a_round_does_not_ask_for_is_closed(tmp_path: Path) -> None:
+def test_files_unused_in_a_round_are_closed(tmp_path: Path) -> None:
     read = DescriptorCache()
     (tmp_path / "stays").write_text("1")
     read(str(tmp_path / "stays"))
@@ -78,7 +78,7 @@ def test_files_are_closed_with_their_reader(tmp_path: Path) -> None:
     assert open_files() == before
 
 
-def test_what_cannot_be_read_says_why(tmp_path: Path) -> None:
+def test_unreadable_file_gives_a_reason(tmp_path: Path) -> None:
     read = DescriptorCache()
 
     for path in (str(tmp_path / "none"), str(tmp_path), "a\0b"):

@@ -51,7 +51,7 @@ def test_a_limit_is_set_and_in_force_after_settling(bench: GpuBench) -> None:
     assert limits.enforced(other).enforced_watts == 700
 
 
-def test_what_is_in_force_and_drawn_costs_four_calls_of_the_library(tmp_path: Path) -> None:
+def test_enforced_limit_and_draw_cost_four_nvml_calls(tmp_path: Path) -> None:
     library = StandInNvml(nvml_gpu.make_gpus(2))
     with install(library):
         limits = GpuLimits(NvmlDriver(procfs_path=tmp_path))
@@ -112,7 +112,7 @@ def test_a_device_that_was_never_there_is_a_fault(bench: GpuBench) -> None:
 
 
 @pytest.mark.parametrize("code", [pynvml.NVML_ERROR_UNKNOWN, pynvml.NVML_ERROR_TIMEOUT])
-def test_a_passing_error_keeps_no_limit_from_being_lowered(
+def test_transient_error_does_not_block_lowering_a_limit(
     tmp_path: Path, code: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(slow_fields, "CACHE_SECONDS", 0.0)
@@ -204,7 +204,7 @@ def test_watts_with_fractions_are_rounded_up() -> None:
     assert (answer.minimum_watts, answer.maximum_watts) == (101, 350)
 
 
-def test_what_is_in_force_is_rounded_up_to_whole_watts(tmp_path: Path) -> None:
+def test_enforced_limit_is_rounded_up_to_whole_watts(tmp_path: Path) -> None:
     gpus = nvml_gpu.make_gpus(1)
     gpus[0].scalars["nvmlDeviceGetEnforcedPowerLimit"] = 300_001
     gpus[0].scalars["nvmlDeviceGetPowerManagementLimit"] = 300_000
@@ -216,7 +216,7 @@ def test_what_is_in_force_is_rounded_up_to_whole_watts(tmp_path: Path) -> None:
     assert (read.enforced_watts, read.requested_watts) == (301, 300)
 
 
-def test_a_device_that_names_no_lowest_limit_is_not_starved() -> None:
+def test_device_without_a_minimum_limit_gets_half_its_maximum() -> None:
     reading = GpuReading(identity=GPU, power_limit_min_watts=0.0, power_limit_max_watts=450.0)
 
     answer = GpuLimits(OddDriver(reading)).limit_range("GPU-1")

@@ -92,7 +92,7 @@ def test_the_range_is_half_to_all_of_the_maximum(tmp_path: Path) -> None:
     )
 
 
-def test_a_lowest_limit_of_the_kernels_own_counts(tmp_path: Path) -> None:
+def test_kernel_minimum_limit_is_respected(tmp_path: Path) -> None:
     write_tree(tmp_path, zone(constraint_0_min_power_uw="120500000"))
 
     limits = limits_of(tmp_path).limit_range(ZONE)
@@ -151,7 +151,7 @@ def test_a_zone_that_cannot_be_read_now_has_not_lost_its_range(tmp_path: Path, f
         limits_of(tmp_path, fail).limit_range(ZONE)
 
 
-def test_what_is_in_force_is_rounded_up(tmp_path: Path) -> None:
+def test_enforced_limit_is_rounded_up(tmp_path: Path) -> None:
     write_tree(tmp_path, zone(constraint_0_power_limit_uw="150125000"))
 
     assert limits_of(tmp_path).enforced(ZONE) == EnforcedLimit(
@@ -159,7 +159,7 @@ def test_what_is_in_force_is_rounded_up(tmp_path: Path) -> None:
     )
 
 
-def test_a_zone_that_keeps_no_limit_obeys_nothing_known(tmp_path: Path) -> None:
+def test_disabled_zone_has_unknown_enforced_limit(tmp_path: Path) -> None:
     write_tree(tmp_path, zone(enabled="0"))
 
     assert limits_of(tmp_path).enforced(ZONE) == EnforcedLimit(
@@ -174,7 +174,7 @@ def test_a_zone_that_keeps_no_limit_obeys_nothing_known(tmp_path: Path) -> None:
         pytest.param(None, "does not exist", id="missing"),
     ],
 )
-def test_an_unreadable_limit_is_a_fault_and_not_nought(
+def test_unreadable_limit_is_a_fault_not_zero(
     tmp_path: Path, value: str | None, reason: str
 ) -> None:
     write_tree(tmp_path, zone(constraint_0_power_limit_uw=value))
@@ -234,7 +234,7 @@ def test_a_name_that_is_no_top_zone_is_refused(tmp_path: Path, device: str) -> N
         limits_of(tmp_path).set_limit(device, 200)
 
 
-def test_the_kernels_refusal_is_one_line(tmp_path: Path) -> None:
+def test_kernel_refusal_gives_one_line_error(tmp_path: Path) -> None:
     write_tree(tmp_path, zone())
 
     def refuse(path: str, text: str) -> Unreadable:
@@ -251,7 +251,7 @@ def test_the_kernels_refusal_is_one_line(tmp_path: Path) -> None:
         pytest.param("/dev/full", "No space left", id="refused-on-write"),
     ],
 )
-def test_a_file_that_takes_no_write_says_why(path: str, reason: str) -> None:
+def test_unwritable_file_gives_a_reason(path: str, reason: str) -> None:
     failure = write_text(path, "1\n")
 
     assert failure is not None
@@ -260,7 +260,7 @@ def test_a_file_that_takes_no_write_says_why(path: str, reason: str) -> None:
 
 
 @pytest.mark.skipif(os.geteuid() == 0, reason="root may write any file")
-def test_a_file_of_roots_needs_root(tmp_path: Path) -> None:
+def test_root_owned_file_reports_needs_root(tmp_path: Path) -> None:
     write_tree(tmp_path, zone())
     limit_file(tmp_path).chmod(0o444)
 

@@ -48,7 +48,7 @@ def library(tmp_path: Path) -> NvmlLibrary:
     return NvmlLibrary(tmp_path)
 
 
-def test_its_structures_are_as_large_as_the_vendors(tmp_path: Path) -> None:
+def test_struct_sizes_match_the_vendor_binding(tmp_path: Path) -> None:
     import ctypes
 
     import pynvml
@@ -88,7 +88,7 @@ nvmlDeviceSetPowerManagementLimit(h, 450000)
     assert library.read("gpu.1.power_limit") == "450000"
 
 
-def test_it_has_links_fabric_topology_and_activity(library: NvmlLibrary) -> None:
+def test_fake_library_provides_links_fabric_topology_and_activity(library: NvmlLibrary) -> None:
     library.change({"gpu.1.field.138.17": 2**40, "gpu.0.topology.1": 30, "gpu.0.gpm.2": 43.5})
     library.change({"gpu.0.p2p.2.1": 0})
 
@@ -114,7 +114,7 @@ print(nvmlGpmMetricsGet(wanted).metrics[0].value)
     assert said == ["1 6", str(2**40), "30 0", "1 6346", "3", "43.5"]
 
 
-def test_it_has_mig_devices_and_their_instances(library: NvmlLibrary) -> None:
+def test_fake_library_provides_mig_devices_and_instances(library: NvmlLibrary) -> None:
     library.switch_mig_on(0, 3, 1)
 
     said = run_python(

@@ -45,7 +45,7 @@ class Broken:
         return self._driver.discover()
 
 
-def test_nvidias_come_first_and_each_index_is_given_once(tmp_path: Path) -> None:
+def test_nvidia_gpus_come_first_and_indexes_are_unique(tmp_path: Path) -> None:
     with install(StandInNvml(make_gpus(2))):
         inventory = CompositeGpuDriver((NvmlDriver(procfs_path=tmp_path), amd(tmp_path))).discover()
 
@@ -80,7 +80,7 @@ def test_each_card_is_told_with_its_own_drivers_version(tmp_path: Path) -> None:
     assert samples[info] == 1
 
 
-def test_one_vendor_alone_is_as_if_there_were_no_others(tmp_path: Path) -> None:
+def test_single_vendor_inventory_equals_its_drivers(tmp_path: Path) -> None:
     driver = amd(tmp_path)
     nvidia = Broken(driver, is_absent=True)
 
@@ -89,7 +89,7 @@ def test_one_vendor_alone_is_as_if_there_were_no_others(tmp_path: Path) -> None:
     assert inventory == driver.discover()
 
 
-def test_a_driver_that_goes_leaves_its_cards_missed_and_the_others_in_place(
+def test_failed_driver_marks_its_cards_lost_and_keeps_others(
     tmp_path: Path,
 ) -> None:
     nvidia = Broken(amd(tmp_path / "a"))
@@ -108,7 +108,7 @@ def test_a_driver_that_goes_leaves_its_cards_missed_and_the_others_in_place(
     assert after.part.found_count == 4
 
 
-def test_a_driver_that_never_worked_is_named_and_nothing_is_missed(tmp_path: Path) -> None:
+def test_never_loaded_driver_is_reported_without_lost_cards(tmp_path: Path) -> None:
     driver = amd(tmp_path)
 
     inventory = CompositeGpuDriver((Broken(driver), driver)).discover()  # type: ignore[arg-type]
@@ -118,7 +118,7 @@ def test_a_driver_that_never_worked_is_named_and_nothing_is_missed(tmp_path: Pat
     assert replace(inventory, absent=()) == driver.discover()
 
 
-def test_a_machine_without_any_says_why_for_each(tmp_path: Path) -> None:
+def test_machine_without_gpus_gives_a_reason_per_driver(tmp_path: Path) -> None:
     nowhere = DrmDriver(Amd(sysfs=tmp_path), sysfs=tmp_path)
 
     with pytest.raises(DriverUnavailable, match="no graphics cards") as caught:

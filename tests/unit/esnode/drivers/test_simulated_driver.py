@@ -30,7 +30,7 @@ def break_gpu(world: World, path: Path, index: int, kind: str, count: int | None
     happen(store, FaultInjected(gpu=store.read().gpus[index].uuid, kind=kind, count=count))
 
 
-def test_it_is_a_gpu_driver_made_in_one_line(tmp_path: Path) -> None:
+def test_simulated_driver_implements_the_gpu_driver_interface(tmp_path: Path) -> None:
     driver: GpuDriver = SimulatedGpus(tmp_path / "machine.json", "h100x2")
 
     inventory = driver.discover()
@@ -78,7 +78,7 @@ def test_an_idle_gpu_reads_like_the_recorded_one(world: World, path: Path) -> No
     assert [absence.what for absence in reading.absent] == ["fan_speed_ratios"]
 
 
-def test_a_busy_gpu_shows_its_work_its_owner_and_its_heat(world: World, path: Path) -> None:
+def test_busy_gpu_shows_utilization_process_and_temperature(world: World, path: Path) -> None:
     driver = world.gpus(path)
     gpu = driver.discover().gpus[0]
     driver.set_load(gpu.uuid, 1.0, owner_pid=4242, memory_bytes=10 * 2**30)
@@ -243,7 +243,7 @@ def test_memory_errors_and_error_reports_are_counted(world: World, path: Path) -
     assert [xid.code for xid in driver.xids(gpu.uuid)] == [63]
 
 
-def test_a_stuck_sensor_says_the_same_whatever_happens(world: World, path: Path) -> None:
+def test_stuck_sensor_keeps_its_value(world: World, path: Path) -> None:
     driver = world.gpus(path)
     gpu = driver.discover().gpus[0]
     before = driver.read(gpu)
@@ -281,7 +281,7 @@ def test_a_host_reboot_is_seen_by_a_reader_that_never_writes(world: World, path:
     assert driver.read(gpu).power_limit_requested_watts == 700
 
 
-def test_performance_is_whole_without_a_cap_and_less_with_one(world: World, path: Path) -> None:
+def test_performance_is_full_without_a_cap_and_lower_with_one(world: World, path: Path) -> None:
     driver = world.gpus(path)
     gpu = driver.discover().gpus[0]
 
@@ -297,7 +297,7 @@ def test_performance_is_whole_without_a_cap_and_less_with_one(world: World, path
     assert 0.3 < capped < 0.5
 
 
-def test_a_load_that_cannot_be_is_refused(world: World, path: Path) -> None:
+def test_invalid_load_is_rejected(world: World, path: Path) -> None:
     driver = world.gpus(path)
     gpu = driver.discover().gpus[0]
 
@@ -321,7 +321,9 @@ def test_the_chassis_meter_reads_all_gpus_and_the_rest(world: World, path: Path)
     assert 8000 < meter.read().power_watts < 8700
 
 
-def test_a_machine_that_cannot_be_read_is_one_line_for_everyone(world: World, path: Path) -> None:
+def test_unreadable_machine_file_gives_one_line_error_to_all_readers(
+    world: World, path: Path
+) -> None:
     driver = world.gpus(path)
     gpu = driver.discover().gpus[0]
     path.write_text(json.dumps({"format_version": 99}))
@@ -363,7 +365,7 @@ def test_release_and_discover_find_the_same_gpus_again(world: World, path: Path)
     assert driver.discover() == before
 
 
-def test_what_was_mended_at_opening_can_be_told(world: World, path: Path) -> None:
+def test_repairs_made_at_open_are_reported(world: World, path: Path) -> None:
     world.gpus(path).discover()
     path.write_text("")
 

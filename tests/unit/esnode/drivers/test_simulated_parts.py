@@ -40,7 +40,7 @@ def test_a_spec_that_cannot_be_built_names_the_known_parts_in_one_line(text: str
     assert "\n" not in str(caught.value)
 
 
-def test_two_ways_to_write_a_machine_are_the_same_machine() -> None:
+def test_equivalent_specs_have_one_canonical_form() -> None:
     assert canonical_spec("H100x1+h100x3+L40Sx2") == canonical_spec("mixed") == "h100x4+l40sx2"
 
 
@@ -91,7 +91,7 @@ def test_more_power_is_never_slower() -> None:
         assert points == sorted(points)
 
 
-def test_boards_of_one_part_differ_a_little_and_always_the_same() -> None:
+def test_board_variation_is_small_and_deterministic() -> None:
     boards = [board_variation("h100", f"GPU-{i}") for i in range(50)]
 
     assert boards == [board_variation("h100", f"GPU-{i}") for i in range(50)]

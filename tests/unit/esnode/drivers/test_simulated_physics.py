@@ -69,7 +69,7 @@ def test_work_draws_at_once_and_heats_with_the_parts_time_constant() -> None:
     )
 
 
-def test_a_load_of_a_part_draws_its_part_above_idle() -> None:
+def test_partial_load_draws_proportionally_above_idle() -> None:
     machine = after(MACHINE, (0.0, LoadSet(gpu=UUID, load=Load(ratio=0.25))))
 
     expected = BOARD.idle_watts + 0.25 * (FULL_WATTS - BOARD.idle_watts)
@@ -138,7 +138,7 @@ def test_the_averaged_power_follows_the_draw_by_a_second() -> None:
     assert average == pytest.approx(FULL_WATTS + (BOARD.idle_watts - FULL_WATTS) * math.exp(-1))
 
 
-def test_at_the_slowdown_temperature_power_is_held_to_what_keeps_it_there() -> None:
+def test_thermal_throttling_holds_the_slowdown_temperature() -> None:
     machine = after(MACHINE, (0.0, FULL_LOAD), (0.0, InletSet(inlet_celsius=60.0)))
 
     gpu = truth_at(machine, 600.0).gpus[0]
@@ -149,7 +149,7 @@ def test_at_the_slowdown_temperature_power_is_held_to_what_keeps_it_there() -> N
     assert 500 < advance(machine, 600.0).gpus[0].thermal_violation_seconds < 600
 
 
-def test_a_held_gpu_cools_and_recovers_when_the_air_does() -> None:
+def test_throttled_gpu_recovers_when_inlet_air_cools() -> None:
     machine = after(
         MACHINE,
         (0.0, FULL_LOAD),
@@ -231,7 +231,7 @@ def test_a_machine_that_keeps_limits_has_them_in_force_after_a_reboot() -> None:
     assert after(machine, (1.0, keep), (2.0, again)).gpus[0].limit_in_force_watts == 400
 
 
-def test_a_reboot_of_the_host_is_seen_without_anyone_writing_it_down() -> None:
+def test_host_reboot_is_detected_without_a_write() -> None:
     machine = after(MACHINE, (500.0, FULL_LOAD), (500.0, LimitSet(gpu=UUID, watts=400)))
 
     seen = as_of(machine, 30.0, "boot-b")
@@ -251,7 +251,7 @@ def test_a_driver_that_forgets_the_limit_is_at_default_at_once() -> None:
     assert caps_in_force_watts(machine, 10.5) == caps_in_force_watts(machine, 20.0) == {UUID: 700}
 
 
-def test_a_stuck_sensor_freezes_what_is_said_and_not_what_is() -> None:
+def test_stuck_sensor_freezes_readings_but_not_physics() -> None:
     machine = after(MACHINE, (0.0, FaultInjected(gpu=UUID, kind="sensor-stuck")), (1.0, FULL_LOAD))
 
     gpu = advance(machine, 60.0).gpus[0]
@@ -320,7 +320,7 @@ def test_clear_ends_standing_faults_and_keeps_counts() -> None:
         pytest.param(FaultInjected(gpu=UUID, kind="hang", count=1), "no number", id="hang with 1"),
     ],
 )
-def test_what_the_machine_cannot_do_is_refused_in_one_line(event: Event, reason: str) -> None:
+def test_invalid_change_gives_one_line_error(event: Event, reason: str) -> None:
     with pytest.raises(ChangeRefused, match=reason) as caught:
         apply_event(MACHINE, event, 1.0)
 
@@ -343,7 +343,7 @@ def test_time_does_not_run_backwards() -> None:
     assert advance(replace(MACHINE, at_seconds=50.0), 40.0).at_seconds == 50.0
 
 
-def test_a_capped_and_held_gpu_gives_both_reasons() -> None:
+def test_power_and_thermal_throttling_report_both_reasons() -> None:
     machine = after(
         MACHINE,
         (0.0, FULL_LOAD),

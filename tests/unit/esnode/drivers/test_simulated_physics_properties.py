@@ -133,7 +133,7 @@ def test_temperature_stays_between_the_coldest_air_and_the_shutdown_point(story,
 
 @settings(max_examples=150, deadline=None)
 @given(stories, st.floats(0.0, 100.0))
-def test_performance_is_a_ratio_and_whole_exactly_when_nothing_holds_the_gpu(story, wait) -> None:
+def test_performance_ratio_is_one_exactly_when_unthrottled(story, wait) -> None:
     machine = tell(story)[-1]
     machine = advance(machine, machine.at_seconds + wait)
 
@@ -147,7 +147,7 @@ def test_performance_is_a_ratio_and_whole_exactly_when_nothing_holds_the_gpu(sto
 
 @settings(max_examples=100, deadline=None)
 @given(stories)
-def test_a_machine_survives_its_file(story) -> None:
+def test_machine_state_round_trips(story) -> None:
     machine = tell(story)[-1]
     state = SavedState(sequence=7, history_bytes=123, machine=machine)
 

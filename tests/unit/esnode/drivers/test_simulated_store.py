@@ -75,7 +75,7 @@ def test_a_change_is_a_history_line_with_its_instant_its_cause_and_its_actor(wor
     assert line.event == LimitSet(gpu=gpu, watts=400)
 
 
-def test_a_refused_change_changes_nothing_of_its_plan(world: World, path: Path) -> None:
+def test_rejected_change_applies_none_of_its_plan(world: World, path: Path) -> None:
     store = world.store(path)
     gpu = store.read().gpus[0].uuid
 
@@ -246,7 +246,7 @@ def _forget_everything(store: Store) -> None:
         pytest.param(_forget_everything, "remove both", id="a damaged state and no history"),
     ],
 )
-def test_files_that_cannot_be_believed_are_refused_in_one_line(world, path, spoil, reason) -> None:
+def test_inconsistent_files_give_one_line_error(world, path, spoil, reason) -> None:
     store = world.store(path)
     happen(store, InletSet(inlet_celsius=40.0))
 
@@ -273,7 +273,7 @@ def test_a_state_that_cannot_be_replaced_leaves_the_change_in_the_history(world,
     assert Store(path).read().inlet_celsius == 43.0
 
 
-def test_a_history_that_cannot_be_written_means_that_nothing_happened(world, path) -> None:
+def test_failed_history_write_leaves_the_machine_unchanged(world, path) -> None:
     store = world.store(path)
     kept = store.history_path.read_bytes()
     path.unlink()
@@ -287,7 +287,7 @@ def test_a_history_that_cannot_be_written_means_that_nothing_happened(world, pat
     assert Store(path).read().inlet_celsius == 30.0
 
 
-def test_no_machine_says_how_to_make_one(tmp_path: Path) -> None:
+def test_missing_machine_error_says_how_to_create_one(tmp_path: Path) -> None:
     store = Store(tmp_path / "no" / "machine.json")
 
     for use in (store.read, store.history, lambda: happen(store)):
@@ -305,7 +305,7 @@ def test_another_machine_at_the_path_is_refused_and_says_how_to_reset(world, pat
         world.store(path, "gtx")
 
 
-def test_a_path_that_cannot_be_written_is_one_line(tmp_path: Path) -> None:
+def test_unwritable_path_gives_one_line_error(tmp_path: Path) -> None:
     blocked = tmp_path / "file"
     blocked.write_text("")
 
@@ -313,7 +313,7 @@ def test_a_path_that_cannot_be_written_is_one_line(tmp_path: Path) -> None:
         Store(blocked / "machine.json").create("h100x1")
 
 
-def test_a_directory_in_the_place_of_the_state_is_one_line(tmp_path: Path) -> None:
+def test_directory_in_place_of_the_state_gives_one_line_error(tmp_path: Path) -> None:
     with pytest.raises(StoreFailed, match="Is a directory"):
         Store(tmp_path).create("h100x1")
 
@@ -358,7 +358,7 @@ def test_two_writers_at_once_lose_nothing(path: Path) -> None:
     assert Store(path).read().gpus[0].limit_requested_watts == lines[-1].event.watts
 
 
-def test_a_lock_that_is_never_let_go_is_reported_and_not_waited_for(tmp_path: Path) -> None:
+def test_stuck_lock_times_out(tmp_path: Path) -> None:
     held = os.open(tmp_path / "lock", os.O_RDWR | os.O_CREAT)
     fcntl.flock(held, fcntl.LOCK_EX)
     try:
@@ -389,7 +389,7 @@ def test_a_pipe_in_place_of_a_file_is_refused_and_not_waited_for(
         read(Store(path))
 
 
-def test_a_machine_that_cannot_be_looked_for_is_not_called_missing(tmp_path: Path) -> None:
+def test_inaccessible_machine_file_is_not_reported_as_missing(tmp_path: Path) -> None:
     endless = tmp_path / "endless"
     endless.symlink_to(endless)
 

@@ -18,7 +18,7 @@ def path(tmp_path: Path) -> Path:
     return tmp_path / "machine.json"
 
 
-def test_the_history_answers_for_every_past_instant(world: World, path: Path) -> None:
+def test_history_yields_the_state_at_any_past_instant(world: World, path: Path) -> None:
     store = world.store(path, "h100x1")
     gpu = store.read().gpus[0].uuid
     for now, watts in ((110.0, 400), (120.0, 600)):
@@ -36,7 +36,7 @@ def test_the_history_answers_for_every_past_instant(world: World, path: Path) ->
     assert present == truth_at(store.read(), 150.0)
 
 
-def test_the_truth_of_a_boot_without_changes_is_the_rebooted_machine(world, path) -> None:
+def test_boot_without_changes_yields_the_rebooted_machine(world, path) -> None:
     store = world.store(path, "h100x1")
     gpu = store.read().gpus[0].uuid
     happen(store, LimitSet(gpu=gpu, watts=400))
@@ -72,7 +72,7 @@ def test_caps_between_two_cap_instants_are_constant(world: World, path: Path) ->
     assert truth.caps_in_force_watts(110.0) == {one: 700, other: 200}
 
 
-def test_an_empty_history_has_no_truth() -> None:
+def test_empty_history_has_no_state() -> None:
     truth = PhysicalTruth((), host_boot_id="boot-a")
 
     assert (truth.begins_seconds, truth.at(5.0), truth.cap_instants(5.0)) == (None, None, ())

@@ -51,7 +51,7 @@ def test_a_healthy_cluster_says_so_and_adds_up() -> None:
     assert document["warnings"] == []
 
 
-def test_what_nobody_told_is_null_everywhere() -> None:
+def test_unreported_values_are_null() -> None:
     document = describe_cluster(replace(known(member(2)), own_state=NodeState(agent_version="")))
 
     nodes = {node["name"]: node for node in document["nodes"]}
@@ -83,9 +83,7 @@ def test_a_sum_over_a_part_of_the_nodes_is_an_estimate_and_says_of_how_many() ->
         pytest.param(MemberStatus.DEGRADED, "node-degraded", id="degraded"),
     ],
 )
-def test_a_node_in_trouble_degrades_the_cluster_and_is_named(
-    status: MemberStatus, code: str
-) -> None:
+def test_unhealthy_node_degrades_the_cluster_and_is_named(status: MemberStatus, code: str) -> None:
     document = describe_cluster(known(member(2), member(3), member(4, status)))
 
     assert document["cluster"]["state"] == "degraded"
@@ -93,7 +91,7 @@ def test_a_node_in_trouble_degrades_the_cluster_and_is_named(
 
 
 @pytest.mark.parametrize("status", [MemberStatus.LEFT, MemberStatus.REMOVED])
-def test_who_has_gone_in_order_is_no_trouble_and_not_part_of_the_total(
+def test_gracefully_departed_node_is_no_warning_and_not_in_the_total(
     status: MemberStatus,
 ) -> None:
     document = describe_cluster(known(member(2), member(3, status)))
@@ -103,7 +101,7 @@ def test_who_has_gone_in_order_is_no_trouble_and_not_part_of_the_total(
     assert document["cluster"]["nodes"][str(status)] == 1
 
 
-def test_the_smaller_side_of_a_cut_knows_that_it_is_isolated() -> None:
+def test_minority_side_of_a_partition_reports_isolation() -> None:
     gone = [member(number, MemberStatus.FAILED) for number in range(3, 7)]
 
     document = describe_cluster(known(member(2), *gone))
@@ -119,7 +117,7 @@ def test_a_rack_without_a_reachable_node_is_dark() -> None:
     assert "rack-dark" in codes(document)
 
 
-def test_a_rack_that_did_not_answer_is_shown_by_what_its_speaker_told() -> None:
+def test_unresponsive_rack_is_shown_from_its_gossiped_summary() -> None:
     summary = RackState(
         rack=R02,
         power_draw_watts=Total(value=5000.0, known_count=1, age_seconds=1.0),
@@ -140,7 +138,7 @@ def test_a_rack_that_did_not_answer_is_shown_by_what_its_speaker_told() -> None:
     assert document["cluster"]["versions"] == {"0.1.0": 1, "0.2.0": 1}
 
 
-def test_a_rack_that_stopped_answering_is_shown_by_what_its_speaker_told_since() -> None:
+def test_newer_gossiped_summary_replaces_stale_rack_detail() -> None:
     summary = RackState(rack=R02, power_draw_watts=Total(value=650.0, known_count=1))
     before = known(member(2, rack=R02), told={2: ReportedNodeState(state=STATE, age_seconds=900.0)})
     seen = replace(before, summaries={R02: (node_id(2), summary, 4.0)})
@@ -153,7 +151,7 @@ def test_a_rack_that_stopped_answering_is_shown_by_what_its_speaker_told_since()
     assert rack["age_seconds"] == 4.0
 
 
-def test_a_budget_gives_headroom_only_when_every_node_told() -> None:
+def test_headroom_is_known_only_when_every_node_reports() -> None:
     summary = RackState(
         rack=R02,
         power_draw_watts=Total(value=5000.0, known_count=1),
@@ -185,7 +183,7 @@ def test_a_budget_gives_headroom_only_when_every_node_told() -> None:
         pytest.param(BudgetConsumers(unmetered_watts=400), 7800.0, id="a switch draws as well"),
     ],
 )
-def test_who_left_may_draw_on_the_budget_until_it_is_retired(
+def test_departed_node_counts_against_the_budget_until_retired(
     slots: BudgetConsumers, headroom: float | None
 ) -> None:
     seen = replace(
@@ -229,7 +227,7 @@ def test_a_rack_whose_budget_is_not_held_is_degraded() -> None:
         ),
     ],
 )
-def test_an_agent_that_was_only_just_stopped_is_not_given_up(
+def test_just_stopped_agent_is_not_reported_as_failed(
     seconds: float, severity: str, says: str
 ) -> None:
     gone = replace(member(3, MemberStatus.FAILED), status_age_seconds=seconds)
@@ -241,7 +239,7 @@ def test_an_agent_that_was_only_just_stopped_is_not_given_up(
     assert says in warning["text"]
 
 
-def test_where_others_see_it_otherwise_is_told() -> None:
+def test_differing_member_views_are_reported() -> None:
     views = [
         RemoteView(
             node_id=node_id(2),
@@ -270,7 +268,7 @@ def test_where_others_see_it_otherwise_is_told() -> None:
     assert [one["answered"] for one in document["views"]] == [True, False, False]
 
 
-def test_a_certificate_that_ends_soon_is_told_in_time() -> None:
+def test_expiring_certificate_gives_an_early_warning() -> None:
     late = float(NOW + 720 * DAY)
     seen = replace(
         known(member(2)),
@@ -298,7 +296,7 @@ def test_a_certificate_that_ends_soon_is_told_in_time() -> None:
         ),
     ],
 )
-def test_a_degraded_node_is_said_to_be_what_it_is(flaps_ratio: float, text: str) -> None:
+def test_degraded_node_warning_states_its_cause(flaps_ratio: float, text: str) -> None:
     unwell = replace(member(4, MemberStatus.DEGRADED), flaps_ratio=flaps_ratio)
 
     assert text in texts(describe_cluster(known(member(2), unwell)))
@@ -340,19 +338,19 @@ def test_one_rack_has_its_own_nodes_and_warnings() -> None:
     assert describe_one_rack(seen, RackId("r99")) is None
 
 
-def test_agents_far_apart_in_version_are_told() -> None:
+def test_large_version_skew_gives_a_warning() -> None:
     told = {2: ReportedNodeState(state=replace(STATE, agent_version="0.5.1"), age_seconds=0.1)}
 
     assert "version-skew" in codes(describe_cluster(known(member(2), told=told)))
 
 
-def test_a_mate_that_answers_but_does_not_tell_is_stale() -> None:
+def test_live_peer_without_state_reports_is_stale() -> None:
     told = {2: ReportedNodeState(state=STATE, age_seconds=25.0)}
 
     assert "node-stale" in codes(describe_cluster(known(member(2), told=told)))
 
 
-def test_a_key_that_two_machines_use_is_told_where_it_is_noticed() -> None:
+def test_duplicate_node_key_gives_a_warning() -> None:
     troubles = ClusterFaults(shared_names={}, is_contested=True, now_unix_seconds=float(NOW))
 
     document = describe_cluster(replace(known(member(2)), troubles=troubles))
@@ -364,9 +362,7 @@ def test_a_key_that_two_machines_use_is_told_where_it_is_noticed() -> None:
 @pytest.mark.parametrize(
     ("has_answer", "state"), [pytest.param(False, "degraded"), pytest.param(True, "healthy")]
 )
-def test_what_a_disk_has_lost_is_a_warning_until_a_member_has_answered(
-    has_answer: bool, state: str
-) -> None:
+def test_lost_records_are_a_warning_until_a_member_answers(has_answer: bool, state: str) -> None:
     troubles = ClusterFaults(
         shared_names={},
         losses=("operator.log: 99 bytes were damaged",),

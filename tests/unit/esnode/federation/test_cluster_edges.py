@@ -38,13 +38,13 @@ from tests.support.builders.identities import DAY, NOW, R02, Lab
 N2 = parse_node_name("n2")
 
 
-async def test_addresses_pass_and_names_that_are_not_found_are_left_out() -> None:
+async def test_lookup_keeps_addresses_and_skips_unresolved_names() -> None:
     found = await look_up(("10.0.0.1:7947", "[fd00::1]:7947", "no-such-host.invalid:7947", "junk"))
 
     assert found == ("10.0.0.1:7947", "[fd00::1]:7947")
 
 
-async def test_a_name_stands_for_its_addresses() -> None:
+async def test_hostname_resolves_to_its_addresses() -> None:
     assert "127.0.0.1:7947" in await look_up(("localhost:7947",))
 
 
@@ -61,7 +61,7 @@ async def test_a_name_stands_for_its_addresses() -> None:
         ),
     ],
 )
-def test_where_a_node_is_found(
+def test_own_address_is_chosen_from_bind_and_advertise_settings(
     bound: str, advertised: str | None, seeds: tuple[str, ...], expected: str
 ) -> None:
     announced = None if advertised is None else Address(advertised)
@@ -81,7 +81,7 @@ def entered(lab: Lab, folder: Path, name: str = "n2") -> None:
     )
 
 
-async def test_of_a_name_only_addresses_are_announced_that_the_socket_serves() -> None:
+async def test_only_addresses_of_the_bound_family_are_advertised() -> None:
     answers = [(Address("[fd00::7]:7947"), Address("192.0.2.7:7947")), (Address("[fd00::7]:7947"),)]
 
     async def find(_names: object) -> tuple[Address, ...]:
@@ -95,7 +95,7 @@ async def test_of_a_name_only_addresses_are_announced_that_the_socket_serves() -
     assert "bind [::] for both families" in str(announced.trouble)
 
 
-async def test_a_machine_with_a_way_out_over_ipv6_alone_announces_no_such_address(
+async def test_ipv6_only_host_advertises_no_unserved_address(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(resolver, "_PROBES", (Address("[::1]:9"),))
@@ -104,7 +104,7 @@ async def test_a_machine_with_a_way_out_over_ipv6_alone_announces_no_such_addres
     assert own_address(Address("[::]:7947"), None, ()) == "[::1]:7947"
 
 
-async def test_a_name_that_is_not_found_for_a_while_does_not_move_the_node() -> None:
+async def test_temporary_dns_failure_keeps_the_advertised_address() -> None:
     answers: list[tuple[Address, ...]] = [(Address("192.0.2.7:7947"),), (), ()]
 
     async def find(names: Sequence[str]) -> tuple[Address, ...]:
@@ -119,7 +119,7 @@ async def test_a_name_that_is_not_found_for_a_while_does_not_move_the_node() -> 
     assert "gpu-01.example" in str(announced.trouble)
 
 
-async def test_a_name_of_several_addresses_stays_at_one_of_them() -> None:
+async def test_advertised_address_is_stable_for_a_multi_address_name() -> None:
     first, second = Address("192.0.2.7:7947"), Address("192.0.2.8:7947")
     answers = [(first, second), (second, first), (second,)]
 
@@ -131,7 +131,7 @@ async def test_a_name_of_several_addresses_stays_at_one_of_them() -> None:
     assert [await announced.find(()) for _ in range(3)] == [first, first, second]
 
 
-def test_a_machine_becomes_a_node_once(tmp_path: Path) -> None:
+def test_machine_can_enrol_only_once(tmp_path: Path) -> None:
     lab, folder = Lab(), tmp_path / "identity"
     entered(lab, folder)
 
@@ -142,7 +142,7 @@ def test_a_machine_becomes_a_node_once(tmp_path: Path) -> None:
     assert stat.S_IMODE(folder.stat().st_mode) == 0o700
 
 
-def test_who_has_left_comes_back_with_the_same_key(tmp_path: Path) -> None:
+def test_departed_node_rejoins_with_the_same_key(tmp_path: Path) -> None:
     lab, folder = Lab(), tmp_path / "identity"
     entered(lab, folder)
     before = load_node(folder)
@@ -158,7 +158,7 @@ def test_who_has_left_comes_back_with_the_same_key(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("case", ["another-cluster", "another-name"])
-def test_who_has_left_does_not_come_back_as_somebody_else(tmp_path: Path, case: str) -> None:
+def test_departed_node_cannot_rejoin_under_another_identity(tmp_path: Path, case: str) -> None:
     lab, folder = Lab(), tmp_path / "identity"
     entered(lab, folder)
     mark_left(folder)
@@ -185,7 +185,7 @@ def test_a_renewal_is_for_the_same_rack(tmp_path: Path) -> None:
         )
 
 
-def test_a_mark_that_cannot_be_made_is_told(tmp_path: Path) -> None:
+def test_failed_marker_write_raises_credentials_error(tmp_path: Path) -> None:
     with pytest.raises(CredentialsError):
         mark_left(tmp_path / "nowhere")
     unmark_left(tmp_path)  # there is none
@@ -207,14 +207,14 @@ def test_the_control_socket_is_for_owner_and_group(tmp_path: Path) -> None:
     assert not path.exists()
 
 
-def test_what_an_agent_before_left_is_taken_over(tmp_path: Path) -> None:
+def test_stale_control_socket_is_replaced(tmp_path: Path) -> None:
     first = open_control_socket(tmp_path)
     first.close()  # killed: its name stays
 
     close_control_socket(open_control_socket(tmp_path), tmp_path)
 
 
-def test_a_folder_whose_name_is_too_long_is_told(tmp_path: Path) -> None:
+def test_too_long_control_socket_path_gives_an_error(tmp_path: Path) -> None:
     deep = tmp_path / ("x" * 120)
     deep.mkdir()
 
@@ -226,7 +226,7 @@ def named(node_id: NodeId) -> str:
     return f"node-{node_id.short}"
 
 
-def test_effects_for_people_become_events_and_others_do_not() -> None:
+def test_only_operator_relevant_effects_become_events() -> None:
     events = ClusterEvents(lambda: float(NOW))
     node_id = NodeId(b"n" * 16)
     change = MemberChanged(
@@ -276,14 +276,14 @@ def test_only_the_last_events_are_kept_and_numbers_go_on() -> None:
     assert int(str(kept[0]["id"])) == int(str(first["id"])) + 5
 
 
-def test_the_events_of_a_later_life_have_higher_numbers() -> None:
+def test_event_ids_increase_across_restarts() -> None:
     before = ClusterEvents(lambda: float(NOW)).add("alarm", "cluster")
     after = ClusterEvents(lambda: float(NOW + 1)).add("alarm", "cluster")
 
     assert int(str(after["id"])) > int(str(before["id"]))
 
 
-async def test_whoever_follows_is_woken_by_an_event_and_by_the_end() -> None:
+async def test_follower_wakes_on_an_event_and_on_close() -> None:
     events = ClusterEvents(lambda: float(NOW))
     seen: list[object] = []
 
@@ -306,7 +306,7 @@ async def test_whoever_follows_is_woken_by_an_event_and_by_the_end() -> None:
 
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="another user is needed")
-def test_another_user_may_not_give_orders(tmp_path: Path) -> None:
+def test_other_users_are_denied_on_the_control_socket(tmp_path: Path) -> None:
     opened = open_control_socket(tmp_path)
     (tmp_path / "agent.sock").chmod(0o666)
     tmp_path.chmod(0o755)

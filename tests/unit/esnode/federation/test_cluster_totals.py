@@ -8,7 +8,7 @@ from esnode.federation.status import ReportedNodeState, describe_cluster
 from tests.support.builders.cluster_known import R02, STATE, codes, known, member, node_id
 
 
-def test_the_cluster_counts_its_jobs_and_the_watts_that_nobody_can_use() -> None:
+def test_cluster_totals_count_jobs_and_stranded_watts() -> None:
     own = replace(STATE, jobs=JobCounts(running=2, migrating=0, held=0, queued=1))
     summary = RackState(
         rack=R02,
@@ -31,7 +31,7 @@ def test_the_cluster_counts_its_jobs_and_the_watts_that_nobody_can_use() -> None
     assert "rack-unprotected" in codes(document)
 
 
-def test_a_rack_above_its_budget_is_told_although_only_a_part_of_it_is_heard() -> None:
+def test_partly_reporting_rack_can_be_flagged_over_budget() -> None:
     summary = RackState(
         rack=R02,
         power_draw_watts=Total(value=9500.0, known_count=1),
@@ -43,7 +43,7 @@ def test_a_rack_above_its_budget_is_told_although_only_a_part_of_it_is_heard() -
     assert "rack-over-budget" in codes(describe_cluster(seen))
 
 
-def test_a_node_that_failed_says_how_many_jobs_are_held_up_with_it() -> None:
+def test_failed_node_warning_counts_its_held_jobs() -> None:
     told = replace(STATE, jobs=JobCounts(running=2, queued=1))
     gone = known(
         member(2, MemberStatus.FAILED), told={2: ReportedNodeState(state=told, age_seconds=9.0)}

@@ -86,7 +86,7 @@ async def draws(view: ClusterView) -> dict[str, float | None]:
     return {one["name"]: one["power"]["draw_watts"]["value"] for one in document["nodes"]}
 
 
-async def test_a_member_has_no_say_about_the_nodes_of_other_racks() -> None:
+async def test_member_reports_about_other_racks_are_ignored() -> None:
     lies = [report(2, 700.0), report(3, 1.0), report(4, 1.0)]
     host = AskedHost(
         member(2, rack=R02),
@@ -100,7 +100,7 @@ async def test_a_member_has_no_say_about_the_nodes_of_other_racks() -> None:
     assert seen == {"n1": 800.0, "n2": 700.0, "n3": None, "n4": None}
 
 
-async def test_a_rack_that_does_not_answer_is_waited_for_once_whoever_looks(
+async def test_concurrent_viewers_share_one_timeout_per_silent_rack(
     autojump_clock: trio.testing.MockClock,
 ) -> None:
     host = AskedHost(member(2, rack=R02), answers={})
@@ -115,7 +115,7 @@ async def test_a_rack_that_does_not_answer_is_waited_for_once_whoever_looks(
     assert len(host.asked) == 1
 
 
-async def test_what_everybody_sees_is_kept_for_longer_the_more_they_are(
+async def test_view_cache_lifetime_grows_with_cluster_size(
     autojump_clock: trio.testing.MockClock, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("esnode.federation.view.REPORTS_PER_SECOND_MAX", 1)
@@ -139,7 +139,7 @@ def view_of(number: int, digest: int = 0xABCDEF, **others: str) -> list[bytes]:
     return [encode_report(one) for one in (own, *rest)]
 
 
-async def test_who_had_no_turn_is_asked_at_the_next_look_and_not_called_silent(
+async def test_unqueried_member_is_asked_next_time_and_not_marked_silent(
     autojump_clock: trio.testing.MockClock,
 ) -> None:
     numbers = range(2, 82)
@@ -166,7 +166,7 @@ async def test_who_had_no_turn_is_asked_at_the_next_look_and_not_called_silent(
     assert seen[-1] == (80, 79, 80)
 
 
-async def test_an_answer_is_compared_with_what_was_seen_here_at_that_time(
+async def test_peer_view_is_compared_with_the_local_view_of_that_time(
     autojump_clock: trio.testing.MockClock, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("esnode.federation.view.REPORTS_PER_SECOND_MAX", 1)
@@ -188,7 +188,7 @@ async def test_an_answer_is_compared_with_what_was_seen_here_at_that_time(
     assert [one["disagreements"] for one in document["views"]] == [[], []]
 
 
-async def test_an_answer_without_end_is_read_as_far_as_members_are_known() -> None:
+async def test_oversized_response_is_limited_to_known_members() -> None:
     host = AskedHost(
         member(2, rack=R02), answers={"10.0.0.2:7947": [report(9, 1.0)] * 50 + [report(2, 5.0)]}
     )
@@ -198,7 +198,7 @@ async def test_an_answer_without_end_is_read_as_far_as_members_are_known() -> No
     assert seen == {"n1": 800.0, "n2": None}
 
 
-async def test_the_power_of_a_rack_is_its_own_nodes_word() -> None:
+async def test_rack_power_comes_only_from_its_own_nodes() -> None:
     host = AskedHost(
         member(2, rack=R02), member(3, rack=R03), answers={"10.0.0.2:7947": [report(2, 700.0)]}
     )
@@ -210,7 +210,7 @@ async def test_the_power_of_a_rack_is_its_own_nodes_word() -> None:
     assert [one and one["is_governed"] for one in described] == [False, False, None]
 
 
-def test_a_reimaged_rack_mate_is_one_series() -> None:
+def test_reimaged_rack_peer_has_one_series() -> None:
     old = replace(member(2), state_age_seconds=900.0)
     new = replace(member(3), name=NodeName("n2"), state_age_seconds=0.5)
     gossip: GossipView = known(old, new, member(4), member(5, rack=R02)).view.gossip

@@ -9,7 +9,7 @@ from esnode.readings.snapshot import Snapshot
 from tests.support.builders.snapshots import rich_snapshot
 
 
-def test_a_rich_node_tells_all_of_its_parts() -> None:
+def test_node_state_includes_all_snapshot_parts() -> None:
     snapshot = rich_snapshot()
 
     state = digest(snapshot, agent_version="0.2.0", loop_lag_seconds=0.01)
@@ -22,7 +22,7 @@ def test_a_rich_node_tells_all_of_its_parts() -> None:
     assert len(encode_node_state(state)) < 900
 
 
-def test_an_empty_node_claims_nothing() -> None:
+def test_empty_node_state_has_no_values() -> None:
     state = digest(
         Snapshot(taken_at_seconds=1.0, sequence=1), agent_version="0.2.0", loop_lag_seconds=None
     )
@@ -58,7 +58,7 @@ def test_a_gpu_that_does_not_answer_makes_the_sum_of_draws_unknown() -> None:
     assert not state.gpus[0].is_up
 
 
-def test_while_some_gpus_were_not_asked_yet_none_is_said_to_be_ill() -> None:
+def test_unpolled_gpus_are_not_reported_unhealthy() -> None:
     state = told_without_a_reading_of_the_first(is_up=None)
 
     # The number of GPUs as well: a rack adds it up, and takes those that are well from it.
@@ -66,7 +66,7 @@ def test_while_some_gpus_were_not_asked_yet_none_is_said_to_be_ill() -> None:
     assert (state.gpu_draw_watts, state.gpus) == (None, ())
 
 
-def test_gpus_that_are_listed_and_not_followed_yet_are_not_told() -> None:
+def test_discovered_but_unpolled_gpus_are_not_counted() -> None:
     snapshot = replace(rich_snapshot(), gpus=())
 
     state = digest(snapshot, agent_version="0.2.0", loop_lag_seconds=None)

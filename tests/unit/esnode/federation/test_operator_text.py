@@ -83,7 +83,7 @@ def test_a_certificate_that_cannot_be_read_has_no_name() -> None:
         ),
     ],
 )
-def test_what_was_said_about_power_is_read_out(decree: PowerCommand, said: str) -> None:
+def test_power_commands_are_rendered_as_text(decree: PowerCommand, said: str) -> None:
     assert record_line(Log().say(decree)).endswith(f": {said}")
 
 
@@ -95,7 +95,7 @@ def test_a_node_is_called_by_its_name_where_it_is_known() -> None:
     assert line.endswith(": node gpu-04 (a4a4a4a4) was assigned to slot u41 of rack:r01")
 
 
-def test_a_decree_that_nobody_obeys_is_called_so() -> None:
+def test_malformed_power_command_is_shown_as_ignored() -> None:
     signed = Log().say(founded())
     broken = replace(signed.record, statement=OpaqueCommand(kind="power-budget", body=b"\x93"))
 

@@ -26,13 +26,13 @@ def test_any_key_splits_back_and_selects_itself(labels):
         ("*{uuid=x}", False),
     ],
 )
-def test_spellings(text, is_match):
+def test_selector_spellings_match_the_series(text, is_match):
     assert parse_selectors(text)[0].matches('esnode_gpu_up{uuid="GPU-1"}') is is_match
 
 
 @pytest.mark.parametrize(
     "text", ["a*b", "a{", 'a{x=~"y"}', "a{x=1,x=2}", "a b", "a;--", "a," * 3000], ids=len
 )
-def test_invalid_selectors(text):
+def test_invalid_selectors_are_rejected(text):
     with pytest.raises(BadValue):
         parse_selectors(text)

@@ -53,7 +53,7 @@ def test_samples_read_back_exactly_through_gaps_restarts_and_clock_steps(tmp_pat
     assert read(query(tmp_path)) == {key: sorted(points) for key, points in expected.items()}
 
 
-def test_export_formats_and_inclusive_bounds(tmp_path, open_recorder):
+def test_export_supports_each_format_with_inclusive_bounds(tmp_path, open_recorder):
     recorder = open_recorder()
     for second in range(1, 5):
         recorder.record(second, second + 0.005, b'# HELP a x\na{z="1 2",b="\\""} 0.5\n')

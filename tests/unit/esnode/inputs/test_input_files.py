@@ -36,7 +36,7 @@ def rack(path, content):
 
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16", "utf-32"])
 @pytest.mark.parametrize("line_end", ["\n", "\r\n", "\r"])
-def test_encodings_and_line_ends(tmp_path, encoding, line_end):
+def test_any_supported_encoding_and_line_ending_is_read(tmp_path, encoding, line_end):
     def saved(text):
         return text.replace("\n", line_end).encode(encoding)
 
@@ -79,7 +79,7 @@ def test_encodings_and_line_ends(tmp_path, encoding, line_end):
     ],
     ids=lambda value: repr(value[:16]),
 )
-def test_bad_documents(tmp_path, kind, text, cause):
+def test_bad_document_is_rejected_with_its_cause(tmp_path, kind, text, cause):
     with pytest.raises(BadDocument, match=cause):
         rack(tmp_path / f"rack.{kind}", text)
 
@@ -155,7 +155,7 @@ def test_gpus_field_points_to_devices():
 
 
 @pytest.mark.parametrize("value", ['"0-3"', '"0 - 1, 2 3"', "[0, 1, 2, 3]", '["0-2", 3]'])
-def test_gpu_lists(tmp_path, value):
+def test_gpu_list_spellings_are_normalized(tmp_path, value):
     config = load_all(tmp_path, file=f"gpu_visible_devices = {value}").config
     assert config.gpu_visible_devices == "0,1,2,3"
 
@@ -177,7 +177,7 @@ def test_home_is_expanded(tmp_path, home):
         ("metrics_series_max = 10.000", "ambiguous"),
     ],
 )
-def test_settings_that_would_be_misread(tmp_path, line, cause):
+def test_ambiguous_settings_are_rejected(tmp_path, line, cause):
     (problem,) = problems_of(tmp_path, file=line)
     assert cause in problem
 

@@ -40,7 +40,7 @@ def job(text):
     "text",
     ["5200", "5200W", "5,200", "5 200 w", "5\u202f200\xa0W", "5'200", "5.2kW", "5.200 KW", "05200"],
 )
-def test_watts(text):
+def test_watts_parse_alike_in_every_input(text):
     assert read_watts(text) == 5200
     assert setting("power_limit_watts", text) == 5200
     assert job(f"power:\n  minimum: {text}").minimum_watts == 5200
@@ -71,7 +71,7 @@ def test_unclear_watts_are_refused_with_the_cause(text, cause):
 
 
 @pytest.mark.parametrize("text", ["90s", "1m30s", "1M30S", "1 min 30 sec", "1.5m", "0:01:30"])
-def test_durations(text):
+def test_durations_parse_alike_in_every_input(text):
     assert setting("ipmi_interval", text) == 90
     assert job(f"stop:\n  grace: {text}").stop_grace_seconds == 90
     assert seconds_of("--wait", text) == params.SECONDS(text) == 90
@@ -79,7 +79,7 @@ def test_durations(text):
 
 
 @pytest.mark.parametrize("text", ["", "1h30", "1m1m", "1s1h", "1e999s", "0:61:00"])
-def test_malformed_durations(text):
+def test_malformed_durations_are_rejected(text):
     with pytest.raises(BadValue):
         quantities.parse_seconds(text, bare_unit="s")
 
@@ -88,7 +88,7 @@ def test_malformed_durations(text):
     ("text", "size", "gib"),
     [("80Gi", 80 << 30, 80), ("80gb", 80e9, 75), ("80G", 80e9, 75), ("1.5 TiB", 3 << 39, 1536)],
 )
-def test_sizes(text, size, gib):
+def test_sizes_parse_alike_in_every_input(text, size, gib):
     assert job(f"memory: {text}").memory_bytes == params.SIZE(text) == size
     assert setting("checkpoint_budget_gib", text) == gib
 
@@ -98,7 +98,7 @@ def test_small_rate_limit_does_not_round_to_unlimited():
 
 
 @pytest.mark.parametrize("kind", PARSERS)
-def test_documented_spellings(kind):
+def test_documented_spellings_are_accepted(kind):
     row = re.search(rf"\| {kind} \|(.*)\|(.*)\|", (ROOT / "docs/input.md").read_text("utf-8"))
     accepted, refused = (re.findall("`(.*?)`", cell) for cell in row.groups())
     assert min(map(PARSERS[kind], accepted)) > 0

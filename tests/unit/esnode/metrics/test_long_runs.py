@@ -15,7 +15,7 @@ def node(tmp_path: Path) -> ImaginedNode:
     return ImaginedNode(tmp_path, "h100x2")
 
 
-def test_hundreds_of_ticks_leave_nothing_behind(node: ImaginedNode) -> None:
+def test_hundreds_of_ticks_leak_no_memory(node: ImaginedNode) -> None:
     renderer = Renderer(METRICS)
 
     def kept_bytes_after(ticks: int) -> int:

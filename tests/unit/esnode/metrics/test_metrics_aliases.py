@@ -94,7 +94,7 @@ GPU_1 = {"uuid": gpu_uuid(1), "index": "1"}
         pytest.param(series("esnode_gpu_degradation_ecc", **GPU_1), 0.0, id="ecc-of-a-healthy-one"),
     ],
 )
-def test_the_predecessors_families_have_their_old_units(
+def test_esnode_core_families_keep_their_units(
     samples: dict[Series, float], expected_series: Series, value: float
 ) -> None:
     assert samples[expected_series] == value
@@ -134,7 +134,7 @@ def test_dcgms_fields_have_its_units_and_labels(
     assert samples[series(f"DCGM_FI_DEV_{field}", **DCGM_LABELS)] == value
 
 
-def test_a_split_gpu_has_dcgms_series_of_its_instances_and_no_sum_beside_them() -> None:
+def test_mig_gpu_has_dcgm_series_per_instance_and_no_total() -> None:
     snapshot = rich_snapshot()
     whole = replace(snapshot, gpus=tuple(replace(gpu, detail=None) for gpu in snapshot.gpus))
     dcgm = served_metrics(("dcgm",), is_kubernetes=False)
@@ -151,7 +151,7 @@ def test_a_split_gpu_has_dcgms_series_of_its_instances_and_no_sum_beside_them() 
     assert len(by_name(split, "DCGM_FI_DEV_FB_USED")) == 7
 
 
-def test_the_energy_of_a_split_gpu_is_told_once(samples: dict[Series, float]) -> None:
+def test_mig_gpu_energy_is_reported_once(samples: dict[Series, float]) -> None:
     assert len(by_name(samples, "esnode_gpu_mig_memory_used_bytes")) == 7
     assert len(by_name(samples, "esnode_gpu_energy_joules_total")) == 7
     assert len(by_name(samples, "DCGM_FI_DEV_TOTAL_ENERGY_CONSUMPTION")) == 7
@@ -194,7 +194,7 @@ def test_dcgms_last_xid_is_served_of_the_gpu_that_is_lost(*, has_been_read: bool
     assert (labels["err_code"], labels["err_msg"]) == ("79", "GPU has fallen off the bus")
 
 
-def test_what_nothing_is_known_of_is_not_said_to_be_well() -> None:
+def test_unknown_health_is_not_reported_as_healthy() -> None:
     reading = bare_gpu(0, throttle_reasons=None)
     state = GpuState(uuid=gpu_uuid(0), is_up=True, index=0, reading=reading)
     snapshot = Snapshot(taken_at_seconds=0.0, sequence=0, gpus=(state,))

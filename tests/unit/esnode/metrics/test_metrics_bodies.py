@@ -46,7 +46,7 @@ SETS = [
 
 @pytest.mark.parametrize("is_openmetrics", [False, True], ids=["text", "openmetrics"])
 @pytest.mark.parametrize(("aliases", "is_kubernetes"), SETS)
-def test_a_body_read_back_says_what_the_table_says(
+def test_parsed_body_matches_the_metric_table(
     aliases: tuple[str, ...], is_kubernetes: bool, is_openmetrics: bool
 ) -> None:
     metrics = served_metrics(aliases, is_kubernetes=is_kubernetes)
@@ -67,7 +67,7 @@ def test_openmetrics_carries_units_and_families_without_suffix() -> None:
     assert 'esnode_cpu_seconds_total{mode="user"} 400.0\n' in body
 
 
-def test_a_counter_of_dcgm_has_no_type_in_openmetrics_which_wants_another_name() -> None:
+def test_dcgm_counter_is_untyped_in_openmetrics() -> None:
     metrics = served_metrics(("dcgm",), is_kubernetes=False)
 
     openmetrics = body_of(rich_view(), metrics=metrics, is_openmetrics=True)
@@ -77,20 +77,20 @@ def test_a_counter_of_dcgm_has_no_type_in_openmetrics_which_wants_another_name()
     assert "# TYPE DCGM_FI_DEV_TOTAL_ENERGY_CONSUMPTION counter\n" in text
 
 
-def test_the_text_format_knows_no_info_so_it_is_a_gauge_of_one() -> None:
+def test_info_metric_is_a_gauge_of_one_in_text_format() -> None:
     body = body_of(rich_view())
 
     assert "# TYPE esnode_agent_build_info gauge\n" in body
     assert 'esnode_agent_build_info{version="0.1.0",python="3.11.7"} 1\n' in body
 
 
-def test_awkward_label_values_survive_the_way_there_and_back() -> None:
+def test_special_label_values_round_trip() -> None:
     samples = served(rich_view())
 
     assert samples[series("esnode_agent_tag_info", tag="remark", value=AWKWARD)] == 1.0
 
 
-def test_a_name_that_is_not_unicode_costs_nothing_but_its_own_looks() -> None:
+def test_non_utf8_label_value_is_escaped() -> None:
     odd = rich_snapshot()
     odd = replace(odd, filesystems=(mounted("/mnt/\udcff"),))
 
@@ -100,7 +100,7 @@ def test_a_name_that_is_not_unicode_costs_nothing_but_its_own_looks() -> None:
     assert r'mountpoint="/mnt/\\udcff"' in body
 
 
-def test_what_is_unknown_is_absent_and_never_zero() -> None:
+def test_unknown_values_are_absent_not_zero() -> None:
     empty = rich_view(Snapshot(taken_at_seconds=0.0, sequence=0))
     nothing = replace(
         empty,
@@ -124,7 +124,7 @@ def test_what_is_unknown_is_absent_and_never_zero() -> None:
     }
 
 
-def test_one_unknown_value_takes_only_itself_away() -> None:
+def test_unknown_value_omits_only_its_own_series() -> None:
     partial = replace(rich_snapshot(), cpu=replace(CPU, load5=None))
 
     samples = served(rich_view(partial))
@@ -134,7 +134,7 @@ def test_one_unknown_value_takes_only_itself_away() -> None:
 
 
 @pytest.mark.parametrize("value", [math.nan, math.inf, -math.inf])
-def test_what_is_not_a_finite_number_is_never_served(value: float) -> None:
+def test_nonfinite_values_are_never_served(value: float) -> None:
     renderer = Renderer(METRICS)
     renderer.render(rich_view(with_cpu(CpuReading(load1=1.0))))
 
@@ -146,7 +146,7 @@ def test_what_is_not_a_finite_number_is_never_served(value: float) -> None:
     assert by_name(samples_of(later.decode()), "esnode_cpu_load1") == [1.0]
 
 
-def test_a_family_that_fails_once_keeps_no_change_from_the_others() -> None:
+def test_failing_family_does_not_block_updates_of_others() -> None:
     divisors = [1, 0, 1]
 
     def read(view: MetricsView) -> list[Sample]:
@@ -182,7 +182,7 @@ def test_a_body_is_made_once_and_shared() -> None:
     assert exposition.body() is exposition.body(selection=EVERYTHING)
 
 
-def test_ever_new_selections_do_not_fill_the_memory() -> None:
+def test_selection_cache_is_bounded() -> None:
     exposition = Renderer(METRICS).render(rich_view())
 
     for number in range(10 * CACHED_SELECTIONS):
@@ -216,7 +216,7 @@ def test_the_basic_selection_holds_what_an_overview_needs() -> None:
     assert names == {metric.name for metric in METRICS if metric.is_basic}
 
 
-def test_a_gpu_that_left_takes_all_of_its_series_along() -> None:
+def test_removed_gpu_drops_all_its_series() -> None:
     metrics = served_metrics(("esnode-core", "dcgm"), is_kubernetes=True)
     renderer = Renderer(metrics)
     gone = gpu_uuid(3)
@@ -251,7 +251,7 @@ def test_of_two_series_with_the_same_labels_the_first_is_served() -> None:
     assert by_name(samples, "esnode_filesystem_size_bytes") == [500e9]
 
 
-def test_a_renderer_that_remembers_says_the_same_as_a_new_one() -> None:
+def test_cached_renderer_matches_a_fresh_one() -> None:
     renderer = Renderer(METRICS)
     first, second = rich_snapshot(), replace(rich_snapshot(), cpu=replace(CPU, load1=0.25))
     renderer.render(rich_view(first))
@@ -303,7 +303,7 @@ def test_processes_that_are_not_kept_are_counted() -> None:
     assert by_name(served(rich_view()), "esnode_gpu_processes") == [12.0] * 7
 
 
-def test_what_is_kept_from_the_body_before_is_what_would_be_read_anew() -> None:
+def test_reused_lines_match_a_fresh_render() -> None:
     metrics = served_metrics(("esnode-core", "dcgm", "node"), is_kubernetes=True)
     kept, whole, bare = Renderer(metrics), rich_view(), Snapshot(taken_at_seconds=0, sequence=0)
     for part in fields(Snapshot):

@@ -26,7 +26,7 @@ def served_mounts(renderer: Renderer, *names: str) -> set[str]:
     }
 
 
-def test_series_that_were_served_go_on_and_new_ones_get_the_room_that_is_left() -> None:
+def test_existing_series_keep_priority_under_the_series_limit() -> None:
     renderer = Renderer(METRICS, series_max=3)
 
     assert served_mounts(renderer, "b", "c", "d", "e") == {"b", "c", "d"}
@@ -36,7 +36,7 @@ def test_series_that_were_served_go_on_and_new_ones_get_the_room_that_is_left() 
     assert served_mounts(renderer, "e") == {"e"}
 
 
-def test_what_is_left_out_is_counted_in_the_same_body() -> None:
+def test_dropped_series_are_counted_in_the_same_body() -> None:
     dropped = DroppedSeries()
     renderer = Renderer(served_metrics(("dcgm",), is_kubernetes=False), series_max=3)
 
@@ -59,7 +59,7 @@ def test_the_aliases_of_a_family_are_counted_as_well() -> None:
     assert samples_of(body)[series(DROPPED, family="DCGM_FI_DEV_GPU_TEMP")] == 1
 
 
-def test_a_machine_with_few_series_has_no_word_of_it() -> None:
+def test_no_dropped_series_metric_below_the_limit() -> None:
     view = replace(rich_view(), dropped=DroppedSeries())
 
     samples = samples_of(Renderer(METRICS).render(view).body().decode())

@@ -189,7 +189,7 @@ def test_the_list_has_every_family_once_and_each_is_live_or_has_a_reason() -> No
 
 
 @pytest.mark.parametrize("name", PREDECESSOR["names"])
-def test_a_family_of_the_predecessor_has_its_right_value_or_a_reason(
+def test_esnode_core_family_has_the_right_value_or_a_reason(
     bodies: list[dict[Series, float]], name: str
 ) -> None:
     if name in PREDECESSOR["absent"]:

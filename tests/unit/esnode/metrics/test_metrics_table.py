@@ -74,7 +74,7 @@ def test_no_openmetrics_family_covers_the_sample_names_of_another() -> None:
 
 
 @pytest.mark.parametrize("metric", METRICS, ids=ids)
-def test_the_unit_line_is_the_last_word_of_the_family(metric: Metric) -> None:
+def test_unit_is_the_suffix_of_the_family_name(metric: Metric) -> None:
     unit = unit_of(metric)
 
     assert unit is None or (unit in UNITS and metric.family.endswith(f"_{unit}"))
@@ -92,7 +92,7 @@ def test_every_family_gives_a_sample_of_a_rich_node(metric: Metric) -> None:
 
 
 @pytest.mark.parametrize("metric", EVERY_SET, ids=ids)
-def test_a_family_of_an_empty_node_claims_nothing(metric: Metric) -> None:
+def test_empty_node_serves_no_hardware_samples(metric: Metric) -> None:
     empty = Snapshot(taken_at_seconds=0.0, sequence=0)
     view = dataclasses.replace(
         rich_view(),
@@ -113,7 +113,7 @@ def test_a_family_of_an_empty_node_claims_nothing(metric: Metric) -> None:
     assert not known or metric.group == "agent" or metric.name in always
 
 
-def test_the_rich_node_of_these_tests_leaves_no_field_out() -> None:
+def test_rich_node_fixture_sets_every_field() -> None:
     empty = [path for path, value in fields_of(rich_snapshot(), "") if value in (None, (), "")]
 
     expected_on_the_lost_gpu = {
@@ -145,7 +145,7 @@ def fields_of(value: object, path: str) -> list[tuple[str, object]]:
     return [(path, value)]
 
 
-def test_groups_and_profiles_name_only_what_there_is() -> None:
+def test_groups_and_profiles_refer_to_existing_metrics() -> None:
     assert GROUPS == (
         "cpu", "memory", "filesystem", "disk", "network", "numa", "hardware", "rdma", "clock",
         "system", "units", "textfile",

@@ -53,7 +53,7 @@ def read(folder, **config):
         ("head -c 100000000 /dev/zero", "more than 4 MiB of output"),
     ],
 )
-def test_a_broken_tool_is_one_line(tmp_path, install, script, expected):
+def test_broken_tool_gives_one_line_error(tmp_path, install, script, expected):
     for tool in TOOLS if script else ():
         install(tool, script)
     document = read(tmp_path)
@@ -92,7 +92,7 @@ def test_a_probe_that_still_hangs_is_not_started_again(monkeypatch):
 @pytest.mark.parametrize(
     ("change", "state"), [({}, "running"), ({"start_ticks": 1}, "gone"), ({"boot_id": "x"}, "gone")]
 )
-def test_engines_and_their_models(tmp_path, install, change, state):
+def test_overview_lists_engines_and_models_without_secrets(tmp_path, install, change, state):
     row = "0, GPU-a, NVIDIA H100, 93, 1024, 81559, [N/A], 512.5, 700.00"
     install("nvidia-smi", f'case $1 in --query-gpu*) echo "{row}";; esac')
     pid = os.getpid()
@@ -147,7 +147,7 @@ def test_peeking_leaves_a_log_that_is_being_written_alone(tmp_path):
         ("python -m train --model", None, None),
     ],
 )
-def test_command_lines(command, engine, model):
+def test_engine_and_model_are_parsed_from_command_lines(command, engine, model):
     assert (engine_of(command.split()), model_of(command.split())) == (engine, model)
 
 

@@ -54,7 +54,7 @@ def test_values_keep_their_spelling():
         ("2m", "120 seconds"),
     ],
 )
-def test_equivalent_spellings(old, new):
+def test_equivalent_spellings_parse_equally(old, new):
     text = TEXT.replace(old, new)
     assert parse_profile(text) == parse_profile(TEXT)
     jsonschema.validate(yaml.safe_load(text), json_schema())

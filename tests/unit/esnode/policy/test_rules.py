@@ -44,7 +44,7 @@ def run(trigger, values, start=0):
         yield trigger.state, trigger.is_active
 
 
-def test_duration_and_hysteresis():
+def test_rule_state_follows_duration_and_hysteresis():
     states = run(Trigger(rule(HOT, "alert", duration="20s"), 60), [85, None, 85, 85, 85, 78, 76])
     assert (
         " ".join(state for state, _ in states) == "pending unknown pending pending firing firing ok"
@@ -77,7 +77,7 @@ def test_flapping_holds_the_safe_side_for_growing_periods(when, safe_side):
         ("matchLabels", "pod", "serve-*", "train-*"),
     ],
 )
-def test_selectors(selector, key, matching, other):
+def test_selector_mismatch_names_the_key(selector, key, matching, other):
     gpu = gpus(POD)["GPU-1"]
     assert not gpu.mismatch(parse_profile(profile_text(**{selector: {key: matching}})))
     assert key in gpu.mismatch(parse_profile(profile_text(**{selector: {key: other}})))

@@ -27,14 +27,16 @@ def test_without_an_allowed_step_the_highest_limit_stays(sweep):
 @needs_traces
 @pytest.mark.parametrize(("allowance", "saving"), [(0.05, 0.09), (0.1, 0.13)])
 @pytest.mark.parametrize(("noise", "most_over"), [(0, 0), (0.01, 6)])
-def test_training(allowance, saving, noise, most_over):
+def test_search_on_training_sweeps_saves_energy_within_the_slowdown(
+    allowance, saving, noise, most_over
+):
     result = evaluate(training_sweeps(TRACES), allowance, noise)
     assert result["energy_saved_ratio"] >= saving
     assert result["curves_over_allowance"] <= most_over
     assert result["default_curve_error_points"] <= 5
 
 
-def test_the_replay_command(tmp_path, capsys):
+def test_replay_command_reports_energy_saved(tmp_path, capsys):
     file = tmp_path / "sweep.csv"
     words = ["replay", "power-curves", str(file), "--max-slowdown", "10%", "--json"]
     assert main(words) == 2
@@ -47,7 +49,7 @@ def test_the_replay_command(tmp_path, capsys):
 
 
 @needs_traces
-def test_serving():
+def test_search_on_serving_sweeps_stays_within_the_slowdown():
     first, second = (outcome for _, _, outcome in serving_runs(TRACES))
     assert min(first.saved_ratio, second.saved_ratio) >= 0.2
     assert max(first.slowdown_ratio, second.slowdown_ratio) <= 0.05

@@ -15,7 +15,7 @@ from esnode.runtime.state_dir import (
 )
 
 
-def test_a_second_agent_is_told_who_holds_the_folder(tmp_path: Path) -> None:
+def test_second_agent_error_names_the_pid_holding_the_directory(tmp_path: Path) -> None:
     first = StateDirectory(tmp_path)
     try:
         with pytest.raises(StateInUse) as caught:
@@ -40,7 +40,7 @@ def test_a_folder_is_made_for_its_owner_only_and_is_free_again_after_the_end(
     assert path.stat().st_mode & 0o777 == 0o711
 
 
-def test_a_file_in_place_of_the_folder_is_one_line(tmp_path: Path) -> None:
+def test_file_in_place_of_the_directory_gives_one_line_error(tmp_path: Path) -> None:
     path = tmp_path / "file"
     path.touch()
 
@@ -69,7 +69,7 @@ def test_a_running_agent_is_found_by_its_folder(tmp_path: Path, listening: str, 
     assert announced_address(tmp_path) is None
 
 
-def test_an_agent_without_room_for_its_address_is_there_all_the_same(tmp_path: Path) -> None:
+def test_agent_is_detected_even_if_its_address_file_was_not_written(tmp_path: Path) -> None:
     folder = StateDirectory(tmp_path)
     is_there, found = has_agent(tmp_path), announced_address(tmp_path)
     folder.close()
@@ -79,7 +79,7 @@ def test_an_agent_without_room_for_its_address_is_there_all_the_same(tmp_path: P
     assert not has_agent(tmp_path / "nowhere")
 
 
-def test_the_word_of_a_killed_agent_is_not_believed_even_when_its_pid_lives_again(
+def test_address_of_a_killed_agent_is_ignored_despite_pid_reuse(
     tmp_path: Path,
 ) -> None:
     StateDirectory(tmp_path).close()
@@ -101,7 +101,7 @@ def test_the_word_of_a_killed_agent_is_not_believed_even_when_its_pid_lives_agai
         pytest.param(json.dumps({"pid": os.getpid(), "addresses": []}), id="no-address"),
     ],
 )
-def test_a_note_that_says_nothing_useful_is_no_agent(tmp_path: Path, document: str) -> None:
+def test_invalid_address_file_means_no_agent(tmp_path: Path, document: str) -> None:
     (tmp_path / "agent.json").write_text(document)
 
     assert announced_address(tmp_path) is None

@@ -7,7 +7,7 @@ from trio.testing import MockClock
 from esnode.runtime.timer import sleep_aligned
 
 
-async def test_looks_that_began_at_different_times_are_taken_together(
+async def test_timers_started_at_different_times_align(
     autojump_clock: MockClock,
 ) -> None:
     looks: list[list[float]] = []

@@ -9,12 +9,12 @@ import trio
 from esnode.runtime.user_directory import UserLookupTimeout, name_of, run_user_lookup
 
 
-async def test_users_have_names_and_strangers_numbers() -> None:
+async def test_uid_resolves_to_a_name_or_stays_numeric() -> None:
     assert await name_of(0) == "root"
     assert await name_of(4_000_000_001) == "4000000001"
 
 
-async def test_a_directory_that_hangs_holds_up_nobody() -> None:
+async def test_hung_user_lookup_does_not_block_others() -> None:
     wakes = threading.Event()
     beats = 0
     async with trio.open_nursery() as nursery:

@@ -70,7 +70,7 @@ def test_a_job_can_opt_out_of_the_sites_choice():
 
 
 @pytest.mark.parametrize(("size", "ratio", "limit"), [(3, 0.25, 1), (100, 0.29, 29), (8, 0, 0)])
-def test_the_drain_limit(size, ratio, limit):
+def test_drain_limit_follows_rack_size_and_ratio(size, ratio, limit):
     assert decisions.drain_limit(size, ratio) == limit
 
 
@@ -118,7 +118,7 @@ async def test_a_rack_that_overheats_at_once_drains_exactly_its_limit(seed, auto
 
 
 @pytest.mark.parametrize("value", [{"qos:High": 0}, {"QOS: High": "0"}, " qos:High = 0,"])
-def test_spellings_of_priorities(value):
+def test_priority_spellings_are_normalized(value):
     assert KEYS["scheduler_priorities"].parse(value) == (("qos:high", "0"),)
 
 

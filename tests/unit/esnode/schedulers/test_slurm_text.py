@@ -21,7 +21,7 @@ from tests.support.harness.programs import write_program
         ("gpu:h100:0(IDX:N/A),gpumem:80", 0), ("gpu:4090:2", 2),
     ],
 )  # fmt: skip
-def test_gres(text, count):
+def test_gpus_are_counted_from_gres_strings(text, count):
     assert count_gpus(text) == count
 
 
@@ -41,7 +41,7 @@ def test_each_node_finds_its_own_gpus():
         ("allocated+drain+reboot_requested", True),
     ],
 )  # fmt: skip
-def test_states_that_are_not_our_drain(state, is_out):
+def test_foreign_node_states_are_not_our_drain(state, is_out):
     node = NodeRecord(name="n", state=state, reason="esnode: gpu-fault: x", weight=1, cpus="")
     assert (node.own_drain, bool(node.foreign_drain)) == ("", is_out)
 
@@ -62,7 +62,7 @@ def test_a_huge_host_list_is_refused(hosts):
         ("esnode:signal=sigusr2\nesnode:grace=2m", (None, "USR2", 120)),
     ],
 )
-def test_options(comment, expected):
+def test_job_comment_options_are_parsed(comment, expected):
     options = parse_options(comment)
     name = choose_signal(options.signal, "", has_steps=False).name if options.handles_signal else ""
     assert (options.migrate, name, options.grace_seconds) == expected

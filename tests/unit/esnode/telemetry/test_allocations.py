@@ -84,7 +84,7 @@ def test_an_answer_of_more_than_4_mib_is_taken(tmp_path: Path) -> None:
         pytest.param(answering(b"\x0a\x7fshort"), "the response is truncated", id="damaged"),
     ],
 )
-def test_a_kubelet_without_an_answer_is_one_line(
+def test_unresponsive_kubelet_gives_one_line_error(
     tmp_path: Path, behave: Behaviour, reason: str
 ) -> None:
     with kubelet(tmp_path, behave) as path, pytest.raises(CollectFailed) as failed:
@@ -94,7 +94,7 @@ def test_a_kubelet_without_an_answer_is_one_line(
     assert "\n" not in str(failed.value)
 
 
-def test_a_machine_without_a_kubelet_has_none(tmp_path: Path) -> None:
+def test_missing_kubelet_is_unavailable(tmp_path: Path) -> None:
     with pytest.raises(CollectUnavailable, match="no kubelet runs here"):
         ask(str(tmp_path / "kubelet.sock"))
 
@@ -135,7 +135,7 @@ def test_a_uid_after_the_job_is_its_user(tmp_path: Path) -> None:
     assert (found.job, found.user) == ("45916256", "262563")
 
 
-def test_a_file_that_names_jobs_without_end_is_cut_and_says_so(tmp_path: Path) -> None:
+def test_oversized_job_file_is_truncated_and_reported(tmp_path: Path) -> None:
     files = {"0": "\n".join(str(job) for job in range(1000))}
 
     reading = JobFilesCollector(str(write_tree(tmp_path, files))).read()
@@ -150,7 +150,7 @@ def test_a_missing_job_folder_is_a_failure_because_it_was_configured(tmp_path: P
 
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="root alone can become somebody who may not ask")
-def test_a_user_who_may_not_ask_the_kubelet_is_told_and_nothing_has_failed(tmp_path: Path) -> None:
+def test_kubelet_permission_denial_is_unavailable_not_failed(tmp_path: Path) -> None:
     tmp_path.chmod(0o755)
     with kubelet(tmp_path, silent) as path:
         os.chmod(path, 0o600)

@@ -137,7 +137,7 @@ Tokens = dict[tuple[str, str], float]
         ),
     ],
 )
-def test_a_server_s_own_names_are_understood(
+def test_each_engines_metric_names_are_recognized(
     text: str, engine: str, tokens: Tokens, running: float | None, waiting: float | None
 ) -> None:
     reading = read(text)
@@ -148,7 +148,7 @@ def test_a_server_s_own_names_are_understood(
     assert [absence.what for absence in reading.absent] == ([] if tokens else ["tokens"])
 
 
-def test_a_server_that_makes_up_model_names_fills_nothing() -> None:
+def test_model_label_cardinality_is_bounded() -> None:
     lines = [f'vllm:prompt_tokens_total{{model_name="m{i}"}} 1' for i in range(SERIES_MAX + 50)]
 
     reading = read("\n".join(lines) + "\n")

@@ -35,7 +35,7 @@ def test_the_kernels_units_become_seconds() -> None:
     assert reading.frequency_ratio == pytest.approx(1.000025)
 
 
-def test_this_machine_says_whether_its_clock_is_kept() -> None:
+def test_host_reports_its_clock_sync_status() -> None:
     reading = ClockCollector().read()
 
     assert reading.is_synchronized is not None
@@ -43,7 +43,7 @@ def test_this_machine_says_whether_its_clock_is_kept() -> None:
     assert reading.absent == ()
 
 
-def test_a_kernel_that_refuses_leaves_the_comparison_of_clocks() -> None:
+def test_step_detection_works_when_adjtimex_is_denied() -> None:
     reading = ClockCollector(
         ask=refuse, wall_clock=lambda: 1000.0, boot_clock=ticking(10.0, 10.0)
     ).read()
@@ -53,7 +53,7 @@ def test_a_kernel_that_refuses_leaves_the_comparison_of_clocks() -> None:
     assert reading.absent[0].reason == "adjtimex: Operation not permitted"
 
 
-def test_a_service_filter_that_would_end_the_agent_for_asking_is_found_out_first() -> None:
+def test_seccomp_filter_is_probed_before_calling_adjtimex() -> None:
     looked: list[bool] = []
 
     def is_deadly() -> bool:
@@ -70,7 +70,7 @@ def test_a_service_filter_that_would_end_the_agent_for_asking_is_found_out_first
     assert looked == [True]
 
 
-def test_clocks_that_were_read_far_apart_say_nothing() -> None:
+def test_clock_readings_taken_far_apart_are_discarded() -> None:
     boot_clock = ticking(*(float(second) for second in range(10)))
 
     with pytest.raises(CollectFailed, match="adjtimex"):

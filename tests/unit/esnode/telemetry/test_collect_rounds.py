@@ -25,7 +25,7 @@ async def test_each_source_is_read_at_its_own_interval(autojump_clock: MockClock
 
 
 @pytest.mark.parametrize("interval", [0.1, 0.3, 0.7, 1.0])
-async def test_turns_are_at_fixed_times_and_each_comes_once(
+async def test_reads_happen_once_at_each_fixed_time(
     autojump_clock: MockClock, interval: float
 ) -> None:
     await trio.sleep(1234.567)
@@ -39,7 +39,7 @@ async def test_turns_are_at_fixed_times_and_each_comes_once(
     )
 
 
-async def test_a_turn_that_was_missed_is_left_out(autojump_clock: MockClock) -> None:
+async def test_missed_read_is_skipped(autojump_clock: MockClock) -> None:
     class LateOnce(InlineWorkerPool):
         is_late = True
 
@@ -78,7 +78,7 @@ async def test_a_target_that_is_found_late_is_read_at_once_and_then_with_the_oth
     assert reads == pytest.approx([5.0, 8.0, 12.0, 16.0, 20.0])
 
 
-async def test_rounds_come_just_before_each_beat_where_others_look_at_it(
+async def test_rounds_run_just_before_each_tick(
     autojump_clock: MockClock,
 ) -> None:
     await trio.sleep(0.3)
@@ -92,7 +92,7 @@ async def test_rounds_come_just_before_each_beat_where_others_look_at_it(
     assert source.reads == pytest.approx([0.3, 0.9, 1.9, 2.9])
 
 
-async def test_a_slow_source_has_a_thread_of_its_own_until_it_answers_as_quickly_as_a_file(
+async def test_slow_source_gets_its_own_thread_until_it_is_fast_again(
     autojump_clock: MockClock,
 ) -> None:
     alone: list[float] = []

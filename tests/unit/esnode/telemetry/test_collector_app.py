@@ -179,11 +179,11 @@ def test_a_body_of_100_megabytes_is_not_taken() -> None:
         ),
     ],
 )  # fmt: skip
-def test_a_useless_answer_is_one_line(answer: Answer, expected: str) -> None:
+def test_unusable_response_gives_one_line_error(answer: Answer, expected: str) -> None:
     assert expected in fail_to_read(answer)
 
 
-def test_a_server_that_speaks_no_http_is_one_line() -> None:
+def test_non_http_server_gives_one_line_error() -> None:
     def answer(handler: BaseHTTPRequestHandler, _: object) -> None:
         handler.wfile.write(b"SSH-2.0-OpenSSH_9.6\r\n\r\n")
         handler.close_connection = True
@@ -191,7 +191,7 @@ def test_a_server_that_speaks_no_http_is_one_line() -> None:
     assert "ProtocolError" in fail_to_read(answer)
 
 
-def test_nobody_at_the_port_is_one_line() -> None:
+def test_refused_connection_gives_one_line_error() -> None:
     with serve(never_answer) as origin:
         pass
 
@@ -261,7 +261,7 @@ def test_credentials_are_sent_and_never_shown() -> None:
         pytest.param("http://[::1/m", "malformed-url", id="half-ipv6"),
     ],
 )
-def test_an_endpoint_is_what_may_be_shown_of_a_url(url: str, endpoint: str) -> None:
+def test_endpoint_label_is_the_url_without_secrets(url: str, endpoint: str) -> None:
     assert display_url(url) == endpoint
 
 
@@ -275,7 +275,7 @@ def test_an_endpoint_is_what_may_be_shown_of_a_url(url: str, endpoint: str) -> N
         pytest.param("", id="empty"),
     ],
 )
-def test_a_url_that_is_none_fails_when_read(url: str) -> None:
+def test_invalid_url_fails_on_read_without_leaking_secrets(url: str) -> None:
     with collecting([url]) as collector, pytest.raises(CollectFailed) as caught:
         read_only_target(collector)
 

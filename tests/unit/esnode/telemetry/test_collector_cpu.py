@@ -161,7 +161,7 @@ def test_a_kernel_without_pressure_says_how_to_get_it(tmp_path: Path) -> None:
     assert "psi=1" in reading.absent[0].reason
 
 
-def test_nothing_at_all_fails_in_one_line(tmp_path: Path) -> None:
+def test_missing_proc_stat_gives_one_line_error(tmp_path: Path) -> None:
     with pytest.raises(CollectFailed, match=r"^.*/proc/stat does not exist$"):
         collector(tmp_path).read()
 
@@ -177,7 +177,7 @@ def test_a_damaged_line_of_one_cpu_drops_that_cpu_alone(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("idle", ["-4000", "nan", "inf", "x", "9" * 400, ""])
-def test_what_is_no_time_makes_its_line_damaged_and_not_zero(idle: str) -> None:
+def test_invalid_cpu_time_marks_the_line_damaged_not_zero(idle: str) -> None:
     stat = parse_stat(f"cpu  1 2 3 4\ncpu0 1 2 3 {idle}\n", 100)
 
     assert stat is not None
@@ -239,7 +239,7 @@ def test_a_processor_chip_is_known_by_its_driver(tmp_path: Path, driver: str) ->
     assert [(t.chip, t.temperature_celsius) for t in reading.temperatures] == [("platform_x", 41.5)]
 
 
-def test_thermal_zones_of_the_processor_stand_in_where_no_chip_is(tmp_path: Path) -> None:
+def test_thermal_zones_are_the_fallback_without_a_hwmon_chip(tmp_path: Path) -> None:
     tree = write_tree(
         tmp_path,
         {
@@ -265,7 +265,7 @@ def test_thermal_zones_of_the_processor_stand_in_where_no_chip_is(tmp_path: Path
 
 
 @pytest.mark.parametrize("text", ["", "1 2", "a b c", "nan 0 0", "1e400 0 0", "-1 0 0"])
-def test_a_load_average_that_is_none_is_absent(text: str) -> None:
+def test_invalid_load_average_is_absent(text: str) -> None:
     assert parse_loadavg(text) is None
 
 

@@ -93,7 +93,7 @@ def test_partitions_and_memory_are_no_disks_by_name(device: str) -> None:
     assert not is_whole_disk(device, None)
 
 
-def test_sysfs_decides_where_it_is_there() -> None:
+def test_sysfs_decides_whole_disk_when_available() -> None:
     known = frozenset({"odd1", "cciss!c0d0", "loop0"})
 
     assert is_whole_disk("odd1", known)
@@ -133,7 +133,7 @@ def test_a_damaged_line_drops_its_device_alone(tmp_path: Path) -> None:
     assert [absence.what for absence in reading.absent] == ["disk:sdd", "disk:sde"]
 
 
-def test_a_host_without_disks_is_a_reading(tmp_path: Path) -> None:
+def test_host_without_disks_is_not_a_failure(tmp_path: Path) -> None:
     reading = DiskCollector(root_of(write_tree(tmp_path, {"proc/diskstats": ""}))).read()
 
     assert reading.devices == ()
@@ -150,7 +150,7 @@ def test_a_host_without_disks_is_a_reading(tmp_path: Path) -> None:
         ),
     ],
 )
-def test_without_counters_it_fails_in_one_line(
+def test_missing_diskstats_gives_one_line_error(
     tmp_path: Path, files: dict[str, str | None], reason: str
 ) -> None:
     with pytest.raises(CollectFailed, match=reason):

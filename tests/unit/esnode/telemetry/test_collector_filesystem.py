@@ -171,7 +171,7 @@ def test_damaged_lines_are_left_out(text: str) -> None:
     assert parse_mountinfo(text) == ()
 
 
-def test_without_process_1_our_own_list_is_cut_to_the_host(tmp_path: Path) -> None:
+def test_own_mount_list_is_filtered_to_the_host_without_pid_1(tmp_path: Path) -> None:
     tree = write_tree(
         tmp_path,
         {
@@ -186,7 +186,7 @@ def test_without_process_1_our_own_list_is_cut_to_the_host(tmp_path: Path) -> No
     assert found.part == (a_mount("/"), a_mount("/boot"))
 
 
-def test_our_own_list_is_the_host_s_where_rootfs_is_the_root(tmp_path: Path) -> None:
+def test_own_mount_list_is_used_when_rootfs_is_root(tmp_path: Path) -> None:
     tree = write_tree(tmp_path, {"proc/self/mountinfo": a_line("/")})
 
     found = FilesystemCollector(HostRoot(procfs=tree / "proc")).discover()
@@ -194,7 +194,7 @@ def test_our_own_list_is_the_host_s_where_rootfs_is_the_root(tmp_path: Path) -> 
     assert found.part == (a_mount("/"),)
 
 
-def test_no_list_at_all_fails_in_one_line(tmp_path: Path) -> None:
+def test_missing_mountinfo_gives_one_line_error(tmp_path: Path) -> None:
     with pytest.raises(CollectFailed, match=r"1/mountinfo does not exist; .*self/mountinfo does"):
         FilesystemCollector(root_of(tmp_path)).discover()
 

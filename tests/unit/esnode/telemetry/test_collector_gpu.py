@@ -93,7 +93,7 @@ def test_visible_devices_choose_gpus(spec: str | None, indices: list[int]) -> No
 
 
 @pytest.mark.parametrize("spec", ["none", "void", " Void "])
-def test_none_watches_none_and_says_how_to_watch_all(spec: str) -> None:
+def test_none_selects_no_gpu_and_gives_advice(spec: str) -> None:
     selection = select_visible(GPUS, spec)
 
     (absence,) = selection.absent
@@ -127,7 +127,7 @@ def test_an_entry_that_names_no_gpu_is_told_and_selects_nothing(
     assert reason in selection.absent[0].reason
 
 
-def test_a_list_of_nothing_selects_nothing() -> None:
+def test_empty_list_selects_no_gpu() -> None:
     selection = select_visible(GPUS, " , ")
 
     assert selection.gpus == ()
@@ -152,9 +152,7 @@ def test_a_full_uuid_wins_over_a_longer_one_that_begins_with_it() -> None:
         pytest.param("none", False, id="none-is-watched"),
     ],
 )
-def test_a_lost_device_counts_when_it_is_one_to_be_watched(
-    visible_devices: str | None, is_lost: bool
-) -> None:
+def test_lost_gpu_is_reported_only_if_selected(visible_devices: str | None, is_lost: bool) -> None:
     loss = Absence(what="gpu:3", reason="GPU_IS_LOST (15)")
     collector = GpuCollector(ScriptedDriver(lost=(loss,)), visible_devices=visible_devices)
 
@@ -164,7 +162,7 @@ def test_a_lost_device_counts_when_it_is_one_to_be_watched(
     assert any(absence.what == "gpu:3" for absence in part.absent) is not is_lost
 
 
-def test_discovery_gives_the_chosen_targets_and_tells_of_the_rest() -> None:
+def test_discovery_returns_selected_gpus_and_reports_unmatched_entries() -> None:
     lost = (Absence(what="gpu:3", reason="GPU_IS_LOST (15)"),)
     collector = GpuCollector(ScriptedDriver(lost=lost), visible_devices="0,3")
 
@@ -184,7 +182,7 @@ def test_discovery_gives_the_chosen_targets_and_tells_of_the_rest() -> None:
         pytest.param(DeviceFault("GPU-1: lost", is_lost=True), id="fault"),
     ],
 )
-def test_a_driver_s_failure_is_the_collector_s_one_line(error: Exception) -> None:
+def test_driver_error_becomes_the_collectors_error(error: Exception) -> None:
     collector = GpuCollector(ScriptedDriver(fail=fail_with(error)))
 
     with pytest.raises(CollectFailed) as caught:
@@ -232,7 +230,7 @@ def test_a_cut_list_of_processes_says_so() -> None:
 @pytest.mark.parametrize(
     "processes", [pytest.param(None, id="unknown"), pytest.param((), id="none")]
 )
-def test_no_processes_and_unknown_processes_stay_what_they_are(
+def test_empty_and_unknown_process_lists_stay_distinct(
     processes: tuple[GpuProcess, ...] | None,
 ) -> None:
     reading = GpuCollector(ScriptedDriver(processes=processes)).read(GPUS[0])

@@ -25,7 +25,7 @@ def errors(place: str, corrected: int | None, uncorrected: int | None) -> Memory
     )
 
 
-def test_memory_errors_of_the_recorded_host(linux_host_tree: Path) -> None:
+def test_memory_errors_match_the_recorded_host(linux_host_tree: Path) -> None:
     assert read(linux_host_tree).memory_errors == (
         errors("", 1, 5),
         errors("unknown", 2, 6),
@@ -50,7 +50,7 @@ def test_a_memory_module_is_named_as_its_slot_is(tmp_path: Path) -> None:
     assert (module.corrected_errors_total, module.uncorrected_errors_total) == (7, 0)
 
 
-def test_drives_and_pcie_errors_of_the_recorded_host(linux_host_tree: Path) -> None:
+def test_drives_and_pcie_errors_match_the_recorded_host(linux_host_tree: Path) -> None:
     reading = read(linux_host_tree)
 
     assert [(d.device, d.state, d.firmware) for d in reading.drives] == [
@@ -62,7 +62,7 @@ def test_drives_and_pcie_errors_of_the_recorded_host(linux_host_tree: Path) -> N
     assert "drive_wear" in {absence.what for absence in reading.absent}
 
 
-def test_a_bridge_is_shown_once_it_had_an_error_and_a_gpu_never(tmp_path: Path) -> None:
+def test_pcie_errors_list_bridges_with_errors_but_never_gpus(tmp_path: Path) -> None:
     files = {}
     for device, kind, count in (
         ("0000:00:01.0", "0x060400", 0), ("0000:00:02.0", "0x060400", 3),
@@ -90,7 +90,7 @@ def test_two_equal_chips_have_names_of_their_own(linux_host_tree: Path) -> None:
     assert ("platform_coretemp_1", "temp1") in sensors
 
 
-def test_a_fan_that_stands_still_is_a_reading_and_a_broken_one_is_none(tmp_path: Path) -> None:
+def test_stopped_fan_reads_zero_and_broken_sensor_is_absent(tmp_path: Path) -> None:
     attributes: dict[str, str | bytes | None] = {
         "name": "nct6779\n",
         "fan1_input": "0\n",
@@ -110,7 +110,7 @@ def test_a_fan_that_stands_still_is_a_reading_and_a_broken_one_is_none(tmp_path:
     assert "hwmon:platform_nct_1:fan4" in {absence.what for absence in reading.absent}
 
 
-def test_a_machine_without_any_of_it_says_what_would_help(tmp_path: Path) -> None:
+def test_host_without_hardware_sensors_gives_advice(tmp_path: Path) -> None:
     reading = read(write_tree(tmp_path, {"sys/class/net/lo/mtu": "1\n"}))
 
     reasons = {absence.what: absence.reason for absence in reading.absent}

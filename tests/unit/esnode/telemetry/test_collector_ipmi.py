@@ -74,7 +74,7 @@ def test_draw_and_sensors_are_read_by_one_process_each(tmp_path: Path) -> None:
     assert (tmp_path / "asked").read_text() == "dcmi power reading\nsdr elist full\nsdr type 0x08\n"
 
 
-def test_a_supply_without_its_feed_is_told_and_an_empty_bay_is_not(tmp_path: Path) -> None:
+def test_unpowered_supply_is_reported_and_empty_bay_is_not(tmp_path: Path) -> None:
     reading = collector(program(tmp_path, DCMI, SENSORS)).read()
 
     assert [(supply.sensor, supply.is_ok) for supply in reading.supplies] == [
@@ -83,7 +83,7 @@ def test_a_supply_without_its_feed_is_told_and_an_empty_bay_is_not(tmp_path: Pat
     ]
 
 
-def test_a_controller_that_tells_of_no_supply_says_so(tmp_path: Path) -> None:
+def test_bmc_without_supplies_reports_an_absence(tmp_path: Path) -> None:
     reading = collector(program(tmp_path, DCMI, SENSORS, "exit 1")).read()
 
     assert reading.supplies == ()
@@ -117,7 +117,7 @@ def test_sensors_that_fail_leave_the_draw(tmp_path: Path) -> None:
     assert [absence.what for absence in reading.absent] == ["sensors"]
 
 
-def test_a_list_that_breaks_off_is_used_up_to_there(tmp_path: Path) -> None:
+def test_truncated_sensor_list_is_used_up_to_the_break(tmp_path: Path) -> None:
     reading = collector(program(tmp_path, DCMI, f"{SENSORS}exit 1")).read()
 
     assert len(reading.power_sensors) == 1
@@ -182,7 +182,7 @@ def test_a_missing_program_fails_with_the_package_to_install(tmp_path: Path) -> 
         collector(f"{tmp_path}/ipmitool").read()
 
 
-def test_the_runner_gets_the_question_and_the_deadline() -> None:
+def test_runner_receives_the_command_and_deadline() -> None:
     asked: list[tuple[tuple[str, ...], float]] = []
 
     def run(command: Sequence[str], deadline_seconds: float) -> ProcessOutcome:

@@ -49,7 +49,7 @@ PROC: dict[str, str | bytes | None] = {
 }
 
 
-def test_counters_and_link_of_an_interface(tmp_path: Path) -> None:
+def test_interface_counters_and_link_are_read(tmp_path: Path) -> None:
     reading = NetworkCollector(root_of(write_tree(tmp_path, PROC))).read()
 
     assert reading.interfaces[0] == InterfaceReading(
@@ -70,7 +70,7 @@ def test_counters_and_link_of_an_interface(tmp_path: Path) -> None:
     assert reading.absent == ()
 
 
-def test_a_second_look_tells_what_has_counted_on_and_what_has_not(tmp_path: Path) -> None:
+def test_second_read_reflects_only_changed_counters(tmp_path: Path) -> None:
     collector = NetworkCollector(root_of(write_tree(tmp_path, PROC)))
     first = collector.read()
     write_tree(tmp_path, {"proc/1/net/snmp": SNMP.replace(" 227 5", " 228 6")})
@@ -178,7 +178,7 @@ def test_the_recorded_host_has_tcp_counters_but_no_interfaces(linux_host_tree: P
     assert [absence.what for absence in reading.absent] == ["interfaces"]
 
 
-def test_links_of_the_recorded_host(linux_host_tree: Path, tmp_path: Path) -> None:
+def test_links_match_the_recorded_host(linux_host_tree: Path, tmp_path: Path) -> None:
     zeros = " 0" * 16
     lines = "".join(f"{name}:{zeros}\n" for name in ("bond0", "eth0", "bonding_masters"))
     tree = write_tree(tmp_path, {"proc/net/dev": HEADER + lines})
@@ -234,7 +234,7 @@ def test_a_damaged_line_drops_its_interface_alone(tmp_path: Path) -> None:
     assert [absence.what for absence in reading.absent] == ["interface:eth1"]
 
 
-def test_nothing_at_all_fails_in_one_line(tmp_path: Path) -> None:
+def test_missing_net_dev_gives_one_line_error(tmp_path: Path) -> None:
     with pytest.raises(CollectFailed, match=r"^.*/proc/net/dev does not exist$"):
         NetworkCollector(root_of(tmp_path)).read()
 
@@ -260,7 +260,7 @@ def test_packets_that_a_cpu_dropped_are_counted_by_cpu(tmp_path: Path) -> None:
     assert counts == [(0, 0x49279, 0, 1), (1, 0xDFB82, 41, 10)]
 
 
-def test_newer_kernels_leave_out_cpus_that_are_off_and_say_which_is_which() -> None:
+def test_softnet_rows_use_cpu_ids_on_newer_kernels() -> None:
     line = " ".join(["00000001"] * 12)
 
     found = parse_softnet(f"{line} 00000000\n{line} 00000003 00000000 00000000\n")

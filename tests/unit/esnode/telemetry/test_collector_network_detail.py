@@ -14,7 +14,7 @@ from tests.support.builders.host_trees import root_of, write_tree
 NET = "sys/class/net"
 
 
-def test_a_lost_signal_is_counted_and_a_link_that_is_down_has_none(tmp_path: Path) -> None:
+def test_carrier_losses_are_counted_and_down_link_has_no_carrier(tmp_path: Path) -> None:
     tree = write_tree(
         tmp_path,
         {
@@ -114,7 +114,7 @@ def test_without_a_firewall_no_connection_is_tracked(tmp_path: Path) -> None:
     assert (reading.tracking, reading.tracked_connections_max) == ((), None)
 
 
-def test_where_the_kernel_tells_no_more_the_number_of_entries_is_still_known(
+def test_conntrack_entry_count_is_known_without_detailed_stats(
     tmp_path: Path,
 ) -> None:
     folder = "proc/sys/net/netfilter/nf_conntrack"

@@ -171,7 +171,7 @@ def test_a_node_that_went_offline_while_reading_hides_no_other(tmp_path: Path) -
         pytest.param({f"{NODES}/online": "0\n"}, "lists no node", id="no node"),
     ],
 )
-def test_a_kernel_without_numa_is_a_reading(
+def test_kernel_without_numa_is_not_a_failure(
     tmp_path: Path, files: dict[str, str], reason: str
 ) -> None:
     reading = NumaCollector(root_of(write_tree(tmp_path, files))).read()
@@ -181,7 +181,7 @@ def test_a_kernel_without_numa_is_a_reading(
 
 
 @pytest.mark.parametrize("files", [{}, {f"{NODES}/node0": FOLDER}])
-def test_nothing_at_all_fails(tmp_path: Path, files: dict[str, str | None]) -> None:
+def test_missing_sysfs_fails_the_read(tmp_path: Path, files: dict[str, str | None]) -> None:
     with pytest.raises(CollectFailed):
         NumaCollector(root_of(write_tree(tmp_path, files))).read()
 
@@ -199,10 +199,10 @@ def test_nothing_at_all_fails(tmp_path: Path, files: dict[str, str | None]) -> N
         pytest.param("a", None, id="word"),
     ],
 )
-def test_a_list_of_cpus(text: str, cpus: tuple[int, ...] | None) -> None:
+def test_cpu_list_is_parsed(text: str, cpus: tuple[int, ...] | None) -> None:
     assert parse_cpu_list(text) == cpus
 
 
 @pytest.mark.parametrize(("text", "row"), [("10 21\n", (10, 21)), ("10 x\n", None), ("", None)])
-def test_a_row_of_distances(text: str, row: tuple[int, ...] | None) -> None:
+def test_distance_row_is_parsed(text: str, row: tuple[int, ...] | None) -> None:
     assert parse_distances(text) == row

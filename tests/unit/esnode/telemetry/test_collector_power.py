@@ -83,7 +83,7 @@ def test_chips_without_power_sensors_are_one_absence(tmp_path: Path) -> None:
     assert [absence.reason for absence in reading.absent] == ["no hwmon chip has a power sensor"]
 
 
-def test_without_sysfs_it_fails_in_one_line(tmp_path: Path) -> None:
+def test_missing_sysfs_gives_one_line_error(tmp_path: Path) -> None:
     with pytest.raises(CollectFailed, match=r"^no sysfs: .* does not exist$"):
         PowerCollector(root_of(tmp_path)).read()
 

@@ -52,7 +52,7 @@ def test_the_recorded_adapters_are_read_whatever_they_leave_out(linux_host_tree:
     assert reading.absent == ()
 
 
-def test_a_counter_of_32_bits_that_stopped_gives_way_to_the_wide_one(tmp_path: Path) -> None:
+def test_saturated_32_bit_counter_yields_to_the_64_bit_one(tmp_path: Path) -> None:
     files = {
         **FILES,
         f"{PORT}/counters/port_rcv_data": f"{2**32 - 1}\n",

@@ -74,7 +74,7 @@ def test_a_missing_file_and_a_folder_say_which_path(tmp_path: Path) -> None:
     )
 
 
-def test_an_impossible_name_is_a_reason_and_no_crash() -> None:
+def test_invalid_path_is_unreadable_without_crashing() -> None:
     assert isinstance(read_text("/proc/\0"), Unreadable)
 
 

@@ -36,7 +36,7 @@ def read(root: Path, **files: str) -> SystemReading:
     return SystemCollector(root_of(write_tree(root, {"sys/class/x": "", **named}))).read()
 
 
-def test_an_array_tells_what_it_lacks_and_how_far_its_repair_is() -> None:
+def test_raid_array_reports_missing_disks_and_resync_progress() -> None:
     repaired, stopped, striped, waiting = parse_arrays(MDSTAT)
 
     assert (repaired.array, repaired.state) == ("md6", "recovering")
@@ -102,7 +102,7 @@ def test_disks_have_the_serial_number_that_is_printed_on_them(tmp_path: Path) ->
     assert (disk.device, disk.major, disk.model, disk.serial) == ("nvme0n1", "259", "PM9A3", "S64")
 
 
-def test_what_a_machine_does_not_have_is_neither_zero_nor_a_fault(tmp_path: Path) -> None:
+def test_missing_features_are_absent_not_zero_or_failed(tmp_path: Path) -> None:
     reading = read(tmp_path)
 
     assert (reading.file_handles, reading.entropy_available_bits) == (None, None)
@@ -110,7 +110,7 @@ def test_what_a_machine_does_not_have_is_neither_zero_nor_a_fault(tmp_path: Path
     assert {one.what for one in reading.absent} == {"file_handles", "run_queues", "distribution"}
 
 
-def test_without_sysfs_nothing_is_said(tmp_path: Path) -> None:
+def test_missing_sysfs_fails_the_read(tmp_path: Path) -> None:
     with pytest.raises(CollectFailed, match="no sysfs"):
         SystemCollector(root_of(tmp_path)).read()
 

@@ -57,7 +57,7 @@ def served(reading: TextfileReading, *, is_openmetrics: bool) -> dict[object, fl
 
 
 @pytest.mark.parametrize("is_openmetrics", [False, True])
-def test_a_script_is_served_word_for_word_in_both_formats(
+def test_textfile_metrics_are_served_unchanged_in_both_formats(
     tmp_path: Path, is_openmetrics: bool
 ) -> None:
     found = served(read(tmp_path, smart=SMART), is_openmetrics=is_openmetrics)
@@ -87,7 +87,7 @@ def test_a_script_is_served_word_for_word_in_both_formats(
         ('a{__name__="b"} 1', "which is reserved"),
     ],
 )
-def test_one_bad_line_costs_the_file_and_no_other(tmp_path: Path, line: str, why: str) -> None:
+def test_one_bad_line_rejects_only_its_file(tmp_path: Path, line: str, why: str) -> None:
     reading = read(tmp_path, bad=f"good 1\n{line}\n", fine="other 2\n")
 
     assert [family.name for family in reading.families] == ["other"]
@@ -108,7 +108,7 @@ def test_a_name_that_the_agent_serves_itself_is_not_served_twice(tmp_path: Path)
 
 
 @pytest.mark.parametrize("is_openmetrics", [False, True])
-def test_names_that_openmetrics_takes_for_one_are_all_served(
+def test_names_that_collide_in_openmetrics_are_all_served(
     tmp_path: Path, is_openmetrics: bool
 ) -> None:
     counters = "# TYPE a_total counter\na_total 1\n# TYPE b_total counter\nb_total 2\n"
@@ -129,7 +129,7 @@ def test_files_may_share_a_name_but_no_series(tmp_path: Path) -> None:
     assert [file.is_served for file in reading.files] == [True, True, False]
 
 
-def test_what_is_no_file_or_is_gone_hides_no_other(tmp_path: Path) -> None:
+def test_nonregular_or_vanished_file_does_not_hide_others(tmp_path: Path) -> None:
     os.mkfifo(tmp_path / "a.prom")  # nobody writes into it: whoever opens it waits for ever
     (tmp_path / "b.prom").symlink_to("/dev/zero")
     (tmp_path / "c.prom").mkdir()
@@ -148,7 +148,7 @@ def test_what_is_no_file_or_is_gone_hides_no_other(tmp_path: Path) -> None:
     assert has_error(Snapshot(taken_at_seconds=0.0, sequence=0, textfile=reading)) is True
 
 
-def test_a_folder_that_fills_up_costs_no_more_memory(tmp_path: Path) -> None:
+def test_textfile_count_is_bounded(tmp_path: Path) -> None:
     text = "".join(f'x{{n="{{name}}",i="{i}"}} 1\n' for i in range(FILE_BYTES_MAX // 30))
     full = read(tmp_path / "full", **{f"f{i}": text.replace("{name}", str(i)) for i in range(9)})
 
@@ -172,7 +172,7 @@ def test_a_file_is_read_again_once_it_was_renamed_into_place(tmp_path: Path) -> 
     assert [family.samples for family in collector.read().families] == [(("", "2.0"),)]
 
 
-def test_a_folder_that_is_not_there_is_told(tmp_path: Path) -> None:
+def test_missing_directory_fails_the_read(tmp_path: Path) -> None:
     with pytest.raises(CollectFailed, match="does not exist"):
         TextfileCollector(str(tmp_path / "none")).read()
 

@@ -31,7 +31,7 @@ def names(reading: WorkReading) -> list[tuple[str, str]]:
     return [(group.kind, group.name) for group in reading.groups]
 
 
-def test_each_unit_is_counted_once_by_whoever_looks_after_it(tmp_path: Path) -> None:
+def test_each_cgroup_is_counted_once_under_its_manager(tmp_path: Path) -> None:
     files = groups(
         "/init.scope",
         "/system.slice",
@@ -64,7 +64,7 @@ def test_each_unit_is_counted_once_by_whoever_looks_after_it(tmp_path: Path) -> 
     assert [one.name for one in reading.slices] == ["init.scope", "system.slice", "user.slice"]
 
 
-def test_units_of_users_are_none_of_the_machines(tmp_path: Path) -> None:
+def test_user_units_are_not_listed_as_system_units(tmp_path: Path) -> None:
     manager = "/user.slice/user-{}.slice/user@{}.service"
     files = groups(
         "/init.scope",
@@ -98,7 +98,7 @@ def test_a_pod_is_called_by_its_name_where_the_kubelet_keeps_its_logs(tmp_path: 
     assert names(reading) == [("kubernetes", "ab12" * 8), ("kubernetes", "team-a/llama-0")]
 
 
-def test_groups_that_ended_jobs_left_behind_are_no_work(tmp_path: Path) -> None:
+def test_leftover_cgroups_of_ended_jobs_are_ignored(tmp_path: Path) -> None:
     files = groups("/esnode-jobs", f"/esnode-jobs/{'0' * 26}-1", "/a.service")
     files["sys/fs/cgroup/esnode-jobs/cgroup.events"] = "populated 0\nfrozen 0\n"
     files["sys/fs/cgroup/a.service/cgroup.events"] = "populated 1\nfrozen 0\n"
@@ -106,7 +106,7 @@ def test_groups_that_ended_jobs_left_behind_are_no_work(tmp_path: Path) -> None:
     assert names(read(write_tree(tmp_path, files))) == [("systemd", "a.service")]
 
 
-def test_a_machine_with_both_versions_of_control_groups_is_read_by_the_second(
+def test_hybrid_cgroup_host_is_read_through_v2(
     tmp_path: Path,
 ) -> None:
     files = groups("/system.slice/a.service", base="sys/fs/cgroup/unified")
@@ -139,7 +139,7 @@ def test_processes_are_read_only_when_wanted_and_with_any_name(tmp_path: Path) -
     )  # fmt: skip
 
 
-def test_this_machine_has_this_process() -> None:
+def test_process_list_includes_the_test_process() -> None:
     reading = CgroupCollector(HostRoot(), has_processes=True).read()
 
     assert os.getpid() in [process.pid for process in reading.processes]

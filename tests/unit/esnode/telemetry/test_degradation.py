@@ -129,7 +129,7 @@ def test_a_figure_at_its_threshold_raises_a_flag(
         pytest.param(gpu(None, has_new_ecc_errors=True), [], id="not-answering"),
     ],
 )
-def test_a_gpu_is_flagged_for_what_costs_work_or_data(
+def test_gpu_is_flagged_for_faults_that_lose_work_or_data(
     state: GpuState, expected: list[tuple[str, str]]
 ) -> None:
     flags = diagnose(NO_RATES, (state,), THRESHOLDS).flags
@@ -149,7 +149,7 @@ def test_the_score_counts_kinds_and_not_devices() -> None:
     assert (len(health.flags), health.score) == (41, 2)
 
 
-def test_thresholds_are_the_operators() -> None:
+def test_configured_thresholds_are_applied() -> None:
     strict = replace(THRESHOLDS, disk_busy_ratio=0.1)
 
     assert diagnose(disk(busy=0.2), (), strict).score == 1

@@ -80,7 +80,7 @@ def test_all_pods_that_share_a_device_are_listed() -> None:
     ]
 
 
-def test_the_last_word_of_a_silent_kubelet_stays_with_its_age_for_a_while() -> None:
+def test_last_kubelet_answer_is_retained_for_a_limited_time() -> None:
     reading = pods(("nvidia7", "a"))
 
     late = derive_gpu_jobs(reading, (), now=600.0)
@@ -89,7 +89,7 @@ def test_the_last_word_of_a_silent_kubelet_stays_with_its_age_for_a_while() -> N
     assert derive_gpu_jobs(reading, (), now=RETENTION_SECONDS + 1).jobs == ()
 
 
-def test_the_process_table_tells_of_those_whom_no_scheduler_names() -> None:
+def test_process_table_attributes_gpus_that_no_scheduler_reports() -> None:
     pod = ProcessOwner(kind="kubernetes", name="3f2a9c1e-7b1d")
     service = ProcessOwner(kind="systemd", name="vllm.service")
 
@@ -105,7 +105,7 @@ def test_the_process_table_tells_of_those_whom_no_scheduler_names() -> None:
     ]
 
 
-def test_a_pod_that_only_its_processes_tell_of_still_has_its_name() -> None:
+def test_pod_found_only_by_its_processes_has_its_name() -> None:
     work = WorkReading(pods=(("3f2a9c1e-7b1d", "team-a", "llama-0"),))
     reading = Reading(gpu=INVENTORY, work=sample(work, 0.0))
 

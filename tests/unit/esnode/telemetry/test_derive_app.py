@@ -48,7 +48,7 @@ def test_the_rate_is_all_tokens_over_the_window() -> None:
     assert state.window_seconds == 10.0
 
 
-def test_one_scrape_says_nothing_of_a_rate() -> None:
+def test_single_scrape_gives_no_rate() -> None:
     state = run(AppDeriver(), (0.0, server(0.0, generation=5000), 0.0))
 
     assert state.tokens_per_second is None
@@ -120,7 +120,7 @@ def test_a_tokens_price_is_its_share_of_the_nodes_energy() -> None:
     assert state.carbon_grams_per_token == pytest.approx(0.001)
 
 
-def test_no_tokens_for_much_energy_is_zero_and_has_no_price() -> None:
+def test_zero_tokens_give_zero_efficiency_and_no_cost() -> None:
     state = run(
         AppDeriver(),
         (0.0, server(0.0, generation=7), 0.0),

@@ -70,7 +70,7 @@ def energy(*readings: tuple[float, int], span: int | None = RANGE) -> WrappingEn
         ),
     ],
 )
-def test_energy_of_a_wrapping_counter(
+def test_wrapping_energy_counter_gives_correct_power(
     readings: list[tuple[float, int]], span: int | None, joules: float, watts: float | None
 ) -> None:
     counter = energy(*readings, span=span)
@@ -89,7 +89,7 @@ def test_energy_of_a_wrapping_counter(
         pytest.param(1, None, None, id="unknown-after"),
     ],
 )
-def test_how_much_a_counter_grew(
+def test_counter_rate_handles_growth_and_reset(
     before: float | None, after: float | None, grown: float | None
 ) -> None:
     assert increase(before, after) == grown
@@ -129,7 +129,7 @@ def test_a_counter_that_steps_back_a_little_is_held(
         pytest.param([(10, 100.0), (5, 900.0), (20, 100.0)], 1000.0, id="an-older-one-not-at-all"),
     ],
 )
-def test_the_area_under_a_sampled_value(
+def test_integral_matches_the_area_under_samples(
     samples: list[tuple[float, float | None]], total: float | None
 ) -> None:
     integral = Integral()
@@ -159,7 +159,7 @@ def test_a_span_is_new_once_and_stays_until_the_next_sample() -> None:
         pytest.param(sample("b", 5.0), 41.0, id="of-a-stale-sample"),
     ],
 )
-def test_there_is_no_span(second: object, now: float) -> None:
+def test_unusable_sample_pair_gives_no_span(second: object, now: float) -> None:
     tracker = SpanTracker[object]()
     tracker.fold(sample("a", 0.0), now=1.0)
 

@@ -105,7 +105,7 @@ def test_a_superchip_that_is_known_late_is_not_charged_for_its_module_from_then_
     assert (state.energy_joules_total, state.energy_source) == (3000.0, "integrated")
 
 
-def test_a_counter_that_cannot_be_read_once_is_unknown_and_not_another_total() -> None:
+def test_unreadable_energy_counter_is_unknown_without_switching_source() -> None:
     fold = GpuDeriver()
     only(fold, at(0.0, energy_joules_total=1e6, power_average_watts=100.0), 0.0)
 
@@ -206,7 +206,7 @@ def test_a_gpu_that_was_not_asked_yet_is_neither_up_nor_down() -> None:
     assert state.index == 0
 
 
-def test_gpus_are_in_the_drivers_order_and_those_without_a_place_come_last() -> None:
+def test_gpus_are_ordered_by_index_with_unindexed_last() -> None:
     reading = gpus_at(0.0, {index: bare_gpu(index) for index in (2, 0, 10, 1)})
     unknown = source("gpu:GPU-unlisted", "pending")
     reading = replace(reading, sources=(unknown, *reading.sources))

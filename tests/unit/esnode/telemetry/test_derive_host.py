@@ -47,7 +47,7 @@ def times(user: float, idle: float, iowait: float = 0.0, guest: float = 0.0) -> 
         pytest.param((0.0, 0.0, 0.0, 0.0), (1.0, 0.0, 0.0, 3.0), 0.25, id="an-old-kernel"),
     ],
 )
-def test_busy_is_what_is_neither_idle_nor_waiting(
+def test_busy_ratio_excludes_idle_and_iowait(
     before: tuple[float, ...], after: tuple[float, ...], ratio: float | None
 ) -> None:
     assert busy_ratio(before, after) == ratio
@@ -126,7 +126,7 @@ def test_the_same_sample_gives_the_same_answer_at_each_tick() -> None:
     assert answers[0] == answers[1] == answers[2]
 
 
-def test_a_stale_processor_says_nothing() -> None:
+def test_stale_cpu_sample_gives_no_usage() -> None:
     fold = HostDeriver()
     reading = Reading(cpu=cpu_at(0.0, 1.0, 1.0))
     fold.fold_cpu(reading, now=0.0)
@@ -134,7 +134,7 @@ def test_a_stale_processor_says_nothing() -> None:
     assert fold.fold_cpu(reading, now=18.0)[0] is None
 
 
-def test_a_disk_is_busy_for_the_time_it_had_requests_and_slow_by_their_mean() -> None:
+def test_disk_busy_ratio_and_latency_come_from_counters() -> None:
     after = replace(
         DEVICE,
         io_time_seconds_total=DEVICE.io_time_seconds_total + 2.5,
@@ -160,7 +160,7 @@ def test_a_disk_is_busy_for_the_time_it_had_requests_and_slow_by_their_mean() ->
         ),
     ],
 )
-def test_a_disk_says_nothing_where_nothing_follows(
+def test_disk_usage_is_unknown_when_it_cannot_be_derived(
     changes: dict[str, float], busy: float | None, latency: float | None
 ) -> None:
     (usage,) = disk_usages(span_of_disks(replace(DEVICE, **changes)))  # type: ignore[arg-type]
@@ -222,7 +222,7 @@ def test_an_interface_that_was_reset_has_no_rate_for_what_was_reset() -> None:
         pytest.param(-5, 100, None, id="reset"),
     ],
 )
-def test_retransmissions_are_told_only_of_enough_segments(
+def test_retransmission_ratio_needs_enough_segments(
     again: int, sent: int, ratio: float | None
 ) -> None:
     after = replace(
@@ -240,7 +240,7 @@ def test_retransmissions_are_told_only_of_enough_segments(
         pytest.param((0, 30), None, id="reset"),
     ],
 )
-def test_swapping_is_what_goes_in_and_out(
+def test_swap_rate_sums_pages_in_and_out(
     after: tuple[int | None, int | None], pages: float | None
 ) -> None:
     span = Span(

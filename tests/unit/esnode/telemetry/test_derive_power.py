@@ -107,7 +107,7 @@ CHASSIS = ChassisPowerReading(power_watts=8000.0)
         pytest.param(Reading(), None, id="no-meter"),
     ],
 )
-def test_the_best_meter_that_answered_lately_speaks_for_the_node(
+def test_node_power_uses_the_best_fresh_meter(
     reading: Reading, expected: tuple[float, str, float] | None
 ) -> None:
     node = choose_node_power(reading, now=100.0)
@@ -185,13 +185,13 @@ def test_the_model_takes_measured_processors_when_there_are_any() -> None:
     assert node.power_watts == pytest.approx((60.0 + 200.0) / 0.92)
 
 
-def test_before_the_load_is_known_the_model_says_nothing() -> None:
+def test_model_gives_no_estimate_before_load_is_known() -> None:
     state = fold_once(PowerDeriver(), Reading(cpu=cpu_at(0.0, 0.0, 0.0)), 0.0)
 
     assert state.node is None
 
 
-def test_the_model_does_not_pass_the_machine_without_its_gpus_for_the_whole() -> None:
+def test_model_gives_no_estimate_without_gpu_power() -> None:
     reading = Reading(cpu=cpu_at(0.0, 0.0, 0.0))
 
     state = fold_once(PowerDeriver(), reading, 0.0, cpu_ratio=0.5, gpu_watts=None, envelope=9.0)

@@ -40,7 +40,7 @@ of the time before the agent. 8 kW is the most that a story's chassis draws."""
 
 @settings(max_examples=80, deadline=None)
 @given(st.lists(STEPS, min_size=2, max_size=40))
-def test_no_counter_goes_back_or_begins_with_what_was_before_the_agent(
+def test_derived_counters_are_monotonic_and_start_near_zero(
     steps: list[Step],
 ) -> None:
     agent, story = TelemetryPipeline(PipelineSettings()), Story()

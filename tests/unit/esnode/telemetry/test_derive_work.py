@@ -58,7 +58,7 @@ def shown(state: WorkState) -> dict[str, float | None]:
     return {use.group.name: use.energy_joules_total for use in state.groups}
 
 
-def test_active_energy_goes_by_cpu_time_and_idle_energy_is_nobodys() -> None:
+def test_active_energy_is_split_by_cpu_time_and_idle_is_unattributed() -> None:
     machine = Machine()
     machine.read(group("a", 100), group("b", 50), used=1000, joules=0)
 
@@ -91,7 +91,7 @@ def test_only_the_largest_are_shown_and_all_are_counted() -> None:
     assert shown(second) == {"b": pytest.approx(12.5 + 50)}
 
 
-def test_two_of_a_size_do_not_take_turns() -> None:
+def test_equally_sized_units_do_not_alternate() -> None:
     machine = Machine(count_max=1)
     machine.read(group("a", 0), group("b", 0), used=0)
     names = [

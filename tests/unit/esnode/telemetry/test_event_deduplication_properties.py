@@ -42,7 +42,7 @@ def book_that_knows_the_gpu() -> EventTracker:
 
 
 @given(FAULTS)
-def test_what_both_sources_tell_of_is_counted_once(
+def test_fault_reported_by_both_sources_is_counted_once(
     faults: list[tuple[float, int, float, float]],
 ) -> None:
     heard = [
@@ -60,7 +60,7 @@ def test_what_both_sources_tell_of_is_counted_once(
 
 
 @given(FAULTS)
-def test_what_one_source_tells_of_is_never_merged(
+def test_faults_from_one_source_are_never_merged(
     faults: list[tuple[float, int, float, float]],
 ) -> None:
     book = book_that_knows_the_gpu()
@@ -71,7 +71,7 @@ def test_what_one_source_tells_of_is_never_merged(
     assert sum(counted(book).values()) == len(faults)
 
 
-def test_the_order_of_the_reports_of_one_fall_does_not_matter() -> None:
+def test_report_order_of_one_bus_fault_does_not_matter() -> None:
     reports = [
         told(DRIVER, 79, 100.2),
         told(KERNEL_LOG, 79, 100.0),

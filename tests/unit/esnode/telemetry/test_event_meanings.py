@@ -11,7 +11,7 @@ from esnode.telemetry.events.sxids import SXIDS, explain_sxid
 from esnode.telemetry.events.xids import XIDS, explain_xid
 
 
-def test_every_entry_says_what_to_do_in_whole_words() -> None:
+def test_every_catalog_entry_has_advice() -> None:
     assert set(REMEDY_TEXT) == set(Remedy)
     for code, meaning in XIDS.items():
         assert meaning.code == code
@@ -33,7 +33,7 @@ def test_every_entry_says_what_to_do_in_whole_words() -> None:
         (9999, Severity.UNKNOWN, Remedy.CONTACT_MAKER),
     ],
 )
-def test_an_xid_asks_for_what_the_maker_says(code: int, severity: Severity, remedy: Remedy) -> None:
+def test_xid_remedy_matches_vendor_guidance(code: int, severity: Severity, remedy: Remedy) -> None:
     meaning = explain_xid(code)
 
     assert (meaning.severity, meaning.remedy) == (severity, remedy)
@@ -74,13 +74,13 @@ def test_the_parts_of_a_link_error_are_read() -> None:
         ("in words that nobody knows", Remedy.NOTHING),
     ],
 )
-def test_a_recovery_action_is_taken_by_its_words(words: str, remedy: Remedy) -> None:
+def test_recovery_action_is_parsed_from_its_text(words: str, remedy: Remedy) -> None:
     told = EventSignature(kind="xid", code=154, text=f"GPU recovery action changed {words}")
 
     assert explain(told).remedy is remedy
 
 
-def test_a_switch_has_its_parts_and_few_remedies() -> None:
+def test_nvswitch_errors_map_to_severity_and_remedy() -> None:
     assert len(SXIDS) > 150
     assert explain_sxid(24007).remedy is Remedy.RESET_GPU
     assert explain_sxid(20001).severity is Severity.INFO

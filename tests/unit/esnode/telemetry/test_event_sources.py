@@ -62,7 +62,7 @@ async def test_a_log_that_fails_again_and_again_leaves_no_file_open(
 
 
 @pytest.mark.parametrize("before", ["nothing", "good", "failed", "unavailable"])
-async def test_a_hang_is_told_whatever_was_before(before: str) -> None:
+async def test_hang_is_reported_from_any_previous_state(before: str) -> None:
     clock = Clock()
     progress = SourceHealth("kernel_log", clock)
     if before == "good":

@@ -24,7 +24,7 @@ def xid(code: int, at: float, text: str = "", device: str = GPU) -> EventReport:
     )
 
 
-def test_a_lost_gpu_is_in_trouble_until_the_machine_boots() -> None:
+def test_lost_gpu_fault_persists_until_reboot() -> None:
     book = EventTracker()
 
     news = book.take([xid(79, 100.0)], 100.0)
@@ -55,7 +55,7 @@ def test_a_lost_gpu_is_in_trouble_until_the_machine_boots() -> None:
         pytest.param(DriverLoaded(at_unix_seconds=110.0), id="the-driver-is-loaded-anew"),
     ],
 )
-def test_a_trouble_ends_with_its_cause(end: EventReport | DriverLoaded) -> None:
+def test_fault_clears_when_its_cause_ends(end: EventReport | DriverLoaded) -> None:
     book = EventTracker()
     book.take([xid(119, 100.0)], 100.0)
     assert len(book.troubles()) == 1
@@ -65,7 +65,7 @@ def test_a_trouble_ends_with_its_cause(end: EventReport | DriverLoaded) -> None:
     assert book.troubles() == ()
 
 
-def test_a_gpu_that_counts_its_energy_from_nothing_has_been_reset() -> None:
+def test_energy_counter_reset_implies_a_gpu_reset() -> None:
     book = EventTracker()
     book.read_energy(GPU, 5000.0, 90.0)
     book.take([xid(119, 100.0)], 100.0)
@@ -78,7 +78,7 @@ def test_a_gpu_that_counts_its_energy_from_nothing_has_been_reset() -> None:
     assert next_agent.troubles() == ()
 
 
-def test_a_gpu_that_was_reset_before_anybody_watched_is_well() -> None:
+def test_gpu_reset_before_agent_start_has_no_fault() -> None:
     book = EventTracker()
     month_seconds = 30 * 86400.0
     book.take([xid(95, 0.0), xid(95, 0.0, device="GPU-2")], month_seconds)
@@ -89,7 +89,7 @@ def test_a_gpu_that_was_reset_before_anybody_watched_is_well() -> None:
     assert [trouble.gpu for trouble in book.troubles()] == ["GPU-2"]
 
 
-def test_what_was_reported_before_the_machine_booted_is_counted_and_no_trouble() -> None:
+def test_events_before_boot_are_counted_but_not_faults() -> None:
     book = EventTracker()
 
     book.take([xid(79, 100.0), xid(119, 300.0, device="GPU-2")], 400.0, booted_at=200.0)
@@ -98,7 +98,7 @@ def test_what_was_reported_before_the_machine_booted_is_counted_and_no_trouble()
     assert [trouble.gpu for trouble in book.troubles()] == ["GPU-2"]
 
 
-def test_a_lost_gpu_of_which_the_driver_goes_on_to_speak_is_lost_once() -> None:
+def test_repeated_reports_of_a_lost_gpu_count_once() -> None:
     book = EventTracker()
     echo = replace(xid(79, 0.0, "GPU has fallen off the bus"), is_echo=True)
 
@@ -123,7 +123,7 @@ def test_a_gpu_that_the_driver_finds_dead_as_it_is_loaded_stays_lost() -> None:
     assert [trouble.gpu for trouble in book.troubles()] == [GPU]
 
 
-def test_a_program_that_fails_is_no_trouble_of_the_gpu() -> None:
+def test_application_error_is_not_a_gpu_fault() -> None:
     book = EventTracker()
 
     book.take([xid(31, 100.0), xid(13, 100.0), xid(94, 100.0)], 100.0)
@@ -132,7 +132,7 @@ def test_a_program_that_fails_is_no_trouble_of_the_gpu() -> None:
     assert len(book.events()) == 3
 
 
-def test_what_was_told_of_an_address_is_the_gpus_once_its_name_is_known() -> None:
+def test_event_by_pci_address_is_attributed_once_the_gpu_is_known() -> None:
     book = EventTracker()
     book.take([xid(119, 100.0, device=ADDRESS)], 100.0)
     assert book.troubles()[0].gpu == ADDRESS
@@ -145,7 +145,7 @@ def test_what_was_told_of_an_address_is_the_gpus_once_its_name_is_known() -> Non
     assert book.troubles()[0].gpu == GPU
 
 
-def test_the_same_within_a_minute_is_one_event_that_happened_often() -> None:
+def test_repeats_within_a_minute_merge_into_one_event() -> None:
     book = EventTracker()
 
     news = [event for at in range(0, 300, 10) for event in book.take([xid(31, at)], at)]
@@ -176,7 +176,7 @@ def test_quiet_events_are_counted_and_not_listed() -> None:
     assert [one.events_total for one in event_counts(book.counts(), of_gpus=True)] == [50]
 
 
-def test_the_next_agent_goes_on_where_this_one_was() -> None:
+def test_event_state_resumes_after_restart() -> None:
     first = EventTracker()
     first.take(
         [replace(xid(79, 100.0), source=DRIVER), GpuAddressMapping(address=ADDRESS, uuid=GPU)],

@@ -57,7 +57,7 @@ def a_memory() -> StoredEventState:
     )
 
 
-def test_what_is_kept_is_read_back(tmp_path: Path) -> None:
+def test_event_state_round_trips(tmp_path: Path) -> None:
     save_event_state(tmp_path, a_memory())
 
     assert load_event_state(tmp_path) == a_memory()
@@ -131,7 +131,7 @@ def total(watch: EventWatch) -> int:
     return sum(one.events_total for one in watch.stats().counts)
 
 
-async def test_a_serious_event_is_told_with_what_to_do(tmp_path: Path) -> None:
+async def test_serious_event_is_reported_with_advice(tmp_path: Path) -> None:
     log = tmp_path / "log"
     log.write_text(XID.format(code=31) + XID.format(code=79))
     told: list[str] = []
@@ -173,7 +173,7 @@ async def test_a_damaged_file_is_set_aside(tmp_path: Path) -> None:
     assert [one.code for one in load_event_state(tmp_path / FOLDER).book.events] == [31]
 
 
-async def test_a_disk_that_refuses_costs_what_is_kept_and_not_what_is_served(
+async def test_disk_failure_affects_persistence_but_not_serving(
     tmp_path: Path,
 ) -> None:
     log = tmp_path / "log"
@@ -197,7 +197,7 @@ async def test_a_log_full_of_garbage_does_not_end_the_reader(tmp_path: Path) -> 
     assert [event.code for event in watch.after(0)] == [48]
 
 
-def test_a_flight_has_the_minute_before_and_the_minute_after() -> None:
+def test_flight_record_covers_a_minute_before_and_after() -> None:
     recorder = FlightRecorder()
     uuid = gpu_uuid(0)
     snapshot = rich_snapshot()
@@ -224,7 +224,7 @@ def test_a_flight_has_the_minute_before_and_the_minute_after() -> None:
     assert flight.samples[0].node_power_watts is not None
 
 
-def test_old_flights_make_room_for_new_ones(tmp_path: Path) -> None:
+def test_old_flight_records_are_pruned(tmp_path: Path) -> None:
     for event_id in range(1, FILES_MAX + 6):
         save_recording(
             tmp_path, FlightRecording(event_id=event_id, gpu="GPU-1", began_at_unix_seconds=1.0)

@@ -75,7 +75,7 @@ def read_all(root: Path, *, enable_gpu_amd: bool) -> list[str]:
 
 
 @pytest.mark.parametrize("is_on", [True, False])
-def test_no_file_of_amds_cards_is_read_when_they_are_off(tmp_path: Path, is_on: bool) -> None:
+def test_amd_files_are_not_read_when_disabled(tmp_path: Path, is_on: bool) -> None:
     device = write_machine(tmp_path)
 
     with OPENED.listening(device) as names:
@@ -85,7 +85,7 @@ def test_no_file_of_amds_cards_is_read_when_they_are_off(tmp_path: Path, is_on: 
     assert (names <= WHOSE_IT_IS) != is_on
 
 
-def test_a_machine_with_amds_cards_alone_then_has_none(tmp_path: Path) -> None:
+def test_amd_only_host_has_no_gpus_when_amd_is_disabled(tmp_path: Path) -> None:
     write_amd(tmp_path, 0)
 
     with pytest.raises(CollectUnavailable, match=r"no card under .* i915 or xe"):

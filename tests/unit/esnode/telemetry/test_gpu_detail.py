@@ -60,7 +60,7 @@ def collectors(tmp_path: Path, **more: Any) -> tuple[World, GpuCollector, GpuDet
     return world, gpus, GpuDetailCollector(driver, gpus, **more)
 
 
-def test_the_devices_that_are_watched_are_asked_and_no_others(tmp_path: Path) -> None:
+def test_detail_is_read_only_for_selected_gpus(tmp_path: Path) -> None:
     _, gpus, details = collectors(tmp_path, visible_devices="1")
     watched = gpus.discover().targets
 
@@ -68,7 +68,7 @@ def test_the_devices_that_are_watched_are_asked_and_no_others(tmp_path: Path) ->
     assert [gpu.index for gpu in watched.values()] == [1]
 
 
-def test_without_a_driver_there_is_nobody_to_ask_and_no_second_complaint() -> None:
+def test_missing_driver_gives_no_targets_and_no_second_error() -> None:
     with install(None):
         driver = NvmlDriver()
         gpus = GpuCollector(driver)
@@ -134,7 +134,7 @@ def test_a_part_without_rates_of_its_links_gets_them_from_its_counters() -> None
     assert state.detail.nvlink_receive_bytes_per_second == 20.0
 
 
-def test_a_link_that_gives_no_value_for_once_takes_nothing_from_the_sum() -> None:
+def test_one_missing_link_value_does_not_reduce_the_sum() -> None:
     whole = links(10, 10**15)
     partial = (replace(links(30)[0], errors=(("crc", 1),)), GpuLink(link=1))
     counted = (whole[0], replace(whole[1], errors=(("crc", 5),)))
@@ -151,14 +151,14 @@ def test_a_link_that_gives_no_value_for_once_takes_nothing_from_the_sum() -> Non
     assert again.detail.nvlink_transmit_bytes_per_second is None, "the first began anew"
 
 
-def test_counters_that_began_anew_give_no_rate() -> None:
+def test_reset_counters_give_no_rate() -> None:
     state = fold((0.0, told_at(0.0, links=links(100))), (10.0, told_at(10.0, links=links(5))))
 
     assert state.detail is not None
     assert state.detail.nvlink_transmit_bytes_per_second is None
 
 
-def test_what_was_told_long_ago_is_not_served_while_the_quick_reading_goes_on() -> None:
+def test_stale_detail_is_not_served() -> None:
     old = told_at(0.0, links=links(1))
     later = replace(gpus_at(100.0, {0: bare_gpu(0)}), gpu_details=old.gpu_details)
 
@@ -166,7 +166,7 @@ def test_what_was_told_long_ago_is_not_served_while_the_quick_reading_goes_on() 
     assert fold((0.0, old), (100.0, later)).detail is None
 
 
-def test_nothing_is_told_of_a_gpu_that_is_down() -> None:
+def test_down_gpu_has_no_detail() -> None:
     reading = replace(told_at(0.0, links=links(1)), gpus={})
 
     assert fold((0.0, reading)).detail is None
@@ -198,7 +198,7 @@ def test_links_are_served_one_by_one_or_as_their_sum(
     assert series(name, uuid=UUID, link="") not in every_link
 
 
-def test_series_of_links_and_pairs_are_for_those_who_ask(sums: dict[Series, float]) -> None:
+def test_per_link_and_pair_series_are_opt_in(sums: dict[Series, float]) -> None:
     names = {name for name, _ in sums}
 
     assert "esnode_gpu_nvlink_info" not in names
@@ -235,7 +235,7 @@ def test_series_of_links_and_pairs_are_for_those_who_ask(sums: dict[Series, floa
         ),
     ],
 )
-def test_the_predecessors_names_have_their_own_units(expected: Series, value: float) -> None:
+def test_esnode_core_aliases_keep_their_units(expected: Series, value: float) -> None:
     samples = served(rich_view(), served_metrics(("esnode-core",), is_kubernetes=True))
 
     assert samples[expected] == pytest.approx(value, rel=1e-3)
@@ -248,7 +248,7 @@ def test_dcgms_link_bandwidth_is_a_rate_in_megabytes() -> None:
     assert rates == {2000.0}
 
 
-def test_the_screen_tells_of_instances_and_of_links_that_are_down() -> None:
+def test_status_shows_instances_and_down_links() -> None:
     document = describe(rich_snapshot(), hostname="node-07", unix_seconds=0.0, uptime_seconds=1.0)
 
     screen = render(document, is_colored=False)
@@ -260,7 +260,7 @@ def test_the_screen_tells_of_instances_and_of_links_that_are_down() -> None:
 # -- the simulated machine ------------------------------------------------------------------------
 
 
-def test_links_carry_what_the_work_that_gets_done_needs(tmp_path: Path) -> None:
+def test_simulated_activity_follows_achieved_work(tmp_path: Path) -> None:
     world = World()
     store = world.store(tmp_path / "machine")
     driver = world.gpus(tmp_path / "machine")

@@ -43,7 +43,7 @@ def codes(log: DeviceLog) -> list[int | None]:
     return [one.code for one in log.read().findings if isinstance(one, EventReport)]
 
 
-def test_a_log_is_read_on_behind_what_was_read_of_it() -> None:
+def test_log_resumes_after_the_saved_position() -> None:
     before = KernelLogPosition(log="boot-a", number=11)
     records = [record(number, XID.format(code=number)) for number in (10, 11, 12, 13)]
 
@@ -63,7 +63,7 @@ def test_where_the_boot_is_not_known_the_whole_log_is_read() -> None:
     assert log.position is None
 
 
-def test_what_was_overwritten_is_a_gap_of_known_size() -> None:
+def test_overwritten_records_are_a_gap_of_known_size() -> None:
     log = device(record(10, "one"), errno.EPIPE, record(60, "two"), record(61, "three"))
 
     batch = log.read()
@@ -76,7 +76,7 @@ def test_a_record_that_is_too_long_is_passed_over() -> None:
     assert codes(device(errno.EINVAL, record(1, XID.format(code=48)))) == [48]
 
 
-def test_a_message_of_before_has_its_own_time_and_one_of_now_has_the_present() -> None:
+def test_old_message_keeps_its_time_and_new_message_gets_current_time() -> None:
     log = device(
         record(1, XID.format(code=48), 400.0), errno.EAGAIN, record(2, XID.format(code=62), 499.0)
     )
@@ -135,9 +135,7 @@ def reports_of(path: Path, *, clocks: LogClocks = CLOCKS) -> list[EventReport]:
         pytest.param("[%a %b %e %H:%M:%S %Y] ", True, id="dmesg-T"),
     ],
 )
-def test_a_line_of_a_file_has_the_time_that_stands_before_it(
-    tmp_path: Path, form: str, *, is_exact: bool
-) -> None:
+def test_file_line_uses_its_timestamp_prefix(tmp_path: Path, form: str, *, is_exact: bool) -> None:
     now = datetime(2026, 1, 3, 12, tzinfo=UTC).timestamp()
     then = datetime(2025, 12, 30, 10, 30, 5, tzinfo=UTC)
     written = (then if "+00" in form else then.astimezone()).strftime(form)
@@ -157,7 +155,7 @@ def test_a_line_of_this_boot_has_the_time_of_the_kernels_clock(tmp_path: Path) -
     assert [one.at_unix_seconds for one in reports_of(path)] == [1_000_400.5]
 
 
-def test_a_message_of_several_lines_is_one(tmp_path: Path) -> None:
+def test_multiline_message_is_one_report(tmp_path: Path) -> None:
     path = tmp_path / "dmesg.log"
     path.write_text(
         "[  43.3] NVRM: The NVIDIA GPU 0000:b3:00.0\n"
@@ -196,7 +194,7 @@ def test_another_file_in_the_place_of_one_that_was_read_is_read_from_its_beginni
         pytest.param(os.mkfifo, "neither", id="pipe"),
     ],
 )
-def test_what_is_no_log_is_told_in_one_line(
+def test_path_that_is_no_log_gives_one_line_error(
     tmp_path: Path, make: Callable[[Path], None], hint: str
 ) -> None:
     path = tmp_path / "log"
@@ -210,7 +208,7 @@ def test_what_is_no_log_is_told_in_one_line(
     assert "\n" not in str(caught.value)
 
 
-def test_a_file_that_opens_and_does_not_read_is_told_in_one_line_and_closed() -> None:
+def test_read_failure_gives_one_line_error_and_closes_the_file() -> None:
     before = len(os.listdir("/proc/self/fd"))
 
     with pytest.raises(KernelLogUnavailable, match="/proc/self/mem"):

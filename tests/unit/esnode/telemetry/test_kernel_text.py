@@ -93,7 +93,7 @@ def test_the_logs_of_real_machines_give_their_xids() -> None:
         ("amdgpu 0000:03:00.0: amdgpu: GPU reset begin!", "gpu_reset", "0000:03:00"),
     ],
 )  # fmt: skip
-def test_each_form_of_the_kernel_is_known(text: str, kind: str, device: str) -> None:
+def test_each_kernel_message_format_is_recognized(text: str, kind: str, device: str) -> None:
     report = report_of(text)
 
     assert (report.kind, report.device) == (kind, device)
@@ -107,7 +107,7 @@ def test_each_form_of_the_kernel_is_known(text: str, kind: str, device: str) -> 
         ("(PCI:0000:01:00 GPU-I:05 GPU-CI:00): 94, pid='<unknown>', name=<unknown>, Contained", ""),
     ],
 )
-def test_what_happens_to_a_part_of_a_split_gpu_is_known(line: str, process: str) -> None:
+def test_xid_of_a_mig_instance_is_recognized(line: str, process: str) -> None:
     report = report_of(f"NVRM: Xid {line}")
 
     assert (report.device, report.code) == ("0000:01:00", 94)
@@ -155,7 +155,7 @@ def test_a_driver_that_is_loaded_is_noticed() -> None:
         pytest.param(b"NVRM: Xid (PCI:0000:01:00): 62, 0", id="bare"),
     ],
 )
-def test_every_way_of_writing_the_log_is_read(line: bytes) -> None:
+def test_every_log_line_format_is_parsed(line: bytes) -> None:
     read = read_line(line)
 
     assert read is not None
@@ -171,7 +171,7 @@ def test_any_bytes_are_read_without_complaint(data: bytes) -> None:
 
 
 @given(st.sampled_from(["NVRM: ", "NVRM: Xid (", "nvidia-nvswitch0: SXid (", "amdgpu "]), st.text())
-def test_garbage_after_a_known_beginning_is_no_danger(beginning: str, rest: str) -> None:
+def test_garbage_after_a_known_prefix_does_not_raise(beginning: str, rest: str) -> None:
     read_message(beginning + rest, 0.0)
 
 

@@ -29,7 +29,7 @@ def test_each_tick_has_its_number_and_its_time() -> None:
     ]
 
 
-def test_what_was_read_is_shown_and_what_was_not_is_absent() -> None:
+def test_snapshot_has_read_parts_and_omits_the_rest() -> None:
     reading = Reading(
         sources=(source("memory"),),
         disabled=("app",),
@@ -92,14 +92,14 @@ def test_the_reason_comes_with_the_change() -> None:
     )
 
 
-def test_a_source_that_has_not_answered_yet_is_no_news() -> None:
+def test_pending_source_reports_no_change() -> None:
     assert (
         changes(TelemetryPipeline(SETTINGS), Reading(sources=(source("cpu", "pending"),)), 0.0)
         == []
     )
 
 
-def test_a_target_that_goes_is_told_and_so_is_its_return() -> None:
+def test_target_removal_and_return_are_reported() -> None:
     agent = TelemetryPipeline(SETTINGS)
     present = Reading(sources=(source("filesystem:/data"),))
 

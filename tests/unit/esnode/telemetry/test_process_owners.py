@@ -57,7 +57,7 @@ CONTAINER = "4f1c2d3e4a5b6c7d8e9f0a1b2c3d4e5f6a7b8c9d0e1f2a3b4c5d6e7f8a9b0c1d"
         pytest.param("/slurmy/thing", None, id="no job"),
     ],
 )
-def test_who_looks_after_a_process_is_read_from_its_groups(path, line):
+def test_process_owner_is_read_from_its_cgroups(path, line):
     keepers = {
         parse_process_owner(f"0::{path}\n"),
         parse_process_owner(f"3:cpu:/\n1:name=systemd:{path}\n0::/\n"),
@@ -66,11 +66,11 @@ def test_who_looks_after_a_process_is_read_from_its_groups(path, line):
     assert [None if one is None else one.line for one in keepers] == [line]
 
 
-def test_a_process_that_is_gone_has_nobody(tmp_path: Path):
+def test_exited_process_has_no_owner(tmp_path: Path):
     assert read_process_owner(tmp_path, os.getpid()) is None
 
 
-def test_junk_is_nobodys():
+def test_invalid_cgroup_text_has_no_owner():
     assert (
         parse_process_owner("")
         is parse_process_owner("::::\n:\nx")

@@ -48,7 +48,7 @@ def test_by_default_all_but_the_applications_are_asked() -> None:
 
 
 @pytest.mark.parametrize(("interval", "expected"), [(0.5, 0.5), (60.0, 60.0), (3600.0, 60.0)])
-def test_energy_counters_are_read_before_they_can_go_round_twice(
+def test_energy_counters_are_read_before_they_can_wrap_twice(
     interval: float, expected: float
 ) -> None:
     asked = intervals(plan_of(scrape_interval=interval))

@@ -72,7 +72,7 @@ async def test_targets_are_read_one_by_one_and_follow_the_discovery(
     assert set(statuses(collection)) == {"filesystem", "filesystem:/", "filesystem:/new"}
 
 
-async def test_targets_are_listed_seldom_while_all_answer_and_at_once_when_one_does_not(
+async def test_discovery_is_infrequent_until_a_target_fails(
     autojump_clock: MockClock,
 ) -> None:
     looks: list[float] = []
@@ -182,7 +182,7 @@ async def test_a_plan_without_collectors_waits_for_the_next(autojump_clock: Mock
     assert collection.reading().disabled == ("cpu",)
 
 
-async def test_a_collector_that_keeps_something_gives_it_back_at_the_end(
+async def test_stateful_collector_is_closed_at_shutdown(
     autojump_clock: MockClock,
 ) -> None:
     class Keeper(Single):
@@ -269,7 +269,7 @@ async def test_a_hung_source_is_counted_once_across_a_change_of_plan() -> None:
         assert (statuses(collection)["cpu"].stalls_total, hang.calls) == (1, 1)
 
 
-async def test_a_discovery_that_comes_home_late_is_followed_late() -> None:
+async def test_late_discovery_result_is_still_applied() -> None:
     collection = real()
     with Hang() as hang:
         fan = Fan("gpu", {"GPU-a": lambda: "fine"}, look=hang)
@@ -284,7 +284,7 @@ async def test_a_discovery_that_comes_home_late_is_followed_late() -> None:
     assert statuses(collection)["gpu"].stalls_total == 1
 
 
-async def test_all_have_answered_only_once_what_was_found_has_as_well() -> None:
+async def test_first_round_completes_only_after_discovered_targets_answer() -> None:
     collection = real()
     with Hang() as hang:
         fan = Fan("gpu", {"GPU-a": lambda: "fine"}, look=hang)

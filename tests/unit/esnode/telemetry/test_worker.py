@@ -73,7 +73,7 @@ def test_a_failed_read_is_counted_and_the_last_value_stays(bench: Bench) -> None
     assert status.last_error_at_seconds == 101.0
 
 
-def test_a_subject_that_this_machine_lacks_is_no_error(bench: Bench) -> None:
+def test_unavailable_source_is_not_an_error(bench: Bench) -> None:
     bench.ask(raising(CollectUnavailable("no ipmitool")))
 
     status = bench.worker.status
@@ -81,7 +81,7 @@ def test_a_subject_that_this_machine_lacks_is_no_error(bench: Bench) -> None:
     assert (status.errors_total, bench.worker.sample) == (0, None)
 
 
-def test_a_subject_that_was_there_and_is_gone_is_a_failure(bench: Bench) -> None:
+def test_source_that_disappears_is_a_failure(bench: Bench) -> None:
     bench.ask(lambda: "value")
 
     bench.ask(raising(CollectUnavailable("driver unloaded")))
@@ -135,7 +135,7 @@ def test_a_call_that_passes_its_deadline_is_stalled_and_counted_once(bench: Benc
     assert bench.worker.is_waiting
 
 
-def test_what_comes_home_late_is_kept_with_its_true_age(bench: Bench) -> None:
+def test_late_result_is_kept_with_its_true_age(bench: Bench) -> None:
     call = begun(bench)
     bench.now += 60.0
     bench.worker.harvest(bench.now)
@@ -162,7 +162,7 @@ def test_a_second_call_that_hangs_is_a_second_stall(bench: Bench) -> None:
     assert bench.worker.status.stalls_total == 2
 
 
-def test_an_error_that_comes_home_late_is_counted(bench: Bench) -> None:
+def test_late_error_is_counted(bench: Bench) -> None:
     call = begun(bench)
     bench.now += 3.0
     bench.worker.harvest(bench.now)
@@ -173,7 +173,7 @@ def test_an_error_that_comes_home_late_is_counted(bench: Bench) -> None:
     assert (bench.worker.status.state, bench.worker.status.errors_total) == ("failed", 1)
 
 
-def test_a_call_that_was_never_begun_is_no_stall_and_makes_room_when_dropped(
+def test_unstarted_call_is_no_stall_and_frees_its_slot_when_dropped(
     bench: Bench,
 ) -> None:
     call = bench.worker.begin(lambda: "value", TERMS)
@@ -199,7 +199,7 @@ async def until(is_so: Callable[[], bool]) -> None:
             await trio.sleep(0.002)
 
 
-async def test_a_round_is_made_in_its_order() -> None:
+async def test_calls_of_a_round_run_in_order() -> None:
     order: list[int] = []
     calls = calls_of(*(lambda n=n: order.append(n) for n in range(20)))
 
@@ -262,7 +262,7 @@ async def test_a_slow_call_has_a_thread_of_its_own_from_the_start() -> None:
     await until(lambda: slow.is_done)
 
 
-async def test_an_inline_crew_makes_its_calls_on_the_spot() -> None:
+async def test_inline_pool_runs_calls_synchronously() -> None:
     order: list[str] = []
     slow, quick = calls_of(lambda: order.append("slow"), lambda: order.append("quick"))
     crew = InlineWorkerPool()
