@@ -1,6 +1,11 @@
 """The documents say what the program does."""
 
+import ast
 import importlib.util
+import re
+import subprocess
+import sys
+from pathlib import Path
 from types import ModuleType
 
 import click
@@ -10,7 +15,7 @@ from esnode.cli import cli
 from esnode.config import KEYS
 from esnode.metrics import served_metrics
 from esnode.telemetry.degradation import KINDS
-from tests.architecture.source_files import ROOT
+from tests.architecture.source_files import PACKAGES, ROOT, files
 
 
 @pytest.fixture(scope="module")
@@ -23,7 +28,18 @@ def generator() -> ModuleType:
     return module
 
 
-@pytest.mark.parametrize("name", ["configuration.md", "metrics.md", "reported-faults.md"])
+@pytest.mark.parametrize(
+    "name",
+    [
+        "configuration.md",
+        "metrics.md",
+        "reported-faults.md",
+        "cli.md",
+        "http-api.md",
+        "json.md",
+        "job-fields.md",
+    ],
+)
 def test_a_generated_page_is_what_its_tables_say(generator: ModuleType, name: str) -> None:
     page = (ROOT / "docs" / name).read_text(encoding="utf-8")
 
@@ -57,7 +73,7 @@ def test_every_option_of_the_program_and_of_the_agent_is_documented() -> None:
 
 
 def test_the_highest_score_is_that_of_all_kinds_of_degradation() -> None:
-    page = (ROOT / "docs" / "operating" / "migrating.md").read_text(encoding="utf-8")
+    page = (ROOT / "docs" / "operating" / "replacing-exporters.md").read_text(encoding="utf-8")
 
     assert f"the number of kinds of degradation, 0-{len(KINDS)} |" in page
 
@@ -67,3 +83,57 @@ def test_every_family_is_documented() -> None:
 
     for metric in served_metrics(("esnode-core", "dcgm"), is_kubernetes=True):
         assert f"`{metric.name}`" in page
+
+
+def registered_routes(path: Path) -> set[str]:
+    """Find `app.get(PATH)` and `app.post(PATH)`, where PATH may use the module's constants."""
+    module = ".".join(path.relative_to(ROOT).with_suffix("").parts)
+    return {
+        f"{ast.unparse(call.func).removeprefix('app.').upper()} "
+        + eval(ast.unparse(call.args[0]), vars(importlib.import_module(module)))
+        for call in ast.walk(ast.parse(path.read_text(encoding="utf-8")))
+        if isinstance(call, ast.Call) and ast.unparse(call.func) in ("app.get", "app.post")
+    }
+
+
+def test_http_reference_lists_exactly_the_registered_routes(generator: ModuleType) -> None:
+    documented = {route for part in generator.read_api()["routes"].values() for route in part}
+    registered = set().union(*map(registered_routes, files("esnode/api", "esnode/daemon")))
+
+    assert documented == registered | {"GET /metrics"}, "edit docs/api.toml"  # bypasses routing
+
+
+def test_json_reference_lists_exactly_the_schemas_in_the_source(generator: ModuleType) -> None:
+    schema = re.compile(r"\besnode\.[a-z_.-]+/\d+")
+    source = "".join(path.read_text(encoding="utf-8") for path in files(*PACKAGES))
+
+    assert set(schema.findall(generator.render_json())) == set(schema.findall(source))
+
+
+def test_json_reference_names_only_commands_that_print_json(generator: ModuleType) -> None:
+    commands = dict(generator.commands(cli))
+
+    for lines in generator.read_api()["commands"].values():
+        for line in lines:
+            name, *flags = re.split(r" (?=--)", f"esnode {line} --json")
+            assert set(flags) <= {flag for one in commands[name].params for flag in one.opts}, line
+
+
+def test_manual_builds_without_broken_links_or_unlisted_pages(tmp_path: Path) -> None:
+    pytest.importorskip("mkdocs", reason="needs the docs extra")
+    command = [sys.executable, "-m", "mkdocs", "build", "--strict", "--site-dir", str(tmp_path)]
+
+    built = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=False)
+
+    assert built.returncode == 0, built.stderr
+
+
+def test_pages_named_outside_the_manual_exist() -> None:
+    deployment = (path for path in (ROOT / "deploy").rglob("*") if path.is_file())
+
+    assert [
+        (path.name, page)
+        for path in (*files(*PACKAGES), *ROOT.glob("*.md"), *deployment)
+        for page in re.findall(r"\bdocs/[\w/-]+\.md", path.read_text("utf-8", errors="replace"))
+        if not (ROOT / page).exists()
+    ] == []
