@@ -21,7 +21,7 @@ def test_every_import_keeps_the_contracts() -> None:
     assert " 0 broken." in done.stdout
 
 
-def test_no_test_patches_what_it_tests() -> None:
+def test_no_test_mocks_the_code_under_test() -> None:
     """Wanting a mock means that an argument is missing."""
     import ast
 

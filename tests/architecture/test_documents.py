@@ -40,7 +40,7 @@ def generator() -> ModuleType:
         "job-fields.md",
     ],
 )
-def test_a_generated_page_is_what_its_tables_say(generator: ModuleType, name: str) -> None:
+def test_generated_pages_are_up_to_date(generator: ModuleType, name: str) -> None:
     page = (ROOT / "docs" / name).read_text(encoding="utf-8")
 
     assert page == generator.PAGES[name](), "run `python docs/generate.py`"
@@ -72,7 +72,7 @@ def test_every_option_of_the_program_and_of_the_agent_is_documented() -> None:
                 assert option.opts[0] in page
 
 
-def test_the_highest_score_is_that_of_all_kinds_of_degradation() -> None:
+def test_documented_maximum_score_equals_number_of_degradation_kinds() -> None:
     page = (ROOT / "docs" / "operating" / "replacing-exporters.md").read_text(encoding="utf-8")
 
     assert f"the number of kinds of degradation, 0-{len(KINDS)} |" in page

@@ -56,7 +56,7 @@ def test_a_run_is_reported_as_a_document_with_its_schema(
     assert document["figures"]["all_see_all_seconds"] < 3.0
 
 
-def test_several_seeds_are_one_report_a_line(capsys: pytest.CaptureFixture[str]) -> None:
+def test_multiple_seeds_print_one_report_per_line(capsys: pytest.CaptureFixture[str]) -> None:
     code = main(["run", "mass-join", "--nodes", "3", "--seed", "5", "--seeds", "3", "--json"])
 
     seeds = [json.loads(line)["seed"] for line in capsys.readouterr().out.splitlines()]

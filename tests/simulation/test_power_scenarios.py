@@ -140,7 +140,7 @@ def test_a_plan_can_be_explored_from_the_command_line(capsys: pytest.CaptureFixt
         pytest.param(["explore", "--plan", "all"], "unknown plan 'all'", id="a plan"),
     ],
 )
-def test_a_wrong_command_line_is_one_line(
+def test_invalid_arguments_give_one_line_error(
     arguments: list[str], words: str, capsys: pytest.CaptureFixture[str]
 ) -> None:
     code = main(arguments)
@@ -151,7 +151,7 @@ def test_a_wrong_command_line_is_one_line(
     assert error.count("\n") == 1
 
 
-def test_an_unknown_scenario_is_one_line(capsys: pytest.CaptureFixture[str]) -> None:
+def test_unknown_scenario_gives_one_line_error(capsys: pytest.CaptureFixture[str]) -> None:
     with pytest.raises(SystemExit) as ended:
         main(["earthquake"])
 

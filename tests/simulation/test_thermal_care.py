@@ -106,7 +106,7 @@ def test_a_weak_fan_lowers_its_own_gpu_alone(cooling_ratio: float) -> None:
     assert problems(hall, hours=6) == []
 
 
-def test_a_fan_that_stands_still_drains_the_gpu_and_stops_its_work() -> None:
+def test_stopped_fan_drains_the_gpu_and_stops_its_work() -> None:
     hall = Hall("h100x2")
     hall.load(1.0)
     hall.run(600.0)
@@ -181,7 +181,7 @@ def test_lost_sensor_holds_the_current_limit(loss: str) -> None:
     assert hall.latest[uuid].is_taking_work
 
 
-def test_gpus_overheat_without_thermal_control() -> None:
+def test_thermal_checks_fail_without_thermal_control() -> None:
     hall = Hall("h100x1", is_enforcing=False)
     hall.load(1.0)
     hall.heat(50.0)

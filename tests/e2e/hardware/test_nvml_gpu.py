@@ -41,7 +41,7 @@ def test_every_gpu_that_is_counted_answers_or_is_named_as_lost(driver: NvmlDrive
     assert inventory.driver_version
 
 
-def test_it_can_be_listened_to(driver: NvmlDriver, gpu: GpuIdentity) -> None:
+def test_real_gpu_delivers_events(driver: NvmlDriver, gpu: GpuIdentity) -> None:
     assert all(event.gpu for event in driver.wait_events(0.1))
 
 

@@ -247,7 +247,7 @@ def submit_with_trap(slurm, handler, option=""):
         ("'scancel $SLURM_JOB_ID'", "", "", "0"),
     ],
 )
-async def test_job_exiting_on_the_signal_has_expected_restart_count(
+async def test_job_exiting_on_the_signal_is_requeued_unless_done_or_cancelled(
     slurm, connect, handler, option, blocked, restarts
 ):
     job, backend = submit_with_trap(slurm, handler, option), await connect()
@@ -261,7 +261,7 @@ async def test_job_exiting_on_the_signal_has_expected_restart_count(
     [(1, 600, "0"), (3, 600, "1"), (3, -600, "0")],
     ids=["never-signalled", "signalled", "signalled-long-ago"],
 )
-async def test_job_ending_during_agent_crash_has_expected_restart_count(
+async def test_job_ending_during_agent_crash_is_requeued_only_if_just_signalled(
     slurm, connect, writes, seconds_left, restarts
 ):
     job = submit_with_trap(slurm, "true")

@@ -139,7 +139,7 @@ def test_injected_fault_is_reported_with_advice(tmp_path: Path) -> None:
         wait_until(lambda: not flags(agent), seconds=15, why="it is well")
 
 
-def test_a_missing_log_is_one_line_and_no_fault(tmp_path: Path) -> None:
+def test_missing_kernel_log_is_logged_once_and_not_a_fault(tmp_path: Path) -> None:
     with simulated_agent(tmp_path, tmp_path / "none") as agent:
         wait_until(lambda: is_listening(agent), seconds=15, why="the driver is listened to")
 

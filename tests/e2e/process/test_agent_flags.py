@@ -56,7 +56,7 @@ pytestmark = pytest.mark.process
         ),
     ],
 )
-def test_a_bad_value_is_one_line_and_exit_code_2(
+def test_invalid_value_gives_one_line_and_exit_code_2(
     tmp_path: Path, arguments: Sequence[str], line: str
 ) -> None:
     done = run_esnode(tmp_path, "agent", f"--state-dir={tmp_path}/state", *arguments)

@@ -40,7 +40,7 @@ def test_unrelated_variables_stop_neither_agent_nor_gate(agent):
     assert esnode(agent, "power", "gate", ESNODE_HOME="/opt", ESNODE_TOKEN="t").returncode == 0
 
 
-def test_user_text_cannot_start_a_line(agent):
+def test_user_text_cannot_forge_an_output_line(agent):
     text = "first\nFORGED"
     submitted = esnode(agent, "job", "submit", "--json", "--", "sh", "-c", "sleep 60", text)
     job = json.loads(submitted.stdout)["id"]

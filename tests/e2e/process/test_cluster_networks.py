@@ -101,7 +101,7 @@ def test_killed_agent_keeps_its_identity_at_a_new_address(fleet: Fleet) -> None:
         pytest.param(20.0, True, id="20s", marks=pytest.mark.slow),
     ],
 )
-def test_a_paused_agent_is_suspect_and_accuses_nobody_when_it_is_back(
+def test_paused_agent_is_suspected_and_accuses_no_peer_on_resume(
     fleet: Fleet, seconds: float, may_fail: bool
 ) -> None:
     *others, last = fleet.machines

@@ -150,7 +150,7 @@ def test_closing_the_terminal_ends_the_console(tmp_path):
             process.kill()
 
 
-def test_console_without_a_terminal_prints_the_overview(tmp_path):
+def test_console_without_a_terminal_needs_once_or_json(tmp_path):
     state = f"--state-dir={tmp_path}"
     assert "pass --once" in run_esnode(tmp_path, "cli", state).stderr
     done = run_esnode(tmp_path, "console", "--once", state)

@@ -32,7 +32,7 @@ def agents_of(folder: Path) -> list[int]:
     ]
 
 
-def test_six_agents_in_two_racks_settle_and_leave_nothing(tmp_path: Path) -> None:
+def test_six_agents_in_two_racks_settle_and_clean_up(tmp_path: Path) -> None:
     demo = started_demo(tmp_path, "--nodes", "6", "--racks", "2", "--once", "--json")
     output, _ = demo.communicate(timeout=120)
 
@@ -75,7 +75,7 @@ def test_demo_budget_holds_under_chaos_per_witness_files(tmp_path: Path) -> None
     assert list(tmp_path.iterdir()) == []
 
 
-def test_a_budget_for_one_agent_is_refused_in_a_line(tmp_path: Path) -> None:
+def test_budget_for_a_single_agent_gives_one_line_error(tmp_path: Path) -> None:
     demo = started_demo(tmp_path, "--once", "--budget", "9kW")
     _, errors = demo.communicate(timeout=30)
 

@@ -136,7 +136,7 @@ def test_suspended_job_receives_its_stop_signal(place):
     assert (seen.exit_code, seen.end) == (5, "stopped")
 
 
-def test_sigquit_kills_the_job_immediately(place):
+def test_kill_ends_a_job_that_ignores_sigterm_immediately(place):
     job = place.bash("trap '' TERM; sleep 600")
 
     place.adapter.kill(job)

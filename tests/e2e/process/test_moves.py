@@ -147,7 +147,7 @@ def test_drained_node_loses_its_jobs_and_gets_none_until_undrained(
     assert rack.wait_for(job, at) == at
 
 
-def test_killing_either_agent_at_any_record_makes_no_second_copy_and_loses_nothing(
+def test_agent_kill_at_any_step_never_duplicates_or_loses_the_job(
     rack: MovingRack,
 ) -> None:
     job = rack.submit(ONE, "placement: {nodes: [gpu-01, gpu-02]}\n")

@@ -224,9 +224,7 @@ async def test_exhausted_action_budget_switches_to_observe_with_an_alarm(tmp_pat
 
 
 @pytest.mark.parametrize("content", ['{"schema": "esno', '{"schema": "other/1"}', "[]"])
-async def test_gpus_get_no_work_until_state_is_read_and_torn_state_is_reported(
-    hall, mock_clock, content
-):
+async def test_torn_thermal_state_is_reported_once_and_set_aside(hall, mock_clock, content):
     (hall.folder / "control").mkdir()
     (hall.folder / "control" / "heat.json").write_text(content)
     hall.blind = {0, 1}

@@ -213,7 +213,7 @@ async def test_revocation_reaches_all_nodes_including_its_target(
         assert "revoked" in str(victim.withdrawn)
 
 
-async def test_a_record_that_fits_no_datagram_reaches_everybody_by_stream(tmp_path: Path) -> None:
+async def test_record_too_large_for_a_datagram_spreads_by_stream(tmp_path: Path) -> None:
     cluster = Cluster(tmp_path)
     first = cluster.enrol("n1", may_found=True)
     async with AsyncExitStack() as stack:

@@ -14,7 +14,7 @@ from tests.support.harness.cooling_halls import MOVABLE, OWNER, CoolingHall
 PID = 4242
 
 
-async def test_the_driver_says_which_gpu_lists_a_process(tmp_path: Path):
+async def test_driver_reports_which_gpu_still_lists_a_process(tmp_path: Path):
     hall = CoolingHall(tmp_path, MockClock())
     contexts = GpuContexts(lambda: hall.driver)
     hall.driver.set_load(hall.gpus[1], 1.0, owner_pid=PID)

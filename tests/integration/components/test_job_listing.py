@@ -98,7 +98,7 @@ async def test_repeated_listing_is_served_from_cache(autojump_clock: MockClock) 
     assert members.asked_count == 2
 
 
-async def test_a_node_in_no_cluster_says_so() -> None:
+async def test_listing_outside_a_cluster_gives_an_error() -> None:
     neighbours: Any = SimpleNamespace(own=lambda: None, why_not_now=lambda: "in no cluster")
 
     with pytest.raises(PeerRequestFailed, match="in no cluster"):

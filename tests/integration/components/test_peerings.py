@@ -84,7 +84,7 @@ async def test_just_revoked_node_reports_the_reason_immediately(tmp_path: Path) 
         assert caught.value.code == "withdrawn"
 
 
-async def test_a_renewal_keeps_the_key_and_everybody_has_the_new_certificate(
+async def test_renewal_keeps_the_key_and_peers_get_the_new_certificate(
     tmp_path: Path,
 ) -> None:
     cluster = Cluster(tmp_path / "operator")

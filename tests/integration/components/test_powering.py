@@ -262,7 +262,7 @@ async def test_two_nodes_keep_a_budget_rebalance_and_obey_a_cut(rack: Rack) -> N
         assert first.told == second.told == []
 
 
-async def test_a_node_comes_back_with_its_shares_and_its_cap(rack: Rack) -> None:
+async def test_restarted_node_keeps_its_shares_and_cap(rack: Rack) -> None:
     async with rack.first.running() as node:
         rack.sign(rack.genesis(150, node))
         await until(lambda: node.state == "enforcing" and node.device.enforced_watts == 350)
@@ -278,7 +278,7 @@ async def test_a_node_comes_back_with_its_shares_and_its_cap(rack: Rack) -> None
         assert node.device.enforced_watts == 350
 
 
-async def test_a_machine_that_holds_watts_keeps_its_cap_without_its_cluster(rack: Rack) -> None:
+async def test_share_holder_keeps_its_cap_without_its_cluster(rack: Rack) -> None:
     async with rack.first.running() as node:
         rack.sign(rack.genesis(150, node))
         await until(lambda: node.state == "enforcing")
@@ -307,7 +307,7 @@ async def test_a_machine_that_holds_watts_keeps_its_cap_without_its_cluster(rack
             powering.end()
 
 
-async def test_a_lost_ledger_holds_nothing(rack: Rack) -> None:
+async def test_lost_ledger_gives_no_shares(rack: Rack) -> None:
     async with rack.first.running() as node:
         rack.sign(rack.genesis(150, node))
         await until(lambda: node.state == "enforcing")

@@ -64,7 +64,7 @@ def spoil(node: Node) -> None:
     path.write_bytes(b"esnode power-ledger 2\nwhatever")
 
 
-async def test_an_unusable_ledger_holds_the_machine_at_its_lowest(rack: Rack) -> None:
+async def test_unusable_ledger_holds_the_node_at_its_minimum(rack: Rack) -> None:
     node = rack.first
     await govern(rack, node)
     spoil(node)
@@ -81,7 +81,7 @@ async def test_an_unusable_ledger_holds_the_machine_at_its_lowest(rack: Rack) ->
     assert "later version" in reason
 
 
-async def test_a_machine_without_an_identity_that_may_hold_watts_is_held_at_its_lowest(
+async def test_possible_share_holder_without_identity_is_held_at_its_minimum(
     rack: Rack, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     node = rack.first
@@ -137,7 +137,7 @@ async def test_a_member_whose_devices_are_gone_keeps_its_gate_shut_until_they_ar
     assert any("enforces no cap" in line for line in second.told)
 
 
-async def test_an_observer_with_an_account_keeps_its_gate_shut_and_says_so(rack: Rack) -> None:
+async def test_observing_node_with_an_account_keeps_its_gate_closed(rack: Rack) -> None:
     node = rack.first
     await govern(rack, node)
     terms = NodePowerSettings(
@@ -243,7 +243,7 @@ async def test_a_gpu_that_falls_silent_leaves_its_rack_unprotected_within_second
     assert "gpu-b" in during.detail
 
 
-async def test_a_device_that_takes_a_lower_limit_and_draws_on_has_not_complied(rack: Rack) -> None:
+async def test_device_drawing_above_its_lowered_limit_has_not_complied(rack: Rack) -> None:
     async with rack.first.running() as node:
         rack.sign(rack.genesis(300, node))
         await until(lambda: node.state == "enforcing")
@@ -274,7 +274,7 @@ def test_cap_unset_flag_is_compatible_with_older_agents() -> None:
     assert bytes_count == len(encode_node_state(replace(state, is_power_unset=False))) + 1
 
 
-async def test_a_lost_ledger_holds_nothing_without_its_cluster_either(rack: Rack) -> None:
+async def test_lost_ledger_gives_no_shares_without_a_cluster(rack: Rack) -> None:
     async with rack.first.running() as node:
         rack.sign(rack.genesis(150, node))
         await until(lambda: node.state == "enforcing")

@@ -35,7 +35,7 @@ def test_discovery_is_stable(bench: GpuBench) -> None:
     assert first == second
 
 
-def test_an_inventory_counts_what_it_lists(bench: GpuBench) -> None:
+def test_inventory_count_matches_its_list(bench: GpuBench) -> None:
     inventory = bench.driver.discover()
 
     uuids = [gpu.uuid for gpu in inventory.gpus]
@@ -215,7 +215,7 @@ def test_a_lost_device_is_counted_and_named(bench: GpuBench) -> None:
     assert [absence.what for absence in after.lost] == [f"gpu:{lost.index}"]
 
 
-def test_a_hanging_device_blocks_its_own_call_alone(bench: GpuBench) -> None:
+def test_hung_device_blocks_only_its_own_call(bench: GpuBench) -> None:
     first, second = bench.driver.discover().gpus[:2]
     bench.hang(first.uuid)
     readings: list[GpuReading] = []

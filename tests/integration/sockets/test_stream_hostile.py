@@ -154,7 +154,7 @@ async def test_immediate_disconnect_is_not_an_error(tmp_path: Path) -> None:
         assert await still_serves(served, end)
 
 
-async def test_a_hello_with_another_s_certificate_is_refused_by_either_side(
+async def test_hello_with_another_nodes_certificate_is_refused_by_either_side(
     tmp_path: Path,
 ) -> None:
     one, two = End.make(tmp_path, "gpu-01"), End.make(tmp_path, "gpu-02")

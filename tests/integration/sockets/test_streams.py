@@ -62,7 +62,7 @@ async def test_large_response_is_split_into_parts(tmp_path: Path) -> None:
     assert client.traffic.received_bytes_total == served.server.traffic.sent_bytes_total
 
 
-async def test_many_small_parts_come_whole_and_in_order(tmp_path: Path) -> None:
+async def test_many_small_parts_arrive_complete_and_in_order(tmp_path: Path) -> None:
     end = End.make(tmp_path)
 
     async with serving(end) as served:
@@ -220,7 +220,7 @@ async def test_handler_exception_stops_the_server(tmp_path: Path) -> None:
     assert caught.group_contains(KeyError, match="a bug")
 
 
-def test_test_endpoints_share_one_cluster() -> None:
+def test_lab_clusters_differ_by_seed_and_quick_limits_keep_caller_limit() -> None:
     assert LAB.keys.authority.cluster_id != Lab(seed=2).keys.authority.cluster_id
     assert QUICK.callers == StreamLimits().callers
 

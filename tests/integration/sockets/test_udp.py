@@ -43,7 +43,7 @@ async def test_datagram_arrives_with_the_senders_address(host: str) -> None:
 
 
 @pytest.mark.parametrize("host", HOSTS)
-async def test_a_refused_port_is_told_with_its_address(host: str) -> None:
+async def test_refused_port_is_reported_with_its_address(host: str) -> None:
     one = Driven(ScriptedCore(), host)
     nobody = written(host, unused_port(host))
 

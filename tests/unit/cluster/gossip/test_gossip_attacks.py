@@ -48,7 +48,7 @@ def test_forged_member_record_is_rejected() -> None:
     assert observer.told.rejected[DropReason.SIGNATURE] == 1
 
 
-def test_a_member_cannot_raise_the_version_of_another_by_accusing_it() -> None:
+def test_accusation_does_not_raise_the_accused_nodes_version() -> None:
     fleet = joined(6)
     victim, thief = fleet.nodes[1], fleet.nodes[2]
     high = Version(epoch=2**64 - 1, sequence=2**64 - 1)

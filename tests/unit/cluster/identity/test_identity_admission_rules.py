@@ -101,7 +101,7 @@ def test_unadmitted_node_cannot_admit_others() -> None:
     ]
 
 
-def test_a_node_that_two_members_admit_takes_one_use() -> None:
+def test_node_admitted_by_two_members_uses_the_invite_once() -> None:
     invite, other_invite = LAB.invite(uses=1), LAB.invite()
     other, node = LAB.join(other_invite, "gpu-09"), LAB.join(invite, "gpu-10")
     records = (

@@ -71,7 +71,7 @@ def test_join_fails_early_on_a_chain_that_peers_would_reject(
     assert str(caught.value) == caught.value.refused.line
 
 
-def test_renewal_keeps_key_and_name_and_takes_the_fresh_invite_s_terms() -> None:
+def test_renewal_keeps_key_and_name_and_takes_the_new_invites_terms() -> None:
     lab = Lab()
     node = lab.join(lab.invite(), "gpu-17")
 
@@ -87,7 +87,7 @@ def test_renewal_keeps_key_and_name_and_takes_the_fresh_invite_s_terms() -> None
     assert (renewed.identity.rack, renewed.identity.roles) == (R02, (POWER,))
 
 
-def test_renewal_by_another_cluster_s_invite_is_refused() -> None:
+def test_renewal_with_an_invite_of_another_cluster_is_refused() -> None:
     lab, other = Lab(), Lab(seed=2, name="other")
     node = lab.join(lab.invite(), "gpu-17")
 

@@ -154,7 +154,7 @@ def test_altered_or_foreign_cluster_record_is_rejected() -> None:
     )
 
 
-def test_a_log_is_read_in_its_order_whatever_the_order_of_arrival() -> None:
+def test_operator_log_is_ordered_regardless_of_arrival_order() -> None:
     third = say(NodeRevoked(node_id=NODE), SECOND, BOB.signer)
     records = [FIRST, SECOND, third]
 

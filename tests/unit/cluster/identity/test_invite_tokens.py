@@ -147,7 +147,7 @@ def test_token_with_invalid_content_is_rejected(document: tuple[Any, ...]) -> No
         parse_token(text)
 
 
-def test_a_token_with_another_key_than_its_invite_s_is_refused() -> None:
+def test_token_whose_key_does_not_match_its_invite_is_refused() -> None:
     lab = Lab()
     token, other = new_token(lab), new_token(lab)
     mixed = InviteToken(

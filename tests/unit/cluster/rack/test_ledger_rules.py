@@ -72,7 +72,7 @@ def test_allowance_drops_before_a_transfer_is_persisted_or_sent() -> None:
     assert (giver.waiting, giver.said) == ([], [])
 
 
-def test_nothing_is_debited_while_a_higher_cap_may_still_show_in_the_draw() -> None:
+def test_debit_waits_until_the_higher_cap_has_settled() -> None:
     giver = opened(A, founded_log())
     giver.give(B, 200)
 
@@ -124,7 +124,7 @@ def test_refused_cap_decrease_blocks_the_transfer() -> None:
     assert giver.waiting == []
 
 
-def test_one_transfer_at_a_time_goes_from_one_node_to_another() -> None:
+def test_only_one_transfer_per_peer_is_open_at_a_time() -> None:
     giver = opened(A, founded_log())
     giver.give(B, 60)
     assert giver.give(B, 40)  # nothing is written yet: it goes in the same one

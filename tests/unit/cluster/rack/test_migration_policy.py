@@ -128,7 +128,7 @@ def test_a_hot_or_failing_gpu_overrides_the_cooldown_but_not_the_daily_limit(cau
     assert leaving(condition, replace(job, moved_at_seconds=(NOW - 60.0,) * DAY_MAX)) == ""
 
 
-def test_a_job_that_cannot_be_moved_says_why() -> None:
+def test_unmovable_job_reports_a_reason() -> None:
     pinned = MigrationCandidate(job="a", gpus=("g0",), why_fixed="it is pinned")
 
     assert why_held(replace(STEADY, drain_reason="fans"), pinned) == "it is pinned"

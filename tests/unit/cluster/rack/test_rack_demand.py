@@ -34,7 +34,7 @@ def test_demand_is_the_draw_above_the_floor_with_head_room() -> None:
     assert demands((0.0, IDLE)) == [1050]
 
 
-def test_a_draw_below_the_floor_is_no_demand() -> None:
+def test_draw_below_the_floor_gives_zero_demand() -> None:
     assert demands((0.0, drawing(1500.0))) == [0]
 
 
@@ -64,7 +64,7 @@ def test_throttled_devices_add_their_potential_draw_to_demand() -> None:
     assert asked == [1050, 1050 + 1500, 1050 + 1500, 2100 + 500]
 
 
-def test_a_node_near_its_cap_asks_for_more_by_steps_and_at_a_limited_rate() -> None:
+def test_demand_near_the_cap_grows_in_rate_limited_steps() -> None:
     asked = demands(*((float(second), NEAR_CAP) for second in range(8)))
 
     # A quarter more each second, until a fifth of the range is less.

@@ -54,7 +54,7 @@ def test_a_split_loses_nothing_by_rounding(
     assert split(total, weights) == expected
 
 
-def test_demands_are_met_before_anybody_gets_room_to_burst() -> None:
+def test_demands_are_met_before_burst_headroom() -> None:
     aims = targets_in_watts(5000, {1: wants(1000), 2: wants(3000)})
 
     assert aims == {1: 1500.0, 2: 3500.0}
@@ -149,7 +149,7 @@ def test_the_lowest_class_is_parked_first_and_by_id_inside_it() -> None:
     assert parked(watts(3000), claimed, BUDGET.watts) == (node(1), node(2), node(3))
 
 
-def test_a_gang_is_parked_as_a_whole() -> None:
+def test_gang_is_parked_as_a_whole() -> None:
     claimed = {
         node(1): wants(4000, minimum_watts=3000, priority=3, gang="a"),
         node(2): wants(4000, minimum_watts=3000, priority=2),

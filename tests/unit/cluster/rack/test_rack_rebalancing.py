@@ -82,11 +82,11 @@ def test_each_donor_transfers_its_own_part() -> None:
         pytest.param(row(2, 1000, 3000, epoch=Epoch(2, 0)), id="it is in another epoch"),
     ],
 )
-def test_nothing_is_planned_with_a_node_that_cannot_trade(other: AccountReport) -> None:
+def test_no_transfer_is_planned_with_an_ineligible_node(other: AccountReport) -> None:
     assert gifts(row(1, 3000, 1000), other) == {}
 
 
-def test_nothing_is_planned_with_a_node_that_fell_silent() -> None:
+def test_no_transfer_is_planned_with_a_silent_node() -> None:
     own, other = row(1, 3000, 1000), row(2, 1000, 3000)
     heard = market(other)
 

@@ -84,7 +84,7 @@ def test_arbitrary_bytes_decode_or_raise_malformed(data: bytes) -> None:
             continue
 
 
-def test_a_full_machine_fits_into_one_statement() -> None:
+def test_largest_node_state_fits_one_statement() -> None:
     gpu = GpuDigest(
         index=15,
         is_up=True,

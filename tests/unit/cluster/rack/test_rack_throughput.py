@@ -69,7 +69,7 @@ def test_straight_curves_of_one_slope_are_shared_by_weight() -> None:
     assert aims == {1: 1500.0, 2: 1500.0}
 
 
-def test_the_steeper_of_two_straight_curves_comes_first() -> None:
+def test_steeper_linear_curve_is_served_first() -> None:
     aims = targets_in_watts(
         3000, {1: wants(4000, maximum_watts=4000), 2: wants(2000, maximum_watts=2000)}, {}
     )

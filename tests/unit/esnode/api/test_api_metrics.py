@@ -175,7 +175,7 @@ async def test_scrapes_of_one_selection_share_its_body() -> None:
     assert len(kept._bodies) == 1
 
 
-async def test_a_selection_of_nothing_is_an_empty_body() -> None:
+async def test_empty_selection_gives_an_empty_body() -> None:
     answer = await scrape(board_with(1), "collect[]=cpu&profile=gpu-only")
 
     assert (answer.status, answer.body) == (200, b"")

@@ -66,7 +66,7 @@ def test_figures_are_those_of_the_snapshot_in_the_documents_units() -> None:
     assert {name: document[name] for name in expected} == expected
 
 
-def test_a_gpu_is_told_in_percent_and_megahertz_with_its_fastest_fan() -> None:
+def test_gpu_status_uses_percent_megahertz_and_the_fastest_fan() -> None:
     gpus = document_of(rich_snapshot())["gpus"]
     assert isinstance(gpus, list)
 

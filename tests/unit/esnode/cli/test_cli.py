@@ -175,7 +175,7 @@ def test_a_machine_that_cannot_be_simulated_is_refused_before_the_agent_starts()
 
 
 @pytest.mark.parametrize("command", ["status", "metrics"])
-def test_an_agent_that_does_not_answer_is_exit_code_3_and_one_line(command: str) -> None:
+def test_unreachable_agent_gives_exit_code_3_and_one_line(command: str) -> None:
     result = run(command, "--agent", UNREACHABLE)
 
     assert result.exit_code == 3
@@ -296,7 +296,7 @@ def test_status_shows_gpus_faults_and_missing_sources() -> None:
     assert "\x1b[" not in output
 
 
-def test_a_machine_without_gpus_says_so_once() -> None:
+def test_missing_gpu_driver_is_reported_once() -> None:
     document = json.loads(status_bytes(HEALTHY))
     reason = {"gpu": "no driver", "gpu_events": "nobody to listen to: no driver"}
     document["absent"] = {name: [{"what": name, "reason": why}] for name, why in reason.items()}

@@ -78,7 +78,7 @@ def test_key_files_are_owner_only(founded: Machine) -> None:
         assert {stat.S_IMODE(file.stat().st_mode) for file in folder.iterdir()} == {0o600}
 
 
-def test_a_second_init_says_what_exists_and_changes_nothing(founded: Machine) -> None:
+def test_second_init_reports_existing_cluster_and_changes_nothing(founded: Machine) -> None:
     before = {path: path.read_bytes() for path in founded.keys.iterdir()}
 
     again = founded.run("init", "lab", "--name", "gpu-01")
@@ -180,7 +180,7 @@ def test_init_can_create_only_keys_for_a_remote_first_node(machine: Machine) -> 
         pytest.param(("join", "--token-file", "nowhere"), "No such file", id="no-token-file"),
     ],
 )
-def test_wrong_usage_is_one_line_and_exit_code_2(
+def test_usage_error_is_one_line_with_exit_code_2(
     machine: Machine, words: tuple[str, ...], line: str
 ) -> None:
     result = machine.run(*words)
@@ -263,7 +263,7 @@ def test_invite_without_known_members_suggests_seed_option(
     assert "--seed HOST:PORT" in result.stderr
 
 
-def test_an_invite_without_the_authoritys_key_says_what_is_missing(founded: Machine) -> None:
+def test_invite_without_authority_key_names_the_missing_file(founded: Machine) -> None:
     (founded.keys / "authority.key").unlink()
 
     result = founded.run("invite", "--rack", "r01", "--seed", "a:1")

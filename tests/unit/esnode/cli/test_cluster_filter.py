@@ -152,7 +152,7 @@ def test_the_exit_code_follows_the_cluster_or_what_is_listed(
         pytest.param("views", {"views": [{"disagreements": [{}]}]}, 1, id="views"),
     ],
 )
-def test_conditions_look_at_racks_nodes_and_warnings(
+def test_fail_on_conditions_cover_racks_nodes_and_warnings(
     fail_on: str, parts: dict[str, Any], expected: int
 ) -> None:
     document = status_document(node("n01")) | parts

@@ -275,7 +275,7 @@ def test_revocation_without_authority_key_prints_a_caveat(
     assert 0xBEEF in agent.log().revocations.serials
 
 
-def test_a_removed_operators_orders_are_refused_before_they_are_sent(
+def test_removed_operators_commands_are_refused_before_sending(
     machine: Machine, agent: PretendedAgent, tmp_path: Path
 ) -> None:
     machine.run("operator", "add", "ada", "--to", str(tmp_path / "ada"))

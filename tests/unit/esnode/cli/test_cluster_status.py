@@ -66,7 +66,7 @@ def test_the_json_is_the_agents_document(machine: Machine, agent: PretendedAgent
         pytest.param(("--sort", "-node"), ["n02", "n01"], id="sort"),
     ],
 )
-def test_filter_and_order_hold_for_json_too(
+def test_filter_and_sort_apply_to_json(
     machine: Machine, agent: PretendedAgent, words: tuple[str, ...], names: list[str]
 ) -> None:
     document = json.loads(machine.run("status", "--json", *words).stdout)
@@ -123,7 +123,7 @@ def test_views_option_queries_every_member(machine: Machine, agent: PretendedAge
         pytest.param(("rack", "R 1"), "try 'r-1'", id="rack"),
     ],
 )
-def test_wrong_usage_is_one_line_and_exit_code_2(
+def test_usage_error_is_one_line_with_exit_code_2(
     machine: Machine, agent: PretendedAgent, words: tuple[str, ...], line: str
 ) -> None:
     result = machine.run(*words)
@@ -137,7 +137,7 @@ EVERY_READER = [("status",), ("members",), ("rack", "r01"), ("events",), ("log",
 
 
 @pytest.mark.parametrize("words", EVERY_READER, ids=lambda words: words[0])
-def test_an_agent_without_a_cluster_is_exit_code_2_in_its_own_words(
+def test_agent_without_a_cluster_gives_exit_code_2_and_its_message(
     machine: Machine, agent: PretendedAgent, words: tuple[str, ...]
 ) -> None:
     for path in ("cluster", "racks/r01", "cluster/events", "cluster/operator-log"):
@@ -287,9 +287,7 @@ def test_events_show_time_node_event_and_reason(machine: Machine, agent: Pretend
     ]
 
 
-def test_events_of_jobs_say_which_job_at_which_node(
-    machine: Machine, agent: PretendedAgent
-) -> None:
+def test_job_events_name_the_job_and_node(machine: Machine, agent: PretendedAgent) -> None:
     ended = {
         "id": 43, "at": "2026-11-30T12:04:35Z", "kind": "job", "subject": "a-job-with-a-long-name",
         "node": "gpu-node-01", "before": None, "after": None, "reason": "ended: with code 0",

@@ -95,7 +95,7 @@ def test_control_characters_from_peers_are_escaped() -> None:
     assert cell_text("0.4\x1b[2J\nx") == "0.4?[2J?x"
 
 
-def test_a_node_of_which_nothing_is_known_shows_dashes_and_no_zero() -> None:
+def test_node_without_data_shows_dashes_not_zero() -> None:
     row = silent_node("n09")
 
     table = lay_out([row], NODE_COLUMNS[:14], TableStyle(has_header=False))

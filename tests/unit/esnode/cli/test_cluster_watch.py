@@ -79,9 +79,7 @@ def test_watching_goes_on_while_the_agent_restarts(machine: Machine, tmp_path: P
     assert watching.returncode == 0
 
 
-def test_an_agent_that_comes_back_on_another_port_is_found_by_its_folder(
-    machine: Machine, tmp_path: Path
-) -> None:
+def test_watch_follows_an_agent_restarted_on_another_port(machine: Machine, tmp_path: Path) -> None:
     folder = StateDirectory(machine.state)
     words = ("status", "--watch", "0.2", "--json", "--state-dir", str(machine.state))
     machine.agent_url = ""

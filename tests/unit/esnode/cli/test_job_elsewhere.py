@@ -83,7 +83,7 @@ def run(*words: str) -> Result:
         pytest.param(("forgotten", None, "not known"), "lost, not known", 1, id="forgotten"),
     ],
 )
-def test_submit_waits_for_a_job_that_goes_to_other_nodes(
+def test_submit_wait_follows_a_job_to_other_nodes(
     agent: PretendedAgent,
     tmp_path: Path,
     monkeypatch: pytest.MonkeyPatch,

@@ -219,7 +219,7 @@ def test_command_is_not_signed_if_the_log_changed_after_preview(
         ),
     ],
 )  # fmt: skip
-def test_the_exit_code_says_whether_the_rack_is_protected(
+def test_exit_code_reflects_whether_the_rack_is_protected(
     machine: Machine, agent: PretendedAgent, more: dict[str, Any], code: int
 ) -> None:
     agent.answers["/v1/power"] = (200, power_document(founded(), **more))
@@ -288,7 +288,7 @@ def test_another_rack_is_shown_by_its_slots(machine: Machine, other: PretendedAg
     assert document["rack"]["power"]["currencies"][0]["missing_slots"] == ["u02"]
 
 
-def test_a_rack_without_a_budget_says_so_and_an_unknown_one_is_refused(
+def test_rack_without_budget_is_reported_and_unknown_rack_is_refused(
     machine: Machine, other: PretendedAgent
 ) -> None:
     other.answers["/v1/racks/r02/power"] = (200, rack_power(is_governed=False))

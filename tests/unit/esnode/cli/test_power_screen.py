@@ -70,7 +70,7 @@ def test_partly_unknown_draw_shows_no_headroom() -> None:
     assert "u02   gpu-02             -" in shown
 
 
-def test_nothing_unknown_is_shown_as_0() -> None:
+def test_unknown_values_are_never_shown_as_zero() -> None:
     unknown = dict.fromkeys(("caps_watts", "draw_watts", "stranded_watts"))
 
     shown = render(document(**unknown, draw_known_count=0), WIDE)
@@ -110,7 +110,7 @@ def test_status_shows_faults_and_alarms_as_text() -> None:
     assert "! rack:r01: operator record 3: a second genesis is ignored" in shown
 
 
-def test_a_machine_whose_gate_is_shut_is_not_said_to_enforce() -> None:
+def test_node_with_closed_gate_is_not_shown_as_enforcing() -> None:
     lost = "gpu:1: does not answer (lost)"
     gate = {"is_open": False, "reason": "what cap is in force cannot be read"}
 
@@ -248,7 +248,7 @@ def test_explain_lists_other_limits_on_the_cap(cap: dict[str, Any], says: str) -
     assert any(says in one for one in explain(known, "gpu-01"))
 
 
-def test_a_node_without_a_slot_is_parked_and_says_what_helps() -> None:
+def test_node_without_a_slot_is_parked_with_advice() -> None:
     slots = [slot_document("u02", 2)]
     parked = document(slots=slots) | {"state": "parked", "gate": {"is_open": False, "reason": "x"}}
 
@@ -282,7 +282,7 @@ def test_without_a_budget_there_is_nothing_to_explain() -> None:
         pytest.param("parked", True, True, True, id="idle-in-its-slot"),
     ],
 )
-def test_gate_is_open_only_if_both_conditions_hold(
+def test_gate_is_open_only_if_open_and_settled_or_ungoverned(
     state: str, is_open: bool, is_settled: bool | None, expected: bool
 ) -> None:
     told = power_document(founded()) | {"state": state, "gate": {"is_open": is_open, "reason": ""}}

@@ -141,7 +141,7 @@ def test_show_is_a_table_of_what_each_gpu_does(path: Path) -> None:
     assert "NVIDIA L40S" in rows[2]
 
 
-def test_show_as_json_names_its_schema_and_holds_the_truth(path: Path) -> None:
+def test_show_json_has_its_schema_and_the_true_state(path: Path) -> None:
     run(path, "load", "all", "0.5", "--kind", "mixed")
 
     document = json.loads(run(path, "show", "--json").output)
@@ -197,7 +197,7 @@ def test_history_lists_time_author_and_reason(path: Path) -> None:
         pytest.param(("history", "--gpu", "9"), "'9' matches no GPU", id="history of no GPU"),
     ],
 )
-def test_bad_usage_is_exit_code_2_and_says_what_is_right(path: Path, words, message) -> None:
+def test_usage_error_gives_exit_code_2_and_valid_options(path: Path, words, message) -> None:
     result = run(path, *words)
 
     assert result.exit_code == 2

@@ -180,7 +180,7 @@ def test_esnode_core_key_spellings_are_accepted(
     assert getattr(loaded.config, attribute) == expected
 
 
-def test_keys_that_nothing_reads_yet_are_named_when_they_are_set(tmp_path: Path) -> None:
+def test_unused_keys_are_listed_when_set(tmp_path: Path) -> None:
     loaded = load_all(tmp_path, file="enable_ebpf = true\nenable_cpu = false")
 
     assert loaded.dormant_keys_in_use() == ("enable_ebpf",)

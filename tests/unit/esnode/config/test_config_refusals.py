@@ -311,7 +311,7 @@ def test_excessive_nesting_is_a_config_error(tmp_path: Path) -> None:
         ),
     ],
 )
-def test_a_mistake_in_the_environment_names_the_variable(
+def test_environment_error_names_the_variable(
     tmp_path: Path, environment: dict[str, str], expected: str
 ) -> None:
     assert problems_of(tmp_path, environment=environment) == [expected]
@@ -333,13 +333,13 @@ def test_variables_that_are_not_keys_are_left_alone(tmp_path: Path, variable: st
     load(flags={}, environment={name: value}, file=None)
 
 
-def test_a_mistake_in_a_flag_names_the_flag(tmp_path: Path) -> None:
+def test_flag_error_names_the_flag(tmp_path: Path) -> None:
     assert problems_of(tmp_path, flags={"orchestrator.enabled": "perhaps"}) == [
         "--orchestrator-enabled: 'perhaps' is not a boolean; write true or false"
     ]
 
 
-def test_all_mistakes_are_found_at_once_in_the_order_file_environment_flags(
+def test_all_errors_are_reported_in_order_file_environment_flags(
     tmp_path: Path,
 ) -> None:
     problems = problems_of(

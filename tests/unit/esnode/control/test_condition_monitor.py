@@ -112,7 +112,7 @@ def test_cluster_warning_has_the_message_and_age_of_a_peers_condition():
 
 @pytest.mark.parametrize("is_older", [False, True])
 @pytest.mark.parametrize("kind", ConditionKind)
-def test_each_kind_degrades_the_cluster_as_its_traits_say(kind, is_older):
+def test_each_condition_kind_degrades_the_cluster_per_its_traits(kind, is_older):
     traits = KIND_TRAITS[kind]
     document = cluster_with(Condition.of(kind, subject="thermal"), is_older=is_older)
 

@@ -146,7 +146,7 @@ def test_severe_cuts_a_fifth_at_once_and_drains() -> None:
     assert not care.must_stop
 
 
-def test_critical_stops_preemptible_work_only_while_it_is_critical() -> None:
+def test_critical_level_stops_preemptible_jobs_only_while_critical() -> None:
     life = Life()
 
     at_worst = life.feel(-1.0, 3.0)
@@ -195,7 +195,7 @@ def test_level_clears_after_two_minutes_five_degrees_below_threshold() -> None:
     assert life.feel(13.5, 60.0).is_taking_work
 
 
-def test_power_comes_back_by_two_per_cent_each_half_minute() -> None:
+def test_power_limit_recovers_two_percent_each_half_minute() -> None:
     life = Life()
     low = life.feel(3.0, 3.0, draw_watts=600.0).ceiling_watts
     assert low == 565
@@ -264,7 +264,7 @@ def test_gpu_without_temperature_is_unknown_and_not_limited() -> None:
     assert care.ceiling_watts is None
 
 
-def test_a_gpu_without_settable_power_is_drained_and_says_so() -> None:
+def test_gpu_without_settable_limit_is_drained_with_a_reason() -> None:
     life = Life()
 
     care = life.feel(1.0, 3.0, minimum_watts=None, maximum_watts=None)
@@ -288,7 +288,7 @@ def test_thermal_state_resumes_after_restart() -> None:
     assert after.feel(20.0, 2000.0).ceiling_watts is None
 
 
-def test_a_gpu_whose_work_has_gone_keeps_its_limit_while_it_cools() -> None:
+def test_idle_gpu_keeps_its_limit_while_cooling() -> None:
     life = Life()
     life.feel(20.0, 5.0, draw_watts=69.0)
 

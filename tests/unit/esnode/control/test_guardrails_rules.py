@@ -172,7 +172,7 @@ def test_action_budget_refills_after_an_hour() -> None:
     assert held.remaining_count("reaping", 3710.0) == 3
 
 
-def test_only_one_feature_may_act_on_gpus_per_ten_minutes() -> None:
+def test_actions_target_one_gpu_owner_per_ten_minutes() -> None:
     held = rules()
 
     first = held.judge(proposal(target="a", owner="alice"), 100.0)

@@ -184,7 +184,7 @@ def test_a_machine_without_cards_is_no_fault(tmp_path: Path) -> None:
     assert caught.value.is_absent
 
 
-def test_a_limit_that_may_not_be_written_is_refused_with_what_would_help(tmp_path: Path) -> None:
+def test_limit_write_without_permission_is_refused_with_advice(tmp_path: Path) -> None:
     write_amd(tmp_path, 0)
 
     def write(path: str, text: str) -> Unreadable:

@@ -46,7 +46,7 @@ def test_locked_cpu_limit_is_reported_as_locked(tmp_path: Path) -> None:
         RaplLimits(str(tmp_path)).set_limit("intel-rapl:0", 200)
 
 
-def test_a_gpu_that_takes_no_limit_now_is_not_said_to_be_locked_by_firmware(tmp_path: Path) -> None:
+def test_temporarily_unlimitable_gpu_is_not_reported_as_locked(tmp_path: Path) -> None:
     write_amd(tmp_path, 0)
     (cap,) = tmp_path.glob("sys/class/drm/card0/device/hwmon/*/power1_cap")
     watts = cap.read_text()

@@ -57,7 +57,7 @@ def test_chips_of_one_device_are_told_apart_by_driver_and_then_by_folder(tmp_pat
     ]
 
 
-def test_the_recorded_host_s_chips_have_different_names(linux_host_tree: Path) -> None:
+def test_recorded_host_chips_have_unique_names(linux_host_tree: Path) -> None:
     assert [chip.chip for chip in chips_of(linux_host_tree / "sys")] == [
         "platform_coretemp_0",
         "platform_coretemp_1",
@@ -138,7 +138,7 @@ def test_sensors_of_an_old_driver_lie_beside_the_device(tmp_path: Path) -> None:
     assert [reading.temperature_celsius for reading in readings] == [30.0]
 
 
-def test_power_is_in_watts_with_the_chip_s_driver(tmp_path: Path) -> None:
+def test_power_is_in_watts_with_the_chip_driver(tmp_path: Path) -> None:
     chip = one_chip(
         tmp_path,
         {

@@ -310,7 +310,7 @@ def test_a_program_that_is_missing_names_its_package(tmp_path: Path) -> None:
         ProcessRunner()((f"{tmp_path}/ipmitool",), 1.0)
 
 
-def test_a_program_without_the_right_to_run_says_so(tmp_path: Path) -> None:
+def test_program_without_execute_permission_gives_a_clear_error(tmp_path: Path) -> None:
     path = tmp_path / "ipmitool"
     path.write_text("#!/bin/sh\n")
 
@@ -318,7 +318,7 @@ def test_a_program_without_the_right_to_run_says_so(tmp_path: Path) -> None:
         ProcessRunner()((str(path),), 1.0)
 
 
-def test_a_file_that_is_no_program_says_so(tmp_path: Path) -> None:
+def test_invalid_executable_gives_a_clear_error(tmp_path: Path) -> None:
     path = tmp_path / "ipmitool"
     path.write_bytes(b"\x7fELF nonsense")
     path.chmod(0o755)

@@ -202,7 +202,7 @@ SINGLE_FIELDS = [
         pytest.param(pynvml.NVML_ERROR_TIMEOUT, "TIMEOUT (10)", id="timeout"),
     ],
 )
-def test_a_refused_value_is_absent_alone_with_its_function_and_code(
+def test_refused_value_is_absent_with_its_function_and_code(
     gpu: StandInGpu,
     function: str,
     what: str,

@@ -121,7 +121,7 @@ def test_pcie_traffic_avoids_the_blocking_call_where_possible(
     assert library.calls["nvmlDeviceGetPcieThroughput"] == 0
 
 
-def test_activity_takes_two_readings_and_says_so(gpu: StandInGpu) -> None:
+def test_activity_needs_two_readings(gpu: StandInGpu) -> None:
     gpu.gpm = {1: 50.0, 2: 25.0}
     driver = NvmlDriver()
 

@@ -81,7 +81,9 @@ def test_a_lost_device_does_not_silence_the_others(
     assert [event.code for event in driver.wait_events(0.0)] == [31]
 
 
-def test_a_library_without_events_says_so(library: StandInNvml, tmp_path: Path) -> None:
+def test_library_without_event_support_is_reported_absent(
+    library: StandInNvml, tmp_path: Path
+) -> None:
     library.remove_symbols("nvmlEventSetCreate")
     driver = NvmlDriver(procfs_path=tmp_path)
     driver.discover()
@@ -92,7 +94,7 @@ def test_a_library_without_events_says_so(library: StandInNvml, tmp_path: Path) 
     assert caught.value.is_absent
 
 
-def test_a_session_is_opened_anew_for_a_lost_device_while_somebody_listens(
+def test_session_is_reopened_for_a_lost_device_during_an_event_wait(
     driver: NvmlDriver, library: StandInNvml
 ) -> None:
     is_over = threading.Event()

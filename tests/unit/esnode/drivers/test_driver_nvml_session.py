@@ -153,7 +153,7 @@ def test_a_count_that_fails_makes_the_driver_unavailable(library: StandInNvml) -
         pytest.param(pynvml.NVML_ERROR_UNKNOWN, "UNKNOWN (999)", id="unknown"),
     ],
 )
-def test_a_device_that_does_not_open_leaves_the_others(
+def test_device_that_fails_to_open_does_not_affect_others(
     library: StandInNvml, code: int, word: str
 ) -> None:
     library.handle_codes[1] = code
@@ -337,7 +337,7 @@ def test_release_during_a_hang_closes_when_the_call_returns(library: StandInNvml
     assert library.open_count == 0
 
 
-def test_a_lost_device_beside_a_hanging_one_leaves_the_session_alone(
+def test_session_is_not_reopened_while_a_call_hangs(
     library: StandInNvml,
 ) -> None:
     now = [1000.0]

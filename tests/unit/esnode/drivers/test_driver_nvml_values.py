@@ -113,7 +113,7 @@ def test_violation_counters_become_seconds_by_policy(gpu: StandInGpu) -> None:
         pytest.param("unreadable", None, id="not-a-version"),
     ],
 )
-def test_counters_that_nvidia_renumbered_are_asked_by_the_loaded_drivers_numbers(
+def test_renumbered_counters_use_the_loaded_drivers_field_ids(
     library: StandInNvml, gpu: StandInGpu, driver_version: str, first: int | None
 ) -> None:
     library.versions["nvmlSystemGetDriverVersion"] = driver_version
@@ -161,7 +161,7 @@ def test_power_usage_maps_to_instant_or_average_by_architecture(
     assert named == {"power_instant_watts" if instant is None else "power_average_watts"}
 
 
-def test_power_usage_is_asked_where_field_values_fail_as_a_whole(gpu: StandInGpu) -> None:
+def test_power_usage_is_the_fallback_when_field_values_fail(gpu: StandInGpu) -> None:
     gpu.codes["nvmlDeviceGetFieldValues"] = UNKNOWN
 
     reading = read_first(NvmlDriver())

@@ -48,7 +48,7 @@ def test_zones_are_raw_counters_with_their_range(tmp_path: Path) -> None:
     assert absent == ()
 
 
-def test_zones_of_two_sockets_and_of_the_machine_have_their_place(tmp_path: Path) -> None:
+def test_zones_are_mapped_to_their_socket_or_the_platform(tmp_path: Path) -> None:
     write_tree(
         tmp_path,
         {
@@ -222,5 +222,5 @@ def test_the_recorded_host_gives_its_two_zones(linux_host_tree: Path) -> None:
         ("package-x", "package-x", None),
     ],
 )
-def test_a_zone_s_name_gives_kind_and_socket(name: str, kind: str, socket: int | None) -> None:
+def test_zone_name_gives_kind_and_socket(name: str, kind: str, socket: int | None) -> None:
     assert (name_zone(name), find_socket(name)) == (kind, socket)

@@ -37,7 +37,7 @@ def few_descriptors() -> Iterator[int]:
     resource.setrlimit(resource.RLIMIT_NOFILE, before)
 
 
-def test_all_readers_together_leave_most_descriptors_to_others(
+def test_kept_files_use_a_bounded_share_of_descriptors(
     tmp_path: Path, few_descriptors: int
 ) -> None:
     readers = [DescriptorCache() for _ in range(5)]

@@ -135,7 +135,7 @@ def test_transient_error_does_not_block_lowering_a_limit(
     assert reply.outcomes[0].enforced_watts == 400
 
 
-def test_a_device_that_says_that_it_takes_no_limit_has_no_range(
+def test_device_without_limit_support_has_no_range(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(slow_fields, "CACHE_SECONDS", 0.0)

@@ -72,7 +72,7 @@ def test_the_memory_mapped_zone_serves_where_it_is_the_only_one(tmp_path: Path) 
         pytest.param({"class/powercap/dtpm/enabled": "1\n"}, "has no CPU package", id="no-zone"),
     ],
 )
-def test_a_machine_without_rapl_says_so(
+def test_missing_rapl_is_reported_as_absent(
     tmp_path: Path, tree: dict[str, str | bytes | None], reason: str
 ) -> None:
     write_tree(tmp_path, tree)
@@ -227,7 +227,7 @@ def test_a_disabled_zone_is_not_written(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("device", ["../../etc", "intel-rapl:0/../intel-rapl:1", "intel-rapl:0:0"])
-def test_a_name_that_is_no_top_zone_is_refused(tmp_path: Path, device: str) -> None:
+def test_non_package_zone_name_is_refused(tmp_path: Path, device: str) -> None:
     write_tree(tmp_path, zone())
 
     with pytest.raises(PowerLimitRefused, match="is not a powercap zone"):

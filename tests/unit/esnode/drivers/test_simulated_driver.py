@@ -100,7 +100,7 @@ def test_busy_gpu_shows_utilization_process_and_temperature(world: World, path: 
     assert (process.pid, process.name, process.memory_used_bytes) == (4242, "job-4242", 10 * 2**30)
 
 
-def test_a_part_without_a_memory_sensor_says_so(world: World, path: Path) -> None:
+def test_missing_memory_sensor_is_reported_as_absent(world: World, path: Path) -> None:
     driver = world.gpus(path, "l40sx1")
 
     reading = driver.read(driver.discover().gpus[0])
@@ -170,7 +170,7 @@ def test_a_gpu_that_refuses_limits_keeps_the_old_one(world: World, path: Path) -
     assert driver.read(gpu).power_limit_enforced_watts == 400
 
 
-def test_a_lost_gpu_faults_alone_and_moves_to_the_lost_of_the_inventory(world, path) -> None:
+def test_lost_gpu_raises_and_is_listed_as_lost(world, path) -> None:
     driver = world.gpus(path)
     first, second = driver.discover().gpus
     break_gpu(world, path, 0, "lost")

@@ -108,7 +108,7 @@ def test_caps_that_follow_each_other_within_the_settle_time_take_effect_in_turn(
     assert caps == [700, 300, 300, 500]
 
 
-def test_work_that_wants_more_than_the_cap_says_sw_power_cap_and_slows_down() -> None:
+def test_capped_gpu_reports_sw_power_cap_and_slows_down() -> None:
     machine = after(MACHINE, (0.0, FULL_LOAD), (0.0, LimitSet(gpu=UUID, watts=350)))
 
     gpu = truth_at(machine, 11.2).gpus[0]

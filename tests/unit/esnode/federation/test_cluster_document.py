@@ -30,7 +30,7 @@ from tests.support.builders.cluster_known import (
 from tests.support.builders.identities import DAY, NOW
 
 
-def test_a_healthy_cluster_says_so_and_adds_up() -> None:
+def test_healthy_cluster_has_correct_totals_and_no_warnings() -> None:
     told = {2: ReportedNodeState(state=STATE, age_seconds=0.5)}
 
     document = describe_cluster(known(member(2), told=told))
@@ -66,7 +66,7 @@ def test_unreported_values_are_null() -> None:
     assert document["cluster"]["jobs"]["running"] is None
 
 
-def test_a_sum_over_a_part_of_the_nodes_is_an_estimate_and_says_of_how_many() -> None:
+def test_partial_sum_is_an_estimate_with_its_node_count() -> None:
     document = describe_cluster(known(member(2), member(3, MemberStatus.FAILED)))
 
     draw = document["racks"][0]["power"]["draw_watts"]
@@ -227,7 +227,7 @@ def test_a_rack_whose_budget_is_not_held_is_degraded() -> None:
         ),
     ],
 )
-def test_just_stopped_agent_is_not_reported_as_failed(
+def test_just_stopped_agent_is_a_warning_not_critical(
     seconds: float, severity: str, says: str
 ) -> None:
     gone = replace(member(3, MemberStatus.FAILED), status_age_seconds=seconds)

@@ -263,7 +263,7 @@ def test_an_event_names_the_node_that_it_is_about_or_where_it_happened() -> None
     assert [one["node"] for one in events.after(0)] == ["n01", named(node_id), "n01", None, "n01"]
 
 
-def test_only_the_last_events_are_kept_and_numbers_go_on() -> None:
+def test_event_buffer_is_bounded_and_ids_keep_increasing() -> None:
     events = ClusterEvents(lambda: float(NOW))
     first = events.add("alarm", "cluster", reason="0")
     for number in range(1, RETAINED_EVENTS + 5):

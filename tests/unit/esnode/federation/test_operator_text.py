@@ -87,7 +87,7 @@ def test_power_commands_are_rendered_as_text(decree: PowerCommand, said: str) ->
     assert record_line(Log().say(decree)).endswith(f": {said}")
 
 
-def test_a_node_is_called_by_its_name_where_it_is_known() -> None:
+def test_node_is_shown_by_name_when_known() -> None:
     said = Log().say(JoinCommand(currency=RACK, node_id=node_id(4), slot="u41", epoch=FIRST_EPOCH))
 
     line = record_line(said, lambda _: "gpu-04")

@@ -98,7 +98,7 @@ def test_small_rate_limit_does_not_round_to_unlimited():
 
 
 @pytest.mark.parametrize("kind", PARSERS)
-def test_documented_spellings_are_accepted(kind):
+def test_documented_spellings_are_accepted_or_rejected_as_listed(kind):
     row = re.search(rf"\| {kind} \|(.*)\|(.*)\|", (ROOT / "docs/input.md").read_text("utf-8"))
     accepted, refused = (re.findall("`(.*?)`", cell) for cell in row.groups())
     assert min(map(PARSERS[kind], accepted)) > 0

@@ -242,7 +242,7 @@ def test_a_gpu_without_a_bus_has_an_empty_label_and_not_the_word_none() -> None:
         pytest.param(7, 1, 7, id="same-unit"),
     ],
 )
-def test_a_factor_changes_the_unit_and_nothing_else(
+def test_alias_factor_converts_the_value_exactly(
     value: float | None, factor: float, expected: float | None
 ) -> None:
     assert times(value, factor) == expected

@@ -285,7 +285,7 @@ def test_per_core_and_per_process_series_are_opt_in() -> None:
     assert len(by_name(served(rich_view()), "esnode_gpu_process_memory_used_bytes")) == 7
 
 
-def test_a_process_that_has_ended_takes_its_series_along() -> None:
+def test_exited_process_drops_its_series() -> None:
     renderer = Renderer(METRICS)
     first, *others = rich_snapshot().gpus
     assert first.reading is not None

@@ -174,7 +174,7 @@ def test_an_alias_names_a_successor_that_exists(metric: Metric) -> None:
 
 
 @pytest.mark.parametrize("metric", ALIASES["node"], ids=ids)
-def test_a_name_of_node_exporter_names_a_successor_that_exists_or_says_that_it_has_none(
+def test_node_exporter_alias_has_an_existing_successor_or_none(
     metric: Metric,
 ) -> None:
     if metric.successor is None:

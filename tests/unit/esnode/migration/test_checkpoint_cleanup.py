@@ -71,7 +71,7 @@ def test_interrupted_removal_is_completed_by_the_next(tmp_path: Path) -> None:
     assert list(tmp_path.iterdir()) == []
 
 
-def test_folders_of_forgotten_jobs_go_once_they_are_old(tmp_path: Path) -> None:
+def test_old_directories_of_forgotten_jobs_are_removed(tmp_path: Path) -> None:
     for name in ("forgotten", "known", "fresh"):
         (tmp_path / name / "work").mkdir(parents=True)
     (tmp_path / "forgotten-file").touch()

@@ -156,7 +156,7 @@ def test_retry_backoff_doubles_to_a_limit_and_resets_on_success() -> None:
     assert step.until_seconds - now <= 0.25
 
 
-def test_a_failed_piece_is_asked_for_again_from_where_it_was() -> None:
+def test_failed_piece_is_retried_from_its_offset() -> None:
     one = fetching(CHUNK_BYTES)
     first = ask(one)
     one.arrived(0.5)

@@ -102,7 +102,7 @@ async def test_checkpoint_in_a_node_local_workdir_is_not_transferred(
         await giver.offer(giver.start(giver.take_in(apart, number=2)))
 
 
-async def test_a_link_in_the_work_folder_of_a_job_that_comes_back_is_not_followed(
+async def test_symlink_in_a_returning_jobs_workdir_is_not_followed(
     tmp_path: Path,
 ) -> None:
     taker, job = await moved(tmp_path, BELOW, {"a/b/counter": "41"})
@@ -295,7 +295,7 @@ async def test_error_does_not_leak_contents_of_another_users_directory(
         assert await taker.fetch(job, checkpoint) == ""
 
 
-async def test_the_folder_of_a_job_goes_after_the_job_is_forgotten(
+async def test_job_directory_is_removed_after_the_job_is_forgotten(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(luggage_module, "COLLECT_SECONDS", 0.01)

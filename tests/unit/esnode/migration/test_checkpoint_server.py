@@ -59,7 +59,7 @@ async def ask(
     return b"".join(parts)
 
 
-async def test_exactly_the_bytes_asked_for_are_given(bench: Bench) -> None:
+async def test_server_returns_exactly_the_requested_range(bench: Bench) -> None:
     assert await ask(bench, piece()) == CONTENT[10:90_010]
     two = Pieces(pieces=piece(size_bytes=5).pieces + piece(offset_bytes=50, size_bytes=7).pieces)
     assert await ask(bench, two) == CONTENT[10:15] + CONTENT[50:57]

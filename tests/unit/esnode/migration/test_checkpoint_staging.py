@@ -144,7 +144,7 @@ def filling(folder: Path, **other: int) -> CheckpointWriter:
 
 
 @pytest.mark.parametrize("field", ["manifest_bytes", "content_bytes", "entries_count"])
-def test_a_manifest_that_is_not_what_was_claimed_is_refused(field: str, tmp_path: Path) -> None:
+def test_manifest_not_matching_its_claim_is_refused(field: str, tmp_path: Path) -> None:
     with pytest.raises(CheckpointRefused, match="as was claimed"):
         filling(tmp_path, **{field: 7}).prepare()
 

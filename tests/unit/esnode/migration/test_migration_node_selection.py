@@ -43,7 +43,7 @@ def test_free_gpus_of_any_rack_are_found_by_a_job_that_has_waited() -> None:
             assert len(asked) == QUERIED_NODES_MAX
 
 
-def test_full_racks_are_asked_in_turn_whether_others_have_free_gpus_or_not() -> None:
+def test_full_racks_are_queried_in_rotation() -> None:
     for free in ((), (2, 5), (1, 2, 3, 4, 5)):
         others = cluster(free)
         asked = [
@@ -60,7 +60,7 @@ def test_nodes_reported_full_are_not_queried_at_first() -> None:
     assert {one.rack for one in asked} == {"r3"}
 
 
-def test_the_node_that_is_known_to_be_fast_is_asked_each_time() -> None:
+def test_known_fast_node_is_always_queried() -> None:
     others = cluster((1, 2, 3))
     known = others[-1]
 

@@ -57,7 +57,7 @@ def test_an_active_rule_outlasts_a_missing_reading_for_a_minute():
 
 
 @pytest.mark.parametrize(("when", "safe_side"), [(HOT, True), ("gpu_utilization < 5", False)])
-def test_flapping_holds_the_safe_side_for_growing_periods(when, safe_side):
+def test_flapping_rule_is_held_safe_for_growing_periods(when, safe_side):
     trigger = Trigger(rule(when, "throttle_power", limit=300), 60)
     states = list(run(trigger, [90, 0] * 600))
     assert {is_active for state, is_active in states if state == "flapping"} == {safe_side}

@@ -32,7 +32,7 @@ def claim(source: ClaimSource, watts: int) -> LimitClaim:
         ),
     ],
 )
-def test_the_lowest_claim_binds_in_whatever_order_they_come(
+def test_lowest_claim_binds_in_any_order(
     claims: list[tuple[ClaimSource, int]], watts: int, source: ClaimSource
 ) -> None:
     for order in (claims, claims[::-1]):

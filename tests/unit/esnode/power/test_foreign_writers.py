@@ -80,7 +80,7 @@ def test_new_lower_external_limit_is_reported_again() -> None:
     assert foreign.ceiling_watts("a") == 350
 
 
-def test_an_in_band_ceiling_stays_although_we_write_below_it() -> None:
+def test_in_band_ceiling_persists_after_a_lower_own_write() -> None:
     foreign = writers()
     foreign.judge(found(300, 300), 10.0)
 
@@ -242,7 +242,7 @@ def test_operator_release_overrides_a_lower_external_limit() -> None:
     assert foreign.ceiling_watts("a") is None
 
 
-def test_an_operator_can_take_a_device_back() -> None:
+def test_operator_can_reclaim_a_given_up_device() -> None:
     foreign = writers()
     insist(foreign, 10.0)
 

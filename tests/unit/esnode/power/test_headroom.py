@@ -27,7 +27,7 @@ def domain(*draws, **more):
     }  # fmt: skip
 
 
-def test_one_node_s_surplus_is_not_usable_while_another_is_short():
+def test_surplus_is_not_usable_while_another_node_is_short():
     assert unclaimed_watts([report(0), report(300)]) == 700
     assert unclaimed_watts([report(0), report(1200)]) == 0
     assert unclaimed_watts([]) is None

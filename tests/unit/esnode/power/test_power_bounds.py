@@ -181,7 +181,7 @@ def test_a_bound_is_measured_once_every_device_was_seen_below_its_limit() -> Non
         pytest.param(900, True, None, id="it takes none, and an operator counts it"),
     ],
 )
-def test_a_gpu_without_a_range_leaves_the_machine_unbounded(
+def test_gpu_without_a_limit_range_leaves_the_node_unbounded(
     rest_watts: int | None, says_none: bool, line: str | None
 ) -> None:
     devices = PowerDevices(settle_seconds=2.0, rest_watts=rest_watts, efficiency=EXACT)

@@ -192,7 +192,7 @@ def test_a_join_that_would_be_ignored_is_refused(
         join(decrees, who, where)
 
 
-def test_a_retired_identity_does_not_come_back() -> None:
+def test_retired_identity_cannot_rejoin() -> None:
     second = Epoch(2, 0)
     told = known(slot(1, epoch=second), slot(2, epoch=second), epoch=second)
 
@@ -341,7 +341,7 @@ def test_last_member_cannot_be_retired() -> None:
         retire(alone, who=off, known=known(slot(1)), is_insisting=True)
 
 
-def test_evidence_is_one_line() -> None:
+def test_retirement_evidence_must_be_one_line() -> None:
     with pytest.raises(PowerCommandError, match="--evidence must be one line"):
         retire(evidence="two\nlines")
 

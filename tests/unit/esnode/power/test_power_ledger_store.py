@@ -102,7 +102,7 @@ async def test_holds_any_is_true_once_an_account_is_opened(disk: Disk) -> None:
     assert Disk(disk.folder).logs.holds_any()
 
 
-def test_a_ledger_that_cannot_be_read_may_hold_watts(disk: Disk) -> None:
+def test_unreadable_ledger_is_assumed_to_hold_watts(disk: Disk) -> None:
     disk.begin()
     disk.path.write_bytes(b"esnode power-ledger 2\nwhatever")
 
@@ -258,7 +258,7 @@ def test_inconsistent_ledger_is_left_unchanged(disk: Disk, records: list[bytes],
     assert disk.path.read_bytes() == before
 
 
-def test_a_log_of_a_later_version_is_refused_in_a_line(disk: Disk) -> None:
+def test_newer_ledger_format_gives_one_line_error(disk: Disk) -> None:
     disk.begin()
     disk.path.write_bytes(b"esnode power-ledger 2\nwhatever")
 

@@ -112,7 +112,7 @@ FEED = PowerDomainId("feed-a:r01")
         pytest.param(70.0, "A", [], id="not heard for long"),
     ],
 )
-def test_a_live_machine_of_the_rack_in_no_slot_is_named(
+def test_live_rack_node_without_a_slot_is_listed(
     age_seconds: float, grade: str, outside: list[str]
 ) -> None:
     mates = {**KNOWN.mates, C: mate("gpu-09", age_seconds=age_seconds)}
@@ -157,7 +157,7 @@ def test_stranded_watts_are_unknown_for_rows_of_an_old_epoch() -> None:
     assert currency(known)["stranded_watts"] is None
 
 
-def test_who_is_retired_strands_nothing_in_the_next_epoch() -> None:
+def test_retired_node_strands_no_watts_in_the_next_epoch() -> None:
     epoch = Epoch(2, 0)
     rows = {
         (RACK, A): RowFact(row=row_of(A, epoch=epoch, shares=SHARES_TOTAL), age_seconds=0.1),
@@ -222,7 +222,7 @@ def test_a_cap_that_cannot_be_read_is_not_claimed_to_be_enforced(
     assert (described["slots"][1]["state"], described["grade"]) == (state, grade)
 
 
-def test_a_budget_below_the_floors_protects_nothing() -> None:
+def test_budget_below_the_floors_leaves_the_rack_unprotected() -> None:
     charter = replace(CHARTER, budget_watts=2800, version=replace(VERSION, watts=0))
 
     described = currency(replace(KNOWN, charters={RACK: charter}))
@@ -259,7 +259,7 @@ def test_transfers_between_live_nodes_are_not_stranded() -> None:
     assert currency(with_rows(*rows))["stranded_watts"] == 0
 
 
-def test_a_quarantined_node_says_why() -> None:
+def test_quarantined_node_reports_the_reason() -> None:
     known = replace(KNOWN, view=view(quarantine="it is an old copy"))
 
     slot = currency(known)["slots"][0]

@@ -72,7 +72,7 @@ def test_a_state_of_16_gpus_still_carries_the_account() -> None:
     assert row.shares == 10**9
 
 
-def test_a_state_without_room_goes_without_accounts() -> None:
+def test_full_state_omits_ledger_rows() -> None:
     rows = tuple((PowerDomainId(f"feed-{at}:" + "r" * 30), crowded_row(1)) for at in range(8))
 
     assert fit_state(full_state(), rows).power_rows == ()

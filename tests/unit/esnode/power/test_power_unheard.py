@@ -7,7 +7,7 @@ from esnode.readings.limits import EnforcedLimit, Limit, LimitRefused, LimitWrit
 from tests.unit.esnode.power.test_power_devices import BUSY, IDLE, Machine
 
 
-def test_delayed_limit_settles_from_its_read_back() -> None:
+def test_delayed_limit_settles_from_the_write_reply() -> None:
     machine = Machine()
     machine.devices.cap_watts = 900
     plan = machine.devices.plan(10.0)

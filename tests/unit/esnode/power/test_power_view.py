@@ -19,7 +19,7 @@ from esnode.power.view import parked_reason
         pytest.param(None, 800, "", id="nobody has said what it may draw"),
     ],
 )  # fmt: skip
-def test_a_node_is_parked_when_its_machine_cannot_be_held_to_its_cap(
+def test_node_is_parked_when_its_hardware_cannot_meet_its_cap(
     wanted_watts: int | None, floor_watts: int, reason: str
 ) -> None:
     actuator = ActuatorView(

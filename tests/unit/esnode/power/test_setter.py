@@ -146,7 +146,7 @@ def test_hard_limits_outside_device_range_leave_it_unmanaged(tmp_path: Path) -> 
     assert "its range is unknown" in refusal(bench.order(a=300)).reason
 
 
-def test_a_limit_found_above_a_hard_limit_is_not_touched_without_an_order(tmp_path: Path) -> None:
+def test_limit_above_a_hard_limit_is_unchanged_without_a_request(tmp_path: Path) -> None:
     bench = SetterBench(tmp_path, HardLimit(device="a", maximum_watts=500), a=at(700))
 
     bench.ranges()

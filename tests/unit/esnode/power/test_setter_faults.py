@@ -45,7 +45,7 @@ def test_device_that_stops_accepting_limits_loses_its_range(tmp_path: Path) -> N
     assert bench.ranges().ranges == ()
 
 
-def test_a_hung_device_keeps_no_other_from_being_lowered(tmp_path: Path) -> None:
+def test_hung_device_does_not_block_lowering_others(tmp_path: Path) -> None:
     bench = SetterBench(tmp_path, a=at(700), b=at(700))
     bench.ranges()
     gate = bench.devices.devices["a"].gate = threading.Event()
@@ -144,7 +144,7 @@ def test_journal_entry_precedes_the_hardware_write(tmp_path: Path) -> None:
     assert seen == [["before"]]
 
 
-def test_without_a_journal_a_lowering_goes_ahead_and_a_raise_does_not(tmp_path: Path) -> None:
+def test_journal_failure_allows_decreases_but_blocks_increases(tmp_path: Path) -> None:
     bench = SetterBench(tmp_path, a=at(700), b=at(300))
     bench.journal.path.mkdir()
 

@@ -145,7 +145,7 @@ def test_limits_outlive_the_setter(tmp_path: Path) -> None:
     assert machine.caps() == [400, 300]
 
 
-def test_a_refusing_gpu_says_so_and_the_other_is_lowered(tmp_path: Path) -> None:
+def test_refusing_gpu_is_reported_and_the_other_is_lowered(tmp_path: Path) -> None:
     machine = Machine(tmp_path, "h100x2")
     machine.break_gpu(0, REFUSE_LIMIT)
 
@@ -183,7 +183,7 @@ def test_a_lost_gpu_is_unknown_and_the_other_is_lowered(tmp_path: Path) -> None:
     assert machine.caps()[1] == 300
 
 
-def test_a_hanging_gpu_keeps_no_other_from_being_lowered(tmp_path: Path) -> None:
+def test_hung_gpu_does_not_block_lowering_others(tmp_path: Path) -> None:
     machine = Machine(tmp_path, "h100x2", deadline_seconds=1.0)
     machine.setter.ask(ListRanges())
     machine.break_gpu(0, HANG)

@@ -47,7 +47,7 @@ def test_bound_is_limits_plus_uncapped_load_over_supply_efficiency() -> None:
     assert bound_watts(parts, CHASSIS) == (300 + 500 + 1000) / 0.8 == 2250
 
 
-def test_a_part_that_takes_no_limit_counts_at_its_maximum() -> None:
+def test_unsettable_part_counts_at_its_maximum() -> None:
     parts = [part("a", enforced=300), part("b", enforced=300, is_settable=False)]
 
     assert bound_watts(parts, CHASSIS) == (300 + 700 + 1000) / 0.8 == 2500

@@ -78,7 +78,7 @@ def test_the_surplus_never_exceeds_the_cap() -> None:
     assert rest.surplus_watts == 4000
 
 
-def test_the_surplus_goes_back_while_the_cap_holds() -> None:
+def test_surplus_decays_while_the_cap_holds() -> None:
     rest = UncappedLoadEstimator(1000)
     for second in range(4):
         look(rest, float(second), draw=4100.0, devices=None, cap=4000)
@@ -93,7 +93,7 @@ def test_the_surplus_goes_back_while_the_cap_holds() -> None:
     assert rest.surplus_watts == 0
 
 
-def test_a_clock_that_stands_still_changes_nothing() -> None:
+def test_zero_elapsed_time_changes_nothing() -> None:
     rest = UncappedLoadEstimator(1000)
     look(rest, 5.0, draw=4100.0, devices=None, cap=4000)
 

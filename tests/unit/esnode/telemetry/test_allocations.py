@@ -99,7 +99,7 @@ def test_missing_kubelet_is_unavailable(tmp_path: Path) -> None:
         ask(str(tmp_path / "kubelet.sock"))
 
 
-def test_a_socket_that_nobody_serves_any_more_is_a_failure(tmp_path: Path) -> None:
+def test_stale_kubelet_socket_is_a_failure(tmp_path: Path) -> None:
     with kubelet(tmp_path, silent) as path:
         pass
 

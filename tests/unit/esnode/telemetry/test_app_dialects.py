@@ -159,7 +159,7 @@ def test_model_label_cardinality_is_bounded() -> None:
     ]
 
 
-def test_an_endpoint_without_tokens_says_so() -> None:
+def test_endpoint_without_token_counters_reports_an_absence() -> None:
     reading = read("process_cpu_seconds_total 3\n")
 
     assert reading.engine == "generic"

@@ -25,7 +25,7 @@ def scrape(body: bytes) -> AppReading | str:
 
 
 @given(st.lists(FRAGMENTS, max_size=30).map("".join))
-def test_any_text_gives_a_reading_or_one_line(text: str) -> None:
+def test_arbitrary_text_gives_a_reading_or_one_line_error(text: str) -> None:
     outcome = scrape(text.encode("utf-8", "replace"))
 
     if isinstance(outcome, str):
@@ -37,7 +37,7 @@ def test_any_text_gives_a_reading_or_one_line(text: str) -> None:
 
 
 @given(st.binary(max_size=200))
-def test_any_bytes_give_a_reading_or_one_line(body: bytes) -> None:
+def test_arbitrary_bytes_give_a_reading_or_one_line_error(body: bytes) -> None:
     outcome = scrape(body)
 
     assert isinstance(outcome, AppReading) or outcome.startswith("here: line ")

@@ -147,7 +147,7 @@ def check(read: Callable[[], Reading]) -> None:
 
 
 @pytest.mark.parametrize("subject", READERS)
-def test_any_bytes_give_a_reading_or_one_line(subject: str, tmp_path: Path) -> None:
+def test_arbitrary_bytes_give_a_reading_or_one_line_error(subject: str, tmp_path: Path) -> None:
     words, read = READERS[subject]
     names = sorted(name for name in FILES if any(word in name for word in words.split()))
     tree = write_tree(tmp_path, dict(FILES))
@@ -168,7 +168,7 @@ def test_any_bytes_give_a_reading_or_one_line(subject: str, tmp_path: Path) -> N
     read_damaged()
 
 
-def test_any_mount_list_gives_targets_that_read_or_fail_in_one_line(tmp_path: Path) -> None:
+def test_arbitrary_mount_list_gives_readings_or_one_line_errors(tmp_path: Path) -> None:
     name = "proc/1/mountinfo"
     line = b"29 1 259:2 / / rw,relatime shared:1 - ext4 /dev/dm-2 rw\n"
     tree = write_tree(tmp_path, {name: line})
@@ -208,7 +208,7 @@ TABLE = "PS1 Input Power | 3Bh | ok | 10.1 | 230 Watts\nTemp | 30 degrees C | ok
     errors=st.text(max_size=50),
     exit_status=st.integers(-9, 1),
 )
-def test_any_output_of_the_controller_gives_a_reading_or_one_line(
+def test_arbitrary_bmc_output_gives_a_reading_or_one_line_error(
     output: str, errors: str, exit_status: int
 ) -> None:
     outcome = ProcessOutcome(exit_status=exit_status, output=output, errors=errors)
@@ -225,7 +225,7 @@ POD_ANSWER = pod(
 
 @settings(max_examples=300, deadline=None, database=None)
 @given(answer=damaged_contents(POD_ANSWER))
-def test_any_answer_of_a_kubelet_gives_pods_or_one_line(answer: bytes) -> None:
+def test_arbitrary_kubelet_response_gives_pods_or_one_line_error(answer: bytes) -> None:
     reason = ""
     try:
         for allocation in parse_pod_resources(answer):

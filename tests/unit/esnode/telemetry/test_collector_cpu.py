@@ -112,7 +112,7 @@ def test_two_sockets_of_the_recorded_host_do_not_collide(linux_host_tree: Path) 
     assert len(keys) == len(set(keys))
 
 
-def test_this_machine_is_read_plausibly() -> None:
+def test_live_host_values_are_plausible() -> None:
     reading = CpuCollector(HostRoot()).read()
 
     assert reading.load1 is not None

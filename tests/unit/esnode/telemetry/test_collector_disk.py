@@ -36,7 +36,7 @@ def test_sectors_are_512_bytes_and_times_are_seconds(tmp_path: Path) -> None:
     )
 
 
-def test_kernels_of_14_18_and_20_columns_give_what_they_count(tmp_path: Path) -> None:
+def test_diskstats_with_14_18_and_20_columns_are_parsed(tmp_path: Path) -> None:
     devices = read(write_tree(tmp_path, {"proc/diskstats": SDA + SDB + SDC}))
 
     counted = {
@@ -114,7 +114,7 @@ def test_the_recorded_host_gives_its_whole_devices(linux_host_tree: Path) -> Non
     assert by_name == dm | {"sda", "sdb", "sdc", "vda", "sr0", "mmcblk0", "nvme0n1"}
 
 
-def test_this_machine_is_read_plausibly() -> None:
+def test_live_host_values_are_plausible() -> None:
     reading = DiskCollector(HostRoot()).read()
 
     assert reading.absent == () or reading.devices == ()

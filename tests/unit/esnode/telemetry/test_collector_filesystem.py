@@ -87,7 +87,7 @@ def test_the_recorded_host_has_only_real_filesystems(linux_host_tree: Path) -> N
     assert found.targets["/"] == found.part[0]
 
 
-def test_this_machine_has_a_root_with_room(tmp_path: Path) -> None:
+def test_live_host_root_filesystem_has_consistent_sizes(tmp_path: Path) -> None:
     # A root on an overlay, as in a container, is left out: then there may be nothing to read.
     collector = FilesystemCollector(HostRoot())
 
@@ -207,7 +207,7 @@ def test_missing_mountinfo_gives_one_line_error(tmp_path: Path) -> None:
         pytest.param(ValueError("embedded null byte"), "not a valid file name", id="nul"),
     ],
 )
-def test_a_mount_that_fails_says_so_in_one_line(error: Exception, reason: str) -> None:
+def test_failing_mount_gives_one_line_error(error: Exception, reason: str) -> None:
     def statfs(path: str) -> os.statvfs_result:
         raise error
 

@@ -117,7 +117,7 @@ def test_none_selects_no_gpu_and_gives_advice(spec: str) -> None:
         pytest.param("²", [], "²", "no responsive GPU", id="no-plain-digit"),
     ],
 )
-def test_an_entry_that_names_no_gpu_is_told_and_selects_nothing(
+def test_entry_matching_no_gpu_is_reported_and_selects_nothing(
     spec: str, indices: list[int], what: str, reason: str
 ) -> None:
     selection = select_visible(GPUS, spec)
@@ -212,7 +212,7 @@ def test_the_processes_with_most_memory_are_kept() -> None:
     assert [process.pid for process in kept] == [3, 2, 4, 5]
 
 
-def test_a_cut_list_of_processes_says_so() -> None:
+def test_truncated_process_list_is_reported() -> None:
     driver = ScriptedDriver(processes=tuple(make_process(pid, pid) for pid in range(1, 13)))
 
     reading = GpuCollector(driver).read(GPUS[0])

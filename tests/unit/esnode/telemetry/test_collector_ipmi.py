@@ -133,7 +133,7 @@ def test_sensors_that_hang_leave_the_draw(tmp_path: Path) -> None:
     )
 
 
-def test_a_controller_that_hangs_fails_at_the_deadline_and_is_asked_no_more(
+def test_hung_bmc_times_out_and_gets_no_further_query(
     tmp_path: Path,
 ) -> None:
     hanging = f"sleep 600 & echo $! > {tmp_path}/child; wait"

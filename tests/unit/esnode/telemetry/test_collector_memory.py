@@ -74,7 +74,7 @@ def test_the_recorded_host_lacks_only_the_line_that_its_kernel_lacks(
     assert reading.absent[0].reason.endswith("/proc/meminfo has no usable value for MemAvailable")
 
 
-def test_this_machine_is_read_plausibly() -> None:
+def test_live_host_values_are_plausible() -> None:
     reading = MemoryCollector(HostRoot()).read()
 
     assert reading.total_bytes is not None
@@ -97,7 +97,7 @@ def test_one_unreadable_file_drops_only_itself(
     assert (reading.page_faults_total is None) == (damaged == "vmstat")
 
 
-def test_no_file_at_all_fails_in_one_line(tmp_path: Path) -> None:
+def test_missing_meminfo_gives_one_line_error(tmp_path: Path) -> None:
     with pytest.raises(CollectFailed, match=r"^.*/proc/meminfo does not exist$"):
         MemoryCollector(root_of(tmp_path)).read()
 

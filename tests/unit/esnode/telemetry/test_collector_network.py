@@ -85,7 +85,7 @@ def test_second_read_reflects_only_changed_counters(tmp_path: Path) -> None:
     assert changed == {("Tcp_RetransSegs", 228), ("Tcp_InErrs", 6)}
 
 
-def test_the_hosts_namespace_is_looked_for_again_until_it_is_found(tmp_path: Path) -> None:
+def test_host_namespace_lookup_is_retried_until_found(tmp_path: Path) -> None:
     own = {"proc/net/dev": HEADER + LO, "proc/net/snmp": SNMP, "proc/net/netstat": NETSTAT}
     collector = NetworkCollector(root_of(write_tree(tmp_path, own)))
     before = collector.read()
@@ -156,7 +156,7 @@ def test_a_link_is_up_only_when_the_kernel_says_up(
     )
 
 
-def test_the_namespace_of_process_1_goes_before_our_own(tmp_path: Path) -> None:
+def test_pid_1_namespace_is_preferred_to_own(tmp_path: Path) -> None:
     own = {"proc/net/dev": HEADER + LO, "proc/net/snmp": SNMP, "proc/net/netstat": NETSTAT}
     both = NetworkCollector(root_of(write_tree(tmp_path / "both", {**PROC, **own}))).read()
     only_own = NetworkCollector(root_of(write_tree(tmp_path / "own", own))).read()
@@ -192,7 +192,7 @@ def test_links_match_the_recorded_host(linux_host_tree: Path, tmp_path: Path) ->
     assert interfaces["bonding_masters"].is_up is None
 
 
-def test_this_machine_is_read_plausibly() -> None:
+def test_live_host_values_are_plausible() -> None:
     reading = NetworkCollector(HostRoot()).read()
 
     assert "lo" in [i.interface for i in reading.interfaces]
@@ -239,7 +239,7 @@ def test_missing_net_dev_gives_one_line_error(tmp_path: Path) -> None:
         NetworkCollector(root_of(tmp_path)).read()
 
 
-def test_numbers_may_touch_the_colon_and_names_may_hold_one() -> None:
+def test_net_dev_parser_handles_missing_spaces_and_colons_in_names() -> None:
     values = " ".join(["5"] * 15)
     found = parse_net_dev(f"eth0:1{' '}{values}\neth0:9:7 {values}\n")
 

@@ -32,7 +32,7 @@ def test_carrier_losses_are_counted_and_down_link_has_no_carrier(tmp_path: Path)
     assert (down.interface, down.has_carrier, down.carrier_downs_total) == ("eth1", None, None)
 
 
-def test_a_bond_tells_how_many_of_its_links_work(tmp_path: Path) -> None:
+def test_bond_reports_its_working_link_count(tmp_path: Path) -> None:
     tree = write_tree(
         tmp_path,
         {

@@ -133,7 +133,7 @@ def test_the_recorded_host_has_three_nodes_of_which_one_is_memory_only(
     ]
 
 
-def test_this_machine_is_read_plausibly() -> None:
+def test_live_host_values_are_plausible() -> None:
     reading = NumaCollector(HostRoot()).read()
 
     assert reading.nodes or reading.absent
@@ -181,7 +181,7 @@ def test_kernel_without_numa_is_not_a_failure(
 
 
 @pytest.mark.parametrize("files", [{}, {f"{NODES}/node0": FOLDER}])
-def test_missing_sysfs_fails_the_read(tmp_path: Path, files: dict[str, str | None]) -> None:
+def test_unreadable_numa_tree_fails_the_read(tmp_path: Path, files: dict[str, str | None]) -> None:
     with pytest.raises(CollectFailed):
         NumaCollector(root_of(write_tree(tmp_path, files))).read()
 

@@ -67,7 +67,7 @@ def test_a_refusal_of_rapl_leaves_the_sensors(tmp_path: Path) -> None:
     assert "CVE-2020-8694" in reading.absent[0].reason
 
 
-def test_a_host_without_meters_is_a_reading_that_says_why(tmp_path: Path) -> None:
+def test_host_without_meters_reports_absences(tmp_path: Path) -> None:
     reading = PowerCollector(root_of(write_tree(tmp_path, {"sys/class/x": ""}))).read()
 
     assert (reading.zones, reading.sensors) == ((), ())
@@ -96,7 +96,7 @@ def test_the_recorded_meters_are_read_whole(power_meters_tree: Path) -> None:
     assert [absence.what for absence in reading.absent] == ["hwmon:test_power_chip:power3"]
 
 
-def test_this_machine_is_read_or_says_why_not() -> None:
+def test_live_host_power_is_plausible_or_absent() -> None:
     reading = PowerCollector(HostRoot()).read()
 
     assert reading.zones or reading.sensors or reading.absent

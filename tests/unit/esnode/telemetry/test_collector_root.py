@@ -63,7 +63,7 @@ def test_bytes_that_are_not_text_come_out_printable(tmp_path: Path) -> None:
     assert read_text(str(tmp_path / "label")) == "core \\xff\n"
 
 
-def test_a_missing_file_and_a_folder_say_which_path(tmp_path: Path) -> None:
+def test_missing_file_and_directory_errors_name_the_path(tmp_path: Path) -> None:
     missing, folder = read_text(f"{tmp_path}/none"), read_text(str(tmp_path))
 
     assert missing == Unreadable(

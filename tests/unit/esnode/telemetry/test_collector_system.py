@@ -69,7 +69,7 @@ def test_quotes_of_a_distribution_are_no_part_of_its_name() -> None:
     )
 
 
-def test_clocks_and_throttles_of_cpus_are_read_where_they_are(tmp_path: Path) -> None:
+def test_cpu_frequency_and_throttles_are_read_when_available(tmp_path: Path) -> None:
     cpu = "sys/devices/system/cpu/cpu"
     tree = write_tree(
         tmp_path,

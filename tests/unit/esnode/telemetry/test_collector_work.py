@@ -145,7 +145,7 @@ def test_process_list_includes_the_test_process() -> None:
     assert os.getpid() in [process.pid for process in reading.processes]
 
 
-def test_groups_that_come_and_go_leave_no_file_open(tmp_path: Path) -> None:
+def test_transient_cgroups_leak_no_descriptors(tmp_path: Path) -> None:
     collector = CgroupCollector(root_of(write_tree(tmp_path, groups("/a.service"))))
     collector.read()
     before = len(os.listdir("/proc/self/fd"))

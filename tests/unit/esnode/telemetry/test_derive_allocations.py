@@ -126,7 +126,7 @@ def test_a_slurm_job_that_is_known_twice_is_shown_once_with_its_user() -> None:
     assert found.jobs[0].user == "1000"
 
 
-def test_a_device_that_fits_no_gpu_is_told_and_not_guessed() -> None:
+def test_unmatched_device_is_reported_not_guessed() -> None:
     reading = replace(pods(("nvidia7", "a")), gpu=None)
 
     found = derive_gpu_jobs(reading, (), now=1.0)

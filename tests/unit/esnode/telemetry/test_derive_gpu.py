@@ -36,7 +36,7 @@ def uncorrected(errors: int) -> tuple[EccCount, ...]:
     )
 
 
-def test_throttled_time_is_half_of_the_interval_for_each_end_that_shows_it() -> None:
+def test_throttled_time_counts_half_the_interval_per_throttled_sample() -> None:
     fold = GpuDeriver()
     steps: list[tuple[float, tuple[str, ...]]] = [
         (0.0, ()),
@@ -116,7 +116,7 @@ def test_unreadable_energy_counter_is_unknown_without_switching_source() -> None
     assert again.energy_joules_total == 1.001e6
 
 
-def test_a_device_that_tells_neither_has_no_energy() -> None:
+def test_gpu_without_power_or_counter_has_no_energy() -> None:
     state = only(GpuDeriver(), at(0.0, temperature_celsius=40.0), 0.0)
 
     assert (state.energy_joules_total, state.energy_source) == (None, "")
@@ -197,7 +197,7 @@ def test_a_gpu_that_did_not_answer_lately_is_down_with_its_reason(
     assert state.index == 0
 
 
-def test_a_gpu_that_was_not_asked_yet_is_neither_up_nor_down() -> None:
+def test_unpolled_gpu_is_neither_up_nor_down() -> None:
     reading = gpus_at(0.0, {}, states={0: source(f"gpu:{gpu_uuid(0)}", "pending")})
 
     state = only(GpuDeriver(), reading, 1.0)
@@ -224,7 +224,7 @@ def test_a_gpu_keeps_its_place_while_the_list_is_stale() -> None:
     assert [state.index for state in fold.fold(later, now=30.0)] == [0, 1]
 
 
-def test_a_gpu_that_is_gone_is_not_shown_and_its_totals_go_on_when_it_is_back() -> None:
+def test_missing_gpu_is_hidden_and_its_totals_resume_on_return() -> None:
     fold = GpuDeriver()
     only(fold, at(0.0, power_average_watts=100.0), 0.0)
     only(fold, at(10.0, power_average_watts=100.0), 10.0)

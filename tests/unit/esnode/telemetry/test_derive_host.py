@@ -77,7 +77,7 @@ def test_each_core_and_each_node_has_its_own_utilisation() -> None:
     assert usage.node_utilization_ratios == ((0, 0.75),)
 
 
-def test_the_processors_counters_are_held_when_they_step_back_a_little() -> None:
+def test_cpu_counters_ignore_small_decreases() -> None:
     fold = HostDeriver()
     held = []
     for at, user in ((0.0, 10.0), (5.0, 9.5), (10.0, 12.0), (15.0, 1.0)):
@@ -90,7 +90,7 @@ def test_the_processors_counters_are_held_when_they_step_back_a_little() -> None
     assert held == [10.0, 10.0, 12.0, 1.0]
 
 
-def test_each_processors_counters_are_held_too() -> None:
+def test_per_cpu_counters_ignore_small_decreases() -> None:
     fold = HostDeriver()
     held = []
     for at, user in ((0.0, 10.0), (5.0, 9.5), (10.0, 12.0), (15.0, 1.0)):
@@ -101,7 +101,7 @@ def test_each_processors_counters_are_held_too() -> None:
     assert held == [[10.0, 10.0], [10.0, 10.0], [12.0, 12.0], [1.0, 1.0]]
 
 
-def test_the_counters_are_held_across_a_reading_without_them() -> None:
+def test_cpu_counters_are_kept_across_a_missing_reading() -> None:
     fold = HostDeriver()
     fold.fold_cpu(Reading(cpu=cpu_at(0.0, 10.0, 100.0)), now=0.0)
     fold.fold_cpu(Reading(cpu=sample(CpuReading(load1=1.0), 5.0)), now=5.0)

@@ -157,7 +157,7 @@ def fold_once(
     )
 
 
-def test_without_a_meter_a_model_estimates_and_says_so() -> None:
+def test_model_estimates_node_power_without_a_meter() -> None:
     reading = Reading(cpu=cpu_at(0.0, 0.0, 0.0, cpus=10))
 
     node = fold_once(PowerDeriver(), reading, 1.0, cpu_ratio=0.5, gpu_watts=500.0).node
@@ -214,7 +214,7 @@ def test_two_sockets_with_the_same_zone_names_are_counted_apart() -> None:
     ]
 
 
-def test_a_zone_that_was_away_goes_on_from_its_total() -> None:
+def test_returning_zone_resumes_its_energy_total() -> None:
     fold = PowerDeriver()
     fold_once(fold, Reading(power=zones_at(0.0, zone(0))), 0.0)
     fold_once(fold, Reading(power=zones_at(5.0, zone(500_000_000))), 5.0)
@@ -267,7 +267,7 @@ def test_each_joule_is_charged_at_the_tariff_of_its_moment() -> None:
     assert second.carbon_grams_total == pytest.approx(800.0)
 
 
-def test_without_a_tariff_there_is_no_cost_and_with_one_it_starts_at_nothing() -> None:
+def test_cost_is_absent_without_a_tariff_and_starts_at_zero_with_one() -> None:
     fold = PowerDeriver()
     fold_once(fold, metered(0.0, 1000.0), 0.0)
     without = fold_once(fold, metered(10.0, 1000.0), 10.0)

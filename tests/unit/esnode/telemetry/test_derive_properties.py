@@ -96,7 +96,7 @@ def test_a_counter_that_wraps_is_followed_to_the_microjoule(
 
 
 @given(st.lists(st.tuples(st.floats(0.1, 60.0), st.none() | st.floats(0.0, 1e4)), max_size=50))
-def test_an_area_is_the_sum_of_what_each_sample_added_and_never_shrinks(
+def test_integral_is_the_sum_of_increments_and_never_decreases(
     steps: list[tuple[float, float | None]],
 ) -> None:
     integral = Integral()
@@ -112,7 +112,7 @@ def test_an_area_is_the_sum_of_what_each_sample_added_and_never_shrinks(
 
 
 @given(st.floats(0.1, 29.0), st.floats(0.0, 1e4), st.floats(0.0, 1e4), st.floats(0.01, 0.99))
-def test_an_area_does_not_depend_on_where_a_straight_line_is_sampled(
+def test_integral_of_a_line_is_independent_of_sampling(
     seconds: float, first: float, second: float, share: float
 ) -> None:
     whole, parts = Integral(), Integral()

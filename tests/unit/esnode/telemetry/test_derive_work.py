@@ -102,7 +102,7 @@ def test_equally_sized_units_do_not_alternate() -> None:
     assert names[1:] == names[:-1]
 
 
-def test_a_unit_that_comes_back_into_view_gets_no_energy_for_what_it_used_before() -> None:
+def test_reappearing_unit_gets_no_energy_for_earlier_usage() -> None:
     machine = Machine()
     machine.read(group("a", 100), group("b", 90_000), used=100_000, joules=0)
     machine.read(group("a", 110), used=100_020, joules=1000)

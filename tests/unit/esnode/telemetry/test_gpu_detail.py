@@ -87,7 +87,7 @@ def test_missing_driver_gives_no_targets_and_no_second_error() -> None:
         pytest.param({"has_instances": False}, [False, False], id="off"),
     ],
 )
-def test_instances_are_asked_of_the_chosen_devices(
+def test_mig_instances_are_read_only_for_selected_gpus(
     tmp_path: Path, settings: Mapping[str, Any], split: list[bool]
 ) -> None:
     world, gpus, details = collectors(tmp_path, **settings)
@@ -260,7 +260,7 @@ def test_status_shows_instances_and_down_links() -> None:
 # -- the simulated machine ------------------------------------------------------------------------
 
 
-def test_simulated_activity_follows_achieved_work(tmp_path: Path) -> None:
+def test_nvlink_traffic_follows_achieved_work(tmp_path: Path) -> None:
     world = World()
     store = world.store(tmp_path / "machine")
     driver = world.gpus(tmp_path / "machine")

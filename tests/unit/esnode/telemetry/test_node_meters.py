@@ -177,7 +177,7 @@ def test_an_acpi_total_is_found_among_components(tmp_path):
 @pytest.mark.parametrize(
     ("name", "absent"), [("dram", ()), ("package", (Absence(what="rapl:intel-rapl:1", reason=""),))]
 )
-def test_some_rapl_zones_do_not_stand_for_all_processors(name, absent):
+def test_partial_rapl_zones_are_not_taken_as_total_cpu_power(name, absent):
     deriver = PowerDeriver()
     for now in (0, 1):
         power = PowerReading(zones=(zone(now * 30_000_000, name=name),), absent=absent)

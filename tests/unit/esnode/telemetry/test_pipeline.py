@@ -66,7 +66,7 @@ def test_a_part_that_is_too_old_vanishes_and_its_fresh_neighbours_stay() -> None
     assert stale.disk == DISK
 
 
-def test_a_source_that_changes_is_told_once() -> None:
+def test_source_state_change_is_reported_once() -> None:
     agent = TelemetryPipeline(SETTINGS)
     ok = Reading(sources=(source("cpu"),))
     failed = Reading(sources=(source("cpu", "failed", "no /proc/stat"),))
@@ -111,7 +111,7 @@ def test_target_removal_and_return_are_reported() -> None:
     ]
 
 
-def test_a_flag_is_told_when_it_is_raised_and_when_its_cause_ends() -> None:
+def test_flag_is_reported_when_raised_and_cleared() -> None:
     agent = TelemetryPipeline(SETTINGS)
     name = f"flag gpu_throttle {gpu_uuid(0)}"
 
@@ -145,7 +145,7 @@ def test_a_flag_of_a_gpu_that_is_lost_is_cleared() -> None:
     assert [change.after for change in tick.changes] == ["failed", "clear"]
 
 
-def test_an_exceeded_envelope_is_told_with_both_figures() -> None:
+def test_exceeded_envelope_is_reported_with_both_values() -> None:
     agent = TelemetryPipeline(replace(SETTINGS, envelope_watts=500.0))
 
     def reading(watts: float) -> Reading:

@@ -16,7 +16,7 @@ def intervals(plan: CollectionPlan) -> dict[str, float]:
     return {planned.collector.name: planned.interval_seconds for planned in plan.collectors}
 
 
-def test_by_default_all_but_the_applications_are_asked() -> None:
+def test_all_collectors_but_app_are_enabled_by_default() -> None:
     plan = plan_of()
 
     assert intervals(plan) == {

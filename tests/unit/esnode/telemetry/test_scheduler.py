@@ -120,7 +120,7 @@ async def test_targets_that_are_known_are_read_while_the_list_cannot_be_had(
     assert fan.reads == ["/", "/", "/"]
 
 
-async def test_one_target_that_fails_takes_only_itself_away(autojump_clock: MockClock) -> None:
+async def test_failing_target_omits_only_itself(autojump_clock: MockClock) -> None:
     def lost() -> object:
         raise CollectFailed("GPU is lost")
 
@@ -151,7 +151,7 @@ async def test_a_new_plan_shows_its_own_collectors_and_keeps_the_targets_of_thos
     assert collection.reading().cpu is None
 
 
-async def test_what_was_read_before_a_change_of_plan_is_shown_after_it(
+async def test_readings_survive_a_plan_change(
     autojump_clock: MockClock,
 ) -> None:
     collection = virtual()
@@ -236,7 +236,7 @@ async def test_one_target_that_hangs_delays_no_other_and_not_the_discovery() -> 
         assert hang.calls == 1
 
 
-async def test_a_hung_target_is_not_called_again_by_a_new_plan_nor_when_it_was_away() -> None:
+async def test_hung_target_is_not_called_again_after_replan_or_rediscovery() -> None:
     collection = real()
     with Hang() as hang:
         fan = Fan("filesystem", {"/dead": hang, "/": lambda: "root"})
@@ -319,7 +319,7 @@ async def test_known_targets_are_read_though_the_list_hangs_across_a_change_of_p
         assert statuses(collection)["gpu:GPU-a"].state == "ok"
 
 
-async def test_a_hung_source_comes_back_by_itself() -> None:
+async def test_hung_source_recovers_automatically() -> None:
     collection = real()
     with Hang("late") as hang:
         async with trio.open_nursery() as nursery:

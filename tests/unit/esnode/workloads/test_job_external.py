@@ -168,7 +168,7 @@ async def test_corrupt_usage_file_gives_unknown_usage(tmp_path, text):
     assert meter.use_of(job).energy_joules is None
 
 
-def test_an_endpoint_that_is_configured_is_asked_once():
+def test_configured_endpoint_is_scraped_once():
     url = "http://127.0.0.1:8000/metrics"
     config = Config(enable_app=True, app_metrics_url=(f"{url}#vllm.service",))
 

@@ -58,7 +58,7 @@ def test_fenced_file_is_replaced_atomically(tmp_path: Path) -> None:
     assert path.read_bytes() == b"b"
 
 
-def test_another_job_does_not_write_into_the_output_by_mistake(tmp_path: Path) -> None:
+def test_output_of_another_job_is_fenced(tmp_path: Path) -> None:
     path = tmp_path / "results"
     append(path, FIRST, io.BytesIO(b"one\n"))
 

@@ -75,7 +75,7 @@ def waits_of(decided, job=JOB) -> str:
     return "; ".join(decided.waits[job])
 
 
-def test_a_free_gpu_is_given_to_one_of_two_that_want_it():
+def test_free_gpu_goes_to_only_one_of_two_jobs():
     decided = placer().decide(book(submitted(), submitted(OTHER)), machine(gpu(0)), NOW)
 
     assert [(one.job, one.given.gpus) for one in decided.starts] == [(JOB, ("GPU-0",))]

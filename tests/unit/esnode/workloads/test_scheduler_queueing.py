@@ -90,7 +90,9 @@ def test_queue_order_follows_precedence_rules(
         pytest.param(RESERVATIONS_MAX, 1e9, False, id="not too many"),
     ],
 )
-def test_may_reserve_allows_only_eligible_jobs(already: int, waited: float, expected: bool) -> None:
+def test_reservation_is_limited_to_queue_head_and_long_waiting_jobs(
+    already: int, waited: float, expected: bool
+) -> None:
     one = need(waiting_since_seconds=NOW - waited)
 
     assert may_reserve(one, already, NOW) is expected
