@@ -56,7 +56,7 @@ def test_nodes_without_a_founder_form_no_cluster() -> None:
 
 
 @pytest.mark.parametrize("seed", [1, 2, 3])
-def test_renewed_certificate_reaches_peers_that_already_know_the_node(seed: int) -> None:
+def test_renewed_certificate_reaches_peers_that_gossip_already_knows(seed: int) -> None:
     fleet = Fleet(3, has_papers=True, seed=seed)
     fleet.start_all()
     fleet.run_for(5.0)

@@ -25,7 +25,7 @@ SECONDS_MAX = {
 
 
 @pytest.mark.parametrize("name", SECONDS_MAX)
-def test_fault_free_scenario_meets_its_deadline_and_invariants(name: str) -> None:
+def test_scenario_without_chaos_meets_its_deadline_and_invariants(name: str) -> None:
     figure, most = SECONDS_MAX[name]
 
     outcome = play(RunRequest(scenario=name, nodes=8, seed=3, loss_ratio=0.2))

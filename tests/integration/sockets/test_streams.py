@@ -49,7 +49,7 @@ async def test_client_connects_from_its_bound_address(tmp_path: Path) -> None:
     assert hosts == ["127.0.0.9", "127.0.0.1"]
 
 
-async def test_large_response_is_split_into_parts(tmp_path: Path) -> None:
+async def test_response_can_have_any_number_of_parts(tmp_path: Path) -> None:
     end = End.make(tmp_path)
     client = end.client()
 

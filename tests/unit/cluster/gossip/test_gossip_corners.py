@@ -78,7 +78,7 @@ def test_two_nodes_with_one_key_back_off_epoch_increases() -> None:
     assert given_up <= {original.node_id}
 
 
-def test_node_learns_of_an_accusation_made_during_a_partition() -> None:
+def test_node_recovers_after_a_one_way_partition() -> None:
     fleet = joined(10)
     mute = fleet.nodes[4]
     fleet.network.put(mute.address, 1)

@@ -56,7 +56,7 @@ def test_persisted_state_is_restored(tmp_path: Path) -> None:
     assert remembered.notes == ()
 
 
-def test_departed_member_is_not_awaited_after_restart(tmp_path: Path) -> None:
+def test_departure_of_a_member_is_remembered_after_restart(tmp_path: Path) -> None:
     keeping = ClusterStateStore(tmp_path)
     keeping.begin(OWN)
     gone = replace(head(OTHER, 4), has_left=True)

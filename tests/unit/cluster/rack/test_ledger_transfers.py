@@ -188,7 +188,7 @@ def test_row_lists_promises_until_acknowledged_and_credits_briefly() -> None:
     assert (done.promises, later.credits) == ((), ())
 
 
-def test_random_operations_conserve_total_shares() -> None:
+def test_sequence_of_transfers_conserves_total_shares() -> None:
     bench = Bench()
     one, two, three = bench.begin()
     for giver, taker, shares in ((one, two, 3), (two, three, 5), (three, one, 7), (one, three, 9)):

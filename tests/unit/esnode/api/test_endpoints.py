@@ -10,7 +10,7 @@ from esnode.api.endpoints import announce
 from esnode.runtime.state_dir import StateDirectory, announced_address
 
 
-async def test_address_file_is_written_once_the_disk_has_space(
+async def test_address_file_is_written_once_its_path_becomes_writable(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(endpoints, "RETRY_SECONDS", 0.01)

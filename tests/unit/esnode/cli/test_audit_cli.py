@@ -93,9 +93,7 @@ def test_verify_names_the_first_broken_place(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("words", [("tail",), ("verify",)])
-def test_missing_audit_gives_empty_output_and_success(
-    tmp_path: Path, words: tuple[str, ...]
-) -> None:
+def test_missing_audit_is_not_an_error(tmp_path: Path, words: tuple[str, ...]) -> None:
     assert run(tmp_path, *words).exit_code == 0
 
 

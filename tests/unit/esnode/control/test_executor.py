@@ -78,7 +78,7 @@ async def test_dry_run_action_is_audited(bench: Bench) -> None:
     assert [one.text("line") for one in bench.entries("would")] == ["would drain: gpu GPU-a"]
 
 
-async def test_hung_disk_blocks_actions_but_not_decisions_or_shutdown(
+async def test_hung_disk_pauses_actions_without_blocking_shutdown(
     bench: Bench, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(executor, "DISK_SECONDS", 0.1)

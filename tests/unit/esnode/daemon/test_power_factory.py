@@ -63,7 +63,7 @@ def test_configured_power_values_reach_the_components(tmp_path: Path) -> None:
     assert powering.hardware.devices.chassis.rest_watts == 900
 
 
-def test_descriptor_exhaustion_does_not_change_the_boot_id(
+def test_boot_id_is_kept_when_its_file_becomes_unreadable(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     boot_id = tmp_path / "boot_id"

@@ -358,7 +358,7 @@ def test_values_unavailable_in_mig_mode_are_reread_after_it_ends(
     assert whole.utilization_ratio is not None
 
 
-def test_persistent_error_is_retried_at_the_cache_interval(
+def test_persistent_error_is_retried_infrequently(
     gpu: StandInGpu, library: StandInNvml, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     now = [100.0]

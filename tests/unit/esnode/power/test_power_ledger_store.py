@@ -60,7 +60,7 @@ def disk(tmp_path: Path) -> Disk:
     return Disk(tmp_path)
 
 
-async def test_write_hung_across_restart_does_not_lose_later_entries(
+async def test_abandoned_load_does_not_take_the_ledger_from_the_next_load(
     disk: Disk,
 ) -> None:
     """Whose turn it is then is nobody's choice: the late one must not read after the next has."""

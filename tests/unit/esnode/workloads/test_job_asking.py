@@ -20,7 +20,7 @@ LAUNCH: dict[str, Any] = {
 }
 
 
-def test_job_is_signalled_before_hooks_and_gets_its_full_grace_period(
+def test_job_is_signalled_before_the_process_scan_and_gets_its_full_grace(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     clock = [100.0]

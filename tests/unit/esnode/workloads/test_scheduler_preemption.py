@@ -263,7 +263,7 @@ def test_future_timestamps_do_not_extend_preemption_immunity() -> None:
     assert victims(made) == [("a", "L4")]
 
 
-def test_preemption_steps_taken_locally_are_l1_l4_and_l6() -> None:
+def test_preemption_ladder_lists_what_each_step_frees() -> None:
     assert [step.level for step in STEPS] == ["L1", "L2", "L3", "L4", "L5", "L6"]
     assert STEP_OF["L2"].frees_gpu_memory == "no"
     assert STEP_OF["L2"].frees_memory == "no"

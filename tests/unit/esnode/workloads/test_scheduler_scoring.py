@@ -78,7 +78,7 @@ def test_tied_nodes_resolve_to_the_lowest_id() -> None:
     assert chosen(need(), *reversed(machines)) == "n1"
 
 
-def test_urgent_job_prefers_speed_and_relaxed_job_efficiency() -> None:
+def test_latency_setting_chooses_the_faster_or_the_more_efficient_node() -> None:
     fast = machine("n1", gpus(model="NVIDIA B200", highest_watts=1400.0))
     thrifty = machine("n2", gpus(model="NVIDIA H100", highest_watts=500.0))
 
