@@ -159,6 +159,6 @@ def test_process_and_ipmi_tests_pass_on_the_bundled_python(packages, tmp_path):
     tests = (
         "tests/unit/esnode/drivers/test_driver_ipmi.py",
         "tests/e2e/process/test_job_supervisor.py",
-        "tests/e2e/process/test_job_endings.py",
+        "tests/e2e/process/test_job_stopping.py",
     )
     assert " passed" in run(python, "-m", "pytest", *tests, cwd=REPOSITORY)

@@ -7,7 +7,7 @@ import pytest
 import trio
 
 from esnode.control.cooling.limits import ThermalLimits
-from tests.integration.components.test_powering import Rack
+from tests.integration.components.test_power_control import Rack
 from tests.support.fakes.limit_devices import MemoryDevice
 from tests.support.harness.hosts import until
 

@@ -18,7 +18,13 @@ from esnode.power.limits import external_writers as foreign_module
 from esnode.power.status_rack import describe_power
 from esnode.power.view import power_status_of
 from esnode.readings.snapshot import Snapshot
-from tests.integration.components.test_powering import FLOOR_WATTS, RACK, SETTLE_SECONDS, Node, Rack
+from tests.integration.components.test_power_control import (
+    FLOOR_WATTS,
+    RACK,
+    SETTLE_SECONDS,
+    Node,
+    Rack,
+)
 from tests.support.fakes.limit_devices import MemoryDevice
 from tests.support.harness.hosts import until
 
