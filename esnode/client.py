@@ -325,10 +325,10 @@ def _read_document(
 ) -> dict[str, Any]:
     try:
         document = json.loads(response.content)
-        found = document["schema"]
+        actual_schema = document["schema"]
     except (ValueError, KeyError, TypeError, RecursionError):
-        found = ""
-    if not str(found).startswith(schema):
+        actual_schema = ""
+    if not str(actual_schema).startswith(schema):
         raise AgentRefused(_another_program(endpoint))
     return dict(document)
 

@@ -68,14 +68,14 @@ class _Seen:
 
     def add(self, fingerprint: bytes, freedom: int) -> bool:
         """Add a state; return False if it is subsumed."""
-        known = self._freedoms.get(fingerprint)
-        if known is None:
+        previous = self._freedoms.get(fingerprint)
+        if previous is None:
             self._freedoms[fingerprint] = [freedom]
-        elif any(not freedom & ~other for other in known):
+        elif any(not freedom & ~other for other in previous):
             return False
         else:
-            known[:] = [other for other in known if other & ~freedom]
-            known.append(freedom)
+            previous[:] = [other for other in previous if other & ~freedom]
+            previous.append(freedom)
         self.total += 1
         return True
 

@@ -30,13 +30,13 @@ def sees_all(observer: Node, subjects: Iterable[Node]) -> bool:
 
 def changes_to(fleet: Fleet, status: MemberStatus) -> list[tuple[float, Node, NodeId]]:
     """Return (time, observer, subject) for each transition to `status`, oldest first."""
-    found = [
+    changes = [
         (when, node, change.node_id)
         for node in fleet.nodes
         for when, change in node.told.changes
         if change.after is status
     ]
-    return sorted(found, key=lambda one: one[0])
+    return sorted(changes, key=lambda one: one[0])
 
 
 class AllSee:

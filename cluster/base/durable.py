@@ -171,7 +171,9 @@ class RecordLog:
                 f"{self.path}: was written by a later version of esnode (upgrade to read it): "
                 f"{self._advice}"
             )
-        changed_count = sum(one != other for one, other in zip(content, self._header, strict=False))
+        changed_count = sum(
+            byte != other for byte, other in zip(content, self._header, strict=False)
+        )
         is_foreign = first_line is not None and changed_count > _CHANGED_BYTES_MAX
         if may_lose_records and not is_foreign and holds_record(content, 1):
             return 0

@@ -73,15 +73,15 @@ class CachingVerifier:
         """Whether the signature is valid, using the cache."""
         lengths = struct.pack(">II", len(public_key), len(signature))
         key = hashlib.sha256(lengths + public_key + signature + message).digest()
-        held = self._known.get(key)
-        if held is None:
+        cached = self._known.get(key)
+        if cached is None:
             if len(self._known) >= _CACHE_MAX:
                 self._known.clear()
-            held = self._verifier.verify(
+            cached = self._verifier.verify(
                 public_key=public_key, signature=signature, message=message
             )
-            self._known[key] = held
-        return held
+            self._known[key] = cached
+        return cached
 
 
 class KeyedHashKeyring:

@@ -71,7 +71,7 @@ else:
     def _make(metaclass: type, plain: type, options: Mapping[str, bool]) -> type:
         """Build a struct from a class's field declarations."""
         bases = (msgspec.Struct, *(base for base in plain.__bases__ if base is not object))
-        own = {name: one for name, one in vars(plain).items() if name not in _OF_INSTANCES}
+        own = {name: value for name, value in vars(plain).items() if name not in _OF_INSTANCES}
         return metaclass(plain.__name__, bases, _translate(plain.__name__, own), **options)
 
     def _check_heir(heir: Any, options: Mapping[str, bool], *, kw_only: bool) -> type:
@@ -92,25 +92,27 @@ else:
 
     def _translate(name: str, own: dict[str, Any]) -> dict[str, Any]:
         """Translate dataclass field declarations to msgspec."""
-        declared = {key: one for key, one in own.items() if isinstance(one, dataclasses.Field)}
-        own = {key: one for key, one in own.items() if key not in declared}
-        for key, one in declared.items():
-            if not one.init or one.compare is False:
+        declared = {
+            key: value for key, value in own.items() if isinstance(value, dataclasses.Field)
+        }
+        own = {key: value for key, value in own.items() if key not in declared}
+        for key, value in declared.items():
+            if not value.init or value.compare is False:
                 raise TypeError(
                     f"{name}.{key}: init=False and compare=False need the standard dataclass"
                 )
-            if one.default is not dataclasses.MISSING:
-                own[key] = one.default
-            elif one.default_factory is not dataclasses.MISSING:
-                own[key] = msgspec.field(default_factory=one.default_factory)
-        if not all(one.repr for one in declared.values()):
+            if value.default is not dataclasses.MISSING:
+                own[key] = value.default
+            elif value.default_factory is not dataclasses.MISSING:
+                own[key] = msgspec.field(default_factory=value.default_factory)
+        if not all(value.repr for value in declared.values()):
             own.setdefault("__repr__", _describe)
         own["__dataclass_fields__"] = _Fields(declared)
         return own
 
     def _describe(self: Any) -> str:
         """Format an instance, omitting `repr=False` fields."""
-        shown = [one.name for one in dataclasses.fields(self) if one.repr]
+        shown = [definition.name for definition in dataclasses.fields(self) if definition.repr]
         arguments = ", ".join(f"{name}={getattr(self, name)!r}" for name in shown)
         return f"{type(self).__name__}({arguments})"
 
@@ -135,7 +137,7 @@ else:
             known = zip(
                 reversed(owner.__struct_fields__), reversed(owner.__struct_defaults__), strict=False
             )
-            own = {k: one for k, one in known if one is not msgspec.NODEFAULT and k in hints}
+            own = {k: value for k, value in known if value is not msgspec.NODEFAULT and k in hints}
             # Set __doc__, which the decorator would take milliseconds to generate.
             names = {"__doc__": owner.__name__, "__annotations__": hints}
             shell = type(owner.__name__, (), {**names, **own, **self._declared})

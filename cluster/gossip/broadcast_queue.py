@@ -91,7 +91,7 @@ class BroadcastQueue:
     def _take(
         self,
         urgency: BroadcastPriority,
-        room: int,
+        free_bytes: int,
         taken: dict[BroadcastPriority, int],
         chosen: list[bytes],
     ) -> int:
@@ -100,7 +100,7 @@ class BroadcastQueue:
         for key in list(items)[: max(0, len(items) - taken[urgency])]:
             item = items[key]
             size = len(item.encoded) + _SLACK_BYTES
-            if used + size > room:
+            if used + size > free_bytes:
                 continue
             used += size
             taken[urgency] += 1

@@ -169,39 +169,39 @@ class DatagramAuthenticator:
 
     def open(self, datagram: bytes, source: Address, now: float) -> Envelope | DropReason:
         """Return the accepted datagram, or the reason for dropping it."""
-        seen = parse_envelope(datagram, self._cluster_id)
-        if isinstance(seen, DropReason):
-            return seen
-        if seen.sender == self._own_id:
+        envelope = parse_envelope(datagram, self._cluster_id)
+        if isinstance(envelope, DropReason):
+            return envelope
+        if envelope.sender == self._own_id:
             return DropReason.OWN
-        public_key = self._public_key_of(seen.sender)
+        public_key = self._public_key_of(envelope.sender)
         if isinstance(public_key, DropReason):
             return public_key
-        if not seen.is_signed:
-            return seen
-        window = self._windows.setdefault(seen.sender, _ReplayWindow())
-        if not window.admits(seen.version):
+        if not envelope.is_signed:
+            return envelope
+        window = self._windows.setdefault(envelope.sender, _ReplayWindow())
+        if not window.admits(envelope.version):
             return DropReason.REPLAYED
-        refusal = self._check(seen, public_key, source, now)
+        refusal = self._check(envelope, public_key, source, now)
         if refusal is not None:
             return refusal
-        window.mark(seen.version)
+        window.mark(envelope.version)
         self._remember(window, source, now)
-        return seen
+        return envelope
 
     def open_relayed(
         self, datagram: bytes, sender: NodeId, source: Address, now: float
     ) -> Envelope | DropReason:
         """Authenticate a relayed ack. Its nonce, not the replay window, proves freshness."""
-        seen = parse_envelope(datagram, self._cluster_id)
-        if isinstance(seen, DropReason):
-            return seen
-        public_key = self._public_key_of(seen.sender)
+        envelope = parse_envelope(datagram, self._cluster_id)
+        if isinstance(envelope, DropReason):
+            return envelope
+        public_key = self._public_key_of(envelope.sender)
         if isinstance(public_key, DropReason):
             return public_key
-        if seen.sender != sender or not seen.is_signed:
+        if envelope.sender != sender or not envelope.is_signed:
             return DropReason.NOT_ALLOWED
-        return self._check(seen, public_key, source, now) or seen
+        return self._check(envelope, public_key, source, now) or envelope
 
     def verify(self, check: Callable[[], bool], source: Address, now: float) -> DropReason | None:
         """Run a signature check, charging a failure to the source's quota."""

@@ -116,12 +116,12 @@ class GossipHandlers:
 
         A replay also triggers this reply, which is rate-limited and reveals no secret.
         """
-        seen = parse_envelope(datagram, self._beliefs.cluster_id)
-        if isinstance(seen, DropReason):
+        envelope = parse_envelope(datagram, self._beliefs.cluster_id)
+        if isinstance(envelope, DropReason):
             return
-        entry = self._beliefs.records.get(RecordSlot.MEMBER, seen.sender)
-        member = self._beliefs.members.get(seen.sender)
-        if entry is None or member is None or seen.version.epoch >= entry.version.epoch:
+        entry = self._beliefs.records.get(RecordSlot.MEMBER, envelope.sender)
+        member = self._beliefs.members.get(envelope.sender)
+        if entry is None or member is None or envelope.version.epoch >= entry.version.epoch:
             return
         if now - member.warned_seconds >= _WARN_SECONDS:
             member.warned_seconds = now
@@ -142,7 +142,7 @@ class GossipHandlers:
             self._records_standing[record] = self._records_standing.pop(record)
         if offered:
             self._outbox.send(
-                to, [OperatorBroadcast(record=one) for one in offered], has_news=False
+                to, [OperatorBroadcast(record=record) for record in offered], has_news=False
             )
 
     def _mark_record(self, record: bytes) -> None:

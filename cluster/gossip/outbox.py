@@ -57,7 +57,7 @@ class Outbox:
             isinstance(message, Statement | OperatorBroadcast) for message in messages
         )
         if has_news:
-            parts.extend(one for one in self.news.fill(free) if one not in parts)
+            parts.extend(part for part in self.news.fill(free) if part not in parts)
         if parts:
             payload = join_messages(parts[:_MESSAGES_MAX])
             self.emit(Send(to=to, datagram=self._own.seal(payload, is_signed=is_signed)))

@@ -52,7 +52,10 @@ class GossipQueries:
         return GossipView(
             members=view_members((*self._members, *self._beliefs.absent(now)), self._settings, now),
             racks=self.racks(now),
-            **{one.name: getattr(status, one.name) for one in fields(LocalGossipStatus)},
+            **{
+                definition.name: getattr(status, definition.name)
+                for definition in fields(LocalGossipStatus)
+            },
         )
 
     def standing(self, now: float) -> LocalGossipStatus:

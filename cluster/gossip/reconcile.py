@@ -75,13 +75,13 @@ class Reconciler:
             theirs = summary.buckets[bucket]
             if theirs == ours[bucket]:
                 continue
-            held = self._records.bucket(bucket)
+            entries = self._records.bucket(bucket)
             if theirs == 0:
-                for node_id, entry in held:
+                for node_id, entry in entries:
                     given.extend(entry.statements)
                     verdicts.extend(self._doubts.verdicts(node_id))
             else:
-                pages.extend(_pages(bucket, held))
+                pages.extend(_pages(bucket, entries))
         # Records go first, because a claim counts only if its signer is a known member.
         self._outbox.send_all(to, [*given, *verdicts], _DATAGRAMS_MAX)
         self._send_pages(to, pages[:_PAGES_MAX])
@@ -90,13 +90,13 @@ class Reconciler:
         """Send records that the peer lacks, and a reply page if the peer has newer ones."""
         bucket = bucket_of(NodeId(page.begin))
         theirs = {entry.node_id: entry for entry in page.entries}
-        held = [
+        entries = [
             (node_id, entry)
             for node_id, entry in self._records.bucket(bucket)
             if page.begin <= node_id <= page.end
         ]
         given: list[Statement] = []
-        for node_id, entry in held:
+        for node_id, entry in entries:
             known = theirs.get(node_id)
             version = NEVER if known is None else known.version
             is_other = known is None or known.content_hash != entry.content_hash
@@ -107,7 +107,7 @@ class Reconciler:
             reply = DigestPage(
                 begin=page.begin,
                 end=page.end,
-                entries=tuple(_entry(*one) for one in held[:_ENTRIES_MAX]),
+                entries=tuple(_entry(*pair) for pair in entries[:_ENTRIES_MAX]),
                 is_reply=True,
             )
             self._outbox.send(to, [reply])
@@ -130,14 +130,16 @@ class Reconciler:
             self._outbox.send(to, batch, has_news=False)
 
 
-def _pages(bucket: int, held: list[tuple[NodeId, VersionedEntry]]) -> list[DigestPage]:
+def _pages(bucket: int, stored: list[tuple[NodeId, VersionedEntry]]) -> list[DigestPage]:
     """Split a bucket into pages with contiguous ID ranges."""
-    chunks = [held[i : i + _ENTRIES_MAX - 1] for i in range(0, len(held), _ENTRIES_MAX - 1)] or [[]]
+    chunks = [
+        stored[i : i + _ENTRIES_MAX - 1] for i in range(0, len(stored), _ENTRIES_MAX - 1)
+    ] or [[]]
     pages = []
     begin = bytes([bucket]) + _FIRST[1:]
     for index, chunk in enumerate(chunks):
         end = _LAST if index == len(chunks) - 1 else bytes(chunk[-1][0])
-        entries = tuple(_entry(*one) for one in chunk)
+        entries = tuple(_entry(*pair) for pair in chunk)
         pages.append(DigestPage(begin=begin, end=end, entries=entries))
         begin = end
     return pages

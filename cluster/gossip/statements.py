@@ -95,7 +95,7 @@ def read_member(body: bytes) -> MemberRecord:
         return MemberRecord(
             name=parse_node_name(read_text(name)),
             rack=parse_rack(read_text(rack)),
-            addresses=tuple(read_address(one) for one in read_array(addresses, ADDRESSES_MAX)),
+            addresses=tuple(read_address(item) for item in read_array(addresses, ADDRESSES_MAX)),
             chain_hash=read_bytes(chain_hash),
         )
     except Malformed as error:

@@ -206,7 +206,7 @@ class SuspicionTracker:
     def _reckon(self) -> None:
         self._counted_count = self.members.here_count
         ends = [self._ends(member) for member in self.members.suspects]
-        self._end_seconds = min((one for one in ends if one is not None), default=None)
+        self._end_seconds = min((at for at in ends if at is not None), default=None)
 
     def _hasten(self, member: Member) -> None:
         ends = self._ends(member)

@@ -162,7 +162,7 @@ def _read_page(fields: Fields) -> DigestPage:
     return DigestPage(
         begin=read_node_id(begin),
         end=read_node_id(end),
-        entries=tuple(_read_entry(one) for one in read_array(entries, _PAGE_ENTRIES_MAX)),
+        entries=tuple(_read_entry(item) for item in read_array(entries, _PAGE_ENTRIES_MAX)),
         is_reply=is_reply is True,
     )
 

@@ -23,7 +23,7 @@ def valid_identities(
         key=lambda identity: (identity.window.begin_unix_seconds, identity.serial),
         reverse=True,
     )
-    standing: list[NodeIdentity] = []
+    valid: list[NodeIdentity] = []
     renewals: list[NodeIdentity] = []
     reason = None
     for identity in newest_first:
@@ -31,11 +31,11 @@ def valid_identities(
             reason = refused.line
             break
         if settlement.holds(identity.node_id, identity.rights.serial):
-            standing += (*renewals, identity)
+            valid += (*renewals, identity)
             renewals = []
         elif _is_renewal(identity, revocations, settlement):
             renewals.append(identity)
-    return tuple(standing), None if standing else reason
+    return tuple(valid), None if valid else reason
 
 
 def _is_renewal(

@@ -104,10 +104,10 @@ class IssuerCache:
 
     def get(self, certificate: ParsedCertificate) -> IssuingRights | None:
         """Return the cached permissions of exactly this certificate, if any."""
-        held = self._held.get(certificate.der)
-        if held is None or (held[0] is not certificate and held[0] != certificate):
+        cached = self._held.get(certificate.der)
+        if cached is None or (cached[0] is not certificate and cached[0] != certificate):
             return None
-        return held[1]
+        return cached[1]
 
     def keep(self, certificate: ParsedCertificate, rights: IssuingRights) -> None:
         """Cache a validated issuer certificate."""

@@ -43,5 +43,5 @@ def _hash_document(document: bytes) -> bytes:
     return sha256(_DOCUMENT + document).digest()
 
 
-def _join(one: bytes, other: bytes) -> bytes:
-    return sha256(_BRANCH + (one + other if one < other else other + one)).digest()
+def _join(first: bytes, other: bytes) -> bytes:
+    return sha256(_BRANCH + (first + other if first < other else other + first)).digest()

@@ -203,35 +203,35 @@ class _LogEvaluation:
                     )
 
     def result(self) -> OperatorLog:
-        standing = [record for record in self._linked.values() if record.hash not in self._refused]
+        effective = [record for record in self._linked.values() if record.hash not in self._refused]
         waiting = [
             record
             for record in self._signed.values()
             if record.hash not in self._linked and record.hash not in self._refused
         ]
-        links = self._links((*standing, *waiting))
-        followed = {record.record.previous for record in (*standing, *links)}
+        links = self._links((*effective, *waiting))
+        followed = {record.record.previous for record in (*effective, *links)}
         return OperatorLog(
-            records=tuple(standing),
+            records=tuple(effective),
             waiting=tuple(waiting),
             refused=tuple(self._refused[key] for key in sorted(self._refused)),
             links=tuple(sorted(links, key=_order)),
-            forks=_forks((*standing, *waiting)),
-            heads=tuple(record for record in standing if record.hash not in followed),
+            forks=_forks((*effective, *waiting)),
+            heads=tuple(record for record in effective if record.hash not in followed),
             operators={
                 key: value
                 for key, value in self._operators.items()
                 if key not in self._revoked_operators
             },
-            revocations=_revocations((*standing, *waiting)),
+            revocations=_revocations((*effective, *waiting)),
             approved=frozenset(
                 (record.record.statement.node_id, record.record.statement.invite_serial)
-                for record in standing
+                for record in effective
                 if isinstance(record.record.statement, NodeApproved)
             ),
             forgotten=frozenset(
                 (record.record.statement.name, record.record.statement.node_id)
-                for record in standing
+                for record in effective
                 if isinstance(record.record.statement, NameForgotten)
             ),
         )
@@ -267,13 +267,13 @@ class _LogEvaluation:
 
     def _links(self, counted: Iterable[SignedRecord]) -> tuple[SignedRecord, ...]:
         """Return the void records that valid records chain through."""
-        found: dict[bytes, SignedRecord] = {}
+        linked: dict[bytes, SignedRecord] = {}
         for signed in counted:
             at = self._signed.get(signed.record.previous)
-            while at is not None and at.hash in self._refused and at.hash not in found:
-                found[at.hash] = at
+            while at is not None and at.hash in self._refused and at.hash not in linked:
+                linked[at.hash] = at
                 at = self._signed.get(at.record.previous)
-        return tuple(found.values())
+        return tuple(linked.values())
 
     def _before(self, signed: SignedRecord) -> list[bytes]:
         """Return the hashes of a record's known ancestors."""

@@ -79,11 +79,11 @@ class RecordStore:
         return tuple(self._papers[mark] for mark in stored if mark not in has)
 
     def _with_admitters(self, node_ids: Iterable[NodeId]) -> dict[NodeId, None]:
-        found: dict[NodeId, None] = {}
+        expanded: dict[NodeId, None] = {}
         waiting = list(node_ids)
         while waiting:
             node_id = waiting.pop(0)
-            if node_id not in found:
-                found[node_id] = None
+            if node_id not in expanded:
+                expanded[node_id] = None
                 waiting.extend(self._admitters.get(node_id, ()))
-        return found
+        return expanded

@@ -144,9 +144,9 @@ def decode_request(body: bytes) -> SyncRequest:
     """Decode a sync request, or raise `Malformed`."""
     match decode_document(body):
         case (1, bytes() as ids, bytes() as marks, tuple() as offered, *_):
-            records = tuple(one for one in offered if isinstance(one, bytes))
+            records = tuple(record for record in offered if isinstance(record, bytes))
             return SyncRequest(
-                node_ids=tuple(NodeId(one) for one in _split(ids, KEY_ID_BYTES)),
+                node_ids=tuple(NodeId(record) for record in _split(ids, KEY_ID_BYTES)),
                 marks=_split(marks, FINGERPRINT_BYTES),
                 offered=records[:OFFER_MAX],
             )

@@ -85,16 +85,16 @@ class Roster:
 
     def identity_of(self, node_id: NodeId) -> NodeIdentity | None:
         """Return a member's identity, or None for a non-member."""
-        standing = self._standing.get(node_id)
-        return None if standing is None else self._choose(node_id, standing)
+        valid = self._standing.get(node_id)
+        return None if valid is None else self._choose(node_id, valid)
 
     def identity_by(self, chain: Chain) -> NodeIdentity | None:
         """Return the identity if this is any valid chain of a member."""
         identity = self._shown.identity_by(chain)
         if identity is None or identity.node_id not in self._standing:
             return None
-        standing, _ = self._standing_of(identity.node_id)
-        return identity if any(node_identity == identity for _, node_identity in standing) else None
+        valid, _ = self._standing_of(identity.node_id)
+        return identity if any(node_identity == identity for _, node_identity in valid) else None
 
     def identities(self) -> Mapping[NodeId, NodeIdentity]:
         """Return the identities of all members."""
@@ -129,8 +129,8 @@ class Roster:
     def is_own_accepted(self) -> bool:
         """Whether the current local certificate is admitted; False just after a renewal."""
         node_id = self._own.node_id
-        standing = self._standing_of(node_id)[0] if node_id in self._chains else ()
-        return any(identity == self._own for _, identity in standing)
+        valid = self._standing_of(node_id)[0] if node_id in self._chains else ()
+        return any(identity == self._own for _, identity in valid)
 
     def may_come(self, chain: Chain, *, now_unix_seconds: int) -> bool:
         """Whether this chain qualifies for a new admission. Raises `Malformed` if unparsable."""
@@ -153,7 +153,7 @@ class Roster:
 
     def introductions(self) -> tuple[MemberIdentity, ...]:
         """Return the gossip identities of all members."""
-        return tuple(to_member_identity(standing[0][1]) for standing in self._standing.values())
+        return tuple(to_member_identity(valid[0][1]) for valid in self._standing.values())
 
     def marks(self) -> tuple[bytes, ...]:
         """Return the fingerprints of all stored records."""
@@ -188,10 +188,10 @@ class Roster:
         `are_welcome` exempts nodes about to be admitted from the limit on unadmitted nodes.
         """
         change = _Change()
-        encoded = {encode_membership_record(one): one for one in papers}
-        new = {key: one for key, one in encoded.items() if not self._dossiers.has(key)}
+        encoded = {encode_membership_record(record): record for record in papers}
+        new = {key: record for key, record in encoded.items() if not self._dossiers.has(key)}
         # Store chains first, because admissions depend on them.
-        admissions = {k: one for k, one in new.items() if isinstance(one, SignedAdmission)}
+        admissions = {k: record for k, record in new.items() if isinstance(record, SignedAdmission)}
         for key, paper in new.items():
             if isinstance(paper, Chain) and self._take_chain(
                 paper, key, admissions.values(), is_welcome=are_welcome
@@ -201,7 +201,9 @@ class Roster:
             if self._admissions.take(admission, key):
                 change.papers.append(admission)
         change.papers.extend(self._admissions.take_waiting())
-        records = self._take_records([one for one in new.values() if isinstance(one, SignedRecord)])
+        records = self._take_records(
+            [record for record in new.values() if isinstance(record, SignedRecord)]
+        )
         change.papers.extend(records)
         change.is_log_new = bool(records)
         return self._conclude(change)
@@ -372,12 +374,12 @@ class Roster:
         readmitted: list[MemberIdentity] = []
         excluded: list[tuple[NodeId, str]] = []
         for node_id in self._chains:
-            standing, reason = self._standing_of(node_id)
+            valid, reason = self._standing_of(node_id)
             was_in = node_id in before or was_out.get(node_id) == _LOST
-            if not standing and reason is None and was_in and node_id != self._own.node_id:
+            if not valid and reason is None and was_in and node_id != self._own.node_id:
                 reason = _LOST
-            if standing:
-                self._standing[node_id], (_, identity) = standing, standing[0]
+            if valid:
+                self._standing[node_id], (_, identity) = valid, valid[0]
                 if node_id in was_out:
                     readmitted.append(to_member_identity(identity))
                 elif node_id not in before or before[node_id][0][1] != identity:
@@ -395,20 +397,20 @@ class Roster:
 
     def _standing_of(self, node_id: NodeId) -> tuple[tuple[ValidatedChain, ...], str | None]:
         """Return a node's valid chains, and any revocation reason if there are none."""
-        held = [one for _, one in sorted(self._chains[node_id].items())]
-        standing, reason = valid_identities(
+        held = [entry for _, entry in sorted(self._chains[node_id].items())]
+        valid, reason = valid_identities(
             (identity for _, identity in held), self.log.revocations, self.settlement
         )
-        return tuple(one for who in standing for one in held if one[1] is who), reason
+        return tuple(entry for who in valid for entry in held if entry[1] is who), reason
 
-    def _choose(self, node_id: NodeId, standing: Sequence[ValidatedChain]) -> NodeIdentity:
+    def _choose(self, node_id: NodeId, valid: Sequence[ValidatedChain]) -> NodeIdentity:
         """Prefer the chain that the node advertises (rule 1)."""
-        if len(standing) > 1:
+        if len(valid) > 1:
             named = self.chain_named_by(node_id)
-            for chain, identity in standing:
+            for chain, identity in valid:
                 if identity == self._own or chain.hash == named:
                     return identity
-        return standing[0][1]
+        return valid[0][1]
 
     def _new_alarms(self) -> tuple[str, ...]:
         new = tuple(line for line in self.standing_alarms() if line not in self._alarmed)

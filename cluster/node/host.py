@@ -405,5 +405,5 @@ class ClusterHost:
                 self.submit(self.peer.move((address,), self._clock()))
 
 
-def _bound(one: socket.socket) -> Address:
-    return read_socket_address(one.getsockname())
+def _bound(sock: socket.socket) -> Address:
+    return read_socket_address(sock.getsockname())

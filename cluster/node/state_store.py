@@ -122,12 +122,16 @@ class ClusterStateStore:
 
     def keep_papers(self, papers: Iterable[MembershipRecord]) -> None:
         """Append membership records. The caller retries on failure."""
-        known = list(papers)
+        records = list(papers)
         self._operators.append(
-            encode_membership_record(one) for one in known if isinstance(one, SignedRecord)
+            encode_membership_record(record)
+            for record in records
+            if isinstance(record, SignedRecord)
         )
         self._roster.append(
-            encode_membership_record(one) for one in known if not isinstance(one, SignedRecord)
+            encode_membership_record(record)
+            for record in records
+            if not isinstance(record, SignedRecord)
         )
 
     def keep_heads(

@@ -121,28 +121,40 @@ class Actuator:
         Settling counts from `taken_seconds`, when the hardware accepted the cap, unless compliance
         took longer than one settle time; then it counts from now.
         """
-        asked = self._writing_watts
+        requested_watts = self._writing_watts
         self._writing_watts = None
-        if asked is not None and in_force_watts is not None and in_force_watts <= asked:
-            self._confirmed_watts = asked
+        if (
+            requested_watts is not None
+            and in_force_watts is not None
+            and in_force_watts <= requested_watts
+        ):
+            self._confirmed_watts = requested_watts
         is_in_time = taken_seconds is not None and now - taken_seconds <= self.settle_seconds
         since = taken_seconds if taken_seconds is not None and is_in_time else now
-        self._note(in_force_watts, asked, begun=now, now=now, since=since)
-        wanted = self._wanted_watts
-        if in_force_watts is not None and wanted is not None and in_force_watts <= wanted:
+        self._note(in_force_watts, requested_watts, begun=now, now=now, since=since)
+        target_watts = self._wanted_watts
+        if (
+            in_force_watts is not None
+            and target_watts is not None
+            and in_force_watts <= target_watts
+        ):
             self._failures_count = 0
             self._takes_no_cap = False
-            is_short_of_asked = asked is not None and asked - in_force_watts >= RAISE_WATTS_MIN
+            is_short_of_asked = (
+                requested_watts is not None and requested_watts - in_force_watts >= RAISE_WATTS_MIN
+            )
             self._wait(now, is_failed=is_short_of_asked)
-        elif asked is not None and self.is_lower_wanted(asked):
+        elif requested_watts is not None and self.is_lower_wanted(requested_watts):
             self._wait(now, is_failed=False)  # superseded before it could take effect
-        elif wanted is not None:
+        elif target_watts is not None:
             self._failures_count += 1
             self._wait(now, is_failed=self._failures_count >= TRIES_MAX)
         effects: list[Effect] = []
-        if self._failures_count == TRIES_MAX and wanted is not None:
+        if self._failures_count == TRIES_MAX and target_watts is not None:
             self._takes_no_cap = True
-            effects.append(HardwareRefused(wanted_watts=wanted, in_force_watts=in_force_watts))
+            effects.append(
+                HardwareRefused(wanted_watts=target_watts, in_force_watts=in_force_watts)
+            )
         return effects + self.advance(now)
 
     def observed(
@@ -168,7 +180,7 @@ class Actuator:
     def advance(self, now: float) -> list[Effect]:
         """Issue any due write and update the job start gate."""
         self._advanced_seconds = now
-        self._past = [one for one in self._past if one[0] > self._looked_seconds]
+        self._past = [entry for entry in self._past if entry[0] > self._looked_seconds]
         effects: list[Effect] = []
         if self._should_write(now):
             assert self._wanted_watts is not None
@@ -182,7 +194,7 @@ class Actuator:
         times = [until for until, _ in self._past]
         if self._in_force_watts is not None:
             times.append(self._looked_seconds + POLL_AGE_SECONDS_MAX)
-        times = [one for one in times if one > self._advanced_seconds]
+        times = [at for at in times if at > self._advanced_seconds]
         if self._due_seconds is not None and self._writing_watts is None:
             times.append(self._due_seconds)  # a retry
         return min(times, default=None)
@@ -203,8 +215,14 @@ class Actuator:
         if self._in_force_watts is None or not self._is_seen(now):
             return None
         showing = [watts for until, watts in self._past if until > self._looked_seconds]
-        besides = [self._writing_watts, self._drawn_watts]
-        return max([self._in_force_watts, *showing, *(one for one in besides if one is not None)])
+        other_bounds = [self._writing_watts, self._drawn_watts]
+        return max(
+            [
+                self._in_force_watts,
+                *showing,
+                *(value for value in other_bounds if value is not None),
+            ]
+        )
 
     def is_lower_wanted(self, watts: int) -> bool:
         """Whether the target has dropped below `watts`."""
@@ -222,21 +240,21 @@ class Actuator:
         """Whether the last poll is still valid."""
         return now - self._looked_seconds <= POLL_AGE_SECONDS_MAX
 
-    def _vouch(self, seen_watts: int | None, writing_watts: int, begun: float) -> None:
+    def _vouch(self, seen_watts: int | None, writing_watts: int, started_at: float) -> None:
         """Keep the bound valid during a write, which can outlast a poll's validity.
 
         Only polls within the existing bound count. The write's read-back sets the enforced cap.
         """
         known = self._in_force_watts
-        if seen_watts is None or known is None or not self._is_seen(begun):
+        if seen_watts is None or known is None or not self._is_seen(started_at):
             return
         if seen_watts <= max(known, writing_watts):
-            self._looked_seconds = max(self._looked_seconds, begun)
+            self._looked_seconds = max(self._looked_seconds, started_at)
 
     def _note(
         self,
         in_force_watts: int | None,
-        asked: int | None,
+        requested_watts: int | None,
         *,
         begun: float,
         now: float,
@@ -250,8 +268,8 @@ class Actuator:
         until = now + self.settle_seconds
         before = self._in_force_watts
         if in_force_watts is None:
-            if asked is not None:
-                self._past.append((until, asked))
+            if requested_watts is not None:
+                self._past.append((until, requested_watts))
             return
         if before is None or not self._is_seen(begun):
             before = self._maximum_watts
@@ -259,30 +277,30 @@ class Actuator:
             until = since + self.settle_seconds
         self._past += [
             (until, watts)
-            for watts in (before, asked)
+            for watts in (before, requested_watts)
             if watts is not None and watts > in_force_watts
         ]
         self._in_force_watts = in_force_watts
         self._looked_seconds = max(self._looked_seconds, begun)
 
     def _should_write(self, now: float) -> bool:
-        wanted = self._wanted_watts
+        target_watts = self._wanted_watts
         in_force = self._in_force_watts if self._is_seen(now) else None
-        if wanted is None or self._writing_watts is not None:
+        if target_watts is None or self._writing_watts is not None:
             return False
         if self._due_seconds is not None and now < self._due_seconds:
             return False
-        if in_force is None or in_force > wanted:
+        if in_force is None or in_force > target_watts:
             return True
-        if wanted - in_force >= RAISE_WATTS_MIN:
+        if target_watts - in_force >= RAISE_WATTS_MIN:
             return True
         self._due_seconds = None
         return False
 
     def _watch_draw(self, now: float) -> list[Effect]:
         """Detect a draw that stays above the cap."""
-        drawn, wanted = self._drawn_watts, self._wanted_watts
-        if drawn is None or wanted is None or drawn <= wanted:
+        drawn, target_watts = self._drawn_watts, self._wanted_watts
+        if drawn is None or target_watts is None or drawn <= target_watts:
             self._drawn_since_seconds, self._is_disobeyed = None, False
             return []
         if self._drawn_since_seconds is None:
@@ -290,13 +308,13 @@ class Actuator:
         if self._is_disobeyed or now - self._drawn_since_seconds < NONCOMPLIANCE_SECONDS:
             return []
         self._is_disobeyed = True
-        return [HardwareRefused(wanted_watts=wanted, in_force_watts=drawn)]
+        return [HardwareRefused(wanted_watts=target_watts, in_force_watts=drawn)]
 
     def _move_gate(self, now: float) -> list[Effect]:
-        bound, wanted = self.bound_watts(now), self._wanted_watts
-        if wanted is None:
+        bound, target_watts = self.bound_watts(now), self._wanted_watts
+        if target_watts is None:
             return []
-        is_low = bound is not None and bound <= wanted
+        is_low = bound is not None and bound <= target_watts
         if not self._is_gate_open and is_low:
             self._is_gate_open = True
             return [GateOpened()]

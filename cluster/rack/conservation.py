@@ -36,34 +36,39 @@ class ConservationMonitor:
 
     def hear(self, row: AccountReport, now: float) -> None:
         """Record a member's newest report, including the local node's."""
-        said = self._said.setdefault(row.node_id, [])
-        if said and _is_alike(said[-1].row, row):
-            said[-1].last_seconds = now
+        balances = self._said.setdefault(row.node_id, [])
+        if balances and _is_alike(balances[-1].row, row):
+            balances[-1].last_seconds = now
             return
-        said.append(_Balance(row=row, last_seconds=now))
+        balances.append(_Balance(row=row, last_seconds=now))
         first = next(
-            (place for place, one in enumerate(said) if one.last_seconds >= now - WINDOW_SECONDS),
-            len(said) - 1,
+            (
+                index
+                for index, balance in enumerate(balances)
+                if balance.last_seconds >= now - WINDOW_SECONDS
+            ),
+            len(balances) - 1,
         )
-        del said[: max(0, first - 1)]  # keep the balance at the window's start
+        del balances[: max(0, first - 1)]  # keep the balance at the window's start
 
     def excess_shares(self, members: Sequence[NodeId], epoch: Epoch, now: float) -> int:
         """Return the sustained excess over `SHARES_TOTAL`, or 0."""
         fresh = {
-            member: said
+            member: balances
             for member in members
-            if (said := self._said.get(member)) and now - said[-1].last_seconds <= ROW_ALIVE_SECONDS
+            if (balances := self._said.get(member))
+            and now - balances[-1].last_seconds <= ROW_ALIVE_SECONDS
         }
-        newest = (said[-1].row for said in fresh.values())
-        if sum(row.shares + sum(one.shares for one in row.promises) for row in newest) <= (
-            SHARES_TOTAL
-        ):
+        newest = (balances[-1].row for balances in fresh.values())
+        if sum(
+            row.shares + sum(transfer.shares for transfer in row.promises) for row in newest
+        ) <= (SHARES_TOTAL):
             self._over_since_seconds = None
             return 0  # the minima cannot sum to more
         total = sum(
-            min(_held(one.row, fresh) for one in said)
-            for said in fresh.values()
-            if all(one.row.epoch == epoch for one in said)
+            min(_held(balance.row, fresh) for balance in balances)
+            for balances in fresh.values()
+            if all(balance.row.epoch == epoch for balance in balances)
         )
         if total <= SHARES_TOTAL:
             self._over_since_seconds = None
@@ -76,8 +81,14 @@ class ConservationMonitor:
 
 def _held(row: AccountReport, fresh: dict[NodeId, list[_Balance]]) -> int:
     """Return a balance plus its pending transfers to unreachable members."""
-    return row.shares + sum(one.shares for one in row.promises if one.to not in fresh)
+    return row.shares + sum(
+        transfer.shares for transfer in row.promises if transfer.to not in fresh
+    )
 
 
-def _is_alike(one: AccountReport, other: AccountReport) -> bool:
-    return (one.shares, one.promises, one.epoch) == (other.shares, other.promises, other.epoch)
+def _is_alike(report: AccountReport, other: AccountReport) -> bool:
+    return (report.shares, report.promises, report.epoch) == (
+        other.shares,
+        other.promises,
+        other.epoch,
+    )

@@ -70,5 +70,5 @@ class OverloadWindow:
             readings.popleft()
         if watts > EMERGENCY_RATIO * config.peak_watts or now - readings[0][0] < _MEAN_SECONDS_MIN:
             return watts, config.peak_watts
-        mean = sum(one for _, one in readings) / len(readings)
+        mean = sum(value for _, value in readings) / len(readings)
         return min(watts, mean), config.budget_watts

@@ -107,8 +107,8 @@ class DemandTracker:
 
     def _fall_towards(self, wished: float, now: float) -> None:
         since = now if self._read_at is None else self._read_at
-        kept = exp(-(now - since) / FALL_SECONDS)
-        self._demand_watts = wished + (self._demand_watts - wished) * kept
+        decay = exp(-(now - since) / FALL_SECONDS)
+        self._demand_watts = wished + (self._demand_watts - wished) * decay
         if self._demand_watts - wished < FALLEN_WATTS:
             self._demand_watts = wished
 

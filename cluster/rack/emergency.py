@@ -243,9 +243,9 @@ class EmergencyThrottle:
     def _follow(
         self, message: EmergencyMessage, reason: str, now: float, *, is_only_reader: bool = False
     ) -> list[Effect]:
-        known = self._words.get(message.witness)
+        previous = self._words.get(message.witness)
         cut_parts = min(MILLION, message.cut_parts_per_million)
-        if cut_parts <= 0 or (known is not None and known.stamp >= message.stamp):
+        if cut_parts <= 0 or (previous is not None and previous.stamp >= message.stamp):
             return []
         self._words[message.witness] = _Report(
             stamp=message.stamp, cut_parts=cut_parts, heard_at=now
@@ -292,15 +292,15 @@ class EmergencyThrottle:
 
     def _agreed(self, now: float) -> int:
         """Return the largest cut requested by two witnesses, or by one within its limit."""
-        cuts = sorted((word.cut_parts for word in self._recent(now).values()), reverse=True)
+        cuts = sorted((report.cut_parts for report in self._recent(now).values()), reverse=True)
         second = cuts[1] if len(cuts) > 1 else 0
         return max(min(cuts[0], CUT_ALONE_PARTS_MAX), second)
 
     def _recent(self, now: float) -> dict[NodeId, _Report]:
         return {
-            witness: word
-            for witness, word in self._words.items()
-            if now - word.heard_at <= WITNESS_SECONDS
+            witness: report
+            for witness, report in self._words.items()
+            if now - report.heard_at <= WITNESS_SECONDS
         }
 
     def _between(self, least: float, most: float) -> float:
@@ -318,7 +318,7 @@ def class_cut_ratio(cut_ratio: float, priority: int, watts_by_class: Sequence[in
     own = min(max(priority, 0), len(CLASS_FACTORS) - 1)
     if sum(watts_by_class) <= 0 or len(watts_by_class) > len(CLASS_FACTORS):
         return min(1.0, cut_ratio)
-    wanted = cut_ratio * sum(watts_by_class)
+    cut_watts = cut_ratio * sum(watts_by_class)
     common = 1.0
     for first_emptied in range(len(watts_by_class), 0, -1):
         giving = sum(
@@ -328,7 +328,7 @@ def class_cut_ratio(cut_ratio: float, priority: int, watts_by_class: Sequence[in
         emptied = sum(watts_by_class[first_emptied:])
         if giving <= 0:
             continue
-        common = max(0.0, wanted - emptied) / giving
+        common = max(0.0, cut_watts - emptied) / giving
         if common * CLASS_FACTORS[first_emptied - 1] <= 1.0:
             break
     return min(1.0, common * CLASS_FACTORS[own])

@@ -48,7 +48,7 @@ class Claimant:
 
     def bounds(self) -> tuple[list[int], list[int]]:
         """Minimum and demand of each member."""
-        return [room.minimum for room in self.rooms], [room.demand for room in self.rooms]
+        return [limits.minimum for limits in self.rooms], [limits.demand for limits in self.rooms]
 
     def claim(self, low: Sequence[int], high: Sequence[int]) -> ShareClaim:
         """Sum per-member bounds into one claim."""
@@ -123,11 +123,11 @@ def target(
     """
     claimants = claimants_of(wants, budget_watts)
     stopped = parked_of(total_shares, claimants)
-    running = [one for one in claimants if one.members[0] not in stopped]
-    owned = dict.fromkeys((node for one in claimants for node in one.members), 0)
-    filled = water_fill(total_shares, [one.claim(*one.bounds()) for one in running])
-    for one, part in zip(running, filled, strict=True):
-        split_among_members(one, part, *one.bounds(), owned)
+    running = [claimant for claimant in claimants if claimant.members[0] not in stopped]
+    owned = dict.fromkeys((node for claimant in claimants for node in claimant.members), 0)
+    filled = water_fill(total_shares, [claimant.claim(*claimant.bounds()) for claimant in running])
+    for claimant, part in zip(running, filled, strict=True):
+        split_among_members(claimant, part, *claimant.bounds(), owned)
     distribute_surplus(total_shares, running, owned)
     return owned
 
@@ -144,9 +144,9 @@ def claimants_of(wants: Mapping[NodeId, PowerDemand], budget_watts: int) -> tupl
         claimants.append(
             Claimant(
                 members=tuple(members),
-                rooms=tuple(one.room for one in alone),
-                weight=sum(one.weight for one in alone),
-                priority=min(one.priority for one in alone),
+                rooms=tuple(claimant.room for claimant in alone),
+                weight=sum(claimant.weight for claimant in alone),
+                priority=min(claimant.priority for claimant in alone),
             )
         )
     return tuple(claimants)
@@ -166,14 +166,14 @@ def parked(
 
 def parked_of(total_shares: int, claimants: Iterable[Claimant]) -> dict[NodeId, None]:
     """Like `parked`, for grouped claimants."""
-    runs = [one for one in claimants if any(room.minimum for room in one.rooms)]
-    needed = sum(room.minimum for one in runs for room in one.rooms)
+    runs = [claimant for claimant in claimants if any(limits.minimum for limits in claimant.rooms)]
+    needed = sum(limits.minimum for claimant in runs for limits in claimant.rooms)
     stopped: dict[NodeId, None] = {}
-    for one in sorted(runs, key=lambda one: (-one.priority, one.members[0])):
+    for claimant in sorted(runs, key=lambda claimant: (-claimant.priority, claimant.members[0])):
         if needed <= total_shares:
             break
-        needed -= sum(room.minimum for room in one.rooms)
-        stopped.update(dict.fromkeys(one.members))
+        needed -= sum(limits.minimum for limits in claimant.rooms)
+        stopped.update(dict.fromkeys(claimant.members))
     return stopped
 
 
@@ -185,18 +185,21 @@ def distribute_surplus(
     if left <= 0:
         return
     rooms = [
-        [room.maximum - owned[node] for node, room in zip(one.members, one.rooms, strict=True)]
-        for one in running
+        [
+            limits.maximum - owned[node]
+            for node, limits in zip(claimant.members, claimant.rooms, strict=True)
+        ]
+        for claimant in running
     ]
-    none = [[0] * len(room) for room in rooms]
+    none = [[0] * len(limits) for limits in rooms]
     # Headroom serves load that has not started, so the present gain does not count.
     claims = [
-        ShareClaim(PRIORITY_WEIGHTS[one.priority] * len(room), 0, sum(room))
-        for one, room in zip(running, rooms, strict=True)
+        ShareClaim(PRIORITY_WEIGHTS[claimant.priority] * len(limits), 0, sum(limits))
+        for claimant, limits in zip(running, rooms, strict=True)
     ]
     filled = water_fill(left, claims)
-    for one, part, low, high in zip(running, filled, none, rooms, strict=True):
-        split_among_members(one, part, low, high, owned)
+    for claimant, part, low, high in zip(running, filled, none, rooms, strict=True):
+        split_among_members(claimant, part, low, high, owned)
     left -= sum(filled)
     if left > 0:
         for node, part in zip(owned, split(left, [1] * len(owned)), strict=True):

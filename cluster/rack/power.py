@@ -90,35 +90,35 @@ class RackPower:
     def start(self, now: float) -> list[Effect]:
         """Start a new incarnation of each persisted ledger."""
         self._tick_seconds = now + TICK_SECONDS * self._rng.random()
-        for currency in sorted(self._books):
-            self._begin(currency, now)
+        for domain_id in sorted(self._books):
+            self._begin(domain_id, now)
         return self._settle(now)
 
     def receive(
         self, sender: NodeId, currency: PowerDomainId, message: Message, now: float
     ) -> list[Effect]:
         """Handle a message from an authenticated sender."""
-        part = self._parts.get(currency)
-        if part is None:
+        domain = self._parts.get(currency)
+        if domain is None:
             return []
         row = row_of(message)
         if row is not None and row.node_id == sender and sender != self._own:
-            part.hear_row(row, now)
+            domain.hear_row(row, now)
         if isinstance(message, AccountUpdate) and message.is_urgent:
-            part.find_short(now)  # lets idle nodes lower their demand before rebalancing
+            domain.find_short(now)  # lets idle nodes lower their demand before rebalancing
             self._decide_soon(now)
         if isinstance(message, RollbackQuery):
-            part.repeat_metered_cut(now)
+            domain.repeat_metered_cut(now)
         if isinstance(message, OverloadReport):
-            part.hear_excess(sender, message, now)
+            domain.hear_excess(sender, message, now)
         else:
-            part.take(part.ledger.receive(sender, message, now))
+            domain.take(domain.ledger.receive(sender, message, now))
         return self._settle(now)
 
     def advance(self, now: float) -> list[Effect]:
         """Run due timers."""
-        for part in self._parts.values():
-            part.advance(now)
+        for domain in self._parts.values():
+            domain.advance(now)
         if self._decide_seconds is not None and now >= self._decide_seconds:
             self._decide_seconds = None
             self._trade(now)
@@ -126,30 +126,30 @@ class RackPower:
             self._tick_seconds = now + TICK_SECONDS
             if self._decide_seconds is None:  # otherwise rebalancing is already scheduled
                 self._trade(now)
-            for part in self._parts.values():
-                part.cover(now)
-                part.divide_budget(self.older_peers, now)
+            for domain in self._parts.values():
+                domain.cover(now)
+                domain.divide_budget(self.older_peers, now)
             self._check_floor(now)
         self._take_hardware(self._actuator.advance(now))
         return self._settle(now)
 
     def deadline(self) -> float | None:
         """Return when `advance` is next due."""
-        wanted = [self._tick_seconds, self._decide_seconds, self._actuator.deadline()]
-        for part in self._parts.values():
-            wanted += part.deadlines()
-        return min((one for one in wanted if one is not None), default=None)
+        deadlines = [self._tick_seconds, self._decide_seconds, self._actuator.deadline()]
+        for domain in self._parts.values():
+            deadlines += domain.deadlines()
+        return min((at for at in deadlines if at is not None), default=None)
 
     def view(self, now: float) -> PowerView:
         """Return a snapshot of the node's power state."""
         return PowerView(
-            ledgers=tuple(part.ledger.view() for part in self._parts.values()),
+            ledgers=tuple(domain.ledger.view() for domain in self._parts.values()),
             actuator=self._actuator.view(now),
             wants=self._wants,
             reason=self._reason,
-            cover_watts=max((part.cover_watts for part in self._parts.values()), default=0),
+            cover_watts=max((domain.cover_watts for domain in self._parts.values()), default=0),
             throttle_watts=max(
-                (part.throttle_watts(self._wants) for part in self._parts.values()), default=0
+                (domain.throttle_watts(self._wants) for domain in self._parts.values()), default=0
             ),
             is_short=self.is_short,
             is_parked=self._is_outside,
@@ -160,17 +160,17 @@ class RackPower:
     @property
     def is_short(self) -> bool:
         """Whether any node in the rack has unmet demand."""
-        return any(part.is_short for part in self._parts.values())
+        return any(domain.is_short for domain in self._parts.values())
 
     def fair_watts(self, now: float) -> float | None:
         """Return the cap that a fully busy node would get here; None if no node is short."""
         weight = replace(self._wants, gain_ratio=1.0).weight
         caps = []
-        for part in self._parts.values():
-            if part.level_watts is not None:
-                caps.append(round(part.level_watts * weight))
-                if part is self._peak_domain:
-                    allowance = int(part.allowance_ratio * (self._floor_watts + caps[-1]))
+        for domain in self._parts.values():
+            if domain.level_watts is not None:
+                caps.append(round(domain.level_watts * weight))
+                if domain is self._peak_domain:
+                    allowance = int(domain.allowance_ratio * (self._floor_watts + caps[-1]))
                     slack = self._regulator.busy_slack_watts(allowance, now)
                     caps.append(max(0, allowance + slack - self._floor_watts))
         return min(caps, default=None)
@@ -185,40 +185,44 @@ class RackPower:
     @property
     def is_throttled(self) -> bool:
         """Whether an emergency cut is in force."""
-        return any(part.emergency.deadline() is not None for part in self._parts.values())
+        return any(domain.emergency.deadline() is not None for domain in self._parts.values())
 
     @property
     def acknowledged(self) -> tuple[str, ...]:
         """IDs of the pending layout changes for which this node has lowered its cap."""
-        return tuple(one for part in self._parts.values() for one in part.ledger.acknowledged)
+        return tuple(
+            acknowledgement
+            for domain in self._parts.values()
+            for acknowledgement in domain.ledger.acknowledged
+        )
 
     def row_of(self, currency: PowerDomainId, node_id: NodeId) -> AccountReport | None:
         """Return a member's latest account report, regardless of age."""
-        part = self._parts.get(currency)
-        return None if part is None else part.market.row(node_id)
+        domain = self._parts.get(currency)
+        return None if domain is None else domain.market.row(node_id)
 
     def row_age_seconds(self, currency: PowerDomainId, node_id: NodeId, now: float) -> float | None:
         """Return the age of a member's latest report, or None without one."""
-        part = self._parts.get(currency)
-        return None if part is None else part.market.age_seconds(node_id, now)
+        domain = self._parts.get(currency)
+        return None if domain is None else domain.market.age_seconds(node_id, now)
 
     def rows(self, now: float) -> tuple[tuple[PowerDomainId, AccountReport], ...]:
         """Return the local account reports for gossip."""
-        rows = ((currency, part.ledger.row(now)) for currency, part in self._parts.items())
-        return tuple((currency, row) for currency, row in rows if row is not None)
+        rows = ((domain_id, domain.ledger.row(now)) for domain_id, domain in self._parts.items())
+        return tuple((domain_id, row) for domain_id, row in rows if row is not None)
 
     def hear_rows(
         self, rows: Iterable[tuple[PowerDomainId, AccountReport]], now: float
     ) -> list[Effect]:
         """Handle gossiped account reports, which the caller must have authenticated."""
-        told: dict[PowerDomainId, PowerDomain] = {}
-        for currency, row in rows:
-            part = self._parts.get(currency)
-            if part is not None and row.node_id != self._own and part.hear_row(row, now):
-                part.ledger.hear_row(row, now)
-                told[currency] = part
-        for part in told.values():
-            part.take(part.ledger.advance(now))
+        updated: dict[PowerDomainId, PowerDomain] = {}
+        for domain_id, row in rows:
+            domain = self._parts.get(domain_id)
+            if domain is not None and row.node_id != self._own and domain.hear_row(row, now):
+                domain.ledger.hear_row(row, now)
+                updated[domain_id] = domain
+        for domain in updated.values():
+            domain.take(domain.ledger.advance(now))
         return self._settle(now)
 
     def hear_charters(
@@ -227,15 +231,15 @@ class RackPower:
         """Apply domain configurations. No retirement is signed until `are_kept` (durable)."""
         was_outside = self._is_outside
         self._is_parked = self._rack_currency in charters
-        for currency, charter in charters.items():
-            if currency not in self._parts:
-                if not _concerns(charter, self._own):
+        for domain_id, config in charters.items():
+            if domain_id not in self._parts:
+                if not _concerns(config, self._own):
                     continue
-                self._begin(currency, now)
-            self._parts[currency].hear_charter(charter, now, is_kept=are_kept)
-            self._parts[currency].divide_budget(self.older_peers, now)
-            if currency == self._rack_currency:
-                floors = (one.floor_watts for one in charter.slots if one.node_id == self._own)
+                self._begin(domain_id, now)
+            self._parts[domain_id].hear_charter(config, now, is_kept=are_kept)
+            self._parts[domain_id].divide_budget(self.older_peers, now)
+            if domain_id == self._rack_currency:
+                floors = (slot.floor_watts for slot in config.slots if slot.node_id == self._own)
                 self._floor_watts = next(floors, 0)
         if was_outside and not self._is_outside and self._actuator.view(now).is_gate_open:
             self._effects.append(hardware.GateOpened())
@@ -243,18 +247,18 @@ class RackPower:
 
     def kept(self, currency: PowerDomainId, number: int, now: float) -> list[Effect]:
         """Confirm that a ledger entry is durable."""
-        part = self._parts[currency]
-        entry, effects = part.ledger.kept(number, now)
+        domain = self._parts[currency]
+        entry, effects = domain.ledger.kept(number, now)
         self._effects.append(EntryPersisted(currency=currency, entry=entry))
-        part.take(effects)
+        domain.take(effects)
         if isinstance(entry, Credited | Switched | BudgetTaken | Opened):
-            part.announce_soon(now)
+            domain.announce_soon(now)
         return self._settle(now)
 
     def doubt(self, now: float) -> list[Effect]:
         """Restart rollback checks after gossip detects a possible restore of memory and disk."""
-        for part in self._parts.values():
-            part.take(part.ledger.doubt(now))
+        for domain in self._parts.values():
+            domain.take(domain.ledger.doubt(now))
         return self._settle(now)
 
     def want(self, wants: PowerDemand, now: float) -> list[Effect]:
@@ -278,10 +282,10 @@ class RackPower:
         step = abs(reported.demand_watts - self._told_demand_watts)
         is_urgent = step > deadband_watts(reported) or reported.weight != self._reported.weight
         self._reported = reported
-        for part in self._parts.values():
-            part.ledger.want(reported if part is regulated else wants)
+        for domain in self._parts.values():
+            domain.ledger.want(reported if domain is regulated else wants)
             if is_urgent:
-                part.announce(now, is_urgent=True)
+                domain.announce(now, is_urgent=True)
         if is_urgent:
             self._told_demand_watts = reported.demand_watts
             self._decide_soon(now)
@@ -316,35 +320,35 @@ class RackPower:
     @property
     def _peak_domain(self) -> PowerDomain | None:
         """The rack's domain, if it has a peak."""
-        part = self._parts.get(self._rack_currency)
-        return part if part and part.charter and part.charter.peak_watts else None
+        domain = self._parts.get(self._rack_currency)
+        return domain if domain and domain.charter and domain.charter.peak_watts else None
 
     def _allowance_watts(self) -> int | None:
         """Return this node's part of the continuous budget, at the inlet; None without a peak."""
-        part = self._peak_domain
-        if part is None:
+        domain = self._peak_domain
+        if domain is None:
             return None
-        return int(part.allowance_ratio * (self._floor_watts + part.ceiling_watts(self._wants)))
+        return int(domain.allowance_ratio * (self._floor_watts + domain.ceiling_watts(self._wants)))
 
     def is_witness(self, currency: PowerDomainId, now: float) -> bool:
         """Whether this node should read the rack meter."""
-        part = self._parts.get(currency)
-        return part is not None and part.is_witness(now)
+        domain = self._parts.get(currency)
+        return domain is not None and domain.is_witness(now)
 
     def measured(
         self, currency: PowerDomainId, watts: float | None, age_seconds: float, now: float
     ) -> list[Effect]:
         """Handle a reading of total rack draw, including floors; None if unavailable."""
-        part = self._parts.get(currency)
-        if part is not None:
-            part.measured(watts, age_seconds, now)
+        domain = self._parts.get(currency)
+        if domain is not None:
+            domain.measured(watts, age_seconds, now)
         return self._settle(now)
 
     def metered(self, draw: MeteredDraw | None, now: float) -> list[Effect]:
         """Handle the result of the rack's independent meters; None if there are none."""
-        part = self._parts.get(self._rack_currency)
-        if part is not None:
-            part.metered(draw, now)
+        domain = self._parts.get(self._rack_currency)
+        if domain is not None:
+            domain.metered(draw, now)
         return self._settle(now)
 
     def constrain(self, constraint: Constraint | None, now: float) -> list[Effect]:
@@ -378,16 +382,16 @@ class RackPower:
     def _settle(self, now: float) -> list[Effect]:
         """Update the cap target, then pass the draw bound to each ledger, until stable."""
         for _ in range(ROUNDS_MAX):
-            wanted = self._wanted(now)
-            if wanted is not None:
-                self._take_hardware(self._actuator.want(wanted, now))
+            target_watts = self._wanted(now)
+            if target_watts is not None:
+                self._take_hardware(self._actuator.want(target_watts, now))
             bound = self._actuator.bound_watts(now)
             is_refused, self._is_refused = self._is_refused, False
             is_moved = is_refused
-            for part in self._parts.values():
+            for domain in self._parts.values():
                 if is_refused:
-                    part.take(part.ledger.refused(now))
-                is_moved = part.take(part.ledger.bounded(bound, now)) or is_moved
+                    domain.take(domain.ledger.refused(now))
+                is_moved = domain.take(domain.ledger.bounded(bound, now)) or is_moved
             if not is_moved:
                 break
         effects = list(self._effects)
@@ -397,8 +401,8 @@ class RackPower:
     def _wanted(self, now: float) -> int | None:
         """Return the target cap, or None if there is none. It never rises in a rollback check."""
         claims = [
-            (part.ceiling_watts(self._wants), f"shares of {currency}")
-            for currency, part in self._parts.items()
+            (domain.ceiling_watts(self._wants), f"shares of {domain_id}")
+            for domain_id, domain in self._parts.items()
         ]
         if (allowance := self._allowance_watts()) is not None:
             cap = allowance + self._regulator.slack_watts(allowance, now)
@@ -408,11 +412,13 @@ class RackPower:
             claims.append((0, f"not a member of {self._rack_currency}"))
         if self._constraint is not None:
             claims.append((self._constraint.watts, self._constraint.reason))
-        if any(part.ledger.is_asking for part in self._parts.values()):
+        if any(domain.ledger.is_asking for domain in self._parts.values()):
             view = self._actuator.view(now)
             if view.in_force_watts is None:
                 return None
-            held = min(one for one in (view.in_force_watts, view.wanted_watts) if one is not None)
+            held = min(
+                value for value in (view.in_force_watts, view.wanted_watts) if value is not None
+            )
             claims.append((held, "waiting for peers to verify the ledger"))
         if not claims:
             return None
@@ -439,24 +445,24 @@ class RackPower:
                 case _:
                     self._effects.append(effect)
 
-    def _begin(self, currency: PowerDomainId, now: float) -> None:
-        book = self._books.get(currency, LedgerState(node_id=self._own, currency=currency))
-        ledger = self._open_ledger(book)
+    def _begin(self, domain_id: PowerDomainId, now: float) -> None:
+        state = self._books.get(domain_id, LedgerState(node_id=self._own, currency=domain_id))
+        ledger = self._open_ledger(state)
         ledger.want(self._wants)
-        part = PowerDomain(
-            currency,
+        domain = PowerDomain(
+            domain_id,
             ledger,
             effects=self._effects,
             rng=self._rng,
             now=now,
             settle_seconds=self._actuator.settle_seconds,
         )
-        self._parts[currency] = part
-        part.take(ledger.start(now))
+        self._parts[domain_id] = domain
+        domain.take(ledger.start(now))
 
-    def _open_ledger(self, book: LedgerState) -> Ledger:
+    def _open_ledger(self, state: LedgerState) -> Ledger:
         return Ledger(
-            book=book,
+            book=state,
             signer=self._signer,
             verifier=self._verifier,
             public_key_of=self._public_key_of,
@@ -469,13 +475,13 @@ class RackPower:
             self._decide_seconds = now + self._patience_seconds
 
     def _trade(self, now: float) -> None:
-        for part in self._parts.values():
-            part.trade(now, settle_seconds=self._actuator.settle_seconds)
+        for domain in self._parts.values():
+            domain.trade(now, settle_seconds=self._actuator.settle_seconds)
 
 
-def _concerns(charter: DomainConfig, own: NodeId) -> bool:
+def _concerns(config: DomainConfig, local_id: NodeId) -> bool:
     """Whether the node holds or may receive shares in this domain."""
-    named = [node_id for node_id, _ in charter.founded.shares]
-    named += [one.node_id for one in charter.joined]
-    named += [node_id for record in charter.retired for node_id, _ in record.added]
-    return own in named
+    named = [node_id for node_id, _ in config.founded.shares]
+    named += [join.node_id for join in config.joined]
+    named += [node_id for record in config.retired for node_id, _ in record.added]
+    return local_id in named

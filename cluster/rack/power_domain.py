@@ -135,8 +135,8 @@ class PowerDomain:
                     self._effects.append(PowerAlarm(line=f"{self.currency}: {line}"))
 
     def _send(self, message: AccountUpdate | OverloadReport, copies: int) -> None:
-        book = self.ledger.book
-        others = tuple(one for one in book.members if one != book.node_id)
+        state = self.ledger.book
+        others = tuple(entry for entry in state.members if entry != state.node_id)
         if others:
             self._effects.append(
                 SendMessage(to=others, currency=self.currency, message=message, copies=copies)
@@ -167,22 +167,22 @@ class PowerDomain:
                 self._alarmed[line] = None
                 self._effects.append(PowerAlarm(line=f"{self.currency}: {line}"))
 
-    def _note_planned_cut(self, charter: DomainConfig, now: float) -> None:
-        book = self.ledger.book
+    def _note_planned_cut(self, config: DomainConfig, now: float) -> None:
+        state = self.ledger.book
         before: float = math.inf  # the first budget cuts from uncapped
         if self.charter is not None:
             before = self.charter.version.watts
-        elif book.is_open:
-            before = book.complied.watts
-        self._superseded = [one for one in self._superseded if now < one[0]]
-        if before > charter.version.watts:
+        elif state.is_open:
+            before = state.complied.watts
+        self._superseded = [entry for entry in self._superseded if now < entry[0]]
+        if before > config.version.watts:
             self._superseded.append((now + self._settle_seconds + PLANNED_CUT_SECONDS, before))
 
-    def _is_planned_excess(self, charter: DomainConfig, watts: float | None, now: float) -> bool:
+    def _is_planned_excess(self, config: DomainConfig, watts: float | None, now: float) -> bool:
         """Whether a reading was within the budget before a cut that is still taking effect."""
-        limit_watts = MEASURED_RATIO_MAX * charter.limit_watts
+        limit_watts = MEASURED_RATIO_MAX * config.limit_watts
         return watts is not None and any(
-            now < until and watts <= limit_watts + before - charter.version.watts
+            now < until and watts <= limit_watts + before - config.version.watts
             for until, before in self._superseded
         )
 
@@ -210,27 +210,27 @@ class PowerDomain:
 
         Two readers tolerate one faulty node without overloading a slow meter.
         """
-        book = self.ledger.book
+        state = self.ledger.book
         live = [
             node_id
-            for node_id in sorted(book.members)
-            if node_id == book.node_id or self.market.is_alive(node_id, now)
+            for node_id in sorted(state.members)
+            if node_id == state.node_id or self.market.is_alive(node_id, now)
         ]
         return live[:WITNESSES]
 
     def measured(self, watts: float | None, age_seconds: float, now: float) -> None:
         """Handle a rack meter reading."""
-        charter = self.charter
-        if charter is None or watts is None or self._is_planned_excess(charter, watts, now):
+        config = self.charter
+        if config is None or watts is None or self._is_planned_excess(config, watts, now):
             return
-        watts, limit_watts = self._reported.compare(charter, watts, now)
+        watts, limit_watts = self._reported.compare(config, watts, now)
         self._take_emergency(
             self.emergency.measured(
                 watts,
                 age_seconds,
                 limit_watts,
                 now,
-                budget_watts=charter.version.watts,
+                budget_watts=config.version.watts,
                 is_only_reader=len(self._readers(now)) == 1,
             )
         )
@@ -253,8 +253,8 @@ class PowerDomain:
             lag_seconds=self._settle_seconds + METER_LAG_SECONDS,
         )
         if effects and not self.is_witness(now):
-            effects = [one for one in effects if not isinstance(one, BroadcastEmergency)]
-        self._metered_cut = [one for one in effects if isinstance(one, BroadcastEmergency)]
+            effects = [entry for entry in effects if not isinstance(entry, BroadcastEmergency)]
+        self._metered_cut = [entry for entry in effects if isinstance(entry, BroadcastEmergency)]
         self._take_emergency(effects)
 
     def repeat_metered_cut(self, now: float) -> None:
@@ -277,39 +277,41 @@ class PowerDomain:
         )
 
     def _watts_by_class(self, wants: PowerDemand) -> tuple[int, ...]:
-        book = self.ledger.book
+        state = self.ledger.book
         held: Counter[int] = Counter({wants.priority: self.ledger.allowance_watts})
-        for node_id in book.members:
+        for node_id in state.members:
             row = self.market.row(node_id)
-            if row is not None and row.epoch == book.epoch:
-                held[row.wants.priority] += watts_of(row.shares, book.version.watts)
+            if row is not None and row.epoch == state.epoch:
+                held[row.wants.priority] += watts_of(row.shares, state.version.watts)
         return tuple(held[priority] for priority in range(len(PRIORITY_WEIGHTS)))
 
     def trade(self, now: float, *, settle_seconds: float) -> None:
         """Start the transfers that rebalancing proposes, given the hardware's settle time."""
-        ledger, book = self.ledger, self.ledger.book
+        ledger, state = self.ledger, self.ledger.book
         row = ledger.row(now)
         if row is not None:
             self._add_up(row, now)
         if row is None or not ledger.may_trade:
             return
-        budget = book.version.watts
+        budget = state.version.watts
         if ledger.view().reserved_shares and self.market.is_below_target(
-            row, book.members, budget, now, last_in=book.last_in
+            row, state.members, budget, now, last_in=state.last_in
         ):
             self.take(ledger.withdraw(now))
             self.announce(now, is_urgent=True)
             row = ledger.row(now) or row
         self.find_short(now)
         self.level_watts = self.market.level_watts(
-            row, book.members, budget, now, last_in=book.last_in
+            row, state.members, budget, now, last_in=state.last_in
         )
         if row.is_refusing and self._rng.random() > PROBE_RATIO:
             return
         least = now - GROWING_RATIO * settle_seconds
-        growing = {to: None for to, began in self._begun_seconds.items() if began >= least}
+        growing = {
+            to: None for to, started_at in self._begun_seconds.items() if started_at >= least
+        }
         gifts = self.market.gives(
-            row, book.members, budget, now, last_in=book.last_in, growing=growing
+            row, state.members, budget, now, last_in=state.last_in, growing=growing
         )
         if row.is_refusing and not gifts:
             ledger.nothing_asked()
@@ -323,10 +325,10 @@ class PowerDomain:
 
     def find_short(self, now: float) -> None:
         """Update whether any member has unmet demand."""
-        book, row = self.ledger.book, self.ledger.row(now)
+        state, row = self.ledger.book, self.ledger.row(now)
         if row is not None:
             short = self.market.short_watts(
-                row, book.members, book.version.watts, now, last_in=book.last_in
+                row, state.members, state.version.watts, now, last_in=state.last_in
             )
             self.is_short = bool(short)
 
@@ -347,26 +349,26 @@ class PowerDomain:
         row = self.ledger.row(now)
         if self.charter is None or row is None:
             return
-        book = self.ledger.book
+        state = self.ledger.book
         watts = self.market.coverage(
             row,
-            book.members,
+            state.members,
             self.charter.budgets,
             now - self._version_seconds - max(0.0, self._settle_seconds - COVER_SETTLE_SECONDS),
             now,
-            last_in=book.last_in,
+            last_in=state.last_in,
         )
         if watts == 0 or watts > self.cover_watts or self.cover_watts - watts > COVER_WATTS_MIN:
             self.cover_watts = watts
 
     def divide_budget(self, older_peers: Container[NodeId], now: float) -> None:
         """Update `allowance_ratio`. Silent, refusing and older nodes count at their caps."""
-        config, book, own = self.charter, self.ledger.book, self.ledger.row(now)
+        config, state, own = self.charter, self.ledger.book, self.ledger.row(now)
         if config is None or config.peak_watts is None or own is None:
             self.allowance_ratio = 1.0
             return
-        rows = self.market.partners(own, book.members, now)
-        regulating = holdings(rows, own.node_id, book.last_in)
+        rows = self.market.partners(own, state.members, now)
+        regulating = holdings(rows, own.node_id, state.last_in)
         if now - self._started_seconds < GRACE_SECONDS:  # peers have had no time to report
             regulating = dict.fromkeys(config.holders, 0)
         ratio = allowance_ratio(
@@ -386,8 +388,8 @@ class PowerDomain:
         self._announced_seconds = now
         row = self.ledger.row(now)
         if row is not None:
-            told = AccountUpdate(row=row, is_urgent=is_urgent)
-            self._send(told, URGENT_COPIES if is_urgent else 1)
+            update = AccountUpdate(row=row, is_urgent=is_urgent)
+            self._send(update, URGENT_COPIES if is_urgent else 1)
 
 
 def row_of(message: object) -> AccountReport | None:

@@ -49,12 +49,12 @@ def pair(donors: Mapping[NodeId, int], takers: Mapping[NodeId, int]) -> tuple[Tr
     to, missing = next(waiting, None), 0
     if to is not None:
         missing = takers[to]
-    for giver in sorted(donors):
-        spare = donors[giver]
+    for donor in sorted(donors):
+        spare = donors[donor]
         while to is not None and spare > 0:
             moved = min(spare, missing)
             if moved > 0:
-                transfers.append(Transfer(giver, to, moved))
+                transfers.append(Transfer(donor, to, moved))
             spare, missing = spare - moved, missing - moved
             if missing <= 0:
                 to = next(waiting, None)
@@ -103,13 +103,13 @@ class Rebalancer:
 
     def age_seconds(self, node_id: NodeId, now: float) -> float | None:
         """Return the age of a node's latest report, or None without one."""
-        heard_at = self._heard_at.get(node_id)
-        return None if heard_at is None else now - heard_at
+        received_at = self._heard_at.get(node_id)
+        return None if received_at is None else now - received_at
 
     def is_alive(self, node_id: NodeId, now: float) -> bool:
         """Whether the node reported recently."""
-        heard_at = self._heard_at.get(node_id)
-        return heard_at is not None and now - heard_at <= ROW_ALIVE_SECONDS
+        received_at = self._heard_at.get(node_id)
+        return received_at is not None and now - received_at <= ROW_ALIVE_SECONDS
 
     def silent(self, members: Sequence[NodeId], now: float) -> tuple[NodeId, ...]:
         """Return members without a recent report, which includes the local node if listed."""
@@ -136,20 +136,20 @@ class Rebalancer:
         rows = self.partners(own_row, members, now)
         if len(rows) < 2:
             return ()
-        held = holdings(rows, me, last_in)
-        if held[me] > own_row.shares:
+        balances = holdings(rows, me, last_in)
+        if balances[me] > own_row.shares:
             return ()  # giving now would lower the cap below the target until the rest arrives
-        aims = self._aims(rows, held, len(members), budget_watts)
-        donors, takers = _sides(rows, held, aims, budget_watts)
-        if me not in donors or not takers:
+        aims = self._aims(rows, balances, len(members), budget_watts)
+        donors, recipients = _sides(rows, balances, aims, budget_watts)
+        if me not in donors or not recipients:
             return ()
-        busy = {one.to: None for one in own_row.promises if one.to not in growing}
+        busy = {transfer.to: None for transfer in own_row.promises if transfer.to not in growing}
         least = shares_of(TRANSFER_WATTS_MIN, budget_watts)
         spendable = own_row.shares
         gifts: list[ProposedTransfer] = []
-        for giver, to, wished in pair(donors, takers):
+        for donor, to, wished in pair(donors, recipients):
             shares = min(wished, spendable)
-            if giver == me and to not in busy and shares >= least:
+            if donor == me and to not in busy and shares >= least:
                 spendable -= shares
                 gifts.append(ProposedTransfer(to=to, shares=shares))
         return tuple(gifts)
@@ -165,10 +165,10 @@ class Rebalancer:
     ) -> bool:
         """Whether the local node would need shares back after its transfers."""
         me, rows = own_row.node_id, self.partners(own_row, members, now)
-        held = holdings(rows, me, last_in)
-        aim = self._aims(rows, held, len(members), budget_watts)[me]
+        balances = holdings(rows, me, last_in)
+        aim = self._aims(rows, balances, len(members), budget_watts)[me]
         lacking = min(watts_of(aim, budget_watts), own_row.wants.demand_watts) - watts_of(
-            held[me], budget_watts
+            balances[me], budget_watts
         )
         return lacking > burst_deadband_watts(own_row.wants)
 
@@ -197,7 +197,7 @@ class Rebalancer:
     def _aims(
         self,
         rows: Mapping[NodeId, AccountReport],
-        held: Mapping[NodeId, int],
+        balances: Mapping[NodeId, int],
         members_count: int,
         budget_watts: int,
     ) -> Mapping[NodeId, int]:
@@ -205,7 +205,7 @@ class Rebalancer:
             node: bounded_wants(row.wants, budget_watts, members_count)
             for node, row in rows.items()
         }
-        question = (sum(held.values()), wants, budget_watts)
+        question = (sum(balances.values()), wants, budget_watts)
         if self._aimed is None or self._aimed[0] != question:
             self._aimed = question, self._aim(*question)
         return self._aimed[1]
@@ -221,12 +221,12 @@ class Rebalancer:
     ) -> dict[NodeId, int]:
         """Return each live node's unmet demand, omitting shortfalls within half a deadband."""
         rows = self.partners(own_row, members, now)
-        held = holdings(rows, own_row.node_id, last_in)
+        balances = holdings(rows, own_row.node_id, last_in)
         short: dict[NodeId, int] = {}
         for node_id, row in rows.items():
             wants = row.wants
             lacking = min(wants.demand_watts, wants.maximum_watts) - watts_of(
-                held[node_id], budget_watts
+                balances[node_id], budget_watts
             )
             if 2 * lacking > deadband_watts(wants):
                 short[node_id] = lacking
@@ -268,13 +268,13 @@ class Rebalancer:
                 confirmed[node_id] = row
             else:
                 at_worst = max(at_worst, _largest_since(row, versions))
-        held = holdings(confirmed, own_row.node_id, last_in)
-        all_held = sum(held.values())
+        balances = holdings(confirmed, own_row.node_id, last_in)
+        all_held = sum(balances.values())
         if at_worst <= newest.watts or all_held <= 0:
             return 0
         # The unconfirmed nodes' excess times the local fraction of confirmed shares, rounded up.
         lacking = SHARES_TOTAL - all_held
-        part = max(0, lacking) * (at_worst - newest.watts) * held[own_row.node_id]
+        part = max(0, lacking) * (at_worst - newest.watts) * balances[own_row.node_id]
         return -(-part // (SHARES_TOTAL * all_held))
 
     def partners(
@@ -298,21 +298,21 @@ def holdings(
     rows: Mapping[NodeId, AccountReport], me: NodeId, last_in: Mapping[NodeId, int]
 ) -> dict[NodeId, int]:
     """Return each node's balance plus uncredited transfers from the other given nodes."""
-    held = {node_id: row.shares for node_id, row in rows.items()}
-    for giver, row in rows.items():
+    balances = {node_id: row.shares for node_id, row in rows.items()}
+    for donor, row in rows.items():
         for promise in row.promises:
-            taker = rows.get(promise.to)
-            if taker is None:
+            recipient = rows.get(promise.to)
+            if recipient is None:
                 continue
             if promise.to == me:
-                arrived = last_in.get(giver, 0)
+                arrived = last_in.get(donor, 0)
             else:
                 arrived = next(
-                    (credit.sequence for credit in taker.credits if credit.giver == giver), 0
+                    (credit.sequence for credit in recipient.credits if credit.giver == donor), 0
                 )
             if promise.sequence > arrived:
-                held[promise.to] += promise.shares
-    return held
+                balances[promise.to] += promise.shares
+    return balances
 
 
 def bounded_wants(wants: PowerDemand, budget_watts: int, members_count: int) -> PowerDemand:
@@ -342,7 +342,7 @@ def burst_deadband_watts(wants: PowerDemand) -> int:
 
 def _sides(
     rows: Mapping[NodeId, AccountReport],
-    held: Mapping[NodeId, int],
+    balances: Mapping[NodeId, int],
     aims: Mapping[NodeId, int],
     budget_watts: int,
 ) -> tuple[dict[NodeId, int], dict[NodeId, int]]:
@@ -351,25 +351,25 @@ def _sides(
     Unmet demand takes precedence over burst headroom. Recipients use half the donors' deadband, so
     that two nodes cannot stall just inside it.
     """
-    takers: dict[NodeId, int] = {}
+    recipients: dict[NodeId, int] = {}
     for node_id, row in rows.items():
         demand = shares_of(row.wants.demand_watts, budget_watts)
-        lacking = min(aims[node_id], demand) - held[node_id]
+        lacking = min(aims[node_id], demand) - balances[node_id]
         if 2 * lacking > shares_of(deadband_watts(row.wants), budget_watts):
-            takers[node_id] = lacking
+            recipients[node_id] = lacking
     bands = {node_id: deadband_watts(row.wants) for node_id, row in rows.items()}
-    if not takers:
+    if not recipients:
         for node_id, row in rows.items():
             wide = burst_deadband_watts(row.wants)
             bands[node_id] = wide // 2
-            if aims[node_id] - held[node_id] > shares_of(wide, budget_watts):
-                takers[node_id] = aims[node_id] - held[node_id]
+            if aims[node_id] - balances[node_id] > shares_of(wide, budget_watts):
+                recipients[node_id] = aims[node_id] - balances[node_id]
     donors = {
-        node_id: held[node_id] - aims[node_id]
+        node_id: balances[node_id] - aims[node_id]
         for node_id, band in bands.items()
-        if held[node_id] - aims[node_id] > shares_of(band, budget_watts)
+        if balances[node_id] - aims[node_id] > shares_of(band, budget_watts)
     }
-    return donors, takers
+    return donors, recipients
 
 
 def _newest(versions: Sequence[BudgetVersion]) -> BudgetVersion | None:

@@ -50,7 +50,17 @@ def encode_report(report: NodeReport) -> bytes:
 def decode_report(part: bytes) -> NodeReport:
     """Decode a node report, or raise `Malformed`."""
     match decode_document(part):
-        case (1, bytes() as node_id, str() as status, since, heard, state, state_age, digest, *_):
+        case (
+            1,
+            bytes() as node_id,
+            str() as status,
+            since,
+            contact_age,
+            state,
+            state_age,
+            digest,
+            *_,
+        ):
             is_text = len(status) <= STATUS_CHARACTERS_MAX and status.isprintable()
             if not is_text or not (state is None or isinstance(state, bytes)):
                 raise Malformed("node report has an invalid status or state")
@@ -58,7 +68,7 @@ def decode_report(part: bytes) -> NodeReport:
                 node_id=NodeId.from_wire(node_id),
                 status=status,
                 status_age_seconds=_read(since),
-                heard_age_seconds=_read(heard),
+                heard_age_seconds=_read(contact_age),
                 state=state,
                 state_age_seconds=_read(state_age),
                 view_digest=digest if isinstance(digest, int) else None,

@@ -25,8 +25,8 @@ def summarise(
     rack: RackId, nodes: Sequence[ObservedNode], *, power: RackBudgetSummary = NO_RACK_BUDGET
 ) -> RackState:
     """Summarize a rack. Nodes that are not live contribute only status and held job counts."""
-    here = [one for one in nodes if one.status in ("alive", "degraded", "suspect")]
-    states = [one.state for one in here if one.state is not None]
+    here = [node for node in nodes if node.status in ("alive", "degraded", "suspect")]
+    states = [node.state for node in here if node.state is not None]
     temperatures = [
         state.temperature_max_celsius
         for state in states
@@ -34,20 +34,20 @@ def summarise(
     ]
     return RackState(
         rack=rack,
-        counts=_counted(one.status for one in nodes),
+        counts=_counted(node.status for node in nodes),
         power_draw_watts=_total(
             (
-                one.state.power_draw_watts,
-                one.state.is_power_draw_estimated,
-                _age(one.age_seconds, one.state.power_draw_age_seconds),
+                node.state.power_draw_watts,
+                node.state.is_power_draw_estimated,
+                _age(node.age_seconds, node.state.power_draw_age_seconds),
             )
-            for one in here
-            if one.state is not None
+            for node in here
+            if node.state is not None
         ),
         power_cap_watts=_total(
-            (one.state.power_cap_watts, False, one.age_seconds)
-            for one in here
-            if one.state is not None
+            (node.state.power_cap_watts, False, node.age_seconds)
+            for node in here
+            if node.state is not None
         ),
         power=power,
         gpu_count=_sum(state.gpu_count for state in states),
@@ -59,9 +59,9 @@ def summarise(
             [
                 *(state.jobs for state in states),
                 *(
-                    JobCounts(held=one.state.jobs.total)
-                    for one in nodes
-                    if one.status == "failed" and one.state is not None
+                    JobCounts(held=node.state.jobs.total)
+                    for node in nodes
+                    if node.status == "failed" and node.state is not None
                 ),
             ]
         ),
@@ -71,10 +71,10 @@ def summarise(
 def add_jobs(counts: Sequence[JobCounts]) -> JobCounts:
     """Sum job counts; a count that no node reports stays None."""
     return JobCounts(
-        running=_sum(one.running for one in counts),
-        migrating=_sum(one.migrating for one in counts),
-        held=_sum(one.held for one in counts),
-        queued=_sum(one.queued for one in counts),
+        running=_sum(job_counts.running for job_counts in counts),
+        migrating=_sum(job_counts.migrating for job_counts in counts),
+        held=_sum(job_counts.held for job_counts in counts),
+        queued=_sum(job_counts.queued for job_counts in counts),
     )
 
 
@@ -82,10 +82,10 @@ def _counted(names: Iterable[str]) -> tuple[tuple[str, int], ...]:
     return tuple(sorted(Counter(names).items()))
 
 
-def _age(heard_seconds: float | None, told_seconds: float | None) -> float | None:
-    if heard_seconds is None or told_seconds is None:
+def _age(contact_seconds: float | None, reported_seconds: float | None) -> float | None:
+    if contact_seconds is None or reported_seconds is None:
         return None
-    return heard_seconds + told_seconds
+    return contact_seconds + reported_seconds
 
 
 def _total(parts: Iterable[tuple[float | None, bool, float | None]]) -> Total:

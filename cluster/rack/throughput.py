@@ -84,23 +84,23 @@ def throughput_target(
     """
     claimants = claimants_of(wants, budget_watts)
     stopped = parked_of(total_shares, claimants)
-    running = [one for one in claimants if one.members[0] not in stopped]
-    slopes = [_slope(one, curves.get(one.members[0], STRAIGHT)) for one in running]
-    owned = dict.fromkeys((node for one in claimants for node in one.members), 0)
-    for one, part in zip(running, _parts(total_shares, slopes), strict=True):
-        split_among_members(one, part, *one.bounds(), owned)
+    running = [claimant for claimant in claimants if claimant.members[0] not in stopped]
+    slopes = [_slope(claimant, curves.get(claimant.members[0], STRAIGHT)) for claimant in running]
+    owned = dict.fromkeys((node for claimant in claimants for node in claimant.members), 0)
+    for claimant, part in zip(running, _parts(total_shares, slopes), strict=True):
+        split_among_members(claimant, part, *claimant.bounds(), owned)
     distribute_surplus(total_shares, running, owned)
     return owned
 
 
-def _slope(one: Claimant, curve: Curve) -> _Slope:
-    low = sum(room.minimum for room in one.rooms)
-    demand = sum(room.demand for room in one.rooms)
-    maximum = sum(room.maximum for room in one.rooms)
+def _slope(claimant: Claimant, curve: Curve) -> _Slope:
+    low = sum(limits.minimum for limits in claimant.rooms)
+    demand = sum(limits.demand for limits in claimant.rooms)
+    maximum = sum(limits.maximum for limits in claimant.rooms)
     high = max(low, min(demand, round(curve.knee_ratio * maximum)))
     start = curve.start_ratio * maximum
     return _Slope(
-        ShareClaim(one.weight, low, high),
+        ShareClaim(claimant.weight, low, high),
         start=start,
         span=maximum - start,
         exponent=curve.exponent,

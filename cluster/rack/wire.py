@@ -82,8 +82,8 @@ def encode_node_state(state: NodeState) -> bytes:
         _scale(state.loop_lag_seconds, _THOUSANDTHS),
     )
     rows = tuple(
-        (currency, encode_document(encode_row(row)))
-        for currency, row in state.power_rows[:_ROWS_MAX]
+        (domain_id, encode_document(encode_row(row)))
+        for domain_id, row in state.power_rows[:_ROWS_MAX]
     )
     later: tuple[Value, ...] = (
         rows,
@@ -98,8 +98,8 @@ def encode_node_state(state: NodeState) -> bytes:
         _CONTROLS.get(state.budget_control),
     )
     if state.conditions or state.omitted_condition_count:
-        room = STATE_BYTES_MAX - len(encode_document((*fields, *later)))
-        later += (encode_conditions(state.conditions, state.omitted_condition_count, room),)
+        free_bytes = STATE_BYTES_MAX - len(encode_document((*fields, *later)))
+        later += (encode_conditions(state.conditions, state.omitted_condition_count, free_bytes),)
     return encode_document((*fields, *_trim_defaults(later)))
 
 
@@ -277,9 +277,9 @@ def _decode_rows(value: Value) -> tuple[tuple[PowerDomainId, AccountReport], ...
     rows: list[tuple[PowerDomainId, AccountReport]] = []
     for one in value[:_ROWS_MAX] if isinstance(value, tuple) else ():
         match one:
-            case (str() as currency, bytes() as row):
+            case (str() as domain_id, bytes() as row):
                 with contextlib.suppress(Malformed):
-                    rows.append((read_domain_id(currency), decode_row(decode_document(row))))
+                    rows.append((read_domain_id(domain_id), decode_row(decode_document(row))))
             case _:
                 continue
     return tuple(rows)
@@ -322,12 +322,12 @@ def _encode_meter(meter: MeterReport) -> Value:
 
 def _decode_meters(value: Value) -> tuple[MeterReport, ...]:
     meters = value[:RACK_METERS_MAX] if isinstance(value, tuple) else ()
-    return tuple(_decode_meter(_Fields(one)) for one in meters if isinstance(one, tuple))
+    return tuple(_decode_meter(_Fields(meter)) for meter in meters if isinstance(meter, tuple))
 
 
 def _decode_meter(fields: _Fields) -> MeterReport:
     name, fingerprint, word = fields.text(), fields.count(), fields.text()
-    state = next((one for one in MeterState if one == word), MeterState.INVALID)
+    state = next((state for state in MeterState if state == word), MeterState.INVALID)
     watts = fields.scaled(_TENTHS)
     if state is MeterState.OK and (watts is None or watts < 0):
         state = MeterState.INVALID

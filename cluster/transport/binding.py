@@ -36,31 +36,31 @@ def open_udp_socket(host: str, port: int) -> socket.socket:
 
     Port 0 selects a free port; host `::` binds all IPv4 and IPv6 addresses.
     """
-    opened = _open(host, port, socket.SOCK_DGRAM)
+    sock = _open(host, port, socket.SOCK_DGRAM)
     try:
         # Also needed on IPv6 sockets, for errors from IPv4 destinations.
-        opened.setsockopt(socket.IPPROTO_IP, IP_RECVERR, 1)
-        if opened.family == socket.AF_INET6:
-            opened.setsockopt(socket.IPPROTO_IPV6, IPV6_RECVERR, 1)
+        sock.setsockopt(socket.IPPROTO_IP, IP_RECVERR, 1)
+        if sock.family == socket.AF_INET6:
+            sock.setsockopt(socket.IPPROTO_IPV6, IPV6_RECVERR, 1)
         # Optional timestamps identify datagrams that were queued during a pause.
         with contextlib.suppress(OSError):
-            opened.setsockopt(socket.SOL_SOCKET, SO_TIMESTAMPNS, 1)
-        _raise_buffer(opened)
+            sock.setsockopt(socket.SOL_SOCKET, SO_TIMESTAMPNS, 1)
+        _raise_buffer(sock)
     except OSError as error:
-        opened.close()
+        sock.close()
         raise _explain(error, host, port, "UDP") from None
-    return opened
+    return sock
 
 
 def open_tcp_socket(host: str, port: int) -> socket.socket:
     """Open a non-blocking listening TCP socket, or raise `BindError`."""
-    opened = _open(host, port, socket.SOCK_STREAM)
+    sock = _open(host, port, socket.SOCK_STREAM)
     try:
-        opened.listen(STREAM_BACKLOG)
+        sock.listen(STREAM_BACKLOG)
     except OSError as error:
-        opened.close()
+        sock.close()
         raise _explain(error, host, port, "TCP") from None
-    return opened
+    return sock
 
 
 def open_both_sockets(host: str, port: int) -> tuple[socket.socket, socket.socket]:
@@ -80,12 +80,12 @@ def open_both_sockets(host: str, port: int) -> tuple[socket.socket, socket.socke
 def _open(host: str, port: int, kind: socket.SocketKind) -> socket.socket:
     protocol = "UDP" if kind == socket.SOCK_DGRAM else "TCP"
     try:
-        found = socket.getaddrinfo(host or None, port, type=kind, flags=socket.AI_PASSIVE)
+        candidates = socket.getaddrinfo(host or None, port, type=kind, flags=socket.AI_PASSIVE)
     except UnicodeError:
         raise BindError(f"{host!r} is not a host name") from None
     except OSError as error:
         raise BindError(f"cannot bind {host}: {error.strerror or error}") from None
-    family, _, _, _, where = found[0]
+    family, _, _, _, where = candidates[0]
     try:
         return _bind(family, kind, where)  # type: ignore[arg-type]  # of IPv4 or IPv6, by its flags
     except OSError as error:
@@ -93,29 +93,29 @@ def _open(host: str, port: int, kind: socket.SocketKind) -> socket.socket:
 
 
 def _bind(family: int, kind: socket.SocketKind, where: SocketAddress) -> socket.socket:
-    opened = socket.socket(family, kind)
+    sock = socket.socket(family, kind)
     try:
         if kind == socket.SOCK_STREAM:
             # TCP only: on UDP this would let another process bind the same port.
-            opened.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+            sock.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
             # Accepted connections inherit it.
-            opened.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, WRITE_STALL_MILLISECONDS)
+            sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, WRITE_STALL_MILLISECONDS)
         if family == socket.AF_INET6:
-            opened.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 0)
-        opened.bind(where)
-        opened.setblocking(False)
+            sock.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 0)
+        sock.bind(where)
+        sock.setblocking(False)
     except OSError:
-        opened.close()
+        sock.close()
         raise
-    return opened
+    return sock
 
 
-def _raise_buffer(opened: socket.socket) -> None:
+def _raise_buffer(sock: socket.socket) -> None:
     """Enlarge the receive buffer, beyond the system limit if privileged."""
     with contextlib.suppress(OSError):
-        opened.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, RECEIVE_BUFFER_BYTES)
+        sock.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, RECEIVE_BUFFER_BYTES)
     with contextlib.suppress(OSError):
-        opened.setsockopt(socket.SOL_SOCKET, _SO_RCVBUFFORCE, RECEIVE_BUFFER_BYTES)
+        sock.setsockopt(socket.SOL_SOCKET, _SO_RCVBUFFORCE, RECEIVE_BUFFER_BYTES)
 
 
 def _explain(error: OSError, host: str, port: int, protocol: str) -> BindError:

@@ -90,14 +90,14 @@ class PeerConnection:
 
     async def send_many(self, frames: Iterable[Frame]) -> None:
         """Send frames in order, batching small ones."""
-        held = bytearray()
+        buffer = bytearray()
         for frame in frames:
-            held += encode_frame(frame)
-            if len(held) >= _SENT_TOGETHER_BYTES:
-                await self._send(held)
-                held.clear()
-        if held:
-            await self._send(held)
+            buffer += encode_frame(frame)
+            if len(buffer) >= _SENT_TOGETHER_BYTES:
+                await self._send(buffer)
+                buffer.clear()
+        if buffer:
+            await self._send(buffer)
 
     async def _send(self, data: bytes | bytearray) -> None:
         with _one_line():

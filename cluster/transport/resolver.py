@@ -28,15 +28,15 @@ _PROBES = (Address("192.0.2.1:9"), Address("[2001:db8::1]:9"))
 
 async def look_up(names: Sequence[str]) -> tuple[Address, ...]:
     """Resolve HOST:PORT strings, skipping names that fail."""
-    found: dict[Address, None] = {}
+    addresses: dict[Address, None] = {}
     for name in names:
         try:
             host, port = split_address(name)
         except Malformed:
             continue
         for address in await _addresses(host):
-            found[join_address(address, port)] = None
-    return tuple(found)
+            addresses[join_address(address, port)] = None
+    return tuple(addresses)
 
 
 async def _addresses(host: str) -> tuple[str, ...]:
@@ -99,13 +99,13 @@ class AdvertisedAddress:
         if self._wanted is None:
             return own_address(self._bound, None, seeds)
         every = await self._look_up((self._wanted,))
-        found = tuple(address for address in every if is_served(address, self._bound))
+        addresses = tuple(address for address in every if is_served(address, self._bound))
         self.trouble = None
-        if found and self._latest not in found:
-            self._latest = found[0]
+        if addresses and self._latest not in addresses:
+            self._latest = addresses[0]
         if not every:
             self.trouble = f"cluster_advertise: {self._wanted} is not found; check the name"
-        elif not found:
+        elif not addresses:
             self.trouble = (
                 f"cluster_advertise: {self._wanted} has no IPv4 address, but cluster_bind is IPv4 "
                 "only; bind [::] for both families"
@@ -183,7 +183,7 @@ def _source_towards(host: str) -> str | None:
 
 def _interface_addresses() -> list[str]:
     """Return the first IPv4 address of each non-loopback interface."""
-    found: list[str] = []
+    addresses: list[str] = []
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as asking:
         for _, name in socket.if_nameindex():
             try:
@@ -192,8 +192,8 @@ def _interface_addresses() -> list[str]:
                 continue
             address = ipaddress.IPv4Address(answer[20:24])
             if not address.is_loopback:
-                found.append(str(address))
-    return found
+                addresses.append(str(address))
+    return addresses
 
 
 def _is_ip(host: str) -> bool:

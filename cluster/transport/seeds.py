@@ -30,10 +30,10 @@ class Seeds:
 
     async def look(self) -> bool:
         """Resolve the names; return whether their addresses changed."""
-        found = await self._look_up(self._names)
-        if not found or found == self.named:
+        resolved = await self._look_up(self._names)
+        if not resolved or resolved == self.named:
             return False
-        self.named = found
+        self.named = resolved
         return True
 
     @property

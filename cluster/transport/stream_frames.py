@@ -174,12 +174,12 @@ def _fields(frame: Hello | Request | End | Fault) -> Document:
 
 
 def _read_hello(fields: Document) -> Hello:
-    certificate, issuer, advertised, seen, version = _take(fields, 5)
+    certificate, issuer, advertised, observed, version = _take(fields, 5)
     return Hello(
         certificate=_certificate(certificate),
         issuer_certificate=_certificate(issuer),
         advertised=Address(read_printable(advertised, ADDRESS_CHARACTERS_MAX)),
-        seen=Address(read_printable(seen, ADDRESS_CHARACTERS_MAX)),
+        seen=Address(read_printable(observed, ADDRESS_CHARACTERS_MAX)),
         agent_version=read_printable(version, VERSION_CHARACTERS_MAX),
     )
 

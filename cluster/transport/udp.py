@@ -147,8 +147,8 @@ class UdpDriver(Generic[_EffectT]):
 
     def _arm(self) -> None:
         """Set the timer to the next deadline, or to now if errors are pending."""
-        asked = self._core.deadline()
-        asked_seconds = math.inf if asked is None else asked
+        deadline = self._core.deadline()
+        asked_seconds = math.inf if deadline is None else deadline
         now = self._clock()
         if asked_seconds != self._asked_seconds:
             self._asked_seconds = asked_seconds

@@ -119,9 +119,9 @@ class Analyzer:
         is_long = start.at_seconds - earlier[0].at_seconds >= BASELINE_SECONDS_MIN
         if is_long and len(earlier) >= SAMPLES_MIN:
             baseline = dips.typical([past.gpus[uuid] for past in earlier])
-            if found := dips.sustained(baseline, recent):
+            if detected := dips.sustained(baseline, recent):
                 level = dips.typical(recent)
-                dip = Dip(uuid=uuid, start=start, baseline=baseline, level=level, symptoms=found)
+                dip = Dip(uuid=uuid, start=start, baseline=baseline, level=level, symptoms=detected)
         was_idle = all(dips.is_idle(past.gpus[uuid]) for past in earlier[-SAMPLES_MIN:])
         if was_idle or not dips.is_same_work(previous, recent[0]):
             track.since_seconds = start.at_seconds

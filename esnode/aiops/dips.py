@@ -62,28 +62,28 @@ def symptoms(baseline: GpuSample, sample: GpuSample, scale: float = 1.0) -> set[
         return set()
     if sample.is_lost:
         return {Symptom.LOST}
-    found = set()
+    detected = set()
     before, now = baseline.utilization_ratio, sample.utilization_ratio
     if before is not None and now is not None and before >= BUSY_RATIO:
         if before - now > UTILIZATION_DROP * scale:
-            found.add(Symptom.UTILIZATION)
+            detected.add(Symptom.UTILIZATION)
         # A lightly loaded GPU lowers its clock by design.
         is_loaded = now >= BUSY_RATIO or not HARMFUL_THROTTLE_REASONS.isdisjoint(
             sample.throttle_reasons or ()
         )
         if is_loaded and fell(baseline.clock_hertz, sample.clock_hertz, SPEED_DROP * scale):
-            found.add(Symptom.CLOCK)
+            detected.add(Symptom.CLOCK)
     if fell(baseline.tokens_per_second, sample.tokens_per_second, SPEED_DROP * scale):
-        found.add(Symptom.TOKENS)
-    return found
+        detected.add(Symptom.TOKENS)
+    return detected
 
 
 def sustained(baseline: GpuSample, samples: Sequence[GpuSample]) -> set[Symptom]:
     """Return the symptoms that every sample shows and that fewer requests do not explain."""
-    found = set.intersection(*(symptoms(baseline, sample) for sample in samples))
-    if found and has_less_demand(baseline, typical(samples)):
-        found -= {Symptom.UTILIZATION, Symptom.TOKENS}
-    return found
+    detected = set.intersection(*(symptoms(baseline, sample) for sample in samples))
+    if detected and has_less_demand(baseline, typical(samples)):
+        detected -= {Symptom.UTILIZATION, Symptom.TOKENS}
+    return detected
 
 
 def has_less_demand(baseline: GpuSample, now: GpuSample) -> bool:

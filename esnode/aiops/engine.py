@@ -74,12 +74,14 @@ class Engine:
 
     def _event_signals(self, context: Context) -> list[Signal]:
         """Attribute new events by the previous samples: an evicted pod has left its GPUs by now."""
-        found = [signal for job in context.stopped_jobs for signal in signals.stop_signals(job)]
+        event_signals = [
+            signal for job in context.stopped_jobs for signal in signals.stop_signals(job)
+        ]
         for pod_event in context.pod_events:
-            found += signals.pod_signals(pod_event, self._previous)
+            event_signals += signals.pod_signals(pod_event, self._previous)
         for event in context.hardware_events:
             is_recent = context.unix_seconds - event.last_at_unix_seconds < 2 * LEAD_SECONDS
             if is_recent and self._event_counts.get(event.id) != event.events_total:
-                found += signals.hardware_signals(event, self._previous)
+                event_signals += signals.hardware_signals(event, self._previous)
         self._event_counts = {event.id: event.events_total for event in context.hardware_events}
-        return found
+        return event_signals

@@ -89,9 +89,11 @@ def _signals(
             if signal.gpu in gpus and (signal.level is None or not events_only):
                 series.setdefault((signal.gpu, signal.key), {})[offset] = signal
     is_clock_bound = Symptom.CLOCK in dip.symptoms and Symptom.UTILIZATION not in dip.symptoms
-    for seen in series.values():
-        signal = seen[max(seen)]
-        match = _event_match(seen) if signal.level is None else _condition_match(seen, offsets)
+    for signals in series.values():
+        signal = signals[max(signals)]
+        match = (
+            _event_match(signals) if signal.level is None else _condition_match(signals, offsets)
+        )
         confidence = CONFIDENCE[signal.cause] * signal.relevance * gpus[signal.gpu] * match
         yield Finding(
             cause=signal.cause,
@@ -101,18 +103,20 @@ def _signals(
         )
 
 
-def _event_match(seen: dict[float, Signal]) -> float:
+def _event_match(signals: dict[float, Signal]) -> float:
     """Return 1 for an event at the dip's start; less if it recurred earlier without harm."""
-    distance = min(map(abs, seen))
+    distance = min(map(abs, signals))
     if distance > LEAD_SECONDS:
         return 0.0
-    harmless_count = sum(offset < -2 * LEAD_SECONDS for offset in seen)
+    harmless_count = sum(offset < -2 * LEAD_SECONDS for offset in signals)
     return (1 - 0.2 * distance / LEAD_SECONDS) / (1 + 0.5 * harmless_count)
 
 
-def _condition_match(seen: dict[float, Signal], offsets: Sequence[float]) -> float:
+def _condition_match(signals: dict[float, Signal], offsets: Sequence[float]) -> float:
     """Return 1 for a severe condition that began with the dip and has lasted since."""
-    levels = {offset: seen[offset].level or 0.0 if offset in seen else 0.0 for offset in offsets}
+    levels = {
+        offset: signals[offset].level or 0.0 if offset in signals else 0.0 for offset in offsets
+    }
     during = [level for offset, level in levels.items() if offset >= 0]
     before = [level for offset, level in levels.items() if -2 * LEAD_SECONDS <= offset < -10]
     if not any(during):

@@ -36,10 +36,10 @@ class Certificate:
         """Reload changed files until cancelled, warning once per invalid version."""
         while True:
             await trio.sleep(self._look_seconds)
-            seen = await trio.to_thread.run_sync(self._look, abandon_on_cancel=True)
-            if seen == self._seen:
+            versions = await trio.to_thread.run_sync(self._look, abandon_on_cancel=True)
+            if versions == self._seen:
                 continue
-            self._seen = seen
+            self._seen = versions
             try:
                 self.context = await trio.to_thread.run_sync(self._load, abandon_on_cancel=True)
             except TlsUnusable as error:

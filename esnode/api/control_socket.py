@@ -45,20 +45,20 @@ def open_control_socket(folder: Path) -> socket.socket:
             f"{path}: exceeds the {_PATH_BYTES_MAX}-byte limit for unix socket paths; choose a "
             "shorter --state-dir"
         )
-    opened = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
+    sock = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
     try:
         with contextlib.suppress(FileNotFoundError):
             path.unlink()
-        opened.bind(str(path))
+        sock.bind(str(path))
         path.chmod(_MODE)
         with contextlib.suppress(KeyError, PermissionError):
             os.chown(path, -1, grp.getgrnam(GROUP).gr_gid)
-        opened.listen(_BACKLOG)
-        opened.setblocking(False)
+        sock.listen(_BACKLOG)
+        sock.setblocking(False)
     except OSError as error:
-        opened.close()
+        sock.close()
         raise ControlSocketUnusable(f"{path}: {error.strerror}") from None
-    return opened
+    return sock
 
 
 def close_control_socket(opened: socket.socket, folder: Path) -> None:

@@ -156,7 +156,7 @@ class Endpoints:
 
         async with trio.open_nursery() as nursery:
             nursery.start_soon(report_started)
-            opened = await _control_socket(state, attempted)
+            sock = await _control_socket(state, attempted)
         server = Server(
             self._control_app,
             places=CONTROL_CONNECTIONS_MAX,
@@ -168,9 +168,9 @@ class Endpoints:
                 await ready.wait()
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(self._forwarded.run)
-                await server.run([opened])
+                await server.run([sock])
         finally:
-            close_control_socket(opened, state.path)
+            close_control_socket(sock, state.path)
 
 
 async def _no_scheduler(request: Request) -> Response:

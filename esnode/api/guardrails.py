@@ -62,8 +62,8 @@ def _feature_of(executor: ActionExecutor, order: dict[str, object]) -> str:
     """Return the controller that a request names; empty means all."""
     feature = optional_string(order, "feature") or ""
     if feature and feature not in executor.rules.features:
-        known = ", ".join(executor.rules.features)
-        raise BadRequest(f"feature: unknown controller {feature[:40]!r}; choose from {known}")
+        choices = ", ".join(executor.rules.features)
+        raise BadRequest(f"feature: unknown controller {feature[:40]!r}; choose from {choices}")
     return feature
 
 

@@ -121,45 +121,48 @@ def add_job_controls(app: App, workloads: WorkloadManager) -> None:
     @app.get("/v1/jobs/{job}/logs")
     async def logs(request: Request) -> Response:
         job: str = request.path_params["job"]
-        found = workloads.find(id_of(job))
-        await authorize(request, found.owner)
+        groups = workloads.find(id_of(job))
+        await authorize(request, groups.owner)
         cursor = request.query_params.get("cursor", "")
         tail = request.query_params.get("tail", str(PIECE_BYTES_MAX))
         if not (tail.isdecimal() and len(tail) <= _DIGITS_MAX):
             raise BadRequest("tail: must be a number of bytes")
-        folder = workloads.folder_of(found.id)
+        folder = workloads.folder_of(groups.id)
         try:
             output = await trio.to_thread.run_sync(
-                lambda: read_output(folder, cursor, tail_bytes=int(tail), is_growing=found.is_live)
+                lambda: read_output(folder, cursor, tail_bytes=int(tail), is_growing=groups.is_live)
             )
         except OSError as error:
             return error_response(f"cannot read the job's log: {error.strerror}", 500, "unreadable")
         return json_response(
             {
                 "schema": LOGS_SCHEMA,
-                "job": found.id,
+                "job": groups.id,
                 "text": output.text,
                 "epoch": await trio.to_thread.run_sync(last_epoch, folder),
                 "cursor": output.cursor,
                 "is_more": output.is_more,
                 "has_gap": output.has_gap,
-                "is_live": found.is_held,
-                "phase": str(found.phase),
-                "to_node": found.to_name or found.to_node or None,
+                "is_live": groups.is_held,
+                "phase": str(groups.phase),
+                "to_node": groups.to_name or groups.to_node or None,
             }
         )
 
     @app.get("/v1/jobs/{job}/explain")
     async def explain(request: Request) -> Response:
         job: str = request.path_params["job"]
-        deps, found = workloads.means, workloads.find(id_of(job))
-        if not found.is_held:
+        deps, candidate_lines = workloads.means, workloads.find(id_of(job))
+        if not candidate_lines.is_held:
             raise JobRefused(
-                f"job {found.id} is {found.phase} and no longer scheduled on this node"
+                f"job {candidate_lines.id} is {candidate_lines.phase} "
+                "and no longer scheduled on this node"
             )
         now = deps.unix_clock()
-        document = deps.placer.explain(found, workloads.book, workloads.snapshot, now)
-        return json_response(document | {"power_cap": describe_power_cap(workloads, found)})
+        document = deps.placer.explain(candidate_lines, workloads.book, workloads.snapshot, now)
+        return json_response(
+            document | {"power_cap": describe_power_cap(workloads, candidate_lines)}
+        )
 
 
 def describe_power_cap(workloads: WorkloadManager, job: Job) -> dict[str, int] | None:

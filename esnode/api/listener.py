@@ -47,28 +47,28 @@ def open_sockets(address: Address) -> list[socket.socket]:
         if not opened:
             raise missing[0]
     except OSError as error:
-        for one in opened:
-            one.close()
+        for sock in opened:
+            sock.close()
         raise ListenError(explain(error, address)) from None
     return opened
 
 
 def _open_one(family: int, kind: int, protocol: int, where: object) -> socket.socket:
-    one = socket.socket(family, kind, protocol)
+    sock = socket.socket(family, kind, protocol)
     try:
-        one.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+        sock.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
         # Accepted connections inherit it.
-        one.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, WRITE_STALL_SECONDS * 1000)
+        sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, WRITE_STALL_SECONDS * 1000)
         if family == socket.AF_INET6:
             # Make [::] accept IPv4 too.
-            one.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 0)
-        one.bind(where)  # type: ignore[arg-type]  # as getaddrinfo gave it
-        one.listen(BACKLOG)
-        one.setblocking(False)
+            sock.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 0)
+        sock.bind(where)  # type: ignore[arg-type]  # as getaddrinfo gave it
+        sock.listen(BACKLOG)
+        sock.setblocking(False)
     except OSError:
-        one.close()
+        sock.close()
         raise
-    return one
+    return sock
 
 
 def explain(error: OSError, address: Address) -> str:

@@ -111,10 +111,10 @@ def add_migration_controls(app: App, moves: MigrationService, workloads: Workloa
     async def staying(request: Request) -> Response:
         node = _node_of(request.path_params["node"])
         try:
-            found = await moves.staying.at(node)
+            blocked = await moves.staying.at(node)
         except PeerRequestFailed as failed:
             return error_response(str(failed), 502, "no-answer")
-        rows = [{"job": job.job, "name": job.name, "reason": job.reason} for job in found]
+        rows = [{"job": job.job, "name": job.name, "reason": job.reason} for job in blocked]
         return json_response({"schema": BLOCKED_JOBS_SCHEMA, "node": node.hex(), "jobs": rows})
 
     @app.get("/v1/cluster/drain-plan/{node}")
@@ -131,9 +131,9 @@ def add_migration_controls(app: App, moves: MigrationService, workloads: Workloa
     async def whereabouts(request: Request) -> Response:
         job: str = request.path_params["job"]
         found = workloads.find(id_of(job))
-        known = await moves.standing.whereabouts(found.id)
+        records = await moves.standing.whereabouts(found.id)
         local_node = moves.neighbours.own()
-        return json_response(describe_whereabouts(found, local_node, known, moves.neighbours))
+        return json_response(describe_whereabouts(found, local_node, records, moves.neighbours))
 
     @app.get("/v1/jobs/{job}/trace")
     async def follow(request: Request) -> Response:

@@ -155,8 +155,8 @@ async def stream(board: SnapshotCache, last_event_id: str | None) -> AsyncGenera
         yield b"retry: 2000\n\n"
         number = -1
         if last_event_id:
-            known = board.number_of(last_event_id)
-            number = -1 if known is None else known
+            last_number = board.number_of(last_event_id)
+            number = -1 if last_number is None else last_number
             for posted in board.after(number):
                 number = posted.number
                 yield _event(board, posted)

@@ -53,8 +53,8 @@ def add_orchestrator_routes(app: App, workloads: WorkloadManager) -> None:
 
     @app.get("/orchestrator/metrics")
     async def device_metrics(request: Request) -> Response:
-        held = {uuid: job.id for job in workloads.book if job.is_live for uuid in job.gpus}
-        devices = with_tasks(workloads.tasks.devices(workloads.snapshot), held)
+        job_by_gpu = {uuid: job.id for job in workloads.book if job.is_live for uuid in job.gpus}
+        devices = with_tasks(workloads.tasks.devices(workloads.snapshot), job_by_gpu)
         queued = [job.id for job in workloads.book.held(Phase.QUEUED)]
         return json_response(
             {

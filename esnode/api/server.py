@@ -133,11 +133,11 @@ class Server:
         if last_warned_at is None or now - last_warned_at >= FULL_SECONDS:
             log.warning("connections_full", connections=len(self._open))
             self._told_full_seconds = now
-        held = Counter(_client_key(http.client) for http in self._open.values())
+        counts = Counter(_client_key(http.client) for http in self._open.values())
 
         def weight(connection: Connection) -> tuple[int, bool, float]:
             http = self._open[connection]
-            return -held[_client_key(http.client)], http.requests_count > 0, http.since_seconds
+            return -counts[_client_key(http.client)], http.requests_count > 0, http.since_seconds
 
         return min(self._open, key=weight)
 

@@ -174,14 +174,18 @@ def format_entry(entry: "AuditEntry", *, as_json: bool = False) -> str:
 def evidence_line(entry: "AuditEntry") -> str:
     """Format the evidence of an audit entry."""
     evidence = entry.fields.get("evidence")
-    facts = [one for one in evidence if isinstance(one, dict)] if isinstance(evidence, list) else []
+    facts = (
+        [fact for fact in evidence if isinstance(fact, dict)] if isinstance(evidence, list) else []
+    )
     lines = []
-    for one in facts:
-        value = "unknown" if one.get("value") is None else f"{one['value']} {one.get('unit', '')}"
-        source = one.get("source", "?")
+    for fact in facts:
+        value = (
+            "unknown" if fact.get("value") is None else f"{fact['value']} {fact.get('unit', '')}"
+        )
+        source = fact.get("source", "?")
         # The target is already named on this line.
         behind = "" if source == entry.text("target") else f" ({source})"
-        lines.append(f"{one.get('what', '?')} {value.strip()}{behind}")
+        lines.append(f"{fact.get('what', '?')} {value.strip()}{behind}")
     return ", ".join(lines) or "no evidence was recorded"
 
 

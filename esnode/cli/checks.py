@@ -122,8 +122,8 @@ def check_graphics_cards(sysfs: Path) -> Check:
     subject = "AMD and Intel GPUs"
     cards = list_cards(sysfs, read_text)
     known = Amd.drivers | Intel.drivers
-    found = [] if isinstance(cards, Unreadable) else [c for c in cards if c.driver in known]
-    if not found:
+    usable = [] if isinstance(cards, Unreadable) else [c for c in cards if c.driver in known]
+    if not usable:
         names = ", ".join(sorted(known))
         return Check(
             subject=subject,
@@ -131,7 +131,7 @@ def check_graphics_cards(sysfs: Path) -> Check:
             detail=f"no GPU uses one of the drivers {names}",
             advice="if a GPU is installed, load its driver; in a container, mount the host's /sys",
         )
-    detail = ", ".join(f"{card.driver} at {card.address}" for card in found)
+    detail = ", ".join(f"{card.driver} at {card.address}" for card in usable)
     return Check(subject=subject, state="ok", detail=detail)
 
 
@@ -200,8 +200,8 @@ def check_port(listen: Address) -> Check:
     from esnode.api.listener import ListenError, open_sockets
 
     try:
-        for one in open_sockets(listen):
-            one.close()
+        for sock in open_sockets(listen):
+            sock.close()
     except ListenError as error:
         return Check(subject="port", state="broken", detail=str(error))
     return Check(subject="port", state="ok", detail=f"{listen} is free")
@@ -276,7 +276,7 @@ def check_state_dir(state_dir: Path, procfs: Path) -> Check:
 
 def filesystem_type(path: Path, procfs: Path) -> str | None:
     """The type of the filesystem that holds `path`."""
-    best, found = "", None
+    best, file_system = "", None
     try:
         lines = (procfs / "self/mountinfo").read_text().splitlines()
     except OSError:
@@ -290,8 +290,8 @@ def filesystem_type(path: Path, procfs: Path) -> str | None:
             continue
         is_inside = resolved == mountpoint or resolved.startswith(mountpoint.rstrip("/") + "/")
         if is_inside and len(mountpoint) >= len(best):
-            best, found = mountpoint, kind
-    return found
+            best, file_system = mountpoint, kind
+    return file_system
 
 
 def check_cgroups(procfs: Path) -> Check:

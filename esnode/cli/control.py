@@ -85,12 +85,12 @@ def plan(
     ]
     if as_json:
         echo(json.dumps({"schema": "esnode.control_plan/1", "decisions": wanted}))
-    for one in () if as_json else sanitize_document(wanted):
+    for step in () if as_json else sanitize_document(wanted):
         lines = (
-            f"{one['feature']}: {one['action']}: {one['target']}",
-            f"  {verdict_line(one)}",
-            f"  so that {one['expects']}",
-            f"  because {evidence_text(one)}",
+            f"{step['feature']}: {step['action']}: {step['target']}",
+            f"  {verdict_line(step)}",
+            f"  so that {step['expects']}",
+            f"  because {evidence_text(step)}",
         )
         for line in lines:
             echo(named_gpus(line, document.get("gpu_indices", {})))
@@ -240,9 +240,10 @@ def status_lines(document: dict[str, Any]) -> list[str]:
         if feature["tripped"]:
             lines.append(f"            circuit breaker tripped: {feature['tripped']}")
     lines += [
-        f"cannot {one['name']} (needed by {', '.join(one['needed_by'])}): {one['reason']}"
-        for one in document.get("abilities", ())
-        if not one["is_able"]
+        f"cannot {ability['name']} (needed by {', '.join(ability['needed_by'])}): "
+        f"{ability['reason']}"
+        for ability in document.get("abilities", ())
+        if not ability["is_able"]
     ]
     lines += [
         f"{'-' if condition['severity'] == 'info' else '!'} {condition['text']}"
@@ -257,14 +258,14 @@ def status_lines(document: dict[str, Any]) -> list[str]:
     return lines
 
 
-def _held_line(one: dict[str, Any]) -> str:
+def _held_line(lease: dict[str, Any]) -> str:
     def watts(name: str) -> str:
-        return "-" if one[name] is None else f"{one[name]} W"
+        return "-" if lease[name] is None else f"{lease[name]} W"
 
-    way = "recovering" if one["is_returning"] else one["word"]
+    way = "recovering" if lease["is_returning"] else lease["word"]
     was = f"{watts('in_force_watts')} in force, {watts('before_watts')} before"
-    index = "" if one.get("index") is None else f"GPU {one['index']}, "
-    return f"thermal limit: {index}{one['gpu']} at {watts('watts')} ({was}): {way}"
+    index = "" if lease.get("index") is None else f"GPU {lease['index']}, "
+    return f"thermal limit: {index}{lease['gpu']} at {watts('watts')} ({was}): {way}"
 
 
 def _pause_line(pause: dict[str, Any]) -> str:

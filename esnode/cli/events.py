@@ -91,7 +91,7 @@ def events(
             for event in document["events"]
             if _matches_gpu(event, gpu) and _is_recent(event, since)
         ]
-        lines = [line for one in shown for line in event_lines(one, is_colored=is_colored)]
+        lines = [line for event in shown for line in event_lines(event, is_colored=is_colored)]
     if as_json:
         echo(json.dumps(document | {"events": shown}, indent=2))
     elif lines:
@@ -216,11 +216,11 @@ def _uuid_of(endpoint: "AgentEndpoint", index: str) -> str:
 
     document = request_document(endpoint, "/v1/status", schema="esnode.status/")
     with parsing_response(endpoint.shown):
-        found = {gpu["gpu"]: str(gpu["uuid"]) for gpu in document["gpus"]}
-    if index not in found:
+        uuids = {gpu["gpu"]: str(gpu["uuid"]) for gpu in document["gpus"]}
+    if index not in uuids:
         fail(f"--gpu {index}: no GPU has this index now; name it by its UUID, as `esnode events` "
              "without --gpu shows it", code=EXIT_USAGE)  # fmt: skip
-    return found[index]
+    return uuids[index]
 
 
 def _matches_gpu(event: Event, gpu: str | None) -> bool:

@@ -48,7 +48,7 @@ class Screen:
 def at_size(text: str, columns: int, rows: int) -> str:
     """Wrap and truncate text to the terminal size, so that the top stays visible."""
     lines = wrapped(text, max(40, columns)).splitlines()
-    room = max(4, rows - 1)
-    if len(lines) > room:
-        lines[room - 1 :] = [f"(and {len(lines) - room + 1} lines more)"]
+    free_rows = max(4, rows - 1)
+    if len(lines) > free_rows:
+        lines[free_rows - 1 :] = [f"(and {len(lines) - free_rows + 1} lines more)"]
     return "\n".join(lines)

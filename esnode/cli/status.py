@@ -53,7 +53,7 @@ def status(ctx: click.Context, as_json: bool) -> None:
 
 
 def _has_warning(document: NodeStatus) -> bool:
-    return any(found["severity"] != "info" for found in document.get("conditions", ()))
+    return any(condition["severity"] != "info" for condition in document.get("conditions", ()))
 
 
 def render(document: NodeStatus, *, is_colored: bool) -> str:
@@ -158,14 +158,14 @@ def _instances(document: NodeStatus) -> str:
     """Render the MIG instances; empty if there are none."""
     rows = []
     for gpu in document["gpus"]:
-        for one in gpu.get("mig_tree") or ():
-            busy = (one["activity"] or {}).get("graphics")
+        for instance in gpu.get("mig_tree") or ():
+            busy = (instance["activity"] or {}).get("graphics")
             rows.append([
-                f"{gpu['gpu'] or UNKNOWN}.{one['gpu_instance']}",
-                one["profile"],
+                f"{gpu['gpu'] or UNKNOWN}.{instance['gpu_instance']}",
+                instance["profile"],
                 number(None if busy is None else busy * 100, " %"),
-                f"{size(one['memory_used_bytes'])} / {size(one['memory_total_bytes'])}",
-                ", ".join(inner["uuid"] for inner in one["compute_instances"]),
+                f"{size(instance['memory_used_bytes'])} / {size(instance['memory_total_bytes'])}",
+                ", ".join(inner["uuid"] for inner in instance["compute_instances"]),
             ])  # fmt: skip
     return table(["MIG", "Profile", "Util", "Memory", "UUID"], rows, right=(2, 3)) if rows else ""
 

@@ -138,11 +138,11 @@ def _slowdowns(endpoint: "AgentEndpoint", names: tuple[str, ...]) -> list[dict[s
     ]
 
 
-def _line(one: dict[str, Any]) -> str:
+def _line(entry: dict[str, Any]) -> str:
     """Format a current decision."""
     return (
-        f"now  {one['feature']}: {one['action']}: {one['target']}  {verdict_line(one)}"
-        f"  because {evidence_text(one)}  by rule {one['rule']}"
+        f"now  {entry['feature']}: {entry['action']}: {entry['target']}  {verdict_line(entry)}"
+        f"  because {evidence_text(entry)}  by rule {entry['rule']}"
     )
 
 

@@ -388,7 +388,7 @@ def _key_of(of: Field[Any]) -> Key:
     return Key(name=name, default=of.default, **cast("dict[str, Any]", of.metadata["key"]))
 
 
-_INHERITED = {one.name for one in fields(WorkKeys)}
+_INHERITED = {definition.name for definition in fields(WorkKeys)}
 KEYS: Mapping[str, Key] = {
     key.name: key
     for key in sorted(

@@ -86,8 +86,8 @@ def _framed(place: Placement, *, is_focused: bool) -> list[Line]:
 
     def edge(corners: str, title: str, note: str) -> Line:
         title = title and f" {cut(title, width - 2)} "
-        room = width - cell_len(title) - 2
-        note = cut(note, room) if room >= min(len(note), 12) else ""
+        free_width = width - cell_len(title) - 2
+        note = cut(note, free_width) if free_width >= min(len(note), 12) else ""
         note = note and f" {note} "
         rule = span(glyphs[4] * (width - cell_len(title + note)), style)
         middle = fit([span(title, theme.TITLE), rule, span(note, theme.MUTED)], width)

@@ -136,9 +136,9 @@ class Chart(Panel):
             return [[span(f"{UNKNOWN} no data", MUTED)]]
         top = max(self.top or 1.25 * max(known), *known)
         labels = [self.write(top), *[""] * (height - 2), "0"]
-        room = max(1, width - len(labels[0]) - 1)
-        values = resampled(self.values, room) if self.is_stretched else self.values
+        free_width = max(1, width - len(labels[0]) - 1)
+        values = resampled(self.values, free_width) if self.is_stretched else self.values
         return [
             [span(f"{label:>{len(labels[0])}} ", MUTED), span(row, self.style)]
-            for label, row in zip(labels, area(values, top, room, height), strict=False)
+            for label, row in zip(labels, area(values, top, free_width, height), strict=False)
         ]

@@ -70,8 +70,8 @@ class Table(Panel):
         state.cursor = max(0, min(state.cursor, len(self.rows) - 1))
 
     def _cached(self, key: Hashable, derive: Callable[[Row], T]) -> Callable[[Row], T]:
-        known: dict[int, T] = self.state.cache.setdefault(key, {})
-        return lambda row: known.get(id(row)) or known.setdefault(id(row), derive(row))
+        cache: dict[int, T] = self.state.cache.setdefault(key, {})
+        return lambda row: cache.get(id(row)) or cache.setdefault(id(row), derive(row))
 
     def _condition(self, text: str) -> Condition:
         """Compile an expression that begins with a column's name, or else a search for text."""
@@ -139,10 +139,10 @@ class Table(Panel):
         notes, state = self._note_lines(width), self.state
         if not self.rows:
             return notes
-        room = max(1, height - 1 - len(notes))
-        state.offset = max(0, state.cursor - room + 1, min(state.offset, state.cursor))
-        state.offset = min(state.offset, max(0, len(self.rows) - room))
-        rows = self.rows[state.offset : state.offset + room]
+        free_rows = max(1, height - 1 - len(notes))
+        state.offset = max(0, state.cursor - free_rows + 1, min(state.offset, state.cursor))
+        state.offset = min(state.offset, max(0, len(self.rows) - free_rows))
+        rows = self.rows[state.offset : state.offset + free_rows]
         cells = self._fit(rows, width - _GUTTER - _GRAPHIC_CELLS_MIN * self.needs_graphics)
         spare = width - _GUTTER - sum(self._widths.values()) - COLUMN_GAP * (len(cells) - 1)
         graphics = list(self.graphics)[: max(0, spare // _GRAPHIC_CELLS_MIN)]

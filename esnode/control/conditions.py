@@ -59,8 +59,10 @@ class ConditionMonitor:
         messages: dict[str, dict[str, str]] = defaultdict(dict)
         for condition in self._triggers():
             messages[condition.kind][condition.subject] = condition.message
-        own = self.neighbours.own()
-        mates = [one for one in self.neighbours.others() if own and one.rack == own.rack]
+        local_node = self.neighbours.own()
+        rack_peers = [
+            peer for peer in self.neighbours.others() if local_node and peer.rack == local_node.rack
+        ]
         return NodeConditions(
             drain_reason=why_closed(self.neighbours),
             failing=messages[ConditionKind.GPU_FAULT],
@@ -70,7 +72,9 @@ class ConditionMonitor:
             closed_gate=messages[ConditionKind.POWER_GATE_CLOSED].get("", ""),
             steady_seconds=self.neighbours.steady_seconds(),
             why_alone=self.neighbours.why_not_now(),
-            mates_moving_count=sum(1 for one in mates if one.state and MOVING in one.state.flags),
+            mates_moving_count=sum(
+                1 for peer in rack_peers if peer.state and MOVING in peer.state.flags
+            ),
         )
 
     def _triggers(self) -> Iterator[Condition]:
@@ -115,29 +119,29 @@ class ConditionMonitor:
 
     def power_shortfall(self) -> tuple[int, int] | None:
         """Return the node's demand and cap in watts, if the cap is well below the demand."""
-        governed = self.power.governed
-        if governed is None:
+        governor = self.power.governed
+        if governor is None:
             return None
-        view = governed.power.view(self.power.means.clock())
+        view = governor.power.view(self.power.means.clock())
         if view.actuator.in_force_watts is None:
             return None
-        demand = governed.floor_watts + view.wants.demand_watts
-        cap = governed.floor_watts + view.actuator.in_force_watts
+        demand = governor.floor_watts + view.wants.demand_watts
+        cap = governor.floor_watts + view.actuator.in_force_watts
         return (demand, cap) if demand - cap > SHORTFALL_RATIO * demand > 0 else None
 
     def _failing(self) -> dict[str, str]:
         """Return GPUs that need a reset, reboot or repair, with the reason."""
         snapshot = self.work.snapshot
-        found = {} if snapshot is None else {one.gpu: one.line for one in snapshot.troubles}
+        faults = {} if snapshot is None else {fault.gpu: fault.line for fault in snapshot.troubles}
         for gpu in () if snapshot is None else snapshot.gpus:
             reading = gpu.reading
             if reading is None:
                 continue
             if reading.is_remap_failed:
-                found[gpu.uuid] = f"GPU {gpu.uuid}: memory row remapping failed"
+                faults[gpu.uuid] = f"GPU {gpu.uuid}: memory row remapping failed"
             elif reading.is_remap_pending and gpu.has_new_ecc_errors:
-                found[gpu.uuid] = f"GPU {gpu.uuid}: uncorrected memory errors; reset required"
-        return found
+                faults[gpu.uuid] = f"GPU {gpu.uuid}: uncorrected memory errors; reset required"
+        return faults
 
 
 def _importance(condition: Condition) -> tuple[int, int]:

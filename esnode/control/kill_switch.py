@@ -31,14 +31,14 @@ def read_pauses(folder: Path) -> dict[str, Pause]:
         return {}
     except OSError as error:
         return pause_unread(folder, error.strerror)
-    found: dict[str, Pause] = {}
+    pauses: dict[str, Pause] = {}
     for name in names:
         match = _FEATURE.fullmatch(name)
         if name == NAME:
-            found[EVERYTHING] = _read(folder / name)
+            pauses[EVERYTHING] = _read(folder / name)
         elif match is not None:
-            found[match[1]] = _read(folder / name)
-    return found
+            pauses[match[1]] = _read(folder / name)
+    return pauses
 
 
 def pause_unread(folder: Path, why: object) -> dict[str, Pause]:

@@ -50,8 +50,8 @@ class PreemptionAuthorizer:
             job = book.get(target.job)
             if job is None:
                 return JobActionPermit(why_not=f"job {target.job} no longer exists")
-            found = pids_of(target.job)
-            reason = await trio.to_thread.run_sync(why_protected, found, job.owner.uid)
+            pids = pids_of(target.job)
+            reason = await trio.to_thread.run_sync(why_protected, pids, job.owner.uid)
             if reason:
                 return JobActionPermit(why_not=f"{shown(job)} cannot be preempted: {reason}")
         verdict = await self._acting.judge(self.proposal(room, book))

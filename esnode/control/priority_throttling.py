@@ -59,11 +59,11 @@ class PriorityThrottler:
         """Throttle jobs that run beside a higher-priority job, and restore the rest."""
         running = self._work.book.held(Phase.RUNNING)
         behind = {job.id: first for job in running if (first := _higher_priority_job(job, running))}
-        held = {_job_of(lease): lease for lease in self._leases()}
+        lease_by_job = {_job_of(lease): lease for lease in self._leases()}
         for job in running:
-            if job.id in behind and job.id not in held:
+            if job.id in behind and job.id not in lease_by_job:
                 await self._lower(job, behind[job.id])
-        for job_id, lease in held.items():
+        for job_id, lease in lease_by_job.items():
             if job_id not in behind:
                 await self._acting.end(lease.id, f"no higher-priority job runs beside job {job_id}")
             elif lease.until_seconds - self._acting.now < LEASE_SECONDS - RENEW_SECONDS:
@@ -169,7 +169,7 @@ def _job_of(lease: Lease) -> str:
 async def restore_weight(lease: Lease) -> bool:
     """Restore a CPU weight. Return True if it was restored or no longer needs to be."""
     path = Path(lease.target.partition(" ")[2])
-    found = await trio.to_thread.run_sync(read_weight, path)
-    if found is None or str(found) != lease.changed:
+    current_weight = await trio.to_thread.run_sync(read_weight, path)
+    if current_weight is None or str(current_weight) != lease.changed:
         return True  # the cgroup was removed or the weight was changed externally
     return not await trio.to_thread.run_sync(set_weight, path, int(lease.original))

@@ -73,14 +73,14 @@ class Insights:
     def controllers(self) -> dict[str, Controller]:
         """Return the loops of the enabled components."""
         advisory = partial(Controller, is_advisory=True)
-        found = {"timeline": advisory(run=self.timeline.run)}
+        by_name = {"timeline": advisory(run=self.timeline.run)}
         if self.pods:
-            found["pods"] = advisory(run=self.pods.run)
+            by_name["pods"] = advisory(run=self.pods.run)
         if self.aiops:
-            found["aiops"] = advisory(run=self.aiops.run, observe=self.aiops.observe)
+            by_name["aiops"] = advisory(run=self.aiops.run, observe=self.aiops.observe)
         if self.recorder:
-            found["history"] = advisory(run=self.recorder.run, observe=self.recorder.observe)
-        return found
+            by_name["history"] = advisory(run=self.recorder.run, observe=self.recorder.observe)
+        return by_name
 
     def add_routes(self, app: App) -> None:
         """Add the read-only routes."""

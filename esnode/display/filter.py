@@ -45,8 +45,8 @@ def find_column(name: str, columns: Sequence[Column]) -> Column:
     for column in columns:
         if column.name.lower() == name.strip().lower():
             return column
-    known = ", ".join(column.name.lower() for column in columns)
-    raise BadExpression(f"no column {name.strip()!r}; there are {known}")
+    choices = ", ".join(column.name.lower() for column in columns)
+    raise BadExpression(f"no column {name.strip()!r}; there are {choices}")
 
 
 def parse_order(text: str, columns: Sequence[Column]) -> SortOrder:
@@ -102,7 +102,7 @@ def parse_filter(text: str, columns: Sequence[Column]) -> Condition:
         at = word.end()
     if wants_condition:
         raise BadExpression(_syntax_error(text, at))
-    return lambda row: any(all(one(row) for one in all_of) for all_of in alternatives)
+    return lambda row: any(all(condition(row) for condition in all_of) for all_of in alternatives)
 
 
 def _negated(condition: Condition) -> Condition:

@@ -85,7 +85,7 @@ def _fitting(
     columns: list[Column], cells: dict[str, list[str]], natural: dict[str, int], width: int
 ) -> list[Column]:
     visible = list(columns)
-    said_nothing = {name for name, texts in cells.items() if all(one == UNKNOWN for one in texts)}
+    said_nothing = {name for name, texts in cells.items() if all(text == UNKNOWN for text in texts)}
     while _least_total(visible, natural) > width:
         may_go = [column for column in visible if column.keeps < ALWAYS]
         if not may_go:

@@ -112,7 +112,7 @@ def printable(text: str) -> str:
     """Replace control characters, except newlines, with ``?``."""
     if text.isprintable():
         return text
-    return "".join(one if one.isprintable() or one == "\n" else "?" for one in text)
+    return "".join(char if char.isprintable() or char == "\n" else "?" for char in text)
 
 
 def one_line(text: str) -> str:
@@ -129,5 +129,5 @@ def sanitize_document(document: Any) -> Any:
             sanitize_document(name): sanitize_document(value) for name, value in document.items()
         }
     if isinstance(document, list | tuple):
-        return [sanitize_document(one) for one in document]
+        return [sanitize_document(item) for item in document]
     return document

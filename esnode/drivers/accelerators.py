@@ -43,7 +43,7 @@ class AcceleratorScanner:
         return tuple(
             Absence(what=f"device:{address}", reason=reason)
             for address, reason in sorted(found.items())
-            if not any(one.endswith(address) for one in listed)
+            if not any(name.endswith(address) for name in listed)
         )
 
     def _describe(self, folder: str) -> dict[str, str]:

@@ -62,24 +62,24 @@ class CompositeGpuDriver:
         Raises:
             DriverUnavailable: no driver is available.
         """
-        found: list[GpuInventory] = []
+        inventories: list[GpuInventory] = []
         refusals: list[tuple[_BackEnd, int, DriverUnavailable]] = []
         first_index = 0
         for end in self._back_ends:
             answer = end.discover(first_index)
             if isinstance(answer, GpuInventory):
-                found.append(answer)
+                inventories.append(answer)
                 self._owners |= {gpu.uuid: end for gpu in answer.gpus}
             else:
                 refusals.append((end, first_index, answer))
             first_index += end.count
-        if not found:
+        if not inventories:
             errors = [error for _, _, error in refusals]
             broken = [error for error in errors if not error.is_absent]
             raise DriverUnavailable(_join_unique(broken or errors), is_absent=not broken)
-        if len(found) == 1 and not refusals:
-            return found[0]
-        return _joined(found, refusals)
+        if len(inventories) == 1 and not refusals:
+            return inventories[0]
+        return _joined(inventories, refusals)
 
     def read(self, gpu: GpuIdentity) -> GpuReading:
         """Read one device."""
@@ -151,7 +151,7 @@ def _moved(loss: Absence, first_index: int) -> Absence:
 
 
 def _joined(
-    found: Sequence[GpuInventory], refusals: Sequence[tuple[_BackEnd, int, DriverUnavailable]]
+    inventories: Sequence[GpuInventory], refusals: Sequence[tuple[_BackEnd, int, DriverUnavailable]]
 ) -> GpuInventory:
     """Merge inventories, reporting the devices of a failed driver as lost."""
     missed = [
@@ -164,14 +164,14 @@ def _joined(
         for end, _, error in refusals
         if not end.seen and not error.is_absent
     )
-    if len(found) == 1 and not missed:
-        return replace(found[0], absent=(*found[0].absent, *unused))
+    if len(inventories) == 1 and not missed:
+        return replace(inventories[0], absent=(*inventories[0].absent, *unused))
     return replace(
-        found[0],
-        driver="+".join(part.driver for part in found),
-        gpus=tuple(gpu for part in found for gpu in part.gpus),
-        lost=(*(loss for part in found for loss in part.lost), *missed),
-        found_count=sum(part.found_count for part in found) + len(missed),
-        absent=(*(absence for part in found for absence in part.absent), *unused),
-        parts=tuple(found),
+        inventories[0],
+        driver="+".join(part.driver for part in inventories),
+        gpus=tuple(gpu for part in inventories for gpu in part.gpus),
+        lost=(*(loss for part in inventories for loss in part.lost), *missed),
+        found_count=sum(part.found_count for part in inventories) + len(missed),
+        absent=(*(absence for part in inventories for absence in part.absent), *unused),
+        parts=tuple(inventories),
     )

@@ -45,7 +45,7 @@ def own_device_files() -> tuple[str, ...]:
 
 def find_holders(besides: int, procfs: Path = Path("/proc")) -> DeviceHolders:
     """Return processes with NVIDIA device files open, by PID, excluding PID `besides`."""
-    found: list[DeviceHolder] = []
+    holders: list[DeviceHolder] = []
     unseen_count = 0
     pids = sorted(int(entry.name) for entry in procfs.iterdir() if entry.name.isdecimal())
     for pid in pids:
@@ -61,8 +61,8 @@ def find_holders(besides: int, procfs: Path = Path("/proc")) -> DeviceHolders:
             continue  # the process exited
         else:
             if files:
-                found.append(DeviceHolder(pid=pid, name=name, files=files))
-    return DeviceHolders(found=tuple(found), unseen_count=unseen_count)
+                holders.append(DeviceHolder(pid=pid, name=name, files=files))
+    return DeviceHolders(found=tuple(holders), unseen_count=unseen_count)
 
 
 def _open_files(folder: Path) -> tuple[str, ...]:

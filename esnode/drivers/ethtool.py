@@ -46,38 +46,38 @@ def read_queue_drops(interface: str, ioctl: Ioctl = fcntl.ioctl) -> tuple[QueueD
     """Return drop counters per queue, including zeros; None if the driver has none."""
     with (
         socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as sock,
-        mmap.mmap(-1, BUFFER_BYTES, flags=mmap.MAP_PRIVATE | mmap.MAP_ANONYMOUS) as room,
+        mmap.mmap(-1, BUFFER_BYTES, flags=mmap.MAP_PRIVATE | mmap.MAP_ANONYMOUS) as buffer,
     ):
-        anchor = ctypes.c_char.from_buffer(room)
+        anchor = ctypes.c_char.from_buffer(buffer)
         request = _REQUEST.pack(interface.encode()[:15], ctypes.addressof(anchor))
         del anchor  # the mapping keeps its address until closed
         try:
-            _STRINGS.pack_into(room, 0, GET_STRINGS, _STATS, 0)
+            _STRINGS.pack_into(buffer, 0, GET_STRINGS, _STATS, 0)
             ioctl(sock.fileno(), ETHTOOL, request)
-            losses = tuple(_find_losses(room))
+            losses = tuple(_find_losses(buffer))
             if not losses:
                 return None
-            _VALUES.pack_into(room, 0, GET_STATS, 0)
+            _VALUES.pack_into(buffer, 0, GET_STATS, 0)
             ioctl(sock.fileno(), ETHTOOL, request)
         except OSError:
             return None  # this driver has no statistics, or the interface is gone
-        count = _VALUES.unpack_from(room)[1]
+        count = _VALUES.unpack_from(buffer)[1]
         return tuple(
-            (queue, word, struct.unpack_from("=Q", room, _VALUES.size + 8 * index)[0])
+            (queue, word, struct.unpack_from("=Q", buffer, _VALUES.size + 8 * index)[0])
             for index, queue, word in losses
             if index < count
         )
 
 
-def _find_losses(room: mmap.mmap) -> Iterator[tuple[int, str, str]]:
+def _find_losses(buffer: mmap.mmap) -> Iterator[tuple[int, str, str]]:
     """Yield (index, queue, name) for each per-queue drop counter."""
-    count = _STRINGS.unpack_from(room)[2]
-    names = room[_STRINGS.size : _STRINGS.size + NAME_BYTES * count]
+    count = _STRINGS.unpack_from(buffer)[2]
+    names = buffer[_STRINGS.size : _STRINGS.size + NAME_BYTES * count]
     if b"drop" not in names and b"discard" not in names:
         return
     for index in range(len(names) // NAME_BYTES):
         cell = names[index * NAME_BYTES : (index + 1) * NAME_BYTES]
         name = cell.partition(b"\0")[0].decode("ascii", "replace").strip()
-        found = next((match for one in _LOSSES if (match := one.fullmatch(name))), None)
+        found = next((match for pattern in _LOSSES if (match := pattern.fullmatch(name))), None)
         if found is not None and "xdp" not in name:
             yield index, found["queue"], f"{found['way']}_{found['word']}"

@@ -243,15 +243,15 @@ def read_power(
     absent: list[Absence] = []
     for sensor, paths in _channels(chip, "power").items():
         if _is_set(paths, "enable", 0, read):
-            found: tuple[float, bool] | Unreadable = Unreadable(
+            reading: tuple[float, bool] | Unreadable = Unreadable(
                 reason="the sensor is switched off (enable is 0)"
             )
         else:
-            found = _read_draw(paths, read)
-        if isinstance(found, Unreadable):
-            absent.append(Absence(what=f"hwmon:{chip.chip}:{sensor}", reason=found.reason))
+            reading = _read_draw(paths, read)
+        if isinstance(reading, Unreadable):
+            absent.append(Absence(what=f"hwmon:{chip.chip}:{sensor}", reason=reading.reason))
             continue
-        watts, is_average = found
+        watts, is_average = reading
         readings.append(
             PowerSensorReading(
                 chip=chip.chip,

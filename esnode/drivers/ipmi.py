@@ -342,13 +342,13 @@ def parse_sensors(text: str) -> SensorTable | None:
     absent: list[Absence] = []
     named = list(zip(_unique_names(rows), rows, strict=True))
     for name, row in named:
-        found = _read_row(name, row)
-        if isinstance(found, PowerSensorReading):
-            power.append(found)
-        elif isinstance(found, BmcSensorReading):
-            others.append(found)
-        elif found is not None:
-            absent.append(found)
+        reading = _read_row(name, row)
+        if isinstance(reading, PowerSensorReading):
+            power.append(reading)
+        elif isinstance(reading, BmcSensorReading):
+            others.append(reading)
+        elif reading is not None:
+            absent.append(reading)
     return SensorTable(
         power_sensors=tuple(power),
         sensors=tuple(others),
@@ -372,11 +372,11 @@ def _power_sensor(name: str, row: _Row, watts: float) -> PowerSensorReading:
 def _unique_names(rows: list[_Row]) -> list[str]:
     taken = Counter(row.name for row in rows)
     names = [f"{row.name} {row.place}".strip() if taken[row.name] > 1 else row.name for row in rows]
-    seen: Counter[str] = Counter()
+    counts: Counter[str] = Counter()
     unique: list[str] = []
     for name in names:
-        seen[name] += 1
-        unique.append(name if seen[name] == 1 else f"{name} #{seen[name]}")
+        counts[name] += 1
+        unique.append(name if counts[name] == 1 else f"{name} #{counts[name]}")
     return unique
 
 

@@ -28,7 +28,7 @@ def parse_supplies(text: str) -> tuple[SupplyReading, ...]:
 
     Supplies without a state, such as empty bays, are omitted.
     """
-    return tuple(one for one in parse_supply_states(text) if isinstance(one, SupplyReading))
+    return tuple(state for state in parse_supply_states(text) if isinstance(state, SupplyReading))
 
 
 def parse_supply_states(text: str) -> Iterator[SupplyReading | Absence]:
@@ -41,7 +41,7 @@ def parse_supply_states(text: str) -> Iterator[SupplyReading | Absence]:
         sensor, number, _, entity, state = cells
         states = _asserted_states(state)
         spellings = (sensor, f"{sensor} {entity}", f"{sensor} {entity} {number}")
-        name = next((one for one in spellings if one not in names), None)
+        name = next((spelling for spelling in spellings if spelling not in names), None)
         if name is None or states <= _NO_HEALTH:
             continue
         names.add(name)

@@ -64,20 +64,20 @@ class NvmeDrives:
         answers = self._calls.run(
             {name: partial(_read_log, path, self._ioctl) for name, path in paths.items()}
         )
-        found: dict[str, NvmeHealth | str] = {}
+        health: dict[str, NvmeHealth | str] = {}
         for name, answer in answers.items():
             if isinstance(answer, bytes):
-                found[name] = parse_health(answer)
+                health[name] = parse_health(answer)
             elif isinstance(answer, PermissionError):
                 self._is_forbidden = True
-                found[name] = NEEDS_PRIVILEGE
+                health[name] = NEEDS_PRIVILEGE
             elif isinstance(answer, OSError):
-                found[name] = explain_error(paths[name], answer).reason
+                health[name] = explain_error(paths[name], answer).reason
             elif isinstance(answer, DriveFault | DeviceCallTimeout):
-                found[name] = str(answer)
+                health[name] = str(answer)
             else:
                 raise answer
-        return found
+        return health
 
 
 def parse_health(log: bytes) -> NvmeHealth:

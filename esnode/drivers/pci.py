@@ -21,7 +21,7 @@ def device_folder(sysfs: Path, pci_bus_id: str) -> Path:
 
 def read_errors(folder: Path) -> tuple[PcieErrors, ...]:
     """The errors since boot, by severity; ``()`` where the kernel counts none."""
-    found = []
+    errors = []
     for severity in _SEVERITIES:
         try:
             text = (folder / f"aer_dev_{severity}").read_text(encoding="ascii")
@@ -31,14 +31,14 @@ def read_errors(folder: Path) -> tuple[PcieErrors, ...]:
         except (OSError, ValueError):
             continue
         total = [counts.pop(name) for name in list(counts) if name.startswith("TOTAL_ERR")]
-        found.append(
+        errors.append(
             PcieErrors(
                 severity=severity,
                 errors_total=total[0] if total else sum(counts.values()),
                 kinds=tuple((name, count) for name, count in counts.items() if count),
             )
         )
-    return tuple(found)
+    return tuple(errors)
 
 
 def read_link(folder: Path, which: str) -> tuple[int | None, int | None]:

@@ -63,7 +63,7 @@ def parse_pod_resources(answer: bytes) -> tuple[Allocation, ...]:
     Raises:
         KubeletError: the response is malformed.
     """
-    found: dict[Allocation, None] = {}
+    allocations: dict[Allocation, None] = {}
     for number, pod in read_fields(memoryview(answer)):
         if number != 1:
             continue
@@ -79,8 +79,8 @@ def parse_pod_resources(answer: bytes) -> tuple[Allocation, ...]:
                     pod=name,
                     container=_text(parts, 1),
                 )
-                found[allocation] = None
-    return tuple(found)
+                allocations[allocation] = None
+    return tuple(allocations)
 
 
 def _devices(container: list[tuple[int, memoryview]]) -> Iterator[str]:

@@ -115,7 +115,7 @@ def member_row(
         sequence=member.version.sequence,
         state=state,
         state_age_seconds=state_age_seconds,
-        accusers=tuple(names.get(one, one.short) for one in member.accusers),
+        accusers=tuple(names.get(node_id, node_id.short) for node_id in member.accusers),
         flaps_ratio=member.flaps_ratio,
         round_trip_seconds=member.round_trip_seconds,
         is_quarantined=member.is_quarantined,
@@ -197,13 +197,13 @@ def build_rack_row(
     power: RackBudgetSummary | None = None,
 ) -> RackRow:
     """Build a rack row from recent node states, falling back to the speaker's summary."""
-    heard = [
+    reporting = [
         ObservedNode(status=row.status, state=row.state, age_seconds=row.state_age_seconds)
         for row in rows
     ]
     if power is None:
         power = RackBudgetSummary() if summary is None else summary.power
-    computed = summarise(rack, heard, power=power)
+    computed = summarise(rack, reporting, power=power)
     ages = [
         row.state_age_seconds
         for row in rows
@@ -225,7 +225,7 @@ def build_rack_row(
     if summary is None:
         return RackRow(rack=rack, state=computed, source="none")
     # Local membership counts are more current than the summary's.
-    told = replace(
+    reported = replace(
         summary,
         counts=computed.counts,
         power_draw_watts=_add_age(summary.power_draw_watts, summary_age_seconds),
@@ -233,7 +233,7 @@ def build_rack_row(
     )
     return RackRow(
         rack=rack,
-        state=told,
+        state=reported,
         source="summary",
         speaker=speaker,
         age_seconds=summary_age_seconds,
@@ -387,13 +387,13 @@ def _node_gpus(state: NodeState | None, age: float | None) -> Document:
 def _certificate(identity: NodeIdentity | None, now_unix_seconds: float) -> Document | None:
     if identity is None:
         return None
-    standing = certificate_status(identity, int(now_unix_seconds))
+    status = certificate_status(identity, int(now_unix_seconds))
     return {
         "serial": f"{identity.serial:x}",
         "invite": f"{identity.rights.serial:x}",
         "ends_at": utc_text(identity.window.end_unix_seconds),
-        "roles": [str(role) for role in standing.roles],
-        "validity": str(standing.validity),
+        "roles": [str(role) for role in status.roles],
+        "validity": str(status.validity),
     }
 
 

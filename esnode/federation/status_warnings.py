@@ -49,7 +49,7 @@ def find_warnings(
     rows: Sequence[NodeRow], racks: Sequence[RackRow], troubles: ClusterFaults, *, own: NodeIdentity
 ) -> list[ClusterWarning]:
     """Return all warnings, most severe first."""
-    found = [
+    warnings = [
         *_local_warnings(troubles, own),
         *_rack_warnings(racks),
         *_node_warnings(rows),
@@ -59,7 +59,7 @@ def find_warnings(
         *_version_warnings(rows),
     ]
     order = {"critical": 0, "warning": 1, "info": 2}
-    return sorted(found, key=lambda one: order[str(one["severity"])])
+    return sorted(warnings, key=lambda warning: order[str(warning["severity"])])
 
 
 def _warning(
@@ -74,32 +74,32 @@ def _warning(
     }
 
 
-def _local_warnings(troubles: ClusterFaults, own: NodeIdentity) -> Iterator[ClusterWarning]:
-    if troubles.is_contested:
+def _local_warnings(problems: ClusterFaults, own: NodeIdentity) -> Iterator[ClusterWarning]:
+    if problems.is_contested:
         text = (
             "another machine is using this node's key (a cloned disk?): stop one of them, then "
             "have it leave and rejoin with a token"
         )
         yield _warning("key-contested", "critical", own.name, text)
-    if troubles.is_unanswered:
+    if problems.is_unanswered:
         text = "no other member responds to this node; check its network and cluster_advertise"
         yield _warning("unanswered", "critical", own.name, text)
-    if troubles.disk is not None:
-        yield _warning("not-kept", "critical", own.name, troubles.disk)
-    for line in troubles.losses:
-        severity = "info" if troubles.has_answer_since_loss else "warning"
+    if problems.disk is not None:
+        yield _warning("not-kept", "critical", own.name, problems.disk)
+    for line in problems.losses:
+        severity = "info" if problems.has_answer_since_loss else "warning"
         yield _warning("records-lost", severity, own.name, line)
-    if troubles.streams is not None:
-        yield _warning("no-stream", "warning", own.name, troubles.streams)
-    if troubles.address_line is not None:
-        yield _warning("address-differs", "warning", own.name, troubles.address_line)
-    for identity in troubles.waiting:
+    if problems.streams is not None:
+        yield _warning("no-stream", "warning", own.name, problems.streams)
+    if problems.address_line is not None:
+        yield _warning("address-differs", "warning", own.name, problems.address_line)
+    for identity in problems.waiting:
         text = (
             f"awaits approval to join rack {identity.rack}: `esnode cluster approve "
             f"{identity.node_id.hex()} --invite {identity.rights.serial:x}`"
         )
         yield _warning("awaits-approval", "info", identity.name, text)
-    for line in troubles.alarms:
+    for line in problems.alarms:
         yield _warning("identity", "warning", "cluster", line)
 
 
@@ -158,13 +158,15 @@ def _condition_warnings(
         if row.state is None or row.status not in LIVE_STATES:
             continue
         groups: dict[str, list[Condition]] = {}
-        for found in conditions_of(row.state):
-            traits = KIND_TRAITS.get(found.kind)
-            if traits.is_cluster_warning if traits else found.severity is not Severity.INFO:
-                key = OVERHEATING if found.kind == THERMAL_SLOWDOWN else found.flag
-                groups.setdefault(key, []).append(found)
+        for warnings in conditions_of(row.state):
+            traits = KIND_TRAITS.get(warnings.kind)
+            if traits.is_cluster_warning if traits else warnings.severity is not Severity.INFO:
+                key = OVERHEATING if warnings.kind == THERMAL_SLOWDOWN else warnings.flag
+                groups.setdefault(key, []).append(warnings)
         for group in groups.values():
-            starts = [found.since_unix_seconds for found in group if found.since_unix_seconds]
+            starts = [
+                warnings.since_unix_seconds for warnings in group if warnings.since_unix_seconds
+            ]
             age = max(0.0, now_unix_seconds - min(starts)) if starts else None
             yield _group_warning(group, row.name, row.state, age)
 
@@ -182,7 +184,7 @@ def _group_warning(
     hottest = max(state.gpus, key=lambda gpu: gpu.temperature_celsius or 0, default=None)
     if hottest is not None and hottest.temperature_celsius is not None:
         text += f" (GPU {hottest.index} at {hottest.temperature_celsius:.0f} C)"
-    if any(found.kind == THERMAL_SLOWDOWN for found in group):
+    if any(warnings.kind == THERMAL_SLOWDOWN for warnings in group):
         text += ", thermal slowdown active"
     return _warning("gpu-overheating", severity, node, f"{text}. Check the cooling.", age)
 
@@ -218,12 +220,16 @@ def _is_stale(row: NodeRow) -> bool:
     return age is not None and age > STALE_SECONDS
 
 
-def _name_warnings(rows: Sequence[NodeRow], troubles: ClusterFaults) -> Iterator[ClusterWarning]:
+def _name_warnings(rows: Sequence[NodeRow], problems: ClusterFaults) -> Iterator[ClusterWarning]:
     """Warn about keys that share a node name: a reimaged machine or a name conflict."""
     status = {row.node_id: row.status for row in rows}
-    for name, node_ids in sorted(troubles.shared_names.items()):
-        live = [one for one in node_ids if status.get(one) in ("alive", "degraded", "suspect")]
-        ids = ", ".join(one.short for one in node_ids)
+    for name, node_ids in sorted(problems.shared_names.items()):
+        live = [
+            warning
+            for warning in node_ids
+            if status.get(warning) in ("alive", "degraded", "suspect")
+        ]
+        ids = ", ".join(warning.short for warning in node_ids)
         if len(live) > 1:
             text = (
                 f"{len(live)} live machines have this name ({ids}); have one leave and rejoin "
@@ -239,7 +245,7 @@ def _name_warnings(rows: Sequence[NodeRow], troubles: ClusterFaults) -> Iterator
 
 
 def _certificate_warnings(
-    rows: Sequence[NodeRow], troubles: ClusterFaults
+    rows: Sequence[NodeRow], problems: ClusterFaults
 ) -> Iterator[ClusterWarning]:
     severities = {
         Validity.ENDING: "info",
@@ -249,10 +255,10 @@ def _certificate_warnings(
     for row in rows:
         if row.identity is None or row.status in ("left", "removed"):
             continue
-        standing = certificate_status(row.identity, int(troubles.now_unix_seconds))
-        if standing.alarm is not None:
-            code = f"certificate-{standing.validity}"
-            yield _warning(code, severities[standing.validity], row.name, standing.alarm)
+        status = certificate_status(row.identity, int(problems.now_unix_seconds))
+        if status.alarm is not None:
+            code = f"certificate-{status.validity}"
+            yield _warning(code, severities[status.validity], row.name, status.alarm)
 
 
 def _version_warnings(rows: Sequence[NodeRow]) -> Iterator[ClusterWarning]:

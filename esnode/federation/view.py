@@ -230,7 +230,9 @@ class ClusterView:
         statuses[gossip.node_id] = str(MemberStatus.ALIVE)
         kept_seconds = max(CACHE_SECONDS, len(statuses) ** 2 / REPORTS_PER_SECOND_MAX)
         oldest = host.now - max(VIEW_EXPIRY_SECONDS, 2 * kept_seconds)
-        self._views = {node_id: held for node_id, held in self._views.items() if held[0] > oldest}
+        self._views = {
+            node_id: entry for node_id, entry in self._views.items() if entry[0] > oldest
+        }
 
         def asked_seconds(member: MemberView) -> float:
             return self._views.get(member.node_id, (-math.inf,))[0]

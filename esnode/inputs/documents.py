@@ -108,12 +108,12 @@ def parse_yaml(text: str, *, verbatim: Collection[str] = (), aliases: bool = Fal
 
 def unique_keys(pairs: Sequence[tuple[str, object]]) -> dict[str, object]:
     """Build a mapping, refusing duplicate keys."""
-    found: dict[str, object] = {}
+    mapping: dict[str, object] = {}
     for key, value in pairs:
-        if key in found:
+        if key in mapping:
             raise BadDocument(f"duplicate key {shortened(key)!r}; keep one")
-        found[key] = value
-    return found
+        mapping[key] = value
+    return mapping
 
 
 def _json_integer(text: str) -> int | float:

@@ -144,16 +144,16 @@ def _last_seen(event: Object) -> str:
 def _disruptions(pod: Object) -> set[tuple[str, str]]:
     """Return (reason, timestamp) of evictions and crashes, which need not produce an Event."""
     status = pod.get("status", {})
-    found = {
+    disruptions = {
         (condition.get("reason", "Evicted"), condition.get("lastTransitionTime") or "")
         for condition in status.get("conditions", ())
         if (condition["type"], condition["status"]) == ("DisruptionTarget", "True")
     }
     if "deletionTimestamp" in pod["metadata"]:  # its containers are expected to be killed
-        return found
+        return disruptions
     for container in status.get("containerStatuses", ()):
         for state in ("state", "lastState"):
             ended = container.get(state, {}).get("terminated", {})
             if ended.get("exitCode"):
-                found.add((ended.get("reason", "Error"), ended.get("finishedAt") or ""))
-    return found
+                disruptions.add((ended.get("reason", "Error"), ended.get("finishedAt") or ""))
+    return disruptions

@@ -104,7 +104,7 @@ ESNODE_MIG = (
     _legacy_mig("utilization_percent", _value(lambda instance, inner: _percent(instance)), "utilization_ratio"),
     _legacy_mig("memory_used_bytes", _value(lambda instance, inner: instance.memory_used_bytes), "memory_used_bytes"),
     _legacy_mig("memory_total_bytes", _value(lambda instance, inner: instance.memory_total_bytes), "memory_total_bytes"),
-    _legacy_mig("sm_count", _value(lambda one, inner: inner.multiprocessor_count), "multiprocessors"),
+    _legacy_mig("sm_count", _value(lambda instance, inner: inner.multiprocessor_count), "multiprocessors"),
     _legacy_mig("ecc_uncorrected_total", _value(lambda instance, inner: _uncorrected(instance)), "ecc_errors_total", "counter"),
     _legacy_mig("bar1_total_bytes", _value(lambda instance, inner: instance.bar1_total_bytes), "bar1_total_bytes"),
     _legacy_mig("bar1_used_bytes", _value(lambda instance, inner: instance.bar1_used_bytes), "bar1_used_bytes"),
@@ -124,7 +124,7 @@ def mig_resources(view: MetricsView) -> Iterator[tuple[Labels, GpuInstance]]:
 
 def activity_of(unit: str) -> Callable[[GpuDetail | GpuInstance], Value]:
     """Return a getter for one activity ratio of a GPU or MIG instance."""
-    return lambda one: dict(one.activity).get(unit)
+    return lambda instance: dict(instance.activity).get(unit)
 
 
 def _link_megabytes(reading: GpuDetail) -> Value:

@@ -297,12 +297,12 @@ def _rapl(zone_name: str) -> Read:
     """Read the raw, wrapping energy counter, as node_exporter does."""
 
     def expand(snapshot: Snapshot) -> Iterator[Sample]:
-        seen: Counter[str] = Counter()
+        counts: Counter[str] = Counter()
         for zone in snapshot.power_reading.zones if snapshot.power_reading else ():
             if zone.zone == zone_name:
                 is_numbered = zone.zone == "package" and zone.socket is not None
-                index = zone.socket if is_numbered else seen[zone.zone]
-                seen[zone.zone] += 1
+                index = zone.socket if is_numbered else counts[zone.zone]
+                counts[zone.zone] += 1
                 path = f"/sys/class/powercap/{zone.path}"
                 yield (str(index), path), zone.energy_microjoules / 1e6
 

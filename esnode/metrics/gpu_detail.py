@@ -165,6 +165,6 @@ GPU_DETAIL = (
     ),
     *_family(("uuid", "gpu_instance", "unit"), ("gpu_mig_activity_ratio", "gauge", "Fraction of the MIG instance's time or capacity in use, by unit (GPM).", instances(lambda instance: [((unit,), ratio) for unit, ratio in instance.activity]))),
     *_family(("uuid", "gpu_instance", "error", "location"), ("gpu_mig_ecc_errors_total", "counter", "Memory errors of the instance since the driver was loaded.", instances(lambda instance: [((count.error, count.location), count.errors_total) for count in instance.ecc]))),
-    *_family(("uuid", "gpu_instance", "compute_instance"), ("gpu_mig_multiprocessors", "gauge", "Streaming multiprocessors of the instance.", compute_instances(lambda one, inner: ((), inner.multiprocessor_count)))),
+    *_family(("uuid", "gpu_instance", "compute_instance"), ("gpu_mig_multiprocessors", "gauge", "Streaming multiprocessors of the instance.", compute_instances(lambda instance, inner: ((), inner.multiprocessor_count)))),
     *_family(("uuid", "gpu_instance", "compute_instance", "mig_uuid", "profile", "placement"), ("gpu_mig_info", "info", "Identity of each MIG instance; join on uuid and gpu_instance.", compute_instances(lambda instance, inner: ((inner.uuid, inner.profile, as_text(instance.placement)), 1)))),
 )  # fmt: skip

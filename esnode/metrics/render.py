@@ -184,12 +184,12 @@ class _Family:
 
     def _admit(self, late: dict[Labels, Value], out: list[str]) -> int:
         """Add new series up to the limit; return the number dropped."""
-        room = self._series_max - len(self._lines)
-        for labels, value in list(late.items())[:room]:
+        free_series = self._series_max - len(self._lines)
+        for labels, value in list(late.items())[:free_series]:
             if value is not None:
                 line = self._lines[labels] = _Line(self._prefix(labels))
                 self._write(line, value, out)
-        return max(0, len(late) - room)
+        return max(0, len(late) - free_series)
 
     def _prefix(self, labels: Labels) -> str:
         if not labels:
@@ -249,12 +249,12 @@ class Exposition:
             return cached
         if is_gzip:
             plain = self.body(is_openmetrics=is_openmetrics, selection=selection)
-            made = gzip.compress(plain, GZIP_LEVEL, mtime=0)
+            compressed = gzip.compress(plain, GZIP_LEVEL, mtime=0)
         else:
-            made = self._plain(is_openmetrics, selection)
+            compressed = self._plain(is_openmetrics, selection)
         if len(self._bodies) < 4 * CACHED_SELECTIONS:
-            self._bodies[key] = made
-        return made
+            self._bodies[key] = compressed
+        return compressed
 
     def _plain(self, is_openmetrics: bool, selection: Selection) -> bytes:
         parts: list[str] = []

@@ -109,8 +109,8 @@ def _throttles(system: SystemReading) -> Iterator[Sample]:
 
 
 def _frequency(system: SystemReading) -> Value:
-    found = [p.frequency_hertz for p in system.processors if p.frequency_hertz is not None]
-    return sum(found) / len(found) if found else None
+    frequencies = [p.frequency_hertz for p in system.processors if p.frequency_hertz is not None]
+    return sum(frequencies) / len(frequencies) if frequencies else None
 
 
 def _waits(system: SystemReading) -> Value:

@@ -38,12 +38,12 @@ class BlockedJobs:
 
     def own(self) -> tuple[BlockedJob, ...]:
         """Return this node's blocked jobs."""
-        found = [(migration, self.work.book.get(JobId(migration.job))) for migration in self.held()]
+        pairs = [(migration, self.work.book.get(JobId(migration.job))) for migration in self.held()]
         return tuple(
             BlockedJob(
                 job=migration.job, name="" if job is None else job.name, reason=migration.reason
             )
-            for migration, job in found
+            for migration, job in pairs
         )
 
     def answer(self, body: bytes) -> bytes:
@@ -82,7 +82,7 @@ def _read(data: bytes) -> tuple[BlockedJob, ...]:
 def _read_row(row: object) -> BlockedJob:
     match row:
         case (str() as job, str() as name, str() as reason, *_):
-            name, reason = (printable(one[:REASON_CHARACTERS_MAX]) for one in (name, reason))
+            name, reason = (printable(text[:REASON_CHARACTERS_MAX]) for text in (name, reason))
             return BlockedJob(job=read_job(job), name=name, reason=reason)
         case _:
             raise Malformed("malformed blocked-job entry")

@@ -155,16 +155,16 @@ class CheckpointReceiver:
     async def _learn(self) -> None:
         """Load checkpoints staged before the agent restarted."""
         try:
-            held = await self.threads.run(self.staging.folder, self.staging.held)
+            staged = await self.threads.run(self.staging.folder, self.staging.held)
             proved = await self._proved.read()
         except CheckpointRefused as refused:
             log.warning("checkpoints_not_read", detail=str(refused))
             await trio.sleep(COLLECT_SECONDS)
             return
-        here = (*(checkpoint.claim.digest for checkpoint in held), *proved)
+        here = (*(checkpoint.claim.digest for checkpoint in staged), *proved)
         self._spoken_of |= dict.fromkeys(here, self.clock())
         self._whole = {
-            checkpoint.claim.digest for checkpoint in held if checkpoint.is_whole
+            checkpoint.claim.digest for checkpoint in staged if checkpoint.is_whole
         } | proved
 
     def progress_of(self, digest: bytes) -> Progress:

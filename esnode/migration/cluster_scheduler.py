@@ -169,8 +169,8 @@ class ClusterScheduler:
         """Query candidate nodes for a job and rank them, best first."""
         if job.spec is None:  # declined jobs have no spec
             return []
-        asked = await self._ask_about(job, are_full_asked=with_full, known=include)
-        return rank(self.curves.request_of(job), asked.own, asked.others, self.unix_clock())
+        reports = await self._ask_about(job, are_full_asked=with_full, known=include)
+        return rank(self.curves.request_of(job), reports.own, reports.others, self.unix_clock())
 
     async def destinations(self, job: Job) -> tuple[NodeCapacity, ...]:
         """The current capacity of the other nodes that are candidates for a job."""
@@ -275,34 +275,34 @@ class ClusterScheduler:
                 if job is None or job.phase is not Phase.QUEUED:
                     return
                 # On retries, include full nodes: the job may be able to preempt there.
-                asked = await self._ask_about(
+                reports = await self._ask_about(
                     job, are_full_asked=sought.tries > 1, known=sought.pace.node
                 )
                 now = self.unix_clock()
                 sought.pace = self._pace(
-                    sought.pace, self.curves.request_of(job), asked.others, now
+                    sought.pace, self.curves.request_of(job), reports.others, now
                 )
                 request = replace(
                     self.curves.request_of(job),
                     pace_elsewhere=sought.pace.work,
                     fastest_elsewhere=sought.pace.name,
                 )
-                options = tuple(rank(request, asked.own, asked.others, now))
+                options = tuple(rank(request, reports.own, reports.others, now))
                 self._looked.pop(job_id, None)
                 self._looked[job_id] = PlacementSearch(
                     options=options,
-                    silent=asked.silent,
-                    not_asked_count=asked.not_asked_count,
+                    silent=reports.silent,
+                    not_asked_count=reports.not_asked_count,
                     at_seconds=self.clock(),
                 )
-                too_slow, _ = why_patient(request, asked.own, asked.others, now)
+                too_slow, _ = why_patient(request, reports.own, reports.others, now)
                 if too_slow:
                     sought.next_at = min(sought.next_at, self.clock() + PATIENT_SECONDS)
                 sought.is_looked_for = True
                 fast = [option for option in options if option.node not in too_slow]
                 await self._send(job_id, better_nodes(fast))
                 if sought.tries > 1 and all(option.score is None for option in options):
-                    await self._send_for_room(job_id, sought, asked)
+                    await self._send_for_room(job_id, sought, reports)
         except Exception:  # one bad job or response must not stop scheduling
             log.exception("job_not_sought", job=job_id)
         finally:
@@ -326,16 +326,16 @@ class ClusterScheduler:
         return before if is_silent and before.work > speed.work else speed
 
     async def _send_for_room(
-        self, job_id: JobId, sought: _SearchState, asked: _CapacityReports
+        self, job_id: JobId, sought: _SearchState, reports: _CapacityReports
     ) -> None:
         """Send a job, at most once, to a node where it can preempt, unless it can do so locally."""
         job = self.work.book.get(job_id)
         if job is None or job.from_node:
             return
         request = self.curves.request_of(job)
-        if asked.own is not None and can_preempt_on(request, asked.own):
+        if reports.own is not None and can_preempt_on(request, reports.own):
             return
-        makers = preemption_nodes(request, asked.others)
+        makers = preemption_nodes(request, reports.others)
         makers.sort(key=lambda node: node.node in sought.made_no_room)
         for machine in makers[:OFFERS_MAX]:
             reason = f"can preempt lower-priority jobs on {machine.shown}"
@@ -371,14 +371,14 @@ class ClusterScheduler:
         await migration.reserved.wait()
         return not migration.departure.is_over
 
-    async def _ask_all(self, asked: Sequence[PeerNode], owner: Owner) -> list[NodeCapacity]:
+    async def _ask_all(self, peers: Sequence[PeerNode], owner: Owner) -> list[NodeCapacity]:
         question, oldest = encode_owner(owner), self.clock() - STALE_SECONDS
         found = {
             peer.node_id: cached[1]
-            for peer in asked
+            for peer in peers
             if (cached := self._machines.get((peer.node_id, question))) and cached[0] > oldest
         }
-        due = [peer for peer in asked if peer.node_id not in found]
+        due = [peer for peer in peers if peer.node_id not in found]
         results = await ask_peers(
             self.neighbours, due, CAPACITY_RPC, question,
             lambda reply: (self.clock(), decode_machine(reply)),
@@ -399,7 +399,7 @@ class ClusterScheduler:
         while len(self._looked) > SEARCH_RESULTS_MAX:
             del self._looked[next(iter(self._looked))]
         oldest = self.clock() - STALE_SECONDS
-        self._machines = {key: one for key, one in self._machines.items() if one[0] > oldest}
+        self._machines = {key: entry for key, entry in self._machines.items() if entry[0] > oldest}
 
 
 def _named(machine: NodeCapacity, neighbour: PeerNode) -> NodeCapacity:

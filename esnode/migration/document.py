@@ -54,7 +54,7 @@ def describe_migration(trip: OutboundMigration, name: str) -> dict[str, Any]:
         "began_at": optional_utc_text(trip.began_unix_seconds or None),
         "ended_at": optional_utc_text(trip.ended_unix_seconds),
         "down_since": optional_utc_text(trip.down_since_unix_seconds),
-        "step_seconds": {name: round(one, 3) for name, one in trip.step_seconds.items()},
+        "step_seconds": {name: round(seconds, 3) for name, seconds in trip.step_seconds.items()},
         "checkpoint_bytes": None if checkpoint is None else checkpoint.data_bytes,
         "verified_bytes": departure.verified_bytes,
     }
@@ -152,12 +152,12 @@ def describe_whereabouts(
             {
                 "node": node_id.hex(),
                 "name": neighbours.name_of(node_id),
-                "phase": None if isinstance(one, str) else one.phase,
-                "epoch": None if isinstance(one, str) else one.epoch,
-                "reclaimed_epoch": None if isinstance(one, str) else one.reclaimed_epoch,
-                "trouble": one if isinstance(one, str) else "",
+                "phase": None if isinstance(record, str) else record.phase,
+                "epoch": None if isinstance(record, str) else record.epoch,
+                "reclaimed_epoch": None if isinstance(record, str) else record.reclaimed_epoch,
+                "trouble": record if isinstance(record, str) else "",
             }
-            for node_id, one in known.items()
+            for node_id, record in known.items()
         ],
     }
 

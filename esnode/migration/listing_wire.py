@@ -128,16 +128,16 @@ def merge_job_lists(told: Mapping[Node, Iterable[ListedJob]]) -> list[tuple[Node
     Two nodes can list a job during a migration or after a reclaim. The higher epoch wins; the
     source is shown until the destination has accepted the job.
     """
-    found: dict[str, tuple[Node, ListedJob]] = {}
+    merged: dict[str, tuple[Node, ListedJob]] = {}
     scheduled = []
     for node, jobs in told.items():
         for job in jobs:
             if job.scheduler:
                 scheduled.append((node, job))
-            elif job.job not in found or _rank(job) > _rank(found[job.job][1]):
-                found[job.job] = node, job
+            elif job.job not in merged or _rank(job) > _rank(merged[job.job][1]):
+                merged[job.job] = node, job
     scheduled.sort(key=lambda row: (row[1].started_unix_seconds or 0, row[1].job))
-    return [found[job] for job in sorted(found)] + scheduled  # ids begin with their time
+    return [merged[job] for job in sorted(merged)] + scheduled  # ids begin with their time
 
 
 def describe_listed(one: ListedJob) -> dict[str, Any]:

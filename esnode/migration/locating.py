@@ -35,13 +35,13 @@ class JobRecord(msgspec.Struct, frozen=True, kw_only=True):
 def matching(jobs: Iterable[Job], text: str) -> list[JobRecord]:
     """Return the jobs that the text may refer to: exact names, active and recent jobs first."""
     text = text.lower()
-    found = [
+    matches = [
         job
         for job in jobs
         if job.phase is not Phase.DECLINED
         and (job.name == text or job.id.startswith(text) or job.id.endswith(text))
     ]
-    found.sort(key=lambda job: (job.name == text, job.is_held, job.id), reverse=True)
+    matches.sort(key=lambda job: (job.name == text, job.is_held, job.id), reverse=True)
     return [
         JobRecord(
             id=job.id,
@@ -53,7 +53,7 @@ def matching(jobs: Iterable[Job], text: str) -> list[JobRecord]:
             progress_lost=job.progress_lost or None,
             progress_lost_at=utc_text(at) if (at := job.progress_lost_unix_seconds) else None,
         )
-        for job in found[:MATCHES_MAX]
+        for job in matches[:MATCHES_MAX]
     ]
 
 
@@ -61,17 +61,17 @@ async def locate(
     jobs: Iterable[Job], own: PeerNode, neighbours: MigrationPeers, text: str
 ) -> dict[str, Any]:
     """Search every node; the document also names the nodes that did not respond."""
-    found = [(own, record) for record in matching(jobs, text)]
+    matches = [(own, record) for record in matching(jobs, text)]
     replies, unreachable = await ask_all(
         neighbours, neighbours.others(), LOCATE, text.encode(errors="replace"), list[JobRecord]
     )
-    found += [(peer, record) for peer, records in replies for record in records[:MATCHES_MAX]]
+    matches += [(peer, record) for peer, records in replies for record in records[:MATCHES_MAX]]
     return {
         "schema": SCHEMA,
         "node": own.node_id.hex(),
         "jobs": [
             {**msgspec.to_builtins(record), "node": node.node_id.hex(), "node_name": node.name}
-            for node, record in found
+            for node, record in matches
         ],
         "unreachable": unreachable,
     }

@@ -147,9 +147,9 @@ def why_patient(
     reservation_table = ReservationTable(
         [*([own] if own is not None else []), *others], now_unix_seconds
     )
-    found = reservation_table.candidates(need)
-    acceptable, reason = worth_taking(need, reservation_table, found, now_unix_seconds)
-    nodes = frozenset(candidate.machine.node for candidate in found)
+    matches = reservation_table.candidates(need)
+    acceptable, reason = worth_taking(need, reservation_table, matches, now_unix_seconds)
+    nodes = frozenset(candidate.machine.node for candidate in matches)
     return nodes - {candidate.machine.node for candidate in acceptable}, reason
 
 

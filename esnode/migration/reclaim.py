@@ -120,16 +120,16 @@ class OwnershipMonitor:
 
     async def ask(self, node: PeerNode, jobs: Sequence[JobId]) -> tuple[PeerJobRecord, ...]:
         """Fetch a peer's records of these jobs. Raises `PeerRequestFailed`."""
-        found: list[PeerJobRecord] = []
+        records: list[PeerJobRecord] = []
         for first in range(0, len(jobs), ASKED_JOBS_MAX):
             body = encode_document((_FORMAT, tuple(jobs[first : first + ASKED_JOBS_MAX])))
             answer = await self.neighbours.ask(node.node_id, OWNERSHIP_RPC, body)
             try:
-                found += _read(answer)
+                records += _read(answer)
             except Malformed as malformed:
                 line = f"invalid response from {node.name}: {malformed}"
                 raise PeerRequestFailed(line) from None
-        return tuple(found)
+        return tuple(records)
 
     async def whereabouts(self, job: JobId) -> dict[NodeId, PeerJobRecord | str]:
         """Return each peer's record of a job, or its RPC error."""

@@ -87,14 +87,14 @@ class ReplacementJobs:
 
     def why_waiting(self) -> dict[JobId, str]:
         """Return replacements that must not start on this node, with reasons."""
-        found: dict[JobId, str] = {}
+        reasons: dict[JobId, str] = {}
         for job in self.work.book.held(Phase.QUEUED):
             original = original_of(job, self.work.book)
             if original is not None:
-                found[job.id] = f"waiting to replace job {original.id} on another node"
+                reasons[job.id] = f"waiting to replace job {original.id} on another node"
             elif is_superfluous(job, self.work.book):
-                found[job.id] = f"the job to be replaced, {job.replaces}, has ended"
-        return found
+                reasons[job.id] = f"the job to be replaced, {job.replaces}, has ended"
+        return reasons
 
     def why_paused(self, job: JobId) -> str:
         """Return why automatic replacement is backing off; empty if it is not."""

@@ -93,8 +93,8 @@ class MigrationService:
     def why_held_back(self) -> Mapping[JobId, str]:
         """Return jobs that must not start locally now, with reasons."""
         sought = self.seeker.why_held_back() if self.is_sending else {}
-        held = {**sought, **self.mover.why_held_back()}
-        held = {**self.standing.why_waiting(), **self.mover.copies.why_waiting(), **held}
+        reasons = {**sought, **self.mover.why_held_back()}
+        reasons = {**self.standing.why_waiting(), **self.mover.copies.why_waiting(), **reasons}
         closed = why_closed(self.neighbours)
         if closed:
             queued = [
@@ -102,8 +102,8 @@ class MigrationService:
                 for job in self.mover.work.book.held(Phase.QUEUED)
                 if not self.mover.why_paused(job.id)  # after a failed migration, restart locally
             ]
-            return {**dict.fromkeys(queued, closed), **held}
-        return held
+            return {**dict.fromkeys(queued, closed), **reasons}
+        return reasons
 
     def conditions(self) -> Iterator[Condition]:
         """Yield the progress of a drain and of migrations."""
@@ -139,20 +139,20 @@ class MigrationService:
         """
         others = self.neighbours.others()
         # Names take precedence: `c1` is also a valid id prefix.
-        found = [peer for peer in others if peer.name == fold_name(text)] or [
+        matches = [peer for peer in others if peer.name == fold_name(text)] or [
             peer for peer in others if peer.node_id.hex().startswith(text.lower())
         ]
         local_node = self.neighbours.own()
         if local_node is not None and text in (local_node.name, local_node.node_id.hex()):
             raise JobRefused(f"the job is already on {text}")
-        if not found:
+        if not matches:
             names = ", ".join(peer.name for peer in others) or "none"
             raise JobRefused(f"node {text!r} is unknown or accepts no jobs; candidates: {names}")
-        if len(found) > 1:
+        if len(matches) > 1:
             raise JobRefused(f"{text!r} matches more than one node; use the node id")
-        if not found[0].is_here:
-            raise JobRefused(f"{found[0].name} is down or has left the cluster")
-        return found[0]
+        if not matches[0].is_here:
+            raise JobRefused(f"{matches[0].name} is down or has left the cluster")
+        return matches[0]
 
     async def send(
         self, job: Job, to: str | None, *, by: str, cause: str = "operator"

@@ -53,13 +53,13 @@ class VerifiedCheckpoints:
 def _read(path: Path) -> frozenset[bytes]:
     try:
         words = path.read_text().split()
-        return frozenset(bytes.fromhex(one) for one in words if len(one) == _DIGEST_CHARACTERS)
+        return frozenset(bytes.fromhex(text) for text in words if len(text) == _DIGEST_CHARACTERS)
     except (OSError, ValueError):
         return frozenset()
 
 
 def _keep(path: Path, digests: frozenset[bytes]) -> None:
     try:
-        replace_file(path, "".join(f"{one.hex()}\n" for one in sorted(digests)).encode())
+        replace_file(path, "".join(f"{digest.hex()}\n" for digest in sorted(digests)).encode())
     except CredentialsError as unusable:
         raise CheckpointRefused(str(unusable)) from None

@@ -27,13 +27,13 @@ def start_disks(target: Target, probes: Probes) -> Callable[[], Section[Disk]]:
     ]
 
     def wait() -> Section[Disk]:
-        found: Section[Disk] = Section()
+        section: Section[Disk] = Section()
         for result in results:
             try:
-                found.rows.append(result())
+                section.rows.append(result())
             except ProbeFailed as failed:
-                found.notes.append(failed.note)
-        return found
+                section.notes.append(failed.note)
+        return section
 
     return wait
 

@@ -28,14 +28,14 @@ def read_engines(target: Target) -> Section[Engine]:
     """List the jobs that have not ended, marking those whose process is gone."""
     simulated = simulated_driver(target)
     boot_ids = {read_host_boot_id(), *([simulated.boot_id()] if simulated else [])}
-    found: Section[Engine] = Section()
+    section: Section[Engine] = Section()
     for folder in _job_folders(target):
         try:
             if active := _read_active(folder):
-                found.rows.append(_engine(*active, boot_ids))
+                section.rows.append(_engine(*active, boot_ids))
         except _UNREADABLE as error:
-            found.notes.append(Note(f"Cannot read job {folder.name}: {error}", level="warning"))
-    return found
+            section.notes.append(Note(f"Cannot read job {folder.name}: {error}", level="warning"))
+    return section
 
 
 def job_paths(target: Target) -> Iterator[tuple[str, Path]]:

@@ -62,14 +62,14 @@ def _merged(*results: Callable[[], Section[F]]) -> Section[F]:
 
 
 def _with_models(
-    found: Section[Gpu], models: Callable[[], dict[str, dict[int, str]]]
+    section: Section[Gpu], models: Callable[[], dict[str, dict[int, str]]]
 ) -> Section[Gpu]:
     try:
-        for gpu in found.rows:
+        for gpu in section.rows:
             gpu.models = models().get(gpu.uuid, {})
     except ProbeFailed as failed:
-        found.notes.append(failed.note)
-    return found
+        section.notes.append(failed.note)
+    return section
 
 
 def _name_jobs(devices: list[Gpu], jobs: list[Engine]) -> None:

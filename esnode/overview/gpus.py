@@ -90,26 +90,26 @@ def read_others(target: Target) -> Section[Gpu]:
         DrmDriver(Intel(procfs=procfs), procfs=procfs, sysfs=sysfs),
         simulated_driver(target),
     ]
-    found: Section[Gpu] = Section()
+    section: Section[Gpu] = Section()
     for driver in filter(None, drivers):
         try:
-            _read_driver(driver, found)
+            _read_driver(driver, section)
         except DriverUnavailable as error:
             if not error.is_absent:
-                found.notes.append(Note(f"{driver.name}: {error}", level="warning"))
+                section.notes.append(Note(f"{driver.name}: {error}", level="warning"))
         finally:
             driver.release()
-    return found
+    return section
 
 
-def _read_driver(driver: GpuDriver, found: Section[Gpu]) -> None:
+def _read_driver(driver: GpuDriver, section: Section[Gpu]) -> None:
     inventory = driver.discover()
-    found.notes += [Note(f"{gpu.what}: {gpu.reason}", level="critical") for gpu in inventory.lost]
+    section.notes += [Note(f"{gpu.what}: {gpu.reason}", level="critical") for gpu in inventory.lost]
     for gpu in inventory.gpus:
         try:
-            found.rows.append(_row(driver.read(gpu)))
+            section.rows.append(_row(driver.read(gpu)))
         except DeviceFault as fault:
-            found.notes.append(Note(f"GPU {gpu.index}: {fault.reason}", level="critical"))
+            section.notes.append(Note(f"GPU {gpu.index}: {fault.reason}", level="critical"))
 
 
 def _row(reading: GpuReading) -> Gpu:

@@ -36,10 +36,10 @@ def read_warnings(target: Target) -> Section[LogWarning]:
         return _read_journal(target.unit)
     with path.open("rb") as file:
         skipped = file.seek(max(0, file.seek(0, os.SEEK_END) - OUTPUT_BYTES_MAX))
-        found = _grouped(map(parse_line, file.read().decode(errors="replace").splitlines()))
+        groups = _grouped(map(parse_line, file.read().decode(errors="replace").splitlines()))
     if skipped:
-        found.notes.append(Note(f"Searched the last {OUTPUT_BYTES_MAX >> 20} MiB of {path}."))
-    return found
+        groups.notes.append(Note(f"Searched the last {OUTPUT_BYTES_MAX >> 20} MiB of {path}."))
+    return groups
 
 
 def _log_file(target: Target) -> Path | None:
@@ -64,16 +64,16 @@ def _read_journal(unit: str, *, may_log_elsewhere: bool = False) -> Section[LogW
         raise ProbeFailed(f"journalctl: {errors.splitlines()[0]}", "info")
     lines = list(filter(None, output.split("\n")))
     try:
-        found = _grouped(map(_journal_entry, lines))
+        groups = _grouped(map(_journal_entry, lines))
     except PARSE_ERRORS:
         raise ProbeFailed("journalctl: unexpected output") from None
     if len(lines) >= JOURNAL_LINES_MAX:
-        found.notes.append(Note(f"Searched the last {JOURNAL_LINES_MAX} journal entries."))
+        groups.notes.append(Note(f"Searched the last {JOURNAL_LINES_MAX} journal entries."))
     elif not lines:
-        found.notes.append(Note(f"The journal has no entries of {unit} in the last hour."))
+        groups.notes.append(Note(f"The journal has no entries of {unit} in the last hour."))
         if may_log_elsewhere:
-            found.notes.append(Note("If the agent logs to a file, use sudo to read its warnings."))
-    return found
+            groups.notes.append(Note("If the agent logs to a file, use sudo to read its warnings."))
+    return groups
 
 
 def _journal_entry(line: str) -> LogWarning | None:

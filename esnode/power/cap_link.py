@@ -81,8 +81,8 @@ class CapLink:
         self.execute(self.power.want(wants, now))
 
     async def _poll(self) -> None:
-        begun = self.clock()
-        self._report(await self.writer.look(), begun)
+        started_at = self.clock()
+        self._report(await self.writer.look(), started_at)
         devices, now = self.writer.devices, self.clock()
         revision = devices.draws.forecast_revision
         is_due = (
@@ -109,14 +109,14 @@ class CapLink:
         taken, now = devices.lowered_seconds, self.clock()
         self.execute(self.power.written(self._above_floor(after), now, taken_seconds=taken))
 
-    def _report_during_write(self, in_force_watts: int | None, begun: float) -> None:
+    def _report_during_write(self, in_force_watts: int | None, started_at: float) -> None:
         if not self.has_rebooted():
-            self._report(in_force_watts, begun)
+            self._report(in_force_watts, started_at)
 
-    def _report(self, in_force_watts: int | None, begun: float) -> None:
+    def _report(self, in_force_watts: int | None, started_at: float) -> None:
         in_force, now = self._above_floor(in_force_watts), self.clock()
         drawn = self._above_floor(self.writer.devices.drawn_watts(now))
-        self.execute(self.power.observed(in_force, now, begun=begun, drawn_watts=drawn))
+        self.execute(self.power.observed(in_force, now, begun=started_at, drawn_watts=drawn))
         revision = self.writer.devices.draws.forecast_revision
         if self.estimator is not None and self._reported_revision not in (None, revision):
             self._report_demand(self.estimator)  # without waiting for the next snapshot

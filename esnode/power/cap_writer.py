@@ -88,8 +88,8 @@ class CapWriter:
             for device, line in self._given_up.items()
             if self.devices.foreign.is_given_up(device)
         )
-        troubles = [line for line in (self.trouble, self._journal_line) if line]
-        return (*troubles, *given_up, *self.devices.draws.obedience.told)
+        problems = [line for line in (self.trouble, self._journal_line) if line]
+        return (*problems, *given_up, *self.devices.draws.obedience.told)
 
     @property
     def _journal_line(self) -> str:
@@ -100,11 +100,15 @@ class CapWriter:
         reply = await self._ask(ListRanges())
         self.is_any_missing = True
         if isinstance(reply, RangesListed):
-            lost = {one.what: one.reason for one in reply.absent if one.what.startswith("gpu:")}
+            lost = {
+                absence.what: absence.reason
+                for absence in reply.absent
+                if absence.what.startswith("gpu:")
+            }
             self.devices.found(reply.ranges, lost=lost)
             self.is_any_missing = bool(self.devices.unbounded)
             await self.look()
-            return tuple(f"{one.what}: {one.reason}" for one in reply.absent)
+            return tuple(f"{absence.what}: {absence.reason}" for absence in reply.absent)
         return () if self.trouble is None else (self.trouble,)
 
     async def look(self) -> int | None:
@@ -115,7 +119,7 @@ class CapWriter:
         findings = self.devices.seen(reply.limits, self._clock())
         for finding in findings:
             self._hear(finding)
-        if any(isinstance(one, ExternallyRaised | LimitReset) for one in findings):
+        if any(isinstance(finding, ExternallyRaised | LimitReset) for finding in findings):
             await self.arrange("a limit was changed externally")
         return self.devices.in_force_watts
 
@@ -145,8 +149,8 @@ class CapWriter:
         end = self._clock() + max(APPLY_SECONDS_MIN, self.devices.settle_seconds)
         while not (self._is_obeyed(cap_watts) or is_overtaken() or self._clock() >= end):
             await self._sleep(POLL_SECONDS)
-            begun = self._clock()
-            seen(await self.look(), begun)
+            started_at = self._clock()
+            seen(await self.look(), started_at)
         return None if self.trouble is not None else self.devices.in_force_watts
 
     async def arrange(self, reason: str, source: str = "rack") -> None:
@@ -194,10 +198,10 @@ class CapWriter:
     async def _sleep(self, seconds: float) -> None:
         await trio.sleep(seconds)
 
-    def _note_trouble(self, trouble: str | None) -> None:
-        if trouble is not None and trouble != self.trouble:
-            self._notify(DeviceNotice(line=trouble, is_alarm=True))
-        self.trouble = trouble
+    def _note_trouble(self, error: str | None) -> None:
+        if error is not None and error != self.trouble:
+            self._notify(DeviceNotice(line=error, is_alarm=True))
+        self.trouble = error
 
     def _hear(self, finding: Finding) -> None:
         line = f"{finding.device}: {finding.reason}"

@@ -163,21 +163,21 @@ class PowerController:
 
     def dress(self, state: NodeState) -> NodeState:
         """Add this node's cap and ledger rows to its gossip state."""
-        governed, host, now = self.governed, self.host, self.means.clock()
+        governor, host, now = self.governed, self.host, self.means.clock()
         state = replace(
             self._with_bounds(state),
             is_power_unset=bool(self.unset_reason),
             supports_layout_changes=True,
-            budget_control=governed.power.budget_control(now) if governed else BudgetControl.CAP,
+            budget_control=governor.power.budget_control(now) if governor else BudgetControl.CAP,
             meters=self.means.meters.reports,
         )
-        if governed is not None:
-            in_force = governed.actuator.view(now).in_force_watts
-            cap = None if in_force is None else float(governed.floor_watts + in_force)
+        if governor is not None:
+            in_force = governor.actuator.view(now).in_force_watts
+            cap = None if in_force is None else float(governor.floor_watts + in_force)
             state = replace(
-                state, power_cap_watts=cap, acknowledged_changes=governed.power.acknowledged
+                state, power_cap_watts=cap, acknowledged_changes=governor.power.acknowledged
             )
-            state = fit_state(state, governed.power.rows(now))
+            state = fit_state(state, governor.power.rows(now))
         elif state.meters:
             state = fit_state(state, ())
         if host is not None:
@@ -285,39 +285,45 @@ class PowerController:
                 await self._take_part(alone)
 
     async def _take_part(self, host: ClusterHost | OfflineHost) -> None:
-        deps, currency = self.means, rack_domain(host)
+        deps, domain_id = self.means, rack_domain(host)
         if self.static_reason or isinstance(self.hardware, NoPowerHardware):
             if await deps.logs.in_thread(deps.logs.holds_any):
                 self._say_not_kept()
             elif not deps.gate.is_governed:
                 deps.gate.open()
-            await self._watch(host, currency, is_once=False)
+            await self._watch(host, domain_id, is_once=False)
         while True:
             self._has_news = trio.Event()
             try:
-                books, is_lost = await self._read_ledgers(host, currency)
+                books, is_lost = await self._read_ledgers(host, domain_id)
             except LedgerUnusable as error:
                 await self._wait_unusable(str(error))
                 continue
             self._named = frozenset()  # from now on, a missing log may belong to a new domain
-            deps.heard.read_charters(host, currency)
-            if not deps.heard.charters and not any(book.is_open for book in books.values()):
+            deps.heard.read_charters(host, domain_id)
+            if not deps.heard.charters and not any(state.is_open for state in books.values()):
                 deps.gate.open()
-                await self._watch(host, currency, is_once=True)
+                await self._watch(host, domain_id, is_once=True)
                 continue
-            await self._govern(host, currency, books, is_lost=is_lost)
+            await self._govern(host, domain_id, books, is_lost=is_lost)
 
     async def _read_ledgers(
-        self, host: ClusterHost | OfflineHost, currency: PowerDomainId
+        self, host: ClusterHost | OfflineHost, domain_id: PowerDomainId
     ) -> tuple[Mapping[PowerDomainId, LedgerState], bool]:
-        own = host.keys.identity.node_id
-        ledgers = await self.means.logs.in_thread(self.means.logs.begin, own, currency, self._named)
+        local_id = host.keys.identity.node_id
+        ledgers = await self.means.logs.in_thread(
+            self.means.logs.begin, local_id, domain_id, self._named
+        )
         self.trouble = ""
         for note in ledgers.notes:
             self.means.alarm(note)
         # Skip ledgers that were never started.
-        begun = {one: book for one, book in ledgers.books.items() if book.incarnation}
-        return begun, ledgers.is_lost
+        initialized = {
+            power_domain_id: state
+            for power_domain_id, state in ledgers.books.items()
+            if state.incarnation
+        }
+        return initialized, ledgers.is_lost
 
     async def _wait_unusable(self, line: str) -> None:
         self.trouble = line
@@ -328,11 +334,11 @@ class PowerController:
 
     async def _hold_lowest(self, reason: str) -> None:
         """Enforce the lowest cap until cancelled, if the node may hold shares."""
-        deps, own = self.means, None if self.host is None else self.host.keys.identity.node_id
-        charters = deps.heard.charters.values()
-        may_hold = bool(charters) or await deps.logs.in_thread(deps.logs.holds_any)
+        deps, local_id = self.means, None if self.host is None else self.host.keys.identity.node_id
+        configs = deps.heard.charters.values()
+        may_hold = bool(configs) or await deps.logs.in_thread(deps.logs.holds_any)
         if may_hold and not isinstance(self.hardware, NoPowerHardware):
-            floor = None if own is None else floor_of(charters, own)
+            floor = None if local_id is None else floor_of(configs, local_id)
             await hold_lowest(self.hardware, floor, reason)
         await trio.sleep_forever()
 
@@ -345,39 +351,39 @@ class PowerController:
     async def _govern(
         self,
         host: ClusterHost | OfflineHost,
-        currency: PowerDomainId,
+        domain_id: PowerDomainId,
         books: Mapping[PowerDomainId, LedgerState],
         *,
         is_lost: bool,
     ) -> None:
         assert not isinstance(self.hardware, NoPowerHardware)
-        governed = PowerGovernor(
-            self.means, self.hardware, host, currency, books, may_found=not is_lost
+        governor = PowerGovernor(
+            self.means, self.hardware, host, domain_id, books, may_found=not is_lost
         )
-        self.governed = governed
+        self.governed = governor
         try:
-            await governed.run()
+            await governor.run()
         finally:
             self.governed = None
 
     async def _watch(
-        self, host: ClusterHost | OfflineHost, currency: PowerDomainId, *, is_once: bool
+        self, host: ClusterHost | OfflineHost, domain_id: PowerDomainId, *, is_once: bool
     ) -> None:
         """Follow the operator log. With `is_once`, return when a budget exists."""
         while True:
             await self._has_news.wait()
             self._has_news = trio.Event()
-            self.means.heard.read_charters(host, currency)
+            self.means.heard.read_charters(host, domain_id)
             if is_once and self.means.heard.charters:
                 return
 
     def _named_to(self, host: ClusterHost) -> frozenset[PowerDomainId]:
         """Return the domains whose genesis gave this node shares."""
-        own = host.keys.identity.node_id
+        local_id = host.keys.identity.node_id
         return frozenset(
-            currency
-            for currency, charter in self.means.heard.charters.items()
-            if any(node_id == own and shares for node_id, shares in charter.founded.shares)
+            domain_id
+            for domain_id, config in self.means.heard.charters.items()
+            if any(node_id == local_id and shares for node_id, shares in config.founded.shares)
         )
 
 
@@ -400,7 +406,7 @@ async def hold_lowest(hardware: CapWriter, floor_watts: int | None, reason: str)
         await trio.sleep(HOLD_SECONDS)
 
 
-def _ignore(in_force_watts: int | None, begun: float) -> None:
+def _ignore(in_force_watts: int | None, started_at: float) -> None:
     """Discard a poll result: no shares are traded and the gate is closed."""
 
 

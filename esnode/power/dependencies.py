@@ -76,8 +76,8 @@ class PowerDependencies:
         """
         known = self.alarms
         until = self.clock() + (ONGOING_ALARM_SECONDS if is_standing else SHOWN_SECONDS)
-        kept = [*(one for one in known if one != line)][1 - ALARMS_MAX :]
-        self._alarms = {one: self._alarms[one] for one in kept}
+        retained = [*(alarm for alarm in known if alarm != line)][1 - ALARMS_MAX :]
+        self._alarms = {alarm: self._alarms[alarm] for alarm in retained}
         self._alarms[line] = until
         if line in known:
             return

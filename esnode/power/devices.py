@@ -106,10 +106,10 @@ class PowerDevices:
     def found(self, ranges: Iterable[LimitRange], *, lost: Mapping[str, str] | None = None) -> None:
         """Record discovery results. Devices are never dropped: lost ones may still draw power."""
         self._lost = lost or {}
-        self._ranges = self._ranges | {one.device: one for one in ranges}
+        self._ranges = self._ranges | {entry.device: entry for entry in ranges}
         self.draws.track(self._ranges.values())
         if self._ranges:
-            self._besides.count_gpus(sum(one.kind == "gpu" for one in self._ranges.values()))
+            self._besides.count_gpus(sum(entry.kind == "gpu" for entry in self._ranges.values()))
 
     def saw_gpus(self, gpus: Mapping[str, bool]) -> None:
         """Record all GPUs, each mapped to whether it reports that limits are unsupported."""
@@ -118,7 +118,7 @@ class PowerDevices:
     @property
     def unbounded(self) -> tuple[str, ...]:
         """One message per GPU with unbounded draw. Any such GPU leaves the node unbounded."""
-        lost = (f"{gpu}: not responding ({why})" for gpu, why in self._lost.items())
+        lost = (f"{gpu}: not responding ({reason})" for gpu, reason in self._lost.items())
         return (*lost, *self._besides.uncounted(self._gpus, self._ranges))
 
     @property
@@ -144,7 +144,7 @@ class PowerDevices:
     @property
     def highest_watts(self) -> int:
         """Maximum node draw, ignoring this agent's claims."""
-        free = tuple(self._part(one, is_free=True) for one in self._ranges.values())
+        free = tuple(self._part(entry, is_free=True) for entry in self._ranges.values())
         return maximum_watts(free, self.chassis)
 
     @property
@@ -197,18 +197,19 @@ class PowerDevices:
 
     def seen(self, limits: Iterable[EnforcedLimit], now: float) -> tuple[Finding, ...]:
         """Record polled limits and return new findings about external writers."""
-        known = [one for one in limits if one.device in self._ranges]
-        for one in known:
-            self._note_current(one.device, now)
-            if was_lowered_unconfirmed(self._limits.get(one.device), one):
+        known = [entry for entry in limits if entry.device in self._ranges]
+        for entry in known:
+            self._note_current(entry.device, now)
+            if was_lowered_unconfirmed(self._limits.get(entry.device), entry):
                 self.lowered_seconds = now
-            self._limits[one.device] = one
-            self._reductions[one.device] = [
+            self._limits[entry.device] = entry
+            self._reductions[entry.device] = [
                 reduction
-                for reduction in self._reductions.get(one.device, [])
-                if self.pending_lower_watts(one.device) and reduction[1] < (one.shows_watts or 0)
+                for reduction in self._reductions.get(entry.device, [])
+                if self.pending_lower_watts(entry.device)
+                and reduction[1] < (entry.shows_watts or 0)
             ]
-            self.draws.obedience.limited(one.device, one.shows_watts, now)
+            self.draws.obedience.limited(entry.device, entry.shows_watts, now)
         self.draws.seen(known, now)
         return self.foreign.judge(known, now)
 
@@ -283,7 +284,7 @@ class PowerDevices:
             - sum(part.range.maximum_watts for part in parts if not part.is_settable)
             - sum(self._peak(part.range.device, now) for part in settable)
         )
-        wanted: list[Limit] = []
+        targets: list[Limit] = []
         raises: list[Limit] = []
         for part, limit in zip(settable, split(self.cap_watts, parts, chassis), strict=True):
             shows = self.may_show(limit.device)
@@ -293,18 +294,18 @@ class PowerDevices:
                 if self._raises.is_to_try(limit.device, now):  # bypass the deadband
                     limit = replace(limit, watts=min(shows + TRY_WATTS, part.range.maximum_watts))
             if shows is None:
-                wanted.append(self._set_unseen(limit, room + self._peak(limit.device, now)))
+                targets.append(self._set_unseen(limit, room + self._peak(limit.device, now)))
             elif limit.watts == self._settling_watts(limit.device, now):
                 continue  # already accepted
             elif limit.watts < shows or (
                 self._settling_watts(limit.device, now) and limit.watts == shows
             ):
-                wanted.append(limit)
+                targets.append(limit)
             elif limit.watts == shows and self.foreign.ours_watts(limit.device) is None:
-                wanted.append(limit)  # rewrite a pre-existing limit to take ownership
+                targets.append(limit)  # rewrite a pre-existing limit to take ownership
             elif limit.watts > shows:
                 raises.append(limit)
-        return (*wanted, *self._fit(raises, room, now), *self._lowered_again(self.cap_watts))
+        return (*targets, *self._fit(raises, room, now), *self._lowered_again(self.cap_watts))
 
     def _probed(self, part: NodePart) -> NodePart:
         if self.probe is None or self.probe[0] != part.range.device:
@@ -339,7 +340,7 @@ class PowerDevices:
         """Return the periodic reductions due for contested devices, at their normal split."""
         if not any(map(self.foreign.is_to_lower, self._ranges)):
             return []
-        free = tuple(self._part(one, is_obeyed=True) for one in self._ranges.values())
+        free = tuple(self._part(entry, is_obeyed=True) for entry in self._ranges.values())
         return [
             limit
             for limit in split(cap_watts, free, self.chassis)
@@ -349,7 +350,7 @@ class PowerDevices:
 
     def _claimed(self, now: float) -> tuple[Limit, ...]:
         """Return limits for claimed devices only, for use without a node cap."""
-        wanted: list[Limit] = []
+        targets: list[Limit] = []
         for device in dict.fromkeys(device for _, device in self._claims):
             limits, claim = self._ranges.get(device), arbitrate(self._claims_on(device))
             if limits is None or claim is None:
@@ -364,8 +365,8 @@ class PowerDevices:
             if watts == shows and self.foreign.ours_watts(device) is not None:
                 continue  # skip only limits we wrote, so that external changes are detected
             if not (is_raise and self._raises.is_resting(device, now)):
-                wanted.append(Limit(device=device, watts=watts))
-        return tuple(wanted)
+                targets.append(Limit(device=device, watts=watts))
+        return tuple(targets)
 
     def _part(
         self, limits: LimitRange, *, is_free: bool = False, is_obeyed: bool = False
@@ -437,7 +438,7 @@ class PowerDevices:
     def _note_accepted(self, device: str, watts: int, *, is_lowering: bool, now: float) -> None:
         earlier = self._reductions.pop(device, [])
         if is_lowering:
-            lower = [one for one in earlier if one[1] >= watts]
+            lower = [entry for entry in earlier if entry[1] >= watts]
             self._reductions[device] = [*lower, (now + self.settle_seconds, watts)]
 
     def _settling_watts(self, device: str, now: float) -> int | None:
@@ -455,8 +456,10 @@ class PowerDevices:
     def _note_peak(self, device: str, watts: int | None, now: float) -> None:
         if watts is None:
             watts = self._ranges[device].maximum_watts
-        kept = [one for one in self._peaks.get(device, []) if one[0] > now and one[1] > watts]
-        self._peaks[device] = [*kept, (now + self.settle_seconds, watts)]
+        retained = [
+            entry for entry in self._peaks.get(device, []) if entry[0] > now and entry[1] > watts
+        ]
+        self._peaks[device] = [*retained, (now + self.settle_seconds, watts)]
 
     def _peak(self, device: str, now: float) -> int:
         """Return the highest limit that may still affect the draw."""

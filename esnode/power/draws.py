@@ -89,20 +89,22 @@ class DrawTracker:
         """Record draws from a limit poll."""
         self._now_seconds = now
         draws: dict[str, tuple[float, float]] = {}
-        for one in limits:
-            self._limits[one.device] = one.enforced_watts
-            if one.draw_watts is not None:
+        for limit in limits:
+            self._limits[limit.device] = limit.enforced_watts
+            if limit.draw_watts is not None:
                 load = DeviceLoad(
-                    draw_watts=float(one.draw_watts), is_capped=one.is_held_back, age_seconds=0.0
+                    draw_watts=float(limit.draw_watts),
+                    is_capped=limit.is_held_back,
+                    age_seconds=0.0,
                 )
                 recent = [
                     known
-                    for known in self._looked.get(one.device, [])
+                    for known in self._looked.get(limit.device, [])
                     if now - known[1] < PEAK_SECONDS
                 ]
-                self._looked[one.device] = [*recent, (load, now)]
-                draws[one.device] = (float(one.draw_watts), 0.0)
-                self._forecast(one.device, load, now)
+                self._looked[limit.device] = [*recent, (load, now)]
+                draws[limit.device] = (float(limit.draw_watts), 0.0)
+                self._forecast(limit.device, load, now)
         self._judge(draws, now)
 
     def loaded(self, loads: Mapping[str, DeviceLoad], now: float) -> tuple[str, ...]:
@@ -170,5 +172,5 @@ def _sum(loads: Sequence[DeviceLoad | None]) -> float | None:
     return sum_if_complete(load.draw_watts if load else None for load in loads)
 
 
-def _is_far(one: DeviceLoad, other: DeviceLoad) -> bool:
-    return abs((one.draw_watts or 0.0) - (other.draw_watts or 0.0)) > SIGNIFICANT_CHANGE_WATTS
+def _is_far(load: DeviceLoad, other: DeviceLoad) -> bool:
+    return abs((load.draw_watts or 0.0) - (other.draw_watts or 0.0)) > SIGNIFICANT_CHANGE_WATTS

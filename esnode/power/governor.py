@@ -155,8 +155,8 @@ class PowerGovernor:
         """Stop this governor so that the controller starts a new one."""
         self._scope.cancel()
 
-    def _kept(self, currency: PowerDomainId, number: int) -> None:
-        self._do(self.power.kept(currency, number, self._deps.clock()))
+    def _kept(self, domain_id: PowerDomainId, number: int) -> None:
+        self._do(self.power.kept(domain_id, number, self._deps.clock()))
 
     async def _keep_time(self) -> None:
         """Advance the core at each of its deadlines."""
@@ -229,13 +229,13 @@ class PowerGovernor:
             self._has_news = trio.Event()
 
     def _obey(self, *, are_kept: bool) -> None:
-        heard = self._deps.heard
-        heard.read_charters(self._host, self._currency)
-        if floor_of(heard.charters.values(), self._own) != self._slot_floor:
+        rack_state = self._deps.heard
+        rack_state.read_charters(self._host, self._currency)
+        if floor_of(rack_state.charters.values(), self._own) != self._slot_floor:
             self._scope.cancel()  # restart with the new floor
             return
         now = self._deps.clock()
-        self._do(self.power.hear_charters(heard.charters, now, are_kept=are_kept))
+        self._do(self.power.hear_charters(rack_state.charters, now, are_kept=are_kept))
 
     async def _obey_what_is_kept(self) -> None:
         """Allow signing once the operator records are durable. Budgets apply without waiting."""
@@ -248,15 +248,15 @@ class PowerGovernor:
 
     def _receive(self, delivered: Deliver) -> None:
         try:
-            currency, message = decode_message(delivered.message.payload)
+            domain_id, message = decode_message(delivered.message.payload)
         except Malformed:
             self._deps.counts["malformed"] += 1
             return
         row, now = row_of(message), self._deps.clock()
         with self._guarded(delivered.sender.short):
             if row is not None and row.node_id == delivered.sender:
-                self._deps.heard.hear_row(currency, row, now)
-            self._do(self.power.receive(delivered.sender, currency, message, now))
+                self._deps.heard.hear_row(domain_id, row, now)
+            self._do(self.power.receive(delivered.sender, domain_id, message, now))
 
     @contextmanager
     def _guarded(self, sender: str) -> Iterator[None]:
@@ -277,9 +277,9 @@ class PowerGovernor:
         self.power.older_peers = deps.heard.older_peers()
         for line in self._link.observe(snapshot):
             deps.alarm(line, is_standing=True)
-        for currency, row in rows:
+        for domain_id, row in rows:
             with self._guarded(row.node_id.short):
-                self._do(self.power.hear_rows([(currency, row)], now))
+                self._do(self.power.hear_rows([(domain_id, row)], now))
         reading = rack_reading(deps.heard, self._currency, self._own, now)
         if reading is not None:
             self._do(self.power.measured(self._currency, reading.watts, reading.age_seconds, now))
@@ -300,8 +300,8 @@ class PowerGovernor:
     def _carry_out(self, effect: Effect) -> None:
         deps = self._deps
         match effect:
-            case PersistEntry(currency=currency, number=number, entry=entry):
-                deps.logs.keep(currency, number, entry)
+            case PersistEntry(currency=domain_id, number=number, entry=entry):
+                deps.logs.keep(domain_id, number, entry)
             case SendMessage():
                 self._send(effect)
             case SetCap():
@@ -342,17 +342,17 @@ class PowerGovernor:
 def report_effect(effect: Effect, means: PowerDependencies) -> None:
     """Report one effect."""
     match effect:
-        case EntryPersisted(currency=currency, entry=entry):
+        case EntryPersisted(currency=domain_id, entry=entry):
             means.counts[type(entry).__name__] += 1
             if (described := describe_entry(entry)) is not None:
                 kind, fields = described
-                means.audit.add(kind, currency=currency, **fields)
-        case EmergencyChanged(currency=currency, cut_ppm=cut_ppm, reason=reason):
+                means.audit.add(kind, currency=domain_id, **fields)
+        case EmergencyChanged(currency=domain_id, cut_ppm=cut_ppm, reason=reason):
             means.counts["emergencies"] += 1
-            log.warning("power_emergency", currency=currency, cut_ppm=cut_ppm, detail=reason)
-            means.audit.add("emergency", currency=currency, cut_ppm=cut_ppm, reason=reason)
+            log.warning("power_emergency", currency=domain_id, cut_ppm=cut_ppm, detail=reason)
+            means.audit.add("emergency", currency=domain_id, cut_ppm=cut_ppm, reason=reason)
             means.tell(
-                f"{currency}: emergency power throttle is now {cut_ppm / 10_000:.1f}%: {reason}"
+                f"{domain_id}: emergency power throttle is now {cut_ppm / 10_000:.1f}%: {reason}"
             )
         case PowerAlarm(line=line):
             means.alarm(line)
@@ -362,9 +362,9 @@ def report_effect(effect: Effect, means: PowerDependencies) -> None:
         case GateClosed(reason=reason):
             means.gate.close(reason, is_governed=True)
             means.audit.add("gate", is_open=False, reason=reason)
-        case HardwareRefused(wanted_watts=wanted, in_force_watts=in_force):
+        case HardwareRefused(wanted_watts=target_watts, in_force_watts=in_force):
             means.counts["refusals"] += 1
-            means.audit.add("refused", wanted_watts=wanted, in_force_watts=in_force)
-            log.warning("power_refused", wanted_watts=wanted, in_force_watts=in_force)
+            means.audit.add("refused", wanted_watts=target_watts, in_force_watts=in_force)
+            log.warning("power_refused", wanted_watts=target_watts, in_force_watts=in_force)
         case _:
             pass

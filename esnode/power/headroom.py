@@ -16,7 +16,9 @@ def unclaimed_watts(reports: Iterable[AccountReport]) -> int | None:
     Floors, the margin and the shares of unreachable nodes are excluded, because no job can get
     them by trading.
     """
-    spare = [watts_of(one.shares, one.version.watts) - one.wants.demand_watts for one in reports]
+    spare = [
+        watts_of(slot.shares, slot.version.watts) - slot.wants.demand_watts for slot in reports
+    ]
     return max(0, sum(spare)) if spare else None
 
 
@@ -45,8 +47,8 @@ def describe_headroom(domain: Mapping[str, Any], unclaimed: int | None) -> Docum
     """
     slots, draw = domain["slots"], domain["metered_watts"]
     if draw is None and domain["draw_watts"] is not None:
-        unmetered = [one for one in slots if one["is_static"] and one["draw_watts"] is None]
-        draw = domain["draw_watts"] + sum(one["floor_watts"] for one in unmetered)
+        unmetered = [slot for slot in slots if slot["is_static"] and slot["draw_watts"] is None]
+        draw = domain["draw_watts"] + sum(slot["floor_watts"] for slot in unmetered)
     if draw is None or unclaimed is None:
         return None
     left = max(0, domain["budget_watts"] - draw)
@@ -54,9 +56,9 @@ def describe_headroom(domain: Mapping[str, Any], unclaimed: int | None) -> Docum
     for name, watts in {
         "margin_watts": round(domain["budget_watts"] * domain["margin_ratio"]),
         "floors_watts": sum(
-            max(0, one["floor_watts"] - (one["draw_watts"] or 0))
-            for one in slots
-            if not one["is_static"]
+            max(0, slot["floor_watts"] - (slot["draw_watts"] or 0))
+            for slot in slots
+            if not slot["is_static"]
         ),
         "stranded_watts": domain["stranded_watts"] or 0,
         "usable_watts": unclaimed,

@@ -19,8 +19,8 @@ def describe_entry(entry: LedgerEntry) -> tuple[str, dict[str, object]] | None:
     match entry:
         case Debited(to=to, sequence=sequence, shares=shares):
             return "given", {"to": to.hex(), "sequence": sequence, "shares": shares}
-        case Credited(giver=giver, sequence=sequence, shares=shares):
-            return "taken", {"giver": giver.hex(), "sequence": sequence, "shares": shares}
+        case Credited(giver=donor, sequence=sequence, shares=shares):
+            return "taken", {"giver": donor.hex(), "sequence": sequence, "shares": shares}
         case BudgetTaken(version=version):
             return "budget", {"version": version.sequence, "shared_watts": version.watts}
         case Complied(version=version):

@@ -141,11 +141,11 @@ class LedgerStore:
                 is_lost = self._is_any_lost(named)
                 if rack_currency not in self._logs and not is_lost:
                     self._found(own, rack_currency)
-                for currency in (rack_currency, *sorted(self._logs)):
-                    _touch(self._mark(currency))
+                for domain_id in (rack_currency, *sorted(self._logs)):
+                    _touch(self._mark(domain_id))
             except (StorageError, OSError) as error:
                 raise LedgerUnusable(f"{self.folder}: cannot create a ledger: {error}") from None
-            books = {currency: log.book for currency, log in self._logs.items()}
+            books = {domain_id: log.book for domain_id, log in self._logs.items()}
             notes += self._cuts
             self._cuts = []
             return LoadedLedgers(books=books, is_lost=is_lost, notes=tuple(notes))
@@ -159,11 +159,11 @@ class LedgerStore:
         ]
         if (folder / MARK).exists():
             marked.append(self._rack_currency)
-        return any(one not in self._logs for one in (*sorted(named), *marked))
+        return any(domain_id not in self._logs for domain_id in (*sorted(named), *marked))
 
-    def _mark(self, currency: PowerDomainId) -> Path:
-        is_rack = currency == self._rack_currency
-        name = MARK if is_rack else f"{MARK}-{quote(currency, safe=':')}"
+    def _mark(self, domain_id: PowerDomainId) -> Path:
+        is_rack = domain_id == self._rack_currency
+        name = MARK if is_rack else f"{MARK}-{quote(domain_id, safe=':')}"
         return node_folder(self.state_folder) / name
 
     def holds_any(self) -> bool:
@@ -174,36 +174,36 @@ class LedgerStore:
                 if len(paths) < len(list(node_folder(self.state_folder).glob(f"{MARK}*"))):
                     return True
                 for path in paths:
-                    kept = RecordLog(path, KIND, _ADVICE).load(may_lose_records=False)
-                    self._note_cut(path, kept.cut_bytes)
-                    entries = (decode_entry(record) for record in kept.records if record)
+                    stored = RecordLog(path, KIND, _ADVICE).load(may_lose_records=False)
+                    self._note_cut(path, stored.cut_bytes)
+                    entries = (decode_entry(record) for record in stored.records if record)
                     if not all(_is_unopened(entry) for entry in entries):
                         return True
             except (StorageError, Malformed, OSError):
                 return True
             return False
 
-    def _read(self, path: Path, own: NodeId, notes: list[str]) -> None:
-        currency = PowerDomainId(unquote(path.name[len(_PREFIX) : -len(_SUFFIX)]))
+    def _read(self, path: Path, local_id: NodeId, notes: list[str]) -> None:
+        domain_id = PowerDomainId(unquote(path.name[len(_PREFIX) : -len(_SUFFIX)]))
         file = RecordLog(path, KIND, _ADVICE)
         try:
-            kept = file.load(may_lose_records=False)
-            entries = [decode_entry(record) for record in kept.records if record]
+            stored = file.load(may_lose_records=False)
+            entries = [decode_entry(record) for record in stored.records if record]
             if not entries:
                 return
             first = entries[0]
-            if isinstance(first, LedgerSnapshot) and first.book.node_id != own:
+            if isinstance(first, LedgerSnapshot) and first.book.node_id != local_id:
                 _move_aside(path, first.book.node_id)
                 notes.append(f"{path}: belongs to another key; renamed with that node's ID")
                 return
-            book = replay(LedgerState(node_id=own, currency=currency), entries)
+            state = replay(LedgerState(node_id=local_id, currency=domain_id), entries)
         except StorageError as error:
             raise LedgerUnusable(str(error)) from None
         except Malformed as error:
             raise LedgerUnusable(f"{path}: is inconsistent ({error}): {_ADVICE}") from None
-        self._note_cut(path, kept.cut_bytes)
-        log = _Log(file=file, book=book, entries_count=len(entries))
-        self._logs[currency] = log
+        self._note_cut(path, stored.cut_bytes)
+        log = _Log(file=file, book=state, entries_count=len(entries))
+        self._logs[domain_id] = log
         if log.entries_count > COMPACT_ENTRIES:
             _compact(log)
 
@@ -213,13 +213,13 @@ class LedgerStore:
                 f"{path}: truncated a damaged tail of {cut_bytes} bytes, saved as .cut"
             )
 
-    def _found(self, own: NodeId, currency: PowerDomainId) -> None:
-        path = self.folder / f"{_PREFIX}{quote(currency, safe=':')}{_SUFFIX}"
-        book = LedgerState(node_id=own, currency=currency)
+    def _found(self, local_id: NodeId, domain_id: PowerDomainId) -> None:
+        path = self.folder / f"{_PREFIX}{quote(domain_id, safe=':')}{_SUFFIX}"
+        state = LedgerState(node_id=local_id, currency=domain_id)
         file = RecordLog(path, KIND, _ADVICE)
         file.load(may_lose_records=False)
-        file.append([encode_entry(LedgerSnapshot(book=book))])
-        self._logs[currency] = _Log(file=file, book=book, entries_count=1)
+        file.append([encode_entry(LedgerSnapshot(book=state))])
+        self._logs[domain_id] = _Log(file=file, book=state, entries_count=1)
 
     def keep(self, currency: PowerDomainId, number: int, entry: LedgerEntry) -> None:
         """Queue an entry for writing, in order."""
@@ -232,27 +232,27 @@ class LedgerStore:
         while True:
             await self._has_work.wait()
             self._has_work = trio.Event()
-            trouble: str | None = None
-            for currency in [one for one, queue in self._queues.items() if queue]:
-                trouble = await self._write_queue(own, currency, kept) or trouble
-            if trouble is None:
+            error: str | None = None
+            for domain_id in [domain_id for domain_id, queue in self._queues.items() if queue]:
+                error = await self._write_queue(own, domain_id, kept) or error
+            if error is None:
                 self.trouble, wait_seconds = None, RETRY_SECONDS
                 continue
             if self.trouble is None:
-                self._complain(f"{trouble}: retrying the power ledger write")
-            self.trouble = trouble
+                self._complain(f"{error}: retrying the power ledger write")
+            self.trouble = error
             await trio.sleep(wait_seconds)
             wait_seconds = min(RETRY_SECONDS_MAX, 2 * wait_seconds)
             self._has_work.set()
 
     async def _write_queue(
-        self, own: NodeId, currency: PowerDomainId, kept: OnPersisted
+        self, local_id: NodeId, domain_id: PowerDomainId, on_persisted: OnPersisted
     ) -> str | None:
         """Write one log's queued entries. Return an error message, or None."""
-        queue = self._queues[currency]
+        queue = self._queues[domain_id]
         batch = list(queue)
         entries = [entry for _, entry in batch]
-        write = partial(self._write, self._life_number, own, currency, entries)
+        write = partial(self._write, self._life_number, local_id, domain_id, entries)
         try:
             is_ours = await self.in_thread(write)
         except (StorageError, Malformed) as error:
@@ -262,11 +262,15 @@ class LedgerStore:
         for number, _ in batch:
             queue.popleft()
             self.written_total += 1
-            kept(currency, number)
+            on_persisted(domain_id, number)
         return None
 
     def _write(
-        self, life_number: int, own: NodeId, currency: PowerDomainId, entries: list[LedgerEntry]
+        self,
+        incarnation: int,
+        local_id: NodeId,
+        domain_id: PowerDomainId,
+        entries: list[LedgerEntry],
     ) -> bool:
         """Append all entries or none. Return False if their generation is obsolete. Blocks.
 
@@ -275,16 +279,16 @@ class LedgerStore:
             Malformed: the entries conflict with the log; nothing was written.
         """
         with self._in_use:
-            if life_number != self._life_number:
+            if incarnation != self._life_number:
                 return False
-            if currency not in self._logs:
-                self._found(own, currency)
+            if domain_id not in self._logs:
+                self._found(local_id, domain_id)
                 with contextlib.suppress(OSError):  # the next load creates missing markers
-                    _touch(self._mark(currency))
-            log = self._logs[currency]
-            book = replay(log.book, entries)
+                    _touch(self._mark(domain_id))
+            log = self._logs[domain_id]
+            state = replay(log.book, entries)
             log.file.append(map(encode_entry, entries))
-            log.book = book
+            log.book = state
             log.entries_count += len(entries)
             if log.entries_count > COMPACT_RUNNING_ENTRIES:
                 _compact(log)

@@ -140,8 +140,8 @@ class UncappedLoadSampler:
 
 def _lacks_limit_support(state: GpuState) -> bool:
     """Whether the GPU reports that limits are unsupported, ignoring transient errors."""
-    why = None if state.reading is None else state.reading.why_no_limit
-    return why is not None and not why.is_passing
+    absence = None if state.reading is None else state.reading.why_no_limit
+    return absence is not None and not absence.is_passing
 
 
 def _gpu_load(state: GpuState) -> DeviceLoad:

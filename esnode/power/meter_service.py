@@ -79,7 +79,7 @@ class MeterService:
             value=ChassisPowerReading(power_watts=watts),
             taken_at_seconds=now - age,
             stale_after_seconds=max(
-                one.max_age_seconds for one in self.local if one.role == "node"
+                status.max_age_seconds for status in self.local if status.role == "node"
             ),
         )
         return replace(reading, node_meter=sample)
@@ -92,7 +92,9 @@ class MeterService:
             self._update(snapshot, host, heard, now)
         except Exception:
             stale, self.pue = MeterState.STALE, None
-            self.reports = tuple(replace(one, state=stale, watts=None) for one in self.reports)
+            self.reports = tuple(
+                replace(report, state=stale, watts=None) for report in self.reports
+            )
             self.rack = self.rack and replace(
                 self.rack, state=stale, reason="internal error; see the agent's log",
                 watts=None, unaccounted_watts=None, lower_bound_watts=None,
@@ -100,25 +102,25 @@ class MeterService:
             raise
 
     def _update(
-        self, snapshot: Snapshot, host: ClusterHost | None, heard: RackStateCache, now: float
+        self, snapshot: Snapshot, host: ClusterHost | None, rack_state: RackStateCache, now: float
     ) -> None:
         identity = None if host is None else host.keys.identity
         if identity is not None and self._place != (identity.name, identity.rack):
             self._place = identity.name, identity.rack
             self.configure(self._tables)
         self.reports = self._poller.reports() if self._poller else ()
-        if self._poller is None and not heard.has_meters:
+        if self._poller is None and not rack_state.has_meters:
             self.rack, self.pue = None, None
             return
         self._mark_ignored_node_meters(snapshot)
         name, rack = self._place
-        own_id = heard.own_id or NO_NODE_ID
-        nodes = heard.nodes(now)
+        own_id = rack_state.own_id or NO_NODE_ID
+        nodes = rack_state.nodes(now)
         own = self._own_state(snapshot, nodes.get(own_id))
         nodes[own_id] = RackNode(name=name, state=own, age_seconds=0.0)
         self._lower_peers = [node for node_id, node in nodes.items() if node_id < own_id]
-        charter = heard.charters.get(PowerDomainId(f"rack:{rack}"))
-        self.rack = self._tracker.update(nodes, charter, now, name)
+        config = rack_state.charters.get(PowerDomainId(f"rack:{rack}"))
+        self.rack = self._tracker.update(nodes, config, now, name)
         self.pue = compute_pue(self.local, lambda: cluster_watts(host, nodes.values(), self.rack))
 
     def alarms(self, *, is_throttled: bool) -> Iterator[str]:
@@ -148,7 +150,8 @@ class MeterService:
         is_used = snapshot.power.node is not None and snapshot.power.node.source == "meter"
         if not is_used and sum_of_role(self.local, "node") is not None:
             self.local = tuple(
-                replace(one, reason=IGNORED) if one.role == "node" else one for one in self.local
+                replace(status, reason=IGNORED) if status.role == "node" else status
+                for status in self.local
             )
 
     def _own_state(self, snapshot: Snapshot, gossiped: RackNode | None) -> NodeState:

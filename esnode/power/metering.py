@@ -17,39 +17,39 @@ def rack_reading(
     heard: RackStateCache, currency: PowerDomainId, own: NodeId, now: float
 ) -> MeterReading | None:
     """Return the rack's draw if this node is a designated reader and the sum is usable."""
-    charter = heard.charters.get(currency)
-    if charter is None or own not in _readers(heard, currency, now):
+    config = heard.charters.get(currency)
+    if config is None or own not in _readers(heard, currency, now):
         return None
-    reading = _sum(heard, charter, now)
+    reading = _sum(heard, config, now)
     return reading if reading.is_usable else None
 
 
-def _readers(heard: RackStateCache, currency: PowerDomainId, now: float) -> list[NodeId]:
+def _readers(rack_state: RackStateCache, domain_id: PowerDomainId, now: float) -> list[NodeId]:
     live = (
         node_id
-        for (one, node_id), fact in heard.rows(now).items()
-        if one == currency and fact.age_seconds <= ROW_ALIVE_SECONDS
+        for (value, node_id), fact in rack_state.rows(now).items()
+        if value == domain_id and fact.age_seconds <= ROW_ALIVE_SECONDS
     )
     return sorted(live)[:READERS]
 
 
-def _sum(heard: RackStateCache, charter: DomainConfig, now: float) -> MeterReading:
-    mates, rows = heard.mates(now), heard.rows(now)
+def _sum(rack_state: RackStateCache, config: DomainConfig, now: float) -> MeterReading:
+    rack_peers, rows = rack_state.mates(now), rack_state.rows(now)
     draws: list[NodeDraw] = []
     static_watts, most_watts = 0, 0
-    for slot in charter.slots:
-        mate = None if slot.node_id is None else mates.get(slot.node_id)
+    for slot in config.slots:
+        report = None if slot.node_id is None else rack_peers.get(slot.node_id)
         most_watts += slot.floor_watts
-        if mate is None:
+        if report is None:
             static_watts += slot.floor_watts if slot.is_static else 0
             continue
-        row = rows.get((charter.currency, slot.node_id)) if slot.node_id is not None else None
+        row = rows.get((config.currency, slot.node_id)) if slot.node_id is not None else None
         most_watts += 0 if row is None else row.row.wants.maximum_watts
         draws.append(
             NodeDraw(
-                watts=mate.draw_watts,
-                age_seconds=mate.age_seconds,
-                is_estimated=mate.is_draw_estimated,
+                watts=report.draw_watts,
+                age_seconds=report.age_seconds,
+                is_estimated=report.is_draw_estimated,
             )
         )
     return check_plausible(sum_of_nodes(draws, static_watts), most_watts=most_watts)

@@ -19,10 +19,10 @@ def ephemeral_reason(folder: Path, mounts: Path = MOUNTS) -> str | None:
         lines = mounts.read_text(encoding="utf-8", errors="replace").splitlines()
     except OSError:
         return None
-    found = file_system_of(os.path.realpath(folder), lines)
-    if found not in EPHEMERAL_FILE_SYSTEMS:
+    file_system = file_system_of(os.path.realpath(folder), lines)
+    if file_system not in EPHEMERAL_FILE_SYSTEMS:
         return None
-    return f"state_dir {folder} is on {found}, which does not survive a reboot"
+    return f"state_dir {folder} is on {file_system}, which does not survive a reboot"
 
 
 def file_system_of(path: str, lines: list[str]) -> str | None:
@@ -30,7 +30,7 @@ def file_system_of(path: str, lines: list[str]) -> str | None:
 
     Source: proc_pid_mountinfo(5): fields 5 (mount point) and the first one after the hyphen.
     """
-    best, found = -1, None
+    best, file_system = -1, None
     for line in lines:
         fields = line.split(" ")
         if "-" not in fields[6:] or len(fields) < 10:
@@ -39,8 +39,8 @@ def file_system_of(path: str, lines: list[str]) -> str | None:
         kind = fields[fields.index("-", 6) + 1]
         is_above = path == point or path.startswith(point.rstrip("/") + "/")
         if is_above and len(point) >= best:  # a later mount hides an earlier one
-            best, found = len(point), kind
-    return found
+            best, file_system = len(point), kind
+    return file_system
 
 
 def _unescape(text: str) -> str:

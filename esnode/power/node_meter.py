@@ -84,10 +84,10 @@ class NodeMeterCheck:
         assert self._last is not None
         if watts > _HIGHEST_RATIO * highest_watts:
             return "shows more than the node can draw"
-        if watts < min(one for _, one in self._devices):
+        if watts < min(value for _, value in self._devices):
             return "shows less than the devices alone draw"
         changed_seconds, _, before = self._last
-        moved = min(abs(one - before) for _, one in self._devices)
+        moved = min(abs(value - before) for _, value in self._devices)
         if now - changed_seconds > METER_SECONDS_MAX and moved > _STUCK_RATIO * watts:
             return "does not follow the devices' draw"
         return ""

@@ -33,12 +33,12 @@ class RackStateCache:
 
     def read_charters(self, host: ClusterHost | OfflineHost, rack_currency: PowerDomainId) -> None:
         """Rebuild the domain configurations from the operator log."""
-        own = host.keys.identity.node_id
-        charters = domain_configs_of(host.peer.roster.log)
+        local_id = host.keys.identity.node_id
+        configs = domain_configs_of(host.peer.roster.log)
         self.charters = {
-            currency: charter
-            for currency, charter in charters.items()
-            if currency == rack_currency or own in nodes_of(charter)
+            domain_id: config
+            for domain_id, config in configs.items()
+            if domain_id == rack_currency or local_id in nodes_of(config)
         }
 
     def hear_states(self, host: ClusterHost, now: float) -> Rows:
@@ -57,18 +57,18 @@ class RackStateCache:
             assert member.state is not None
             self._states[member.node_id] = member.state
             self._mates[member.node_id] = (member.name, state, _reported_seconds(member, now))
-            for currency, row in state.power_rows:
+            for domain_id, row in state.power_rows:
                 if row.node_id == member.node_id:
-                    self.hear_row(currency, row, now)
-                    new.append((currency, row))
+                    self.hear_row(domain_id, row, now)
+                    new.append((domain_id, row))
         return new
 
     def hear_row(self, currency: PowerDomainId, row: AccountReport, now: float) -> bool:
         """Store an authenticated row if it is newer; return whether it was stored."""
         if currency not in self.charters:
             return False
-        known = self._rows.get((currency, row.node_id))
-        if known is not None and known[0].stamp >= row.stamp:
+        previous = self._rows.get((currency, row.node_id))
+        if previous is not None and previous[0].stamp >= row.stamp:
             return False
         self._rows[(currency, row.node_id)] = (row, now)
         return True
@@ -77,8 +77,8 @@ class RackStateCache:
         """Record this node's own state."""
         self.own_id = own
         self._mates[own] = (name, state, now)
-        for currency, row in state.power_rows:
-            self._rows[(currency, own)] = (row, now)
+        for domain_id, row in state.power_rows:
+            self._rows[(domain_id, own)] = (row, now)
 
     def rows(self, now: float) -> Mapping[tuple[PowerDomainId, NodeId], RowFact]:
         """Return members' ledger rows with their ages."""
@@ -106,7 +106,7 @@ class RackStateCache:
 
     def older_peers(self) -> frozenset[NodeId]:
         """Return the budget's members whose agents know neither peaks nor demand forecasts."""
-        holders = {one for config in self.charters.values() for one in config.holders}
+        holders = {node_id for config in self.charters.values() for node_id in config.holders}
         return frozenset(
             node_id
             for node_id, (_, state, _) in self._mates.items()
@@ -138,7 +138,7 @@ def nodes_of(charter: DomainConfig) -> tuple[NodeId, ...]:
     """Return the domain's past, present and pending members and slot occupants."""
     return (
         *(node_id for node_id, _ in charter.founded.shares),
-        *(one.node_id for one in charter.joined),
+        *(join.node_id for join in charter.joined),
         *(node_id for record in charter.retired for node_id, _ in record.added),
         *(slot.node_id for slot in charter.slots if slot.node_id is not None),
     )
@@ -147,7 +147,7 @@ def nodes_of(charter: DomainConfig) -> tuple[NodeId, ...]:
 def floor_of(charters: Iterable[DomainConfig], own: NodeId) -> int | None:
     """Return this node's floor. With several domains, the lowest is the safe choice."""
     floors = [
-        slot.floor_watts for charter in charters for slot in charter.slots if slot.node_id == own
+        slot.floor_watts for config in charters for slot in config.slots if slot.node_id == own
     ]
     return min(floors, default=None)
 

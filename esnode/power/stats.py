@@ -21,44 +21,49 @@ def count_power(powering: PowerController) -> RackPowerStats | None:
     """Return node and rack power metrics, or None if there is no budget."""
     if not powering.means.heard.charters and powering.governed is None:
         return None
-    known = power_status_of(powering)
-    view = known.view
+    status = power_status_of(powering)
+    view = status.view
     actuator = None if view is None else view.actuator
-    domains = {currency: describe_domain(known, currency) for currency in sorted(known.charters)}
+    domains = {
+        domain_id: describe_domain(status, domain_id) for domain_id in sorted(status.charters)
+    }
     return RackPowerStats(
-        state=known.state,
-        cap_wanted_watts=None if actuator is None else known.cap_watts(actuator.wanted_watts),
-        cap_watts=None if actuator is None else known.cap_watts(actuator.in_force_watts),
-        bound_watts=None if actuator is None else known.cap_watts(actuator.bound_watts),
-        floor_watts=known.floor_watts,
-        demand_watts=None if view is None else known.cap_watts(view.wants.demand_watts),
+        state=status.state,
+        cap_wanted_watts=None if actuator is None else status.cap_watts(actuator.wanted_watts),
+        cap_watts=None if actuator is None else status.cap_watts(actuator.in_force_watts),
+        bound_watts=None if actuator is None else status.cap_watts(actuator.bound_watts),
+        floor_watts=status.floor_watts,
+        demand_watts=None if view is None else status.cap_watts(view.wants.demand_watts),
         shares_watts=()
         if view is None
-        else tuple(((one.currency,), known.cap_watts(one.own_watts)) for one in view.ledgers),
-        is_gate_open=known.is_gate_open,
+        else tuple(
+            ((ledger_view.currency,), status.cap_watts(ledger_view.own_watts))
+            for ledger_view in view.ledgers
+        ),
+        is_gate_open=status.is_gate_open,
         is_refusing=None if actuator is None else actuator.is_refusing,
         throttle_watts=None if view is None else view.throttle_watts,
-        has_disk_trouble=known.has_disk_trouble,
-        counts=tuple(sorted(known.counts.items())),
-        budgets_watts=_each(known, lambda charter: charter.budget_watts),
-        peaks_watts=_each(known, lambda config: config.peak_watts),
+        has_disk_trouble=status.has_disk_trouble,
+        counts=tuple(sorted(status.counts.items())),
+        budgets_watts=_each(status, lambda config: config.budget_watts),
+        peaks_watts=_each(status, lambda config: config.peak_watts),
         guarantees=tuple(
-            ((name, one.value), one == domain["guarantee"])
+            ((name, guarantee.value), guarantee == domain["guarantee"])
             for name, domain in domains.items()
-            for one in Guarantee
+            for guarantee in Guarantee
         ),
         allowance_watts=None if view is None else view.allowance_watts,
-        floors_watts=_each(known, lambda charter: sum(one.floor_watts for one in charter.slots)),
+        floors_watts=_each(status, lambda config: sum(slot.floor_watts for slot in config.slots)),
         grades=tuple(
-            ((currency, one), one == grade(known, charter).grade)
-            for currency, charter in sorted(known.charters.items())
+            ((domain_id, one), one == grade(status, config).grade)
+            for domain_id, config in sorted(status.charters.items())
             for one in GRADES
         ),
-        stranded_watts=_each(known, lambda charter: stranded_watts(known, charter)),
+        stranded_watts=_each(status, lambda config: stranded_watts(status, config)),
         epochs=tuple(
-            ((one.currency,), one.epoch.number)
-            for one in (() if view is None else view.ledgers)
-            if one.epoch is not None
+            ((ledger_view.currency,), ledger_view.epoch.number)
+            for ledger_view in (() if view is None else view.ledgers)
+            if ledger_view.epoch is not None
         ),
         slots=_slots(domains),
         caps_watts=_totals(domains, "caps_watts"),
@@ -66,9 +71,9 @@ def count_power(powering: PowerController) -> RackPowerStats | None:
     )
 
 
-def _each(known: PowerStatus, read: Callable[[DomainConfig], int | None]) -> tuple[Sample, ...]:
+def _each(status: PowerStatus, read: Callable[[DomainConfig], int | None]) -> tuple[Sample, ...]:
     return tuple(
-        ((currency,), read(charter)) for currency, charter in sorted(known.charters.items())
+        ((domain_id,), read(config)) for domain_id, config in sorted(status.charters.items())
     )
 
 
@@ -76,15 +81,15 @@ def _totals(
     domains: Mapping[PowerDomainId, DomainStatus], key: Literal["caps_watts", "draw_watts"]
 ) -> tuple[Sample, ...]:
     return tuple(
-        ((currency,), watts)
-        for currency, domain in domains.items()
+        ((domain_id,), watts)
+        for domain_id, domain in domains.items()
         if (watts := domain[key]) is not None
     )
 
 
 def _slots(domains: Mapping[PowerDomainId, DomainStatus]) -> tuple[Sample, ...]:
     samples: list[Sample] = []
-    for currency, domain in domains.items():
+    for domain_id, domain in domains.items():
         counts = Counter(slot["state"] for slot in domain["slots"])
-        samples += [((currency, state), count) for state, count in sorted(counts.items())]
+        samples += [((domain_id, state), count) for state, count in sorted(counts.items())]
     return tuple(samples)

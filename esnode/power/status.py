@@ -121,7 +121,7 @@ class PowerStatus:
     def ledger(self, currency: PowerDomainId) -> LedgerView | None:
         """Return this node's ledger for a power domain."""
         views = () if self.view is None else self.view.ledgers
-        return next((one for one in views if one.currency == currency), None)
+        return next((view for view in views if view.currency == currency), None)
 
     def cap_watts(self, dynamic_watts: int | None) -> int | None:
         """Add the floor to a value that is relative to it."""
@@ -159,9 +159,9 @@ def describe_cap(known: PowerStatus) -> CapStatus:
     return cap
 
 
-def _bound_source(known: PowerStatus) -> str:
+def _bound_source(status: PowerStatus) -> str:
     """Return whether the bound rests on measured draw or only on the settle time."""
-    return "measured" if known.is_draw_measured else "modelled"
+    return "measured" if status.is_draw_measured else "modelled"
 
 
 def describe_settle(seen: ObservedSettleTime | None) -> Document | None:
@@ -177,13 +177,13 @@ def describe_settle(seen: ObservedSettleTime | None) -> Document | None:
 
 def settle_alarm(known: PowerStatus) -> str:
     """Return an alarm if the configured settle time is shorter than observed, else empty."""
-    seen = known.settle_seen
-    if seen is None or seen.at_least_seconds <= known.settle_seconds:
+    time = known.settle_seen
+    if time is None or time.at_least_seconds <= known.settle_seconds:
         return ""
     return (
         f"power_settle is {known.settle_seconds:g} s, but draw took at least "
-        f"{seen.at_least_seconds:.1f} s to fall after a cap reduction (99th percentile of "
-        f"{seen.lowerings_count}): set it to {ceil(seen.at_most_seconds)}s"
+        f"{time.at_least_seconds:.1f} s to fall after a cap reduction (99th percentile of "
+        f"{time.lowerings_count}): set it to {ceil(time.at_most_seconds)}s"
     )
 
 

@@ -51,42 +51,42 @@ def describe_power(known: PowerStatus) -> NodePowerStatus:
         "gate": {"is_open": known.is_gate_open, "reason": known.gate_reason},
         "cap": describe_cap(known),
         "devices": describe_devices(known),
-        "currencies": [describe_domain(known, currency) for currency in sorted(known.charters)],
+        "currencies": [describe_domain(known, domain_id) for domain_id in sorted(known.charters)],
         "alarms": [line for line in (*known.alarms, settle_alarm(known)) if line],
         "meters": to_builtins(list(known.meters)),
         "rack_meter": to_builtins(known.rack_meter),
         "pue": to_builtins(known.pue),
         "peak_support": {
-            node_id.hex(): mate.budget_control is not None
-            for node_id, mate in known.mates.items()
-            if _is_fresh(mate)
+            node_id.hex(): report.budget_control is not None
+            for node_id, report in known.mates.items()
+            if _is_fresh(report)
         },
     }
 
 
 def describe_domain(known: PowerStatus, currency: PowerDomainId) -> DomainStatus:
     """Return one power domain as JSON."""
-    charter = known.charters[currency]
+    config = known.charters[currency]
     ledger = known.ledger(currency)
-    graded = grade(known, charter)
-    slots = [_describe_slot(known, charter, slot, graded) for slot in charter.slots]
+    graded = grade(known, config)
+    slots = [_describe_slot(known, config, slot, graded) for slot in config.slots]
     caps = [slot["cap_watts"] for slot in slots]
     draws = [slot["draw_watts"] for slot in slots if slot["draw_watts"] is not None]
     # Nodes without a slot also load the breaker.
-    standing = {slot.node_id for slot in charter.slots}
+    slot_node_ids = {slot.node_id for slot in config.slots}
     unslotted = [
-        mate
-        for node_id, mate in _outside(known, charter).items()
-        if node_id not in standing and _is_fresh(mate)
+        report
+        for node_id, report in _outside(known, config).items()
+        if node_id not in slot_node_ids and _is_fresh(report)
     ]
-    draws_beside = [whole(mate.draw_watts) or 0 for mate in unslotted]
-    caps += [whole(mate.cap_watts) for mate in unslotted]
+    draws_beside = [whole(report.draw_watts) or 0 for report in unslotted]
+    caps += [whole(report.cap_watts) for report in unslotted]
     epoch = None if ledger is None else ledger.epoch
-    pending = _pending_changes(known, charter)
-    guarantee, reason = current_guarantee(graded.grade, slots, has_peak=bool(charter.peak_watts))
+    pending = _pending_changes(known, config)
+    guarantee, reason = current_guarantee(graded.grade, slots, has_peak=bool(config.peak_watts))
     alarms = (
         *((reason,) if guarantee is Guarantee.PEAK else ()),
-        *charter.alarms,
+        *config.alarms,
         *(() if ledger is None else ledger.alarms),
         *(_pending_line(currency, change) for change in pending),
     )
@@ -96,69 +96,71 @@ def describe_domain(known: PowerStatus, currency: PowerDomainId) -> DomainStatus
         "grade_reason": grade_reason(graded),
         "missing_slots": list(graded.missing),
         "outside_nodes": list(graded.outside),
-        "budget_watts": charter.budget_watts,
-        "peak_watts": charter.peak_watts,
+        "budget_watts": config.budget_watts,
+        "peak_watts": config.peak_watts,
         "guarantee": guarantee.value,
         "guarantee_reason": reason,
-        "margin_ratio": charter.layout.charged_margin_ppm / MILLION,
-        "floors_watts": charter.layout.charged_watts,
-        "shared_watts": charter.version.watts,
-        "version": charter.version.sequence,
-        "is_unanimous": charter.version.is_unanimous,
+        "margin_ratio": config.layout.charged_margin_ppm / MILLION,
+        "floors_watts": config.layout.charged_watts,
+        "shared_watts": config.version.watts,
+        "version": config.version.sequence,
+        "is_unanimous": config.version.is_unanimous,
         "epoch": None if epoch is None else list(epoch),
-        "closing": _closing(known, charter, ledger),
+        "closing": _closing(known, config, ledger),
         "caps_watts": None if None in caps else _total(caps),
         "draw_watts": _total([*draws, *draws_beside]) if draws else None,
-        "metered_watts": whole(_metered_watts(known, charter)),
+        "metered_watts": whole(_metered_watts(known, config)),
         "draw_known_count": len(draws),
-        "stranded_watts": stranded_watts(known, charter),
+        "stranded_watts": stranded_watts(known, config),
         "alarms": list(dict.fromkeys(alarms)),
         "slots": slots,
         "pending_changes": pending,
         "layout_support": {
-            node_id.hex(): mate.supports_layout_changes
-            for node_id, mate in known.mates.items()
-            if _is_fresh(mate)
+            node_id.hex(): report.supports_layout_changes
+            for node_id, report in known.mates.items()
+            if _is_fresh(report)
         },
     }
     unclaimed = unclaimed_watts(live_reports(known, currency))
     return document | {"headroom": describe_headroom(document, unclaimed)}
 
 
-def _pending_changes(known: PowerStatus, charter: DomainConfig) -> list[dict[str, Any]]:
-    acknowledged = {node_id: mate.acknowledged_changes for node_id, mate in known.mates.items()}
+def _pending_changes(status: PowerStatus, config: DomainConfig) -> list[dict[str, Any]]:
+    acknowledged = {
+        node_id: report.acknowledged_changes for node_id, report in status.mates.items()
+    }
     return [
         {
             "id": change_id,
             "description": change_text(change),
             "waiting_for": [
-                known.mates[one].name if one in known.mates else one.short
-                for one in charter.waiting_for(change_id, acknowledged)
+                status.mates[node_id].name if node_id in status.mates else node_id.short
+                for node_id in config.waiting_for(change_id, acknowledged)
             ],
         }
-        for change_id, change in charter.layout.pending.items()
+        for change_id, change in config.layout.pending.items()
     ]
 
 
-def _pending_line(currency: PowerDomainId, change: dict[str, Any]) -> str:
+def _pending_line(domain_id: PowerDomainId, change: dict[str, Any]) -> str:
     names = ", ".join(change["waiting_for"])
     waiting = f", waiting for {names}" if names else ""
     return (
         f"change pending ({change['description']}){waiting}. If its command has exited, run it "
-        f"again or run `esnode power cancel {currency.removeprefix('rack:')}`"
+        f"again or run `esnode power cancel {domain_id.removeprefix('rack:')}`"
     )
 
 
-def _is_outdated(charter: DomainConfig, mate: PeerPowerReport) -> bool:
+def _is_outdated(config: DomainConfig, report: PeerPowerReport) -> bool:
     """Whether an agent computes its cap from slots and a margin that no longer apply."""
-    return charter.changed_layout is not None and not mate.supports_layout_changes
+    return config.changed_layout is not None and not report.supports_layout_changes
 
 
 def slots_of(charter: DomainConfig) -> BudgetConsumers:
     """Return the budget's consumers, whether or not they are reporting."""
     holders = (slot.node_id for slot in charter.slots if not _is_out(charter, slot))
     return BudgetConsumers(
-        holders=frozenset(one for one in holders if one is not None),
+        holders=frozenset(node_id for node_id in holders if node_id is not None),
         unmetered_watts=sum(
             slot.floor_watts for slot in charter.slots if slot.is_static and slot.node_id is None
         ),
@@ -171,15 +173,15 @@ def grade(known: PowerStatus, charter: DomainConfig) -> EnforcementStatus:
         [_fact(known, charter, slot) for slot in charter.slots],
         charter.version,
         # List a node that rejoined with a new key only once.
-        outside=tuple(dict.fromkeys(mate.name for mate in _outside(known, charter).values())),
+        outside=tuple(dict.fromkeys(report.name for report in _outside(known, charter).values())),
         is_rack_metered=_metered_watts(known, charter) is not None,
         is_below_floors=charter.layout.spare_watts(charter.budget_watts) < 0,
     )
 
 
-def _metered_watts(known: PowerStatus, charter: DomainConfig) -> float | None:
-    total = known.rack_meter
-    return total.watts if total and charter.currency == f"rack:{known.rack}" else None
+def _metered_watts(status: PowerStatus, config: DomainConfig) -> float | None:
+    total = status.rack_meter
+    return total.watts if total and config.currency == f"rack:{status.rack}" else None
 
 
 def grade_reason(graded: EnforcementStatus) -> str:
@@ -229,22 +231,22 @@ def stranded_watts(known: PowerStatus, charter: DomainConfig) -> int | None:
     return watts_of(max(0, SHARES_TOTAL - held - under_way), charter.version.watts)
 
 
-def _outside(known: PowerStatus, charter: DomainConfig) -> dict[NodeId, PeerPowerReport]:
+def _outside(status: PowerStatus, config: DomainConfig) -> dict[NodeId, PeerPowerReport]:
     """Return this rack's reporting nodes that have no slot, including retired ones."""
-    if charter.currency != f"rack:{known.rack}":
+    if config.currency != f"rack:{status.rack}":
         return {}
-    standing = {slot.node_id: not _is_out(charter, slot) for slot in charter.slots}
+    standing = {slot.node_id: not _is_out(config, slot) for slot in config.slots}
     return {
-        node_id: mate
-        for node_id, mate in known.mates.items()
+        node_id: report
+        for node_id, report in status.mates.items()
         if not standing.get(node_id, False)
-        and mate.age_seconds is not None
-        and mate.age_seconds <= (FRESH_SECONDS if node_id in standing else SILENT_SECONDS)
+        and report.age_seconds is not None
+        and report.age_seconds <= (FRESH_SECONDS if node_id in standing else SILENT_SECONDS)
     }
 
 
-def _fact(known: PowerStatus, charter: DomainConfig, slot: Slot) -> SlotObservation:
-    fact, mate = _row(known, charter, slot.node_id), _peer_report(known, slot.node_id)
+def _fact(status: PowerStatus, config: DomainConfig, slot: Slot) -> SlotObservation:
+    fact, report = _row(status, config, slot.node_id), _peer_report(status, slot.node_id)
     complied = None
     if fact is not None and fact.row.version.sequence != NO_VERSION.sequence:
         complied = fact.row.version
@@ -254,39 +256,41 @@ def _fact(known: PowerStatus, charter: DomainConfig, slot: Slot) -> SlotObservat
         floor_watts=slot.floor_watts,
         is_static=slot.is_static,
         # Retired and empty slots are attested by a signed operator record.
-        is_proven_off=not slot.is_static and (slot.node_id is None or _is_out(charter, slot)),
+        is_proven_off=not slot.is_static and (slot.node_id is None or _is_out(config, slot)),
         complied=complied,
         row_age_seconds=None if fact is None else fact.age_seconds,
-        is_metered=mate is not None and mate.draw_watts is not None and not mate.is_draw_estimated,
-        is_unset=mate is not None and (mate.is_unset or _is_outdated(charter, mate)),
-        is_unread=mate is not None and mate.cap_watts is None and _is_fresh(mate),
+        is_metered=report is not None
+        and report.draw_watts is not None
+        and not report.is_draw_estimated,
+        is_unset=report is not None and (report.is_unset or _is_outdated(config, report)),
+        is_unread=report is not None and report.cap_watts is None and _is_fresh(report),
     )
 
 
 def _describe_slot(
-    known: PowerStatus, charter: DomainConfig, slot: Slot, graded: EnforcementStatus
+    status: PowerStatus, config: DomainConfig, slot: Slot, graded: EnforcementStatus
 ) -> SlotStatus:
-    fact, mate = _row(known, charter, slot.node_id), _peer_report(known, slot.node_id)
-    state, why = _state(known, charter, slot, graded)
+    fact, report = _row(status, config, slot.node_id), _peer_report(status, slot.node_id)
+    state, reason = _state(status, config, slot, graded)
     is_fixed = state in ("static", "empty", "off")
-    is_fresh = mate is not None and _is_fresh(mate)
+    is_fresh = report is not None and _is_fresh(report)
     share = None
     if fact is not None:
-        share = slot.floor_watts + watts_of(fact.row.shares, charter.version.watts)
-    control = mate.budget_control if mate is not None and is_fresh and not is_fixed else None
-    if charter.peak_watts and not is_fixed:
-        why = "; ".join(filter(None, (why, _peak_note(state, control))))
-    cap = whole(mate.cap_watts) if mate is not None and is_fresh else None
+        share = slot.floor_watts + watts_of(fact.row.shares, config.version.watts)
+    control = report.budget_control if report is not None and is_fresh and not is_fixed else None
+    if config.peak_watts and not is_fixed:
+        reason = "; ".join(filter(None, (reason, _peak_note(state, control))))
+    cap = whole(report.cap_watts) if report is not None and is_fresh else None
     return {
         "slot": slot.name,
-        "node": None if mate is None else mate.name,
+        "node": None if report is None else report.name,
         "node_id": None if slot.node_id is None else slot.node_id.hex(),
         "floor_watts": slot.floor_watts,
         "is_static": slot.is_static,
         "state": state,
         "share_watts": share,
         "cap_watts": slot.floor_watts if is_fixed else cap,
-        "draw_watts": whole(mate.draw_watts) if mate is not None and is_fresh else None,
+        "draw_watts": whole(report.draw_watts) if report is not None and is_fresh else None,
         "demand_watts": None if fact is None else slot.floor_watts + fact.row.wants.demand_watts,
         "minimum_watts": None if fact is None else slot.floor_watts + fact.row.wants.minimum_watts,
         "priority": None if fact is None else fact.row.wants.priority,
@@ -295,7 +299,7 @@ def _describe_slot(
         "epoch": None if fact is None else list(fact.row.epoch),
         "is_behind": slot.name in graded.late,
         "age_seconds": None if fact is None else round(fact.age_seconds, 1),
-        "why": why,
+        "why": reason,
         "budget_control": control and control.value,
     }
 
@@ -311,7 +315,7 @@ def _peak_note(state: str, control: BudgetControl | None) -> str:
 
 
 def _state(
-    known: PowerStatus, charter: DomainConfig, slot: Slot, graded: EnforcementStatus
+    status: PowerStatus, config: DomainConfig, slot: Slot, graded: EnforcementStatus
 ) -> tuple[str, str]:
     """Return a slot's state and the reason for it."""
     claimed = dict(graded.states)[slot.name]
@@ -321,19 +325,19 @@ def _state(
         if slot.node_id is None:
             return "empty", "declared empty by an operator"
         return "off", "declared powered off by an operator"
-    fact, ledger = _row(known, charter, slot.node_id), known.ledger(charter.currency)
-    if slot.node_id == known.node_id and ledger is not None and ledger.quarantine:
+    fact, ledger = _row(status, config, slot.node_id), status.ledger(config.currency)
+    if slot.node_id == status.node_id and ledger is not None and ledger.quarantine:
         return "quarantined", ledger.quarantine
     if fact is None:
-        if slot.node_id == known.node_id and known.detail:
-            return "missing", known.detail
+        if slot.node_id == status.node_id and status.detail:
+            return "missing", status.detail
         return "missing", "the node has not reported its power state"
-    mate = _peer_report(known, slot.node_id)
-    if mate is not None and _is_outdated(charter, mate):
-        return "missing", f"the agent ignores changes to slots and margin; upgrade {mate.name}"
-    if mate is not None and mate.is_unset:
-        if slot.node_id == known.node_id and known.unset_reason:
-            return "missing", known.unset_reason
+    report = _peer_report(status, slot.node_id)
+    if report is not None and _is_outdated(config, report):
+        return "missing", f"the agent ignores changes to slots and margin; upgrade {report.name}"
+    if report is not None and report.is_unset:
+        if slot.node_id == status.node_id and status.unset_reason:
+            return "missing", status.unset_reason
         return "missing", "the node reports that its draw is not capped"
     if fact.age_seconds > ROW_ALIVE_SECONDS:
         return "silent", "the node keeps its last cap; its allocation stays reserved"
@@ -349,33 +353,33 @@ def _state(
 
 
 def _closing(
-    known: PowerStatus, charter: DomainConfig, ledger: LedgerView | None
+    status: PowerStatus, config: DomainConfig, ledger: LedgerView | None
 ) -> Document | None:
     if ledger is None or not ledger.is_closing or ledger.epoch is None:
         return None
-    records = charter.closings_of(ledger.epoch)
-    names = {node_id: mate.name for node_id, mate in known.mates.items()}
+    records = config.closings_of(ledger.epoch)
+    names = {node_id: report.name for node_id, report in status.mates.items()}
     return {
         "rank": records[-1].rank if records else 0,
-        "absent": [names.get(one, one.short) for one in ledger.absent],
+        "absent": [names.get(node_id, node_id.short) for node_id in ledger.absent],
     }
 
 
-def _row(known: PowerStatus, charter: DomainConfig, node_id: NodeId | None) -> RowFact | None:
-    return None if node_id is None else known.rows.get((charter.currency, node_id))
+def _row(status: PowerStatus, config: DomainConfig, node_id: NodeId | None) -> RowFact | None:
+    return None if node_id is None else status.rows.get((config.currency, node_id))
 
 
-def _peer_report(known: PowerStatus, node_id: NodeId | None) -> PeerPowerReport | None:
-    return None if node_id is None else known.mates.get(node_id)
+def _peer_report(status: PowerStatus, node_id: NodeId | None) -> PeerPowerReport | None:
+    return None if node_id is None else status.mates.get(node_id)
 
 
-def _is_fresh(mate: PeerPowerReport) -> bool:
-    return (mate.age_seconds or 0.0) <= FRESH_SECONDS
+def _is_fresh(report: PeerPowerReport) -> bool:
+    return (report.age_seconds or 0.0) <= FRESH_SECONDS
 
 
-def _is_out(charter: DomainConfig, slot: Slot) -> bool:
+def _is_out(config: DomainConfig, slot: Slot) -> bool:
     """Whether the slot's node was retired and not replaced."""
-    return any(slot.node_id in record.out for record in charter.retired)
+    return any(slot.node_id in record.out for record in config.retired)
 
 
 def _total(values: Iterable[int | None]) -> int:

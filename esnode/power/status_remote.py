@@ -36,21 +36,21 @@ def describe_remote_rack_power(
     nodes: Mapping[NodeId, RemoteNodeReport],
 ) -> Document:
     """Describe another rack's power. No domain is listed until one of its nodes reports."""
-    currency = PowerDomainId(f"rack:{rack}")
+    domain_id = PowerDomainId(f"rack:{rack}")
     members = {
         node_id: RackNode(name=node.name, state=node.state, age_seconds=node.age_seconds)
         for node_id, node in nodes.items()
     }
-    known = PowerStatus(
-        rack_meter=RackTotalTracker().update(members, charters.get(currency), now=0.0),
+    status = PowerStatus(
+        rack_meter=RackTotalTracker().update(members, charters.get(domain_id), now=0.0),
         state="",
         detail="",
         rack=rack,
-        charters={currency: charters[currency]} if currency in charters else {},
+        charters={domain_id: charters[domain_id]} if domain_id in charters else {},
         rows={
-            (one, row.node_id): RowFact(row=row, age_seconds=node.age_seconds)
+            (domain_id, row.node_id): RowFact(row=row, age_seconds=node.age_seconds)
             for node_id, node in nodes.items()
-            for one, row in node.state.power_rows
+            for domain_id, row in node.state.power_rows
             if row.node_id == node_id
         },
         mates={
@@ -72,7 +72,9 @@ def describe_remote_rack_power(
         "schema": SCHEMA,
         "rack": rack,
         "is_answered": bool(nodes),
-        "rack_meter": to_builtins(known.rack_meter),
-        "is_governed": currency in charters,
-        "currencies": [describe_domain(known, currency)] if nodes and currency in charters else [],
+        "rack_meter": to_builtins(status.rack_meter),
+        "is_governed": domain_id in charters,
+        "currencies": [describe_domain(status, domain_id)]
+        if nodes and domain_id in charters
+        else [],
     }

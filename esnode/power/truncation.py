@@ -36,10 +36,10 @@ def fit_message(currency: PowerDomainId, message: Message) -> bytes | None:
 def fit_state(state: NodeState, rows: tuple[tuple[PowerDomainId, AccountReport], ...]) -> NodeState:
     """Add the rows to the state, truncated to fit."""
     for count in _LINES:
-        cut = tuple((currency, cut_row(row, count)) for currency, row in rows)
-        told = replace(state, power_rows=cut)
-        if len(encode_node_state(told)) <= STATE_BYTES_MAX:
-            return told
+        cut = tuple((domain_id, cut_row(row, count)) for domain_id, row in rows)
+        reported = replace(state, power_rows=cut)
+        if len(encode_node_state(reported)) <= STATE_BYTES_MAX:
+            return reported
     if state.meters and (state.gpus or state.flags):  # meters protect the rack; details can go
         flags = state.flags if state.gpus else state.flags[:-1]
         return fit_state(replace(state, gpus=(), flags=flags), rows)

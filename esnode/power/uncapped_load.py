@@ -52,13 +52,13 @@ class UncappedLoadBound:
         for gpu, takes_none in gpus.items():
             if gpu in limited or (takes_none and self.is_said):
                 continue
-            why = "power limit range not reported yet"
+            reason = "power limit range not reported yet"
             if takes_none:
-                why = (
+                reason = (
                     "power limits are not supported; include this GPU's maximum draw in "
                     "power_rest_watts"
                 )
-            lines.append(f"{gpu}: {why}")
+            lines.append(f"{gpu}: {reason}")
         return tuple(lines)
 
     @property

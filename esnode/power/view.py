@@ -11,16 +11,16 @@ from esnode.power.status_rack import grade, stranded_watts
 
 def power_status_of(powering: PowerController) -> PowerStatus:
     """Return a snapshot of the controller's state."""
-    deps, governed, host = powering.means, powering.governed, powering.host
+    deps, governor, host = powering.means, powering.governed, powering.host
     now = deps.clock()
-    view = None if governed is None else governed.power.view(now)
+    view = None if governor is None else governor.power.view(now)
     state, detail = _state(powering, view)
     identity = None if host is None else host.keys.identity
-    if identity is None and governed is not None:
-        identity = governed.identity
+    if identity is None and governor is not None:
+        identity = governor.identity
     devices = None if isinstance(powering.hardware, NoPowerHardware) else powering.hardware.devices
     is_found = devices is not None and bool(devices.parts())
-    trouble = deps.logs.trouble
+    error = deps.logs.trouble
     draw = deps.wishes.draw
     return PowerStatus(
         state=state,
@@ -31,7 +31,7 @@ def power_status_of(powering: PowerController) -> PowerStatus:
         node_id=None if identity is None else identity.node_id,
         is_gate_open=deps.gate.is_open,
         gate_reason=deps.gate.reason,
-        floor_watts=None if governed is None else governed.floor_watts,
+        floor_watts=None if governor is None else governor.floor_watts,
         lowest_watts=devices.lowest_watts if devices is not None and is_found else None,
         highest_watts=devices.highest_watts if devices is not None and is_found else None,
         settle_seconds=deps.terms.settle_seconds,
@@ -44,9 +44,9 @@ def power_status_of(powering: PowerController) -> PowerStatus:
         charters=deps.heard.charters,
         rows=deps.heard.rows(now),
         mates=deps.heard.mates(now),
-        alarms=(*deps.alarms, *(() if trouble is None else (trouble,))),
+        alarms=(*deps.alarms, *(() if error is None else (error,))),
         counts=dict(deps.counts),
-        has_disk_trouble=trouble is not None,
+        has_disk_trouble=error is not None,
         meters=deps.meters.local,
         rack_meter=deps.meters.rack,
         pue=deps.meters.pue,
@@ -57,54 +57,54 @@ def rack_power_of(powering: PowerController) -> RackBudgetSummary:
     """Return the budget, stranded power and grade of this node's rack."""
     if powering.host is None:
         return RackBudgetSummary()
-    charter = powering.means.heard.charters.get(rack_domain(powering.host))
-    if charter is None:
+    config = powering.means.heard.charters.get(rack_domain(powering.host))
+    if config is None:
         return RackBudgetSummary()
-    known = power_status_of(powering)
+    status = power_status_of(powering)
     return RackBudgetSummary(
-        budget_watts=charter.budget_watts,
-        stranded_watts=stranded_watts(known, charter),
-        grade=grade(known, charter).grade,
-        peak_watts=charter.peak_watts,
+        budget_watts=config.budget_watts,
+        stranded_watts=stranded_watts(status, config),
+        grade=grade(status, config).grade,
+        peak_watts=config.peak_watts,
     )
 
 
-def _state(powering: PowerController, view: PowerView | None) -> tuple[str, str]:
+def _state(controller: PowerController, view: PowerView | None) -> tuple[str, str]:
     """Return the node's power state and an explanation."""
-    deps = powering.means
+    deps = controller.means
     if deps.terms.is_observing:
-        return "observing", powering.static_reason
-    if powering.static_reason:
-        return "static", powering.static_reason
-    if powering.trouble:
-        return "unavailable", powering.trouble
+        return "observing", controller.static_reason
+    if controller.static_reason:
+        return "static", controller.static_reason
+    if controller.trouble:
+        return "unavailable", controller.trouble
     if view is None:
-        if powering.host is None and deps.gate.is_governed:
-            if powering.host_trouble:  # failed, not merely starting
-                return "unavailable", f"the cluster service cannot run: {powering.host_trouble}"
+        if controller.host is None and deps.gate.is_governed:
+            if controller.host_trouble:  # failed, not merely starting
+                return "unavailable", f"the cluster service cannot run: {controller.host_trouble}"
             return "starting", "the cluster service is not running; the last cap stays in place"
-        if powering.host is None:
+        if controller.host is None:
             return "ungoverned", "this node is not in a running cluster"
         return "ungoverned", "no power budget is configured for this rack"
     for ledger in view.ledgers:
         if ledger.quarantine:
             return "quarantined", ledger.quarantine
     if view.is_parked:
-        if _has_static_slot(powering):
+        if _has_static_slot(controller):
             return "static", "the slot is configured as a static load, counted at its maximum"
         return "parked", view.reason
     is_begun = [ledger.epoch is not None and ledger.complied.sequence for ledger in view.ledgers]
     if not (is_begun and all(is_begun)):
         return "starting", "the cap is not set and settled yet"
-    governed, hardware = powering.governed, powering.hardware
-    if governed is not None and not isinstance(hardware, NoPowerHardware):
+    governor, hardware = controller.governed, controller.hardware
+    if governor is not None and not isinstance(hardware, NoPowerHardware):
         lowest = hardware.devices.lowest_watts
-        why = parked_reason(view.actuator, floor_watts=governed.floor_watts, lowest_watts=lowest)
-        if why:
-            return "parked", f"{why}: {view.reason}"
-    if powering.unset_reason:
-        return "enforcing", powering.unset_reason
-    if powering.host is None:
+        reason = parked_reason(view.actuator, floor_watts=governor.floor_watts, lowest_watts=lowest)
+        if reason:
+            return "parked", f"{reason}: {view.reason}"
+    if controller.unset_reason:
+        return "enforcing", controller.unset_reason
+    if controller.host is None:
         return (
             "enforcing",
             "the cluster service is not running; enforcing the cap from the local ledger",
@@ -127,29 +127,29 @@ def parked_reason(actuator: ActuatorView, *, floor_watts: int, lowest_watts: int
     )
 
 
-def _has_static_slot(powering: PowerController) -> bool:
+def _has_static_slot(controller: PowerController) -> bool:
     """Whether this node's slot is configured as a static load."""
-    host = powering.host
-    own = None if host is None else host.keys.identity.node_id
+    host = controller.host
+    local_id = None if host is None else host.keys.identity.node_id
     return any(
-        slot.is_static and slot.node_id == own
-        for charter in powering.means.heard.charters.values()
-        for slot in charter.slots
+        slot.is_static and slot.node_id == local_id
+        for config in controller.means.heard.charters.values()
+        for slot in config.slots
     )
 
 
-def _device_facts(powering: PowerController) -> tuple[DeviceFact, ...]:
-    assert not isinstance(powering.hardware, NoPowerHardware)
+def _device_facts(controller: PowerController) -> tuple[DeviceFact, ...]:
+    assert not isinstance(controller.hardware, NoPowerHardware)
     return tuple(
         DeviceFact(
-            range=one.range,
-            limit_watts=one.enforced_watts,
-            draw_watts=one.draw_watts,
-            set_by=one.set_by,
-            limited_by=one.limited_by,
-            is_given_up=one.is_given_up,
-            is_refusing=one.is_refusing,
-            refusal=one.refusal,
+            range=device.range,
+            limit_watts=device.enforced_watts,
+            draw_watts=device.draw_watts,
+            set_by=device.set_by,
+            limited_by=device.limited_by,
+            is_given_up=device.is_given_up,
+            is_refusing=device.is_refusing,
+            refusal=device.refusal,
         )
-        for one in powering.hardware.devices.views()
+        for device in controller.hardware.devices.views()
     )

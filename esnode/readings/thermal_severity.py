@@ -157,16 +157,18 @@ class ThermalSample:
     def warmths(self) -> tuple[SensorTemperature, ...]:
         """The available sensor temperatures, core first."""
         core = self._core()
-        found = [] if core is None else [core]
+        temperatures = [] if core is None else [core]
         if self.memory_celsius is not None:
             limit = self.memory_limit_celsius
             scale = MEMORY if limit == MEMORY.critical_celsius else thresholds_below(limit)
-            found.append(
+            temperatures.append(
                 SensorTemperature(sensor="memory", celsius=self.memory_celsius, scale=scale)
             )
         if self.inlet_celsius is not None:
-            found.append(SensorTemperature(sensor="inlet", celsius=self.inlet_celsius, scale=INLET))
-        return tuple(found)
+            temperatures.append(
+                SensorTemperature(sensor="inlet", celsius=self.inlet_celsius, scale=INLET)
+            )
+        return tuple(temperatures)
 
     @property
     def has_core(self) -> bool:

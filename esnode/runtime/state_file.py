@@ -46,9 +46,9 @@ def read_document(
             document = parse_object(file.read(bytes_max), error)
     except FileNotFoundError:
         return None
-    if (found := document.get("schema")) == schema:
+    if (actual_schema := document.get("schema")) == schema:
         return document
-    is_newer = isinstance(found, str) and found.startswith(schema.partition("/")[0])
+    is_newer = isinstance(actual_schema, str) and actual_schema.startswith(schema.partition("/")[0])
     raise (newer if is_newer else error)(f"schema: expected {schema}")
 
 

@@ -85,8 +85,8 @@ def migration_reason(
         short_since_seconds=0.0 if conditions.shortage else None,
         short_line=conditions.shortage,
     )
-    found = cause_of(node, MigrationCandidate(job=job.id, gpus=tuple(gpus)))
-    return None if found is None else Reason(*found)
+    cause_and_evidence = cause_of(node, MigrationCandidate(job=job.id, gpus=tuple(gpus)))
+    return None if cause_and_evidence is None else Reason(*cause_and_evidence)
 
 
 def is_opted_in(job: SchedulerJob, classes: Collection[str]) -> bool:

@@ -44,11 +44,11 @@ class JobTable(Struct):
 
     def locate(self, snapshot: Snapshot) -> None:
         """Find each job's GPUs. Telemetry overrides the scheduler, whose numbering may differ."""
-        seen = gpus_by_job(snapshot)
+        observed = gpus_by_job(snapshot)
         for entry in self.running.values():
             job = entry.job
             allocated = [gpu.uuid for gpu in snapshot.gpus if gpu.index in job.gpu_indices]
-            found = seen.get(job.cgroup_id) or seen.get(job.id) or allocated
+            found = observed.get(job.cgroup_id) or observed.get(job.id) or allocated
             entry.gpus = tuple(sorted(found)) or entry.gpus
 
     def meter(self, previous: Snapshot, snapshot: Snapshot) -> None:
@@ -68,12 +68,12 @@ class JobTable(Struct):
 
 def gpus_by_job(snapshot: Snapshot) -> dict[str, set[str]]:
     """Return the GPUs on which telemetry finds each Slurm job or pod."""
-    found: dict[str, set[str]] = {}
+    by_job: dict[str, set[str]] = {}
     for use in snapshot.gpu_jobs.jobs:
         if use.kind in ("slurm", "hpc", "kubernetes"):
             name = f"{use.namespace}/{use.pod}" if use.pod else use.job_id
-            found.setdefault(name, set()).add(use.uuid)
-    return found
+            by_job.setdefault(name, set()).add(use.uuid)
+    return by_job
 
 
 def _is_capped(gpu: GpuState) -> bool | None:

@@ -165,8 +165,8 @@ class SchedulerService:
         """Read the node's jobs, or raise `SchedulerError`."""
         if not self.publisher.node.name:
             raise SchedulerError(self.error or "the scheduler has not answered yet")
-        seen = frozenset(gpus_by_job(self._snapshot))
-        jobs = await self.deps.backend.read_jobs(seen, is_urgent=is_urgent)
+        observed_jobs = frozenset(gpus_by_job(self._snapshot))
+        jobs = await self.deps.backend.read_jobs(observed_jobs, is_urgent=is_urgent)
         self.polled_unix_seconds = unix_seconds()
         self.jobs.update(jobs, self.polled_unix_seconds)
         self.jobs.locate(self._snapshot)

@@ -61,13 +61,13 @@ class Cgroups:
 
     def names(self) -> tuple[str, ...]:
         """List the names of all job cgroups. Raises `OSError`."""
-        found: dict[str, None] = {}
+        group_names: dict[str, None] = {}
         for parent in self.parents:
             with contextlib.suppress(FileNotFoundError):
-                found.update(
+                group_names.update(
                     (path.name, None) for path in sorted(parent.iterdir()) if path.is_dir()
                 )
-        return tuple(found)
+        return tuple(group_names)
 
 
 def probe(root: Path = ROOT, own: str | None = None) -> Cgroups:
@@ -94,14 +94,14 @@ def probe(root: Path = ROOT, own: str | None = None) -> Cgroups:
 
 def _v1_parents(root: Path, own: str, names: Sequence[str]) -> tuple[Path, ...]:
     """Return one parent per mount; some controllers share a mount."""
-    found: dict[Path, None] = {}
+    parents: dict[Path, None] = {}
     for name in names:
         mount = root / name
         if (mount / "cgroup.procs").exists():
             parent = mount.resolve() / _below(own, name)
             if _can_make(parent):
-                found[parent] = None
-    return tuple(found)
+                parents[parent] = None
+    return tuple(parents)
 
 
 def _pass_controllers_on(mount: Path, parent: Path) -> None:
@@ -147,7 +147,7 @@ def _can_make(parent: Path) -> bool:
 
 def pids_in(paths: Sequence[Path]) -> tuple[int, ...]:
     """List the pids in these cgroups, recursively, ignoring removed ones. Raises `OSError`."""
-    found: dict[int, None] = {}
+    pids: dict[int, None] = {}
     for path in paths:
         for folder in _with_all_below(str(path)):
             try:
@@ -156,8 +156,8 @@ def pids_in(paths: Sequence[Path]) -> tuple[int, ...]:
                 if error.errno in _GONE:
                     continue
                 raise
-            found.update(dict.fromkeys(pid for pid in map(int, text.split()) if pid))
-    return tuple(found)
+            pids.update(dict.fromkeys(pid for pid in map(int, text.split()) if pid))
+    return tuple(pids)
 
 
 def _with_all_below(path: str) -> Iterable[str]:
@@ -203,9 +203,9 @@ def use_of(paths: Sequence[Path]) -> CgroupUse:
             if name == "usage_usec" and value.isdecimal():
                 cpu_seconds = int(value) / 1e6
         for name in ("memory.current", "memory.usage_in_bytes"):
-            held = _read(f"{path}/{name}")
-            if held.isdecimal():
-                memory_bytes = int(held)
+            text = _read(f"{path}/{name}")
+            if text.isdecimal():
+                memory_bytes = int(text)
     return CgroupUse(cpu_seconds=cpu_seconds, memory_bytes=memory_bytes)
 
 

@@ -98,9 +98,12 @@ def _port_conflict(url: str, pids: Collection[int]) -> str:
     port = parts.port or (443 if parts.scheme == "https" else 80)
     try:
         listening = [
-            one.pid
-            for one in psutil.net_connections("tcp")
-            if one.status == psutil.CONN_LISTEN and one.laddr and one.laddr.port == port and one.pid
+            connection.pid
+            for connection in psutil.net_connections("tcp")
+            if connection.status == psutil.CONN_LISTEN
+            and connection.laddr
+            and connection.laddr.port == port
+            and connection.pid
         ]
     except (psutil.Error, OSError):
         return ""

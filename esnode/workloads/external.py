@@ -58,22 +58,22 @@ class ExternalWorkloads:
         """Update usage from a snapshot and the running jobs."""
         held = {uuid for job in live for uuid in job.gpus} | self._left.keys()
         self._left = {uuid: count - 1 for uuid, count in self._left.items() if count > 1}
-        seen: dict[ProcessOwner, _OwnerProcesses] = {}
+        by_owner: dict[ProcessOwner, _OwnerProcesses] = {}
         keepers_of: dict[str, dict[ProcessOwner, None]] = {}
         for gpu in snapshot.gpus:
             processes = () if gpu.reading is None else gpu.reading.processes or ()
             for process in processes:
                 owner = _external_owner(process, is_held=gpu.uuid in held)
                 if owner is not None:
-                    seen.setdefault(owner, _OwnerProcesses()).processes.append((gpu, process))
+                    by_owner.setdefault(owner, _OwnerProcesses()).processes.append((gpu, process))
                     keepers_of.setdefault(gpu.uuid, {})[owner] = None
         alone = {
             uuid: next(iter(keepers))
             for uuid, keepers in keepers_of.items()
             if len(keepers) == 1 and uuid not in held
         }
-        self._counted = {owner: self._counted.get(owner, UsageAccumulator()) for owner in seen}
-        found = sorted(seen.items(), key=lambda item: (item[0].kind, item[0].name))
+        self._counted = {owner: self._counted.get(owner, UsageAccumulator()) for owner in by_owner}
+        found = sorted(by_owner.items(), key=lambda item: (item[0].kind, item[0].name))
         self.now = tuple(
             self._count(owner, processes, alone, snapshot) for owner, processes in found
         )

@@ -41,14 +41,14 @@ def append(path: Path, run: Run, source: BinaryIO) -> None:
         Fenced: a later epoch has written; earlier lines remain.
         OSError: the write failed.
     """
-    held = b""
+    buffer = b""
     while block := source.read1(BLOCK_BYTES):  # type: ignore[attr-defined]  # of buffered readers
-        held += block
-        whole, newline, held = held.rpartition(b"\n")
+        buffer += block
+        whole, newline, buffer = buffer.rpartition(b"\n")
         if newline:
             _add(path, run, whole + newline)
-    if held:
-        _add(path, run, held)
+    if buffer:
+        _add(path, run, buffer)
 
 
 def replace(path: Path, run: Run, source: BinaryIO) -> None:
@@ -86,25 +86,25 @@ def _fence(path: Path, run: Run) -> Iterator[None]:
     with os.fdopen(os.open(fence, _FENCE_FLAGS, 0o666), "r+b", buffering=0) as file:
         fcntl.flock(file, fcntl.LOCK_EX)
         text = file.read(_FENCE_BYTES_MAX).decode(errors="replace")
-        known = _FENCE.fullmatch(text)
-        if text and known is None:
+        match = _FENCE.fullmatch(text)
+        if text and match is None:
             raise Fenced(
                 f"{fence} is not a valid fence file; remove it if no other run writes to {path}"
             )
-        if known and known[1] != run.job:
+        if match and match[1] != run.job:
             raise Fenced(
-                f"{path} is the output of job {known[1]}; remove {fence} to use it for another job"
+                f"{path} is the output of job {match[1]}; remove {fence} to use it for another job"
             )
-        if known and int(known[2]) > run.epoch:
+        if match and int(match[2]) > run.epoch:
             raise Fenced(
-                f"{path}: write from epoch {run.epoch} rejected because epoch {known[2]} has "
+                f"{path}: write from epoch {run.epoch} rejected because epoch {match[2]} has "
                 "written; a newer run of the job has taken over"
             )
-        if not known or int(known[2]) < run.epoch:
+        if not match or int(match[2]) < run.epoch:
             file.seek(0)
             # in place, so the fence is never empty
             file.write(f"{run.job} {run.epoch}\n".encode())
             os.fsync(file.fileno())
-            if not known:
+            if not match:
                 sync_folder(fence.parent)
         yield

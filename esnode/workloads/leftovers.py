@@ -106,7 +106,7 @@ class LeftoverProcesses:
             for _ in range(HOLD_ROUNDS):
                 processes.signal_all(left, signal.SIGSTOP)
                 known = set(left)
-                new = [one for one in self._find(runs, spared) if one not in known]
+                new = [process for process in self._find(runs, spared) if process not in known]
                 if not new:
                     break
                 left += new
@@ -163,7 +163,7 @@ class LeftoverProcesses:
         return [
             path
             for name in self._groups.names()
-            if (known := split_group(name, self._agent)) is not None and runs.has(*known)
+            if (job_epoch := split_group(name, self._agent)) is not None and runs.has(*job_epoch)
             for path in self._groups.paths_of(name)
         ]
 
@@ -189,8 +189,12 @@ class LeftoverProcesses:
             line = f"killed processes of job {job}, epoch {epoch}: not owned by this node"
             lines.append(line + (f"; but {left}" if left else ""))
         for name in self._groups.names():
-            known = split_group(name, self._agent)
-            if known is not None and owned.get(known[0]) != known[1] and self._is_known(known[0]):
+            job_epoch = split_group(name, self._agent)
+            if (
+                job_epoch is not None
+                and owned.get(job_epoch[0]) != job_epoch[1]
+                and self._is_known(job_epoch[0])
+            ):
                 cgroups.remove(self._groups.paths_of(name))
         return tuple(lines)
 
@@ -199,11 +203,11 @@ class LeftoverProcesses:
         named = processes.scan_tagged(self._environments).named
         found = [(process.job, process.epoch) for process in named if self._is_ours(process)]
         for name in self._groups.names():
-            known = split_group(name, self._agent)
-            if known is not None and self._is_known(known[0]):
+            job_epoch = split_group(name, self._agent)
+            if job_epoch is not None and self._is_known(job_epoch[0]):
                 with contextlib.suppress(OSError):
                     if cgroups.pids_in(self._groups.paths_of(name)):
-                        found.append(known)
+                        found.append(job_epoch)
         return found
 
     def _is_known(self, job: JobId) -> bool:

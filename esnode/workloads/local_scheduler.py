@@ -128,12 +128,12 @@ class LocalScheduler:
                     waits[job_id] = decision.lines
         if not may_ask and not why_off:
             rooms += [
-                preemption_request_of(one, book, age_seconds=age_seconds)
-                for one in decide(ready, [machine], history, now, policy=self.policy)
-                if isinstance(one, Preempt) and JobId(one.job) in waits
+                preemption_request_of(decision, book, age_seconds=age_seconds)
+                for decision in decide(ready, [machine], history, now, policy=self.policy)
+                if isinstance(decision, Preempt) and JobId(decision.job) in waits
             ]
-        made = tuple(request for request in rooms if request is not None)
-        return SchedulingResult(starts=tuple(starts), rooms=made, waits=waits)
+        requests = tuple(request for request in rooms if request is not None)
+        return SchedulingResult(starts=tuple(starts), rooms=requests, waits=waits)
 
     def _need(self, job: Job) -> ResourceRequest:
         """Build a queued job's request, including its reservation and best remote speed."""
@@ -240,8 +240,8 @@ class LocalScheduler:
         ]
         promised = [request for request in reserved if request.gpu_count]
         needs = [*self._ready(book, now_unix_seconds), *promised, resource_request_of(job)]
-        made = decide(needs, [machine], self._history(), now_unix_seconds, policy=self.policy)
-        if any(isinstance(one, Preempt) and one.job == job.id for one in made):
+        decisions = decide(needs, [machine], self._history(), now_unix_seconds, policy=self.policy)
+        if any(isinstance(decision, Preempt) and decision.job == job.id for decision in decisions):
             self.kept[job.id] = replace(job, phase=Phase.RUNNING)
             return ()
         return ("no job on the destination can be preempted now",)

@@ -211,12 +211,12 @@ def runtime_ids_of(uuids: Sequence[str], snapshot: Snapshot) -> tuple[tuple[str,
         reading is not None and not reading.is_mig_enabled for reading in readings.values()
     )
     has_indexes = inventory is not None and inventory.found_count == len(readings) and are_whole
-    found: list[tuple[str, str]] = []
+    runtime_ids: list[tuple[str, str]] = []
     for reading in filter(None, map(readings.get, uuids)):
         gpu = reading.identity
         names = (str(gpu.index),) if gpu.vendor == "nvidia" and has_indexes else reading.runtime_ids
-        found += ((gpu.vendor, name) for name in names)
-    return tuple(found)
+        runtime_ids += ((gpu.vendor, name) for name in names)
+    return tuple(runtime_ids)
 
 
 def extra_watts(book: JobTable, snapshot: Snapshot | None) -> int:

@@ -246,8 +246,8 @@ class WorkloadManager:
             await self.means.journal.add_made(lambda: [stop_record(self.find(job_id), order, now)])
         except StorageError as failed:
             runner, job = self.tenders.get(job_id), self.find(job_id)
-            asked = stop_record(job, order, now)
-            if runner is None or not runner.end_unkept(asked, str(failed)):
+            record = stop_record(job, order, now)
+            if runner is None or not runner.end_unkept(record, str(failed)):
                 raise JobRefused(f"not stopped: {failed}") from None
             return job
         except InvalidJobTransition as contradicted:

@@ -148,9 +148,9 @@ def _run_of(job: Job, stored: Mapping[str, Any]) -> UsageAccumulator:
         if (stored["epoch"], stored["attempt"]) != (job.epoch, job.attempt):
             return UsageAccumulator()
         return UsageAccumulator(
-            gpu_joules={str(uuid): float(one) for uuid, one in stored["gpu_joules"].items()},
+            gpu_joules={str(uuid): float(value) for uuid, value in stored["gpu_joules"].items()},
             joules=None if stored["joules"] is None else float(stored["joules"]),
-            token_counts={str(key): float(one) for key, one in stored["token_counts"].items()},
+            token_counts={str(key): float(value) for key, value in stored["token_counts"].items()},
             tokens=None if stored["tokens"] is None else float(stored["tokens"]),
             served=_served_of(stored.get("served")),
         )

@@ -47,8 +47,8 @@ def read_output(
         files = _open_all(folder, stack)
         if not files:
             return LogChunk(text="", cursor=cursor, is_more=False)
-        known = _place(files, cursor)
-        number, offset = known or _tail(files, PIECE_BYTES_MAX if cursor else tail_bytes)
+        position = _place(files, cursor)
+        number, offset = position or _tail(files, PIECE_BYTES_MAX if cursor else tail_bytes)
         data = b""
         while True:
             piece = os.pread(files[number], PIECE_BYTES_MAX - len(data), offset)
@@ -70,7 +70,7 @@ def read_output(
         text=text,
         cursor=f"{status.st_ino}:{offset}",
         is_more=is_more,
-        has_gap=bool(cursor) and known is None,
+        has_gap=bool(cursor) and position is None,
     )
 
 
@@ -112,12 +112,12 @@ def output_size(folder: Path) -> int:
 
 def _files(folder: Path) -> list[Path]:
     """Oldest first."""
-    found = []
+    files = []
     for path in folder.glob(f"{NAME}*"):
         suffix = path.name[len(NAME) :].removeprefix(".")
         if path.name == NAME or suffix.isdecimal():
-            found.append((int(suffix or 0), path))
-    return [path for _, path in sorted(found, reverse=True)]
+            files.append((int(suffix or 0), path))
+    return [path for _, path in sorted(files, reverse=True)]
 
 
 def _open_all(folder: Path, stack: ExitStack) -> list[int]:
@@ -125,7 +125,7 @@ def _open_all(folder: Path, stack: ExitStack) -> list[int]:
 
     Files are opened newest first, so a concurrent rotation can repeat a file but never skip one.
     """
-    found: dict[int, int] = {}
+    descriptors: dict[int, int] = {}
     for number in range(len(_files(folder)) + ROTATIONS_MAX):
         path = folder / (f"{NAME}.{number}" if number else NAME)
         try:
@@ -133,8 +133,8 @@ def _open_all(folder: Path, stack: ExitStack) -> list[int]:
         except FileNotFoundError:
             continue
         stack.callback(os.close, descriptor)
-        found.setdefault(os.fstat(descriptor).st_ino, descriptor)
-    return [*reversed(found.values())]
+        descriptors.setdefault(os.fstat(descriptor).st_ino, descriptor)
+    return [*reversed(descriptors.values())]
 
 
 def _place(files: Sequence[int], cursor: str) -> tuple[int, int] | None:

@@ -125,7 +125,7 @@ def scan_tagged(environments: EnvironmentReader, proc: Path = PROC) -> ProcessSc
     Raises:
         OSError: the process table cannot be read.
     """
-    found: list[TaggedProcess] = []
+    processes: list[TaggedProcess] = []
     silent: dict[int, int] = {}
     looked: dict[int, None] = {}
     for _ in range(ROUNDS_MAX):
@@ -136,12 +136,12 @@ def scan_tagged(environments: EnvironmentReader, proc: Path = PROC) -> ProcessSc
         looked |= dict.fromkeys(new)
         answers, left_out = environments.read(new, str(proc))
         silent |= left_out
-        found += [
+        processes += [
             process
             for pid, environment in answers.items()
             if (process := _named(pid, environment, proc))
         ]
-    return ProcessScan(named=tuple(found), silent=silent)
+    return ProcessScan(named=tuple(processes), silent=silent)
 
 
 def _named(pid: int, environment: bytes | OSError, proc: Path) -> TaggedProcess | None:

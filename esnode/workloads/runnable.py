@@ -69,8 +69,8 @@ def named_paths(spec: JobSpec) -> tuple[str, ...]:
         path = word.partition("=")[2] if word.startswith("--") else word
         if path.startswith("/"):
             named.append(path)
-    found = [path for path in dict.fromkeys(named) if os.path.exists(path)]
-    return tuple(found[:PATHS_MAX])
+    existing = [path for path in dict.fromkeys(named) if os.path.exists(path)]
+    return tuple(existing[:PATHS_MAX])
 
 
 def why_not_runnable(spec: JobSpec, paths: tuple[str, ...]) -> str:

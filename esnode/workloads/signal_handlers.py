@@ -61,12 +61,12 @@ def recipients(tree: Sequence[JobProcess], number: int) -> list[JobProcess]:
     that catches every signal (bash with an EXIT trap, a Go program) may not mean to handle this
     one, so a descendant with a handler takes precedence.
     """
-    found: list[JobProcess] = []
+    processes: list[JobProcess] = []
     for process in tree:
         below = recipients(process.children, number)
         defers = below and _NEVER_HANDLED_ON_PURPOSE in process.handled
-        found += [process] if number in process.handled and not defers else below
-    return found
+        processes += [process] if number in process.handled and not defers else below
+    return processes
 
 
 def _handled(pid: int, status: dict[str, str]) -> frozenset[int]:

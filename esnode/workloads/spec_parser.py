@@ -86,13 +86,13 @@ def spec_of(document: object) -> JobSpec:
     if not isinstance(document, Mapping):
         raise SpecRefused(("is not a mapping; the smallest spec is `name:` and `command:`",))
     lines: list[str] = []
-    found: dict[str, Any] = {}
+    values: dict[str, Any] = {}
     for path, value in _flat(document, "", lines):
-        if path in found:  # `devices.gpu: 1` beside `devices: {gpu: 2}`
+        if path in values:  # `devices.gpu: 1` beside `devices: {gpu: 2}`
             lines.append(f"{path}: duplicate key; keep one")
-        found[path] = value
+        values[path] = value
     read: dict[str, Any] = {}
-    for path, value in found.items():
+    for path, value in values.items():
         if len(lines) > ERRORS_MAX:
             break
         spec_key = KEYS.get(path)
@@ -107,7 +107,7 @@ def spec_of(document: object) -> JobSpec:
     lines += [
         f"{key.path}: is missing; add `{key.path}: {key.metavar}`"
         for key in _needed()
-        if key.path not in found
+        if key.path not in values
     ]
     if lines:
         raise SpecRefused(tuple(first_errors(lines)))
@@ -194,7 +194,7 @@ def _flat(document: Mapping[Any, Any], above: str, lines: list[str]) -> Iterator
             if isinstance(value, Mapping):
                 yield from _flat(value, f"{path}.", lines)
             else:
-                inside = [one.partition(".")[2] for one in KEYS if one.startswith(f"{path}.")]
+                inside = [key.partition(".")[2] for key in KEYS if key.startswith(f"{path}.")]
                 lines.append(f"{path}: {_shown(value)} is not a mapping of {', '.join(inside)}")
         else:
             yield path, value

@@ -338,7 +338,7 @@ def _state_of(job: Job) -> str:
 
 def _built(kind: type[T], values: dict[str, Any]) -> T:
     """Build a dataclass, ignoring fields added by later versions."""
-    known = {one.name for one in fields(kind)}
+    known = {definition.name for definition in fields(kind)}
     return kind(**{name: value for name, value in values.items() if name in known})
 
 

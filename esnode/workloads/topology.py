@@ -41,7 +41,7 @@ def _cliques(gpus: Sequence[GpuState], is_near: Callable[[GpuNeighbour], bool]) 
     groups: list[list[str]] = []
     for uuid, others in near.items():
         for group in groups:
-            if all(one in others and uuid in near[one] for one in group):
+            if all(member in others and uuid in near[member] for member in group):
                 group.append(uuid)
                 break
         else:

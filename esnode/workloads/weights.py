@@ -51,8 +51,12 @@ def set_weight(path: Path, value: int) -> str:
             os.close(descriptor)
     except OSError as error:
         return f"{path}: {error.strerror}"
-    found = read_weight(path)
-    return "" if found == value else f"{path}: reads {found} after {value} was written"
+    current_weight = read_weight(path)
+    return (
+        ""
+        if current_weight == value
+        else f"{path}: reads {current_weight} after {value} was written"
+    )
 
 
 def why_no_weights(parents: Iterable[Path]) -> str:

@@ -97,8 +97,8 @@ def main(arguments: Sequence[str] | None = None) -> int:
             sys.stderr.write(f"simulations.migration: --{name} is too small\n")
             return USAGE
     if options.plan and options.plan not in PLANS:
-        known = ", ".join(PLANS)
-        sys.stderr.write(f"simulations.migration: no plan {options.plan!r}; there are {known}\n")
+        choices = ", ".join(PLANS)
+        sys.stderr.write(f"simulations.migration: no plan {options.plan!r}; there are {choices}\n")
         return USAGE
     match options.what:
         case "storm":

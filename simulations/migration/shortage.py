@@ -202,11 +202,11 @@ def _gpu(uuid: str, index: int, holder: str, watts: float) -> GpuCapacity:
 def compare(short_ratios: Sequence[float]) -> list[Comparison]:
     """Compare capping with migration at each power shortfall."""
     enough = Racks(0.0).play(is_moving=False)
-    found = []
+    results = []
     for short_ratio in short_ratios:
         moving = Racks(short_ratio)
         done = moving.play(is_moving=True)
-        found.append(
+        results.append(
             Comparison(
                 short_ratio=short_ratio,
                 capping_ratio=Racks(short_ratio).play(is_moving=False) / enough,
@@ -214,4 +214,4 @@ def compare(short_ratios: Sequence[float]) -> list[Comparison]:
                 moves=sum(map(len, moving.moves_at.values())),
             )
         )
-    return found
+    return results

@@ -82,7 +82,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
             )
         case "bench":
             several = [_play(options, what, nodes, loss) for what, nodes, loss in _BENCH]
-            return VIOLATED if any(one.broken for one in several) else OK
+            return VIOLATED if any(summary.broken for summary in several) else OK
         case what:
             return VIOLATED if _play(options, what, options.nodes, options.loss).broken else OK
 
@@ -153,13 +153,15 @@ def _play(
     ]
     progress, done = Progress(mistake or what, f"of {len(tickets)} seeds"), count(1)
 
-    def told(outcome: Outcome) -> None:
+    def print_outcome(outcome: Outcome) -> None:
         progress.show(next(done))
         if options.json:
             progress.clear()
             emit(json.dumps(outcome.document()))
 
-    summary = play_all(tickets, jobs=options.jobs, wall_seconds=monotonic_seconds, told=told)
+    summary = play_all(
+        tickets, jobs=options.jobs, wall_seconds=monotonic_seconds, told=print_outcome
+    )
     progress.clear()
     if not mistake or options.mistake:
         text = json.dumps(summary.document()) if options.json else summary.table()
@@ -174,7 +176,7 @@ def _mistakes(options: argparse.Namespace) -> int:
         summary = _play(options, "chaos", options.nodes, options.loss, mistake.name)
         broken = summary.broken
         is_each_caught = is_each_caught and bool(broken)
-        kinds = sorted({one.promise for run in broken for one in run.violations})
+        kinds = sorted({violation.promise for run in broken for violation in run.violations})
         excess = max((run.figures.get("excess_watts") or 0 for run in broken), default=0)
         if not options.json:
             sys.stdout.write(

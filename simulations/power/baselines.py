@@ -30,14 +30,14 @@ class FormulaPower(RackPower):
         self._goal_watts: int | None = None
 
     def _trade(self, now: float) -> None:
-        for part in self._parts.values():
-            rows = rows_of(part, now)
-            book = part.ledger.book
-            if self._own not in rows or len(rows) < len(book.members):
+        for domain in self._parts.values():
+            rows = rows_of(domain, now)
+            state = domain.ledger.book
+            if self._own not in rows or len(rows) < len(state.members):
                 return  # wait until every member has reported
             wants = {node_id: row.wants for node_id, row in rows.items()}
-            aims = target(SHARES_TOTAL, wants, book.version.watts)
-            watts = watts_of(aims[self._own], book.version.watts)
+            aims = target(SHARES_TOTAL, wants, state.version.watts)
+            watts = watts_of(aims[self._own], state.version.watts)
             self._goal_watts = min(MAXIMUM_WATTS, watts)
 
     def _wanted(self, now: float) -> int | None:
@@ -88,17 +88,17 @@ class LeasePower(RackPower):
         self._reports: list[tuple[float, NodeId, int]] = []
         self._is_first = False
 
-    def _open_ledger(self, book: LedgerState) -> Ledger:
-        self._is_first = book.incarnation == 0
-        return super()._open_ledger(book)
+    def _open_ledger(self, state: LedgerState) -> Ledger:
+        self._is_first = state.incarnation == 0
+        return super()._open_ledger(state)
 
     def _settle(self, now: float) -> list[Effect]:
         self._now = now
-        part = next(iter(self._parts.values()), None)
-        if self._is_first and part is not None and part.ledger.book.own_shares:
+        domain = next(iter(self._parts.values()), None)
+        if self._is_first and domain is not None and domain.ledger.book.own_shares:
             self._is_first = False  # a rack begins with equal caps, and a lease for them
-            book = part.ledger.book
-            self._cap_watts = watts_of(book.own_shares, book.version.watts)
+            state = domain.ledger.book
+            self._cap_watts = watts_of(state.own_shares, state.version.watts)
             self._until_seconds = now + LEASE_SECONDS
         return super()._settle(now)
 
@@ -106,48 +106,54 @@ class LeasePower(RackPower):
         return self._cap_watts if self._now < self._until_seconds else 0
 
     def _trade(self, now: float) -> None:
-        for due, leader, cap in [one for one in self._reports if one[0] <= now]:
+        for due, leader, cap in [report for report in self._reports if report[0] <= now]:
             self._reports.remove((due, leader, cap))
             self._report(leader, cap, now)
-        for currency, part in self._parts.items():
-            members = part.ledger.book.members
-            live = [one for one in members if one == self._own or part.market.is_alive(one, now)]
+        for domain_id, domain in self._parts.items():
+            members = domain.ledger.book.members
+            live = [
+                node_id
+                for node_id in members
+                if node_id == self._own or domain.market.is_alive(node_id, now)
+            ]
             if len(live) * 2 <= len(members) or min(live) != self._own:
                 self._assigned, self._leading_since = {}, None
                 continue
             if self._leading_since is None:
                 self._leading_since = now
             if now - self._leading_since >= LEASE_SECONDS + LEASE_MARGIN_SECONDS:
-                self._assign(currency, part, live, now)
+                self._assign(domain_id, domain, live, now)
 
     def _assign(
-        self, currency: PowerDomainId, part: PowerDomain, live: list[NodeId], now: float
+        self, domain_id: PowerDomainId, domain: PowerDomain, live: list[NodeId], now: float
     ) -> None:
-        budget = part.ledger.book.version.watts
-        rows = {node_id: row for node_id, row in rows_of(part, now).items() if node_id in live}
-        aims = target(SHARES_TOTAL, {one: row.wants for one, row in rows.items()}, budget)
+        budget = domain.ledger.book.version.watts
+        rows = {node_id: row for node_id, row in rows_of(domain, now).items() if node_id in live}
+        aims = target(SHARES_TOTAL, {node_id: row.wants for node_id, row in rows.items()}, budget)
         for node_id, (_, since) in list(self._assigned.items()):
             if node_id not in live and now - since > LEASE_SECONDS * 1.05 + LEASE_MARGIN_SECONDS:
                 del self._assigned[node_id]  # the leader assumes that the lease expired
         for node_id in rows:
             goal = min(MAXIMUM_WATTS, watts_of(aims[node_id], budget))
             before = self._assigned.get(node_id, (0, 0.0))[0]
-            others = sum(cap for one, (cap, _) in self._assigned.items() if one != node_id)
+            others = sum(
+                cap for other_id, (cap, _) in self._assigned.items() if other_id != node_id
+            )
             if goal > before:
                 goal = max(before, min(goal, budget - others))
             self._assigned[node_id] = max(goal, before), now
-            self._lease(currency, part, node_id, goal, now)
+            self._lease(domain_id, domain, node_id, goal, now)
 
     def _lease(
-        self, currency: PowerDomainId, part: PowerDomain, to: NodeId, cap: int, now: float
+        self, domain_id: PowerDomainId, domain: PowerDomain, to: NodeId, cap: int, now: float
     ) -> None:
-        row = part.ledger.row(now)
+        row = domain.ledger.row(now)
         assert row is not None
         lease = Lease(row=row, cap_watts=cap, count=row.stamp)
         if to == self._own:
             self._take_lease(self._own, lease, now)
         else:
-            self._effects.append(SendMessage(to=(to,), currency=currency, message=lease))
+            self._effects.append(SendMessage(to=(to,), currency=domain_id, message=lease))
 
     def receive(
         self, sender: NodeId, currency: PowerDomainId, message: Message, now: float
@@ -173,8 +179,8 @@ class LeasePower(RackPower):
                 assigned, since = self._assigned[leader]
                 self._assigned[leader] = min(assigned, cap), since
             return
-        for currency, part in self._parts.items():
-            row = part.ledger.row(now)
+        for domain_id, domain in self._parts.items():
+            row = domain.ledger.row(now)
             if row is not None:
-                kept = LeaseKept(row=row, cap_watts=cap)
-                self._effects.append(SendMessage(to=(leader,), currency=currency, message=kept))
+                record = LeaseKept(row=row, cap_watts=cap)
+                self._effects.append(SendMessage(to=(leader,), currency=domain_id, message=record))

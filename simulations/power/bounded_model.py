@@ -56,7 +56,7 @@ class Plan:
     reboots: int = 0
     """How many of the crashes may be reboots."""
     refusals: int = 0
-    decrees: Callable[[SimulatedOperator, Sequence[NodeId]], None] = lambda desk, ids: None
+    decrees: Callable[[SimulatedOperator, Sequence[NodeId]], None] = lambda operator, ids: None
     """Signs the operator commands that follow genesis."""
     off: Mapping[int, int] = field(default_factory=dict)
     """By node: the first operator command that requires the node to be off."""
@@ -74,12 +74,12 @@ class PowerModel:
         self._numbers: dict[str, int] = {}
         """Message numbers, shared by all states."""
         self._signers: list[Signer] = [self._keys.new_signer(rng.randbytes) for _ in range(3)]
-        self.ids = [NodeId.of_public_key(one.public_key) for one in self._signers]
-        self.places = {node_id: place for place, node_id in enumerate(self.ids)}
+        self.ids = [NodeId.of_public_key(signer.public_key) for signer in self._signers]
+        self.places = {node_id: index for index, node_id in enumerate(self.ids)}
         self._keys_of = {
-            NodeId.of_public_key(one.public_key): one.public_key for one in self._signers
+            NodeId.of_public_key(signer.public_key): signer.public_key for signer in self._signers
         }
-        slots: dict[str, NodeId | None] = {f"u{at}": one for at, one in enumerate(self.ids)}
+        slots: dict[str, NodeId | None] = {f"u{at}": node_id for at, node_id in enumerate(self.ids)}
         self.desk = SimulatedOperator(FLOORS_WATTS + DYNAMIC_WATTS, slots)
         plan.decrees(self.desk, self.ids)
         self.charters = [
@@ -97,84 +97,86 @@ class PowerModel:
             refusals_left=self._plan.refusals,
             gifts_left=(1 << len(self._plan.gifts)) - 1,
         )
-        state.nodes = tuple(self._born(place) for place in range(3))
-        for place, node in enumerate(state.nodes):
-            self._live(state, place)
+        state.nodes = tuple(self._born(index) for index in range(3))
+        for index, node in enumerate(state.nodes):
+            self._live(state, index)
             while node.waiting:
-                self._write(state, place)
-            self._set_cap(state, place)
-            self._let_settle(state, place)
+                self._write(state, index)
+            self._set_cap(state, index)
+            self._let_settle(state, index)
             while node.waiting:
-                self._write(state, place)
+                self._write(state, index)
             node.print_ = node_fingerprint(node)
         return state
 
-    def _born(self, place: int) -> PowerModelNode:
-        book = LedgerState(node_id=self.ids[place], currency=CURRENCY)
-        return PowerModelNode(ledger=self._open(place, book), book=book, account=Account())
+    def _born(self, index: int) -> PowerModelNode:
+        state = LedgerState(node_id=self.ids[index], currency=CURRENCY)
+        return PowerModelNode(ledger=self._open(index, state), book=state, account=Account())
 
-    def _open(self, place: int, book: LedgerState) -> Ledger:
+    def _open(self, index: int, state: LedgerState) -> Ledger:
         return self._make(
-            book=book,
-            signer=self._signers[place],
+            book=state,
+            signer=self._signers[index],
             verifier=self._keys,
             public_key_of=self._keys_of.get,
             rng=self._rng,
         )
 
-    def _live(self, state: PowerModelState, place: int) -> None:
+    def _live(self, state: PowerModelState, index: int) -> None:
         """Start a node from its persisted state."""
-        node = state.nodes[place]
-        self._take(state, place, node.ledger.start(node.now))
-        charter = self.charters[node.heard - 1]
-        self._take(state, place, node.ledger.hear_charter(charter, node.now))
+        node = state.nodes[index]
+        self._take(state, index, node.ledger.start(node.now))
+        config = self.charters[node.heard - 1]
+        self._take(state, index, node.ledger.hear_charter(config, node.now))
 
     def events(self, state: PowerModelState) -> Iterator[Event]:
         """Yield the enabled events."""
         for which, (_, to, _) in enumerate(state.said.values()):
             if not state.nodes[to].is_off:
                 yield "deliver", to, which
-        for place, node in enumerate(state.nodes):
+        for index, node in enumerate(state.nodes):
             if not node.is_off:
-                yield from self._own(state, place, node)
+                yield from self._own(state, index, node)
         for which, gift in enumerate(self._plan.gifts):
             if state.gifts_left >> which & 1 and not state.nodes[gift.giver].is_off:
                 yield "give", gift.giver, which
-        for place, node in enumerate(state.nodes):
+        for index, node in enumerate(state.nodes):
             if not node.is_off:
-                yield from self._ends(state, place, node)
+                yield from self._ends(state, index, node)
 
-    def _own(self, state: PowerModelState, place: int, node: PowerModelNode) -> Iterator[Event]:
+    def _own(self, state: PowerModelState, index: int, node: PowerModelNode) -> Iterator[Event]:
         if node.ledger.deadline() is not None:
-            yield "time", place, 0
+            yield "time", index, 0
         if node.waiting:
-            yield "disk", place, 0
+            yield "disk", index, 0
         allowed = _wanted_watts(node)
         if node.limit_watts != allowed or not node.is_told:
-            yield "cap", place, 0
+            yield "cap", index, 0
         if node.showing_watts or (node.is_told and node.assumed_watts):
-            yield "settle", place, 0
+            yield "settle", index, 0
         if node.heard < len(self.charters) and self._may_hear(state, node.heard + 1):
-            yield "decree", place, 0
+            yield "decree", index, 0
 
-    def _ends(self, state: PowerModelState, place: int, node: PowerModelNode) -> Iterator[Event]:
+    def _ends(self, state: PowerModelState, index: int, node: PowerModelNode) -> Iterator[Event]:
         """Yield fault events. They come last, since states with unused faults subsume others."""
         if state.refusals_left and node.ledger.view().reserved_shares:
-            yield "refuse", place, 0
-        if place in self._plan.off:
-            yield "off", place, 0
+            yield "refuse", index, 0
+        if index in self._plan.off:
+            yield "off", index, 0
         if state.crashes_left:
             for written in range(len(node.waiting) + 1):
-                yield "crash", place, written
+                yield "crash", index, written
                 if state.reboots_left:
-                    yield "reboot", place, written
+                    yield "reboot", index, written
 
-    def _may_hear(self, state: PowerModelState, decree: int) -> bool:
+    def _may_hear(self, state: PowerModelState, command_index: int) -> bool:
         """Allow a retirement only after power-off, and a commit only after acknowledgement."""
-        if self.charters[decree - 2].layout.pending and not self.is_committed(state):
+        if self.charters[command_index - 2].layout.pending and not self.is_committed(state):
             return False
         return all(
-            state.nodes[place].is_off for place, needs in self._plan.off.items() if decree >= needs
+            state.nodes[index].is_off
+            for index, needs in self._plan.off.items()
+            if command_index >= needs
         )
 
     def is_committed(self, state: PowerModelState) -> bool:
@@ -183,34 +185,34 @@ class PowerModel:
 
     def happen(self, before: PowerModelState, event: Event) -> PowerModelState:
         """Return the successor without modifying `before`."""
-        _, place, _ = event
-        state = fork(before, place)
-        node = state.nodes[place]
+        _, index, _ = event
+        state = fork(before, index)
+        node = state.nodes[index]
         self._do(state, event)
         node.has_acknowledged |= bool(node.ledger.acknowledged)
         node.print_ = node_fingerprint(node)
         return state
 
     def _do(self, state: PowerModelState, event: Event) -> None:
-        what, place, which = event
-        node = state.nodes[place]
+        what, index, which = event
+        node = state.nodes[index]
         match what:
             case "disk":
-                self._write(state, place)
+                self._write(state, index)
             case "crash" | "reboot":
-                self._crash(state, place, which, is_reboot=what == "reboot")
+                self._crash(state, index, which, is_reboot=what == "reboot")
             case "cap":
-                self._set_cap(state, place)
+                self._set_cap(state, index)
             case "settle":
-                self._let_settle(state, place)
+                self._let_settle(state, index)
             case "refuse":
                 state.refusals_left -= 1
-                self._take(state, place, node.ledger.refused(node.now))
+                self._take(state, index, node.ledger.refused(node.now))
             case "time":
                 node.now = max(node.now, node.ledger.deadline() or node.now)
-                self._take(state, place, node.ledger.advance(node.now))
+                self._take(state, index, node.ledger.advance(node.now))
             case "decree":
-                self._hear_decree(state, place)
+                self._hear_decree(state, index)
             case "off":
                 node.is_off = True
             case "give":
@@ -218,37 +220,37 @@ class PowerModel:
                 is_begun, effects = node.ledger.give(self.ids[gift.to], gift.shares, node.now)
                 if is_begun:
                     state.gifts_left &= ~(1 << which)
-                self._take(state, place, effects)
+                self._take(state, index, effects)
             case _:
                 sender, _, message = tuple(state.said.values())[which]
                 effects = node.ledger.receive(self.ids[sender], message, node.now)
-                self._take(state, place, effects)
+                self._take(state, index, effects)
 
-    def _hear_decree(self, state: PowerModelState, place: int) -> None:
-        node = state.nodes[place]
+    def _hear_decree(self, state: PowerModelState, index: int) -> None:
+        node = state.nodes[index]
         node.heard += 1
-        charter = self.charters[node.heard - 1]
-        offset = floor_offset_watts(charter, self.ids[place])
+        config = self.charters[node.heard - 1]
+        offset = floor_offset_watts(config, self.ids[index])
         if offset == node.floor_offset_watts:
-            self._take(state, place, node.ledger.hear_charter(charter, node.now))
+            self._take(state, index, node.ledger.hear_charter(config, node.now))
         else:  # like the agent, restart power control when the floor changes
             node.floor_offset_watts = offset
-            self._restart(state, place)
+            self._restart(state, index)
 
-    def _write(self, state: PowerModelState, place: int) -> None:
-        node = state.nodes[place]
+    def _write(self, state: PowerModelState, index: int) -> None:
+        node = state.nodes[index]
         keep, *rest = node.waiting
         node.waiting = tuple(rest)
         self._put(node, keep)
         _, effects = node.ledger.kept(keep.number, node.now)
-        self._take(state, place, effects)
+        self._take(state, index, effects)
 
     def _put(self, node: PowerModelNode, keep: AppendEntry) -> None:
         node.book = apply_entry(node.book, keep.entry)
         node.account.read(keep.entry)
 
-    def _crash(self, state: PowerModelState, place: int, written: int, *, is_reboot: bool) -> None:
-        node = state.nodes[place]
+    def _crash(self, state: PowerModelState, index: int, written: int, *, is_reboot: bool) -> None:
+        node = state.nodes[index]
         state.crashes_left -= 1
         for keep in node.waiting[:written]:
             self._put(node, keep)
@@ -256,39 +258,39 @@ class PowerModel:
             state.reboots_left -= 1
             node.limit_watts, node.showing_watts = MAXIMUM_WATTS, 0
             node.is_gate_open = False
-        self._restart(state, place)
+        self._restart(state, index)
 
-    def _restart(self, state: PowerModelState, place: int) -> None:
-        node = state.nodes[place]
+    def _restart(self, state: PowerModelState, index: int) -> None:
+        node = state.nodes[index]
         node.waiting, node.is_told, node.assumed_watts = (), False, MAXIMUM_WATTS
-        node.ledger = self._open(place, node.book)
-        self._live(state, place)
+        node.ledger = self._open(index, node.book)
+        self._live(state, index)
 
-    def _set_cap(self, state: PowerModelState, place: int) -> None:
-        node = state.nodes[place]
+    def _set_cap(self, state: PowerModelState, index: int) -> None:
+        node = state.nodes[index]
         shown = max(node.showing_watts, node.limit_watts)
         node.limit_watts = _wanted_watts(node)
         node.showing_watts = shown if shown > node.limit_watts else 0
         node.is_told = True
-        self._notify_bound(state, place)
+        self._notify_bound(state, index)
 
-    def _let_settle(self, state: PowerModelState, place: int) -> None:
-        node = state.nodes[place]
+    def _let_settle(self, state: PowerModelState, index: int) -> None:
+        node = state.nodes[index]
         node.showing_watts = 0
         if node.is_told:
             node.assumed_watts = 0
-            self._notify_bound(state, place)
+            self._notify_bound(state, index)
 
-    def _notify_bound(self, state: PowerModelState, place: int) -> None:
-        node = state.nodes[place]
+    def _notify_bound(self, state: PowerModelState, index: int) -> None:
+        node = state.nodes[index]
         bound = max(node.limit_watts, node.showing_watts, node.assumed_watts)
         bound = max(0, bound - node.floor_offset_watts)
         if bound <= node.ledger.allowance_watts:
             node.is_gate_open = True
-        self._take(state, place, node.ledger.bounded(bound, node.now))
+        self._take(state, index, node.ledger.bounded(bound, node.now))
 
-    def _take(self, state: PowerModelState, place: int, effects: list[Effect]) -> None:
-        node = state.nodes[place]
+    def _take(self, state: PowerModelState, index: int, effects: list[Effect]) -> None:
+        node = state.nodes[index]
         for effect in effects:
             match effect:
                 case AppendEntry():
@@ -296,10 +298,10 @@ class PowerModel:
                 case SendLedgerMessage(to=receivers, message=message):
                     for to in receivers:
                         at = self.places[to]
-                        words = repr((place, at, *message_key(message)))
+                        words = repr((index, at, *message_key(message)))
                         number = self._numbers.setdefault(words, len(self._numbers))
                         state.said_bits |= 1 << number
-                        state.said[number] = (place, at, message)
+                        state.said[number] = (index, at, message)
                 case _:
                     pass
 

@@ -108,8 +108,8 @@ def fingerprint(state: PowerModelState) -> bytes:
 def freedom(state: PowerModelState) -> int:
     """Return a bit mask of deliverable messages and remaining faults and transfers."""
     bits = state.said_bits << len(_COUNTS) * _COUNT_BITS
-    for place, name in enumerate(_COUNTS):
-        bits |= (1 << getattr(state, name)) - 1 << place * _COUNT_BITS
+    for index, name in enumerate(_COUNTS):
+        bits |= (1 << getattr(state, name)) - 1 << index * _COUNT_BITS
     return bits << _GIFTS_MAX | state.gifts_left
 
 
@@ -139,14 +139,14 @@ def node_fingerprint(node: PowerModelNode) -> bytes:
     return hashlib.blake2b(repr(seen).encode(), digest_size=16).digest()
 
 
-def _print_of_book(book: LedgerState) -> bytes:
-    return encode_entry(LedgerSnapshot(book=replace(book, incarnation=0)))
+def _print_of_book(state: LedgerState) -> bytes:
+    return encode_entry(LedgerSnapshot(book=replace(state, incarnation=0)))
 
 
 def fork(state: PowerModelState, place: int) -> PowerModelState:
     """Copy a state so that the node at `place` can be mutated."""
-    one = state.nodes[place]
-    changed = replace(one, ledger=_fork_ledger(one.ledger), account=_fork_account(one.account))
+    node = state.nodes[place]
+    changed = replace(node, ledger=_fork_ledger(node.ledger), account=_fork_account(node.account))
     nodes = (*state.nodes[:place], changed, *state.nodes[place + 1 :])
     return replace(state, nodes=nodes, said=dict(state.said))
 

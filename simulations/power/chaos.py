@@ -63,9 +63,9 @@ class PowerChaos:
             machine.has_meter, machine.is_stuck = True, False
         self._load(0.0)
         site.run_for(_IDLE_SECONDS)
-        for place, node in enumerate(site.living):
+        for index, node in enumerate(site.living):
             node.machine.has_meter = not are_meters_lost
-            if place % 3 and not are_meters_lost:
+            if index % 3 and not are_meters_lost:
                 site.crash(node, _SATURATED_SECONDS)
         self._load(1.0)
         site.run_for(_SATURATED_SECONDS + 1)

@@ -62,9 +62,9 @@ class Account:
             case Debited(to=to, sequence=sequence, shares=shares):
                 self.own_shares -= shares
                 self.outbox[to] = (sequence, shares)
-            case Credited(giver=giver, sequence=sequence, shares=shares):
+            case Credited(giver=donor, sequence=sequence, shares=shares):
                 self.own_shares += shares
-                self.last_in[giver] = sequence
+                self.last_in[donor] = sequence
             case Settled(to=to):
                 self.outbox.pop(to, None)
             case BudgetTaken(version=version):
@@ -82,10 +82,12 @@ class Account:
                     self.closed_last_in[self.epoch] = self.last_in
                 self.epoch, self.own_shares = epoch, shares
                 self.outbox, self.last_in = {}, {}
-            case LedgerSnapshot(book=book):
-                self.epoch, self.own_shares = book.epoch, book.own_shares
-                self.outbox = {to: (debt.sequence, debt.shares) for to, debt in book.outbox.items()}
-                self._take(book.version.sequence, book.version.watts)
+            case LedgerSnapshot(book=state):
+                self.epoch, self.own_shares = state.epoch, state.own_shares
+                self.outbox = {
+                    to: (debt.sequence, debt.shares) for to, debt in state.outbox.items()
+                }
+                self._take(state.version.sequence, state.version.watts)
             case _:
                 pass
 
@@ -149,7 +151,7 @@ class Checker:
     def budgets_changed(self) -> None:
         """Record a budget or layout change."""
         self._has_new_budget = True
-        self._least_watts = min(one.watts for one in self._charter.budgets)
+        self._least_watts = min(version.watts for version in self._charter.budgets)
         if self._charter.changed_layout is not None:
             self._least_watts = self._desk.room_watts(self._desk.count)
             self._dirty.update({key: owner.machine for key, owner in self._owners.items()})
@@ -173,7 +175,7 @@ class Checker:
         if self._charter.changed_layout is not None:
             return self._desk.room_watts(behind)
         newest = self._charter.version
-        budgets = [one.watts for one in self._charter.budgets if one.sequence >= behind]
+        budgets = [version.watts for version in self._charter.budgets if version.sequence >= behind]
         return max([newest.watts, *budgets])
 
     def after_event(self) -> None:
@@ -212,8 +214,14 @@ class Checker:
 
     def check_shares(self) -> None:
         """Check that owned and in-flight shares sum to the total, excluding replaced nodes."""
-        accounts = {node_id: one for node_id, one in self.accounts.items() if one.epoch is not None}
-        newest = max((one.epoch for one in accounts.values() if one.epoch), default=FIRST_EPOCH)
+        accounts = {
+            node_id: account
+            for node_id, account in self.accounts.items()
+            if account.epoch is not None
+        }
+        newest = max(
+            (account.epoch for account in accounts.values() if account.epoch), default=FIRST_EPOCH
+        )
         total, is_switching = 0, False
         for node_id, account in accounts.items():
             if account.epoch is None:
@@ -234,7 +242,7 @@ class Checker:
         is_whole = (
             is_founded
             and not is_switching
-            and not any(one.is_retired or one.is_dead for one in self.nodes.values())
+            and not any(node.is_retired or node.is_dead for node in self.nodes.values())
         )
         if is_whole and total != SHARES_TOTAL:
             self.accuse("lost", f"{SHARES_TOTAL - total} shares are missing")
@@ -243,16 +251,16 @@ class Checker:
         return len(self._charter.founded.shares)
 
     def _has_arrived(
-        self, giver: NodeId, epoch: Epoch, to: NodeId, sequence: int, newest: Epoch
+        self, donor: NodeId, epoch: Epoch, to: NodeId, sequence: int, newest: Epoch
     ) -> bool:
-        taker = self.accounts.get(to)
+        recipient = self.accounts.get(to)
         if self.nodes[to].is_retired and epoch < newest:
             return True  # not refunded: redistributed when the epoch closed
-        if taker is None or taker.epoch is None or taker.epoch < epoch:
+        if recipient is None or recipient.epoch is None or recipient.epoch < epoch:
             return False
-        if taker.epoch > epoch:
-            return taker.closed_last_in.get(epoch, {}).get(giver, 0) >= sequence
-        return taker.last_in.get(giver, 0) >= sequence
+        if recipient.epoch > epoch:
+            return recipient.closed_last_in.get(epoch, {}).get(donor, 0) >= sequence
+        return recipient.last_in.get(donor, 0) >= sequence
 
     def accuse(self, promise: str, detail: str) -> None:
         """Record a violation."""

@@ -61,13 +61,13 @@ class Trace:
 
     def ideal(self, demands: Sequence[int]) -> list[int]:
         """Return the ideal allocation for these demands."""
-        ids = [NodeId(place.to_bytes(16)) for place in range(self.count)]
+        ids = [NodeId(index.to_bytes(16)) for index in range(self.count)]
         wants = {
             node_id: PowerDemand(demand_watts=demand, maximum_watts=MAXIMUM_WATTS)
             for node_id, demand in zip(ids, demands, strict=True)
         }
         aims = target(SHARES_TOTAL, wants, self.budget_watts)
-        return [min(MAXIMUM_WATTS, watts_of(aims[one], self.budget_watts)) for one in ids]
+        return [min(MAXIMUM_WATTS, watts_of(aims[node_id], self.budget_watts)) for node_id in ids]
 
 
 def draw_trace(count: int, seed: int) -> Trace:
@@ -80,9 +80,9 @@ def draw_trace(count: int, seed: int) -> Trace:
     while at < TRACE_SECONDS:
         if at >= next_shift:
             order = chance.sample(range(count), count)
-            for rank, place in enumerate(order):
+            for rank, index in enumerate(order):
                 low, high = (0.0, 0.15) if rank < count // 2 else (0.9, 1.0)
-                demands[place] = int(chance.uniform(low, high) * MAXIMUM_WATTS)
+                demands[index] = int(chance.uniform(low, high) * MAXIMUM_WATTS)
             steps.append((next_shift, tuple(demands)))
             shifts.append(next_shift)
             next_shift += SHIFT_SECONDS
@@ -174,8 +174,8 @@ class Rack:
         self.world = World(seed)
         self.chance = self.world.chance("contrast")
         self.machines = [
-            Machine(self.world, self.world.chance(f"machine {place}"), on_change=lambda _: None)
-            for place in range(trace.count)
+            Machine(self.world, self.world.chance(f"machine {index}"), on_change=lambda _: None)
+            for index in range(trace.count)
         ]
         first = trace.budget_watts // trace.count
         for machine, demand in zip(self.machines, trace.steps[0][1], strict=True):
@@ -232,20 +232,22 @@ class Central(AllocationPolicy):
         """Start a reallocation, abandoning the previous one."""
         self._round += 1
         aims = self.rack.trace.ideal([machine.demand_watts for machine in self.rack.machines])
-        for place, (machine, aim) in enumerate(zip(self.rack.machines, aims, strict=True)):
+        for index, (machine, aim) in enumerate(zip(self.rack.machines, aims, strict=True)):
             if aim < machine.limit_watts:
-                self.rack.set_limit(place, aim)
+                self.rack.set_limit(index, aim)
         self.rack.world.after(SETTLE_SECONDS + 0.04, self._raise, self._round, aims)
 
     def _raise(self, number: int, aims: Sequence[int]) -> None:
         if number != self._round:
             return
-        if any(one.limit_watts > aim for one, aim in zip(self.rack.machines, aims, strict=True)):
+        if any(
+            machine.limit_watts > aim for machine, aim in zip(self.rack.machines, aims, strict=True)
+        ):
             self.rack.world.after(0.03, self._raise, number, aims)  # a call has failed
             return
-        for place, (machine, aim) in enumerate(zip(self.rack.machines, aims, strict=True)):
+        for index, (machine, aim) in enumerate(zip(self.rack.machines, aims, strict=True)):
             if aim > machine.limit_watts:
-                self.rack.set_limit(place, aim)
+                self.rack.set_limit(index, aim)
 
 
 class Dynamo(AllocationPolicy):
@@ -254,8 +256,8 @@ class Dynamo(AllocationPolicy):
     def __init__(self, rack: Rack) -> None:
         super().__init__(rack)
         rack.world.after(rack.chance.uniform(0, POLL_SECONDS), self._poll)
-        for place in range(len(rack.machines)):
-            rack.set_limit(place, MAXIMUM_WATTS)
+        for index in range(len(rack.machines)):
+            rack.set_limit(index, MAXIMUM_WATTS)
 
     def _poll(self) -> None:
         rack, limit = self.rack, self.rack.trace.budget_watts
@@ -263,13 +265,13 @@ class Dynamo(AllocationPolicy):
         draws = [machine.draw_watts for machine in rack.machines]
         total = sum(draws)
         if total > CAP_ABOVE * limit:
-            for place, cap in enumerate(_cut_from_largest(draws, int(total - CAP_TO * limit))):
-                if cap < draws[place]:
-                    rack.set_limit(place, cap)
+            for index, cap in enumerate(_cut_from_largest(draws, int(total - CAP_TO * limit))):
+                if cap < draws[index]:
+                    rack.set_limit(index, cap)
         elif total < UNCAP_BELOW * limit:
-            for place, machine in enumerate(rack.machines):
+            for index, machine in enumerate(rack.machines):
                 if machine.limit_watts < MAXIMUM_WATTS:
-                    rack.set_limit(place, MAXIMUM_WATTS)
+                    rack.set_limit(index, MAXIMUM_WATTS)
 
 
 def _cut_from_largest(draws: Sequence[int], cut: int) -> list[int]:
@@ -292,44 +294,44 @@ class Penelope(AllocationPolicy):
         self._first = rack.trace.budget_watts // rack.trace.count
         self._caps = [self._first for _ in rack.machines]
         self._pools = [0 for _ in rack.machines]
-        for place in range(len(rack.machines)):
-            rack.world.after(rack.chance.uniform(0, EXCHANGE_SECONDS), self._decide, place)
+        for index in range(len(rack.machines)):
+            rack.world.after(rack.chance.uniform(0, EXCHANGE_SECONDS), self._decide, index)
 
-    def _decide(self, place: int) -> None:
+    def _decide(self, index: int) -> None:
         rack = self.rack
-        rack.world.after(EXCHANGE_SECONDS, self._decide, place)
-        draw, cap = rack.machines[place].draw_watts, self._caps[place]
+        rack.world.after(EXCHANGE_SECONDS, self._decide, index)
+        draw, cap = rack.machines[index].draw_watts, self._caps[index]
         if draw < AT_CAP_RATIO * cap:
             spare = int(cap - draw / AT_CAP_RATIO)
             if spare >= PIECE_WATTS_MIN:
-                self._set(place, cap - spare)
-                rack.world.after(SETTLE_SECONDS, self._pool, place, spare)
+                self._set(index, cap - spare)
+                rack.world.after(SETTLE_SECONDS, self._pool, index, spare)
         elif cap < MAXIMUM_WATTS:
-            if self._pools[place]:
-                self._take(place, place)
+            if self._pools[index]:
+                self._take(index, index)
             else:
-                asked = rack.chance.choice([at for at in range(len(self._caps)) if at != place])
+                asked = rack.chance.choice([at for at in range(len(self._caps)) if at != index])
                 there_and_back = 2 * rack.chance.uniform(*HOP_SECONDS)
-                rack.world.after(there_and_back, self._take, asked, place)
+                rack.world.after(there_and_back, self._take, asked, index)
 
-    def _pool(self, place: int, watts: int) -> None:
-        self._pools[place] += watts
+    def _pool(self, index: int, watts: int) -> None:
+        self._pools[index] += watts
 
-    def _take(self, pool: int, place: int) -> None:
+    def _take(self, pool: int, index: int) -> None:
         there = self._pools[pool]
         piece = max(PIECE_WATTS_MIN, int(there * POOL_PART_RATIO))
-        if pool == place:
+        if pool == index:
             piece = there
-        elif self._caps[place] < self._first:
-            piece = max(piece, self._first - self._caps[place])
-        piece = min(piece, there, MAXIMUM_WATTS - self._caps[place])
+        elif self._caps[index] < self._first:
+            piece = max(piece, self._first - self._caps[index])
+        piece = min(piece, there, MAXIMUM_WATTS - self._caps[index])
         if piece > 0:
             self._pools[pool] -= piece
-            self._set(place, self._caps[place] + piece)
+            self._set(index, self._caps[index] + piece)
 
-    def _set(self, place: int, watts: int) -> None:
-        self._caps[place] = watts
-        self.rack.set_limit(place, watts)
+    def _set(self, index: int, watts: int) -> None:
+        self._caps[index] = watts
+        self.rack.set_limit(index, watts)
 
 
 CONTRASTS: dict[str, Callable[[Trace, int], PolicyResult]] = {

@@ -51,21 +51,21 @@ class Disk:
         if not self._writing:
             self._begin(kept)
 
-    def _begin(self, kept: Callable[[PowerDomainId, int], None]) -> None:
+    def _begin(self, on_persisted: Callable[[PowerDomainId, int], None]) -> None:
         self._writing, self._queue = self._queue, []
-        life = self._life
+        incarnation = self._life
 
         def end() -> None:
-            if life != self._life:
+            if incarnation != self._life:
                 return
             written, self._writing = self._writing, []
             for write in written:
                 self._put(write)
             if self._queue:
-                self._begin(kept)
+                self._begin(on_persisted)
             for write in written:
-                if life == self._life:
-                    kept(write.currency, write.number)
+                if incarnation == self._life:
+                    on_persisted(write.currency, write.number)
 
         self._world.after(self._chance.uniform(*WRITE_SECONDS), end)
 
@@ -80,13 +80,13 @@ class Disk:
     def set_back(self, count: int) -> int:
         """Drop up to `count` recent entries, like a restored backup; return the number dropped."""
         forgotten = 0
-        for currency, log in self.logs.items():
+        for domain_id, log in self.logs.items():
             first = next(
                 (at for at, one in enumerate(log) if not isinstance(decode_entry(one), Started)), 0
             )
             keep = max(first + 1, len(log) - count)
             forgotten += len(log) - keep
-            self.logs[currency] = log[:keep]
+            self.logs[domain_id] = log[:keep]
         return forgotten
 
     def _put(self, write: Write) -> None:
@@ -98,9 +98,9 @@ class Disk:
     ) -> dict[PowerDomainId, LedgerState]:
         """Replay the logs and return each domain's state."""
         books = {}
-        for currency, log in self.logs.items():
-            book = replay(empty(currency), (decode_entry(one) for one in log))
-            books[currency] = book
+        for domain_id, log in self.logs.items():
+            state = replay(empty(domain_id), (decode_entry(one) for one in log))
+            books[domain_id] = state
             if len(log) > ENTRIES_MAX:
-                self.logs[currency] = [encode_entry(LedgerSnapshot(book=book))]
+                self.logs[domain_id] = [encode_entry(LedgerSnapshot(book=state))]
         return books

@@ -48,22 +48,22 @@ class Explorer:
     def broken(self, state: PowerModelState) -> str:
         """Describe the violated invariant, or return an empty string."""
         accounts = [node.account for node in state.nodes]
-        begun = {
+        started = {
             node.account.epoch
             for node in state.nodes
             if not node.is_off and node.account.epoch is not None and node.account.epoch.number > 1
         }
-        if len(begun) > 1:
+        if len(started) > 1:
             return "an epoch closed with two different successors"
         if any(node.book.quarantine for node in state.nodes):
             return "a node falsely detected a disk rollback"
-        desk, is_committed = self._world.desk, self._world.is_committed(state)
-        offsets = desk.floor_offsets if is_committed else {}
-        for slot, node in zip(desk.slots, state.nodes, strict=True):
+        operator, is_committed = self._world.desk, self._world.is_committed(state)
+        offsets = operator.floor_offsets if is_committed else {}
+        for slot, node in zip(operator.slots, state.nodes, strict=True):
             owned = node.account.worth_watts + offsets.get(slot, 0)
             if node.bound_watts > owned:
                 return f"{node.bound_watts} W in force, {owned:.1f} W owned"
-        budgets = {one.sequence: one.watts for one in self._world.charters[-1].budgets}
+        budgets = {version.sequence: version.watts for version in self._world.charters[-1].budgets}
         behind = min(
             min(node.account.complied_sequence, node.account.version_sequence)
             for node in state.nodes
@@ -71,14 +71,14 @@ class Explorer:
         )
         allowed = max(watts for sequence, watts in budgets.items() if sequence >= behind)
         if is_committed:
-            allowed = desk.room_watts(behind)
+            allowed = operator.room_watts(behind)
         bound = sum(node.bound_watts for node in state.nodes)
         if bound > allowed:
             return f"{bound} W in force, {allowed} W allowed"
         return self._count_shares(accounts)
 
     def _count_shares(self, accounts: list[Account]) -> str:
-        epochs = [one.epoch for one in accounts if one.epoch is not None]
+        epochs = [account.epoch for account in accounts if account.epoch is not None]
         newest = max(epochs)
         retired = self._world.charters[-1].retired
         gone = {
@@ -88,13 +88,13 @@ class Explorer:
             for node_id in record.out
         }
         total = 0
-        for place, account in enumerate(accounts):
-            if self._world.ids[place] in gone:
+        for index, account in enumerate(accounts):
+            if self._world.ids[index] in gone:
                 continue
             total += account.own_shares
             for to, (sequence, shares) in account.outbox.items():
                 if to not in gone and not _has_arrived(
-                    accounts[self._world.places[to]], account, self._world.ids[place], sequence
+                    accounts[self._world.places[to]], account, self._world.ids[index], sequence
                 ):
                     total += shares
         if total > SHARES_TOTAL:
@@ -104,46 +104,48 @@ class Explorer:
         return ""
 
 
-def _has_arrived(taker: Account, giver: Account, giver_id: NodeId, sequence: int) -> bool:
-    if taker.epoch is None or giver.epoch is None or taker.epoch < giver.epoch:
+def _has_arrived(recipient: Account, donor: Account, source_id: NodeId, sequence: int) -> bool:
+    if recipient.epoch is None or donor.epoch is None or recipient.epoch < donor.epoch:
         return False
-    if taker.epoch > giver.epoch:
-        return taker.closed_last_in.get(giver.epoch, {}).get(giver_id, 0) >= sequence
-    return taker.last_in.get(giver_id, 0) >= sequence
+    if recipient.epoch > donor.epoch:
+        return recipient.closed_last_in.get(donor.epoch, {}).get(source_id, 0) >= sequence
+    return recipient.last_in.get(source_id, 0) >= sequence
 
 
-def _cut_in_half(desk: SimulatedOperator, ids: Sequence[NodeId]) -> None:
-    desk.set_budget(FLOORS_WATTS + DYNAMIC_WATTS // 2)
+def _cut_in_half(operator: SimulatedOperator, ids: Sequence[NodeId]) -> None:
+    operator.set_budget(FLOORS_WATTS + DYNAMIC_WATTS // 2)
 
 
-def _add_load(desk: SimulatedOperator, ids: Sequence[NodeId]) -> None:
-    _change_slots(desk, Slot(name="pump", floor_watts=300, is_static=True))
+def _add_load(operator: SimulatedOperator, ids: Sequence[NodeId]) -> None:
+    _change_slots(operator, Slot(name="pump", floor_watts=300, is_static=True))
 
 
-def _raise_floor(desk: SimulatedOperator, ids: Sequence[NodeId]) -> None:
-    _change_slots(desk, Slot(name="u0", floor_watts=FLOOR_WATTS + 200))
+def _raise_floor(operator: SimulatedOperator, ids: Sequence[NodeId]) -> None:
+    _change_slots(operator, Slot(name="u0", floor_watts=FLOOR_WATTS + 200))
 
 
-def _lower_floor(desk: SimulatedOperator, ids: Sequence[NodeId]) -> None:
-    _change_slots(desk, Slot(name="u0", floor_watts=FLOOR_WATTS - 200))
+def _lower_floor(operator: SimulatedOperator, ids: Sequence[NodeId]) -> None:
+    _change_slots(operator, Slot(name="u0", floor_watts=FLOOR_WATTS - 200))
 
 
-def _change_slots(desk: SimulatedOperator, *slots: Slot) -> None:
-    desk.finish(desk.prepare(ChangePrepared(currency=CURRENCY, slots=slots)), is_committed=True)
+def _change_slots(operator: SimulatedOperator, *slots: Slot) -> None:
+    operator.finish(
+        operator.prepare(ChangePrepared(currency=CURRENCY, slots=slots)), is_committed=True
+    )
 
 
-def _retire_one(desk: SimulatedOperator, ids: Sequence[NodeId]) -> None:
-    desk.retire(FIRST_EPOCH, ids[2], None)
+def _retire_one(operator: SimulatedOperator, ids: Sequence[NodeId]) -> None:
+    operator.retire(FIRST_EPOCH, ids[2], None)
 
 
-def _retire_two(desk: SimulatedOperator, ids: Sequence[NodeId]) -> None:
-    desk.retire(FIRST_EPOCH, ids[2], None)
-    desk.retire(FIRST_EPOCH, ids[1], None)
+def _retire_two(operator: SimulatedOperator, ids: Sequence[NodeId]) -> None:
+    operator.retire(FIRST_EPOCH, ids[2], None)
+    operator.retire(FIRST_EPOCH, ids[1], None)
 
 
 PLANS: Mapping[str, Plan] = {
-    one.name: one
-    for one in (
+    plan.name: plan
+    for plan in (
         Plan(
             name="transfer",
             summary="two chained transfers; one crash or reboot",

@@ -130,14 +130,14 @@ class CappingNode(PowerNode, ABC):
         """Start other tasks, once the devices are discovered."""
 
     def _attach(self, power: RackPower, actuator: Actuator) -> None:
-        life = self._life
+        incarnation = self._life
         self._link = CapLink(
             writer=self._make_writer(),
             power=power,
             actuator=actuator,
             floor_watts=FLOOR_WATTS + self.floor_offset_watts,
             clock=lambda: self.now,
-            execute=lambda effects: self._carry_out(effects) if life == self._life else None,
+            execute=lambda effects: self._carry_out(effects) if incarnation == self._life else None,
         )
         self._resume(self._enforce(self._link))
         self._carry_out(power.start(self.now))
@@ -150,8 +150,8 @@ class CappingNode(PowerNode, ABC):
 
     def _resume(self, task: Coroutine[float, None, None]) -> None:
         """Run an endless task to its next sleep. A crash abandons the task."""
-        life, seconds = self._life, task.send(None)
-        if life == self._life:
+        incarnation, seconds = self._life, task.send(None)
+        if incarnation == self._life:
             self._later(seconds, self._resume, task)
 
     async def _enforce(self, link: CapLink) -> None:

@@ -32,8 +32,8 @@ class LayoutChanges:
 
     def _prepare(self) -> None:
         site, change = self._site, self._choose()
-        charter = site.desk.charter
-        spare = charter.layout.applying(change).spare_watts(charter.founded.budget_watts)
+        config = site.desk.charter
+        spare = config.layout.applying(change).spare_watts(config.founded.budget_watts)
         if spare < (1 - COST_RATIO_MAX) * site.dynamic_watts:
             self.schedule()
             return
@@ -42,11 +42,11 @@ class LayoutChanges:
         self._poll(change_id, change, min(self._end_seconds, site.world.now + TIMEOUT_SECONDS))
 
     def _choose(self) -> ChangePrepared:
-        chance, desk = self._chance, self._site.desk
+        chance, operator = self._chance, self._site.desk
         match chance.choice(("load", "load", "floor", "floor", "margin", "slot")):
             case "margin":
                 return ChangePrepared(currency=CURRENCY, margin_ppm=chance.randrange(50_000))
-            case "load" if "pump" in desk.added_watts and chance.random() < 0.5:
+            case "load" if "pump" in operator.added_watts and chance.random() < 0.5:
                 return ChangePrepared(currency=CURRENCY, removed=("pump",))
             case "load":
                 watts = chance.randrange(self._site.dynamic_watts // 5)
@@ -55,7 +55,7 @@ class LayoutChanges:
                 watts = FLOOR_WATTS + chance.randrange(1000)
                 slot = Slot(name=chance.choice(("u00", "u01")), floor_watts=watts)
             case _:
-                slot = Slot(name=f"u{len(desk.slots):02}", floor_watts=FLOOR_WATTS)
+                slot = Slot(name=f"u{len(operator.slots):02}", floor_watts=FLOOR_WATTS)
         return ChangePrepared(currency=CURRENCY, slots=(slot,))
 
     def _poll(self, change_id: str, change: ChangePrepared, deadline: float) -> None:

@@ -24,10 +24,10 @@ def held_among(site: Site, nodes: Iterable[PowerNode]) -> int:
     """Return the shares owned by, or in flight between, these nodes."""
     accounts = {node.node_id: site.checker.accounts[node.node_id] for node in nodes}
     total = sum(account.own_shares for account in accounts.values())
-    for giver, account in accounts.items():
+    for donor, account in accounts.items():
         for to, (sequence, shares) in account.outbox.items():
-            taker = accounts.get(to)
-            if taker is not None and taker.last_in.get(giver, 0) < sequence:
+            recipient = accounts.get(to)
+            if recipient is not None and recipient.last_in.get(donor, 0) < sequence:
                 total += shares
     return total
 
@@ -36,7 +36,7 @@ def ideal_among(site: Site, nodes: Iterable[PowerNode]) -> dict[NodeId, int]:
     """Return the ideal allocation, in watts, of these nodes' combined shares."""
     some = list(nodes)
     budget = site.desk.charter.version.watts
-    aims = target(held_among(site, some), {one.node_id: wants_of(one) for one in some}, budget)
+    aims = target(held_among(site, some), {node.node_id: wants_of(node) for node in some}, budget)
     return {node_id: watts_of(shares, budget) for node_id, shares in aims.items()}
 
 
@@ -67,7 +67,7 @@ def unserved_watts(site: Site) -> tuple[int, int]:
 
     The difference is power withheld to cover nodes that have not confirmed a budget.
     """
-    able = [one for one in site.living if one.is_up and not one.machine.is_stuck]
+    able = [node for node in site.living if node.is_up and not node.machine.is_stuck]
     ideal = ideal_among(site, able)
     budget = site.desk.charter.version.watts
     not_owned = not_in_force = 0

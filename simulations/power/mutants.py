@@ -60,7 +60,11 @@ class RefundingLedger(Ledger):
         for to, debt in account.book.outbox.items():
             since = self._sent_seconds.setdefault((to, debt.sequence), now)
             if now - since > REFUND_SECONDS and account.is_idle:
-                left = {other: one for other, one in account.ahead.outbox.items() if other != to}
+                left = {
+                    other: transfer
+                    for other, transfer in account.ahead.outbox.items()
+                    if other != to
+                }
                 own = account.ahead.own_shares + debt.shares
                 account.keep(
                     LedgerSnapshot(book=replace(account.ahead, own_shares=own, outbox=left))
@@ -83,8 +87,8 @@ class EagerPower(RackPower):
 
     ledger_class: type[Ledger] = EagerLedger
 
-    def _open_ledger(self, book: LedgerState) -> Ledger:
-        ledger = super()._open_ledger(book)
+    def _open_ledger(self, state: LedgerState) -> Ledger:
+        ledger = super()._open_ledger(state)
         ledger.__class__ = self.ledger_class
         return ledger
 
@@ -110,9 +114,9 @@ class RefundingPower(EagerPower):
 class _TrustingPower(RackPower):
     """Counts silent nodes at their allowance instead of their cap."""
 
-    def _begin(self, currency: PowerDomainId, now: float) -> None:
-        super()._begin(currency, now)
-        self._parts[currency]._started_seconds = inf  # the grace after a start never ends
+    def _begin(self, domain_id: PowerDomainId, now: float) -> None:
+        super()._begin(domain_id, now)
+        self._parts[domain_id]._started_seconds = inf  # the grace after a start never ends
 
 
 class _MeterlessPower(RackPower):
@@ -145,23 +149,23 @@ class LazyPower(RackPower):
         self.late.last_seconds = now
         return super().kept(currency, number, now)
 
-    def _in_flight(self, currency: PowerDomainId) -> LedgerEntry | None:
-        waiting = self._parts[currency].ledger._account._in_flight
+    def _in_flight(self, domain_id: PowerDomainId) -> LedgerEntry | None:
+        waiting = self._parts[domain_id].ledger._account._in_flight
         return waiting[0].entry if waiting else None
 
     def _settle(self, now: float) -> list[PowerEffect]:
         self.late.last_seconds = now
         return super()._settle(now)
 
-    def _open_ledger(self, book: LedgerState) -> Ledger:
-        last_in, late = dict(book.last_in), self.late
-        for giver, (sequence, at) in late.credited.items():
-            if late.last_seconds - at < LAZY_SECONDS and last_in.get(giver) == sequence:
-                last_in[giver] = sequence - 1
+    def _open_ledger(self, state: LedgerState) -> Ledger:
+        last_in, late = dict(state.last_in), self.late
+        for donor, (sequence, at) in late.credited.items():
+            if late.last_seconds - at < LAZY_SECONDS and last_in.get(donor) == sequence:
+                last_in[donor] = sequence - 1
         late.credited.clear()
-        forgetful = replace(book, last_in=last_in)
+        forgetful = replace(state, last_in=last_in)
         ledger = super()._open_ledger(forgetful)
-        if forgetful != book:
+        if forgetful != state:
             ledger._account.keep(LedgerSnapshot(book=forgetful))
         return ledger
 
@@ -197,8 +201,8 @@ class Mutant:
 
 
 MUTANTS: Mapping[str, Mutant] = {
-    one.name: one
-    for one in (
+    mutant.name: mutant
+    for mutant in (
         Mutant(
             name="grant-before-lowering",
             summary="the sender grants shares before its cap is lowered",

@@ -114,7 +114,7 @@ class PowerNode:
         self.step_crash_ratio = step_crash_ratio
         self._crash = crash
         self.disk = Disk(
-            world, chance, on_disk=lambda currency, entry: on_disk(self, currency, entry)
+            world, chance, on_disk=lambda domain_id, entry: on_disk(self, domain_id, entry)
         )
         self._life = 0
         self.floor_offset_watts = 0
@@ -133,8 +133,8 @@ class PowerNode:
         self._start(self.records_kept_count)
 
     def _floor_offset(self, records_count: int) -> int:
-        charter = self._desk.charters(records_count, self.unheard_record).get(CURRENCY)
-        return 0 if charter is None else floor_offset_watts(charter, self.node_id)
+        config = self._desk.charters(records_count, self.unheard_record).get(CURRENCY)
+        return 0 if config is None else floor_offset_watts(config, self.node_id)
 
     def _above_floor(self, watts: int) -> int:
         return max(0, watts - self.floor_offset_watts)
@@ -183,8 +183,8 @@ class PowerNode:
         self.power = None
         self.disk.crash()
 
-    def _empty(self, currency: PowerDomainId) -> LedgerState:
-        return LedgerState(node_id=self.node_id, currency=currency)
+    def _empty(self, domain_id: PowerDomainId) -> LedgerState:
+        return LedgerState(node_id=self.node_id, currency=domain_id)
 
     @property
     def now(self) -> float:
@@ -192,10 +192,10 @@ class PowerNode:
         return self._offset + self._world.now * self._rate
 
     def _later(self, seconds: float, action: Callable[..., None], *given: object) -> None:
-        life = self._life
+        incarnation = self._life
 
         def act() -> None:
-            if life == self._life and self.is_up:
+            if incarnation == self._life and self.is_up:
                 action(*given)
 
         self._world.after(seconds / self._rate, act)
@@ -238,9 +238,9 @@ class PowerNode:
             self.stop()  # like the agent, restart power control when the floor changes
             self._start(count)
         elif self.power is not None:
-            charters = self._desk.charters(count, self.unheard_record)
+            configs = self._desk.charters(count, self.unheard_record)
             is_kept = count <= self.records_kept_count
-            self._carry_out(self.power.hear_charters(charters, self.now, are_kept=is_kept))
+            self._carry_out(self.power.hear_charters(configs, self.now, are_kept=is_kept))
 
     def _keep_records(self) -> None:
         """Mark the received operator records as persisted."""
@@ -255,20 +255,20 @@ class PowerNode:
         if isinstance(datagram, RowGossip):
             self.hear_records(datagram.records_count)
             if self.power is not None:
-                rows = [one for one in datagram.rows if self._is_newer(*one)]
+                rows = [row for row in datagram.rows if self._is_newer(*row)]
                 self._carry_out(self.power.hear_rows(rows, self.now))
             return
-        currency, message = datagram
+        domain_id, message = datagram
         row = getattr(message, "row", None)
         if isinstance(row, AccountReport):
-            self._is_newer(currency, row)
-        self._carry_out(self.power.receive(sender, currency, message, self.now))
+            self._is_newer(domain_id, row)
+        self._carry_out(self.power.receive(sender, domain_id, message, self.now))
 
-    def _is_newer(self, currency: PowerDomainId, row: AccountReport) -> bool:
-        known = self.rows.get((currency, row.node_id))
+    def _is_newer(self, domain_id: PowerDomainId, row: AccountReport) -> bool:
+        known = self.rows.get((domain_id, row.node_id))
         if row.node_id == self.node_id or (known is not None and known.stamp >= row.stamp):
             return False
-        self.rows[currency, row.node_id] = row
+        self.rows[domain_id, row.node_id] = row
         return True
 
     def _look(self) -> None:
@@ -288,17 +288,17 @@ class PowerNode:
         self._look()
         self._read_own_meter()
         if self.power is not None:
-            heard = [(currency, row) for (currency, _), row in self.rows.items()]
-            news = RowGossip((*self.power.rows(self.now), *heard), self.records_count)
+            received_rows = [(domain_id, row) for (domain_id, _), row in self.rows.items()]
+            gossip = RowGossip((*self.power.rows(self.now), *received_rows), self.records_count)
             for peer in self._some_peers(FANOUT):
-                self._send(peer, news)
+                self._send(peer, gossip)
         self._later(GOSSIP_SECONDS, self._gossip)
 
     @property
     def is_quarantined(self) -> bool:
         """Whether any of the node's ledgers is quarantined."""
         return self.power is not None and any(
-            one.quarantine for one in self.power.view(self.now).ledgers
+            view.quarantine for view in self.power.view(self.now).ledgers
         )
 
     def _some_peers(self, count: int) -> list[NodeId]:
@@ -310,10 +310,10 @@ class PowerNode:
         self._network.send(self.node_id, to, datagram)
 
     def _carry_out(self, effects: list[Effect]) -> None:
-        life = self._life
+        incarnation = self._life
         for effect in effects:
             self._do(effect)
-            if life != self._life:
+            if incarnation != self._life:
                 return  # crashed between two effects
         self._wake_later()
 
@@ -323,10 +323,10 @@ class PowerNode:
                 write = Write(currency=effect.currency, number=effect.number, entry=effect.entry)
                 self.disk.append(write, self._kept)
                 self._may_die(effect.entry)
-            case SendMessage(to=receivers, currency=currency, message=message, copies=copies):
+            case SendMessage(to=receivers, currency=domain_id, message=message, copies=copies):
                 for to in receivers:
                     for copy in range(copies):
-                        datagram = (currency, message)
+                        datagram = (domain_id, message)
                         if copy == 0:
                             self._send(to, datagram)
                         else:
@@ -348,10 +348,10 @@ class PowerNode:
                 self.alarms.append(line)
 
     def _set_cap(self, request: SetCap) -> None:
-        life = self._life
+        incarnation = self._life
 
         def written(limit_watts: int) -> None:
-            if life == self._life and self.power is not None:
+            if incarnation == self._life and self.power is not None:
                 self._carry_out(self.power.written(self._above_floor(limit_watts), self.now))
 
         self.machine.set_limit(self.floor_offset_watts + request.watts, written)
@@ -366,10 +366,10 @@ class PowerNode:
         if self._crash is not None and is_step and self._chance.random() < self.step_crash_ratio:
             self._crash(self)
 
-    def _kept(self, currency: PowerDomainId, number: int) -> None:
+    def _kept(self, domain_id: PowerDomainId, number: int) -> None:
         if self.power is None:
             return
-        self._carry_out(self.power.kept(currency, number, self.now))
+        self._carry_out(self.power.kept(domain_id, number, self.now))
 
     def _count_vain_wakes(self) -> None:
         """Detect a deadline that never advances, which would make a real agent spin."""
@@ -386,14 +386,14 @@ class PowerNode:
         if due is None or (self._wake_at is not None and self._wake_at <= due):
             return
         self._wake_at = due
-        life = self._life
+        incarnation = self._life
 
         def wake() -> None:
-            if life != self._life or self._wake_at != due:
+            if incarnation != self._life or self._wake_at != due:
                 return  # superseded
             self._wake_at = None
-            wanted = None if self.power is None else self.power.deadline()
-            if wanted is None or wanted > self.now + 1e-9:
+            deadline = None if self.power is None else self.power.deadline()
+            if deadline is None or deadline > self.now + 1e-9:
                 self._wake_later()  # the deadline moved
                 return
             self._count_vain_wakes()

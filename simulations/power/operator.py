@@ -75,9 +75,9 @@ class SimulatedOperator:
         budgets = {CURRENCY: budget_watts}
         if feed_watts is not None:
             budgets[FEED] = feed_watts
-        for currency, watts in budgets.items():
-            founded = GenesisCommand(
-                currency=currency,
+        for domain_id, watts in budgets.items():
+            genesis = GenesisCommand(
+                currency=domain_id,
                 budget_watts=watts,
                 margin_ppm=margin_ppm,
                 slots=(
@@ -88,10 +88,10 @@ class SimulatedOperator:
                     *((static,) if static_watts else ()),
                 ),
                 shares=tuple(
-                    (one, each + (1 if at < rest else 0)) for at, one in enumerate(holders)
+                    (node_id, each + (1 if at < rest else 0)) for at, node_id in enumerate(holders)
                 ),
             )
-            self._sign(founded)
+            self._sign(genesis)
 
     @property
     def count(self) -> int:
@@ -118,8 +118,8 @@ class SimulatedOperator:
         """Return the configurations after `count` records, skipping index `without`."""
         key = (count, without)
         if key not in self._charters:
-            heard = [one for at, one in enumerate(self.records[:count]) if at != without]
-            self._charters[key] = read_domain_configs(heard)
+            received = [record for at, record in enumerate(self.records[:count]) if at != without]
+            self._charters[key] = read_domain_configs(received)
         return self._charters[key]
 
     def set_budget(
@@ -175,7 +175,7 @@ class SimulatedOperator:
 
     def settle(self, budget_watts: int) -> None:
         """Resolve the fork with a budget that supersedes both branches."""
-        ends = tuple(one.hash for one in self.records[-2:])
+        ends = tuple(record.hash for record in self.records[-2:])
         self._sign(BudgetSet(currency=CURRENCY, budget_watts=budget_watts, settles=ends))
 
     def join(self, node_id: NodeId, slot: str, epoch: Epoch) -> None:
@@ -195,7 +195,7 @@ class SimulatedOperator:
                 epoch=epoch,
                 rank=last.rank + 1,
                 members=last.members,
-                out=tuple(one for one in (*last.out, gone) if one in last.members),
+                out=tuple(node_id for node_id in (*last.out, gone) if node_id in last.members),
                 added=(*(one for one in last.added if one[0] != gone), *added),
                 evidence="powered off",
             )
@@ -212,8 +212,8 @@ class SimulatedOperator:
         self._sign(record)
         return record
 
-    def _sign(self, decree: PowerCommand, *, behind: int = -1) -> None:
-        kind, body = encode_power_command(decree)
+    def _sign(self, command: PowerCommand, *, behind: int = -1) -> None:
+        kind, body = encode_power_command(command)
         before = self.records[behind].record.sequence if self.records else 0
         record = OperatorRecord(
             cluster_id=CLUSTER,

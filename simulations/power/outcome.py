@@ -47,8 +47,12 @@ class Outcome:
             "loss_ratio": self.loss_ratio,
             "ok": self.violations_total == 0,
             "violations": [
-                {"at_seconds": one.at_seconds, "promise": one.promise, "what": one.detail}
-                for one in self.violations
+                {
+                    "at_seconds": violation.at_seconds,
+                    "promise": violation.promise,
+                    "what": violation.detail,
+                }
+                for violation in self.violations
             ],
             "violations_total": self.violations_total,
             "virtual_seconds": round(self.virtual_seconds, 3),
@@ -66,7 +70,7 @@ class Summary:
     @property
     def broken(self) -> list[Outcome]:
         """Runs with a violation."""
-        return [one for one in self.outcomes if one.violations_total]
+        return [outcome for outcome in self.outcomes if outcome.violations_total]
 
     def document(self) -> dict[str, object]:
         """Return the JSON summary."""
@@ -83,8 +87,8 @@ class Summary:
         }
 
     def _figures(self) -> Iterable[tuple[str, object]]:
-        for name in dict.fromkeys(name for one in self.outcomes for name in one.figures):
-            values = [one.figures.get(name) for one in self.outcomes]
+        for name in dict.fromkeys(name for outcome in self.outcomes for name in outcome.figures):
+            values = [outcome.figures.get(name) for outcome in self.outcomes]
             known = sorted(value for value in values if value is not None)
             if name.endswith("_total"):
                 yield name, sum(known)
@@ -105,13 +109,13 @@ class Summary:
         width = max((len(name) for name, _ in figures), default=0)
         for name, value in figures:
             lines.append(f"  {name:<{width}}  {_written(value)}")
-        for one in self.broken[:_VIOLATIONS_SHOWN_MAX]:
-            violation = one.violations[0]
+        for outcome in self.broken[:_VIOLATIONS_SHOWN_MAX]:
+            violation = outcome.violations[0]
             lines.append(
-                f"  ! seed {one.seed}, {violation.at_seconds:.3f} s, {violation.promise}: "
-                f"{violation.detail} ({one.violations_total} in all)"
+                f"  ! seed {outcome.seed}, {violation.at_seconds:.3f} s, {violation.promise}: "
+                f"{violation.detail} ({outcome.violations_total} in all)"
             )
-            lines.append(f"    to repeat: {one.repeat}")
+            lines.append(f"    to repeat: {outcome.repeat}")
         return "\n".join(lines)
 
 

@@ -24,15 +24,15 @@ class TwoOperators:
 
     def play(self) -> None:
         """Partition the rack, heal it and resolve the conflict."""
-        site, desk = self.site, self.site.desk
+        site, operator = self.site, self.site.desk
         nodes = list(site.nodes.values())
         site.chance.shuffle(nodes)
         sides = nodes[: len(nodes) // 2], nodes[len(nodes) // 2 :]
-        self._cut([one.node_id for one in sides[0]])
+        self._cut([node.node_id for node in sides[0]])
         watts = [int(ratio * site.dynamic_watts) for ratio in (FIRST_RATIO, SECOND_RATIO)]
-        desk.set_two_budgets(*(one + desk.floors_watts for one in watts))
+        operator.set_two_budgets(*(one + operator.floors_watts for one in watts))
         site.checker.budgets_changed()
-        count = desk.count
+        count = operator.count
         for node in sides[1]:
             node.unheard_record = count - 2
             node.hear_records(count)
@@ -44,16 +44,16 @@ class TwoOperators:
             node.hear_all_branches()
         accounts = site.checker.accounts
         self.to_the_lower_seconds = self.until(
-            lambda: all(max(accounts[one.node_id].budgets.values()) == watts[1] for one in nodes)
+            lambda: all(max(accounts[node.node_id].budgets.values()) == watts[1] for node in nodes)
         )
         site.run_for(SETTLED_SECONDS)
-        self.alarmed_count = sum(any("forks" in line for line in one.alarms) for one in nodes)
-        desk.settle(int(SETTLED_RATIO * site.dynamic_watts) + desk.floors_watts)
+        self.alarmed_count = sum(any("forks" in line for line in node.alarms) for node in nodes)
+        operator.settle(int(SETTLED_RATIO * site.dynamic_watts) + operator.floors_watts)
         site.checker.budgets_changed()
-        nodes[0].hear_records(desk.count)
-        newest = desk.charter.version.sequence
+        nodes[0].hear_records(operator.count)
+        newest = operator.charter.version.sequence
         self.settled_seconds = self.until(
-            lambda: all(accounts[one.node_id].complied_sequence == newest for one in nodes)
+            lambda: all(accounts[node.node_id].complied_sequence == newest for node in nodes)
         )
         site.run_for(SETTLED_SECONDS)
 

@@ -48,7 +48,7 @@ class DiskRollbacks:
 
     def _set_back(self, liar: PowerNode) -> None:
         site = self.site
-        node = site.chance.choice([one for one in site.living if one is not liar and one.is_up])
+        node = site.chance.choice([node for node in site.living if node is not liar and node.is_up])
         site.crash(node, DOWN_SECONDS)
         self.forgotten_total += node.disk.set_back(site.chance.randint(1, ENTRIES_MAX))
         self.set_back[node.node_id] = None
@@ -64,14 +64,14 @@ class DiskRollbacks:
         for node in site.living:
             rows = [] if liar.power is None else liar.power.rows(liar.now)
             for _, row in rows:
-                told = replace(
+                report = replace(
                     row,
                     version=BudgetVersion(sequence=0, watts=2**60),
                     wants=PowerDemand(demand_watts=2**62, minimum_watts=2**62, maximum_watts=2**62),
                     credits=(Credit(giver=node.node_id, sequence=10**9),),
                 )
                 if node is not liar:
-                    site.send(liar.node_id, node.node_id, (CURRENCY, AccountUpdate(row=told)))
+                    site.send(liar.node_id, node.node_id, (CURRENCY, AccountUpdate(row=report)))
         site.world.after(LIE_SECONDS, self._lie, liar)
 
 
@@ -79,6 +79,6 @@ def is_held(node: PowerNode) -> bool:
     """Return whether a running node withholds its shares because its ledger is suspect."""
     power = node.power
     return power is not None and any(
-        one.quarantine or (one.own_shares > 0 and one.allowance_watts == 0)
-        for one in power.view(node.now).ledgers
+        view.quarantine or (view.own_shares > 0 and view.allowance_watts == 0)
+        for view in power.view(node.now).ledgers
     )

@@ -55,10 +55,10 @@ def play_all(
     told: Callable[[Outcome], None] | None = None,
 ) -> Summary:
     """Run all tickets, passing each result to `told` in order."""
-    began = wall_seconds()
+    started_at = wall_seconds()
     outcomes: list[Outcome] = []
     for outcome in run_all(play, tickets, jobs):
         outcomes.append(outcome)
         if told is not None:
             told(outcome)
-    return Summary(outcomes=outcomes, wall_seconds=wall_seconds() - began)
+    return Summary(outcomes=outcomes, wall_seconds=wall_seconds() - started_at)

@@ -58,7 +58,7 @@ class Scenario:
             nodes=run.nodes,
             seed=run.seed,
             loss_ratio=run.loss_ratio,
-            violations=tuple(one for checker in checkers for one in checker.violations),
+            violations=tuple(violation for checker in checkers for violation in checker.violations),
             violations_total=sum(checker.violations_total for checker in checkers),
             virtual_seconds=site.world.now,
             figures={**figures, "events_checked_total": site.checker.events_total},
@@ -74,19 +74,19 @@ def run_chaos(run: Run, *, is_heavy: bool = False) -> Played:
         step_crash_ratio=STEP_CRASH_RATIO,
         empty_slots=1,
     )
-    storm = PowerChaos(site, is_heavy=is_heavy)
-    storm.play()
+    chaos = PowerChaos(site, is_heavy=is_heavy)
+    chaos.play()
     budget = site.desk.charter.version.watts
     not_owned, not_in_force = unserved_watts(site)
-    stranded = storm.stranded_ratios
+    stranded = chaos.stranded_ratios
     largest = site.desk.largest_budget_watts() - site.desk.floors_watts
     counted = {f"{name.replace(' ', '_')}_total": count for name, count in site.counts.items()}
     return site, {
         **counted,
-        "transfers_total": sum(one.credited_total for one in site.nodes.values()),
+        "transfers_total": sum(node.credited_total for node in site.nodes.values()),
         "writes_checked_total": site.checker.writes_total,
         "one_epoch_total": int(site.epoch() is not None),
-        "quarantined_total": sum(one.is_quarantined for one in site.nodes.values()),
+        "quarantined_total": sum(node.is_quarantined for node in site.nodes.values()),
         "largest_caps_ratio": round(site.checker.max_bound_watts / largest, 5),
         "excess_watts": round(site.checker.worst_excess_watts, 1),
         "stranded_mean_ratio": round(sum(stranded) / max(1, len(stranded)), 4),
@@ -145,7 +145,7 @@ def run_two_feeds(run: Run) -> Played:
     site.shift()
     site.run_for(WARM_SECONDS)
     # Either feed must be able to carry the sum of all caps.
-    least = min(site.desk.charter_of(one).version.watts for one in site.checkers)
+    least = min(site.desk.charter_of(domain_id).version.watts for domain_id in site.checkers)
     carried = site.checker.bound_watts / least
     site.set_budget(site.dynamic_watts, FEED)
     _want_all(site)
@@ -173,24 +173,24 @@ def run_shift(run: Run) -> Played:
     """Idle half the rack while the other half jumps to full demand."""
     site = run.calm_site()
     site.run_for(WARM_SECONDS)
-    transfers = sum(one.credited_total for one in site.nodes.values())
+    transfers = sum(node.credited_total for node in site.nodes.values())
     site.shift()
     ideal = ideal_of_rack(site)
     at_first = missing_watts(site, ideal)
-    began = site.world.now
+    started_at = site.world.now
     after_90: float | None = None
     after_98: float | None = None
     missing_joules = 0.0
-    while site.world.now < began + WATCH_SECONDS and after_98 is None:
+    while site.world.now < started_at + WATCH_SECONDS and after_98 is None:
         site.run_for(STEP_SECONDS)
         missing = missing_watts(site, ideal)
         missing_joules += missing * STEP_SECONDS
-        passed = round(site.world.now - began, 3)
+        passed = round(site.world.now - started_at, 3)
         if after_90 is None and missing <= 0.10 * at_first:
             after_90 = passed
         if missing <= 0.02 * at_first + DEADBAND_WATTS:
             after_98 = passed
-    given = sum(one.credited_total for one in site.nodes.values()) - transfers
+    given = sum(node.credited_total for node in site.nodes.values()) - transfers
     datagrams = site.counts["datagrams"] / run.nodes / site.world.now
     return site, {
         "to_90_percent_seconds": after_90,
@@ -263,7 +263,7 @@ def run_partition(run: Run) -> Played:
     nodes = list(site.nodes.values())
     site.chance.shuffle(nodes)
     halves = nodes[: len(nodes) // 2], nodes[len(nodes) // 2 :]
-    side = {one.node_id for one in halves[0]}
+    side = {node.node_id for node in halves[0]}
     site.cut(lambda sender, to: (sender in side) != (to in side))
     site.run_for(12.0)
     site.shift()
@@ -331,7 +331,9 @@ def run_comparisons(run: Run) -> Played:
 
     def change(demands: Sequence[int], is_shift: bool) -> None:
         changed = [
-            one for one, now in zip(nodes, demands, strict=True) if one.machine.demand_watts != now
+            node
+            for node, now in zip(nodes, demands, strict=True)
+            if node.machine.demand_watts != now
         ]
         for machine, demand in zip(site.machines, demands, strict=True):
             machine.demand_watts = demand
@@ -373,22 +375,22 @@ def _until(
     step: float = STEP_SECONDS,
 ) -> float | None:
     """Run until `is_so` holds; return the elapsed seconds, or None on timeout."""
-    began = site.world.now
-    while site.world.now < began + within:
+    started_at = site.world.now
+    while site.world.now < started_at + within:
         site.run_for(step)
         if is_so():
-            return round(site.world.now - began, 3)
+            return round(site.world.now - started_at, 3)
     return None
 
 
-def _scenario(name: str, tell: Callable[[Run], Played]) -> Scenario:
-    summary = (tell.__doc__ or "").strip().rstrip(".")
-    return Scenario(name=name, summary=summary, tell=tell)
+def _scenario(name: str, play: Callable[[Run], Played]) -> Scenario:
+    summary = (play.__doc__ or "").strip().rstrip(".")
+    return Scenario(name=name, summary=summary, tell=play)
 
 
 SCENARIOS: Mapping[str, Scenario] = {
-    name: _scenario(name, tell)
-    for name, tell in (
+    name: _scenario(name, play)
+    for name, play in (
         ("chaos", run_chaos),
         ("chaos-gpus", run_gpus),
         ("chaos-peak", run_peak),
@@ -413,8 +415,8 @@ SCENARIOS: Mapping[str, Scenario] = {
 def form_gangs(site: Site, size: int) -> list[list[PowerNode]]:
     """Group all nodes into gangs of `size`, with demand above their fair share."""
     nodes = list(site.nodes.values())
-    for place, node in enumerate(nodes):
-        node.gang, node.weight = f"job {place // size}", 4
+    for index, node in enumerate(nodes):
+        node.gang, node.weight = f"job {index // size}", 4
         ratio = site.chance.uniform(*DEMAND_RATIOS)
         node.machine.demand_watts = int(ratio * node.machine.maximum_watts)
         node.push_wants()
@@ -425,11 +427,11 @@ def spread_of(gangs: list[list[PowerNode]]) -> tuple[float, float]:
     """Return the largest spread of cap/demand within a gang, and the total watts wasted."""
     worst, wasted = 0.0, 0.0
     for gang in gangs:
-        speeds = [min(1.0, one.machine.limit_watts / one.machine.demand_watts) for one in gang]
+        speeds = [min(1.0, node.machine.limit_watts / node.machine.demand_watts) for node in gang]
         slowest = min(speeds)
         worst = max(worst, max(speeds) - slowest)
         wasted += sum(
-            (speed - slowest) * one.machine.demand_watts
-            for one, speed in zip(gang, speeds, strict=True)
+            (speed - slowest) * node.machine.demand_watts
+            for node, speed in zip(gang, speeds, strict=True)
         )
     return worst, wasted

@@ -90,9 +90,9 @@ class Site:
         signers = [self._keys.new_signer(self.chance.randbytes) for _ in range(count - empty_slots)]
         ids = [NodeId.of_public_key(signer.public_key) for signer in signers]
         slots: dict[str, NodeId | None] = {
-            f"u{place:02}": ids[place] if place < len(ids) else None for place in range(count)
+            f"u{index:02}": ids[index] if index < len(ids) else None for index in range(count)
         }
-        kinds = [maximum_watts[place % len(maximum_watts)] for place in range(count)]
+        kinds = [maximum_watts[index % len(maximum_watts)] for index in range(count)]
         self.dynamic_watts = int(BUDGET_RATIO * sum(kinds))
         floors = FLOOR_WATTS * count + static_watts
         feed_watts = None if feed_ratio is None else int(feed_ratio * self.dynamic_watts) + floors
@@ -103,12 +103,12 @@ class Site:
         if peak_ratio is not None:
             self._sign_budget(self.dynamic_watts, CURRENCY)
         self.checkers = {
-            currency: Checker(self.desk, lambda: self.world.now, currency)
-            for currency in self.desk.charters(self.desk.count)
+            domain_id: Checker(self.desk, lambda: self.world.now, domain_id)
+            for domain_id in self.desk.charters(self.desk.count)
         }
         self.checker = self.checkers[CURRENCY]
         self._budgets_changed()
-        self.machines = [self._make_machine(place, kind) for place, kind in enumerate(kinds)]
+        self.machines = [self._make_machine(index, kind) for index, kind in enumerate(kinds)]
         self.minutes = None
         if peak_ratio is not None:
             self.minutes = MinuteChecker(self.world, self.desk, self.checker, self.machines)
@@ -118,15 +118,15 @@ class Site:
 
     def _fill(self, signers: Sequence[Signer], slots: Iterable[str]) -> None:
         """Place the initial members in their slots with random demand."""
-        for place, (signer, slot) in enumerate(zip(signers, slots, strict=False)):
-            node = self._add(signer, slot, self.machines[place])
+        for index, (signer, slot) in enumerate(zip(signers, slots, strict=False)):
+            node = self._add(signer, slot, self.machines[index])
             node.weight = self.chance.choice(WEIGHTS)
             ratio = self.chance.uniform(0.1, 1.0)
             node.machine.demand_watts = int(ratio * node.machine.maximum_watts)
             node.records_kept_count = self.desk.count
 
-    def _make_machine(self, place: int, maximum_watts: int) -> Machine:
-        chance = self.world.chance(f"machine {place}")
+    def _make_machine(self, index: int, maximum_watts: int) -> Machine:
+        chance = self.world.chance(f"machine {index}")
         machine = self._machine_class(self.world, chance, on_change=self._machine_changed)
         machine.become(maximum_watts)
         machine.ignores_gate = self._ignores_gate
@@ -159,11 +159,13 @@ class Site:
 
     def _others(self, node: PowerNode) -> list[NodeId]:
         return [
-            one.node_id for one in self.nodes.values() if one is not node and not one.is_retired
+            other.node_id
+            for other in self.nodes.values()
+            if other is not node and not other.is_retired
         ]
 
-    def _on_disk(self, node: PowerNode, currency: PowerDomainId, entry: LedgerEntry) -> None:
-        self.checkers[currency].on_disk(node, entry)
+    def _on_disk(self, node: PowerNode, domain_id: PowerDomainId, entry: LedgerEntry) -> None:
+        self.checkers[domain_id].on_disk(node, entry)
 
     def _machine_changed(self, machine: Machine) -> None:
         for checker in self.checkers.values():
@@ -227,7 +229,7 @@ class Site:
     @property
     def living(self) -> list[PowerNode]:
         """Nodes that are neither dead nor retired; their agents may be down."""
-        return [one for one in self.nodes.values() if not (one.is_dead or one.is_retired)]
+        return [node for node in self.nodes.values() if not (node.is_dead or node.is_retired)]
 
     def crash(self, node: PowerNode, down_seconds: float | None = None) -> None:
         """Crash the agent and schedule its restart; the machine keeps running."""
@@ -275,7 +277,7 @@ class Site:
         node.is_dead = True
 
     def _notify(self, nodes: list[PowerNode]) -> None:
-        up = [one for one in nodes if one.is_up]
+        up = [node for node in nodes if node.is_up]
         for node in self.chance.sample(up, min(2, len(up))):
             node.hear_records(self.desk.count)
 
@@ -284,9 +286,9 @@ class Site:
         self._sign_budget(dynamic_watts, currency)
         self.publish()
 
-    def _sign_budget(self, dynamic_watts: float, currency: PowerDomainId) -> None:
+    def _sign_budget(self, dynamic_watts: float, domain_id: PowerDomainId) -> None:
         watts, ratio = int(dynamic_watts) + self.desk.floors_watts, self._peak_ratio
-        self.desk.set_budget(watts, currency, None if ratio is None else int(ratio * watts))
+        self.desk.set_budget(watts, domain_id, None if ratio is None else int(ratio * watts))
 
     def install(self, slot: str) -> None:
         """Put a machine into a newly committed slot, and join it."""
@@ -301,7 +303,7 @@ class Site:
 
     def epoch(self) -> Epoch | None:
         """Return the live nodes' common epoch, or None if they disagree."""
-        epochs = {self.checker.accounts[one.node_id].epoch for one in self.living}
+        epochs = {self.checker.accounts[node.node_id].epoch for node in self.living}
         return epochs.pop() if len(epochs) == 1 else None
 
     def replace(self, node: PowerNode) -> None:
@@ -327,12 +329,12 @@ class Site:
         self.counts["retirements"] += 1
         newcomer.records_kept_count = self.desk.count
         newcomer.start()
-        self._notify([one for one in self.living if one is not newcomer])
+        self._notify([other for other in self.living if other is not newcomer])
 
     def join(self) -> None:
         """Add a node with high demand to an empty slot."""
         epoch = self.epoch()
-        taken = {one.slot for one in self.nodes.values() if not one.is_retired}
+        taken = {node.slot for node in self.nodes.values() if not node.is_retired}
         free = [name for name in self.desk.slots if name not in taken]
         if not free:
             return
@@ -353,8 +355,8 @@ class Site:
         nodes = list(self.living)
         self.chance.shuffle(nodes)
         idle = int(len(nodes) * ratio)
-        for place, node in enumerate(nodes):
-            low, high = (0.0, 0.15) if place < idle else (0.9, 1.0)
+        for index, node in enumerate(nodes):
+            low, high = (0.0, 0.15) if index < idle else (0.9, 1.0)
             ratio = self.chance.uniform(low, high)
             node.machine.demand_watts = int(ratio * node.machine.maximum_watts)
         for node in nodes:

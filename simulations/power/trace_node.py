@@ -82,21 +82,23 @@ class TraceGpus:
         readings = list(map(self.enforced, self._index))
         gpus = tuple(
             GpuState(
-                uuid=one.device,
+                uuid=limit.device,
                 is_up=True,
                 age_seconds=_SNAPSHOT_AGE_SECONDS,
                 reading=GpuReading(
                     identity=GpuIdentity(
-                        uuid=one.device, index=at, name=H100.name, vendor="nvidia"
+                        uuid=limit.device, index=at, name=H100.name, vendor="nvidia"
                     ),
-                    power_instant_watts=one.draw_watts,
-                    throttle_reasons=(SW_POWER_CAP,) if one.is_held_back else (),
+                    power_instant_watts=limit.draw_watts,
+                    throttle_reasons=(SW_POWER_CAP,) if limit.is_held_back else (),
                 ),
             )
-            for at, one in enumerate(readings)
+            for at, limit in enumerate(readings)
         )
         meter = NodePower(
-            power_watts=inlet_watts(sum(one.draw_watts or 0 for one in readings), len(readings)),
+            power_watts=inlet_watts(
+                sum(limit.draw_watts or 0 for limit in readings), len(readings)
+            ),
             source="simulated",
             is_estimated=False,
             age_seconds=_SNAPSHOT_AGE_SECONDS,

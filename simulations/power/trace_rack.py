@@ -43,12 +43,13 @@ class TraceRack:
         keys = KeyedHashKeyring()
         signers = {name: keys.new_signer(self._chance.randbytes) for name in self._columns}
         public_keys = {
-            NodeId.of_public_key(one.public_key): one.public_key for one in signers.values()
+            NodeId.of_public_key(signer.public_key): signer.public_key
+            for signer in signers.values()
         }
         gpus = len(trace.columns) // len(self._columns)
         operator = SimulatedOperator(
             budget_watts,
-            {f"u{place:02}": node_id for place, node_id in enumerate(public_keys)},
+            {f"u{index:02}": node_id for index, node_id in enumerate(public_keys)},
             floor_watts=round_up(node_watts(gpus, H100.limit_min_watts)),
             margin_ppm=MARGIN_PPM_DEFAULT,
         )
@@ -75,7 +76,9 @@ class TraceRack:
             )
             node.gpus = TraceGpus(self.world, gpus, partial(self._demand, self._columns[name]))
             node.gang = self._gang(name)
-            node.peers = partial(list, [one for one in public_keys if one != node.node_id])
+            node.peers = partial(
+                list, [node_id for node_id in public_keys if node_id != node.node_id]
+            )
             node.records_kept_count = operator.count
             self.nodes[node.node_id] = node
         for node in self.nodes.values():
@@ -91,7 +94,9 @@ class TraceRack:
         """Return the node's largest job that also runs elsewhere, as a scheduler declares it."""
         columns = self._trace.columns
         elsewhere = {column.job for column in columns if column.node != node}
-        jobs = Counter(one.job for one in columns if one.node == node and one.job in elsewhere)
+        jobs = Counter(
+            column.job for column in columns if column.node == node and column.job in elsewhere
+        )
         return f"{zlib.crc32(jobs.most_common(1)[0][0].encode()):08x}" if jobs else ""
 
     def at(self, elapsed_seconds: float, action: Callable[[], None]) -> None:

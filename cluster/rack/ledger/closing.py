@@ -63,7 +63,7 @@ def settle_epoch(
     Raises:
         Malformed: the statements exceed the total shares; nothing may be distributed.
     """
-    places = {node_id: place for place, node_id in enumerate(record.members)}
+    places = {node_id: index for index, node_id in enumerate(record.members)}
     own: dict[NodeId, int] = {}
     for node_id in record.survivors:
         stated = statements[node_id]
@@ -80,7 +80,9 @@ def settle_epoch(
     newcomers = [node_id for node_id, _ in record.added if node_id not in record.out]
     if newcomers:
         each, rest = divmod(left, len(newcomers))
-        own.update({one: each + (rest if at == 0 else 0) for at, one in enumerate(newcomers)})
+        own.update(
+            {node_id: each + (rest if at == 0 else 0) for at, node_id in enumerate(newcomers)}
+        )
     else:
         own[record.survivors[0]] += left
     return EpochOutcome(epoch=Epoch(record.epoch.number + 1, record.rank), own_shares=own)
@@ -127,7 +129,11 @@ class EpochCloser:
         if not self._records:
             return ()
         record = self._records[-1]
-        return tuple(one for one in record.signers if self._words.statement_of(record, one) is None)
+        return tuple(
+            node_id
+            for node_id in record.signers
+            if self._words.statement_of(record, node_id) is None
+        )
 
     @property
     def deadline(self) -> float | None:
@@ -136,17 +142,17 @@ class EpochCloser:
 
     def obey(self, charter: DomainConfig, *, is_kept: bool) -> None:
         """Load the current epoch's retirements. Nothing is signed unless `is_kept`."""
-        book = self._account.book
+        state = self._account.book
         self._words.named = charter.retired
-        self._records = () if book.epoch is None else charter.closings_of(book.epoch)
+        self._records = () if state.epoch is None else charter.closings_of(state.epoch)
         self._is_kept = is_kept
         if self._records:
             self._account.reserved.clear()  # cancel transfers not yet debited
 
     def hear_epoch(self, node_id: NodeId, epoch: Epoch, now: float) -> None:
         """Resend closing statements to a peer that reports an older epoch."""
-        book = self._account.book
-        if book.epoch is None or epoch >= book.epoch:
+        state = self._account.book
+        if state.epoch is None or epoch >= state.epoch:
             return
         if now < self._helped_seconds.get(node_id, now) or node_id in self._gone_from(epoch):
             return
@@ -161,9 +167,10 @@ class EpochCloser:
         ended = self._last
         return tuple(
             gone
-            for one in self._words.named
-            if ended is not None and (one.epoch, one.digest) == (epoch, ended.statement.digest)
-            for gone in one.out
+            for retirement in self._words.named
+            if ended is not None
+            and (retirement.epoch, retirement.digest) == (epoch, ended.statement.digest)
+            for gone in retirement.out
         )
 
     def hear(self, signed: SignedClosingStatement) -> None:
@@ -179,21 +186,25 @@ class EpochCloser:
     def _pass_on(self, message: ClosingMessage | SwitchMessage) -> None:
         if not self._records:
             return
-        others = [one for one in self._records[-1].signers if one != self._account.book.node_id]
+        others = [
+            node_id
+            for node_id in self._records[-1].signers
+            if node_id != self._account.book.node_id
+        ]
         chosen = self._rng.sample(others, min(RELAY_COUNT, len(others)))
         self._account.say(chosen, message)
 
     def advance(self, now: float) -> None:
         """Sign, resend or complete the closing as far as possible."""
         account = self._account
-        book = account.book
+        state = account.book
         restate_seconds, self._restate_seconds = self._restate_seconds, None
-        if not self._records or book.epoch is None or not account.is_believed:
+        if not self._records or state.epoch is None or not account.is_believed:
             return
-        if account.ahead.epoch != book.epoch:
+        if account.ahead.epoch != state.epoch:
             return  # the switch is being persisted
         record = self._records[-1]
-        if book.node_id in record.out:
+        if state.node_id in record.out:
             account.quarantine("an operator has retired this node")
             return
         finished = self._finished_by_others()
@@ -235,15 +246,15 @@ class EpochCloser:
         frozen = self._account.ahead.frozen
         if frozen is None:
             return None  # completion requires this node's statement
-        is_known = any(_is_of(frozen, one) for one in self._records)
-        for one in self._records:
-            is_lower = one.rank < frozen.rank and is_known
-            if not (is_lower or _is_of(frozen, one)):
+        is_known = any(_is_of(frozen, retirement) for retirement in self._records)
+        for retirement in self._records:
+            is_lower = retirement.rank < frozen.rank and is_known
+            if not (is_lower or _is_of(frozen, retirement)):
                 continue
-            higher = [other for other in self._records if other.rank > one.rank]
-            for speaker in self._words.finishers(one):
+            higher = [other for other in self._records if other.rank > retirement.rank]
+            for speaker in self._words.finishers(retirement):
                 if all(speaker in other.signers for other in higher):
-                    return one
+                    return retirement
         return None
 
     def _state(self, record: RetireCommand, restate_seconds: float | None, now: float) -> None:
@@ -251,7 +262,9 @@ class EpochCloser:
         account = self._account
         frozen = Frozen(rank=record.rank, digest=record.digest)
         if account.ahead.frozen != frozen:
-            strangers = [one for one in account.book.members if one not in record.members]
+            strangers = [
+                node_id for node_id in account.book.members if node_id not in record.members
+            ]
             if strangers:
                 account.alarm(
                     f"retirement {record.rank} of epoch {record.epoch.number} does not name the "
@@ -276,26 +289,26 @@ class EpochCloser:
                 return
             due_seconds = now
         self._restate_seconds = now if due_seconds is None else due_seconds
-        word = self._words.statement_of(record, account.book.node_id)
-        if word is not None and now >= self._restate_seconds:
+        statement = self._words.statement_of(record, account.book.node_id)
+        if statement is not None and now >= self._restate_seconds:
             self._restate_seconds = now + RESTATE_SECONDS
-            others = (one for one in record.signers if one != account.book.node_id)
-            account.say(others, ClosingMessage(signed=word))
+            others = (node_id for node_id in record.signers if node_id != account.book.node_id)
+            account.say(others, ClosingMessage(signed=statement))
 
     def _make_word(self, record: RetireCommand) -> bool:
         """Sign the closing statement. A different one under the local key proves a rollback."""
         account = self._account
-        word = self._words.state(record)
-        if word is None:
+        statement = self._words.state(record)
+        if statement is None:
             account.alarm(f"retirement {record.rank} of epoch {record.epoch.number} omits a node")
             return False
         known = self._words.statement_of(record, account.book.node_id)
-        if known is not None and known.payload != word.payload:
+        if known is not None and known.payload != statement.payload:
             account.quarantine(
                 "peers hold a different closing statement from this node: its ledger is an old copy"
             )
             return False
-        self._words.remember(word)
+        self._words.remember(statement)
         self._stated[record.digest] = None
         return True
 
@@ -330,17 +343,17 @@ class EpochCloser:
 
     def kept_switch(self) -> None:
         """Notify all signers once the switch is durable, retaining statements for slow peers."""
-        book = self._account.book
+        state = self._account.book
         records, self._records = self._records, ()
         self._restate_seconds = None
         self._stated.clear()
-        if book.epoch is None or book.last_statement is None:
+        if state.epoch is None or state.last_statement is None:
             return
-        self._words.forget_before(book.epoch.number - 1)
-        self._last = decode_signed_statement(book.last_statement)
+        self._words.forget_before(state.epoch.number - 1)
+        self._last = decode_signed_statement(state.last_statement)
         switch = self._words.switch(self._last.statement)
-        signers = dict.fromkeys(signer for one in records for signer in one.signers)
-        others = [one for one in signers if one != book.node_id]
+        signers = dict.fromkeys(signer for retirement in records for signer in retirement.signers)
+        others = [node_id for node_id in signers if node_id != state.node_id]
         self._account.say(others, SwitchMessage(signed=switch))
 
 
@@ -357,4 +370,4 @@ def _may_follow(frozen: Frozen, record: RetireCommand) -> bool:
 def _fits(record: RetireCommand, statement: ClosingStatement) -> bool:
     """Whether a statement has one sequence number per member and valid member indexes."""
     count = len(record.members)
-    return len(statement.last_in) == count and all(place < count for place, *_ in statement.outbox)
+    return len(statement.last_in) == count and all(index < count for index, *_ in statement.outbox)

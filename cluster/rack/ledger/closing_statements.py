@@ -97,34 +97,36 @@ class ClosingStatementStore:
             return node_id in record.signers
         if node_id not in (*account.book.members, *account.ahead.members):
             return False
-        unnamed = (one for one in self._statements if self._record_of(one) is None)
-        return sum(one[3] == node_id for one in unnamed) < UNNAMED_MAX
+        unnamed = (
+            stored_key for stored_key in self._statements if self._record_of(stored_key) is None
+        )
+        return sum(stored_key[3] == node_id for stored_key in unnamed) < UNNAMED_MAX
 
     def _record_of(self, key: _Key) -> RetireCommand | None:
         epoch, rank, digest, _ = key
         return next(
             (
-                one
-                for one in self.named
-                if (one.epoch, one.rank, one.digest) == (epoch, rank, digest)
+                stored_key
+                for stored_key in self.named
+                if (stored_key.epoch, stored_key.rank, stored_key.digest) == (epoch, rank, digest)
             ),
             None,
         )
 
     def _is_signed(
-        self, node_id: NodeId, currency: PowerDomainId, payload: bytes, signature: bytes
+        self, node_id: NodeId, domain_id: PowerDomainId, payload: bytes, signature: bytes
     ) -> bool:
         public_key = self._public_key_of(node_id)
         if public_key is None or NodeId.of_public_key(public_key) != node_id:
             return False
         message = Purpose.POWER_STATEMENT.wrap(payload)
-        return currency == self._account.book.currency and self._verifier.verify(
+        return domain_id == self._account.book.currency and self._verifier.verify(
             public_key=public_key, signature=signature, message=message
         )
 
     @staticmethod
-    def _is_same_end(one: _Key, other: _Key) -> bool:
-        return (one[0], one[3]) == (other[0], other[3])
+    def _is_same_end(first: _Key, other: _Key) -> bool:
+        return (first[0], first[3]) == (other[0], other[3])
 
     def remember(self, signed: SignedClosingStatement) -> None:
         """Store a locally signed statement without verification."""
@@ -134,37 +136,38 @@ class ClosingStatementStore:
 
     def state(self, record: RetireCommand) -> SignedClosingStatement | None:
         """Sign the local closing statement; None if the record omits a transfer recipient."""
-        book = self._account.book
-        places = {node_id: place for place, node_id in enumerate(record.members)}
-        if any(to not in places for to in book.outbox):
+        state = self._account.book
+        places = {node_id: index for index, node_id in enumerate(record.members)}
+        if any(to not in places for to in state.outbox):
             return None
         statement = ClosingStatement(
-            node_id=book.node_id,
+            node_id=state.node_id,
             epoch=record.epoch,
             rank=record.rank,
             digest=record.digest,
-            own_shares=book.own_shares,
+            own_shares=state.own_shares,
             outbox=tuple(
-                (places[to], debt.sequence, debt.shares) for to, debt in sorted(book.outbox.items())
+                (places[to], debt.sequence, debt.shares)
+                for to, debt in sorted(state.outbox.items())
             ),
-            last_in=tuple(book.last_in.get(one, 0) for one in record.members),
+            last_in=tuple(state.last_in.get(stored_key, 0) for stored_key in record.members),
         )
-        payload = encode_statement(book.currency, statement)
+        payload = encode_statement(state.currency, statement)
         signature = self._signer.sign(Purpose.POWER_STATEMENT.wrap(payload))
         return SignedClosingStatement(
-            currency=book.currency, statement=statement, payload=payload, signature=signature
+            currency=state.currency, statement=statement, payload=payload, signature=signature
         )
 
     def switch(self, ended: ClosingStatement) -> SignedSwitch:
         """Sign a notice that this node completed the record named in `ended`."""
-        book = self._account.book
+        state = self._account.book
         switch = Switch(
-            node_id=book.node_id, epoch=ended.epoch, rank=ended.rank, digest=ended.digest
+            node_id=state.node_id, epoch=ended.epoch, rank=ended.rank, digest=ended.digest
         )
-        payload = encode_switch(book.currency, switch)
+        payload = encode_switch(state.currency, switch)
         signature = self._signer.sign(Purpose.POWER_STATEMENT.wrap(payload))
         return SignedSwitch(
-            currency=book.currency, switch=switch, payload=payload, signature=signature
+            currency=state.currency, switch=switch, payload=payload, signature=signature
         )
 
     def statement_of(self, record: RetireCommand, node_id: NodeId) -> SignedClosingStatement | None:
@@ -199,5 +202,5 @@ class ClosingStatementStore:
     def forget_before(self, number: int) -> None:
         """Discard statements and notices of epochs before `number`."""
         for words in (self._statements, self._seconds, self._switches):
-            for key in [one for one in words if one[0].number < number]:
+            for key in [stored_key for stored_key in words if stored_key[0].number < number]:
                 del words[key]

@@ -107,7 +107,7 @@ class RetireCommand:
     @property
     def signers(self) -> tuple[NodeId, ...]:
         """Nodes whose closing statements are required: existing and new members not in `out`."""
-        staying = tuple(one for one in self.members if one not in self.out)
+        staying = tuple(item for item in self.members if item not in self.out)
         coming = (node_id for node_id, _ in self.added if node_id not in self.out)
         return (*staying, *coming)
 
@@ -119,7 +119,7 @@ class RetireCommand:
     @property
     def survivors(self) -> tuple[NodeId, ...]:
         """Members that stay."""
-        return tuple(one for one in self.members if one not in self.out)
+        return tuple(item for item in self.members if item not in self.out)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -150,9 +150,9 @@ PowerCommand: TypeAlias = (
 
 
 @functools.lru_cache(maxsize=256)
-def _digest(decree: GenesisCommand | RetireCommand) -> bytes:
+def _digest(command: GenesisCommand | RetireCommand) -> bytes:
     """Cached, because every step of epoch closing needs the digest."""
-    return hashlib.sha256(encode_power_command(decree)[1]).digest()[:DIGEST_BYTES]
+    return hashlib.sha256(encode_power_command(command)[1]).digest()[:DIGEST_BYTES]
 
 
 def dynamic_watts(founded: GenesisCommand, budget_watts: int) -> int:
@@ -165,9 +165,9 @@ def is_below_floors(founded: GenesisCommand, budget_watts: int) -> bool:
     return _above_floors(founded, budget_watts) < 0
 
 
-def _above_floors(founded: GenesisCommand, budget_watts: int) -> int:
-    floors = sum(slot.floor_watts for slot in founded.slots)
-    return budget_watts * (MILLION - founded.margin_ppm) // MILLION - floors
+def _above_floors(genesis: GenesisCommand, budget_watts: int) -> int:
+    floors = sum(slot.floor_watts for slot in genesis.slots)
+    return budget_watts * (MILLION - genesis.margin_ppm) // MILLION - floors
 
 
 def check_power_command(decree: PowerCommand) -> None:
@@ -207,45 +207,45 @@ def _check_change(change: ChangePrepared) -> None:
             raise Malformed(f"slot {slot.name}: only a join can assign a node to the slot")
 
 
-def _check_founded(decree: GenesisCommand) -> None:
-    _check_watts(decree.budget_watts, "the budget")
-    if not 0 <= decree.margin_ppm <= MARGIN_PPM_MAX:
+def _check_founded(command: GenesisCommand) -> None:
+    _check_watts(command.budget_watts, "the budget")
+    if not 0 <= command.margin_ppm <= MARGIN_PPM_MAX:
         raise Malformed("the margin must be 0 to 50 % of the budget")
-    if not 1 <= len(decree.slots) <= SLOTS_MAX:
-        raise Malformed(f"a rack must have 1 to {SLOTS_MAX} slots, not {len(decree.slots)}")
-    names = [slot.name for slot in decree.slots]
+    if not 1 <= len(command.slots) <= SLOTS_MAX:
+        raise Malformed(f"a rack must have 1 to {SLOTS_MAX} slots, not {len(command.slots)}")
+    names = [slot.name for slot in command.slots]
     for name in names:
         if names.count(name) > 1:
             raise Malformed(f"slot {name} is named twice")
-    for slot in decree.slots:
+    for slot in command.slots:
         _check_watts(slot.floor_watts, f"the floor of slot {slot.name}")
-    total = sum(shares for _, shares in decree.shares)
-    if total != SHARES_TOTAL or any(shares < 0 for _, shares in decree.shares):
+    total = sum(shares for _, shares in command.shares)
+    if total != SHARES_TOTAL or any(shares < 0 for _, shares in command.shares):
         raise Malformed(f"shares add up to {total}, not to {SHARES_TOTAL}")
-    holders = [node_id for node_id, _ in decree.shares]
+    holders = [node_id for node_id, _ in command.shares]
     if len(set(holders)) != len(holders):
         raise Malformed("a node is given shares twice")
-    settled = {slot.node_id for slot in decree.slots if not slot.is_static}
-    if strangers := [one.short for one in holders if one not in settled]:
+    settled = {slot.node_id for slot in command.slots if not slot.is_static}
+    if strangers := [item.short for item in holders if item not in settled]:
         raise Malformed(f"shares are assigned to nodes with no slot: {', '.join(strangers)}")
-    usable = decree.budget_watts * (MILLION - decree.margin_ppm) // MILLION
-    floors = sum(slot.floor_watts for slot in decree.slots)
+    usable = command.budget_watts * (MILLION - command.margin_ppm) // MILLION
+    floors = sum(slot.floor_watts for slot in command.slots)
     if floors > usable:
         raise Malformed(
             f"floors add up to {floors} W, but the budget minus its margin is {usable} W"
         )
 
 
-def _check_retired(decree: RetireCommand) -> None:
-    _check_epoch(decree.epoch)
-    if not 0 <= decree.rank <= 1000:
+def _check_retired(command: RetireCommand) -> None:
+    _check_epoch(command.epoch)
+    if not 0 <= command.rank <= 1000:
         raise Malformed("the retirement rank must be 0 to 1000")
-    for node_id in decree.out:
-        if node_id not in (*decree.members, *(one for one, _ in decree.added)):
+    for node_id in command.out:
+        if node_id not in (*command.members, *(item for item, _ in command.added)):
             raise Malformed(f"cannot retire {node_id.short}: it is not a member")
-    if not decree.survivors:
+    if not command.survivors:
         raise Malformed("at least one member must remain to hold the shares")
-    named = (*decree.members, *(node_id for node_id, _ in decree.added))
+    named = (*command.members, *(node_id for node_id, _ in command.added))
     if len(set(named)) != len(named):
         raise Malformed("a node is named twice")
 
@@ -292,9 +292,9 @@ def _encode_slots(slots: tuple[Slot, ...]) -> Document:
 
 def decode_power_command(kind: str, body: bytes) -> PowerCommand:
     """Decode and validate a power command, or raise `Malformed`."""
-    decree = _decode(kind, decode_document(body))
-    check_power_command(decree)
-    return decree
+    command = _decode(kind, decode_document(body))
+    check_power_command(command)
+    return command
 
 
 def _decode(kind: str, document: Document) -> PowerCommand:
@@ -304,11 +304,11 @@ def _decode(kind: str, document: Document) -> PowerCommand:
                 currency=read_domain_id(name),
                 budget_watts=budget,
                 margin_ppm=margin,
-                slots=tuple(_read_slot(one) for one in read_array(slots)),
-                shares=tuple(_read_share(one) for one in read_array(shares)),
+                slots=tuple(_read_slot(item) for item in read_array(slots)),
+                shares=tuple(_read_share(item) for item in read_array(shares)),
             )
         case "power-budget", (str() as name, int() as budget, settles):
-            hashes = tuple(_read_hash(one) for one in read_array(settles))
+            hashes = tuple(_read_hash(item) for item in read_array(settles))
             return BudgetSet(currency=read_domain_id(name), budget_watts=budget, settles=hashes)
         case "power-peak", (name, budget, settles, int() as peak):
             command = _decode(BUDGET, (name, budget, settles))
@@ -326,17 +326,17 @@ def _decode(kind: str, document: Document) -> PowerCommand:
                 currency=read_domain_id(name),
                 epoch=read_epoch(epoch),
                 rank=rank,
-                members=tuple(NodeId.from_wire(one) for one in read_array(members)),
-                out=tuple(NodeId.from_wire(one) for one in read_array(out)),
-                added=tuple(_read_added(one) for one in read_array(added)),
+                members=tuple(NodeId.from_wire(item) for item in read_array(members)),
+                out=tuple(NodeId.from_wire(item) for item in read_array(out)),
+                added=tuple(_read_added(item) for item in read_array(added)),
                 evidence=read_printable(evidence, TEXT_CHARACTERS_MAX),
             )
         case "power-prepare", (str() as name, slots, removed, int() | None as new_margin):
             return ChangePrepared(
                 currency=read_domain_id(name),
-                slots=tuple(_read_slot(one) for one in read_array(slots)),
+                slots=tuple(_read_slot(item) for item in read_array(slots)),
                 removed=tuple(
-                    read_printable(one, NAME_CHARACTERS_MAX) for one in read_array(removed)
+                    read_printable(item, NAME_CHARACTERS_MAX) for item in read_array(removed)
                 ),
                 margin_ppm=new_margin,
             )

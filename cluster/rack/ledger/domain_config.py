@@ -87,7 +87,9 @@ class DomainConfig:
         self, change_id: str, acknowledged: Mapping[NodeId, Container[str]]
     ) -> tuple[NodeId, ...]:
         """The nodes that must still acknowledge a change before it may be committed."""
-        return tuple(one for one in self.holders if change_id not in acknowledged.get(one, ()))
+        return tuple(
+            node_id for node_id in self.holders if change_id not in acknowledged.get(node_id, ())
+        )
 
     @property
     def currency(self) -> PowerDomainId:
@@ -99,20 +101,26 @@ class DomainConfig:
         if epoch == FIRST_EPOCH:
             founders = tuple(node_id for node_id, _ in self.founded.shares)
         else:
-            began = (one for one in self.retired if _follows(epoch, one))
-            founders = next((one.signers for one in began), ())
-        later = (one.node_id for one in self.joined if one.epoch == epoch)
+            began = (retirement for retirement in self.retired if _follows(epoch, retirement))
+            founders = next((retirement.signers for retirement in began), ())
+        later = (join.node_id for join in self.joined if join.epoch == epoch)
         return tuple(dict.fromkeys((*founders, *later)))
 
     def closings_of(self, epoch: Epoch) -> tuple[RetireCommand, ...]:
         """The records that close an epoch, the highest rank last."""
-        found = [one for one in self.retired if one.epoch == epoch]
-        return tuple(sorted(found, key=lambda one: one.rank))
+        closings = [retirement for retirement in self.retired if retirement.epoch == epoch]
+        return tuple(sorted(closings, key=lambda retirement: retirement.rank))
 
     def closing_of_newcomer(self, node_id: NodeId) -> RetireCommand | None:
         """Return the latest retirement record that adds this node, if any."""
-        found = [one for one in self.retired if node_id in (who for who, _ in one.added)]
-        return max(found, key=lambda one: (one.epoch, one.rank), default=None)
+        closings = [
+            retirement
+            for retirement in self.retired
+            if node_id in (who for who, _ in retirement.added)
+        ]
+        return max(
+            closings, key=lambda retirement: (retirement.epoch, retirement.rank), default=None
+        )
 
     @property
     def slots(self) -> tuple[Slot, ...]:
@@ -148,29 +156,35 @@ def read_domain_configs(
         if not isinstance(statement, OpaqueCommand) or statement.kind not in KINDS:
             continue
         try:
-            decree = decode_power_command(statement.kind, statement.body)
+            command = decode_power_command(statement.kind, statement.body)
         except Malformed:
             continue  # every node skips it, and submission already reported the error
-        decreed.setdefault(decree.currency, []).append((signed, decree))
+        decreed.setdefault(command.currency, []).append((signed, command))
     branches = _Branches((*standing, *links))
-    charters = {}
-    for currency, several in sorted(decreed.items()):
-        charter = _read_domain_config(several, branches, alarms.setdefault(currency, []))
-        if charter is not None:
-            charters[currency] = charter
-    return charters
+    configs = {}
+    for domain_id, several in sorted(decreed.items()):
+        config = _read_domain_config(several, branches, alarms.setdefault(domain_id, []))
+        if config is not None:
+            configs[domain_id] = config
+    return configs
 
 
 def _read_domain_config(
     decreed: list[tuple[SignedRecord, PowerCommand]], branches: "_Branches", alarms: list[str]
 ) -> DomainConfig | None:
-    genesis = [(signed, one) for signed, one in decreed if isinstance(one, GenesisCommand)]
+    genesis = [
+        (signed, command) for signed, command in decreed if isinstance(command, GenesisCommand)
+    ]
     if not genesis:
         return None
-    settles = {signed.hash: one.settles for signed, one in decreed if isinstance(one, BudgetSet)}
+    settles = {
+        signed.hash: command.settles
+        for signed, command in decreed
+        if isinstance(command, BudgetSet)
+    }
     standing = branches.standing(end for ends in settles.values() for end in ends)
     founders = _founders([signed.hash for signed, _ in genesis], standing, branches)
-    founding, founded = next(one for one in genesis if one[0].hash == founders[0])
+    founding, founded = next(command for command in genesis if command[0].hash == founders[0])
     for signed, _ in genesis:
         if signed.hash not in founders:
             alarms.append(f"operator record {signed.record.sequence}: a second genesis is ignored")
@@ -182,8 +196,8 @@ def _read_domain_config(
         )
     places = _SlotAssignments(founded, alarms)
     layouts: dict[bytes, Layout] = {}
-    for signed, one in decreed:
-        places.read(signed, one)
+    for signed, command in decreed:
+        places.read(signed, command)
         layouts[signed.hash] = places.layout
     budgets = _Budgets(founding, founded, decreed, branches, layouts)
     if budgets.contradiction:
@@ -193,7 +207,7 @@ def _read_domain_config(
             f"the budget of {budgets.budget_watts} W, minus its margin, is below the floors of "
             "the slots: no power can be allocated, and the rack may exceed its budget"
         )
-    is_changed = any(isinstance(one, ChangePrepared) for _, one in decreed)
+    is_changed = any(isinstance(command, ChangePrepared) for _, command in decreed)
     return DomainConfig(
         founded=founded,
         version=budgets.in_force,
@@ -209,8 +223,8 @@ def _read_domain_config(
     )
 
 
-def _first_layout(founded: GenesisCommand) -> Layout:
-    return Layout(margin_ppm=founded.margin_ppm, slots=founded.slots)
+def _first_layout(genesis: GenesisCommand) -> Layout:
+    return Layout(margin_ppm=genesis.margin_ppm, slots=genesis.slots)
 
 
 def _founders(genesis: list[bytes], standing: list[bytes], branches: "_Branches") -> list[bytes]:
@@ -225,13 +239,13 @@ def _founders(genesis: list[bytes], standing: list[bytes], branches: "_Branches"
 class _SlotAssignments:
     """Replays the log to find the slots and the node in each."""
 
-    def __init__(self, founded: GenesisCommand, alarms: list[str]) -> None:
-        self.layout = _first_layout(founded)
+    def __init__(self, genesis: GenesisCommand, alarms: list[str]) -> None:
+        self.layout = _first_layout(genesis)
         self._uncommitted: dict[str, ChangePrepared] = {}
-        self._names = {slot.name for slot in founded.slots}
+        self._names = {slot.name for slot in genesis.slots}
         """Includes removed slots: a node that joined one concurrently may already hold shares."""
         self._alarms = alarms
-        self._free = {slot.name: None for slot in founded.slots if slot.node_id is None}
+        self._free = {slot.name: None for slot in genesis.slots if slot.node_id is None}
         self.placed: dict[str, NodeId] = {}
         self.joined: list[JoinCommand] = []
         self.retired: list[RetireCommand] = []
@@ -246,7 +260,9 @@ class _SlotAssignments:
                 pending = {**self.layout.pending, change_id: decree}
                 self.layout = replace(self.layout, pending=pending)
             case ChangeFinished(change_id=change_id):
-                pending = {key: one for key, one in self.layout.pending.items() if key != change_id}
+                pending = {
+                    key: change for key, change in self.layout.pending.items() if key != change_id
+                }
                 self.layout = replace(self.layout, pending=pending)
                 if decree.is_committed and change_id in self._uncommitted:
                     self._commit(self._uncommitted.pop(change_id))
@@ -272,32 +288,32 @@ class _SlotAssignments:
                 self._free[slot.name] = None
         self.layout = self.layout.applying(replace(change, removed=removed))
 
-    def _join(self, sequence: int, one: JoinCommand) -> None:
+    def _join(self, sequence: int, join: JoinCommand) -> None:
         where = f"operator record {sequence}"
-        if one.slot not in self._names:
-            self._alarms.append(f"{where}: this rack has no slot {one.slot}")
-        elif any(closing.epoch == one.epoch for closing in self.retired):
+        if join.slot not in self._names:
+            self._alarms.append(f"{where}: this rack has no slot {join.slot}")
+        elif any(closing.epoch == join.epoch for closing in self.retired):
             self._alarms.append(f"{where}: join ignored because its epoch was closed")
         else:
-            self.joined.append(one)
-            self._place(sequence, one.slot, one.node_id)
+            self.joined.append(join)
+            self._place(sequence, join.slot, join.node_id)
 
-    def _retire(self, sequence: int, one: RetireCommand) -> None:
-        coming = [node_id for node_id, _ in one.added]
+    def _retire(self, sequence: int, retirement: RetireCommand) -> None:
+        coming = [node_id for node_id, _ in retirement.added]
         replaced = [
             node_id
             for lower in self.retired
-            if lower.epoch == one.epoch
+            if lower.epoch == retirement.epoch
             for node_id, _ in lower.added
             if node_id not in coming
         ]
         for slot in self.layout.slots:
-            if self.placed.get(slot.name, slot.node_id) in (*one.out, *replaced):
+            if self.placed.get(slot.name, slot.node_id) in (*retirement.out, *replaced):
                 self._free[slot.name] = None
-        for node_id, name in one.added:
-            if node_id not in one.out:
+        for node_id, name in retirement.added:
+            if node_id not in retirement.out:
                 self._place(sequence, name, node_id)
-        self.retired.append(one)
+        self.retired.append(retirement)
 
     def _place(self, sequence: int, name: str, node_id: NodeId) -> None:
         slot = self.layout.slot(name)
@@ -320,20 +336,20 @@ class _Budgets:
     def __init__(
         self,
         founding: SignedRecord,
-        founded: GenesisCommand,
+        genesis: GenesisCommand,
         decreed: list[tuple[SignedRecord, PowerCommand]],
         branches: "_Branches",
         layouts: Mapping[bytes, Layout],
     ) -> None:
         """`layouts` has the layout after each record, by the hash of the record."""
-        self._watts = {founding.hash: founded.budget_watts}
+        self._watts = {founding.hash: genesis.budget_watts}
         limits = dict(self._watts)
         self._settles: dict[bytes, tuple[bytes, ...]] = {founding.hash: ()}
-        for signed, one in decreed:
-            if isinstance(one, BudgetSet):
-                self._watts[signed.hash] = one.budget_watts
-                limits[signed.hash] = one.peak_watts or one.budget_watts
-                self._settles[signed.hash] = one.settles
+        for signed, command in decreed:
+            if isinstance(command, BudgetSet):
+                self._watts[signed.hash] = command.budget_watts
+                limits[signed.hash] = command.peak_watts or command.budget_watts
+                self._settles[signed.hash] = command.settles
         self._branches = branches
         deciding = self._deciding() or [founding.hash]
         self.budget_watts = min(self._watts[hash_] for hash_ in deciding)
@@ -341,11 +357,11 @@ class _Budgets:
         self.peak_watts = limit_watts if limit_watts > self.budget_watts else None
         sequence = max(self._sequence(hash_) for hash_ in deciding)
         self.all_ever: list[BudgetVersion] = []
-        watts = founded.budget_watts
-        for signed, one in decreed:
+        watts = genesis.budget_watts
+        for signed, command in decreed:
             if signed.hash in self._watts:
                 at, watts = self._sequence(signed.hash), limits[signed.hash]
-            elif isinstance(one, ChangePrepared | ChangeFinished):
+            elif isinstance(command, ChangePrepared | ChangeFinished):
                 at = signed.record.sequence
                 sequence = max(sequence, at)
             else:
@@ -369,10 +385,17 @@ class _Budgets:
         """The last budget of each branch that no later budget made void."""
         void = {end for ends in self._settles.values() for end in ends}
         last = (
-            next((one for one in self._branches.back_from(head) if one in self._watts), None)
+            next(
+                (
+                    record_hash
+                    for record_hash in self._branches.back_from(head)
+                    if record_hash in self._watts
+                ),
+                None,
+            )
             for head in self._branches.standing(void)
         )
-        return list(dict.fromkeys(one for one in last if one is not None))
+        return list(dict.fromkeys(record_hash for record_hash in last if record_hash is not None))
 
     def _sequence(self, hash_: bytes) -> int:
         """Return a budget's sequence, raised above every branch that it overrides."""

@@ -29,7 +29,7 @@ class Layout:
     @property
     def charged_margin_ppm(self) -> int:
         """The largest of the committed and pending margins."""
-        return max([self.margin_ppm, *(one.margin_ppm or 0 for one in self.pending.values())])
+        return max([self.margin_ppm, *(change.margin_ppm or 0 for change in self.pending.values())])
 
     @property
     def charged_watts(self) -> int:

@@ -171,28 +171,28 @@ class Ledger:
         """Return when `advance` is next due, or None if idle."""
         resend = self._transfers.deadline if self._is_known_low else None
         closing = None if self._is_doubtful else self._closings.deadline
-        wanted = (resend, closing, self._recollections.deadline)
-        return min((one for one in wanted if one is not None), default=None)
+        deadlines = (resend, closing, self._recollections.deadline)
+        return min((at for at in deadlines if at is not None), default=None)
 
     def view(self) -> LedgerView:
         """Return a snapshot of the account."""
-        account, book = self._account, self._account.book
+        account, state = self._account, self._account.book
         return LedgerView(
-            currency=book.currency,
-            epoch=book.epoch,
-            members=book.members,
-            own_shares=book.own_shares,
+            currency=state.currency,
+            epoch=state.epoch,
+            members=state.members,
+            own_shares=state.own_shares,
             reserved_shares=sum(account.reserved.values()),
-            sent=tuple(book.outbox.items()),
+            sent=tuple(state.outbox.items()),
             allowance_watts=account.allowance_watts,
-            own_watts=watts_of(book.own_shares, account.budget_watts),
-            version=book.version,
-            complied=book.complied,
+            own_watts=watts_of(state.own_shares, account.budget_watts),
+            version=state.version,
+            complied=state.complied,
             bound_watts=self._bound_watts,
             is_refusing=self._transfers.is_refusing,
             is_closing=self._closings.is_open,
             absent=self._closings.absent,
-            quarantine=book.quarantine,
+            quarantine=state.quarantine,
             alarms=account.alarms,
         )
 
@@ -209,9 +209,9 @@ class Ledger:
     @property
     def may_trade(self) -> bool:
         """Whether transfers may start: the account is open, trusted and not closing."""
-        account, book = self._account, self._account.ahead
+        account, state = self._account, self._account.ahead
         is_busy = self._closings.is_open or self._recollections.is_asking
-        return book.is_open and book.frozen is None and account.is_believed and not is_busy
+        return state.is_open and state.frozen is None and account.is_believed and not is_busy
 
     @property
     def is_asking(self) -> bool:
@@ -260,8 +260,8 @@ class Ledger:
 
     def hear_row(self, row: AccountReport, now: float) -> None:
         """Handle a peer's account report, which may reveal a local rollback."""
-        book = self._account.book
-        if row.node_id == book.node_id:
+        state = self._account.book
+        if row.node_id == state.node_id:
             return
         self._closings.hear_epoch(row.node_id, row.epoch, now)
         self._recollections.hear_row(row)
@@ -329,41 +329,41 @@ class Ledger:
 
     def _acknowledge_changes(self) -> None:
         """Acknowledge pending layout changes. Called only while the hardware is low enough."""
-        charter, book = self._charter, self._account.book
-        if charter is None or charter.changed_layout is None or not self._is_charter_kept:
+        config, state = self._charter, self._account.book
+        if config is None or config.changed_layout is None or not self._is_charter_kept:
             return
-        is_persisted = book.complied == book.version == self._account.decreed
-        if is_persisted and book.version.watts <= charter.version.watts:
-            self.acknowledged = tuple(charter.layout.pending)
+        is_persisted = state.complied == state.version == self._account.decreed
+        if is_persisted and state.version.watts <= config.version.watts:
+            self.acknowledged = tuple(config.layout.pending)
 
     def _obey(self) -> None:
         """Apply configured membership, budget and retirements."""
-        charter, account = self._charter, self._account
-        if charter is None:
+        config, account = self._charter, self._account
+        if config is None:
             return
-        if account.ahead.is_blank and not charter.is_contested:
-            self._open(charter)
+        if account.ahead.is_blank and not config.is_contested:
+            self._open(config)
         if not account.ahead.is_open:
             return
-        self._judge_genesis(charter)
-        account.has_slot = charter.has_slot(account.book.node_id)
-        if charter.version.replaces(account.decreed):
-            account.decreed = charter.version
-        if charter.version.replaces(account.ahead.version):
-            account.keep(BudgetTaken(version=charter.version))
-        self._recollections.retire(gone for one in charter.retired for gone in one.out)
-        self._closings.obey(charter, is_kept=self._is_charter_kept)
+        self._judge_genesis(config)
+        account.has_slot = config.has_slot(account.book.node_id)
+        if config.version.replaces(account.decreed):
+            account.decreed = config.version
+        if config.version.replaces(account.ahead.version):
+            account.keep(BudgetTaken(version=config.version))
+        self._recollections.retire(gone for retirement in config.retired for gone in retirement.out)
+        self._closings.obey(config, is_kept=self._is_charter_kept)
         if account.ahead.frozen is None and not self._closings.is_open:
-            for joined in charter.joined:
+            for joined in config.joined:
                 is_due = joined.epoch == account.ahead.epoch
                 if is_due and joined.node_id not in account.ahead.members:
                     account.keep(MemberAdded(node_id=joined.node_id))
 
-    def _judge_genesis(self, charter: DomainConfig) -> None:
+    def _judge_genesis(self, config: DomainConfig) -> None:
         """Hold the account while its genesis is not the effective one."""
         account = self._account
         opened_by = account.ahead.founded
-        if opened_by and opened_by != charter.founded.digest:
+        if opened_by and opened_by != config.founded.digest:
             account.hold(
                 _GENESIS,
                 "this account was opened by a superseded genesis record, so its shares are void; "
@@ -372,11 +372,11 @@ class Ledger:
         else:
             account.release(_GENESIS)
 
-    def _open(self, charter: DomainConfig) -> None:
+    def _open(self, config: DomainConfig) -> None:
         """Open the account from the newest record that names this node."""
         account = self._account
-        own = account.book.node_id
-        found = opening_of(charter, own)
+        local_id = account.book.node_id
+        found = opening_of(config, local_id)
         if found is None or (
             account.ahead.epoch is not None and found.epoch <= account.ahead.epoch
         ):
@@ -387,18 +387,18 @@ class Ledger:
                 "balance is unknown"
             )
             return
-        account.decreed = charter.version
+        account.decreed = config.version
         account.keep(found)
 
     def _row(self, now: float) -> AccountReport:
-        account, book = self._account, self._account.book
+        account, state = self._account, self._account.book
         self._count += 1
         return AccountReport(
-            node_id=book.node_id,
-            stamp=book.incarnation << STAMP_BITS | self._count,
-            epoch=book.epoch or FIRST_EPOCH,
+            node_id=state.node_id,
+            stamp=state.incarnation << STAMP_BITS | self._count,
+            epoch=state.epoch or FIRST_EPOCH,
             shares=account.spendable_shares,
-            version=book.complied,
+            version=state.complied,
             wants=self._wants,
             is_refusing=self._transfers.is_refusing,
             is_frozen=account.ahead.frozen is not None or not account.is_believed,
@@ -425,11 +425,11 @@ def opening_of(charter: DomainConfig, own: NodeId) -> Opened | None:
     return max(openings, key=lambda one: one.epoch, default=None)
 
 
-def _opened(charter: DomainConfig, epoch: Epoch, shares: int) -> Opened:
+def _opened(config: DomainConfig, epoch: Epoch, shares: int) -> Opened:
     return Opened(
         epoch=epoch,
-        members=charter.members_of(epoch),
+        members=config.members_of(epoch),
         own_shares=shares,
-        version=charter.version,
-        founded=charter.founded.digest,
+        version=config.version,
+        founded=config.founded.digest,
     )

@@ -178,8 +178,8 @@ def _encode(message: Message) -> Document:
             return "stated", signed.payload, signed.signature
         case SwitchMessage(signed=switch):
             return "switched", switch.payload, switch.signature
-        case RollbackQuery(life=life, row=row):
-            return "ask", life, encode_row(row)
+        case RollbackQuery(life=incarnation, row=row):
+            return "ask", incarnation, encode_row(row)
         case RollbackResponse():
             fields = (message.epoch, message.life, message.known_life, message.sequence)
             return "recall", *fields, encode_row(message.row)
@@ -191,8 +191,8 @@ def decode_message(data: bytes) -> tuple[PowerDomainId, Message]:
     """Decode a ledger message and its power domain, or raise `Malformed`."""
     document = decode_document(data)
     match document:
-        case (1, str() as currency, *rest):
-            return read_domain_id(currency), _decode(tuple(rest))
+        case (1, str() as domain_id, *rest):
+            return read_domain_id(domain_id), _decode(tuple(rest))
         case _:
             raise Malformed("invalid power ledger message")
 
@@ -216,13 +216,13 @@ def _decode(document: Document) -> Message:
             return ClosingMessage(signed=read_statement(payload, signature))
         case "switched", bytes() as payload, bytes() as signature:
             return SwitchMessage(signed=read_switch(payload, signature))
-        case "ask", life, tuple() as row:
-            return RollbackQuery(life=read_number(life), row=decode_row(row))
-        case "recall", epoch, life, known_life, sequence, tuple() as row:
+        case "ask", incarnation, tuple() as row:
+            return RollbackQuery(life=read_number(incarnation), row=decode_row(row))
+        case "recall", epoch, incarnation, known_incarnation, sequence, tuple() as row:
             return RollbackResponse(
                 epoch=read_epoch(epoch),
-                life=read_number(life),
-                known_life=read_number(known_life),
+                life=read_number(incarnation),
+                known_life=read_number(known_incarnation),
                 sequence=read_number(sequence),
                 row=decode_row(row),
             )
@@ -273,8 +273,8 @@ def read_statement(payload: bytes, signature: bytes) -> SignedClosingStatement:
                 rank=read_number(rank),
                 digest=digest,
                 own_shares=read_shares(own),
-                outbox=tuple(_debt(one) for one in outbox),
-                last_in=tuple(read_number(one) for one in last_in),
+                outbox=tuple(_debt(item) for item in outbox),
+                last_in=tuple(read_number(item) for item in last_in),
             )
             return SignedClosingStatement(
                 currency=read_domain_id(name),
@@ -330,7 +330,7 @@ def decode_signed_statement(encoded: bytes) -> SignedClosingStatement:
 
 def _debt(value: Value) -> tuple[int, int, int]:
     match value:
-        case (place, sequence, shares):
-            return read_number(place), read_number(sequence), read_shares(shares)
+        case (index, sequence, shares):
+            return read_number(index), read_number(sequence), read_shares(shares)
         case _:
             raise Malformed("invalid pending transfer in closing statement")

@@ -125,7 +125,7 @@ class RollbackDetector:
             return False
         waited_seconds = now - self._met_seconds
         is_anybody_coming = waited_seconds < ASK_SECONDS_MIN or any(
-            one in self._heard for one in missing
+            node_id in self._heard for node_id in missing
         )
         return not is_anybody_coming or waited_seconds >= ASK_SECONDS_MAX
 
@@ -134,17 +134,19 @@ class RollbackDetector:
         if self._is_fresh or self._account.book.incarnation <= 1:
             return ()
         return tuple(
-            one for one in self._missing() if one in self._heard and one not in self._distrusted
+            node_id
+            for node_id in self._missing()
+            if node_id in self._heard and node_id not in self._distrusted
         )
 
     def _missing(self) -> tuple[NodeId, ...]:
-        book, confirmed, gone = self._account.book, self._confirmed, self._gone
-        if len(confirmed) + 1 == len(book.members):
+        state, confirmed, gone = self._account.book, self._confirmed, self._gone
+        if len(confirmed) + 1 == len(state.members):
             return ()  # only members can confirm, so all have
         return tuple(
-            one
-            for one in book.members
-            if one not in confirmed and one not in gone and one != book.node_id
+            node_id
+            for node_id in state.members
+            if node_id not in confirmed and node_id not in gone and node_id != state.node_id
         )
 
     def hear_row(self, row: AccountReport) -> None:
@@ -161,30 +163,34 @@ class RollbackDetector:
     def hear_asked(self, asker: NodeId, asked: RollbackQuery, row: AccountReport) -> None:
         """Reply with the requester's last credited transfer and highest known incarnation."""
         account = self._account
-        book = account.book
-        if book.epoch is None or asker not in book.members:
+        state = account.book
+        if state.epoch is None or asker not in state.members:
             return
         number = 0 if account.is_deaf else account.ahead.last_in.get(asker, 0)
-        number = max(number, book.last_in.get(asker, 0))
-        told = replace(row, credits=(Credit(giver=asker, sequence=number),))
-        known_life = self._lives.get(asker, 0)
+        number = max(number, state.last_in.get(asker, 0))
+        report = replace(row, credits=(Credit(giver=asker, sequence=number),))
+        known_incarnation = self._lives.get(asker, 0)
         recalled = RollbackResponse(
-            epoch=book.epoch, life=asked.life, known_life=known_life, sequence=number, row=told
+            epoch=state.epoch,
+            life=asked.life,
+            known_life=known_incarnation,
+            sequence=number,
+            row=report,
         )
         account.say((asker,), recalled)
 
     def hear_recalled(self, witness: NodeId, recalled: RollbackResponse) -> None:
         """Treat a response as a confirmation or as evidence of rollback."""
         account = self._account
-        book = account.book
-        if witness not in book.members or recalled.life != book.incarnation:
+        state = account.book
+        if witness not in state.members or recalled.life != state.incarnation:
             return
-        if recalled.known_life > book.incarnation:
+        if recalled.known_life > state.incarnation:
             self._claim(witness, f"incarnation {recalled.known_life} (local: {recalled.life})")
         elif self._has_forgotten_its_word(recalled):
             number = recalled.epoch.number
             self._claim(witness, f"this node's consent to epoch {number} (not recorded locally)")
-        elif recalled.epoch != book.epoch or account.is_deaf:
+        elif recalled.epoch != state.epoch or account.is_deaf:
             self._confirmed[witness] = None  # sequences of different epochs are not comparable
         elif recalled.sequence <= account.ahead.out_sequences.get(witness, 0):
             self._confirmed[witness] = None
@@ -246,11 +252,13 @@ class RollbackDetector:
     @property
     def claims(self) -> Mapping[NodeId, str]:
         """Evidence of a local rollback, by peer."""
-        return {one: what for one, what in self._claims.items() if one not in self._gone}
+        return {
+            node_id: what for node_id, what in self._claims.items() if node_id not in self._gone
+        }
 
     def _judge(self) -> None:
         account, claims = self._account, self.claims
-        names = " and ".join(sorted(one.short for one in claims))
+        names = " and ".join(sorted(node_id.short for node_id in claims))
         if not claims:
             account.release(_HOLD)
         elif len(claims) < WITNESSES:

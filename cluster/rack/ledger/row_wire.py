@@ -36,8 +36,8 @@ def encode_row(row: AccountReport) -> Document:
         ),
         row.is_refusing,
         row.is_frozen,
-        tuple((one.to, one.sequence, one.shares) for one in row.promises[:PROMISES_MAX]),
-        tuple((one.giver, one.sequence) for one in row.credits[:CREDITS_MAX]),
+        tuple((item.to, item.sequence, item.shares) for item in row.promises[:PROMISES_MAX]),
+        tuple((item.giver, item.sequence) for item in row.credits[:CREDITS_MAX]),
     )
 
 
@@ -65,8 +65,8 @@ def decode_row(document: Document) -> AccountReport:
                 wants=_wants(wants),
                 is_refusing=is_refusing,
                 is_frozen=is_frozen,
-                promises=tuple(_promise(one) for one in promises[:PROMISES_MAX]),
-                credits=tuple(_credit(one) for one in credits[:CREDITS_MAX]),
+                promises=tuple(_promise(item) for item in promises[:PROMISES_MAX]),
+                credits=tuple(_credit(item) for item in credits[:CREDITS_MAX]),
             )
         case _:
             raise Malformed("invalid power account report")
@@ -99,8 +99,8 @@ def _promise(value: Value) -> PendingTransfer:
 
 def _credit(value: Value) -> Credit:
     match value:
-        case (bytes() as giver, sequence):
-            return Credit(giver=NodeId.from_wire(giver), sequence=read_number(sequence))
+        case (bytes() as donor, sequence):
+            return Credit(giver=NodeId.from_wire(donor), sequence=read_number(sequence))
         case _:
             raise Malformed("invalid credit in power account report")
 

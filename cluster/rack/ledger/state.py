@@ -205,19 +205,19 @@ def apply_entry(book: LedgerState, entry: LedgerEntry) -> LedgerState:
             )
         case Debited():
             return _debit(book, entry)
-        case Credited(giver=giver, sequence=sequence, shares=shares):
-            if sequence != book.last_in.get(giver, 0) + 1 or shares <= 0 or not book.is_open:
-                raise Malformed(f"credit from {giver.short} is out of sequence")
+        case Credited(giver=donor, sequence=sequence, shares=shares):
+            if sequence != book.last_in.get(donor, 0) + 1 or shares <= 0 or not book.is_open:
+                raise Malformed(f"credit from {donor.short} is out of sequence")
             return replace(
                 book,
                 own_shares=book.own_shares + shares,
-                last_in={**book.last_in, giver: sequence},
+                last_in={**book.last_in, donor: sequence},
             )
         case Settled(to=to, sequence=sequence):
             debt = book.outbox.get(to)
             if debt is None or debt.sequence != sequence:
                 raise Malformed(f"receipt from {to.short} matches no pending transfer")
-            left = {node_id: one for node_id, one in book.outbox.items() if node_id != to}
+            left = {node_id: transfer for node_id, transfer in book.outbox.items() if node_id != to}
             return replace(book, outbox=left)
         case BudgetTaken(version=version):
             return replace(book, version=version)
@@ -243,32 +243,32 @@ def apply_entry(book: LedgerState, entry: LedgerEntry) -> LedgerState:
             raise Malformed(f"unexpected ledger entry: {type(entry).__name__}")
 
 
-def _can_open(book: LedgerState, entry: Opened) -> bool:
-    is_later = book.epoch is None or entry.epoch > book.epoch
-    return book.is_blank and is_later and 0 <= entry.own_shares <= SHARES_TOTAL
+def _can_open(state: LedgerState, entry: Opened) -> bool:
+    is_later = state.epoch is None or entry.epoch > state.epoch
+    return state.is_blank and is_later and 0 <= entry.own_shares <= SHARES_TOTAL
 
 
-def _debit(book: LedgerState, entry: Debited) -> LedgerState:
+def _debit(state: LedgerState, entry: Debited) -> LedgerState:
     to = entry.to
-    if entry.sequence != book.out_sequences.get(to, 0) + 1 or to in book.outbox:
+    if entry.sequence != state.out_sequences.get(to, 0) + 1 or to in state.outbox:
         raise Malformed(f"debit for {to.short} is out of sequence")
-    if not 0 < entry.shares <= book.own_shares:
+    if not 0 < entry.shares <= state.own_shares:
         raise Malformed(
-            f"invalid debit of {entry.shares} shares from a balance of {book.own_shares}"
+            f"invalid debit of {entry.shares} shares from a balance of {state.own_shares}"
         )
     return replace(
-        book,
-        own_shares=book.own_shares - entry.shares,
-        outbox={**book.outbox, to: OutboxTransfer(sequence=entry.sequence, shares=entry.shares)},
-        out_sequences={**book.out_sequences, to: entry.sequence},
+        state,
+        own_shares=state.own_shares - entry.shares,
+        outbox={**state.outbox, to: OutboxTransfer(sequence=entry.sequence, shares=entry.shares)},
+        out_sequences={**state.out_sequences, to: entry.sequence},
     )
 
 
-def _switch(book: LedgerState, entry: Switched) -> LedgerState:
-    if book.epoch is None or entry.epoch.number != book.epoch.number + 1:
+def _switch(state: LedgerState, entry: Switched) -> LedgerState:
+    if state.epoch is None or entry.epoch.number != state.epoch.number + 1:
         raise Malformed("epoch is out of sequence")
     return replace(
-        book,
+        state,
         epoch=entry.epoch,
         members=entry.members,
         own_shares=entry.own_shares,

@@ -48,8 +48,8 @@ def _encode(entry: LedgerEntry) -> Document:
             return (*opened, entry.founded) if entry.founded else opened
         case Debited(to=to, sequence=sequence, shares=shares):
             return "debited", to, sequence, shares
-        case Credited(giver=giver, sequence=sequence, shares=shares):
-            return "credited", giver, sequence, shares
+        case Credited(giver=donor, sequence=sequence, shares=shares):
+            return "credited", donor, sequence, shares
         case Settled(to=to, sequence=sequence):
             return "settled", to, sequence
         case BudgetTaken(version=version):
@@ -64,28 +64,28 @@ def _encode(entry: LedgerEntry) -> Document:
             return "switched", entry.epoch, entry.members, entry.own_shares, entry.statement
         case Quarantined(reason=reason):
             return "quarantined", reason
-        case LedgerSnapshot(book=book):
-            return "summed", _encode_state(book)
+        case LedgerSnapshot(book=state):
+            return "summed", _encode_state(state)
 
 
-def _encode_state(book: LedgerState) -> Document:
-    frozen = book.frozen
-    later = (book.founded,) if book.founded else ()
+def _encode_state(state: LedgerState) -> Document:
+    frozen = state.frozen
+    later = (state.founded,) if state.founded else ()
     return (
-        book.node_id,
-        book.currency,
-        book.incarnation,
-        book.epoch,
-        book.members,
-        book.own_shares,
-        _version(book.version),
-        _version(book.complied),
-        tuple((to, debt.sequence, debt.shares) for to, debt in sorted(book.outbox.items())),
-        tuple(sorted(book.out_sequences.items())),
-        tuple(sorted(book.last_in.items())),
+        state.node_id,
+        state.currency,
+        state.incarnation,
+        state.epoch,
+        state.members,
+        state.own_shares,
+        _version(state.version),
+        _version(state.complied),
+        tuple((to, debt.sequence, debt.shares) for to, debt in sorted(state.outbox.items())),
+        tuple(sorted(state.out_sequences.items())),
+        tuple(sorted(state.last_in.items())),
         None if frozen is None else (frozen.rank, frozen.digest),
-        book.last_statement,
-        book.quarantine,
+        state.last_statement,
+        state.quarantine,
         *later,
     )
 
@@ -112,8 +112,8 @@ def _decode(document: Document) -> LedgerEntry:
             )
         case "debited", bytes() as to, int() as sequence, int() as shares:
             return Debited(to=NodeId.from_wire(to), sequence=sequence, shares=shares)
-        case "credited", bytes() as giver, int() as sequence, int() as shares:
-            return Credited(giver=NodeId.from_wire(giver), sequence=sequence, shares=shares)
+        case "credited", bytes() as donor, int() as sequence, int() as shares:
+            return Credited(giver=NodeId.from_wire(donor), sequence=sequence, shares=shares)
         case "settled", bytes() as to, int() as sequence:
             return Settled(to=NodeId.from_wire(to), sequence=sequence)
         case "budget", version:
@@ -133,8 +133,8 @@ def _decode(document: Document) -> LedgerEntry:
             )
         case "quarantined", str() as reason:
             return Quarantined(reason=reason)
-        case "summed", tuple() as book:
-            return LedgerSnapshot(book=_decode_state(book))
+        case "summed", tuple() as encoded_state:
+            return LedgerSnapshot(book=_decode_state(encoded_state))
         case _:
             raise Malformed("this version cannot read a ledger entry")
 
@@ -143,7 +143,7 @@ def _decode_state(document: Document) -> LedgerState:
     match document:
         case (
             bytes() as node_id,
-            str() as currency,
+            str() as domain_id,
             int() as incarnation,
             epoch,
             members,
@@ -160,14 +160,14 @@ def _decode_state(document: Document) -> LedgerState:
         ):
             return LedgerState(
                 node_id=NodeId.from_wire(node_id),
-                currency=read_domain_id(currency),
+                currency=read_domain_id(domain_id),
                 incarnation=incarnation,
                 epoch=None if epoch is None else read_epoch(epoch),
                 members=_nodes(members),
                 own_shares=own,
                 version=read_version(version),
                 complied=read_version(complied),
-                outbox=dict(_debt(one) for one in outbox),
+                outbox=dict(_debt(item) for item in outbox),
                 out_sequences=_sequences(out_sequences),
                 last_in=_sequences(last_in),
                 frozen=_frozen(frozen),
@@ -223,7 +223,7 @@ def _sequence(value: Value) -> tuple[NodeId, int]:
 def _nodes(value: Value) -> tuple[NodeId, ...]:
     if not isinstance(value, tuple):
         raise Malformed("members must be a list of nodes")
-    return tuple(NodeId.from_wire(one) for one in value)
+    return tuple(NodeId.from_wire(item) for item in value)
 
 
 def _version(version: BudgetVersion) -> Document:

@@ -97,14 +97,16 @@ class Transfers:
                 self._resends[to] = (now + wait_seconds, wait_seconds)
 
     def _send(self, to: NodeId, row: AccountReport, *, copies: int) -> bool:
-        book = self._account.book
-        debt = book.outbox.get(to)
-        if debt is None or book.epoch is None:
+        state = self._account.book
+        debt = state.outbox.get(to)
+        if debt is None or state.epoch is None:
             self._resends.pop(to, None)
             return False
-        first = sorted(row.promises, key=lambda one: one.to != to)  # must survive truncation
+        first = sorted(
+            row.promises, key=lambda transfer: transfer.to != to
+        )  # must survive truncation
         row = replace(row, promises=tuple(first))
-        grant = Grant(epoch=book.epoch, sequence=debt.sequence, shares=debt.shares, row=row)
+        grant = Grant(epoch=state.epoch, sequence=debt.sequence, shares=debt.shares, row=row)
         self._account.say((to,), grant, copies=copies)
         return True
 
@@ -120,10 +122,10 @@ class Transfers:
     ) -> None:
         """Credit a valid grant, or acknowledge it again if it is already durable."""
         account = self._account
-        book = account.book
-        if grant.epoch != book.epoch or giver not in book.members:
+        state = account.book
+        if grant.epoch != state.epoch or giver not in state.members:
             return
-        if grant.sequence <= book.last_in.get(giver, 0):
+        if grant.sequence <= state.last_in.get(giver, 0):
             self._acknowledge(giver, row)
             return
         last = account.ahead.last_in.get(giver, 0)
@@ -138,7 +140,7 @@ class Transfers:
         if self._is_covered(giver, grant):
             account.keep(Credited(giver=giver, sequence=grant.sequence, shares=grant.shares))
 
-    def _is_covered(self, giver: NodeId, grant: Grant) -> bool:
+    def _is_covered(self, donor: NodeId, grant: Grant) -> bool:
         """Whether the sender's report, under the same signature, backs the grant.
 
         The grant must appear in the report, where peers can audit it, and fit in the total with the
@@ -149,18 +151,18 @@ class Transfers:
         promise = PendingTransfer(to=to, sequence=grant.sequence, shares=grant.shares)
         if promise not in row.promises or grant.shares + own > SHARES_TOTAL:
             account.alarm(
-                f"{giver.short} granted more shares than its account or the power domain holds; "
+                f"{donor.short} granted more shares than its account or the power domain holds; "
                 "the transfer is rejected"
             )
             return False
-        return row.shares + sum(one.shares for one in row.promises) + own <= SHARES_TOTAL
+        return row.shares + sum(transfer.shares for transfer in row.promises) + own <= SHARES_TOTAL
 
-    def _acknowledge(self, giver: NodeId, row: AccountReport) -> None:
+    def _acknowledge(self, donor: NodeId, row: AccountReport) -> None:
         """Acknowledge the last credited sequence, which also reveals a sender's rollback."""
-        book = self._account.book
-        last = book.last_in.get(giver, 0)
-        if book.epoch is not None and last:
-            self._account.say((giver,), Receipt(epoch=book.epoch, sequence=last, row=row))
+        state = self._account.book
+        last = state.last_in.get(donor, 0)
+        if state.epoch is not None and last:
+            self._account.say((donor,), Receipt(epoch=state.epoch, sequence=last, row=row))
 
     def hear_receipt(self, taker: NodeId, receipt: Receipt) -> None:
         """Complete an acknowledged transfer."""
@@ -181,9 +183,9 @@ class Transfers:
             case Debited(to=to):
                 self._send(to, row, copies=GRANT_COPIES)
                 self._resends[to] = (now + RESEND_FIRST_SECONDS, RESEND_FIRST_SECONDS)
-            case Credited(giver=giver):
-                self._credited_seconds[giver] = now
-                self._acknowledge(giver, row)
+            case Credited(giver=donor):
+                self._credited_seconds[donor] = now
+                self._acknowledge(donor, row)
             case Settled(to=to):
                 self._resends.pop(to, None)
             case _:
@@ -211,7 +213,7 @@ class Transfers:
         """Return the last credit from each recent sender."""
         last_in = self._account.book.last_in
         return tuple(
-            Credit(giver=giver, sequence=last_in[giver])
-            for giver, at in self._credited_seconds.items()
-            if now - at < CREDIT_TOLD_SECONDS and giver in last_in
+            Credit(giver=donor, sequence=last_in[donor])
+            for donor, at in self._credited_seconds.items()
+            if now - at < CREDIT_TOLD_SECONDS and donor in last_in
         )

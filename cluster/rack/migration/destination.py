@@ -353,5 +353,5 @@ class MigrationDestination:
             self._judge.drop_place(job)
 
 
-def _refuse(asked: Question, reason: str) -> InboundResponse:
-    return InboundResponse(reply=Refused(job=asked.job, epoch=asked.epoch, reason=reason))
+def _refuse(request: Question, reason: str) -> InboundResponse:
+    return InboundResponse(reply=Refused(job=request.job, epoch=request.epoch, reason=reason))

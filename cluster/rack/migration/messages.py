@@ -268,4 +268,4 @@ def _read_reason(text: str) -> str:
 
 def printable(text: str) -> str:
     """Replace unprintable characters with question marks."""
-    return "".join(one if one.isprintable() else "?" for one in text)
+    return "".join(char if char.isprintable() else "?" for char in text)

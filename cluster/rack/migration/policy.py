@@ -172,9 +172,9 @@ def propose(
 ) -> list[EvictionRequest]:
     """Return the jobs that should leave: by cause, then running jobs, then least progress lost."""
     requests = [
-        EvictionRequest(job=job.job, cause=found[0], evidence=found[1])
+        EvictionRequest(job=job.job, cause=reason[0], evidence=reason[1])
         for job in sorted(jobs, key=lambda job: (not job.is_running, _lost(job), job.job))
-        if (found := cause_of(conditions, job))
+        if (reason := cause_of(conditions, job))
     ]
     return sorted(requests, key=lambda request: request.cause)
 

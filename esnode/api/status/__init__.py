@@ -317,15 +317,15 @@ def _absences(snapshot: Snapshot) -> dict[str, list[AbsentValue]]:
         ("gpu", snapshot.gpu_inventory),
         *((f"app:{endpoint.endpoint}", endpoint) for endpoint in snapshot.app.endpoints),
     )
-    found = {name: [describe_absence(a) for a in part.absent] for name, part in parts if part}
+    absences = {name: [describe_absence(a) for a in part.absent] for name, part in parts if part}
     for status in snapshot.sources:
         if status.state == "unavailable" and not status.target:
-            found.setdefault(status.collector, []).append(
+            absences.setdefault(status.collector, []).append(
                 {"what": status.collector, "reason": status.reason}
             )
     if snapshot.gpu_jobs.unplaced:
         reason = "allocated to a job or pod, but matches no known GPU"
-        found["gpu_jobs"] = [{"what": d, "reason": reason} for d in snapshot.gpu_jobs.unplaced]
+        absences["gpu_jobs"] = [{"what": d, "reason": reason} for d in snapshot.gpu_jobs.unplaced]
     if snapshot.power.node is None:
-        found["node_power"].append({"what": "node_power", "reason": NO_NODE_POWER})
-    return {name: absences for name, absences in found.items() if absences}
+        absences["node_power"].append({"what": "node_power", "reason": NO_NODE_POWER})
+    return {name: absences for name, absences in absences.items() if absences}

@@ -67,13 +67,13 @@ class Redactor:
         return self._redact_text(document) if isinstance(document, str) else document
 
     def _redact_text(self, text: str) -> str:
-        found = sorted((value for value in self._kinds if value in text), key=len, reverse=True)
-        if found:
+        secrets = sorted((value for value in self._kinds if value in text), key=len, reverse=True)
+        if secrets:
             pattern = "|".join(
                 re.escape(value)
                 if self._kinds[value] == "secret"
                 else rf"(?<!\w){re.escape(value)}(?!\w)"
-                for value in found
+                for value in secrets
             )
             text = re.sub(pattern, lambda m: self._placeholder(self._kinds[m[0]], m[0]), text)
         return _PATTERNS.sub(self._replace, text)

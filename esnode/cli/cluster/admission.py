@@ -171,14 +171,14 @@ def approve(
     from cluster.identity.operator_records import NodeApproved
 
     session = operator_session(ctx, operator_dir, cluster_name, socket_path)
-    found = find_node(
+    row = find_node(
         session.status(),
         node,
         allows_unknown=invite is not None,
         hint="for a pending node, pass ID --invite SERIAL as shown by `esnode cluster status`",
     )
-    serial = parse_serial(invite) if invite is not None else invite_serial_of(found)
-    statement = NodeApproved(node_id=node_id_of(found), invite_serial=serial)
+    serial = parse_serial(invite) if invite is not None else invite_serial_of(row)
+    statement = NodeApproved(node_id=node_id_of(row), invite_serial=serial)
     print_accepted(session.say(statement), as_json=as_json)
 
 
@@ -209,11 +209,11 @@ def remove(
     from cluster.identity.operator_records import NodeRemoved
 
     session = operator_session(ctx, operator_dir, cluster_name, socket_path)
-    found = find_node(session.status(), node)
-    statement = NodeRemoved(node_id=node_id_of(found), serial=serial_of(found))
-    works = " (prefer `esnode cluster leave` on that node)" if _is_alive(found) else ""
-    question = f"{_node_label(found)} is {found['state']}{works}. Remove it from the cluster?"
-    _note_reserved_power(session, found)
+    row = find_node(session.status(), node)
+    statement = NodeRemoved(node_id=node_id_of(row), serial=serial_of(row))
+    works = " (prefer `esnode cluster leave` on that node)" if _is_alive(row) else ""
+    question = f"{_node_label(row)} is {row['state']}{works}. Remove it from the cluster?"
+    _note_reserved_power(session, row)
     confirm(question, is_sure=is_sure)
     print_accepted(session.say(statement), as_json=as_json)
 
@@ -265,11 +265,9 @@ def forget(
 
     requested = parse_node_name(name)
     session = operator_session(ctx, operator_dir, cluster_name, socket_path)
-    found = _find_old_node(session.status(), requested, old_id)
-    statement = NameForgotten(name=requested, node_id=node_id_of(found))
-    confirm(
-        f"Take the name {requested} from {_node_label(found)}, {found['state']}?", is_sure=is_sure
-    )
+    row = _find_old_node(session.status(), requested, old_id)
+    statement = NameForgotten(name=requested, node_id=node_id_of(row))
+    confirm(f"Take the name {requested} from {_node_label(row)}, {row['state']}?", is_sure=is_sure)
     print_accepted(session.say(statement), as_json=as_json)
 
 
@@ -331,10 +329,10 @@ def revoke(
     status = session.status()
     by_authority = False
     if node is not None:
-        found = find_node(status, node)
-        statement = NodeRevoked(node_id=node_id_of(found), note=reason)
-        _note_reserved_power(session, found)
-        question = f"Permanently revoke the key of {_node_label(found)}?"
+        row = find_node(status, node)
+        statement = NodeRevoked(node_id=node_id_of(row), note=reason)
+        _note_reserved_power(session, row)
+        question = f"Permanently revoke the key of {_node_label(row)}?"
     else:
         serial = parse_serial(certificate or "")
         statement = CertificateRevoked(serial=serial, note=reason)

@@ -89,18 +89,18 @@ def drain(
     wait_seconds = seconds_of("--wait", wait)  # reject a bad value before the drain is signed
     session = operator_session(ctx, keys["operator_dir"], keys["cluster_name"], keys["socket_path"])
     cluster = session.status()
-    found = find_node(cluster, node)
-    print_accepted(_submit_drain(session, found, is_on=True, reason=reason), as_json=as_json)
+    row = find_node(cluster, node)
+    print_accepted(_submit_drain(session, row, is_on=True, reason=reason), as_json=as_json)
     with message_on_interrupt(
-        f"{found['name']} is still draining; follow it with `esnode migrations` on that node, or "
-        f"cancel with `esnode cluster undrain {found['name']}`"
+        f"{row['name']} is still draining; follow it with `esnode migrations` on that node, or "
+        f"cancel with `esnode cluster undrain {row['name']}`"
     ):
-        is_empty = _follow(session, found, wait)
+        is_empty = _follow(session, row, wait)
     if wait_seconds:
         from esnode.cli.shared.forwarding import endpoint_for_node
 
         _report_lost_progress(
-            endpoint_for_node(ctx, session.door, via=cluster["asked"]["id"], to=found["id"])
+            endpoint_for_node(ctx, session.door, via=cluster["asked"]["id"], to=row["id"])
         )
     if not is_empty:
         ctx.exit(EXIT_DEGRADED)
@@ -119,8 +119,8 @@ def undrain(ctx: click.Context, /, node: str, as_json: bool, **keys: str | None)
       esnode cluster undrain gpu-07
     """
     session = operator_session(ctx, keys["operator_dir"], keys["cluster_name"], keys["socket_path"])
-    found = find_node(session.status(), node)
-    print_accepted(_submit_drain(session, found, is_on=False, reason=""), as_json=as_json)
+    row = find_node(session.status(), node)
+    print_accepted(_submit_drain(session, row, is_on=False, reason=""), as_json=as_json)
 
 
 def _submit_drain(
@@ -142,26 +142,26 @@ def _follow(session: OperatorSession, node: dict[str, Any], wait: str) -> bool:
     last_printed = ""
     printed_by_job: dict[str, str] = {}
     while True:
-        found = next(one for one in session.status()["nodes"] if one["id"] == node["id"])
-        name, flags = found["name"], found["flags"] or []
+        row = next(row for row in session.status()["nodes"] if row["id"] == node["id"])
+        name, flags = row["name"], row["flags"] or []
         if DRAINED in flags:
             note(f"{name} is drained: no jobs or migrations remain")
             return True
         is_acknowledged = DRAINING in flags
         line = (
-            f"{name} has {_job_counts(found)}"
+            f"{name} has {_job_counts(row)}"
             if is_acknowledged
             else f"{name} has not acknowledged the drain yet"
         )
         if line != last_printed:
             note(line)
             last_printed = line
-        for job, reason in _blocked_jobs(session.door, found) if is_acknowledged else ():
+        for job, reason in _blocked_jobs(session.door, row) if is_acknowledged else ():
             words = _FIGURES.sub("", reason)  # ignore changes in countdowns
             if printed_by_job.get(job) != words:
                 note(f"  {job} is still there: {reason}")
             printed_by_job[job] = words
-        for text in _scheduler_obstacles(session.door, found) if is_acknowledged else ():
+        for text in _scheduler_obstacles(session.door, row) if is_acknowledged else ():
             if (words := _FIGURES.sub("", text)) not in printed_by_job:
                 note(f"  {text}")
             printed_by_job[words] = text

@@ -106,7 +106,7 @@ class EventLines:
         """Widen the columns to fit these events."""
         for event in events:
             cells = _cells(event)[: len(self._widths)]
-            self._widths = [max(one) for one in zip(self._widths, map(len, cells), strict=True)]
+            self._widths = [max(pair) for pair in zip(self._widths, map(len, cells), strict=True)]
 
     def line(self, event: Mapping[str, Any]) -> str:
         """Format one event."""

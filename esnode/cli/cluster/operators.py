@@ -170,24 +170,25 @@ def remove_operator(
 
     session = operator_session(ctx, operator_dir, cluster_name, socket_path)
     operator_log = verify_log(fetch_log(session.door), session.folder.authority)
-    found = [
+    matches = [
         identity
         for identity in operator_log.log.operators.values()
         if name in (identity.name, str(identity.operator_id), f"{identity.serial:x}")
     ]
-    if len(found) != 1:
-        known = ", ".join(
+    if len(matches) != 1:
+        choices = ", ".join(
             f"{identity.name} ({identity.serial:x})"
             for identity in operator_log.log.operators.values()
         )
         fail(
-            f"{'several operators are' if found else 'no operator is'} called {name!r} (known: "
-            f"{known or 'none'}); pass a serial. To revoke an operator who is not in the log yet, "
+            f"{'several operators are' if matches else 'no operator is'} called {name!r} (known: "
+            f"{choices or 'none'}); pass a serial. "
+            "To revoke an operator who is not in the log yet, "
             "run `esnode cluster revoke --certificate SERIAL`",
             code=EXIT_USAGE,
         )
-    confirm(f"Revoke operator {found[0].name} ({found[0].operator_id.short})?", is_sure=is_sure)
-    statement = CertificateRevoked(serial=found[0].serial, note=reason)
+    confirm(f"Revoke operator {matches[0].name} ({matches[0].operator_id.short})?", is_sure=is_sure)
+    statement = CertificateRevoked(serial=matches[0].serial, note=reason)
     print_accepted(session.say(statement, by_authority=True), as_json=as_json)
 
 

@@ -256,8 +256,9 @@ def views(document: ClusterStatus, look: TableStyle) -> str:
         lines.append(look.paint(f" {name}: view {cell_text(view.get('digest'))[:8]}, sees {sees}",
                                 "warning"))  # fmt: skip
         lines += [
-            f"   {cell_text(one.get('subject'))} is {cell_text(one.get('state'))} there, "
-            f"{cell_text(one.get('here'))} here"
-            for one in view.get("disagreements") or []
+            f"   {cell_text(disagreement.get('subject'))} is "
+            f"{cell_text(disagreement.get('state'))} there, "
+            f"{cell_text(disagreement.get('here'))} here"
+            for disagreement in view.get("disagreements") or []
         ]
     return at_width("\n".join(lines), look.width)

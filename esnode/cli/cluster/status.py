@@ -121,8 +121,8 @@ def status(
         if as_json:
             return json.dumps(document)
         if node is not None:
-            found = find_node(document, node)
-            return render_node(found, units=options.look.units, paint=options.look.paint)
+            row = find_node(document, node)
+            return render_node(row, units=options.look.units, paint=options.look.paint)
         return render(cast("ClusterStatus", document), _at_width(options, width))
 
     if watch is not None:

@@ -118,8 +118,8 @@ def demo(
         )  # fmt: skip
         show_cluster(ctx, folder, wished)
         return
-    wish = SingleNodeOptions(hardware=spec, is_once=once, as_json=as_json, seconds=seconds)
-    _show_one(ctx, folder, wish)
+    options = SingleNodeOptions(hardware=spec, is_once=once, as_json=as_json, seconds=seconds)
+    _show_one(ctx, folder, options)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -132,14 +132,14 @@ class SingleNodeOptions:
     seconds: float | None
 
 
-def _show_one(ctx: click.Context, folder: Path, wish: SingleNodeOptions) -> None:
+def _show_one(ctx: click.Context, folder: Path, options: SingleNodeOptions) -> None:
     try:
-        with running_agent(folder, wish.hardware) as url, exit_on_demo_error():
-            if wish.is_once:
-                _show_once(ctx, folder, url, as_json=wish.as_json)
+        with running_agent(folder, options.hardware) as url, exit_on_demo_error():
+            if options.is_once:
+                _show_once(ctx, folder, url, as_json=options.as_json)
             else:
                 with demo_console(folder, "gpu") as caption:
-                    _show_live(ctx, folder, url, wish.seconds, caption)
+                    _show_live(ctx, folder, url, options.seconds, caption)
     except KeyboardInterrupt:
         pass
     finally:
@@ -176,9 +176,13 @@ def running_agent(folder: Path, hardware: str) -> Iterator[str]:
         "--scrape-interval", "1s", "--enable-ipmi", "false",
     ]  # fmt: skip
     log = folder / "agent.log"
-    kept = {name: text for name, text in os.environ.items() if not name.startswith("ESNODE_")}
+    inherited_env = {
+        name: text for name, text in os.environ.items() if not name.startswith("ESNODE_")
+    }
     with log.open("wb") as output:
-        process = subprocess.Popen(command, stdout=output, stderr=output, env=kept, cwd=folder)
+        process = subprocess.Popen(
+            command, stdout=output, stderr=output, env=inherited_env, cwd=folder
+        )
     try:
         deadline = monotonic_seconds() + START_SECONDS
         while (url := announced_address(folder)) is None:
@@ -234,9 +238,9 @@ def _show_live(
         passed = monotonic_seconds() - started
         if seconds is not None and passed >= seconds:
             return
-        wanted = int(passed / SCENE_SECONDS) % len(SCENES)
-        if wanted != scene:
-            scene = wanted
+        scene_index = int(passed / SCENE_SECONDS) % len(SCENES)
+        if scene_index != scene:
+            scene = scene_index
             apply_load(folder, SCENES[scene][1])
         text = render(fetch_status(url), is_colored=wants_color(ctx))
         head = f"esnode demo  {url}  {SCENES[scene][0]}  (Ctrl-C to exit)"

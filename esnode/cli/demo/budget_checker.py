@@ -96,7 +96,8 @@ class MachineHistory:
     def _read_boards(self) -> None:
         machine = json.loads(self._path.read_bytes())["state"]["machine"]
         self.gpus = {
-            str(one["uuid"]): GpuLimitHistory(board=BOARDS[one["part"]]) for one in machine["gpus"]
+            str(value["uuid"]): GpuLimitHistory(board=BOARDS[value["part"]])
+            for value in machine["gpus"]
         }
 
     def _take(self, line: dict[str, object]) -> int:
@@ -119,7 +120,7 @@ class MachineHistory:
     def in_force_watts(self, at_seconds: float) -> int | None:
         """Sum the effective GPU limits at an instant; None if any is unknown."""
         known = [gpu.in_force_watts(at_seconds) for gpu in self.gpus.values()]
-        watts = [one for one in known if one is not None]
+        watts = [value for value in known if value is not None]
         return sum(watts) if watts and len(watts) == len(known) else None
 
 
@@ -198,12 +199,12 @@ class BudgetChecker:
         for number, machine in enumerate(self.machines):
             for uuid, gpu in machine.gpus.items():
                 key, limits = (number, uuid), gpu.limits
-                for place in range(self._taken.get(key, 0), len(limits)):
-                    at, watts = limits[place]
+                for index in range(self._taken.get(key, 0), len(limits)):
+                    at, watts = limits[index]
                     heapq.heappush(self._due, (at, 0, number, uuid, watts))
-                    if place:
+                    if index:
                         end = at + gpu.board.settle_seconds
-                        heapq.heappush(self._due, (end, 1, number, uuid, limits[place - 1][1]))
+                        heapq.heappush(self._due, (end, 1, number, uuid, limits[index - 1][1]))
                 self._taken[key] = len(limits)
 
     def _judge(self, until_seconds: float) -> None:
@@ -264,4 +265,4 @@ class BudgetChecker:
 
 def total(verdicts: Sequence[BudgetCheckResult]) -> tuple[int, int]:
     """Return the numbers of checks and violations over all racks."""
-    return sum(one.instants for one in verdicts), sum(one.over for one in verdicts)
+    return sum(value.instants for value in verdicts), sum(value.over for value in verdicts)

@@ -49,7 +49,7 @@ class Chaos:
             self._victim = None
 
     def _inject_fault(self, now: float) -> _Victim | None:
-        running = [one for one in self._machines if one.is_running]
+        running = [node for node in self._machines if node.is_running]
         if not running:
             return None
         machine = self._rng.choice(running)

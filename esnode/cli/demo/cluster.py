@@ -96,10 +96,12 @@ class DemoNode:
             "--efficiency-profile-path", str(profile), "--enforcement-mode", "enforce",
             "--enforcement-interval", "1s",
         ]  # fmt: skip
-        kept = {name: text for name, text in os.environ.items() if not name.startswith("ESNODE_")}
+        inherited_env = {
+            name: text for name, text in os.environ.items() if not name.startswith("ESNODE_")
+        }
         with (self.folder / "agent.log").open("ab") as output:
             self.process = subprocess.Popen(
-                command, stdout=output, stderr=output, env=kept, cwd=self.folder
+                command, stdout=output, stderr=output, env=inherited_env, cwd=self.folder
             )
 
     def kill(self) -> None:
@@ -202,12 +204,12 @@ class DemoCluster:
     def _address_of(self, machine: DemoNode) -> str:
         """Wait for the agent to start and return its gossip address."""
 
-        def asked() -> dict[str, Any] | None:
+        def poll() -> dict[str, Any] | None:
             if not machine.is_running:
                 raise DemoFailed(f"{machine.name} did not start: {machine.last_words()}")
             return machine.ask()
 
-        document = wait_for(asked, START_SECONDS, f"{machine.name} does not answer")
+        document = wait_for(poll, START_SECONDS, f"{machine.name} does not answer")
         return next(str(node["address"]) for node in document["nodes"] if node["is_asked"])
 
     def settled(self, *, has_budget: bool = False) -> dict[str, Any]:
@@ -217,7 +219,7 @@ class DemoCluster:
             DemoFailed: an agent exited, or the wait timed out.
         """
 
-        def asked() -> dict[str, Any] | None:
+        def poll() -> dict[str, Any] | None:
             for machine in self.machines:
                 if not machine.is_running:
                     raise DemoFailed(f"{machine.name} exited: {machine.last_words()}")
@@ -227,7 +229,7 @@ class DemoCluster:
             budgets = [rack["power"]["budget_watts"]["value"] for rack in document["racks"]]
             return None if has_budget and None in budgets else document
 
-        return wait_for(asked, SETTLE_SECONDS, "the cluster did not form")
+        return wait_for(poll, SETTLE_SECONDS, "the cluster did not form")
 
     def _is_complete(self, document: dict[str, Any]) -> bool:
         nodes = document["nodes"]
@@ -323,7 +325,7 @@ def rest_watts(hardware: str) -> int:
     """Return the maximum non-GPU draw of a hardware spec."""
     from esnode.drivers.simulated.parts import parse_spec
 
-    return math.ceil(sum(part.chassis_share_watts for part in parse_spec(hardware)))
+    return math.ceil(sum(model.chassis_share_watts for model in parse_spec(hardware)))
 
 
 def wait_for(
@@ -335,8 +337,8 @@ def wait_for(
         DemoFailed: the wait timed out.
     """
     deadline = monotonic_seconds() + seconds
-    while (found := look()) is None:
+    while (result := look()) is None:
         if monotonic_seconds() > deadline:
             raise DemoFailed(f"{complaint} within {seconds:g} s")
         time.sleep(0.1)
-    return found
+    return result

@@ -40,8 +40,10 @@ def demo_console(
         *([f"--operator-dir={operator_dir}"] if operator_dir else []),
         *([] if wants_color(ctx) else ["--no-color"]),
     ]  # fmt: skip
-    kept = {name: text for name, text in os.environ.items() if not name.startswith("ESNODE_")}
-    process = subprocess.Popen(command, env=kept, cwd=state_dir)
+    inherited_env = {
+        name: text for name, text in os.environ.items() if not name.startswith("ESNODE_")
+    }
+    process = subprocess.Popen(command, env=inherited_env, cwd=state_dir)
     closing, output, main_thread = threading.Event(), io.StringIO(), threading.get_ident()
 
     def interrupt_on_exit() -> None:

@@ -103,9 +103,9 @@ class MigrationScenario:
     def _find(self) -> tuple[DemoNode | None, dict[str, Any]]:
         for machine in self._machines:
             document = machine.ask(PATH, JOBS_SCHEMA) if machine.is_running else None
-            for one in () if document is None else document["jobs"]:
-                if one["id"] == self._job and one["state"] == "running":
-                    return machine, one
+            for job in () if document is None else document["jobs"]:
+                if job["id"] == self._job and job["state"] == "running":
+                    return machine, job
         return None, {}
 
 

@@ -59,12 +59,12 @@ class DemoRacks:
         )
         lowest, highest = power["cap"]["lowest_watts"], power["cap"]["highest_watts"]
         folder = self._demo.operator_folder
-        speaks = OperatorSession(door=first.door, path=folder, folder=load_operator(folder))
+        session = OperatorSession(door=first.door, path=folder, folder=load_operator(folder))
         for rack, machines in self._demo.racks().items():
-            wish = _rack_spec(rack, machines, (lowest, highest), self._wanted_watts)
-            _sign_genesis(speaks, wish)
-            self._budgets_watts[rack] = wish.budget_watts
-            tell(f"rack {rack} has a budget of {wish.budget_watts:,} W")
+            spec = _rack_spec(rack, machines, (lowest, highest), self._wanted_watts)
+            _sign_genesis(session, spec)
+            self._budgets_watts[rack] = spec.budget_watts
+            tell(f"rack {rack} has a budget of {spec.budget_watts:,} W")
         for rack, machines in self._demo.racks().items():
             for machine in machines:
                 self._wait_protected(rack, machine)
@@ -80,17 +80,17 @@ class DemoRacks:
     def _wait_protected(self, rack: str, machine: DemoNode) -> None:
         """Wait until this agent reports that the budget is enforced."""
 
-        def asked() -> dict[str, Any] | None:
+        def poll() -> dict[str, Any] | None:
             if not machine.is_running:
                 raise DemoFailed(f"{machine.name} exited: {machine.last_words()}")
             power = _power(machine)
             is_protected = power is not None and any(
-                one["grade"] in ("A", "B") for one in power["currencies"]
+                domain["grade"] in ("A", "B") for domain in power["currencies"]
             )
             return power if is_protected else None
 
         wait_for(
-            asked,
+            poll,
             PROTECTED_SECONDS,
             f"{machine.name} did not report the budget of rack {rack} as enforced",
         )
@@ -103,8 +103,8 @@ class DemoRacks:
         self._turn += 1
         working: list[str] = []
         for machines in self._demo.racks().values():
-            for place, machine in enumerate(machines):
-                is_busy = (place - self._turn) % len(machines) < (len(machines) + 1) // 2
+            for index, machine in enumerate(machines):
+                is_busy = (index - self._turn) % len(machines) < (len(machines) + 1) // 2
                 _set_load(machine, is_busy=is_busy)
                 working += [machine.name] if is_busy else []
         return f"load moves to {', '.join(working)}"
@@ -146,18 +146,18 @@ def _rack_spec(
         budget_watts=budget_watts,
         margin_ppm=MARGIN_PPM_DEFAULT,
         slots=tuple(
-            SlotSpec(name=f"u{place:02}", node=machine.name, floor_watts=lowest)
-            for place, machine in enumerate(machines, start=1)
+            SlotSpec(name=f"u{index:02}", node=machine.name, floor_watts=lowest)
+            for index, machine in enumerate(machines, start=1)
         ),
     )
 
 
-def _sign_genesis(speaks: OperatorSession, wish: "RackSpec") -> None:
+def _sign_genesis(session: OperatorSession, spec: "RackSpec") -> None:
     from esnode.power.admin.genesis import plan_genesis
 
     try:
-        look = fetch_power_context(speaks)
-        sign(speaks, look, plan_genesis(wish, look.machines, look.charters).founded)
+        context = fetch_power_context(session)
+        sign(session, context, plan_genesis(spec, context.machines, context.charters).founded)
     except PowerCommandError as refused:
         raise DemoFailed("; ".join(refused.lines)) from None
 

@@ -52,7 +52,7 @@ class ClusterDemoOptions:
 def show_cluster(ctx: click.Context, folder: Path, wish: ClusterDemoOptions) -> None:
     """Run the demo: settled once, or live until Ctrl-C."""
     is_colored = wants_color(ctx)
-    look = TableStyle(paint=colored if is_colored else plain, width=terminal_width())
+    style = TableStyle(paint=colored if is_colored else plain, width=terminal_width())
     code = 0
     try:
         with running_demo(
@@ -60,13 +60,13 @@ def show_cluster(ctx: click.Context, folder: Path, wish: ClusterDemoOptions) -> 
         ) as demo:
             racks = _create_budgets(demo, wish)
             if wish.is_once:
-                code = _show_once(demo, racks, look, wish)
+                code = _show_once(demo, racks, style, wish)
             else:
                 screen = Screen(is_colored=is_colored)
                 with demo_console(
                     demo.machines[0].folder, "power", demo.operator_folder
                 ) as caption:
-                    code = _show_live(demo, racks, caption or screen, look, wish, folder)
+                    code = _show_live(demo, racks, caption or screen, style, wish, folder)
     except DemoFailed as error:
         fail(f"demo failed: {error}", code=EXIT_DEGRADED)
     except KeyboardInterrupt:
@@ -74,11 +74,11 @@ def show_cluster(ctx: click.Context, folder: Path, wish: ClusterDemoOptions) -> 
     sys.exit(code)
 
 
-def _create_budgets(demo: DemoCluster, wish: ClusterDemoOptions) -> DemoRacks | None:
-    if not wish.has_budget:
+def _create_budgets(demo: DemoCluster, options: ClusterDemoOptions) -> DemoRacks | None:
+    if not options.has_budget:
         return None
     demo.settled()
-    racks = DemoRacks(demo, wish.budget_watts)
+    racks = DemoRacks(demo, options.budget_watts)
     racks.found(_report)
     return racks
 
@@ -88,7 +88,7 @@ def _report(line: str) -> None:
 
 
 def _show_once(
-    demo: DemoCluster, racks: DemoRacks | None, look: TableStyle, wish: ClusterDemoOptions
+    demo: DemoCluster, racks: DemoRacks | None, style: TableStyle, options: ClusterDemoOptions
 ) -> int:
     """Print the cluster once, after caps have followed the load."""
     seen: list[DemoRackState] = []
@@ -97,12 +97,12 @@ def _show_once(
         time.sleep(FOLLOW_SECONDS)
         seen = racks.look()
     document = demo.settled(has_budget=racks is not None)
-    if wish.as_json:
+    if options.as_json:
         echo(json.dumps(document, indent=2))
         return exit_code(document, None)
-    echo_colored(render(cast("ClusterStatus", document), StatusOptions(look=look)))
-    for one in seen:
-        echo_colored(f"\n{_rack_text(one, look)}\n{_verdict_text(one, look)}")
+    echo_colored(render(cast("ClusterStatus", document), StatusOptions(look=style)))
+    for rack in seen:
+        echo_colored(f"\n{_rack_text(rack, style)}\n{_verdict_text(rack, style)}")
     is_over = racks is not None and _conclude(racks)
     return EXIT_DEGRADED if is_over else exit_code(document, None)
 
@@ -111,8 +111,8 @@ def _show_live(
     demo: DemoCluster,
     racks: DemoRacks | None,
     screen: Screen | Caption,
-    look: TableStyle,
-    wish: ClusterDemoOptions,
+    style: TableStyle,
+    options: ClusterDemoOptions,
     folder: Path,
 ) -> int:
     chaos = Chaos(demo.machines, random.Random(secrets.randbits(64)))
@@ -120,9 +120,9 @@ def _show_live(
     events: list[str] = []
     started = monotonic_seconds()
     try:
-        while wish.seconds is None or monotonic_seconds() - started < wish.seconds:
+        while options.seconds is None or monotonic_seconds() - started < options.seconds:
             now = monotonic_seconds()
-            if wish.has_chaos:
+            if options.has_chaos:
                 chaos.play(now)
             moved = None if racks is None else racks.shift(now)
             traveller.play(now)
@@ -131,11 +131,11 @@ def _show_live(
             traveller.events.clear()
             del events[:-EVENTS_SHOWN]
             if isinstance(screen, Screen):
-                _draw(demo, racks, screen, look, events)
+                _draw(demo, racks, screen, style, events)
             else:
                 checks = [] if racks is None else racks.look()
                 over = "".join(
-                    f"{one.rack} exceeded its budget. " for one in checks if one.verdict.over
+                    f"{rack.rack} exceeded its budget. " for rack in checks if rack.verdict.over
                 )
                 screen(f"Demo: {over}{events[-1] if events else 'q exits.'}")
             time.sleep(1.0)
@@ -143,14 +143,14 @@ def _show_live(
         pass
     finally:
         chaos.end()
-    if wish.has_chaos:
+    if options.has_chaos:
         were = "agent was" if chaos.faults == 1 else "agents were"
         _report(f"{chaos.faults} {were} killed or stopped")
     return EXIT_DEGRADED if racks is not None and _conclude(racks) else 0
 
 
 def _draw(
-    demo: DemoCluster, racks: DemoRacks | None, screen: Screen, look: TableStyle, events: list[str]
+    demo: DemoCluster, racks: DemoRacks | None, screen: Screen, style: TableStyle, events: list[str]
 ) -> None:
     seen = demo.document()
     if seen is None:
@@ -163,38 +163,39 @@ def _draw(
     looked = [] if racks is None else racks.look()
     # Rack tables come last, because a small terminal cuts off the end.
     blocks = [
-        "\n".join(f"{one.rack}: {_verdict_text(one, look)}" for one in looked),
-        _cluster_text(document, look, has_budget=racks is not None),
+        "\n".join(f"{rack.rack}: {_verdict_text(rack, style)}" for rack in looked),
+        _cluster_text(document, style, has_budget=racks is not None),
         "\n".join(events),
-        *(_rack_text(one, look) for one in looked),
+        *(_rack_text(rack, style) for rack in looked),
     ]
     screen.draw(head, "\n\n".join(block for block in blocks if block))
 
 
-def _cluster_text(document: dict[str, Any], look: TableStyle, *, has_budget: bool) -> str:
+def _cluster_text(document: dict[str, Any], style: TableStyle, *, has_budget: bool) -> str:
     """Render the cluster status, without the node table if rack tables show the nodes."""
-    wish = StatusOptions(look=look)
+    options = StatusOptions(look=style)
     return render(
-        cast("ClusterStatus", document), replace(wish, parts=("summary",)) if has_budget else wish
+        cast("ClusterStatus", document),
+        replace(options, parts=("summary",)) if has_budget else options,
     )
 
 
-def _rack_text(one: DemoRackState, look: TableStyle) -> str:
+def _rack_text(rack: DemoRackState, style: TableStyle) -> str:
     from esnode.cli.power.screen import render as render_power
 
     return (
         "no agent in this rack responds"
-        if one.document is None
-        else render_power(cast("NodePowerStatus", one.document), look)
+        if rack.document is None
+        else render_power(cast("NodePowerStatus", rack.document), style)
     )
 
 
-def _verdict_text(one: DemoRackState, look: TableStyle) -> str:
-    verdict = one.verdict
+def _verdict_text(rack: DemoRackState, style: TableStyle) -> str:
+    verdict = rack.verdict
     now = "-" if verdict.now_watts is None else f"{verdict.now_watts:,.0f} W"
-    over = look.paint(f"{verdict.over} over", "critical" if verdict.over else "ok")
+    over = style.paint(f"{verdict.over} over", "critical" if verdict.over else "ok")
     return (
-        f"hardware power limits: {now} of {one.budget_watts:,} W; "
+        f"hardware power limits: {now} of {rack.budget_watts:,} W; "
         f"{verdict.instants:,} checks, {over}"
     )
 

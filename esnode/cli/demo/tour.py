@@ -178,7 +178,7 @@ class _Tour:
         echo(
             f"  Power      Hardware limits peaked at {peak}; the budget is {rack.budget_watts:,} W."
         )
-        gain = gain_ratio((one.hardware_path for one in machines), DYNAMIC_RATIO, capped_since)
+        gain = gain_ratio((node.hardware_path for node in machines), DYNAMIC_RATIO, capped_since)
         if gain is not None:
             echo(
                 f"  Gain       The simulated GPUs did {100 * abs(gain):.0f} % "

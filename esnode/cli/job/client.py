@@ -18,16 +18,16 @@ ID_CHARACTERS_MIN = 3
 _OVER = ("ended", "gone", "declined")
 
 
-def _is_over(one: dict[str, Any], word: str, _: str) -> bool:
-    return bool(one["name"] == word and one["phase"] in _OVER)
+def _is_over(job: dict[str, Any], word: str, _: str) -> bool:
+    return bool(job["name"] == word and job["phase"] in _OVER)
 
 
 _MATCHERS: tuple[Callable[[dict[str, Any], str, str], bool], ...] = (
-    lambda one, _, query: one["id"] == query,
-    lambda one, word, _: one["name"] == word and one["phase"] not in _OVER,
+    lambda job, _, query: job["id"] == query,
+    lambda job, word, _: job["name"] == word and job["phase"] not in _OVER,
     _is_over,
-    lambda one, _, query: len(query) >= ID_CHARACTERS_MIN and one["id"].endswith(query),
-    lambda one, _, query: len(query) >= ID_CHARACTERS_MIN and one["id"].startswith(query),
+    lambda job, _, query: len(query) >= ID_CHARACTERS_MIN and job["id"].endswith(query),
+    lambda job, _, query: len(query) >= ID_CHARACTERS_MIN and job["id"].startswith(query),
 )
 """Matchers in order of precedence."""
 
@@ -67,10 +67,10 @@ def only_job(text: str, ids: Sequence[str]) -> str:
 
 def find_job(door: "AgentEndpoint", word: str) -> str:
     """Return the id of a job that this node has or had; exit unless exactly one matches."""
-    found = matching_jobs(fetch_jobs(door)["jobs"], word)
-    if not found:
+    matches = matching_jobs(fetch_jobs(door)["jobs"], word)
+    if not matches:
         fail(f"no job {word!r} on this node; see `esnode job list --all`", code=EXIT_DEGRADED)
-    return only_job(word, [job["id"] for job in found])
+    return only_job(word, [job["id"] for job in matches])
 
 
 def fetch_job(door: "AgentEndpoint", job_id: str) -> dict[str, Any]:

@@ -60,15 +60,15 @@ def explain(ctx: click.Context, job: str, socket_path: str | None, *, as_json: b
     # For a finished job, show only the actions that were executed.
     meant = [decision for decision in decisions if decision["ticket"] or document["phase"] in HELD]
     decision_lines = dict.fromkeys(
-        named_gpus(_decision_line(one, document["id"]), indices) for one in meant
+        named_gpus(_decision_line(entry, document["id"]), indices) for entry in meant
     )
-    found = _candidate_lines(places)
+    candidate_lines = _candidate_lines(places)
     power = [f"  {power_cap_line(explained['power_cap'])}"] if explained.get("power_cap") else []
     for line in (
         *_state_lines(document),
         *power,
         *_placement_lines(document, explained),
-        *found,
+        *candidate_lines,
         *decision_lines,
     ):
         echo(line)
@@ -94,8 +94,8 @@ def _fetch_candidates(endpoint: "AgentEndpoint", document: dict[str, Any]) -> di
     """Fetch the results of the last cluster placement attempt; None if there was none."""
     from esnode.client import request_document
 
-    found = request_document(endpoint, f"{PATH}/{document['id']}/options", schema=OPTIONS_SCHEMA)
-    return found if found["options"] else None
+    response = request_document(endpoint, f"{PATH}/{document['id']}/options", schema=OPTIONS_SCHEMA)
+    return response if response["options"] else None
 
 
 def _candidate_lines(places: dict[str, Any] | None) -> list[str]:
@@ -154,11 +154,11 @@ def _state_lines(document: dict[str, Any]) -> list[str]:
 def _placement_lines(document: dict[str, Any], explained: dict[str, Any]) -> list[str]:
     """Format the failed placement filters, GPU availability and score terms."""
     reasons = " ".join(document["waits"])
-    filters = [one for one in explained["filters"] if one["line"] not in reasons]
+    filters = [check for check in explained["filters"] if check["line"] not in reasons]
     is_live = document["phase"] in LIVE
     lines = [
-        f"  {'queued now, it would wait' if is_live else one['rule']}: {one['line']}"
-        for one in filters
+        f"  {'queued now, it would wait' if is_live else check['rule']}: {check['line']}"
+        for check in filters
     ]
     if document["gpu_count"]:
         lines += _gpus(explained)
@@ -191,18 +191,20 @@ def _elsewhere(explained: dict[str, Any]) -> str:
 def _gpus(explained: dict[str, Any]) -> list[str]:
     """Format the availability of each GPU for the job."""
     lines = []
-    for one in explained.get("gpus", ()):
-        margin = one["margin_celsius"]
+    for gpu in explained.get("gpus", ()):
+        margin = gpu["margin_celsius"]
         side = "below" if margin is None or margin >= 0 else "above"
         cool = "" if margin is None else f", {abs(margin):.0f} C {side} its limit"
-        word = "runs this job" if one["is_its"] else one["refusal"] or f"is free{cool}"
-        lines.append(f"    GPU {one['index']} {word}{cool if one['is_its'] else ''}")
+        word = "runs this job" if gpu["is_its"] else gpu["refusal"] or f"is free{cool}"
+        lines.append(f"    GPU {gpu['index']} {word}{cool if gpu['is_its'] else ''}")
     shared = SHARED.get(explained.get("gpus_share", ""))
     return lines + ([f"  its GPUs {shared}"] if shared else [])
 
 
-def _decision_line(one: dict[str, Any], job: str) -> str:
+def _decision_line(decision: dict[str, Any], job: str) -> str:
     from esnode.cli.control import verdict_line
 
-    to_whom = "" if one["target"] == f"job {job}" else f": {one['target']}"
-    return f"  rules: {one['feature']}: {one['action']}{to_whom}  {verdict_line(one)}"
+    to_whom = "" if decision["target"] == f"job {job}" else f": {decision['target']}"
+    return (
+        f"  rules: {decision['feature']}: {decision['action']}{to_whom}  {verdict_line(decision)}"
+    )

@@ -68,30 +68,33 @@ def logs(
 
     Each node keeps `logs.files` files of `logs.size`; older output is deleted.
     """
-    found = locate_job(ctx, socket_path, job, with_history=True)
-    reader = _Reader(found.id)
+    groups = locate_job(ctx, socket_path, job, with_history=True)
+    reader = _Reader(groups.id)
     with until_interrupted():
         if tail_lines is None:
-            data = reader.read(found.nodes, tail_bytes).encode()
+            data = reader.read(groups.nodes, tail_bytes).encode()
             if len(data) >= tail_bytes == TAIL_BYTES:
                 note("note: showing the last 64 KiB; `--tail all` prints everything")
             _print(data[max(0, len(data) - tail_bytes) :].decode(errors="replace"))
         else:
-            _print(reader.last_lines(found.nodes, tail_lines))
-        if found.unreachable and found.owner.record["epoch"] > 1:
-            note(f"note: output may be missing from {found.unreachable}")
+            _print(reader.last_lines(groups.nodes, tail_lines))
+        if groups.unreachable and groups.owner.record["epoch"] > 1:
+            note(f"note: output may be missing from {groups.unreachable}")
         while is_following and reader.last.get("phase") != "ended":
             time.sleep(FOLLOW_SECONDS)
             if reader.last["is_live"]:
-                _print(reader.read([found.owner]))
+                _print(reader.read([groups.owner]))
                 continue
-            before, found = found, locate_job(ctx, socket_path, found.id, with_history=True)
-            _print(reader.read(found.nodes))
-            if found.owner.record == before.owner.record and found.owner.record["phase"] == "gone":
+            before, groups = groups, locate_job(ctx, socket_path, groups.id, with_history=True)
+            _print(reader.read(groups.nodes))
+            if (
+                groups.owner.record == before.owner.record
+                and groups.owner.record["phase"] == "gone"
+            ):
                 break  # no other node knows the job
         if reader.last.get("phase") == "gone" and reader.last["to_node"]:
             where = location_hint(
-                fetch_trace(found.owner.door, found.id), f"esnode job logs {found.id}"
+                fetch_trace(groups.owner.door, groups.id), f"esnode job logs {groups.id}"
             )
             note(f"the job {where}; each node stores only its own part of the log")
         elif reader.last.get("phase") == "queued" and not any(reader.cursors.values()):

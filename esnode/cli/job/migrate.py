@@ -141,15 +141,17 @@ def migrations(
     document = request_document(endpoint, MOVES_PATH, schema=MOVES_SCHEMA)
     scheduled = document.get("scheduler_migrations", [])
     if job is not None:
-        scheduled[:] = [one for one in scheduled if one["job"] == job]
+        scheduled[:] = [entry for entry in scheduled if entry["job"] == job]
         job_id = job if scheduled else find_job(endpoint, job)
         document["migrations"] = [
             migration for migration in document["migrations"] if migration["job"] == job_id
         ]
         for name in ("places", "held"):
-            document[name] = [one for one in document[name] if one["job"] == job_id]
+            document[name] = [entry for entry in document[name] if entry["job"] == job_id]
         document["replacements"] = [
-            one for one in document.get("replacements", ()) if job_id in (one["job"], one["copy"])
+            entry
+            for entry in document.get("replacements", ())
+            if job_id in (entry["job"], entry["copy"])
         ]
     if as_json:
         echo(json.dumps(document))
@@ -157,7 +159,9 @@ def migrations(
     replacements = document.get("replacements", ())
     if scheduled:
         echo(migration_table(scheduled))
-    elif not replacements and not any(document[one] for one in ("migrations", "places", "held")):
+    elif not replacements and not any(
+        document[entry] for entry in ("migrations", "places", "held")
+    ):
         echo("no migrations from this node since the agent started")
         return
     if document["migrations"]:
@@ -198,8 +202,8 @@ def _follow(
         if migration["outcome"] is not None:
             return migration
         time.sleep(POLL_SECONDS)
-        found = _fetch_migrations(endpoint)["migrations"]
-        same = [one for one in found if one["decision"] == migration["decision"]]
+        listed = _fetch_migrations(endpoint)["migrations"]
+        same = [entry for entry in listed if entry["decision"] == migration["decision"]]
         if not same:
             fail(
                 "the agent restarted during the migration; check `esnode migrations`",
@@ -230,11 +234,17 @@ def _wait_for_replacement(
     is_given = migration["outcome"] in ("released", None)
     while True:
         document = _fetch_migrations(endpoint)
-        found = [one for one in document.get("replacements", ()) if one["copy"] == migration["job"]]
+        matches = [
+            replacement
+            for replacement in document.get("replacements", ())
+            if replacement["copy"] == migration["job"]
+        ]
         line = (
-            _copy_line(found[0]) if found else f"{migration['name']}: its replacement is scheduled"
+            _copy_line(matches[0])
+            if matches
+            else f"{migration['name']}: its replacement is scheduled"
         )
-        is_over = bool(found) and found[0]["stage"] in COPY_OVER
+        is_over = bool(matches) and matches[0]["stage"] in COPY_OVER
         if is_over or not is_given or not is_waiting:
             break
         if line != last_printed and not as_json:
@@ -242,32 +252,40 @@ def _wait_for_replacement(
             last_printed = line
         time.sleep(POLL_SECONDS)
     if as_json:
-        document = {"schema": document["schema"], "migrations": [migration], "replacements": found}
+        document = {
+            "schema": document["schema"],
+            "migrations": [migration],
+            "replacements": matches,
+        }
         echo(json.dumps(document))
     else:
         echo(line if is_given else f"{migration['name']} was not migrated: {migration['detail']}")
-    if not is_given or (is_over and found[0]["stage"] != COPY_OVER[0]):
+    if not is_given or (is_over and matches[0]["stage"] != COPY_OVER[0]):
         ctx.exit(EXIT_DEGRADED)
 
 
-def _copy_line(one: dict[str, Any]) -> str:
+def _copy_line(replacement: dict[str, Any]) -> str:
     """Format the progress of a replica replacement."""
-    first, second = one["job"][-SHORT:], one["copy"][-SHORT:]
-    at = f" at {one['to_name']}" if one["to_name"] else ""
-    detail = f": {one['detail']}" if one["detail"] else ""
-    match one["stage"]:
+    first, second = replacement["job"][-SHORT:], replacement["copy"][-SHORT:]
+    at = f" at {replacement['to_name']}" if replacement["to_name"] else ""
+    detail = f": {replacement['detail']}" if replacement["detail"] else ""
+    match replacement["stage"]:
         case "replaced":
-            return f"{one['name']}: job {second}{at} has replaced job {first}"
+            return f"{replacement['name']}: job {second}{at} has replaced job {first}"
         case "given up":
-            return f"{one['name']}: job {first} stays; its replacement {second}{at} failed{detail}"
+            return (
+                f"{replacement['name']}: job {first} stays; "
+                f"its replacement {second}{at} failed{detail}"
+            )
         case "draining" | "stopping":
             return (
-                f"{one['name']}: job {second}{at} is healthy; job {first} is {one['stage']}{detail}"
+                f"{replacement['name']}: job {second}{at} is healthy; "
+                f"job {first} is {replacement['stage']}{detail}"
             )
         case _:
             pass
     return (
-        f"{one['name']}: job {first} is still serving; its replacement {second}{at} is "
+        f"{replacement['name']}: job {first} is still serving; its replacement {second}{at} is "
         f"starting{detail}"
     )
 
@@ -316,12 +334,24 @@ def _loss(migration: dict[str, Any]) -> str:
     return f"; {migration['loss']}" if migration.get("loss") else ""
 
 
-def _row(one: dict[str, Any]) -> tuple[str, ...]:
-    took = sum(one["step_seconds"].values())  # completed steps only
-    if one["outcome"] is None and one["began_at"] is not None:
-        started_at = datetime.datetime.fromisoformat(one["began_at"]).timestamp()
+def _row(migration: dict[str, Any]) -> tuple[str, ...]:
+    took = sum(migration["step_seconds"].values())  # completed steps only
+    if migration["outcome"] is None and migration["began_at"] is not None:
+        started_at = datetime.datetime.fromisoformat(migration["began_at"]).timestamp()
         took = max(0.0, unix_seconds() - started_at)
-    data = UNKNOWN if one["checkpoint_bytes"] is None else size(one["checkpoint_bytes"])
-    step = one["outcome"] or one["step"]
-    why = one["reason"] + (f"; {one['detail']}" if one["detail"] else "") + _loss(one)
-    return (one["job"][-SHORT:], one["name"], one["to_name"], step, duration(took), data, why)
+    data = UNKNOWN if migration["checkpoint_bytes"] is None else size(migration["checkpoint_bytes"])
+    step = migration["outcome"] or migration["step"]
+    why = (
+        migration["reason"]
+        + (f"; {migration['detail']}" if migration["detail"] else "")
+        + _loss(migration)
+    )
+    return (
+        migration["job"][-SHORT:],
+        migration["name"],
+        migration["to_name"],
+        step,
+        duration(took),
+        data,
+        why,
+    )

@@ -31,7 +31,7 @@ def places_table(options: Sequence[dict[str, Any]]) -> str:
 
 def _terms(terms: list[dict[str, Any]]) -> str:
     known = [term for term in terms if term["raw"] is not None and term["weight"]]
-    return ", ".join(f"{one['term']} {term_value(one)}" for one in known)
+    return ", ".join(f"{term['term']} {term_value(term)}" for term in known)
 
 
 def term_value(one: dict[str, Any]) -> str:

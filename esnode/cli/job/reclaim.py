@@ -171,9 +171,9 @@ def _check(document: dict[str, Any], off: tuple[str, ...]) -> None:
         )
 
 
-def _row(one: dict[str, Any]) -> tuple[str, ...]:
-    if one["trouble"]:
-        return (one["name"], "no answer", UNKNOWN, one["trouble"])
-    if not one["phase"]:
-        return (one["name"], "no record", UNKNOWN, "")
-    return (one["name"], one["phase"], str(one["epoch"]), "")
+def _row(entry: dict[str, Any]) -> tuple[str, ...]:
+    if entry["trouble"]:
+        return (entry["name"], "no answer", UNKNOWN, entry["trouble"])
+    if not entry["phase"]:
+        return (entry["name"], "no record", UNKNOWN, "")
+    return (entry["name"], entry["phase"], str(entry["epoch"]), "")

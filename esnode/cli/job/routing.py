@@ -102,18 +102,18 @@ def search_jobs(
         text = records[0]["id"]
     path = f"/v1/control/jobs/locate?job={quote(text, errors='replace')}"
     try:
-        found = request_document(
+        response = request_document(
             endpoint, path, schema="esnode.job_locations/", timeout_seconds=LOCATE_SECONDS
         )
     except AgentRefused as refused:
         if refused.status == 404 or refused.code == "no-cluster":  # 404: an older agent
             return local, ""
         raise
-    unreachable = ", ".join(f"{name} ({why})" for name, why in found["unreachable"].items())
-    histories = _histories(found["jobs"], found["unreachable"])
+    unreachable = ", ".join(f"{name} ({why})" for name, why in response["unreachable"].items())
+    histories = _histories(response["jobs"], response["unreachable"])
 
     def node_of(record: Mapping[str, Any]) -> JobNode:
-        routed = endpoint_for_node(ctx, endpoint, via=found["node"], to=record["node"])
+        routed = endpoint_for_node(ctx, endpoint, via=response["node"], to=record["node"])
         return JobNode(name=record["node_name"], door=routed, record=record)
 
     return [

@@ -118,10 +118,10 @@ def _follow(endpoint: "AgentEndpoint", migration: Row, *, shows_progress: bool) 
             echo(shown := line, err=True)
         time.sleep(POLL_SECONDS)
         status = fetch_scheduler(endpoint) or {}
-        found = [one for one in status.get("migrations", ()) if one["job"] == job]
-        if not found:
+        matches = [one for one in status.get("migrations", ()) if one["job"] == job]
+        if not matches:
             fail(f"The agent has restarted; see `esnode why {job}`.", code=EXIT_DEGRADED)
-        migration, error = found[0], status["error"]
+        migration, error = matches[0], status["error"]
     return migration
 
 

@@ -242,14 +242,14 @@ def _wait(endpoint: "AgentEndpoint", job_id: str) -> dict[str, Any]:
             document = fetch_job(endpoint, job_id)
             if document["phase"] == "gone":
                 pause_seconds = WATCH_ELSEWHERE_SECONDS
-                found = fetch_trace(endpoint, job_id)
-                line = trace_line(found)
+                trace = fetch_trace(endpoint, job_id)
+                line = trace_line(trace)
                 document |= {
-                    "phase": found["phase"],
-                    "state": found["result"] or "lost",
-                    "result": found["result"],
-                    "reason": found["reason"] or found["trouble"],
-                    "to_node": found["node_name"],
+                    "phase": trace["phase"],
+                    "state": trace["result"] or "lost",
+                    "result": trace["result"],
+                    "reason": trace["reason"] or trace["trouble"],
+                    "to_node": trace["node_name"],
                 }
             else:
                 line = str(document["state"])

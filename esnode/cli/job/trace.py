@@ -61,8 +61,8 @@ def explain_if_migrated(
     except AgentRefused as refused:
         if refused.status != 409 or fetch_job(door, job_id)["phase"] != "gone":
             raise
-        found = fetch_trace(door, job_id)
-        is_obeyed = found["phase"] in TERMINAL_PHASES or to == found["node_name"]
-        where = trace_line(found) if is_obeyed else location_hint(found, command)
-        line = f"job {job_id} ({found['name']}) {where}"
+        trace = fetch_trace(door, job_id)
+        is_obeyed = trace["phase"] in TERMINAL_PHASES or to == trace["node_name"]
+        where = trace_line(trace) if is_obeyed else location_hint(trace, command)
+        line = f"job {job_id} ({trace['name']}) {where}"
         raise AgentRefused(line, status=refused.status, code=refused.code) from None

@@ -68,8 +68,8 @@ def _series(endpoint: AgentEndpoint, days: range, selector: str) -> dict[float, 
 
     def points(start: int, end: int, **options: int) -> dict[int, float]:
         query = urlencode({"metric": f"esnode_{selector}", "from": start, "to": end, **options})
-        found = fetch(endpoint, f"/v1/history?{query}", "history")["series"]
-        return {at_ms: value for series in found for at_ms, value in series["points"]}
+        series = fetch(endpoint, f"/v1/history?{query}", "history")["series"]
+        return {at_ms: value for series in series for at_ms, value in series["points"]}
 
     starts = days if len(days) <= 2 else points(days.start, days.stop, step=DAY_MS)
     return {

@@ -98,35 +98,35 @@ def set_(
     from esnode.power.admin.inventory import find_domain
     from esnode.power.admin.peaks import check_peak
 
-    wanted = watts_option("WATTS", watts)
+    requested_watts = watts_option("WATTS", watts)
     peak_watts = None if peak is None else watts_option("--peak", peak)
-    speaks = operator_session(ctx, keys["operator_dir"], keys["cluster_name"], keys["socket_path"])
-    look = fetch_power_context(speaks)
+    session = operator_session(ctx, keys["operator_dir"], keys["cluster_name"], keys["socket_path"])
+    context = fetch_power_context(session)
     name = rack.removeprefix("rack:")
     peak_notes: tuple[str, ...] = ()
     if peak_watts is not None:
-        look = poll_power_context(
-            speaks,
-            look,
+        context = poll_power_context(
+            session,
+            context,
             lambda now: (
                 now.power["rack"] != name
                 or all(
-                    one.node_id.hex() in now.power.get("peak_support", {})
-                    for one in now.machines
-                    if one.rack == name and one.is_heard
+                    node.node_id.hex() in now.power.get("peak_support", {})
+                    for node in now.machines
+                    if node.rack == name and node.is_heard
                 )
             ),
         )
         peak_notes = check_peak(
             name,
-            wanted,
+            requested_watts,
             peak_watts,
-            config=look.charters.get(PowerDomainId(f"rack:{name}")),
-            machines=look.machines,
-            support=look.power.get("peak_support", {}),
+            config=context.charters.get(PowerDomainId(f"rack:{name}")),
+            machines=context.machines,
+            support=context.power.get("peak_support", {}),
         )
-    if name in look.racks and f"rack:{name}" not in look.charters:
-        reporting = sum(one.rack == name and one.is_heard for one in look.machines)
+    if name in context.racks and f"rack:{name}" not in context.charters:
+        reporting = sum(node.rack == name and node.is_heard for node in context.machines)
         if reporting < min_nodes:
             fail(
                 f"only {reporting} of {min_nodes} nodes of rack {name} are reporting; retry when "
@@ -134,10 +134,10 @@ def set_(
                 code=EXIT_DEGRADED,
             )
         _create(
-            speaks,
-            look,
+            session,
+            context,
             name,
-            wanted,
+            requested_watts,
             dry_run=dry_run,
             is_sure=is_sure,
             as_json=as_json,
@@ -146,35 +146,41 @@ def set_(
             peak_notes=peak_notes,
         )
         return
-    charter = find_domain_config(rack, look.charters, look.racks)
-    is_same = (charter.budget_watts, charter.peak_watts) == (wanted, peak_watts)
-    if if_changed and is_same and not look.other_ends:
-        line = f"the budget of {charter.currency} is already {_budget_text(wanted, peak_watts)}"
+    config = find_domain_config(rack, context.charters, context.racks)
+    is_same = (config.budget_watts, config.peak_watts) == (requested_watts, peak_watts)
+    if if_changed and is_same and not context.other_ends:
+        line = (
+            f"the budget of {config.currency} is already "
+            f"{_budget_text(requested_watts, peak_watts)}"
+        )
         unchanged = {"schema": "esnode.operator_record/1", "accepted": False, "line": line}
         echo(json.dumps(unchanged, indent=2) if as_json else line)
         return
     plan = plan_budget(
-        charter,
-        wanted,
-        known=find_domain(look.currencies, charter.currency),
-        machines=look.machines,
-        settles=look.other_ends,
+        config,
+        requested_watts,
+        known=find_domain(context.currencies, config.currency),
+        machines=context.machines,
+        settles=context.other_ends,
         peak_watts=peak_watts,
     )
     plan = replace(plan, notes=(*plan.notes, *peak_notes))
-    slowdown = budget_slowdown(speaks.door, look.machines, charter, plan)
-    echo(preview_budget(plan, look.names, slowdown), err=as_json or not dry_run)
+    slowdown = budget_slowdown(session.door, context.machines, config, plan)
+    echo(preview_budget(plan, context.names, slowdown), err=as_json or not dry_run)
     if dry_run:
         return
     parks = f", which parks {len(plan.parked)} nodes" if plan.parked else ""
-    question = f"Set the budget of {charter.currency} to {_budget_text(wanted, peak_watts)}{parks}?"
+    question = (
+        f"Set the budget of {config.currency} to "
+        f"{_budget_text(requested_watts, peak_watts)}{parks}?"
+    )
     confirm(question, is_sure=is_sure)
-    print_accepted(sign(speaks, look, plan.decree), as_json=as_json)
-    if find_domain(look.currencies, charter.currency) is None:
+    print_accepted(sign(session, context, plan.decree), as_json=as_json)
+    if find_domain(context.currencies, config.currency) is None:
         note("note: this node is not in that power domain; check progress on one of its nodes")
         return
-    currency, version = charter.currency, charter.version.sequence
-    if not follow(speaks.door, wait, lambda power: budget_progress(power, currency, version)):
+    domain_id, version = config.currency, config.version.sequence
+    if not follow(session.door, wait, lambda power: budget_progress(power, domain_id, version)):
         note("note: not every node enforces the new budget yet; see `esnode power status`")
 
 
@@ -183,8 +189,8 @@ def _budget_text(watts: int, peak_watts: int | None) -> str:
 
 
 def _create(
-    speaks: OperatorSession,
-    look: PowerContext,
+    session: OperatorSession,
+    context: PowerContext,
     rack: str,
     watts: int,
     *,
@@ -204,26 +210,26 @@ def _create(
     from esnode.power.admin.genesis import plan_genesis
     from esnode.power.admin.proposal import propose, read_local_bounds
 
-    look = poll_power_context(
-        speaks,
-        look,
+    context = poll_power_context(
+        session,
+        context,
         lambda now: all(
-            one.lowest_watts for one in now.machines if one.rack == rack and one.is_heard
+            node.lowest_watts for node in now.machines if node.rack == rack and node.is_heard
         ),
     )
-    proposal = propose(rack, look.machines, read_local_bounds(look.power), budget_watts=watts)
-    guessed = [one for one in proposal.slots if one.machine.lowest_watts is None]
-    if unknown := [one.machine.name for one in guessed if one.machine.gpu_limit_watts is None]:
+    proposal = propose(rack, context.machines, read_local_bounds(context.power), budget_watts=watts)
+    guessed = [slot for slot in proposal.slots if slot.machine.lowest_watts is None]
+    if unknown := [slot.machine.name for slot in guessed if slot.machine.gpu_limit_watts is None]:
         fail(
             f"cannot propose a floor for {', '.join(unknown)}: no GPU power limits reported. Check "
             f"`esnode cluster status`, or edit the output of `esnode power genesis --propose "
             f"--rack {rack} --budget {watts}` and pass it to `esnode power genesis --file`",
             code=EXIT_DEGRADED,
         )
-    plan = plan_genesis(proposal.wish, look.machines, look.charters)
-    notes = [f"the floor of {one.machine.name} is an estimate: {one.reason}" for one in guessed]
+    plan = plan_genesis(proposal.wish, context.machines, context.charters)
+    notes = [f"the floor of {slot.machine.name} is an estimate: {slot.reason}" for slot in guessed]
     plan = replace(plan, notes=(*plan.notes, *notes, *peak_notes))
-    slowdown = genesis_slowdown(speaks.door, look.machines, plan, peak_watts)
+    slowdown = genesis_slowdown(session.door, context.machines, plan, peak_watts)
     echo(preview_genesis(plan, slowdown), err=as_json or not dry_run)
     note(f"note: add switches and other loads with `esnode power slot add {rack} NAME --static W`")
     if dry_run:
@@ -231,25 +237,25 @@ def _create(
     confirm(
         f"Create a budget of {_budget_text(watts, peak_watts)} for rack {rack}?", is_sure=is_sure
     )
-    accepted = sign(speaks, look, plan.founded)
+    accepted = sign(session, context, plan.founded)
     if peak_watts is not None:  # if interrupted here, the rack has the stricter budget
         peak = BudgetSet(currency=plan.founded.currency, budget_watts=watts, peak_watts=peak_watts)
-        accepted += sign(speaks, fetch_power_context(speaks), peak)
+        accepted += sign(session, fetch_power_context(session), peak)
     print_accepted(accepted, as_json=as_json)
-    currency, is_local = plan.founded.currency, look.power["rack"] == rack
-    if not (is_local and follow(speaks.door, wait, lambda power: enforcement(power, currency))):
+    domain_id, is_local = plan.founded.currency, context.power["rack"] == rack
+    if not (is_local and follow(session.door, wait, lambda power: enforcement(power, domain_id))):
         note(f"note: enforcement is not confirmed yet; see `esnode power status --rack {rack}`")
 
 
 def budget_progress(power: dict[str, Any], currency: str, before: int) -> tuple[bool, str]:
     """Return whether all nodes enforce a budget newer than `before`, and a progress line."""
-    for one in power["currencies"]:
-        if one["currency"] != currency:
+    for domain in power["currencies"]:
+        if domain["currency"] != currency:
             continue
-        newest = one["version"]
+        newest = domain["version"]
         if not isinstance(newest, int) or newest <= before:
             return False, "waiting for the local agent to load the budget"
-        slots = [slot for slot in one["slots"] if isinstance(slot["version"], int)]
+        slots = [slot for slot in domain["slots"] if isinstance(slot["version"], int)]
         behind = [slot for slot in slots if slot["is_behind"] or slot["version"] < newest]
         line = f"{len(slots) - len(behind)} of {len(slots)} nodes enforce the new budget"
         names = ", ".join(str(slot["node"] or slot["slot"]) for slot in behind[:4])

@@ -86,7 +86,7 @@ def capacity(
     with parsing_response(endpoint.shown):
         machines, own = read_machines(cluster), str(cluster["asked"]["rack"])
         rack = (rack or own).removeprefix("rack:")
-        if rack not in (racks := sorted({one.rack for one in machines})):
+        if rack not in (racks := sorted({node.rack for node in machines})):
             fail(f"unknown rack {rack}; known racks: {', '.join(racks)}", code=EXIT_USAGE)
         domain = _read_domain(endpoint, rack, is_own=rack == own)
         layout = _layout_of(domain) if domain else _proposed_layout(rack, machines)
@@ -96,12 +96,16 @@ def capacity(
             watts, peak_watts = int(domain["budget_watts"]), peak_watts or domain.get("peak_watts")
         if peak_watts is not None and peak_watts <= watts:
             fail(f"--peak must be above the budget of {watts:,} W", code=EXIT_USAGE)
-        wanted = {slot.node_id for slot in node_slots(layout)}
+        slot_node_ids = {slot.node_id for slot in node_slots(layout)}
         period_ms = (max(0, int(1000 * since)), int(1000 * now))
-        members = [one for one in machines if one.node_id in wanted]
+        members = [node for node in machines if node.node_id in slot_node_ids]
         readings = read_demand(endpoint, socket, members, period_ms)
-    if not any(one.demand and one.demand.gpus for one in readings.values()):
-        reasons = (f"{one.name}: {one.reason}" for one in readings.values() if not one.demand)
+    if not any(reading.demand and reading.demand.gpus for reading in readings.values()):
+        reasons = (
+            f"{reading.name}: {reading.reason}"
+            for reading in readings.values()
+            if not reading.demand
+        )
         fail(
             f"no node of rack {rack} reports GPUs with a power limit", *reasons, code=EXIT_DEGRADED
         )
@@ -115,7 +119,9 @@ def _read_domain(endpoint: "AgentEndpoint", rack: str, *, is_own: bool) -> dict[
 
     path = "/v1/power" if is_own else f"/v1/racks/{quote(rack)}/power"
     power = request_document(endpoint, path, schema="esnode.power")
-    found = next((one for one in power["currencies"] if one["currency"] == f"rack:{rack}"), None)
+    found = next(
+        (domain for domain in power["currencies"] if domain["currency"] == f"rack:{rack}"), None
+    )
     if found is None and power.get("is_governed"):
         fail(f"no node of rack {rack} responded; see `esnode cluster status`", code=EXIT_DEGRADED)
     return found
@@ -128,14 +134,14 @@ def _layout_of(domain: dict[str, Any]) -> "Layout":
 
     slots = (
         Slot(
-            name=one["slot"],
-            floor_watts=one["floor_watts"],
-            is_static=one["is_static"],
-            node_id=NodeId.parse(one["node_id"])
-            if one["node_id"] and one["state"] != "off"
+            name=slot["slot"],
+            floor_watts=slot["floor_watts"],
+            is_static=slot["is_static"],
+            node_id=NodeId.parse(slot["node_id"])
+            if slot["node_id"] and slot["state"] != "off"
             else None,
         )
-        for one in domain["slots"]
+        for slot in domain["slots"]
     )
     return Layout(margin_ppm=round(domain["margin_ratio"] * MILLION), slots=tuple(slots))
 
@@ -148,7 +154,7 @@ def _proposed_layout(rack: str, machines: "Sequence[InventoryNode]") -> "Layout"
 
     proposal = propose(rack, machines, read_local_bounds({}))
     slots = (
-        Slot(name=one.slot.name, floor_watts=one.slot.floor_watts, node_id=one.machine.node_id)
-        for one in proposal.slots
+        Slot(name=slot.slot.name, floor_watts=slot.slot.floor_watts, node_id=slot.machine.node_id)
+        for slot in proposal.slots
     )
     return Layout(margin_ppm=proposal.wish.margin_ppm, slots=tuple(slots))

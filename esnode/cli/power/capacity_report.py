@@ -32,7 +32,7 @@ def describe_capacity(
     added: int | None,
 ) -> dict[str, Any]:
     """Predict each number of nodes, up to `added` more or the first that does not fit."""
-    demands = {node_id: one.demand for node_id, one in readings.items() if one.demand}
+    demands = {node_id: count.demand for node_id, count in readings.items() if count.demand}
     is_idle = predict_rack(layout, budget_watts, demands).speed_ratio is None
     if is_idle:
         demands = dict(at_full_load(demands))
@@ -56,10 +56,10 @@ def describe_capacity(
         "is_peak_usable": None if peak_watts is None else is_metered(demands),
         "added_nodes_max": max(fitting, default=None),
         "is_full_load_assumed": is_idle,
-        "demand": [_describe_node(one) for one in nodes],
+        "demand": [_describe_node(count) for count in nodes],
         "rows": [
-            _row(layout, budget_watts, peak_watts, demands, one)
-            for one in spread(counts, _ROWS_MAX)
+            _row(layout, budget_watts, peak_watts, demands, count)
+            for count in spread(counts, _ROWS_MAX)
         ],
     }
 
@@ -140,13 +140,16 @@ def render_capacity(document: Mapping[str, Any]) -> str:
 
 def _demand_lines(document: Mapping[str, Any]) -> list[str]:
     nodes, lines = document["demand"], []
-    if recorded := [one for one in nodes if one["source"] == "history"]:
-        start, end = min(one["from"] for one in recorded), max(one["to"] for one in recorded)
+    if recorded := [period for period in nodes if period["source"] == "history"]:
+        start, end = (
+            min(period["from"] for period in recorded),
+            max(period["to"] for period in recorded),
+        )
         lines.append(f"Recorded demand of {len(recorded)}/{len(nodes)} nodes, {start} to {end}.")
     groups: dict[tuple[str, str], list[str]] = {}
-    for one in nodes:
-        if one["source"] != "history":
-            groups.setdefault((one["source"], one["reason"]), []).append(one["node"])
+    for period in nodes:
+        if period["source"] != "history":
+            groups.setdefault((period["source"], period["reason"]), []).append(period["node"])
     for (source, reason), names in groups.items():
         basis = "Present demand of" if source == "present" else "! Average demand assumed for"
         lines.append(f"{basis} {sentence_list(names)}: {reason}.")
@@ -155,9 +158,9 @@ def _demand_lines(document: Mapping[str, Any]) -> list[str]:
     if document["is_peak_usable"] is False:
         lines.append("! The peak is ignored, because not every node has a power meter.")
     capped = [
-        f"{one['node']} ({_percent(max(0.01, one['estimated_ratio']))} of samples)"
-        for one in nodes
-        if one["estimated_ratio"]
+        f"{period['node']} ({_percent(max(0.01, period['estimated_ratio']))} of samples)"
+        for period in nodes
+        if period["estimated_ratio"]
     ]
     if capped:
         lines.append(f"! Demand is estimated where the draw was capped: {sentence_list(capped)}.")

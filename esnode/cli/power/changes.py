@@ -37,30 +37,32 @@ def apply_change(
     from esnode.power.admin.layout_changes import check_room, rack_argument
 
     seconds_of("--timeout", timeout)  # a bad value must fail before anything is signed
-    currency = change.currency
-    if change not in look.charters[currency].layout.pending.values():
+    domain_id = change.currency
+    if change not in look.charters[domain_id].layout.pending.values():
         for line in sign(speaks, look, change):
             note(line)
         look = fetch_power_context(speaks)
     change_id = _pending_id(look, change)
     follow(speaks.door, timeout, lambda power: _progress(power, change_id))
     look = fetch_power_context(speaks)
-    change_id, charter = _pending_id(look, change), look.charters[currency]
+    change_id, config = _pending_id(look, change), look.charters[domain_id]
     is_acknowledged, line = _progress(look.power, change_id)
     if not is_acknowledged:
         fail(
             f"timed out after {timeout} {line}. The change is pending and caps stay lowered. Run "
-            f"this command again to finish it, or `esnode power cancel {rack_argument(charter)}`",
+            f"this command again to finish it, or `esnode power cancel {rack_argument(config)}`",
             code=EXIT_DEGRADED,
         )
-    check_room(charter, change)
-    commit = ChangeFinished(currency=currency, change_id=change_id, is_committed=True)
+    check_room(config, change)
+    commit = ChangeFinished(currency=domain_id, change_id=change_id, is_committed=True)
     return sign(speaks, look, commit)
 
 
-def _pending_id(look: PowerContext, change: "ChangePrepared") -> str:
-    pending = look.charters[change.currency].layout.pending
-    change_id = next((key for key, one in pending.items() if one == change), None)
+def _pending_id(context: PowerContext, change: "ChangePrepared") -> str:
+    pending = context.charters[change.currency].layout.pending
+    change_id = next(
+        (key for key, change_prepared in pending.items() if change_prepared == change), None
+    )
     if change_id is None:
         fail(
             "another operator committed or cancelled the change; check `esnode power status`",
@@ -70,8 +72,8 @@ def _pending_id(look: PowerContext, change: "ChangePrepared") -> str:
 
 
 def _progress(power: dict[str, Any], change_id: str) -> tuple[bool, str]:
-    for currency in power["currencies"]:
-        for change in currency.get("pending_changes", ()):
+    for domain_id in power["currencies"]:
+        for change in domain_id.get("pending_changes", ()):
             if change["id"] != change_id:
                 continue
             if change["waiting_for"]:

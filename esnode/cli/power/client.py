@@ -98,7 +98,10 @@ def read_power(door: "AgentEndpoint") -> dict[str, Any]:
         raise
     with parsing_response(door.shown):
         _ = document["node"], document["rack"], document["state"], document["gate"]["is_open"]
-        _ = [(one["currency"], one["grade"], one["slots"]) for one in document["currencies"]]
+        _ = [
+            (domain["currency"], domain["grade"], domain["slots"])
+            for domain in document["currencies"]
+        ]
     return document
 
 
@@ -115,12 +118,12 @@ class PowerContext:
     @property
     def racks(self) -> tuple[str, ...]:
         """The racks that have nodes."""
-        return tuple(dict.fromkeys(one.rack for one in self.machines))
+        return tuple(dict.fromkeys(node.rack for node in self.machines))
 
     @property
     def names(self) -> "dict[NodeId, str]":
         """Node names by ID."""
-        return {one.node_id: one.name for one in self.machines}
+        return {node.node_id: node.name for node in self.machines}
 
     @property
     def other_ends(self) -> tuple[bytes, ...]:
@@ -128,20 +131,20 @@ class PowerContext:
         from esnode.cli.shared.operator_log import last_record
 
         last = last_record(self.said)
-        return tuple(one.hash for one in self.said.log.heads if one is not last)
+        return tuple(record.hash for record in self.said.log.heads if record is not last)
 
     def known_of(self, currency: "PowerDomainId") -> "InventoryDomain":
         """Return the state of a power domain; exit if the agent is not a member."""
         from esnode.power.admin.inventory import find_domain
 
-        found = find_domain(self.currencies, currency)
-        if found is None:
+        domain = find_domain(self.currencies, currency)
+        if domain is None:
             fail(
                 f"this node is not a member of {currency}: run the command on a member, or select "
                 "one with --state-dir or --socket",
                 code=EXIT_USAGE,
             )
-        return found
+        return domain
 
 
 def fetch_power_context(speaks: OperatorSession) -> PowerContext:
@@ -154,17 +157,17 @@ def fetch_power_context(speaks: OperatorSession) -> PowerContext:
 
     cluster = speaks.status()
     power = read_power(speaks.door)
-    said = verify_log(fetch_log(speaks.door), speaks.folder.authority)
+    operator_log = verify_log(fetch_log(speaks.door), speaks.folder.authority)
     try:
         with parsing_response(speaks.door.shown):
-            machines, currencies = read_machines(cluster), read_domains(power)
+            machines, domains = read_machines(cluster), read_domains(power)
     except Malformed as error:
         raise AgentRefused(f"cannot parse the agent's response: {error}") from None
-    charters = domain_configs_of(said.log)
-    for fork in said.log.forks:
+    configs = domain_configs_of(operator_log.log)
+    for fork in operator_log.log.forks:
         note(f"note: {fork.line}")
     return PowerContext(
-        said=said, charters=charters, machines=machines, currencies=currencies, power=power
+        said=operator_log, charters=configs, machines=machines, currencies=domains, power=power
     )
 
 
@@ -187,8 +190,10 @@ def sign(speaks: OperatorSession, look: PowerContext, decree: "PowerCommand") ->
     from cluster.rack.ledger.commands import encode_power_command
     from esnode.cli.shared.operator_log import fetch_log, next_records, post_records, verify_log
 
-    said = verify_log(fetch_log(speaks.door), speaks.folder.authority)
-    if {one.hash for one in said.log.heads} != {one.hash for one in look.said.log.heads}:
+    operator_log = verify_log(fetch_log(speaks.door), speaks.folder.authority)
+    if {record.hash for record in operator_log.log.heads} != {
+        record.hash for record in look.said.log.heads
+    }:
         fail(
             "the operator log changed since the preview; this command was not applied, run it "
             "again",
@@ -196,7 +201,7 @@ def sign(speaks: OperatorSession, look: PowerContext, decree: "PowerCommand") ->
         )
     kind, body = encode_power_command(decree)
     records = next_records(
-        said,
+        operator_log,
         speaks.folder,
         OpaqueCommand(kind=kind, body=body),
         by_authority=False,
@@ -214,26 +219,28 @@ def follow(
     """Poll until `progress` reports completion; False on timeout. A zero wait returns True."""
     from esnode.client import AgentUnreachable
 
-    began = monotonic_seconds()
-    ends = began + seconds_of("--wait", wait)
-    if ends <= began:
+    started_at = monotonic_seconds()
+    ends = started_at + seconds_of("--wait", wait)
+    if ends <= started_at:
         return True
     is_terminal = sys.stderr.isatty()
-    told = ""
+    last_printed = ""
     is_done = False
     while not is_done and (now := monotonic_seconds()) < ends:
         try:
             is_done, line = progress(read_power(door))
         except AgentUnreachable as error:
             line = str(error)
-        if line != told and (is_terminal or is_done or now - began > PROGRESS_DELAY_SECONDS):
+        if line != last_printed and (
+            is_terminal or is_done or now - started_at > PROGRESS_DELAY_SECONDS
+        ):
             if is_terminal:
                 echo_progress(line)
             else:
                 note(line)
-            told = line
+            last_printed = line
         if not is_done:
             time.sleep(min(FOLLOW_SECONDS, max(0.0, ends - monotonic_seconds())))
-    if is_terminal and told:
+    if is_terminal and last_printed:
         echo(err=True)
     return is_done

@@ -66,7 +66,7 @@ def read_demand(
     period_ms: tuple[int, int] | None = None,
 ) -> dict[NodeId, NodeReading]:
     """Read the nodes' demand. The control socket relays requests to other nodes."""
-    nodes = [_Node(machine=one, get=_getter(endpoint, socket, one)) for one in machines]
+    nodes = [_Node(machine=history, get=_getter(endpoint, socket, history)) for history in machines]
     with ThreadPoolExecutor(_THREADS) as pool:
         list(pool.map(_read_present, nodes))
         readable = [node for node in nodes if node.gpus]
@@ -101,9 +101,11 @@ def _read_present(node: _Node) -> None:
         power = node.get("/v1/power", schema="esnode.power/")
         with parsing_response(node.machine.name):
             node.cap = {key: power["cap"][key] for key in ("lowest_watts", "highest_watts")}
-            gpus = [one for one in power["devices"] if one["kind"] == "gpu"]
-            figures = [*node.cap.values(), *(one["draw_watts"] for one in gpus)]
-            figures += [one[f"{key}_watts"] for one in gpus for key in ("minimum", "maximum")]
+            gpus = [history for history in power["devices"] if history["kind"] == "gpu"]
+            figures = [*node.cap.values(), *(history["draw_watts"] for history in gpus)]
+            figures += [
+                history[f"{key}_watts"] for history in gpus for key in ("minimum", "maximum")
+            ]
         if None in figures:
             node.error = "its power range or GPU draw is unknown"
         else:
@@ -133,7 +135,7 @@ def _recorded_times(node: _Node, from_ms: int, to_ms: int) -> list[int]:
     try:
         for _ in range(2):
             series = _history(node, _ALWAYS_RECORDED, min(times), to_ms, points=2000)
-            if not (times := [at for one in series for at, _ in one["points"]]):
+            if not (times := [at for history in series for at, _ in history["points"]]):
                 break
     except (AgentRefused, AgentUnreachable):
         return []
@@ -145,12 +147,12 @@ def _read_windows(node: _Node, windows: Sequence[int]) -> None:
     jobs: dict[tuple[str, int], str] = {}
     with suppress(AgentRefused, AgentUnreachable):  # a part of the history would be biased
         for start_ms in windows:
-            for one in _history(node, _METRICS, start_ms, start_ms + WINDOW_MS - 1):
-                key = one["name"], one["labels"].get("uuid", "")
-                values.setdefault(key, {}).update(one["points"])
-                if one["name"] == _JOB:
-                    job = _job_key(node.machine, one["labels"])
-                    jobs |= {(key[1], at): job for at, _ in one["points"]}
+            for history in _history(node, _METRICS, start_ms, start_ms + WINDOW_MS - 1):
+                key = history["name"], history["labels"].get("uuid", "")
+                values.setdefault(key, {}).update(history["points"])
+                if history["name"] == _JOB:
+                    job = _job_key(node.machine, history["labels"])
+                    jobs |= {(key[1], at): job for at, _ in history["points"]}
         node.metered = values.get((_METER, ""), {})
         for gpu in node.gpus:
             draws, limits, throttles = (

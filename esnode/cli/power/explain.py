@@ -36,11 +36,11 @@ def explain(ctx: click.Context, node: str | None, as_json: bool) -> None:
     document = read_power(endpoint)
     with parsing_response(endpoint.shown):
         name = node or str(document["node"])
-        sentences = [cell_text(one) for one in sentences_of(document, name)]
+        sentences = [cell_text(entry) for entry in sentences_of(document, name)]
     if as_json:
         shown = {"schema": "esnode.power_explanation/1", "node": name, "sentences": sentences}
         echo(json.dumps(shown, indent=2))
         return
     width = min(LINE_CHARACTERS, terminal_width() or LINE_CHARACTERS)
-    for one in sentences:
-        echo(textwrap.fill(one, width, break_on_hyphens=False, break_long_words=False))
+    for entry in sentences:
+        echo(textwrap.fill(entry, width, break_on_hyphens=False, break_long_words=False))

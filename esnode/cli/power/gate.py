@@ -41,17 +41,17 @@ def gate(ctx: click.Context, timeout: str, as_json: bool, socket_path: str | Non
     Exit codes: 0 the gate is open, 1 timed out or agent unreachable, 2 usage error.
     """
     ends = monotonic_seconds() + seconds_of("--timeout", timeout)
-    began = monotonic_seconds()
+    started_at = monotonic_seconds()
     endpoint = control_endpoint(ctx, socket_path)
-    told = ""
+    last_printed = ""
     while True:
         is_open, line = query_gate(endpoint, max(0.1, ends - monotonic_seconds()))
         if is_open:
             break
         now = monotonic_seconds()
-        if line != told and now - began > PROGRESS_DELAY_SECONDS:
+        if line != last_printed and now - started_at > PROGRESS_DELAY_SECONDS:
             note(f"waiting: {line}")
-            told = line
+            last_printed = line
         if now >= ends:
             _say(False, line, as_json=as_json)
             fail(f"the power gate is closed: {line}", code=EXIT_DEGRADED)

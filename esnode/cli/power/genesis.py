@@ -90,20 +90,22 @@ def genesis(
         )
     from esnode.power.admin.genesis_file import read_rack_spec
 
-    wish = None if file is None else read_rack_spec(load_mapping(Path(file)))
-    speaks = operator_session(ctx, keys["operator_dir"], keys["cluster_name"], keys["socket_path"])
-    look = fetch_power_context(speaks)
-    if wish is None:
+    spec = None if file is None else read_rack_spec(load_mapping(Path(file)))
+    session = operator_session(ctx, keys["operator_dir"], keys["cluster_name"], keys["socket_path"])
+    context = fetch_power_context(session)
+    if spec is None:
         from esnode.cli.power.wizard import run_wizard
 
-        wish = run_wizard(look, rack)
-    _create_budget(speaks, look, wish, dry_run=dry_run, is_sure=is_sure, as_json=as_json, wait=wait)
+        spec = run_wizard(context, rack)
+    _create_budget(
+        session, context, spec, dry_run=dry_run, is_sure=is_sure, as_json=as_json, wait=wait
+    )
 
 
 def _create_budget(
-    speaks: "OperatorSession",
-    look: PowerContext,
-    wish: "RackSpec",
+    session: "OperatorSession",
+    context: PowerContext,
+    spec: "RackSpec",
     *,
     dry_run: bool,
     is_sure: bool,
@@ -115,28 +117,28 @@ def _create_budget(
     from esnode.cli.power.slowdown import genesis_slowdown
     from esnode.power.admin.genesis import plan_genesis
 
-    plan = plan_genesis(wish, look.machines, look.charters)
-    slowdown = genesis_slowdown(speaks.door, look.machines, plan)
+    plan = plan_genesis(spec, context.machines, context.charters)
+    slowdown = genesis_slowdown(session.door, context.machines, plan)
     echo(preview_genesis(plan, slowdown), err=as_json or not dry_run)
     if dry_run:
         return
     confirm(f"Create the power budget of {plan.founded.currency}?", is_sure=is_sure)
-    print_accepted(sign(speaks, look, plan.founded), as_json=as_json)
-    currency = plan.founded.currency
-    if not follow(speaks.door, wait, lambda power: enforcement(power, currency)):
+    print_accepted(sign(session, context, plan.founded), as_json=as_json)
+    domain_id = plan.founded.currency
+    if not follow(session.door, wait, lambda power: enforcement(power, domain_id)):
         note("note: not every slot is enforced yet; see `esnode power status --watch`")
 
 
 def enforcement(power: dict[str, Any], currency: "PowerDomainId") -> tuple[bool, str]:
     """Return whether every slot is enforced, and a progress line."""
-    for one in power["currencies"]:
-        if one["currency"] == currency:
+    for domain in power["currencies"]:
+        if domain["currency"] == currency:
             waiting = [
                 f"{slot['slot']} {slot['state']}"
-                for slot in one["slots"]
+                for slot in domain["slots"]
                 if slot["state"] not in ENFORCED
             ]
-            total = len(one["slots"])
+            total = len(domain["slots"])
             line = f"{total - len(waiting)} of {total} slots enforced"
             return not waiting, f"{line}; {', '.join(waiting[:4])}" if waiting else line
     return False, "waiting for the local agent to load the budget"
@@ -147,12 +149,12 @@ def load_mapping(path: Path) -> dict[str, object]:
     from esnode.power.admin.genesis_file import NAME_PATHS
 
     try:
-        found = load_document(path, verbatim=NAME_PATHS)
+        document = load_document(path, verbatim=NAME_PATHS)
     except BadDocument as error:
         fail(f"{path}: {error}", code=EXIT_USAGE)
-    if not isinstance(found, dict):
+    if not isinstance(document, dict):
         fail(f"{path}: expected a mapping with rack, budget and slots", code=EXIT_USAGE)
-    return found
+    return document
 
 
 def _print_proposal(ctx: click.Context, rack: str | None, budget: str | None) -> None:

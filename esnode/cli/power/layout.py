@@ -53,17 +53,17 @@ def _change_command(build: "Callable[..., ChangePrepared]") -> Callable[..., Non
         from esnode.power.admin.budgets import find_domain_config
         from esnode.power.admin.layout_changes import plan_change
 
-        speaks = operator_session(ctx, operator_dir, cluster_name, socket_path)
-        look = fetch_power_context(speaks)
-        charter = find_domain_config(rack, look.charters, look.racks)
-        change = build(look, charter, **arguments)
-        known = look.known_of(charter.currency)
-        plan = plan_change(charter, change, known=known, machines=look.machines)
-        slowdown = change_slowdown(speaks.door, look.machines, charter, plan)
-        echo(preview_change(plan, look.names, slowdown), err=as_json or not dry_run)
+        session = operator_session(ctx, operator_dir, cluster_name, socket_path)
+        context = fetch_power_context(session)
+        config = find_domain_config(rack, context.charters, context.racks)
+        change = build(context, config, **arguments)
+        known = context.known_of(config.currency)
+        plan = plan_change(config, change, known=known, machines=context.machines)
+        slowdown = change_slowdown(session.door, context.machines, config, plan)
+        echo(preview_change(plan, context.names, slowdown), err=as_json or not dry_run)
         if not dry_run:
-            confirm(f"Apply this change to {charter.currency}?", is_sure=is_sure)
-            print_accepted(apply_change(speaks, look, change, timeout), as_json=as_json)
+            confirm(f"Apply this change to {config.currency}?", is_sure=is_sure)
+            print_accepted(apply_change(session, context, change, timeout), as_json=as_json)
 
     return run
 
@@ -149,7 +149,7 @@ def set_slot(
     if found.is_static != (static is not None):
         kind = "a static load; use --static" if found.is_static else "a node slot; use --floor"
         fail(f"slot {found.name} is {kind}", code=EXIT_USAGE)
-    machine = next((one for one in look.machines if one.node_id == found.node_id), None)
+    machine = next((node for node in look.machines if node.node_id == found.node_id), None)
     if machine is not None and machine.node_id in charter.holders:
         watts = floor_for(machine, watts)
     changed = Slot(name=found.name, floor_watts=watts, is_static=found.is_static)
@@ -227,15 +227,15 @@ def cancel(
     from cluster.rack.ledger.layout import change_text
     from esnode.power.admin.budgets import find_domain_config
 
-    speaks = operator_session(ctx, keys["operator_dir"], keys["cluster_name"], keys["socket_path"])
-    look = fetch_power_context(speaks)
-    charter = find_domain_config(rack, look.charters, look.racks)
-    if not charter.layout.pending:
-        fail(f"{charter.currency} has no pending change", code=EXIT_DEGRADED)
-    change_id, change = list(charter.layout.pending.items())[-1]
+    session = operator_session(ctx, keys["operator_dir"], keys["cluster_name"], keys["socket_path"])
+    context = fetch_power_context(session)
+    config = find_domain_config(rack, context.charters, context.racks)
+    if not config.layout.pending:
+        fail(f"{config.currency} has no pending change", code=EXIT_DEGRADED)
+    change_id, change = list(config.layout.pending.items())[-1]
     confirm(f"Cancel the pending change ({change_text(change)})?", is_sure=is_sure)
-    record = ChangeFinished(currency=charter.currency, change_id=change_id, is_committed=False)
-    print_accepted(sign(speaks, look, record), as_json=as_json)
+    record = ChangeFinished(currency=config.currency, change_id=change_id, is_committed=False)
+    print_accepted(sign(session, context, record), as_json=as_json)
 
 
 def _watts(floor: str | None, static: str | None) -> int:

@@ -71,52 +71,52 @@ def join(
     from esnode.power.admin.node_lookup import find_machine
 
     floor_watts = None if floor is None else watts_option("--floor", floor)
-    speaks = operator_session(ctx, keys["operator_dir"], keys["cluster_name"], keys["socket_path"])
-    look = fetch_power_context(speaks)
-    machine = find_machine(look.machines, node)
-    charter = find_domain_config(currency or machine.rack, look.charters, look.racks)
-    slot = slot_name(charter, slot)
-    if charter.layout.slot(slot) is None or charter.changed_layout is not None:
-        look = poll_power_context(speaks, look, lambda now: _has_reported(now, charter, node))
-        machine, charter = find_machine(look.machines, node), look.charters[charter.currency]
-    decree = _plan_join(look, charter, machine, slot, creates_slot=True)
-    change = _slot_change(charter, machine, slot, floor_watts)
+    session = operator_session(ctx, keys["operator_dir"], keys["cluster_name"], keys["socket_path"])
+    context = fetch_power_context(session)
+    machine = find_machine(context.machines, node)
+    config = find_domain_config(currency or machine.rack, context.charters, context.racks)
+    slot = slot_name(config, slot)
+    if config.layout.slot(slot) is None or config.changed_layout is not None:
+        context = poll_power_context(session, context, lambda now: _has_reported(now, config, node))
+        machine, config = find_machine(context.machines, node), context.charters[config.currency]
+    command = _plan_join(context, config, machine, slot, creates_slot=True)
+    change = _slot_change(config, machine, slot, floor_watts)
     if change is not None:
-        known = look.known_of(charter.currency)
-        plan = plan_change(charter, change, known=known, machines=look.machines)
-        slowdown = change_slowdown(speaks.door, look.machines, charter, plan)
-        echo(preview_change(plan, look.names, slowdown), err=as_json or not dry_run)
-    echo(preview_join(decree, machine.name), err=as_json or not dry_run)
+        known = context.known_of(config.currency)
+        plan = plan_change(config, change, known=known, machines=context.machines)
+        slowdown = change_slowdown(session.door, context.machines, config, plan)
+        echo(preview_change(plan, context.names, slowdown), err=as_json or not dry_run)
+    echo(preview_join(command, machine.name), err=as_json or not dry_run)
     if dry_run:
         return
     confirm(f"Add {machine.name} to slot {slot}?", is_sure=is_sure)
     if change is not None:
-        for line in apply_change(speaks, look, change, timeout):
+        for line in apply_change(session, context, change, timeout):
             note(line)
-        look = fetch_power_context(speaks)
-        decree = _plan_join(look, look.charters[charter.currency], machine, slot)
-    print_accepted(sign(speaks, look, decree), as_json=as_json)
-    wanted, name = str(machine.node_id), machine.name
+        context = fetch_power_context(session)
+        command = _plan_join(context, context.charters[config.currency], machine, slot)
+    print_accepted(sign(session, context, command), as_json=as_json)
+    node_id, name = str(machine.node_id), machine.name
     if not follow(
-        speaks.door, wait, lambda power: join_progress(power, charter.currency, wanted, name)
+        session.door, wait, lambda power: join_progress(power, config.currency, node_id, name)
     ):
         note(f"note: {name} does not enforce a cap yet; `esnode power explain {name}` says why")
 
 
-def _has_reported(look: PowerContext, charter: "DomainConfig", node: str) -> bool:
+def _has_reported(context: PowerContext, config: "DomainConfig", node: str) -> bool:
     """Whether the agent has the node's first report, or waiting for it would be pointless."""
     from esnode.power.admin.node_lookup import find_machine
 
-    machine = find_machine(look.machines, node)
-    support = look.known_of(charter.currency).layout_support
+    machine = find_machine(context.machines, node)
+    support = context.known_of(config.currency).layout_support
     if support is None or not machine.is_heard:
         return True
     return machine.node_id in support and machine.lowest_watts is not None
 
 
 def _plan_join(
-    look: PowerContext,
-    charter: "DomainConfig",
+    context: PowerContext,
+    config: "DomainConfig",
     machine: "InventoryNode",
     slot: str,
     *,
@@ -125,22 +125,22 @@ def _plan_join(
     from esnode.power.admin.memberships import SlotAssignment, plan_join
 
     return plan_join(
-        charter,
+        config,
         SlotAssignment(machine=machine, slot=slot),
-        known=look.known_of(charter.currency),
-        machines=look.machines,
+        known=context.known_of(config.currency),
+        machines=context.machines,
         creates_slot=creates_slot,
     )
 
 
 def _slot_change(
-    charter: "DomainConfig", machine: "InventoryNode", name: str, floor_watts: int | None
+    config: "DomainConfig", machine: "InventoryNode", name: str, floor_watts: int | None
 ) -> "ChangePrepared | None":
     """The change that creates or resizes the slot; None if the slot is used as it is."""
     from cluster.rack.ledger.commands import ChangePrepared, Slot
     from esnode.power.admin.layout_changes import floor_for
 
-    existing = charter.layout.slot(name)
+    existing = config.layout.slot(name)
     if existing is not None and floor_watts in (None, existing.floor_watts):
         if (machine.lowest_watts or 0) > existing.floor_watts:
             note(
@@ -149,15 +149,15 @@ def _slot_change(
             )
         return None
     slot = Slot(name=name, floor_watts=floor_for(machine, floor_watts))
-    return ChangePrepared(currency=charter.currency, slots=(slot,))
+    return ChangePrepared(currency=config.currency, slots=(slot,))
 
 
 def join_progress(
     power: dict[str, Any], currency: str, node_id: str, name: str
 ) -> tuple[bool, str]:
     """Return whether a new member enforces a cap, and a progress line."""
-    for one in power["currencies"]:
-        for slot in one["slots"] if one["currency"] == currency else ():
+    for domain in power["currencies"]:
+        for slot in domain["slots"] if domain["currency"] == currency else ():
             if slot["node_id"] == node_id:
                 state = str(slot["state"])
                 return state in ("enforcing", "static"), f"{name} in slot {slot['slot']}: {state}"
@@ -215,44 +215,44 @@ def retire(
         )
     if slot is not None and replace_with is None:
         fail("--slot requires --replace-with", code=EXIT_USAGE)
-    speaks = operator_session(ctx, keys["operator_dir"], keys["cluster_name"], keys["socket_path"])
-    look = fetch_power_context(speaks)
-    machine, rack = _find_retiring_node(look, node)
-    charter = find_domain_config(currency or rack, look.charters, look.racks)
-    newcomer = _newcomer(look, charter, machine, replace_with, slot)
+    session = operator_session(ctx, keys["operator_dir"], keys["cluster_name"], keys["socket_path"])
+    context = fetch_power_context(session)
+    machine, rack = _find_retiring_node(context, node)
+    config = find_domain_config(currency or rack, context.charters, context.racks)
+    newcomer = _newcomer(context, config, machine, replace_with, slot)
     plan = plan_retire(
-        charter,
+        config,
         machine,
         evidence=evidence,
         newcomer=newcomer,
-        known=look.known_of(charter.currency),
-        machines=look.machines,
+        known=context.known_of(config.currency),
+        machines=context.machines,
         is_insisting=insist,
     )
-    names = {one.node_id: one.name for one in look.machines}
-    comes = {names.get(one, one.short): where for one, where in plan.decree.added}
+    names = {other.node_id: other.name for other in context.machines}
+    comes = {names.get(node_id, node_id.short): where for node_id, where in plan.decree.added}
     note(preview_retire(plan, comes))
     confirm(
         f"Confirm that {machine.name} is powered off, and redistribute its power?", is_sure=is_sure
     )
-    print_accepted(sign(speaks, look, plan.decree), as_json=as_json)
+    print_accepted(sign(session, context, plan.decree), as_json=as_json)
     number = plan.decree.epoch.number
     if not follow(
-        speaks.door, wait, lambda power: retire_progress(power, charter.currency, number)
+        session.door, wait, lambda power: retire_progress(power, config.currency, number)
     ):
         note("note: not every node has acknowledged yet; see `esnode power status`")
 
 
 def retire_progress(power: dict[str, Any], currency: str, before: int) -> tuple[bool, str]:
     """Return whether epoch `before` has ended, and a progress line."""
-    for one in power["currencies"]:
-        if one["currency"] == currency:
-            if one["epoch"][0] > before:
+    for domain in power["currencies"]:
+        if domain["currency"] == currency:
+            if domain["epoch"][0] > before:
                 return True, (
                     "node decommissioned; its power allocation was redistributed (epoch "
-                    f"{one['epoch'][0]})"
+                    f"{domain['epoch'][0]})"
                 )
-            absent = (one["closing"] or {}).get("absent") or ()
+            absent = (domain["closing"] or {}).get("absent") or ()
             waits = ", ".join(str(name) for name in absent[:4])
             return (
                 False,
@@ -263,30 +263,30 @@ def retire_progress(power: dict[str, Any], currency: str, before: int) -> tuple[
     return False, "this node is no longer in the power domain"
 
 
-def _find_retiring_node(look: PowerContext, text: str) -> "tuple[InventoryNode, str]":
+def _find_retiring_node(context: PowerContext, text: str) -> "tuple[InventoryNode, str]":
     """Find the node to retire and its rack, even if gossip no longer knows the node."""
     from esnode.power.admin.inventory import InventoryNode
     from esnode.power.admin.node_lookup import find_machine
 
-    met = {one.node_id for one in look.machines}
+    met = {node.node_id for node in context.machines}
     forgotten = [
         InventoryNode(
             node_id=slot.node_id,
             name=slot.node_id.short,
-            rack=charter.currency.partition(":")[2],
+            rack=config.currency.partition(":")[2],
             state="forgotten",
         )
-        for charter in look.charters.values()
-        for slot in charter.slots
+        for config in context.charters.values()
+        for slot in config.slots
         if slot.node_id is not None and slot.node_id not in met
     ]
-    machine = find_machine([*look.machines, *forgotten], text)
+    machine = find_machine([*context.machines, *forgotten], text)
     return machine, machine.rack
 
 
 def _newcomer(
-    look: PowerContext,
-    charter: "DomainConfig",
+    context: PowerContext,
+    config: "DomainConfig",
     gone: "InventoryNode",
     text: str | None,
     slot: str | None,
@@ -296,8 +296,8 @@ def _newcomer(
 
     if text is None:
         return None
-    old = next((one.name for one in charter.slots if one.node_id == gone.node_id), None)
+    old = next((one.name for one in config.slots if one.node_id == gone.node_id), None)
     where = slot or old
     if where is None:
         fail(f"{gone.name} has no slot; pass --slot SLOT", code=EXIT_USAGE)
-    return SlotAssignment(machine=find_machine(look.machines, text), slot=where)
+    return SlotAssignment(machine=find_machine(context.machines, text), slot=where)

@@ -52,7 +52,7 @@ def test(ctx: click.Context, ids: tuple[str, ...], as_json: bool) -> None:
     specs = _select(ctx, ids)
     results = list(zip(specs, trio.run(_read_all, specs), strict=True))
     if as_json:
-        meters = [msgspec.to_builtins(one) | {"target": spec.target} for spec, one in results]
+        meters = [msgspec.to_builtins(status) | {"target": spec.target} for spec, status in results]
         echo(json.dumps({"schema": "esnode.meter_test/1", "meters": meters}, indent=2))
     else:
         echo(fitted("\n\n".join(_render(spec, status) for spec, status in results)))
@@ -108,7 +108,7 @@ async def _read(device: NetworkMeter) -> MeterStatus:
 
 def _render(spec: MeterSpec, status: MeterStatus) -> str:
     result = "" if status.watts is None else f"{status.watts:,.0f} W"
-    is_shown_below = status.reason in (f"{one.name}: {one.reason}" for one in status.points)
+    is_shown_below = status.reason in (f"{point.name}: {point.reason}" for point in status.points)
     reason = "" if is_shown_below else status.reason
     result = ": ".join(filter(None, (status.state, result or reason)))
     lines = [cell_text(f"{spec.id} ({spec.role}, {spec.protocol} {spec.target})  {result}")]

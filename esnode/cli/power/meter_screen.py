@@ -30,47 +30,47 @@ def render_meters(document: Document, look: TableStyle) -> str:
     return "\n".join((*lines, "", figures(facts, right=(), indent=" "))).rstrip()
 
 
-def _row(meter: Document, look: TableStyle) -> tuple[str, ...]:
+def _row(meter: Document, style: TableStyle) -> tuple[str, ...]:
     readers = meter["readers"]
     return (
         cell_text(meter["id"]),
         cell_text(meter["role"]),
-        long_watts(meter["watts"], look.units),
+        long_watts(meter["watts"], style.units),
         cell_text(meter["state"]).replace("_", " "),
         short_duration(meter["age_seconds"]),
         cell_text(", ".join(readers)) if len(readers) <= 3 else f"{len(readers)} nodes",
     )
 
 
-def _rack_facts(rack: Document, look: TableStyle) -> list[tuple[str, str, str]]:
+def _rack_facts(rack: Document, style: TableStyle) -> list[tuple[str, str, str]]:
     missing, static = rack["nodes_missing_count"], rack["static_watts"]
-    unaccounted = long_watts(rack["unaccounted_watts"], look.units)
+    unaccounted = long_watts(rack["unaccounted_watts"], style.units)
     return [
         (
             "metered",
-            long_watts(rack["watts"], look.units),
+            long_watts(rack["watts"], style.units),
             cell_text(rack["reason"] or "sum of the rack's meters"),
         ),
         (
             "nodes' sum",
-            long_watts(rack["nodes_watts"], look.units),
+            long_watts(rack["nodes_watts"], style.units),
             f"without {missing} not reporting" if missing else "",
         ),
         (
             "unaccounted",
             f"at most {unaccounted}" if missing and unaccounted != UNKNOWN else unaccounted,
             "metered less the nodes' sum"
-            + (f" and {long_watts(static, look.units)} of static loads" if static else ""),
+            + (f" and {long_watts(static, style.units)} of static loads" if static else ""),
         ),
     ]
 
 
-def _pue_fact(pue: Document, look: TableStyle) -> tuple[str, str, str]:
+def _pue_fact(pue: Document, style: TableStyle) -> tuple[str, str, str]:
     if pue["ratio"] is None:
         return "PUE", UNKNOWN, cell_text(pue["reason"])
     facility, it = (
-        long_watts(pue["facility_watts"], look.units),
-        long_watts(pue["it_watts"], look.units),
+        long_watts(pue["facility_watts"], style.units),
+        long_watts(pue["it_watts"], style.units),
     )
     source = "IT meters" if pue["it_source"] == "meters" else "this cluster"
     return "PUE", f"{pue['ratio']:.2f}", f"facility {facility}, {source} {it}"

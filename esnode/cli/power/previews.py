@@ -22,7 +22,7 @@ _CAPS_LEGEND = "CAP THEN assumes the current shares; nodes keep trading them as 
 
 def preview_genesis(plan: "GenesisPlan", slowdown: str = "") -> str:
     """Preview the initial cap of each slot and the budget breakdown."""
-    founded = plan.founded
+    genesis = plan.founded
     rows = [
         [
             slot.slot,
@@ -38,17 +38,17 @@ def preview_genesis(plan: "GenesisPlan", slowdown: str = "") -> str:
         ["sum", "", "", whole_watts(plan.floors_watts), "", whole_watts(plan.first_caps_watts)]
     )
     head = ["SLOT", "NODE", "DRAWS NOW", "FLOOR", "SHARE", "FIRST CAP"]
-    margin = percent_text(Fraction(founded.margin_ppm, MILLION))
+    margin = percent_text(Fraction(genesis.margin_ppm, MILLION))
     sums = figures(
         [
-            ("budget", watts_text(founded.budget_watts), ""),
+            ("budget", watts_text(genesis.budget_watts), ""),
             ("floors", watts_text(plan.floors_watts), "reserved for every slot, occupied or empty"),
             ("margin", watts_text(plan.margin_watts), f"{margin}, reserved for meter error"),
             ("shared", watts_text(plan.shared_watts), "traded between nodes"),
         ]
     )
     return _page(
-        f"NEW BUDGET of {founded.currency}",
+        f"NEW BUDGET of {genesis.currency}",
         table(head, rows, right=(2, 3, 4, 5)),
         sums,
         slowdown,
@@ -114,16 +114,16 @@ def _caps_table(
 ) -> str:
     rows = [
         [
-            one.slot,
-            names.get(one.node_id, one.node_id.short),
-            whole_watts(one.floor_watts),
-            whole_watts(one.before_watts),
-            whole_watts(one.after_watts),
-            change_of(one.before_watts, one.after_watts),
-            whole_watts(one.minimum_watts),
-            "parked" if one.slot in parked else "",
+            name.slot,
+            names.get(name.node_id, name.node_id.short),
+            whole_watts(name.floor_watts),
+            whole_watts(name.before_watts),
+            whole_watts(name.after_watts),
+            change_of(name.before_watts, name.after_watts),
+            whole_watts(name.minimum_watts),
+            "parked" if name.slot in parked else "",
         ]
-        for one in caps
+        for name in caps
     ]
     head = ["SLOT", "NODE", "FLOOR", "CAP NOW", "CAP THEN", "CHANGE", "NEEDS", ""]
     return table(head, rows, right=(2, 3, 4, 5, 6))
@@ -136,21 +136,24 @@ def _parked_notes(parked: tuple[str, ...]) -> tuple[str, ...]:
 
 def preview_retire(plan: "RetirePlan", newcomers: Mapping[str, str]) -> str:
     """Preview the nodes that are removed and added, and those that must acknowledge."""
-    decree = plan.decree
+    command = plan.decree
     lines = [
         f"remove    {sentence_list(plan.gone)}",
         *(f"add       {name} into slot {slot}" for name, slot in newcomers.items()),
         f"signers   {sentence_list(plan.signers)}",
-        f"ends      epoch {decree.epoch.number}.{decree.epoch.rank}; "
-        f"{decree.epoch.number + 1}.{decree.rank} follows",
-        f"evidence  {decree.evidence or UNKNOWN}",
+        f"ends      epoch {command.epoch.number}.{command.epoch.rank}; "
+        f"{command.epoch.number + 1}.{command.rank} follows",
+        f"evidence  {command.evidence or UNKNOWN}",
     ]
     notes = [
         *plan.notes,
-        *(f"unreachable: {one}; power trading stops until it acknowledges" for one in plan.absent),
+        *(
+            f"unreachable: {name}; power trading stops until it acknowledges"
+            for name in plan.absent
+        ),
     ]
     return _page(
-        f"RETIREMENT in {decree.currency}, rank {decree.rank}",
+        f"RETIREMENT in {command.currency}, rank {command.rank}",
         "\n".join(f"  {line}" for line in lines),
         _notes(tuple(notes)),
     )

@@ -32,8 +32,8 @@ EMPTY_WORDS = {"static": "static load", "empty": "empty"}
 def render(document: NodePowerStatus, look: TableStyle, *, has_gpus: bool = False) -> str:
     """Render the power status screen."""
     blocks = [_own(document, look)]
-    for one in document["currencies"]:
-        blocks += [_summary(one, look, document.get("rack_meter")), _slots(one, look)]
+    for domain in document["currencies"]:
+        blocks += [_summary(domain, look, document.get("rack_meter")), _slots(domain, look)]
     blocks.append(render_meters(document, look))
     if has_gpus:
         blocks += [_devices(document["devices"], look), _settle(document.get("cap") or {})]
@@ -46,7 +46,7 @@ def render(document: NodePowerStatus, look: TableStyle, *, has_gpus: bool = Fals
     return at_width("\n\n".join(block for block in blocks if block), look.width)
 
 
-def _own(document: NodePowerStatus, look: TableStyle) -> str:
+def _own(document: NodePowerStatus, style: TableStyle) -> str:
     """Render the state of the queried node."""
     cap = document["cap"]
     state = str(document["state"])
@@ -55,12 +55,12 @@ def _own(document: NodePowerStatus, look: TableStyle) -> str:
     if state == "enforcing" and not gate["is_open"]:
         state = "not enforcing"  # the node has shares, but its cap is not confirmed
     parts = [
-        f"NODE {cell_text(document['node'])}  {look.paint(state, STATE_WORDS.get(state, state))}",
+        f"NODE {cell_text(document['node'])}  {style.paint(state, STATE_WORDS.get(state, state))}",
     ]
     if is_governed:
         draw, in_force = (
-            long_watts(cap.get("draw_watts"), look.units),
-            long_watts(cap.get("in_force_watts"), look.units),
+            long_watts(cap.get("draw_watts"), style.units),
+            long_watts(cap.get("in_force_watts"), style.units),
         )
         reason = f" ({cell_text(cap['reason'])})" if cap.get("reason") else ""
         parts.append(f"draws {draw} of {in_force}{reason}")
@@ -71,81 +71,87 @@ def _own(document: NodePowerStatus, look: TableStyle) -> str:
     if state == "unavailable" and not gate["is_open"] and gate["reason"] != detail:
         parts.append(f"gate closed: {cell_text(gate['reason'])}")
     line = "   ".join(parts)
-    if look.width is not None and len(line) > look.width:
+    if style.width is not None and len(line) > style.width:
         line = "\n ".join(parts)
     if withheld := figure(cap.get("throttle_watts")):
-        throttle = look.paint("emergency throttle", "warning")
-        amount = long_watts(withheld, look.units)
+        throttle = style.paint("emergency throttle", "warning")
+        amount = long_watts(withheld, style.units)
         line += f"\n {throttle}: cap lowered by {amount} after a rack overload"
-    is_news = detail and detail != cap.get("reason")
-    return f"{line}\n {cell_text(detail)}" if is_news else line
+    is_new = detail and detail != cap.get("reason")
+    return f"{line}\n {cell_text(detail)}" if is_new else line
 
 
-def _summary(one: DomainStatus, look: TableStyle, meter: Mapping[str, Any] | None) -> str:
+def _summary(domain: DomainStatus, style: TableStyle, meter: Mapping[str, Any] | None) -> str:
     """Render the budget and totals of a power domain."""
-    grade = str(one["grade"])
-    shown = look.paint(f"grade {grade}", GRADE_WORDS.get(grade, "warning"))
-    epoch = one.get("epoch")
+    grade = str(domain["grade"])
+    shown = style.paint(f"grade {grade}", GRADE_WORDS.get(grade, "warning"))
+    epoch = domain.get("epoch")
     when = f"epoch {epoch[0]}.{epoch[1]}" if epoch else "not a member"
-    budget, draw = figure(one["budget_watts"]), figure(one["draw_watts"])
-    slots = one["slots"]
+    budget, draw = figure(domain["budget_watts"]), figure(domain["draw_watts"])
+    slots = domain["slots"]
     telling = [slot for slot in slots if slot["state"] not in ("empty", "off", "static")]
-    is_part = (figure(one.get("draw_known_count")) or 0) < len(telling)
-    margin = figure(one.get("margin_ratio"))
+    is_part = (figure(domain.get("draw_known_count")) or 0) < len(telling)
+    margin = figure(domain.get("margin_ratio"))
     words = UNKNOWN if margin is None else f"{percent(margin)} %"
     agreed = (
         ""
-        if one.get("is_unanimous") is not False
+        if domain.get("is_unanimous") is not False
         else "; CONTESTED: the log forked, the lowest budget applies"
     )
     head = (
-        f"{cell_text(one['currency']).upper()}  {shown}: {cell_text(one.get('grade_reason'))}   "
+        f"{cell_text(domain['currency']).upper()}  {shown}: "
+        f"{cell_text(domain.get('grade_reason'))}   "
         f"{when}"
     )
     # While a rack meter has no reading, the loads that only it sees are unknown.
-    headroom = _headroom(draw, budget, slots, look, is_part=is_part or meter is not None)
+    headroom = _headroom(draw, budget, slots, style, is_part=is_part or meter is not None)
     basis = "budget less draw and static loads"
-    if budget is not None and (metered := figure(one.get("metered_watts"))) is not None:
-        headroom, basis = long_watts(budget - metered, look.units), "budget less metered draw"
+    if budget is not None and (metered := figure(domain.get("metered_watts"))) is not None:
+        headroom, basis = long_watts(budget - metered, style.units), "budget less metered draw"
     facts = [
         (
             "budget",
-            long_watts(budget, look.units),
-            f"from operator log record {count(one.get('version'))}{agreed}",
+            long_watts(budget, style.units),
+            f"from operator log record {count(domain.get('version'))}{agreed}",
         ),
         *(
-            [("peak", long_watts(peak, look.units), cell_text(one.get("guarantee_reason")))]
-            if (peak := figure(one.get("peak_watts")))
+            [("peak", long_watts(peak, style.units), cell_text(domain.get("guarantee_reason")))]
+            if (peak := figure(domain.get("peak_watts")))
             else []
         ),
         (
             "shared",
-            long_watts(one.get("shared_watts"), look.units),
-            f"after {words} margin and {long_watts(one.get('floors_watts'), look.units)} of floors",
+            long_watts(domain.get("shared_watts"), style.units),
+            f"after {words} margin and "
+            f"{long_watts(domain.get('floors_watts'), style.units)} of floors",
         ),
-        ("caps", long_watts(one.get("caps_watts"), look.units), "in force, static loads included"),
+        (
+            "caps",
+            long_watts(domain.get("caps_watts"), style.units),
+            "in force, static loads included",
+        ),
         (
             "draw",
-            _draw(draw, budget, look, is_part=is_part),
-            f"{count(one.get('draw_known_count'))}/{len(telling)} nodes reporting",
+            _draw(draw, budget, style, is_part=is_part),
+            f"{count(domain.get('draw_known_count'))}/{len(telling)} nodes reporting",
         ),
         ("headroom", headroom, basis),
         *(
-            (f"  {name}", long_watts(part, look.units), why)
-            for name, part, why in headroom_parts(one)
+            (f"  {name}", long_watts(part, style.units), reason)
+            for name, part, reason in headroom_parts(domain)
         ),
         (
             "stranded",
-            long_watts(one.get("stranded_watts"), look.units),
+            long_watts(domain.get("stranded_watts"), style.units),
             "held by unreachable nodes",
         ),
     ]
     lines = [head, figures(facts, right=(), indent=" ")]
-    missing = [cell_text(name) for name in one.get("missing_slots") or ()]
-    missing += [f"a slot for {cell_text(name)}" for name in one.get("outside_nodes") or ()]
+    missing = [cell_text(name) for name in domain.get("missing_slots") or ()]
+    missing += [f"a slot for {cell_text(name)}" for name in domain.get("outside_nodes") or ()]
     if missing:
         lines.append(f" missing   {', '.join(missing)}")
-    if closing := one.get("closing"):
+    if closing := domain.get("closing"):
         absent = ", ".join(cell_text(name) for name in closing.get("absent") or ())
         lines.append(
             f" closing   decommissioning in progress (rank {count(closing.get('rank'))})"
@@ -154,19 +160,19 @@ def _summary(one: DomainStatus, look: TableStyle, meter: Mapping[str, Any] | Non
     return "\n".join(lines)
 
 
-def _draw(draw: float | None, budget: float | None, look: TableStyle, *, is_part: bool) -> str:
+def _draw(draw: float | None, budget: float | None, style: TableStyle, *, is_part: bool) -> str:
     if draw is None:
         return UNKNOWN
     mark = "~" if is_part else ""
     share = f" ({percent(draw / budget)} %)" if budget else ""
-    return f"{mark}{long_watts(draw, look.units)}{share}"
+    return f"{mark}{long_watts(draw, style.units)}{share}"
 
 
 def _headroom(
     draw: float | None,
     budget: float | None,
     slots: Sequence[Row],
-    look: TableStyle,
+    style: TableStyle,
     *,
     is_part: bool,
 ) -> str:
@@ -179,7 +185,7 @@ def _headroom(
         if slot["state"] == "static" and figure(slot.get("draw_watts")) is None
     ]
     return (
-        f"{'at most ' if is_part else ''}{long_watts(budget - draw - sum(unmeasured), look.units)}"
+        f"{'at most ' if is_part else ''}{long_watts(budget - draw - sum(unmeasured), style.units)}"
     )
 
 
@@ -224,14 +230,14 @@ SLOT_COLUMNS: tuple[Column, ...] = (
 )
 
 
-def _slots(one: DomainStatus, look: TableStyle) -> str:
+def _slots(domain: DomainStatus, style: TableStyle) -> str:
     painted = TableStyle(
-        width=look.width,
-        units=look.units,
-        paint=lambda text, word: look.paint(text, STATE_WORDS.get(word.partition(",")[0], word)),
+        width=style.width,
+        units=style.units,
+        paint=lambda text, word: style.paint(text, STATE_WORDS.get(word.partition(",")[0], word)),
     )
-    table = with_left_out(lay_out(one["slots"], SLOT_COLUMNS, painted), look)
-    return "\n".join((table, *_reasons(one["slots"])))
+    table = with_left_out(lay_out(domain["slots"], SLOT_COLUMNS, painted), style)
+    return "\n".join((table, *_reasons(domain["slots"])))
 
 
 def _reasons(slots: Sequence[Row]) -> list[str]:
@@ -240,16 +246,16 @@ def _reasons(slots: Sequence[Row]) -> list[str]:
     for slot in slots:
         if slot.get("why"):
             names.setdefault(cell_text(slot["why"]), []).append(cell_text(slot.get("slot")))
-    return [f" {', '.join(slots)}: {why}" for why, slots in names.items()]
+    return [f" {', '.join(slots)}: {reason}" for reason, slots in names.items()]
 
 
 def _set_by(row: Row) -> str:
     if row.get("is_given_up"):
         return "given up"
-    said = cell_text(row.get("set_by"))
-    if said == "esnode" and row.get("limited_by"):
-        said += f" ({cell_text(row['limited_by'])})"
-    return f"{said}, refusing" if row.get("is_refusing") is True else said
+    author = cell_text(row.get("set_by"))
+    if author == "esnode" and row.get("limited_by"):
+        author += f" ({cell_text(row['limited_by'])})"
+    return f"{author}, refusing" if row.get("is_refusing") is True else author
 
 
 DEVICE_COLUMNS: tuple[Column, ...] = (
@@ -268,10 +274,10 @@ DEVICE_COLUMNS: tuple[Column, ...] = (
 )
 
 
-def _devices(devices: Sequence[Row], look: TableStyle) -> str:
+def _devices(devices: Sequence[Row], style: TableStyle) -> str:
     if not devices:
         return "no device on this node supports power limits"
-    return with_left_out(lay_out(devices, DEVICE_COLUMNS, look), look)
+    return with_left_out(lay_out(devices, DEVICE_COLUMNS, style), style)
 
 
 def _settle(cap: Mapping[str, Any]) -> str:
@@ -285,11 +291,13 @@ def _settle(cap: Mapping[str, Any]) -> str:
     )
 
 
-def _alarms(document: Mapping[str, Any], look: TableStyle) -> str:
+def _alarms(document: Mapping[str, Any], style: TableStyle) -> str:
     lines = [str(line) for line in document.get("alarms") or ()]
-    for one in document["currencies"]:
-        lines += [f"{one['currency']}: {line}" for line in one.get("alarms") or ()]
-    return "\n".join(f"! {look.paint(cell_text(line), 'warning')}" for line in dict.fromkeys(lines))
+    for domain in document["currencies"]:
+        lines += [f"{domain['currency']}: {line}" for line in domain.get("alarms") or ()]
+    return "\n".join(
+        f"! {style.paint(cell_text(line), 'warning')}" for line in dict.fromkeys(lines)
+    )
 
 
 def render_other_rack(rack: Mapping[str, Any], asked: str, look: TableStyle) -> str:
@@ -298,23 +306,23 @@ def render_other_rack(rack: Mapping[str, Any], asked: str, look: TableStyle) -> 
     power = rack.get("power") or {}
     if power.get("currencies"):
         blocks = [f"RACK {name}, as reported to rack {cell_text(asked)}"]
-        for one in power["currencies"]:
-            blocks += [_summary(one, look, power.get("rack_meter")), _slots(one, look)]
+        for domain in power["currencies"]:
+            blocks += [_summary(domain, look, power.get("rack_meter")), _slots(domain, look)]
         blocks.append(render_meters(power, look))
         blocks.append(_alarms({"currencies": power["currencies"]}, look))
         return at_width("\n\n".join(block for block in blocks if block), look.width)
     if power.get("is_governed") is False:
         return f"rack {name} has no power budget: nothing is written to the hardware."
-    why = "query one of its nodes (--agent URL) for its slots"
+    reason = "query one of its nodes (--agent URL) for its slots"
     if power.get("is_answered") is False:
-        why = "none of its nodes responded"
+        reason = "none of its nodes responded"
 
     def total(name: str) -> str:
         return quantity(find(rack, "power", name), lambda value: long_watts(value, Units.AUTO))
 
     return "\n".join(
         [
-            f"RACK {name}, as seen from rack {cell_text(asked)}: totals only; {why}",
+            f"RACK {name}, as seen from rack {cell_text(asked)}: totals only; {reason}",
             f" budget    {total('budget_watts')}",
             f" caps      {total('cap_watts')}",
             f" draw      {total('draw_watts')}",

@@ -81,25 +81,31 @@ def _describe(
     before: _Setting | None,
     after: _Setting,
 ) -> str:
-    wanted = {slot.node_id for slot in node_slots(after.layout)}
-    readings = read_demand(socket, socket, (one for one in machines if one.node_id in wanted))
-    present = {node_id: one.demand for node_id, one in readings.items() if one.demand}
+    slot_node_ids = {slot.node_id for slot in node_slots(after.layout)}
+    readings = read_demand(
+        socket, socket, (variant for variant in machines if variant.node_id in slot_node_ids)
+    )
+    present = {node_id: variant.demand for node_id, variant in readings.items() if variant.demand}
     if not any(node.gpus for node in present.values()):
         return "GPU watts and slowdown are unknown: no node reports GPUs with a power limit."
     full = "all GPUs busy" + (", empty slots filled" if empty_slot_count(after.layout) else "")
     rows = []
     for label, is_full in (("present load", False), (full, True)):
-        old, new = (_cells(_predict(one, present, is_full)) for one in (before or after, after))
+        old, new = (
+            _cells(_predict(variant, present, is_full)) for variant in (before or after, after)
+        )
         rows.append(
             [label, *(b if a == b else f"{b} (was {a})" for a, b in zip(old, new, strict=True))]
         )
     lines = [table(["EXPECTED", "WATTS PER GPU", "SLOWDOWN"], rows)]
-    if capped := [one.name for one in readings.values() if one.capped_ratio]:
+    if capped := [variant.name for variant in readings.values() if variant.capped_ratio]:
         lines.append(f"Present demand is estimated for the capped GPUs of {sentence_list(capped)}.")
     if after.peak_watts and not is_metered(present):
         lines.append("The prediction ignores the peak, because not every node has a power meter.")
-    if unread := len(wanted) - len(present):
-        lines.append(f"Average demand is assumed for {unread} unreadable of {len(wanted)} nodes.")
+    if unread := len(slot_node_ids) - len(present):
+        lines.append(
+            f"Average demand is assumed for {unread} unreadable of {len(slot_node_ids)} nodes."
+        )
     return "\n".join(lines)
 
 

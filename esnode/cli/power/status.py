@@ -63,11 +63,11 @@ def status(
     read = partial(_read_rack, endpoint, rack)
 
     def show(document: dict[str, Any]) -> str:
-        look = TableStyle(width=terminal_width(), units=Units(units), paint=paint)
+        style = TableStyle(width=terminal_width(), units=Units(units), paint=paint)
         with parsing_response(endpoint.shown):
             if "asked_rack" in document:
-                return render_other_rack(document["rack"], str(document["asked_rack"]), look)
-            return render(cast("NodePowerStatus", document), look, has_gpus=has_gpus)
+                return render_other_rack(document["rack"], str(document["asked_rack"]), style)
+            return render(cast("NodePowerStatus", document), style, has_gpus=has_gpus)
 
     if watch is not None:
         interval = max(WATCH_SECONDS_MIN, seconds_of("--watch", watch))
@@ -81,16 +81,18 @@ def status(
 def exit_code(document: dict[str, Any]) -> int:
     """Return 1 if the budget is not enforced, an alarm is active or this node is faulty."""
     if "asked_rack" in document:
-        currencies = (document["rack"].get("power") or {}).get("currencies") or ()
+        domains = (document["rack"].get("power") or {}).get("currencies") or ()
         return (
             EXIT_DEGRADED
-            if any(one["grade"] == "C" or one.get("guarantee") == "peak" for one in currencies)
+            if any(
+                domain["grade"] == "C" or domain.get("guarantee") == "peak" for domain in domains
+            )
             else 0
         )
     is_bad = (
         document["state"] in BAD_STATES
         or bool(document.get("alarms"))
-        or any(one["grade"] == "C" or one.get("alarms") for one in document["currencies"])
+        or any(domain["grade"] == "C" or domain.get("alarms") for domain in document["currencies"])
     )
     return EXIT_DEGRADED if is_bad else 0
 
@@ -106,11 +108,11 @@ def _read_rack(endpoint: "AgentEndpoint", rack: str | None) -> dict[str, Any]:
         asked = str(document["asked"]["rack"])
         if asked == rack:
             return read_power(endpoint)
-        found = next((one for one in document["racks"] if one["id"] == rack), None)
-        if found is None:
-            known = ", ".join(str(one["id"]) for one in document["racks"]) or "none"
-            fail(f"unknown rack {rack}; known racks: {known}", code=EXIT_USAGE)
-        shown = {"schema": "esnode.power_rack/1", "asked_rack": asked, "rack": found}
+        rack_row = next((entry for entry in document["racks"] if entry["id"] == rack), None)
+        if rack_row is None:
+            choices = ", ".join(str(entry["id"]) for entry in document["racks"]) or "none"
+            fail(f"unknown rack {rack}; known racks: {choices}", code=EXIT_USAGE)
+        shown = {"schema": "esnode.power_rack/1", "asked_rack": asked, "rack": rack_row}
     try:
         detail = request_document(
             endpoint, f"/v1/racks/{quote(rack)}/power", schema="esnode.power_rack/"
@@ -119,8 +121,8 @@ def _read_rack(endpoint: "AgentEndpoint", rack: str | None) -> dict[str, Any]:
         if error.status != 404:  # 404: an older agent, which only has totals
             raise
         return shown
-    totals = found.get("power") or {}
-    return {**shown, "rack": {**found, "power": {**totals, **detail}}}
+    totals = rack_row.get("power") or {}
+    return {**shown, "rack": {**rack_row, "power": {**totals, **detail}}}
 
 
 def _watch(
@@ -138,7 +140,7 @@ def _watch(
     last = ""
     try:
         while True:
-            began = monotonic_seconds()
+            started_at = monotonic_seconds()
             try:
                 document = read()
                 last = json.dumps(document) if as_json else show(document)
@@ -153,7 +155,7 @@ def _watch(
                     screen.draw(f"AGENT UNREACHABLE, showing stale data: {error}", last)
                 else:
                     note(f"esnode: {error}")
-            time.sleep(max(0.0, began + interval_seconds - monotonic_seconds()))
+            time.sleep(max(0.0, started_at + interval_seconds - monotonic_seconds()))
     except KeyboardInterrupt:
         if is_terminal:
             echo()

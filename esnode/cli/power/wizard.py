@@ -38,9 +38,9 @@ def run_wizard(look: "PowerContext", rack: str | None) -> RackSpec:
 
 def prompt_rack_spec(look: "PowerContext", rack: str | None) -> RackSpec:
     """Prompt for every field of a rack file."""
-    wanted = rack or _ask("Rack", _text, str(look.power["rack"]))
-    check_new(PowerDomainId(f"rack:{wanted}"), look.charters, look.racks)
-    proposal = propose(wanted, look.machines, read_local_bounds(look.power))
+    rack_name = rack or _ask("Rack", _text, str(look.power["rack"]))
+    check_new(PowerDomainId(f"rack:{rack_name}"), look.charters, look.racks)
+    proposal = propose(rack_name, look.machines, read_local_bounds(look.power))
     highest = proposal.wish.budget_watts
     note(
         "\nEnter the capacity of the rack's feed, in watts. Its nodes could draw "
@@ -64,7 +64,7 @@ def prompt_rack_spec(look: "PowerContext", rack: str | None) -> RackSpec:
     slots += _others("static load (switch, pump, a machine that cannot be capped)", is_static=True)
     slots += _others("empty slot to reserve for a future machine", is_static=False)
     return RackSpec(
-        currency=f"rack:{wanted}",
+        currency=f"rack:{rack_name}",
         budget_watts=budget,
         margin_ppm=int(margin * MILLION),
         slots=tuple(slots),

@@ -52,7 +52,7 @@ class NameCompleter(click.types.StringParamType):
 
         try:
             with contextlib.redirect_stderr(io.StringIO()):
-                known = {str(one["name"]) for one in _ask(ctx, self._what)}
+                known = {str(entry["name"]) for entry in _ask(ctx, self._what)}
         except (SystemExit, AgentRefused, AgentUnreachable, KeyError, TypeError):
             return []
         return [

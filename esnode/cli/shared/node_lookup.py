@@ -23,16 +23,16 @@ def find_node(
     status: dict[str, Any], text: str, *, allows_unknown: bool = False, hint: str = ""
 ) -> dict[str, Any]:
     """Return the matching node; exit unless there is exactly one."""
-    found = named_nodes(status, text)
+    matches = named_nodes(status, text)
     written = text.strip().lower()
     is_id = re.fullmatch(r"[0-9a-f]+", written) is not None
-    if not found and is_id and len(written) >= PREFIX_DIGITS_MIN:
-        found = [node for node in status["nodes"] if str(node["id"]).startswith(written)]
-    if len(found) == 1:
-        return found[0]
-    if found:
-        listed = "; ".join(_described(node) for node in found[:_LISTED_MAX])
-        more = f"; and {len(found) - _LISTED_MAX} more" if len(found) > _LISTED_MAX else ""
+    if not matches and is_id and len(written) >= PREFIX_DIGITS_MIN:
+        matches = [node for node in status["nodes"] if str(node["id"]).startswith(written)]
+    if len(matches) == 1:
+        return matches[0]
+    if matches:
+        listed = "; ".join(_described(node) for node in matches[:_LISTED_MAX])
+        more = f"; and {len(matches) - _LISTED_MAX} more" if len(matches) > _LISTED_MAX else ""
         fail(f"{cell_text(text)!r} is ambiguous, use the id: {listed}{more}", code=EXIT_USAGE)
     if not (allows_unknown and is_id and len(written) == _ID_DIGITS):
         _unknown(text, hint, is_short=is_id and len(written) < PREFIX_DIGITS_MIN)

@@ -112,7 +112,7 @@ def next_records(
         if own.operator.operator_id not in said.log.operators:
             statements.append((OperatorAdded(certificate_der=own.certificate.der), own))
         statements.append((statement, own))
-    made: list[SignedRecord] = []
+    new_records: list[SignedRecord] = []
     before = last_record(said)
     for one, keys in statements:
         record = OperatorRecord(
@@ -124,9 +124,9 @@ def next_records(
             written_unix_seconds=now_unix_seconds,
         )
         before = sign_record(record, keys.signer)
-        made.append(before)
-    _check_accepted(said, made, authority)
-    return tuple(made)
+        new_records.append(before)
+    _check_accepted(said, new_records, authority)
+    return tuple(new_records)
 
 
 def post_records(door: AgentEndpoint, records: Sequence[SignedRecord]) -> list[str]:
@@ -152,20 +152,21 @@ def post_records(door: AgentEndpoint, records: Sequence[SignedRecord]) -> list[s
 
 def check_cluster(status: dict[str, Any], authority: "TrustedAuthority", folder: Path) -> None:
     """Raise `PeerFault` unless the keys belong to the agent's cluster."""
-    found = status["cluster"]
-    if found["id"] != str(authority.cluster_id):
+    cluster_status = status["cluster"]
+    if cluster_status["id"] != str(authority.cluster_id):
         raise PeerFault(
-            f"the agent is in cluster {found['name']} ({str(found['id'])[:8]}), {folder} holds the "
+            f"the agent is in cluster {cluster_status['name']} "
+            f"({str(cluster_status['id'])[:8]}), {folder} holds the "
             f"keys of {authority.name} ({authority.cluster_id.short}); choose with --cluster"
         )
 
 
 def _check_accepted(
-    operator_log: VerifiedLog, made: Sequence[SignedRecord], authority: "TrustedAuthority"
+    operator_log: VerifiedLog, new_records: Sequence[SignedRecord], authority: "TrustedAuthority"
 ) -> None:
     """Verify the new records as every member will."""
-    log = _verify((*operator_log.signed, *made), authority)
-    mine = {record.hash for record in made}
+    log = _verify((*operator_log.signed, *new_records), authority)
+    mine = {record.hash for record in new_records}
     for signed, refused in log.refused:
         if signed.hash in mine:
             raise CannotSign(f"members would reject the record: {refused.line}")

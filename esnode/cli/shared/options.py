@@ -275,27 +275,27 @@ def _find_operator_folder(cluster_name: str | None) -> Path:
         return authority_folder(home, parse_cluster_name(cluster_name))
     above = home / "esnode"
     try:
-        found = sorted(
+        folders = sorted(
             path
             for path in above.iterdir()
             if not path.name.startswith(".") and os.path.lexists(path / AUTHORITY_CERTIFICATE)
         )
     except FileNotFoundError:
-        found = []
+        folders = []
     except OSError as error:
         raise CredentialsError(f"{above}: {error.strerror}") from error
-    if not found:
+    if not folders:
         fail(
             f"no operator keys in {above}; create a cluster with `esnode cluster init NAME`, or "
             "pass --operator-dir",
             code=EXIT_USAGE,
         )
-    if len(found) > 1:
-        names = ", ".join(path.name for path in found)
+    if len(folders) > 1:
+        names = ", ".join(path.name for path in folders)
         fail(
             f"keys of several clusters in {above}: {names}; choose with --cluster", code=EXIT_USAGE
         )
-    return found[0]
+    return folders[0]
 
 
 def confirm(question: str, *, is_sure: bool) -> None:

@@ -52,7 +52,7 @@ def echo(text: str = "", *, err: bool = False, nl: bool = True) -> None:
 def echo_colored(screen: str) -> None:
     """Print text with colour codes. Untrusted parts must already be sanitized."""
     parts = _COLOR.split(screen)
-    click.echo("".join(one if i % 2 else printable(one) for i, one in enumerate(parts)))
+    click.echo("".join(piece if i % 2 else printable(piece) for i, piece in enumerate(parts)))
 
 
 def echo_progress(line: str) -> None:

@@ -316,8 +316,8 @@ def mig_command(
     context: click.Context, gpu: str, profiles: tuple[str, ...], path: Path | None
 ) -> None:
     """Partition an idle GPU into MIG instances, or disable MIG."""
-    wanted = () if profiles == ("off",) else profiles
-    plan = for_each_gpu(gpu, lambda chosen: MigSet(gpu=chosen.uuid, profiles=wanted))
+    requested = () if profiles == ("off",) else profiles
+    plan = for_each_gpu(gpu, lambda chosen: MigSet(gpu=chosen.uuid, profiles=requested))
     change(open_store(context, path), plan, " ".join(("mig", gpu, *profiles)))
 
 

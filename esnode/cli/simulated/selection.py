@@ -62,15 +62,15 @@ def choose_gpus(machine: Machine, wanted: str) -> tuple[Gpu, ...]:
     if wanted == ALL:
         return machine.gpus
     if wanted.isdecimal() and len(wanted) < len("00000000"):
-        found = tuple(gpu for gpu in machine.gpus if gpu.index == int(wanted))
+        matches = tuple(gpu for gpu in machine.gpus if gpu.index == int(wanted))
     else:
         digits = wanted.lower().removeprefix("gpu-")
-        found = tuple(
+        matches = tuple(
             gpu for gpu in machine.gpus if digits and gpu.uuid[len("GPU-") :].startswith(digits)
         )
-    if len(found) == 1:
-        return found
-    problem = "names several GPUs" if found else "matches no GPU of this machine"
+    if len(matches) == 1:
+        return matches
+    problem = "names several GPUs" if matches else "matches no GPU of this machine"
     raise click.BadParameter(
         f"{wanted!r} {problem}: give {ALL}, an index from 0 to {len(machine.gpus) - 1}, or the"
         " beginning of a UUID"

@@ -52,7 +52,7 @@ def play_trace(store: Store, file: Path, node: str | None, load: Load) -> None:
 
 def _columns(trace: DemandTrace, node: str | None) -> dict[int, int]:
     """Return the node's column numbers by GPU index."""
-    matching = [one for name, one in trace.nodes.items() if node in (None, name)]
+    matching = [series for name, series in trace.nodes.items() if node in (None, name)]
     if len(matching) != 1:
         raise BadDocument(f"choose a --node from {shortened(', '.join(trace.nodes), 200)}")
     return {trace.columns[column].gpu: column for column in matching[0]}

@@ -101,7 +101,7 @@ def _top(signal: Signal, status: NodeStatus) -> float | None:
 def charts(view: View, *signals: Signal) -> list[Chart]:
     """Return a chart for each signal that has data."""
     status, seconds = view.status, view.history_seconds
-    found = []
+    result = []
     for at, signal in enumerate(signals):
         live = view.store.sample(view.of_node(STATUS), signal.title, signal.read(status))
         stored = history(view, signal, seconds) if signal.metric and seconds else []
@@ -115,5 +115,5 @@ def charts(view: View, *signals: Signal) -> list[Chart]:
             caption=f"last {seconds // HOUR} h" if stored else "live",
         )
         if any(value is not None for value in chart.values):
-            found.append(chart)
-    return found
+            result.append(chart)
+    return result

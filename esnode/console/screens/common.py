@@ -34,9 +34,11 @@ def health(status: NodeStatus) -> Graphic:
 
 def degradation(status: NodeStatus) -> Segment:
     """Show the degradation score, and the conditions that make the node degraded."""
-    problems = [found for found in status.get("conditions", ()) if found["severity"] != "info"]
+    problems = [
+        condition for condition in status.get("conditions", ()) if condition["severity"] != "info"
+    ]
     kinds = [flag["kind"] for flag in status["degradation_flags"]]
-    flags = ", ".join(dict.fromkeys([*(found["flag"] for found in problems), *kinds]))
+    flags = ", ".join(dict.fromkeys([*(condition["flag"] for condition in problems), *kinds]))
     text = f"score {number(status['degradation_score'])}, {flags or 'no flags'}"
     return marked(text, problems[0]["severity"] if problems else "warning" if flags else "ok")
 

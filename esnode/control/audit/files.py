@@ -20,7 +20,7 @@ def files_in(folder: Path) -> list[tuple[int, Path]]:
         OSError: the directory cannot be read.
     """
     try:
-        found = [(_NAME.fullmatch(path.name), path) for path in folder.iterdir()]
+        matches = [(_NAME.fullmatch(path.name), path) for path in folder.iterdir()]
     except FileNotFoundError:
         return []
-    return sorted((int(match[1]), path) for match, path in found if match is not None)
+    return sorted((int(match[1]), path) for match, path in matches if match is not None)

@@ -78,14 +78,14 @@ class AuditJournal:
 
     def _find_end(self) -> None:
         self.folder.mkdir(mode=0o700, parents=True, exist_ok=True)
-        found = files_in(self.folder)
+        files = files_in(self.folder)
         self._number, self._previous = 0, FIRST
-        if not found:
+        if not files:
             self._file_number = 1
             return
-        torn = _cut_torn(found[-1][1])
+        torn = _cut_torn(files[-1][1])
         is_readable = True
-        for _, path in reversed(found):
+        for _, path in reversed(files):
             lines = lines_of(path.read_bytes())
             if lines:
                 last = read_line(lines[-1])
@@ -93,7 +93,7 @@ class AuditJournal:
                 self._number = _number_of(last)
                 self._previous = hash_of(lines[-1])
                 break
-        self._file_number = found[-1][0]
+        self._file_number = files[-1][0]
         if torn:
             self._add(
                 {

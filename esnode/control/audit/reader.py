@@ -67,10 +67,10 @@ def entries_about(folder: Path, subjects: Sequence[str], count: int) -> list[Aud
 
     # Two passes, so that the whole log is never in memory.
     actions = {entry.text("id") for entry in read_entries(folder) if matches(entry)} - {""}
-    found = (
+    entries = (
         entry for entry in read_entries(folder) if matches(entry) or entry.text("id") in actions
     )
-    return list(deque(found, maxlen=count))
+    return list(deque(entries, maxlen=count))
 
 
 def verify(folder: Path) -> AuditVerification:

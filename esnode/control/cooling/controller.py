@@ -218,11 +218,11 @@ class CoolingController:
         gpu, wished = decision.gpu, decision.ceiling_watts
         if self._is_frozen and self.limits.freeze(gpu):
             episode.rules[orders.LESS_POWER] = None
-        held = self.limits.watts(gpu)
+        limit_watts = self.limits.watts(gpu)
         if orders.LESS_POWER in episode.rules:
             if self._is_frozen:
-                self._heat.settle(gpu, held)
-            elif wished != held and self.limits.follow(gpu, wished):
+                self._heat.settle(gpu, limit_watts)
+            elif wished != limit_watts and self.limits.follow(gpu, wished):
                 episode.rules.pop(orders.LESS_POWER)
             return
         if wished is None:

@@ -169,14 +169,14 @@ class ThermalPolicy:
 
     def exclude(self, gpu: str, now: float) -> None:
         """Keep new jobs off an evacuated GPU, even if it cools down."""
-        known, until = self._gpus[gpu], now + self._settings.evacuated_seconds
-        known.penalty_until_seconds = max(known.penalty_until_seconds, until)
+        state, until = self._gpus[gpu], now + self._settings.evacuated_seconds
+        state.penalty_until_seconds = max(state.penalty_until_seconds, until)
 
     def settle(self, gpu: str, ceiling_watts: int | None) -> None:
         """Record the applied limit when the target was not applied."""
-        known = self._gpus.get(gpu)
-        if known is not None:
-            known.ceiling_watts = ceiling_watts
+        state = self._gpus.get(gpu)
+        if state is not None:
+            state.ceiling_watts = ceiling_watts
 
     def _take_look(self, gpu: _GpuState, sample: ThermalSample) -> None:
         gpu.look = sample

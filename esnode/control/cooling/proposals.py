@@ -43,7 +43,7 @@ def evidence_of(
     if sample is None:
         return ()
     age, source = max(0.0, now - sample.at_seconds), f"gpu {care.gpu}"
-    found = [
+    evidence = [
         Evidence(
             what=f"{warmth.sensor} temperature" if warmth.sensor != "margin" else "margin to limit",
             value=warmth.celsius if warmth.sensor != "margin" else -warmth.celsius,
@@ -55,7 +55,7 @@ def evidence_of(
         for warmth in sample.warmths
     ]
     if sample.is_slowed_by_heat:
-        found.append(
+        evidence.append(
             Evidence(
                 what="thermal slowdown active",
                 value="yes",
@@ -64,7 +64,7 @@ def evidence_of(
                 source=source,
             )
         )
-    return tuple(found)
+    return tuple(evidence)
 
 
 def exclude_gpu(care: ThermalDecision, facts: tuple[Evidence, ...]) -> Proposal:

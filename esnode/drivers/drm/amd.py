@@ -189,8 +189,8 @@ class Amd:
         )
 
     def _used(self, part: KfdPart) -> int | None:
-        found = read_memory_use(self._sysfs, part, self._read)
-        return None if isinstance(found, Unreadable) else sum(found.values())
+        usage = read_memory_use(self._sysfs, part, self._read)
+        return None if isinstance(usage, Unreadable) else sum(usage.values())
 
     def read_cap(self, card: Card) -> Cap | Absence:
         """Read `power1_cap`, which persists until a driver unload or card reset."""
@@ -299,11 +299,11 @@ class Amd:
         if node is None:
             fields.leave_out("processes", UNKNOWN_TO_KFD)
             return None
-        found = read_processes(self._sysfs, self._procfs, node, self._read)
-        if isinstance(found, Unreadable):
-            fields.leave_out("processes", found.reason)
+        processes = read_processes(self._sysfs, self._procfs, node, self._read)
+        if isinstance(processes, Unreadable):
+            fields.leave_out("processes", processes.reason)
             return None
-        return found
+        return processes
 
     def _errors(self, card: Card) -> tuple[EccCount, ...]:
         """Return ECC counts since the driver was loaded, cached for `ECC_SECONDS`."""
@@ -311,14 +311,14 @@ class Amd:
         at, counts = self._ecc.get(card.address, (float("-inf"), ()))
         if now - at < ECC_SECONDS:
             return counts
-        found = list(self._block_errors(f"{card.device}/ras"))
+        errors = list(self._block_errors(f"{card.device}/ras"))
         totals = [
-            (error, "total", sum(count for name, _, count in found if name == error))
-            for error in dict.fromkeys(error for error, _, _ in found)
+            (error, "total", sum(count for name, _, count in errors if name == error))
+            for error in dict.fromkeys(error for error, _, _ in errors)
         ]
         counts = tuple(
             EccCount(error=error, scope="volatile", location=location, errors_total=count)
-            for error, location, count in (*totals, *found)
+            for error, location, count in (*totals, *errors)
         )
         self._ecc[card.address] = now, counts
         return counts
@@ -350,9 +350,9 @@ def _clock(clocks: Mapping[str, str], label: str, quiet: SysfsFieldReader) -> fl
 
 def _margins(sensors: Mapping[str, str], quiet: SysfsFieldReader) -> dict[str, float]:
     """Return each sensor's distance to its critical temperature."""
-    found = {}
+    margins = {}
     for label, sensor in sensors.items():
         now, critical = quiet.celsius("", f"{sensor}_input"), quiet.celsius("", f"{sensor}_crit")
         if now is not None and critical is not None:
-            found[label] = critical - now
-    return found
+            margins[label] = critical - now
+    return margins

@@ -68,12 +68,12 @@ def reasons_between(before: AmdMetrics, after: AmdMetrics) -> tuple[str, ...] | 
     """Return the reasons whose residency grew between two tables; None if unknown."""
     if not before.residencies or not after.residencies:
         return None
-    cycles, *grown = (
+    cycles, *deltas = (
         new - old for old, new in zip(before.residencies, after.residencies, strict=True)
     )
     if cycles <= 0:  # a cached table, or a reset
         return before.throttle_reasons if cycles == 0 else None
-    active = {reason for reason, count in zip(_RESIDENCY_REASONS, grown, strict=True) if count > 0}
+    active = {reason for reason, count in zip(_RESIDENCY_REASONS, deltas, strict=True) if count > 0}
     return tuple(sorted(active, key=THROTTLE_REASONS.index))
 
 
@@ -81,15 +81,15 @@ def _counters(table: bytes, version: tuple[int, int]) -> tuple[int | None, tuple
     """Return the energy accumulator and the residencies."""
     if version == (1, 9):
         values = _attributes(table)
-        found = tuple(values[key] for key in _RESIDENCY_ATTRIBUTES if key in values)
-        return values.get(_ENERGY_ATTRIBUTE), found if len(found) == len(
+        counters = tuple(values[key] for key in _RESIDENCY_ATTRIBUTES if key in values)
+        return values.get(_ENERGY_ATTRIBUTE), counters if len(counters) == len(
             _RESIDENCY_ATTRIBUTES
         ) else ()
     if version == (1, 6) and len(table) != _SIZE_OF_1_6:
         return None, ()
     at = _RESIDENCY_AT.get(version, len(table))
-    found = _RESIDENCY.unpack_from(table, at) if at + _RESIDENCY.size <= len(table) else ()
-    return _count(table, len(table), _ENERGY_AT.get(version)), found
+    counters = _RESIDENCY.unpack_from(table, at) if at + _RESIDENCY.size <= len(table) else ()
+    return _count(table, len(table), _ENERGY_AT.get(version)), counters
 
 
 def _attributes(table: bytes) -> dict[int, int]:

@@ -41,14 +41,14 @@ def list_cards(sysfs: Path, read: ReadFile) -> tuple[Card, ...] | Unreadable:
     names = list_folder(base)
     if isinstance(names, Unreadable):
         return names
-    found = []
+    cards = []
     for name in filter(_CARD.fullmatch, names):
         text = read(f"{base}/{name}/device/uevent")
         if isinstance(text, Unreadable):
             continue  # being removed, or not a device
         uevent = dict(line.partition("=")[::2] for line in text.splitlines())
         if "PCI_SLOT_NAME" in uevent and "DRIVER" in uevent:
-            found.append(
+            cards.append(
                 Card(
                     address=uevent["PCI_SLOT_NAME"].lower(),
                     driver=uevent["DRIVER"],
@@ -58,7 +58,7 @@ def list_cards(sysfs: Path, read: ReadFile) -> tuple[Card, ...] | Unreadable:
                     card=f"{base}/{name}",
                 )
             )
-    return tuple(sorted(found, key=lambda card: card.address))
+    return tuple(sorted(cards, key=lambda card: card.address))
 
 
 def joined_id(pci_id: str) -> str | None:

@@ -49,18 +49,18 @@ class DrmClients:
         if isinstance(files, Unreadable):
             return files
         now = self._clock()
-        found: dict[str, DrmClient] = {}
+        clients: dict[str, DrmClient] = {}
         for pid, path in files:
             text = self._read(path)
             if isinstance(text, Unreadable):
                 continue  # it was closed
             fdinfo = {name: value.strip() for name, _, value in _pairs(text)}
             if fdinfo.get("drm-pdev", "").lower() == address and "drm-client-id" in fdinfo:
-                found.setdefault(fdinfo["drm-client-id"], _client(pid, fdinfo, now))
-        return tuple(found.values())
+                clients.setdefault(fdinfo["drm-client-id"], _client(pid, fdinfo, now))
+        return tuple(clients.values())
 
     def _look(self) -> tuple[tuple[int, str], ...] | Unreadable:
-        found = []
+        descriptors = []
         pids = list_folder(str(self._procfs))
         for pid in () if isinstance(pids, Unreadable) else filter(str.isdecimal, pids):
             folder = f"{self._procfs}/{pid}"
@@ -75,8 +75,8 @@ class DrmClients:
                 except OSError:
                     continue  # closed meanwhile
                 if is_card:
-                    found.append((int(pid), f"{folder}/fdinfo/{number}"))
-        return tuple(found)
+                    descriptors.append((int(pid), f"{folder}/fdinfo/{number}"))
+        return tuple(descriptors)
 
 
 def _pairs(text: str) -> list[tuple[str, str, str]]:

@@ -95,8 +95,8 @@ def hwmon_folder(device: str, read: ReadFile, name: str) -> str | None:
     chips = list_folder(f"{device}/hwmon")
     for chip in () if isinstance(chips, Unreadable) else chips:
         folder = f"{device}/hwmon/{chip}"
-        found = read(f"{folder}/name")
-        if not isinstance(found, Unreadable) and found.strip() == name:
+        chip_name = read(f"{folder}/name")
+        if not isinstance(chip_name, Unreadable) and chip_name.strip() == name:
             return folder
     return None
 
@@ -104,13 +104,13 @@ def hwmon_folder(device: str, read: ReadFile, name: str) -> str | None:
 def labelled(folder: str, kind: str, read: ReadFile) -> Mapping[str, str]:
     """Map sensor labels to paths, such as ``junction`` to ``.../temp2``."""
     names = list_folder(folder)
-    found = {}
+    by_label = {}
     for name in () if isinstance(names, Unreadable) else names:
         if name.startswith(kind) and name.endswith("_label"):
             label = read(f"{folder}/{name}")
             if not isinstance(label, Unreadable):
-                found[label.strip()] = f"{folder}/{name.removesuffix('_label')}"
-    return found
+                by_label[label.strip()] = f"{folder}/{name.removesuffix('_label')}"
+    return by_label
 
 
 def with_absence_reasons(reading: GpuReading, absent: list[Absence], why: str) -> GpuReading:

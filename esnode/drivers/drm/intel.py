@@ -233,16 +233,16 @@ class Intel:
 
     def _clock_folders(self, card: Card) -> list[str]:
         """Return the frequency directory of each GT."""
-        found = [f"{card.card}/gt/{name}" for name in self._names(f"{card.card}/gt", "gt")]
+        folders = [f"{card.card}/gt/{name}" for name in self._names(f"{card.card}/gt", "gt")]
         for tile in self._names(card.device, "tile"):
             folder = f"{card.device}/{tile}"
-            found += [f"{folder}/{name}/freq0" for name in self._names(folder, "gt")]
-        return found
+            folders += [f"{folder}/{name}/freq0" for name in self._names(folder, "gt")]
+        return folders
 
     def _highest(self, folders: list[str], *names: str) -> float | None:
         quiet = SysfsFieldReader(self._read)
-        found = [quiet.count("", f"{folder}/{name}") for folder in folders for name in names]
-        return max((mhz * 1e6 for mhz in found if mhz is not None), default=None)
+        values = [quiet.count("", f"{folder}/{name}") for folder in folders for name in names]
+        return max((mhz * 1e6 for mhz in values if mhz is not None), default=None)
 
     def _throttle(self, folders: list[str], fields: SysfsFieldReader) -> tuple[str, ...] | None:
         quiet = SysfsFieldReader(self._read)

@@ -96,7 +96,7 @@ def rocm_ids(node: KfdNode | None, board_id: str) -> tuple[str, ...]:
     parts = node.parts if node else ()
     ids = [part.unique_id for part in parts]
     if ids and all(ids) and len(set(ids)) == len(ids):
-        return tuple(f"GPU-{one:016x}" for one in ids)
+        return tuple(f"GPU-{unique_id:016x}" for unique_id in ids)
     if board_id and len(parts) < 2:
         return (f"GPU-{board_id.zfill(16)}",)
     return tuple(str(part.ordinal) for part in parts)
@@ -143,13 +143,13 @@ def read_memory_use(sysfs: Path, part: KfdPart, read: ReadFile) -> Mapping[int, 
     pids = list_folder(base)
     if isinstance(pids, Unreadable):
         return pids
-    found = {}
+    usage = {}
     for pid in filter(str.isdecimal, pids):
         used = read_number(f"{base}/{pid}/vram_{part.gpu_id}", parse_count, read)
         if isinstance(used, Unreadable) or used == 0:
             continue  # exited, or has no allocation
-        found[int(pid)] = used
-    return found
+        usage[int(pid)] = used
+    return usage
 
 
 def read_processes(

@@ -42,9 +42,9 @@ class Dnp3Client:
             message = "no valid response; check local_addr and remote_addr"
             raise MeterError(MeterState.UNREACHABLE, message)
         values = {
-            str(one.index): one.value
-            for one in result.analog_inputs
-            if one.is_online and not one.is_over_range and not one.comm_lost
+            str(point.index): point.value
+            for point in result.analog_inputs
+            if point.is_online and not point.is_over_range and not point.comm_lost
         }
         points = self._points or [
             PointSpec(address=index, sensor_type="other", unit="") for index in values

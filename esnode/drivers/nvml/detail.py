@@ -210,7 +210,7 @@ def _read_neighbours(
         return memory.neighbours
     memory.neighbour_reads_left = NEIGHBOUR_READS
     fields = fields.of_parts()
-    found = []
+    links = []
     for uuid, handle in others.items():
         level = fields.take(
             "neighbours", pynvml.nvmlDeviceGetTopologyCommonAncestor, fields.handle, handle
@@ -224,12 +224,12 @@ def _read_neighbours(
             handle,
             pynvml.NVML_P2P_CAPS_INDEX_NVLINK,
         )
-        found.append(
+        links.append(
             GpuNeighbour(
                 uuid=uuid,
                 path=_PATHS.get(level, f"level {level}"),
                 has_nvlink=None if status is None else status == pynvml.NVML_P2P_STATUS_OK,
             )
         )
-    memory.neighbours = tuple(found)
+    memory.neighbours = tuple(links)
     return memory.neighbours

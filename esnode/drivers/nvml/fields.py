@@ -115,27 +115,27 @@ class NvmlFieldReader:
         Raises:
             DeviceGone: as `take`.
         """
-        asked: dict[str, FieldId] = {}
+        requested: dict[str, FieldId] = {}
         for what, field in wanted.items():
             skipped = self._unsupported.reason(what)
             if skipped is None:
-                asked[what] = field
+                requested[what] = field
             else:
                 self.leave_out(what, skipped)
-        if not asked:
+        if not requested:
             return {}
         name = "nvmlDeviceGetFieldValues"
         try:
             answers: Array[pynvml.c_nvmlFieldValue_t] = pynvml.nvmlDeviceGetFieldValues(
-                self.handle, list(asked.values())
+                self.handle, list(requested.values())
             )
         except pynvml.NVMLError as error:
-            for what in asked:
+            for what in requested:
                 self.refuse(what, name, error.value)
             return {}
         values: dict[str, float] = {}
-        plain = (_FieldValue * len(asked)).from_buffer(answers)
-        for (what, (field_id, _)), answer in zip(asked.items(), plain, strict=True):
+        plain = (_FieldValue * len(requested)).from_buffer(answers)
+        for (what, (field_id, _)), answer in zip(requested.items(), plain, strict=True):
             if answer.nvmlReturn != pynvml.NVML_SUCCESS:
                 self.refuse(what, f"{name} field {field_id}", answer.nvmlReturn)
                 continue

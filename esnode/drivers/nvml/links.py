@@ -115,7 +115,9 @@ def _drop_unsupported(fields: NvmlFieldReader, memory: LinkCache, first_absent: 
     """Stop requesting unsupported fields, typically more than half."""
     skipped = {what for what in memory.wanted if fields.is_skipped(what)}
     names = {what.rpartition(".")[0] for what in skipped}
-    memory.wanted = {what: one for what, one in memory.wanted.items() if what not in skipped}
+    memory.wanted = {
+        what: field_id for what, field_id in memory.wanted.items() if what not in skipped
+    }
     memory.absent = tuple(
         absence for absence in fields.absent[first_absent:] if absence.what in names
     )

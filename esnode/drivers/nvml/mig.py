@@ -30,7 +30,7 @@ def read_instances(
     if mode is None or not mode[0]:
         return None
     count = fields.take("instances", pynvml.nvmlDeviceGetMaxMigDeviceCount, fields.handle) or 0
-    found: dict[int, GpuInstance] = {}
+    instances: dict[int, GpuInstance] = {}
     fields = fields.of_parts()
     for index in range(count):
         device = _open(fields, index)
@@ -40,12 +40,14 @@ def read_instances(
         if number is None:
             continue
         compute = _read_compute_instance(fields, device, number)
-        if number not in found:
+        if number not in instances:
             profile = _GPU_INSTANCE_PROFILE.sub("", compute.profile)
-            found[number] = _read_gpu_instance(fields, device, number, profile, read_activity)
-        instance = found[number]
-        found[number] = replace(instance, compute_instances=(*instance.compute_instances, compute))
-    return tuple(found[number] for number in sorted(found))
+            instances[number] = _read_gpu_instance(fields, device, number, profile, read_activity)
+        instance = instances[number]
+        instances[number] = replace(
+            instance, compute_instances=(*instance.compute_instances, compute)
+        )
+    return tuple(instances[number] for number in sorted(instances))
 
 
 def _open(fields: NvmlFieldReader, index: int) -> pynvml.c_nvmlDevice_t | None:

@@ -62,8 +62,8 @@ def _sum_by_pid(
     return used_of
 
 
-def _larger(one: int | None, other: int | None) -> int | None:
+def _larger(first: int | None, other: int | None) -> int | None:
     """Return the larger value: both lists report the process's total memory."""
-    if one is None or other is None:
-        return other if one is None else one
-    return max(one, other)
+    if first is None or other is None:
+        return other if first is None else first
+    return max(first, other)

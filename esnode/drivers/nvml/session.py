@@ -143,7 +143,7 @@ class Session:
         except pynvml.NVMLError as error:
             raise_if_gone("nvmlDeviceGetCount_v2", error.value)
             raise explain_unavailable("nvmlDeviceGetCount_v2", error.value) from error
-        found: dict[str, Device] = {}
+        devices: dict[str, Device] = {}
         lost: list[Absence] = []
 
         def find(index: int) -> Device:
@@ -154,7 +154,7 @@ class Session:
         self.has_void_handles = False
         for what, answer in answers.items():
             if isinstance(answer, Device):
-                found[answer.identity.uuid] = answer
+                devices[answer.identity.uuid] = answer
             elif isinstance(answer, DeviceCallTimeout):
                 lost.append(Absence(what=what, reason=str(answer)))
             elif isinstance(answer, DeviceGone) and not answer.is_session_void:
@@ -162,13 +162,13 @@ class Session:
                 lost.append(Absence(what=what, reason=answer.line))
             else:
                 raise answer
-        self._devices = found
+        self._devices = devices
         return GpuInventory(
             driver="nvml",
             driver_version=self._driver_version,
             library_version=self._library_version,
             cuda_version=self._cuda_version,
-            gpus=tuple(device.identity for device in found.values()),
+            gpus=tuple(device.identity for device in devices.values()),
             lost=tuple(lost),
             found_count=count,
         )

@@ -64,20 +64,20 @@ def exclusive_lock(path: Path, *, attempts: int = LOCK_ATTEMPTS) -> Iterator[Non
 @contextlib.contextmanager
 def _locked_file(path: Path, attempts: int) -> Iterator[list[int]]:
     """Lock a file. A caller that pops the descriptor from the list must close it."""
-    held = [os.open(path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)]
+    descriptors = [os.open(path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)]
     try:
         for _ in range(attempts):
             try:
-                fcntl.flock(held[0], fcntl.LOCK_EX | fcntl.LOCK_NB)
+                fcntl.flock(descriptors[0], fcntl.LOCK_EX | fcntl.LOCK_NB)
             except BlockingIOError:
                 time.sleep(LOCK_PAUSE_SECONDS)
             else:
                 break
         else:
             raise LockedTooLong(f"for {attempts * LOCK_PAUSE_SECONDS:g} s")
-        yield held
+        yield descriptors
     finally:
-        for descriptor in held:
+        for descriptor in descriptors:
             os.close(descriptor)
 
 

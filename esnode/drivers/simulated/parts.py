@@ -292,21 +292,21 @@ def parse_spec(text: str) -> tuple[GpuModel, ...]:
         UnknownSpec: the specification is invalid.
     """
     spec = text.strip().lower()
-    known = ", ".join(sorted(PARTS))
+    choices = ", ".join(sorted(PARTS))
     parts: list[GpuModel] = []
     for group in (MIXED_SPEC if spec == "mixed" else spec).split("+"):
         match = _GROUP.fullmatch(group)
         if match is None:
             raise UnknownSpec(
                 f"{text!r} is not a simulated machine: write PARTxCOUNT, joined by +, such as"
-                f" h100x8 or {MIXED_SPEC}, or mixed (parts: {known})"
+                f" h100x8 or {MIXED_SPEC}, or mixed (parts: {choices})"
             )
         model = PARTS.get(match["part"])
         if model is None:
-            raise UnknownSpec(f"{text!r} has no known part {match['part']!r} (parts: {known})")
+            raise UnknownSpec(f"{text!r} has no known part {match['part']!r} (parts: {choices})")
         count = int(match["count"]) if len(match["count"]) <= len(str(GPUS_MAX)) else GPUS_MAX + 1
         if not 1 <= count <= GPUS_MAX - len(parts):
-            raise UnknownSpec(f"{text!r} has no GPU or more than {GPUS_MAX} (parts: {known})")
+            raise UnknownSpec(f"{text!r} has no GPU or more than {GPUS_MAX} (parts: {choices})")
         parts.extend([model] * count)
     return tuple(parts)
 

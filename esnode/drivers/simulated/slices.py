@@ -55,18 +55,18 @@ def check_split(gpu: Gpu, wanted: tuple[str, ...]) -> None:
     if wanted == gpu.mig_profiles:
         return
     model = PARTS[gpu.part]
-    known = profiles(model)
-    if not known:
+    available = profiles(model)
+    if not available:
         raise ChangeRefused(f"GPU {gpu.index} ({model.name}) cannot be split into MIG instances")
     if gpu.load.ratio > 0:
         raise ChangeRefused(f"GPU {gpu.index} is busy: remove its load first")
     for profile in wanted:
-        if profile not in known:
+        if profile not in available:
             raise ChangeRefused(
-                f"GPU {gpu.index} has no MIG profile {profile!r} (profiles: {', '.join(known)})"
+                f"GPU {gpu.index} has no MIG profile {profile!r} (profiles: {', '.join(available)})"
             )
-    compute = sum(known[profile] for profile in wanted)
-    memory = sum(_MEMORY_OF_COMPUTE[known[profile]] for profile in wanted)
+    compute = sum(available[profile] for profile in wanted)
+    memory = sum(_MEMORY_OF_COMPUTE[available[profile]] for profile in wanted)
     if compute > COMPUTE_SLICES or memory > MEMORY_SLICES:
         raise ChangeRefused(
             f"{' '.join(wanted)} takes {compute} of {COMPUTE_SLICES} compute slices and {memory} "
@@ -77,15 +77,15 @@ def check_split(gpu: Gpu, wanted: tuple[str, ...]) -> None:
 def slices_of(gpu: Gpu) -> tuple[Slice, ...]:
     """Return a GPU's MIG instances in placement order."""
     model = PARTS[gpu.part]
-    known = profiles(model)
-    found: list[Slice] = []
+    available = profiles(model)
+    slices: list[Slice] = []
     first = 0
     for number, profile in enumerate(gpu.mig_profiles, start=1):
-        compute = known[profile]
+        compute = available[profile]
         memory = _MEMORY_OF_COMPUTE[compute]
         digits = hashlib.sha256(f"{gpu.uuid}/{number}/{profile}".encode()).hexdigest()
         parts = (digits[:8], digits[8:12], digits[12:16], digits[16:20], digits[20:32])
-        found.append(
+        slices.append(
             Slice(
                 gpu_instance=number,
                 uuid="MIG-" + "-".join(parts),
@@ -96,4 +96,4 @@ def slices_of(gpu: Gpu) -> tuple[Slice, ...]:
             )
         )
         first += memory
-    return tuple(found)
+    return tuple(slices)

@@ -46,7 +46,7 @@ async def run_workers(work: Callable[[], Awaitable[None]], *, count: int) -> Non
     """Run `count` workers; the first `CheckpointRefused` cancels all and is raised unwrapped."""
     refused: list[CheckpointRefused] = []
 
-    async def one() -> None:
+    async def worker() -> None:
         try:
             await work()
         except CheckpointRefused as error:
@@ -55,6 +55,6 @@ async def run_workers(work: Callable[[], Awaitable[None]], *, count: int) -> Non
 
     async with trio.open_nursery() as nursery:
         for _ in range(count):
-            nursery.start_soon(one)
+            nursery.start_soon(worker)
     if refused:
         raise refused[0]

@@ -24,8 +24,8 @@ def escape_name(text: str) -> str:
     half = SHOWN_CHARACTERS_MAX // 2
     cut = text if len(text) <= SHOWN_CHARACTERS_MAX else f"{text[:half]}...{text[-half:]}"
     return "".join(
-        one if one.isprintable() else one.encode("unicode_escape", "replace").decode()
-        for one in cut
+        char if char.isprintable() else char.encode("unicode_escape", "replace").decode()
+        for char in cut
     )
 
 

@@ -157,7 +157,7 @@ class FetchState:
         self._troubles = _Failures()
         self._meter = TransferMeter(
             total_bytes=manifest.content_bytes,
-            verified_bytes=sum(self._size_of(one) for one in have),
+            verified_bytes=sum(self._size_of(chunk) for chunk in have),
             now=now,
         )
 

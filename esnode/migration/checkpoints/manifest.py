@@ -94,13 +94,15 @@ class Manifest:
     def files(self) -> Iterator[tuple[int, FileEntry]]:
         """Yield each file with its entry index."""
         return (
-            (number, one) for number, one in enumerate(self.entries) if isinstance(one, FileEntry)
+            (number, entry)
+            for number, entry in enumerate(self.entries)
+            if isinstance(entry, FileEntry)
         )
 
     def file(self, entry: int) -> FileEntry | None:
         """Return the file at an entry index, if any."""
-        found = self.entries[entry] if 0 <= entry < len(self.entries) else None
-        return found if isinstance(found, FileEntry) else None
+        candidate = self.entries[entry] if 0 <= entry < len(self.entries) else None
+        return candidate if isinstance(candidate, FileEntry) else None
 
 
 def chunks_of(size_bytes: int) -> int:

@@ -35,7 +35,7 @@ def fault_of_path(path: str) -> str | None:
             return "its path is not relative to the folder"
         if len(name.encode()) > NAME_BYTES_MAX:
             return f"a name in its path is longer than {NAME_BYTES_MAX} bytes; shorten it"
-        if any(ord(one) < 32 or ord(one) == 127 for one in name):
+        if any(ord(char) < 32 or ord(char) == 127 for char in name):
             return "its name contains a newline or another control character; rename it"
     return None
 

@@ -57,16 +57,16 @@ def file_fingerprint(status: os.stat_result) -> FileFingerprint:
 @contextlib.contextmanager
 def opened_folder(place: TreeLocation, path: str = "") -> Iterator[int]:
     """Open a directory below `place` and yield its descriptor."""
-    held = os.open(place.base, _FOLDER)
+    descriptor = os.open(place.base, _FOLDER)
     try:
         for name in f"{place.within}/{path}".split("/"):
             if name:
-                deeper = os.open(name, _FOLDER | os.O_NOFOLLOW, dir_fd=held)
-                os.close(held)
-                held = deeper
-        yield held
+                deeper = os.open(name, _FOLDER | os.O_NOFOLLOW, dir_fd=descriptor)
+                os.close(descriptor)
+                descriptor = deeper
+        yield descriptor
     finally:
-        os.close(held)
+        os.close(descriptor)
 
 
 @contextlib.contextmanager

@@ -61,13 +61,13 @@ async def sync_checkpoint(
 
 
 def _sync_all(location: TreeLocation, owner_id: int | None) -> None:
-    for one in scan_tree(location, owner_id).found:
-        with translate_os_errors(f"{location}/{one.path}"):
-            if isinstance(one, FolderEntry):
-                with opened_folder(location, one.path) as descriptor:
+    for entry in scan_tree(location, owner_id).found:
+        with translate_os_errors(f"{location}/{entry.path}"):
+            if isinstance(entry, FolderEntry):
+                with opened_folder(location, entry.path) as descriptor:
                     os.fsync(descriptor)
-            elif isinstance(one, FoundFile):
-                with opened_file(location, one.path) as descriptor:
+            elif isinstance(entry, FoundFile):
+                with opened_file(location, entry.path) as descriptor:
                     os.fsync(descriptor)
     with translate_os_errors(location), opened_folder(location) as descriptor:
         os.fsync(descriptor)
@@ -119,10 +119,10 @@ async def verify_shared(
     await threads.run(place, names, seconds=SURVEY_SECONDS)
     above_bytes = manifest.content_bytes if is_whole else SAMPLED_ABOVE_BYTES
     chosen = sample(manifest, digest, above_bytes=above_bytes)
-    found = await hash_all(place, chosen, {}, threads)
+    hashes = await hash_all(place, chosen, {}, threads)
     files: dict[str, FileEntry] = {file.path: file for _, file in manifest.files()}
     for chunk in chosen:
-        if found[chunk] != files[chunk.path].chunk_hash(chunk.chunk):
+        if hashes[chunk] != files[chunk.path].chunk_hash(chunk.chunk):
             where = escape_name(f"{place}/{chunk.path}")
             raise ManifestMismatch(
                 f"{where}: chunk {chunk.chunk} differs from the source; the destination does not "

@@ -100,13 +100,13 @@ class StagingArea:
             CheckpointRefused: disk error or invalid claim.
         """
         check_claim(claim)
-        held = self.held()
-        for checkpoint in held:
+        staged = self.held()
+        for checkpoint in staged:
             if checkpoint.claim == claim:
                 return checkpoint
             if checkpoint.claim.digest == claim.digest and checkpoint.is_whole:
                 raise CheckpointRefused(f"{checkpoint.folder}: size differs from the declared size")
-        self._check_room(f"checkpoint {claim.digest.hex()[:12]}", claim.room_bytes, held)
+        self._check_room(f"checkpoint {claim.digest.hex()[:12]}", claim.room_bytes, staged)
         part = self.folder / f"{claim.digest.hex()}{PART}"
         with translate_os_errors(self.folder):
             self.folder.mkdir(mode=FOLDER_MODE, parents=True, exist_ok=True)
@@ -125,9 +125,9 @@ class StagingArea:
         """
         self._check_room("the checkpoint", content_bytes, self.held())
 
-    def _check_room(self, what: str, room_bytes: int, held: Collection[StagedCheckpoint]) -> None:
+    def _check_room(self, what: str, room_bytes: int, staged: Collection[StagedCheckpoint]) -> None:
         limits = self._limits
-        taken_bytes = sum(checkpoint.claim.room_bytes for checkpoint in held)
+        taken_bytes = sum(checkpoint.claim.room_bytes for checkpoint in staged)
         left_bytes = limits.budget_bytes - taken_bytes
         if room_bytes > left_bytes:
             raise NoDiskSpace(
@@ -139,7 +139,7 @@ class StagingArea:
             existing = next(path for path in (self.folder, *self.folder.parents) if path.exists())
             promised_bytes = sum(
                 max(checkpoint.claim.room_bytes - _written_bytes(checkpoint.folder), 0)
-                for checkpoint in held
+                for checkpoint in staged
                 if not checkpoint.is_whole
             )
             free_now_bytes = self._free(existing) - promised_bytes
@@ -151,7 +151,7 @@ class StagingArea:
 
     def held(self) -> tuple[StagedCheckpoint, ...]:
         """List staged checkpoints by digest, ignoring directories without a valid claim."""
-        found = []
+        checkpoints = []
         for name in self._names():
             match = _NAME.fullmatch(name)
             if match is None:
@@ -159,10 +159,10 @@ class StagingArea:
             claim = _read_claim(self.folder / name)
             if claim is not None and claim.digest.hex() == match[1]:
                 folder = self.folder / name
-                found.append(
+                checkpoints.append(
                     StagedCheckpoint(claim=claim, folder=folder, is_whole=match[2] is None)
                 )
-        return tuple(found)
+        return tuple(checkpoints)
 
     def find(self, digest: Digest) -> StagedCheckpoint | None:
         """Return the staged checkpoint with this digest, if any."""

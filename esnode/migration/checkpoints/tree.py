@@ -61,7 +61,7 @@ class TreeScan:
 
     def files(self) -> Iterator[FoundFile]:
         """Yield the regular files."""
-        return (one for one in self.found if isinstance(one, FoundFile))
+        return (entry for entry in self.found if isinstance(entry, FoundFile))
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -90,25 +90,25 @@ def scan_tree(place: TreeLocation, owner_id: int | None = None) -> TreeScan:
     Raises:
         CheckpointRefused: an entry is not allowed in a checkpoint.
     """
-    found: list[FoundFile | FolderEntry | LinkEntry] = []
+    entries: list[FoundFile | FolderEntry | LinkEntry] = []
     names_seen: dict[tuple[int, int], tuple[str, int, int]] = {}
     with translate_os_errors(place), opened_folder(place) as top:
         device = os.fstat(top).st_dev
         _check_owner(place, "", os.fstat(top), owner_id)
-        for one, status in _walk(place, top, "", device):
-            _check_owner(place, one.path, status, owner_id)
-            found.append(one)
-            if len(found) > ENTRIES_MAX:
+        for entry, status in _walk(place, top, "", device):
+            _check_owner(place, entry.path, status, owner_id)
+            entries.append(entry)
+            if len(entries) > ENTRIES_MAX:
                 line = f"{place}: holds more than {ENTRIES_MAX} files and folders; pack them first"
                 raise CheckpointRefused(line)
-            if isinstance(one, FoundFile) and status.st_nlink > 1:
+            if isinstance(entry, FoundFile) and status.st_nlink > 1:
                 _, count, _ = names_seen.get((status.st_dev, status.st_ino), ("", 0, 0))
                 key = (status.st_dev, status.st_ino)
-                names_seen[key] = (one.path, count + 1, status.st_nlink)
+                names_seen[key] = (entry.path, count + 1, status.st_nlink)
     for path, count, link_count in names_seen.values():
         if count < link_count:
             raise _refused(place, path, "has a hard link outside the folder; copy it instead")
-    return TreeScan(found=tuple(sorted(found, key=lambda one: one.path.encode())))
+    return TreeScan(found=tuple(sorted(entries, key=lambda entry: entry.path.encode())))
 
 
 def _check_owner(
@@ -186,16 +186,16 @@ def chunks(path: str, size_bytes: int) -> Iterator[FileChunk]:
 
 def batches(of: Iterable[FileChunk]) -> Iterator[tuple[FileChunk, ...]]:
     """Group small chunks into batches of about `CHUNK_BYTES`, to reduce thread overhead."""
-    held: list[FileChunk] = []
+    batch: list[FileChunk] = []
     held_bytes = 0
     for chunk in of:
-        if held and (held_bytes + chunk.size_bytes > CHUNK_BYTES or len(held) == PIECES_AT_ONCE):
-            yield tuple(held)
-            held, held_bytes = [], 0
-        held.append(chunk)
+        if batch and (held_bytes + chunk.size_bytes > CHUNK_BYTES or len(batch) == PIECES_AT_ONCE):
+            yield tuple(batch)
+            batch, held_bytes = [], 0
+        batch.append(chunk)
         held_bytes += chunk.size_bytes
-    if held:
-        yield tuple(held)
+    if batch:
+        yield tuple(batch)
 
 
 async def hash_all(
@@ -217,8 +217,8 @@ async def hash_all(
 
     async def hash_on() -> None:
         for batch in waiting:
-            found = await threads.run(place, partial(hash_batch, batch))
-            hashes.update(zip(batch, found, strict=True))
+            actual = await threads.run(place, partial(hash_batch, batch))
+            hashes.update(zip(batch, actual, strict=True))
 
     await blocking.run_workers(hash_on, count=HASHERS_COUNT)
     return hashes
@@ -240,19 +240,19 @@ async def hash_tree(
     by_path: dict[str, bytearray] = {path: bytearray() for path in marks}
     for chunk in sorted(hashes, key=lambda chunk: chunk.chunk):
         by_path[chunk.path] += hashes[chunk]
-    entries = tuple(_entry(one, by_path) for one in seen.found)
+    entries = tuple(_entry(entry, by_path) for entry in seen.found)
     finish = partial(_finish, place, entries, marks, scan)
     return await threads.run(place, finish, seconds=SURVEY_SECONDS)
 
 
-def _entry(one: FoundFile | FolderEntry | LinkEntry, hashes: Mapping[str, bytearray]) -> Entry:
-    if not isinstance(one, FoundFile):
-        return one
+def _entry(entry: FoundFile | FolderEntry | LinkEntry, hashes: Mapping[str, bytearray]) -> Entry:
+    if not isinstance(entry, FoundFile):
+        return entry
     return FileEntry(
-        path=one.path,
-        mode=one.mode,
-        size_bytes=one.mark.size_bytes,
-        hashes=bytes(hashes[one.path]),
+        path=entry.path,
+        mode=entry.mode,
+        size_bytes=entry.mark.size_bytes,
+        hashes=bytes(hashes[entry.path]),
     )
 
 

@@ -85,10 +85,10 @@ class WorkdirSwap:
         work = self.folder / self.work
         with (
             translate_os_errors(self.folder),
-            opened_folder(TreeLocation(base=self.folder)) as held,
+            opened_folder(TreeLocation(base=self.folder)) as descriptor,
         ):
             try:
-                fcntl.flock(held, fcntl.LOCK_EX | fcntl.LOCK_NB)
+                fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
             except BlockingIOError:
                 line = f"{self.folder}: is still being restored; the disk is slow"
                 raise CheckpointRefused(line) from None

@@ -177,18 +177,18 @@ def check_same_names(place: TreeLocation, manifest: Manifest, owner_id: int | No
         ManifestMismatch: an entry differs.
     """
     expected = {entry.path: _shape(entry) for entry in manifest.entries}
-    found = {one.path: _shape(one) for one in scan_tree(place, owner_id).found}
-    for path in (*expected, *found):
-        if expected.get(path) != found.get(path):
+    actual = {entry.path: _shape(entry) for entry in scan_tree(place, owner_id).found}
+    for path in (*expected, *actual):
+        if expected.get(path) != actual.get(path):
             where = escape_name(f"{place}/{path}")
             raise ManifestMismatch(
-                f"{where}: is {found.get(path, 'missing')} and should be"
+                f"{where}: is {actual.get(path, 'missing')} and should be"
                 f" {expected.get(path, 'missing')}; the two are not the same checkpoint"
             )
 
 
-def _shape(one: FoundFile | FileEntry | FolderEntry | LinkEntry) -> str:
-    match one:
+def _shape(entry: FoundFile | FileEntry | FolderEntry | LinkEntry) -> str:
+    match entry:
         case FoundFile(mark=mark):
             return f"a file of {mark.size_bytes} bytes"
         case FileEntry(size_bytes=size_bytes):

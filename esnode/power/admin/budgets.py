@@ -57,16 +57,16 @@ def find_domain_config(
     Raises:
         PowerCommandError: the rack is unknown or has no budget.
     """
-    currency = PowerDomainId(text if ":" in text else f"rack:{text}")
-    found = charters.get(currency)
-    if found is not None:
-        return found
-    rack = rack_of(currency)
+    domain_id = PowerDomainId(text if ":" in text else f"rack:{text}")
+    config = charters.get(domain_id)
+    if config is not None:
+        return config
+    rack = rack_of(domain_id)
     if rack not in racks:
-        known = ", ".join(sorted(racks)) or "none"
-        raise PowerCommandError(f"unknown rack {rack}; known racks: {known}", is_usage=True)
+        choices = ", ".join(sorted(racks)) or "none"
+        raise PowerCommandError(f"unknown rack {rack}; known racks: {choices}", is_usage=True)
     raise PowerCommandError(
-        f"{currency} has no budget yet. Create one with `esnode power budget set {rack} WATTS` "
+        f"{domain_id} has no budget yet. Create one with `esnode power budget set {rack} WATTS` "
         "or `esnode power genesis --propose`"
     )
 
@@ -83,7 +83,7 @@ def oversized_notes(
 
     An empty slot, or a node that reports no maximum, is assumed to match the largest node.
     """
-    highest = {one.node_id: one.highest_watts or 0.0 for one in machines}
+    highest = {node.node_id: node.highest_watts or 0.0 for node in machines}
     known = {slot.name: highest.get(slot.node_id, 0.0) for slot in slots if slot.node_id}
     largest = max(known.values(), default=0.0)
     most = sum(
@@ -123,9 +123,9 @@ def plan_budget(
         )
     support = {} if known is None else known.layout_support or {}
     outdated = [
-        one.name
-        for one in machines
-        if support.get(one.node_id) is False and one.node_id in charter.holders
+        node.name
+        for node in machines
+        if support.get(node.node_id) is False and node.node_id in charter.holders
     ]
     if outdated and charter.changed_layout is not None:
         raise PowerCommandError(
@@ -161,8 +161,8 @@ def cap_changes(
     for slot in charter.slots:
         if slot.is_static or slot.node_id is None or slot.node_id in gone:
             continue
-        told = None if known is None else known.slot_of(slot.node_id)
-        before = None if told is None else told.share_watts
+        reported = None if known is None else known.slot_of(slot.node_id)
+        before = None if reported is None else reported.share_watts
         changes.append(
             CapChange(
                 slot=slot.name,
@@ -170,7 +170,7 @@ def cap_changes(
                 floor_watts=slot.floor_watts,
                 before_watts=before,
                 after_watts=_scaled(before, slot.floor_watts, charter.version.watts, shared_watts),
-                minimum_watts=None if told is None else told.minimum_watts,
+                minimum_watts=None if reported is None else reported.minimum_watts,
             )
         )
     return tuple(changes)
@@ -191,43 +191,43 @@ def parked_slots(
     """Predict which slots park, using the nodes' rule: lowest priority first, then by ID."""
     wants = {}
     for change in changes:
-        told = None if known is None else known.slot_of(change.node_id)
-        if change.minimum_watts is None or told is None:
+        reported = None if known is None else known.slot_of(change.node_id)
+        if change.minimum_watts is None or reported is None:
             continue
         above = max(0, change.minimum_watts - change.floor_watts)
         wants[change.node_id] = PowerDemand(
             demand_watts=above,
             minimum_watts=above,
             maximum_watts=above,
-            priority=1 if told.priority is None else told.priority,
+            priority=1 if reported.priority is None else reported.priority,
         )
     stopped = parked(SHARES_TOTAL, wants, shared_watts)
     return tuple(change.slot for change in changes if change.node_id in stopped)
 
 
 def _notes(
-    charter: DomainConfig,
+    config: DomainConfig,
     watts: int,
     changes: Sequence[CapChange],
     machines: Sequence[InventoryNode],
     settles: Sequence[bytes],
     peak_watts: int | None,
 ) -> list[str]:
-    notes = oversized_notes(watts, charter.slots, machines)
-    if not charter.version.is_unanimous and settles:
+    notes = oversized_notes(watts, config.slots, machines)
+    if not config.version.is_unanimous and settles:
         notes.append(
             "the operator log has conflicting budgets; the lowest, "
-            f"{watts_text(charter.budget_watts)}, applies until this change resolves the conflict"
+            f"{watts_text(config.budget_watts)}, applies until this change resolves the conflict"
         )
-    if charter.peak_watts is not None and peak_watts is None:
+    if config.peak_watts is not None and peak_watts is None:
         notes.append(
-            f"this removes the peak of {watts_text(charter.peak_watts)}; pass --peak to keep one"
+            f"this removes the peak of {watts_text(config.peak_watts)}; pass --peak to keep one"
         )
-    if (watts, peak_watts) == (charter.budget_watts, charter.peak_watts) and not settles:
+    if (watts, peak_watts) == (config.budget_watts, config.peak_watts) and not settles:
         notes.append("the budget already has this value; nothing changes")
-    silent = [one for one in machines if _is_silent(one, changes)]
-    if silent and (peak_watts or watts) < charter.limit_watts:
-        names = ", ".join(one.name for one in silent)
+    silent = [node for node in machines if _is_silent(node, changes)]
+    if silent and (peak_watts or watts) < config.limit_watts:
+        names = ", ".join(node.name for node in silent)
         notes.append(
             f"{names}: not reporting and may still use the old caps; the other nodes lower theirs "
             "to compensate"
@@ -241,4 +241,4 @@ def _notes(
 
 
 def _is_silent(machine: InventoryNode, changes: Sequence[CapChange]) -> bool:
-    return not machine.is_heard and any(one.node_id == machine.node_id for one in changes)
+    return not machine.is_heard and any(change.node_id == machine.node_id for change in changes)

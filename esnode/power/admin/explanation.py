@@ -49,14 +49,14 @@ def explain(document: Document, text: str) -> list[str]:
     own, rack = str(document["node"]), str(document["rack"])
     is_own = text == own
     sentences: list[str] = []
-    for one in document["currencies"]:
-        slot = _find_slot(one, text)
+    for entry in document["currencies"]:
+        slot = _find_slot(entry, text)
         if slot is not None:
             is_own = is_own or slot.get("node") == own
-            sentences += _explain_domain(one, slot, slot.get("node") or text)
+            sentences += _explain_domain(entry, slot, slot.get("node") or text)
     if not sentences and not is_own:
         known = sorted(
-            {str(slot["node"]) for one in document["currencies"] for slot in one["slots"]
+            {str(slot["node"]) for entry in document["currencies"] for slot in entry["slots"]
              if slot.get("node")}
         )  # fmt: skip
         hint = f"known nodes: {', '.join(known)}" if known else "no node of this rack has a budget"
@@ -67,21 +67,21 @@ def explain(document: Document, text: str) -> list[str]:
     return [*sentences, *(_explain_hardware(document, own) if is_own else _remote_hint(own))]
 
 
-def _find_slot(one: Mapping[str, Any], text: str) -> Mapping[str, Any] | None:
+def _find_slot(domain: Mapping[str, Any], text: str) -> Mapping[str, Any] | None:
     written = text.lower()
-    for slot in one["slots"]:
+    for slot in domain["slots"]:
         is_id = len(written) >= PREFIX_DIGITS_MIN and str(slot.get("node_id")).startswith(written)
         if is_id or text in (slot.get("node"), slot["slot"]):
             return dict(slot)
     return None
 
 
-def _explain_domain(one: Mapping[str, Any], slot: Mapping[str, Any], name: str) -> list[str]:
+def _explain_domain(domain: Mapping[str, Any], slot: Mapping[str, Any], name: str) -> list[str]:
     """Explain the node's allocation in one power domain."""
-    currency, state = one["currency"], str(slot["state"])
+    domain_id, state = domain["currency"], str(slot["state"])
     floor, share = integer_of(slot, "floor_watts"), integer_of(slot, "share_watts")
-    shared = integer_of(one, "shared_watts")
-    sentences = [_explain_allocation(name, slot["slot"], str(currency), floor, share, shared)]
+    shared = integer_of(domain, "shared_watts")
+    sentences = [_explain_allocation(name, slot["slot"], str(domain_id), floor, share, shared)]
     if state in STATE_SENTENCES:
         why = slot.get("why")
         sentences.append(STATE_SENTENCES[state] + (f" ({why})" if why else ""))
@@ -90,16 +90,16 @@ def _explain_domain(one: Mapping[str, Any], slot: Mapping[str, Any], name: str) 
         sentences.append(_explain_demand(share, demand, priority))
     if slot.get("is_behind") is True:
         sentences.append(
-            f"The node has not applied budget version {one.get('version')} yet; until it does, "
+            f"The node has not applied budget version {domain.get('version')} yet; until it does, "
             "the other nodes lower their caps to compensate."
         )
-    if one.get("closing"):
-        absent = ", ".join(str(absent) for absent in find(one, "closing", "absent") or ())
+    if domain.get("closing"):
+        absent = ", ".join(str(absent) for absent in find(domain, "closing", "absent") or ())
         sentences.append(
-            f"Power trading in {currency} is paused while a node is retired"
+            f"Power trading in {domain_id} is paused while a node is retired"
             + (f"; waiting for acknowledgement from {absent}." if absent else ".")
         )
-    if one.get("is_unanimous") is False:
+    if domain.get("is_unanimous") is False:
         sentences.append(
             "The operator log has conflicting budgets. The lowest applies until you run `esnode "
             "power budget set`."
@@ -108,26 +108,26 @@ def _explain_domain(one: Mapping[str, Any], slot: Mapping[str, Any], name: str) 
 
 
 def _explain_allocation(
-    name: str, slot: str, currency: str, floor: int | None, share: int | None, shared: int | None
+    name: str, slot: str, domain_id: str, floor: int | None, share: int | None, shared: int | None
 ) -> str:
     if floor is None or share is None:
         charged = "an unknown floor" if floor is None else f"a floor of {watts_text(floor)}"
         return (
-            f"{name} is in slot {slot} of {currency} with {charged}; its allocation above the "
+            f"{name} is in slot {slot} of {domain_id} with {charged}; its allocation above the "
             "floor is unknown."
         )
     above = max(0, share - floor)
     part = "" if not shared else f" ({percent_text(above / shared)} of the pool)"
     return (
-        f"{name} is allocated {watts_text(share)} in {currency}: the {watts_text(floor)} floor of "
+        f"{name} is allocated {watts_text(share)} in {domain_id}: the {watts_text(floor)} floor of "
         f"slot {slot} plus {watts_text(above)} of shared power{part}."
     )
 
 
 def _explain_demand(share: int, demand: int, priority: int | None) -> str:
     """Compare the node's demand with its allocation."""
-    known = priority is not None and 0 <= priority < len(CLASS_WORDS)
-    words = f"Power priority {priority} (0 is highest)" if known else "Power priority unknown"
+    is_known = priority is not None and 0 <= priority < len(CLASS_WORDS)
+    words = f"Power priority {priority} (0 is highest)" if is_known else "Power priority unknown"
     if demand > share:
         return (
             f"Power-capped: demand {watts_text(demand)}, allocation {watts_text(share)} "
@@ -141,7 +141,7 @@ def _explain_demand(share: int, demand: int, priority: int | None) -> str:
 def _explain_hardware(document: Document, name: str) -> list[str]:
     """Explain the queried node's hardware state."""
     cap, state = document.get("cap") or {}, str(document["state"])
-    in_force, wanted = integer_of(cap, "in_force_watts"), integer_of(cap, "wanted_watts")
+    in_force, target_watts = integer_of(cap, "in_force_watts"), integer_of(cap, "wanted_watts")
     sentences = []
     detail = document.get("detail")
     if detail and detail != cap.get("reason"):
@@ -153,8 +153,8 @@ def _explain_hardware(document: Document, name: str) -> list[str]:
         elif cap.get("bound_source") == "modelled":
             settled += " (based on the settle time, not on measured draw)"
         sentences.append(f"The hardware enforces {watts_text(in_force)}; the cap {settled}.")
-    if wanted is not None and cap.get("reason"):
-        sentences.append(f"Limiting factor: {cap['reason']} ({watts_text(wanted)}).")
+    if target_watts is not None and cap.get("reason"):
+        sentences.append(f"Limiting factor: {cap['reason']} ({watts_text(target_watts)}).")
     draw = number_of(cap, "draw_watts")
     if draw is not None and in_force:
         source = cap.get("draw_source") or "unknown source"
@@ -169,7 +169,7 @@ def _explain_hardware(document: Document, name: str) -> list[str]:
         if watts := integer_of(cap, key):
             sentences.append(f"{watts_text(watts)} {words}.")
     lowest = integer_of(cap, "lowest_watts")
-    if lowest is not None and wanted is not None and wanted < lowest:
+    if lowest is not None and target_watts is not None and target_watts < lowest:
         sentences.append(
             f"The node cannot be capped below {watts_text(lowest)}: its slot's floor is too low, "
             "or it is parked."

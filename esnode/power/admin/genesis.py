@@ -83,35 +83,35 @@ def plan_genesis(
     Raises:
         PowerCommandError: the specification is invalid, or the rack already has a budget.
     """
-    currency = PowerDomainId(wish.currency)
-    racks = tuple(dict.fromkeys(one.rack for one in machines))
-    check_new(currency, charters, racks)
+    domain_id = PowerDomainId(wish.currency)
+    racks = tuple(dict.fromkeys(node.rack for node in machines))
+    check_new(domain_id, charters, racks)
     lines: list[str] = []
-    standing = _look_up(wish, machines, racks, lines)
-    holders = [slot for slot in wish.slots if slot.name in standing and not slot.is_static]
+    node_by_slot = _look_up(wish, machines, racks, lines)
+    holders = [slot for slot in wish.slots if slot.name in node_by_slot and not slot.is_static]
     lines += _share_problems(wish.slots)
     lines += _floor_problems(wish)
     raise_if_any(lines)
-    founded = GenesisCommand(
-        currency=currency,
+    genesis = GenesisCommand(
+        currency=domain_id,
         budget_watts=wish.budget_watts,
         margin_ppm=wish.margin_ppm,
         slots=tuple(
             Slot(
                 name=slot.name,
                 floor_watts=slot.floor_watts,
-                node_id=standing[slot.name].node_id if slot.name in standing else None,
+                node_id=node_by_slot[slot.name].node_id if slot.name in node_by_slot else None,
                 is_static=slot.is_static,
             )
             for slot in wish.slots
         ),
-        shares=_allocate_shares(holders, standing),
+        shares=_allocate_shares(holders, node_by_slot),
     )
-    _check_record(founded)
-    slots = _slots(founded, standing)
-    notes = _notes(founded, slots, [one for one in machines if one.rack == rack_of(currency)])
-    notes = [*oversized_notes(founded.budget_watts, founded.slots, machines), *notes]
-    return GenesisPlan(founded=founded, slots=slots, notes=tuple(notes))
+    _check_record(genesis)
+    slots = _slots(genesis, node_by_slot)
+    notes = _notes(genesis, slots, [node for node in machines if node.rack == rack_of(domain_id)])
+    notes = [*oversized_notes(genesis.budget_watts, genesis.slots, machines), *notes]
+    return GenesisPlan(founded=genesis, slots=slots, notes=tuple(notes))
 
 
 def check_new(
@@ -125,19 +125,19 @@ def check_new(
             "`esnode power budget set`, `slot`, `margin`, `join` or `retire`"
         )
     if currency.startswith("rack:") and rack_of(currency) not in racks:
-        known = ", ".join(sorted(racks)) or "none"
+        choices = ", ".join(sorted(racks)) or "none"
         raise PowerCommandError(
-            f"unknown rack {rack_of(currency)}; known racks: {known}", is_usage=True
+            f"unknown rack {rack_of(currency)}; known racks: {choices}", is_usage=True
         )
 
 
 def _look_up(
-    wish: RackSpec, machines: Sequence[InventoryNode], racks: Sequence[str], lines: list[str]
+    spec: RackSpec, machines: Sequence[InventoryNode], racks: Sequence[str], lines: list[str]
 ) -> dict[str, InventoryNode]:
     """Resolve each slot's node, appending errors to `lines`."""
-    standing: dict[str, InventoryNode] = {}
+    node_by_slot: dict[str, InventoryNode] = {}
     slot_of: dict[NodeId, str] = {}
-    for slot in wish.slots:
+    for slot in spec.slots:
         if slot.node is None:
             continue
         try:
@@ -145,7 +145,7 @@ def _look_up(
         except PowerCommandError as refused:
             lines += [f"slot {slot.name}: {line}" for line in refused.lines]
             continue
-        wrong_rack = check_rack(machine, PowerDomainId(wish.currency), racks)
+        wrong_rack = check_rack(machine, PowerDomainId(spec.currency), racks)
         lines += [f"slot {slot.name}: {line}" for line in wrong_rack]
         if machine.state not in MEMBER_STATES:
             lines.append(
@@ -157,8 +157,8 @@ def _look_up(
                 f"{slot.name}"
             )
         slot_of[machine.node_id] = slot.name
-        standing[slot.name] = machine
-    return standing
+        node_by_slot[slot.name] = machine
+    return node_by_slot
 
 
 def _share_problems(slots: Sequence[SlotSpec]) -> list[str]:
@@ -188,20 +188,20 @@ def _share_problems(slots: Sequence[SlotSpec]) -> list[str]:
     return lines
 
 
-def _floor_problems(wish: RackSpec) -> list[str]:
-    floors = sum(slot.floor_watts for slot in wish.slots)
-    usable = wish.budget_watts * (MILLION - wish.margin_ppm) // MILLION
+def _floor_problems(spec: RackSpec) -> list[str]:
+    floors = sum(slot.floor_watts for slot in spec.slots)
+    usable = spec.budget_watts * (MILLION - spec.margin_ppm) // MILLION
     if floors <= usable:
         return []
     return [
         f"floors and static loads add up to {watts_text(floors)}; the budget of "
-        f"{watts_text(wish.budget_watts)}, less {percent_text(wish.margin_ppm / MILLION)} margin, "
+        f"{watts_text(spec.budget_watts)}, less {percent_text(spec.margin_ppm / MILLION)} margin, "
         f"is {watts_text(usable)}"
     ]
 
 
 def _allocate_shares(
-    holders: Sequence[SlotSpec], standing: Mapping[str, InventoryNode]
+    holders: Sequence[SlotSpec], node_by_slot: Mapping[str, InventoryNode]
 ) -> tuple[tuple[NodeId, int], ...]:
     """Divide exactly `SHARES_TOTAL` among the nodes."""
     if any(slot.share_ratio is not None for slot in holders):
@@ -211,14 +211,15 @@ def _allocate_shares(
     else:
         counted = split(SHARES_TOTAL, [slot.weight or 1 for slot in holders])
     return tuple(
-        (standing[slot.name].node_id, shares) for slot, shares in zip(holders, counted, strict=True)
+        (node_by_slot[slot.name].node_id, shares)
+        for slot, shares in zip(holders, counted, strict=True)
     )
 
 
-def _check_record(founded: GenesisCommand) -> None:
+def _check_record(genesis: GenesisCommand) -> None:
     try:
-        check_power_command(founded)
-        _, body = encode_power_command(founded)
+        check_power_command(genesis)
+        _, body = encode_power_command(genesis)
     except Malformed as error:
         raise PowerCommandError(str(error)) from None
     if len(body) > BODY_BYTES_MAX:
@@ -229,17 +230,17 @@ def _check_record(founded: GenesisCommand) -> None:
 
 
 def _slots(
-    founded: GenesisCommand, standing: Mapping[str, InventoryNode]
+    genesis: GenesisCommand, node_by_slot: Mapping[str, InventoryNode]
 ) -> tuple[GenesisSlot, ...]:
-    shares = dict(founded.shares)
-    shared = dynamic_watts(founded, founded.budget_watts)
+    shares = dict(genesis.shares)
+    shared = dynamic_watts(genesis, genesis.budget_watts)
     slots = []
-    for slot in founded.slots:
+    for slot in genesis.slots:
         held = None if slot.is_static or slot.node_id is None else shares.get(slot.node_id)
         slots.append(
             GenesisSlot(
                 slot=slot.name,
-                machine=standing.get(slot.name),
+                machine=node_by_slot.get(slot.name),
                 floor_watts=slot.floor_watts,
                 is_static=slot.is_static,
                 share_ratio=None if held is None else held / SHARES_TOTAL,
@@ -252,12 +253,12 @@ def _slots(
 
 
 def _notes(
-    founded: GenesisCommand, slots: Sequence[GenesisSlot], of_rack: Sequence[InventoryNode]
+    genesis: GenesisCommand, slots: Sequence[GenesisSlot], of_rack: Sequence[InventoryNode]
 ) -> list[str]:
     notes = []
-    named = {slot.node_id for slot in founded.slots}
+    named = {slot.node_id for slot in genesis.slots}
     left_out = [
-        one.name for one in of_rack if one.node_id not in named and one.state in MEMBER_STATES
+        node.name for node in of_rack if node.node_id not in named and node.state in MEMBER_STATES
     ]
     if left_out:
         notes.append(

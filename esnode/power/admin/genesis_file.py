@@ -51,12 +51,12 @@ def read_rack_spec(document: Mapping[str, object]) -> RackSpec:
     """
     reading = _SpecParser()
     reading.check_keys("the file", document, RACK_KEYS)
-    currency = reading.currency(document)
+    domain_id = reading.currency(document)
     budget = reading.watts("budget", document.get("budget"))
     margin = reading.margin(document.get("margin"))
     slots = reading.slots(document.get("slots"))
     raise_if_any(first_errors(reading.lines), is_usage=True)
-    return RackSpec(currency=currency, budget_watts=budget, margin_ppm=margin, slots=slots)
+    return RackSpec(currency=domain_id, budget_watts=budget, margin_ppm=margin, slots=slots)
 
 
 class _SpecParser:
@@ -74,10 +74,10 @@ class _SpecParser:
                 self.lines.append(f"{where}: unknown key {shortened(str(key))!r}; {hint}")
 
     def currency(self, document: Mapping[str, object]) -> str:
-        rack, currency = document.get("rack"), document.get("currency")
-        if isinstance(currency, str) and currency.partition(":")[2]:
-            return fold_currency(currency)
-        if currency is not None:
+        rack, domain_id = document.get("rack"), document.get("currency")
+        if isinstance(domain_id, str) and domain_id.partition(":")[2]:
+            return fold_currency(domain_id)
+        if domain_id is not None:
             self.lines.append('currency: expected KIND:NAME, e.g. "feed-a:r01"')
         elif rack not in (None, ""):
             return f"rack:{self.name('rack', rack, parse_rack)}"
@@ -119,9 +119,9 @@ class _SpecParser:
             self.lines.append("slots: required; add a [[slots]] table for each rack position")
             return ()
         read = []
-        for number, one in enumerate(value, start=1):
-            if isinstance(one, Mapping):
-                read.append(self.slot(number, one))
+        for number, entry in enumerate(value, start=1):
+            if isinstance(entry, Mapping):
+                read.append(self.slot(number, entry))
             else:
                 self.lines.append(
                     f"slot {number}: expected a table with keys {', '.join(SLOT_KEYS)}"
@@ -135,8 +135,8 @@ class _SpecParser:
         is_named = is_named and name.isprintable()
         where = f"slot {shortened(name)}" if is_named else f"slot number {number}"
         if not is_named or not 0 < len(name) <= NAME_CHARACTERS_MAX:
-            wanted = f"of at most {NAME_CHARACTERS_MAX} characters"
-            self.lines.append(f'{where}: needs a name {wanted}, e.g. slot = "u07"')
+            requirement = f"of at most {NAME_CHARACTERS_MAX} characters"
+            self.lines.append(f'{where}: needs a name {requirement}, e.g. slot = "u07"')
         self.check_keys(where, one, SLOT_KEYS)
         node = one.get("node")
         is_static = one.get("static", False)

@@ -31,23 +31,23 @@ SPARE = """\
 
 def write_proposal(proposal: RackProposal) -> str:
     """Return the TOML text."""
-    wish = proposal.wish
-    rack = wish.currency.partition(":")[2]
-    margin = percent_text(Fraction(wish.margin_ppm, MILLION))
+    spec = proposal.wish
+    rack = spec.currency.partition(":")[2]
+    margin = percent_text(Fraction(spec.margin_ppm, MILLION))
     blocks = [
         HEAD,
         f'rack = "{rack}"\n'
-        f"budget = {wish.budget_watts}  # watts; {proposal.budget_reason}\n"
+        f"budget = {spec.budget_watts}  # watts; {proposal.budget_reason}\n"
         f'margin = "{margin}"  # unallocated reserve for meter error\n',
     ]
-    for one in proposal.slots:
-        maximum = "" if one.maximum_watts is None else f"; maximum draw {one.maximum_watts} W"
+    for slot in proposal.slots:
+        maximum = "" if slot.maximum_watts is None else f"; maximum draw {slot.maximum_watts} W"
         blocks.append(
             "[[slots]]\n"
-            f'slot = "{one.slot.name}"\n'
-            f'node = "{one.slot.node}"\n'
-            f"floor = {one.slot.floor_watts}  # {one.reason}{maximum}\n"
+            f'slot = "{slot.slot.name}"\n'
+            f'node = "{slot.slot.node}"\n'
+            f"floor = {slot.slot.floor_watts}  # {slot.reason}{maximum}\n"
         )
-    floor_watts = max(one.slot.floor_watts for one in proposal.slots)
+    floor_watts = max(slot.slot.floor_watts for slot in proposal.slots)
     spare = SPARE.format(name=f"u{len(proposal.slots) + 1:02}", floor_watts=floor_watts)
     return "\n".join([*blocks, spare, TAIL])

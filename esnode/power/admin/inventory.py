@@ -80,7 +80,7 @@ class InventoryDomain:
 
     def slot_of(self, node_id: NodeId) -> InventorySlot | None:
         """Return the node's slot, if any."""
-        return next((one for one in self.slots if one.node_id == node_id), None)
+        return next((slot for slot in self.slots if slot.node_id == node_id), None)
 
 
 def read_machines(cluster: Document) -> tuple[InventoryNode, ...]:
@@ -91,21 +91,21 @@ def read_machines(cluster: Document) -> tuple[InventoryNode, ...]:
     """
     return tuple(
         InventoryNode(
-            node_id=NodeId.parse(str(one["id"])),
-            name=str(one["name"]),
-            rack=str(one["rack"]),
-            state=str(one["state"]),
-            heard_seconds=number_of(one, "last_heard_seconds"),
-            is_asked=one.get("is_asked") is True,
-            draw_watts=number_of(one, "power", "draw_watts", "value"),
-            is_draw_estimated=find(one, "power", "draw_watts", "estimated") is True,
-            gpu_draw_watts=number_of(one, "gpus", "draw_watts", "value"),
-            gpu_limit_watts=number_of(one, "gpus", "limit_watts", "value"),
-            gpu_count=integer_of(one, "gpus", "total"),
-            lowest_watts=number_of(one, "power", "lowest_watts", "value"),
-            highest_watts=number_of(one, "power", "highest_watts", "value"),
+            node_id=NodeId.parse(str(node["id"])),
+            name=str(node["name"]),
+            rack=str(node["rack"]),
+            state=str(node["state"]),
+            heard_seconds=number_of(node, "last_heard_seconds"),
+            is_asked=node.get("is_asked") is True,
+            draw_watts=number_of(node, "power", "draw_watts", "value"),
+            is_draw_estimated=find(node, "power", "draw_watts", "estimated") is True,
+            gpu_draw_watts=number_of(node, "gpus", "draw_watts", "value"),
+            gpu_limit_watts=number_of(node, "gpus", "limit_watts", "value"),
+            gpu_count=integer_of(node, "gpus", "total"),
+            lowest_watts=number_of(node, "power", "lowest_watts", "value"),
+            highest_watts=number_of(node, "power", "highest_watts", "value"),
         )
-        for one in cluster["nodes"]
+        for node in cluster["nodes"]
     )
 
 
@@ -117,14 +117,14 @@ def read_domains(power: Document) -> tuple[InventoryDomain, ...]:
     """
     return tuple(
         InventoryDomain(
-            currency=PowerDomainId(str(one["currency"])),
-            epoch=_epoch(one.get("epoch")),
-            version=integer_of(one, "version"),
-            slots=tuple(_slot(slot) for slot in one["slots"]),
-            absent=tuple(str(name) for name in find(one, "closing", "absent") or ()),
-            layout_support=_layout_support(one.get("layout_support")),
+            currency=PowerDomainId(str(domain["currency"])),
+            epoch=_epoch(domain.get("epoch")),
+            version=integer_of(domain, "version"),
+            slots=tuple(_slot(slot) for slot in domain["slots"]),
+            absent=tuple(str(name) for name in find(domain, "closing", "absent") or ()),
+            layout_support=_layout_support(domain.get("layout_support")),
         )
-        for one in power["currencies"]
+        for domain in power["currencies"]
     )
 
 
@@ -132,34 +132,38 @@ def find_domain(
     known: Sequence[InventoryDomain], currency: PowerDomainId
 ) -> InventoryDomain | None:
     """Return the power domain with this name, if any."""
-    return next((one for one in known if one.currency == currency), None)
+    return next((domain for domain in known if domain.currency == currency), None)
 
 
 def is_outside(power: Document) -> bool:
     """Whether the queried node is parked because it has no slot."""
     return power["state"] == "parked" and not any(
-        slot.get("node") == power["node"] for one in power["currencies"] for slot in one["slots"]
+        slot.get("node") == power["node"]
+        for domain in power["currencies"]
+        for slot in domain["slots"]
     )
 
 
 def _layout_support(value: Document | None) -> dict[NodeId, bool] | None:
-    return None if value is None else {NodeId.parse(key): one is True for key, one in value.items()}
+    return (
+        None if value is None else {NodeId.parse(key): flag is True for key, flag in value.items()}
+    )
 
 
-def _slot(one: Document) -> InventorySlot:
+def _slot(document: Document) -> InventorySlot:
     return InventorySlot(
-        slot=str(one["slot"]),
-        node_id=_node_id(one.get("node_id")),
-        state=str(one["state"]),
-        floor_watts=integer_of(one, "floor_watts"),
-        share_watts=integer_of(one, "share_watts"),
-        cap_watts=integer_of(one, "cap_watts"),
-        minimum_watts=integer_of(one, "minimum_watts"),
-        priority=integer_of(one, "priority"),
-        version=integer_of(one, "version"),
-        epoch=_epoch(one.get("epoch")),
-        age_seconds=number_of(one, "age_seconds"),
-        is_behind=one.get("is_behind") is True,
+        slot=str(document["slot"]),
+        node_id=_node_id(document.get("node_id")),
+        state=str(document["state"]),
+        floor_watts=integer_of(document, "floor_watts"),
+        share_watts=integer_of(document, "share_watts"),
+        cap_watts=integer_of(document, "cap_watts"),
+        minimum_watts=integer_of(document, "minimum_watts"),
+        priority=integer_of(document, "priority"),
+        version=integer_of(document, "version"),
+        epoch=_epoch(document.get("epoch")),
+        age_seconds=number_of(document, "age_seconds"),
+        is_behind=document.get("is_behind") is True,
     )
 
 

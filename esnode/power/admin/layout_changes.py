@@ -97,7 +97,11 @@ def check_no_pending_change(charter: DomainConfig) -> None:
 
 def check_room(charter: DomainConfig, change: ChangePrepared) -> None:
     """Refuse a change that the budget does not cover, and name the missing watts."""
-    others = {key: one for key, one in charter.layout.pending.items() if one != change}
+    others = {
+        key: change_prepared
+        for key, change_prepared in charter.layout.pending.items()
+        if change_prepared != change
+    }
     before = replace(charter.layout, pending=others)
     after = before.applying(change)
     needed = after.lowest_budget_watts
@@ -128,13 +132,13 @@ def support_problems(machine: InventoryNode, known: InventoryDomain) -> list[str
 
 def find_slot(charter: DomainConfig, name: str) -> Slot:
     """The slot with this name, with its current node."""
-    found = next((slot for slot in charter.slots if slot.name == slot_name(charter, name)), None)
-    if found is None:
+    slot = next((slot for slot in charter.slots if slot.name == slot_name(charter, name)), None)
+    if slot is None:
         names = ", ".join(slot.name for slot in charter.slots)
         raise PowerCommandError(
             f"{charter.currency} has no slot {name!r}; its slots are {names}", is_usage=True
         )
-    return found
+    return slot
 
 
 def slot_name(charter: DomainConfig, text: str) -> str:
@@ -169,7 +173,7 @@ def check_removable(charter: DomainConfig, slot: Slot, machines: Sequence[Invent
     """Refuse to remove a slot whose node may still draw power."""
     if slot.node_id is None:
         return
-    machine = next((one for one in machines if one.node_id == slot.node_id), None)
+    machine = next((node for node in machines if node.node_id == slot.node_id), None)
     name = slot.node_id.short if machine is None else machine.name
     if slot.node_id in charter.holders:
         raise PowerCommandError(
@@ -188,12 +192,12 @@ def rack_argument(charter: DomainConfig) -> str:
 
 
 def _node_problems(
-    charter: DomainConfig, known: InventoryDomain, machines: Sequence[InventoryNode]
+    config: DomainConfig, known: InventoryDomain, machines: Sequence[InventoryNode]
 ) -> list[str]:
-    holders, listed = charter.holders, {one.node_id for one in machines}
-    lines = [_not_reporting(one.short) for one in holders if one not in listed]
+    holders, listed = config.holders, {node.node_id for node in machines}
+    lines = [_not_reporting(node_id.short) for node_id in holders if node_id not in listed]
     for machine in machines:
-        is_in_rack = machine.rack == rack_of(charter.currency) and machine.is_heard
+        is_in_rack = machine.rack == rack_of(config.currency) and machine.is_heard
         is_old = (known.layout_support or {}).get(machine.node_id) is False
         if machine.node_id in holders or machine.is_asked or (is_in_rack and is_old):
             lines += support_problems(machine, known)

@@ -111,9 +111,9 @@ def plan_retire(
         )
         raise_if_any(problems)
         _check_layout(charter, newcomer, known)
-    decree = _next_retirement(charter, epoch, machine.node_id, newcomer, evidence)
-    names = {one.node_id: one.name for one in machines}
-    absent = _absent(decree, known, machines)
+    command = _next_retirement(charter, epoch, machine.node_id, newcomer, evidence)
+    names = {node.node_id: node.name for node in machines}
+    absent = _absent(command, known, machines)
     if absent and not is_insisting:
         raise PowerCommandError(
             "retirement requires an acknowledgement from every remaining node, and these have "
@@ -122,9 +122,9 @@ def plan_retire(
         )
     before = charter.closings_of(epoch)
     return RetirePlan(
-        decree=decree,
-        gone=tuple(names.get(one, one.short) for one in decree.out),
-        signers=tuple(names.get(one, one.short) for one in decree.signers),
+        decree=command,
+        gone=tuple(names.get(node_id, node_id.short) for node_id in command.out),
+        signers=tuple(names.get(node_id, node_id.short) for node_id in command.signers),
         absent=absent,
         notes=tuple(
             [f"supersedes the pending retirement of rank {before[-1].rank}"] if before else []
@@ -138,36 +138,36 @@ def is_member(charter: DomainConfig, node_id: NodeId, known: InventoryDomain | N
     return epoch is not None and node_id in charter.members_of(epoch)
 
 
-def _check_layout(charter: DomainConfig, newcomer: SlotAssignment, known: InventoryDomain) -> None:
+def _check_layout(config: DomainConfig, newcomer: SlotAssignment, known: InventoryDomain) -> None:
     """Refuse an agent that would ignore earlier changes, and a slot that is being removed."""
-    if charter.changed_layout is not None:
+    if config.changed_layout is not None:
         raise_if_any(support_problems(newcomer.machine, known))
-    if any(newcomer.slot in change.removed for change in charter.layout.pending.values()):
-        check_no_pending_change(charter)
+    if any(newcomer.slot in change.removed for change in config.layout.pending.values()):
+        check_no_pending_change(config)
 
 
-def _epoch_of(charter: DomainConfig, known: InventoryDomain) -> Epoch:
+def _epoch_of(config: DomainConfig, known: InventoryDomain) -> Epoch:
     """Return the current epoch. Raises `PowerCommandError` if it is unknown or disputed."""
     if known.epoch is None:
         raise PowerCommandError(
-            f"the local agent is not a member of {charter.currency} and does not know its epoch; "
+            f"the local agent is not a member of {config.currency} and does not know its epoch; "
             "run the command on a member"
         )
-    members = charter.members_of(known.epoch)
+    members = config.members_of(known.epoch)
     others = {
-        one.slot: one.epoch
-        for one in known.slots
-        if one.epoch is not None
-        and one.epoch != known.epoch
-        and one.node_id in members
-        and one.age_seconds is not None
-        and one.age_seconds <= FRESH_SECONDS  # silent nodes may lag behind
+        epoch.slot: epoch.epoch
+        for epoch in known.slots
+        if epoch.epoch is not None
+        and epoch.epoch != known.epoch
+        and epoch.node_id in members
+        and epoch.age_seconds is not None
+        and epoch.age_seconds <= FRESH_SECONDS  # silent nodes may lag behind
     }
-    later = [record for record in charter.retired if record.epoch > known.epoch]
+    later = [record for record in config.retired if record.epoch > known.epoch]
     if others:
-        told = ", ".join(f"{slot} is in {_epoch_text(one)}" for slot, one in others.items())
+        details = ", ".join(f"{slot} is in {_epoch_text(epoch)}" for slot, epoch in others.items())
         raise PowerCommandError(
-            f"epochs differ: the local agent is in {_epoch_text(known.epoch)}, and {told}; an "
+            f"epochs differ: the local agent is in {_epoch_text(known.epoch)}, and {details}; an "
             "epoch change is in progress, retry in a few seconds"
         )
     if later:
@@ -182,18 +182,22 @@ def _epoch_text(epoch: Epoch) -> str:
     return f"epoch {epoch.number}.{epoch.rank}"
 
 
-def _check_retirable(charter: DomainConfig, machine: InventoryNode, epoch: Epoch) -> None:
+def _check_retirable(config: DomainConfig, machine: InventoryNode, epoch: Epoch) -> None:
     node_id = machine.node_id
-    newcomers = {one for record in charter.closings_of(epoch) for one, _ in record.added}
-    if any(node_id in record.out for record in charter.retired):
+    newcomers = {node_id for record in config.closings_of(epoch) for node_id, _ in record.added}
+    if any(node_id in record.out for record in config.retired):
         raise PowerCommandError(f"{machine.name} ({node_id.short}) is already retired")
-    if node_id not in charter.members_of(epoch) and node_id not in newcomers:
+    if node_id not in config.members_of(epoch) and node_id not in newcomers:
         raise PowerCommandError(
-            f"{machine.name} is not a member of {charter.currency}", is_usage=True
+            f"{machine.name} is not a member of {config.currency}", is_usage=True
         )
     if machine.is_heard:
-        heard = machine.heard_seconds
-        ago = "" if heard is None or machine.is_asked else f", last seen {heard:.0f} s ago"
+        report_age_seconds = machine.heard_seconds
+        ago = (
+            ""
+            if report_age_seconds is None or machine.is_asked
+            else f", last seen {report_age_seconds:.0f} s ago"
+        )
         raise PowerCommandError(
             f"{machine.name} is {machine.state}{ago}: it may still draw power, so its allocation "
             "cannot be redistributed; power the node off first"
@@ -201,7 +205,7 @@ def _check_retirable(charter: DomainConfig, machine: InventoryNode, epoch: Epoch
 
 
 def _next_retirement(
-    charter: DomainConfig,
+    config: DomainConfig,
     epoch: Epoch,
     gone: NodeId,
     newcomer: SlotAssignment | None,
@@ -209,33 +213,33 @@ def _next_retirement(
 ) -> RetireCommand:
     """Build a retirement that includes any pending one: only a superset may replace it."""
     added = () if newcomer is None else ((newcomer.machine.node_id, newcomer.slot),)
-    before = charter.closings_of(epoch)
+    before = config.closings_of(epoch)
     last = before[-1] if before else None
-    members = charter.members_of(epoch) if last is None else last.members
+    members = config.members_of(epoch) if last is None else last.members
     out = (gone,) if last is None else (*last.out, gone)
-    kept = () if last is None else tuple(one for one in last.added if one[0] != gone)
-    decree = RetireCommand(
-        currency=charter.currency,
+    retained = () if last is None else tuple(added for added in last.added if added[0] != gone)
+    command = RetireCommand(
+        currency=config.currency,
         epoch=epoch,
         rank=0 if last is None else last.rank + 1,
         members=members,
-        out=tuple(one for one in dict.fromkeys(out) if one in members),
-        added=(*kept, *added),
+        out=tuple(added for added in dict.fromkeys(out) if added in members),
+        added=(*retained, *added),
         evidence=evidence,
     )
     try:
-        check_power_command(decree)
+        check_power_command(command)
     except Malformed as error:
         raise PowerCommandError(str(error)) from None
-    return decree
+    return command
 
 
 def _absent(
-    decree: RetireCommand, known: InventoryDomain, machines: Sequence[InventoryNode]
+    command: RetireCommand, known: InventoryDomain, machines: Sequence[InventoryNode]
 ) -> tuple[str, ...]:
-    by_id = {one.node_id: one for one in machines}
+    by_id = {node.node_id: node for node in machines}
     absent = []
-    for node_id in decree.signers:
+    for node_id in command.signers:
         machine = by_id.get(node_id)
         slot = known.slot_of(node_id)
         if machine is not None and machine.is_asked:
@@ -245,16 +249,16 @@ def _absent(
             None if machine is None else machine.heard_seconds,
             None if slot is None else slot.age_seconds,
         ]
-        heard = min((age for age in ages if age is not None), default=None)
-        if heard is None:
+        report_age_seconds = min((age for age in ages if age is not None), default=None)
+        if report_age_seconds is None:
             absent.append(f"{name} (never seen)")
-        elif heard > SILENT_SECONDS or (machine is not None and not machine.is_heard):
-            absent.append(f"{name} ({heard:.0f} s ago)")
+        elif report_age_seconds > SILENT_SECONDS or (machine is not None and not machine.is_heard):
+            absent.append(f"{name} ({report_age_seconds:.0f} s ago)")
     return tuple(absent)
 
 
 def _newcomer_problems(
-    charter: DomainConfig,
+    config: DomainConfig,
     newcomer: SlotAssignment,
     epoch: Epoch,
     machines: Sequence[InventoryNode],
@@ -263,37 +267,37 @@ def _newcomer_problems(
 ) -> list[str]:
     """Return the reasons why the node cannot take the slot."""
     machine, node_id = newcomer.machine, newcomer.machine.node_id
-    racks = tuple(dict.fromkeys(one.rack for one in machines))
-    lines = check_rack(machine, charter.currency, racks)
-    gone = {one for record in charter.retired for one in record.out}
-    coming = {one for record in charter.closings_of(epoch) for one, _ in record.added}
-    if node_id in charter.members_of(epoch) or node_id in coming:
-        lines.append(f"{machine.name} is already a member of {charter.currency}")
+    racks = tuple(dict.fromkeys(node.rack for node in machines))
+    lines = check_rack(machine, config.currency, racks)
+    gone = {node_id for record in config.retired for node_id in record.out}
+    coming = {node_id for record in config.closings_of(epoch) for node_id, _ in record.added}
+    if node_id in config.members_of(epoch) or node_id in coming:
+        lines.append(f"{machine.name} is already a member of {config.currency}")
     elif node_id in gone:
         lines.append(
             f"{machine.name} was retired under this identity and needs a new one: run `esnode "
             "cluster leave`, move its identity directory aside and rejoin"
         )
-    elif any(one.is_static and one.node_id == node_id for one in charter.slots):
+    elif any(slot.is_static and slot.node_id == node_id for slot in config.slots):
         lines.append(f"{machine.name} is counted as a static load; remove that slot first")
     if not machine.is_heard:
         lines.append(f"{machine.name} is not reporting ({machine.state}); start its agent first")
-    slots = {slot.name: slot for slot in charter.slots}
+    slots = {slot.name: slot for slot in config.slots}
     slot = slots.get(newcomer.slot)
     if slot is None and creates_slot:
         return lines
     if slot is None:
-        free = [one.name for one in slots.values() if one.node_id is None and not one.is_static]
+        free = [slot.name for slot in slots.values() if slot.node_id is None and not slot.is_static]
         rest = f"free slots: {', '.join(free)}"
         if not free:
             rest = "add it with `esnode power slot add`"
-        lines.append(f"{charter.currency} has no slot {newcomer.slot}; {rest}")
+        lines.append(f"{config.currency} has no slot {newcomer.slot}; {rest}")
     elif slot.is_static:
         lines.append(
             f"slot {slot.name} is a static load and cannot trade power; choose another slot"
         )
     elif slot.node_id not in (None, node_id, *leaving, *gone):
-        holder = next((one.name for one in machines if one.node_id == slot.node_id), None)
+        holder = next((node.name for node in machines if node.node_id == slot.node_id), None)
         who = holder or (slot.node_id.short if slot.node_id is not None else "somebody")
         lines.append(
             f"slot {slot.name} is occupied by {who}; retire that node first, or run `esnode power "

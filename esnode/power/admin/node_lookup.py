@@ -18,19 +18,19 @@ def find_machine(machines: Sequence[InventoryNode], text: str) -> InventoryNode:
         PowerCommandError: there is no match, or more than one.
     """
     written = fold_name(text)
-    named = [one for one in machines if one.name == written]
+    named = [node for node in machines if node.name == written]
     # After a reimage, prefer the current identity to the removed one.
-    found = [one for one in named if one.state in MEMBER_STATES] or named
+    matches = [node for node in named if node.state in MEMBER_STATES] or named
     digits = written.lower()
-    if not found and len(digits) >= PREFIX_DIGITS_MIN and re.fullmatch(r"[0-9a-f]+", digits):
-        found = [one for one in machines if str(one.node_id).startswith(digits)]
-    if len(found) == 1:
-        return found[0]
-    if not found:
+    if not matches and len(digits) >= PREFIX_DIGITS_MIN and re.fullmatch(r"[0-9a-f]+", digits):
+        matches = [node for node in machines if str(node.node_id).startswith(digits)]
+    if len(matches) == 1:
+        return matches[0]
+    if not matches:
         raise PowerCommandError(
             f"unknown node {written!r}; `esnode cluster members` lists them", is_usage=True
         )
-    ids = ", ".join(str(one.node_id) for one in found)
+    ids = ", ".join(str(node.node_id) for node in matches)
     raise PowerCommandError(f"node {written!r} is ambiguous; use its ID: {ids}", is_usage=True)
 
 

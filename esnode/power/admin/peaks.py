@@ -34,16 +34,16 @@ def check_peak(
             is_usage=True,
         )
     nodes = [
-        one
-        for one in machines
-        if one.rack == rack and (one.is_heard or (config and one.node_id in config.holders))
+        node
+        for node in machines
+        if node.rack == rack and (node.is_heard or (config and node.node_id in config.holders))
     ]
-    if older := [one.name for one in nodes if support.get(one.node_id.hex()) is False]:
+    if older := [node.name for node in nodes if support.get(node.node_id.hex()) is False]:
         raise PowerCommandError(
             f"upgrade {', '.join(older)} first: an older esnode agent does not support --peak"
         )
     # A rack that already has a peak must be able to lower it while a node is down.
-    unknown = [one.name for one in nodes if one.node_id.hex() not in support]
+    unknown = [node.name for node in nodes if node.node_id.hex() not in support]
     if unknown and (config is None or config.peak_watts is None):
         raise PowerCommandError(
             f"cannot verify that {', '.join(unknown)} can hold a peak: run this command on an "
@@ -55,6 +55,6 @@ def check_peak(
     ]
     if peak_watts > _USUAL_RATIO_MAX * budget_watts:
         notes.append(f"the peak is {peak_watts / budget_watts:.1f} times the budget; 1.25 is usual")
-    if unmetered := [one.name for one in nodes if one.is_draw_estimated]:
+    if unmetered := [node.name for node in nodes if node.is_draw_estimated]:
         notes.append(f"no power meter on {', '.join(unmetered)}: the peak gains nothing there")
     return tuple(notes)

@@ -60,9 +60,9 @@ class RackProposal:
 
 def read_local_bounds(power: Document) -> LocalPowerBounds:
     """Parse the queried node's power bounds from its power document."""
-    devices = [one for one in power.get("devices") or () if find(one, "kind") == "gpu"]
-    lowest = [integer_of(one, "minimum_watts") for one in devices]
-    highest = [integer_of(one, "maximum_watts") for one in devices]
+    devices = [device for device in power.get("devices") or () if find(device, "kind") == "gpu"]
+    lowest = [integer_of(device, "minimum_watts") for device in devices]
+    highest = [integer_of(device, "maximum_watts") for device in devices]
     return LocalPowerBounds(
         lowest_watts=integer_of(power, "cap", "lowest_watts"),
         highest_watts=integer_of(power, "cap", "highest_watts"),
@@ -85,32 +85,32 @@ def propose(
         PowerCommandError: the rack has no node.
     """
     here = sorted(
-        (one for one in machines if one.rack == rack and one.state in MEMBER_STATES),
-        key=lambda one: one.name,
+        (device for device in machines if device.rack == rack and device.state in MEMBER_STATES),
+        key=lambda device: device.name,
     )
     if not here:
-        racks = sorted({one.rack for one in machines if one.state in MEMBER_STATES})
-        known = ", ".join(racks) or "none"
+        racks = sorted({device.rack for device in machines if device.state in MEMBER_STATES})
+        choices = ", ".join(racks) or "none"
         raise PowerCommandError(
-            f"no node is in rack {rack}; racks with nodes are {known}", is_usage=True
+            f"no node is in rack {rack}; racks with nodes are {choices}", is_usage=True
         )
     slots = tuple(
         _propose_slot(number, machine, machines, own) for number, machine in enumerate(here, 1)
     )
     budget, reason = _budget(slots, budget_watts)
-    wish = RackSpec(
+    spec = RackSpec(
         currency=f"rack:{rack}",
         budget_watts=budget,
         margin_ppm=MARGIN_PPM_DEFAULT,
-        slots=tuple(one.slot for one in slots),
+        slots=tuple(device.slot for device in slots),
     )
-    return RackProposal(wish=wish, slots=slots, budget_reason=reason)
+    return RackProposal(wish=spec, slots=slots, budget_reason=reason)
 
 
 def _propose_slot(
     number: int, machine: InventoryNode, machines: Sequence[InventoryNode], own: LocalPowerBounds
 ) -> ProposedSlot:
-    asked = next((one for one in machines if one.is_asked), None)
+    asked = next((device for device in machines if device.is_asked), None)
     is_alike = (
         asked is not None
         and own.gpu_count > 0
@@ -121,9 +121,9 @@ def _propose_slot(
     if (machine.is_asked or is_alike) and own.gpu_maximum_watts is not None:
         highest = own.gpu_maximum_watts
     maximum = None if highest is None else _round_up(rest + highest)
-    said = own.highest_watts if machine.is_asked else round_up(machine.highest_watts)
-    if said is not None:
-        maximum = said
+    reported_watts = own.highest_watts if machine.is_asked else round_up(machine.highest_watts)
+    if reported_watts is not None:
+        maximum = reported_watts
     floor, reason = _floor(machine, own, asked=asked, rest=rest, is_alike=is_alike, highest=highest)
     slot = SlotSpec(name=f"u{number:02}", node=machine.name, floor_watts=floor)
     return ProposedSlot(slot=slot, machine=machine, maximum_watts=maximum, reason=reason)
@@ -139,9 +139,11 @@ def _floor(
     highest: int | None,
 ) -> tuple[int, str]:
     """Return a proposed floor and the reason for it."""
-    said = own.lowest_watts if machine.is_asked else machine.lowest_watts
-    if said is not None:
-        return _round_up(said), "reported by the node: minimum device limits plus uncapped load"
+    reported_watts = own.lowest_watts if machine.is_asked else machine.lowest_watts
+    if reported_watts is not None:
+        return _round_up(
+            reported_watts
+        ), "reported by the node: minimum device limits plus uncapped load"
     if is_alike and own.lowest_watts is not None and asked is not None:
         beside, of_asked = _non_gpu_watts(machine), _non_gpu_watts(asked)
         if beside is not None and of_asked is not None and beside <= of_asked * ALIKE_RATIO:
@@ -179,8 +181,8 @@ def _non_gpu_watts(machine: InventoryNode) -> float | None:
 def _budget(slots: Sequence[ProposedSlot], given: int | None) -> tuple[int, str]:
     if given is not None:
         return given, "as given"
-    floors = sum(one.slot.floor_watts for one in slots)
-    highest = [one.maximum_watts for one in slots]
+    floors = sum(device.slot.floor_watts for device in slots)
+    highest = [device.maximum_watts for device in slots]
     total = sum_if_complete(highest)
     if total is None:
         return _round_up(

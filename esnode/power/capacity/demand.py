@@ -44,7 +44,7 @@ def estimate_demand(samples: Sequence[GpuSample], highest_watts: float) -> list[
     A capped sample gets the mean demand of the samples with a higher draw, which is the
     Kaplan-Meier estimate for censored data.
     """
-    demand = [one.draw_watts for one in samples]
+    demand = [sample.draw_watts for sample in samples]
     mean, count = BUSY_RATIO * highest_watts, _ASSUMPTION_WEIGHT
     for at in sorted(range(len(samples)), key=lambda at: -samples[at].draw_watts):
         if samples[at].is_capped(highest_watts):

@@ -90,7 +90,7 @@ def predict(
     meters = [node.meter for node in nodes if node.meter]
     metered_pool = metered_watts - sum(meter.base_watts for meter in meters)
     metered_pool /= fmean(meter.slope for meter in meters) if meters else 1.0
-    wanted = done = drawn = 0.0
+    demanded = done = drawn = 0.0
     for steps in zip(*(gpu.steps for gpu in gpus), strict=True):
         limits = _allocate(gpus, bases, steps, pool)
         draws = [min(step.watts, limit) for step, limit in zip(steps, limits, strict=True)]
@@ -103,11 +103,11 @@ def predict(
                 jobs[step.job or at] = total + work, min(served, draw / step.watts)
                 drawn += work * draw
         for work, served in jobs.values():
-            wanted += work
+            demanded += work
             done += work * interpolate(SPEED_CURVE, served)
-    if not wanted:
+    if not demanded:
         return Prediction(speed_ratio=None, gpu_watts=None)
-    return Prediction(speed_ratio=done / wanted, gpu_watts=drawn / wanted)
+    return Prediction(speed_ratio=done / demanded, gpu_watts=drawn / demanded)
 
 
 def _allocate(

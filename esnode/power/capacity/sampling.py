@@ -35,11 +35,11 @@ def choose_instants(recordings: Iterable[Recording]) -> list[int]:
 
 
 def _spaced(times: Iterable[int], gap: int) -> list[int]:
-    kept: list[int] = []
+    selected: list[int] = []
     for at in sorted(set(times)):
-        if not kept or at >= kept[-1] + gap:
-            kept.append(at)
-    return kept
+        if not selected or at >= selected[-1] + gap:
+            selected.append(at)
+    return selected
 
 
 def resample(samples: dict[int, GpuSample], instants: Sequence[int]) -> list[GpuSample]:
@@ -47,11 +47,11 @@ def resample(samples: dict[int, GpuSample], instants: Sequence[int]) -> list[Gpu
 
     A gap is filled with samples from other times, so that it does not count as idle.
     """
-    times, found = sorted(samples), []
+    times, resampled = sorted(samples), []
     for step, instant in enumerate(instants):
         after = bisect_left(times, instant)
         nearest = min(times[max(0, after - 1) : after + 1], key=lambda at: abs(at - instant))
         if abs(nearest - instant) > _MATCH_MS:
             nearest = times[step * len(times) // len(instants)]
-        found.append(samples[nearest])
-    return found
+        resampled.append(samples[nearest])
+    return resampled

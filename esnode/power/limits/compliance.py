@@ -43,8 +43,11 @@ class _DeviceState:
 
     def record(self, watts: float, at: float, settle_seconds: float) -> float:
         """Record a reading and return the recent mean."""
-        self.recent = [*(one for one in self.recent if at - one[0] < AVERAGE_SECONDS), (at, watts)]
-        mean = sum(one for _, one in self.recent) / len(self.recent)
+        self.recent = [
+            *(entry for entry in self.recent if at - entry[0] < AVERAGE_SECONDS),
+            (at, watts),
+        ]
+        mean = sum(entry for _, entry in self.recent) / len(self.recent)
         is_settled = self.recent[0][0] >= self.lowered_seconds + settle_seconds
         self.draw_watts, self.read_seconds = mean if is_settled else watts, at
         return mean
@@ -52,7 +55,7 @@ class _DeviceState:
     def limited(self, watts: float, now: float) -> None:
         """Record a new limit."""
         before = [*self.earlier, (now, self.limit_watts)]
-        self.earlier = [one for one in before if one[1] > watts]
+        self.earlier = [entry for entry in before if entry[1] > watts]
         if watts < self.limit_watts:
             self.lowered_seconds = now
         self.limit_watts, self.since_seconds = watts, now

@@ -164,10 +164,13 @@ class ExternalWriters:
 
     def refused(self, refusal: LimitRefused) -> None:
         """Record a failed write. One that timed out may still apply, whatever was read back."""
-        watch, asked = self._watches.get(refusal.device), refusal.asked_watts
-        is_rejected = not refusal.is_result_unknown and refusal.enforced_watts not in (None, asked)
+        watch, requested_watts = self._watches.get(refusal.device), refusal.asked_watts
+        is_rejected = not refusal.is_result_unknown and refusal.enforced_watts not in (
+            None,
+            requested_watts,
+        )
         if watch is not None and (refusal.is_postponed or is_rejected):
-            watch.asked_watts.discard(asked)
+            watch.asked_watts.discard(requested_watts)
 
     def judge(self, limits: Iterable[EnforcedLimit], now: float) -> tuple[Finding, ...]:
         """Return new findings for the caller to act on and audit."""

@@ -241,8 +241,8 @@ def _steps(lowest_watts: int, highest_watts: int) -> tuple[float, ...]:
 def _differ(old: Sequence[float], new: Sequence[float]) -> bool:
     """Whether any probability changed notably, or became certain."""
     return any(
-        abs(one - other) >= _CHANGE_MIN + _CHANGE_SPREAD * sqrt(abs(one * (1.0 - one)))
-        or (other == 1.0 != one)
-        or (other == 0.0 and one > _RARE)
-        for one, other in zip(old, new, strict=True)
+        abs(before - other) >= _CHANGE_MIN + _CHANGE_SPREAD * sqrt(abs(before * (1.0 - before)))
+        or (other == 1.0 != before)
+        or (other == 0.0 and before > _RARE)
+        for before, other in zip(old, new, strict=True)
     )

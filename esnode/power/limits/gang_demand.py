@@ -66,14 +66,14 @@ class GangDemand:
         """Update the measurement, and start or end a probe."""
         elapsed, self._observed_seconds = now - (self._observed_seconds or now), now
         throttled = [
-            (one.throttled_at_watts, gpu) for gpu, one in loads.items() if one.throttled_at_watts
+            (load.throttled_at_watts, gpu) for gpu, load in loads.items() if load.throttled_at_watts
         ]
         if not throttled:
             self.probe, self._hidden_seconds = None, 0.0
             busy = [
-                one.demand_watts or 0
-                for one in loads.values()
-                if _is_above(one, one.demand_watts, _IDLE_RATIO)
+                load.demand_watts or 0
+                for load in loads.values()
+                if _is_above(load, load.demand_watts, _IDLE_RATIO)
             ]
             if busy:
                 self._visible_seconds += elapsed

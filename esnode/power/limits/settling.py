@@ -86,8 +86,8 @@ class SettleTimeTracker:
         """Observed settle times; None before the first sample."""
         if not self._seen:
             return None
-        place = ceil(PERCENTILE * len(self._seen)) - 1
-        least, most = (sorted(values)[place] for values in zip(*self._seen, strict=True))
+        index = ceil(PERCENTILE * len(self._seen)) - 1
+        least, most = (sorted(values)[index] for values in zip(*self._seen, strict=True))
         return ObservedSettleTime(
             at_least_seconds=least, at_most_seconds=most, lowerings_count=len(self._seen)
         )

@@ -95,13 +95,13 @@ def split(cap_watts: int, parts: Sequence[NodePart], chassis: Chassis) -> tuple[
     is_by_value = len(set(weights)) == 1 and any(part.curve for part in settable)
     demand = _by_value(available, settable) if is_by_value else list(map(_needed, settable))
     needed = _fill(available, lowest, demand, weights)
-    wanted = _fill(available, needed, [part.range.maximum_watts for part in settable], weights)
-    watts = _apply_deadband(available, settable, wanted, DEADBAND_RATIO)
-    if is_by_value and (watts != list(map(_current, settable)) or _is_off(settable, wanted)):
-        watts = _apply_deadband(available, settable, wanted, _FINE_DEADBAND_RATIO)
+    targets = _fill(available, needed, [part.range.maximum_watts for part in settable], weights)
+    watts = _apply_deadband(available, settable, targets, DEADBAND_RATIO)
+    if is_by_value and (watts != list(map(_current, settable)) or _is_off(settable, targets)):
+        watts = _apply_deadband(available, settable, targets, _FINE_DEADBAND_RATIO)
     return tuple(
-        Limit(device=part.range.device, watts=one)
-        for part, one in zip(settable, watts, strict=True)
+        Limit(device=part.range.device, watts=part_watts)
+        for part, part_watts in zip(settable, watts, strict=True)
     )
 
 
@@ -130,7 +130,7 @@ def _by_value(available: int, parts: Sequence[NodePart]) -> list[int]:
     return [round_up(limit_at_value(part, marginal_value(high))) for part in parts]
 
 
-def _is_off(parts: Sequence[NodePart], wanted: Sequence[int]) -> bool:
+def _is_off(parts: Sequence[NodePart], targets: Sequence[int]) -> bool:
     """Whether differences within the deadband still cost speed.
 
     They do if they leave part of the cap unused, or throttled devices unequal: the slowest device
@@ -138,7 +138,7 @@ def _is_off(parts: Sequence[NodePart], wanted: Sequence[int]) -> bool:
     """
     errors = [
         (target - (_current(part) or 0)) / max(1, part.range.maximum_watts - _lowest(part))
-        for part, target in zip(parts, wanted, strict=True)
+        for part, target in zip(parts, targets, strict=True)
     ]
     throttled = [
         error
@@ -186,28 +186,28 @@ def _fill(
             high = middle - 1
     filled = at(low)
     left = available - sum(filled)
-    for place, most in enumerate(highest):
-        if left > 0 and filled[place] < most and at(low + 1)[place] > filled[place]:
-            filled[place] += 1
+    for index, most in enumerate(highest):
+        if left > 0 and filled[index] < most and at(low + 1)[index] > filled[index]:
+            filled[index] += 1
             left -= 1
     return filled
 
 
 def _apply_deadband(
-    available: int, parts: Sequence[NodePart], wanted: Sequence[int], ratio: float
+    available: int, parts: Sequence[NodePart], targets: Sequence[int], ratio: float
 ) -> list[int]:
     """Skip changes within the deadband where the cap allows."""
     watts = [
-        target if (kept := _keepable(part, target, ratio)) is None else kept
-        for part, target in zip(parts, wanted, strict=True)
+        target if (unchanged := _keepable(part, target, ratio)) is None else unchanged
+        for part, target in zip(parts, targets, strict=True)
     ]
     excess = sum(watts) - available
-    by_gain = sorted(range(len(parts)), key=lambda place: (wanted[place] - watts[place], place))
-    for place in by_gain:
-        if excess <= 0 or watts[place] <= wanted[place]:
+    by_gain = sorted(range(len(parts)), key=lambda index: (targets[index] - watts[index], index))
+    for index in by_gain:
+        if excess <= 0 or watts[index] <= targets[index]:
             break
-        excess -= watts[place] - wanted[place]
-        watts[place] = wanted[place]
+        excess -= watts[index] - targets[index]
+        watts[index] = targets[index]
     return watts
 
 

@@ -59,9 +59,9 @@ class Efficiency:
         return low
 
     def _ratio(self, load_watts: float) -> float:
-        place = bisect_right(self.points, load_watts, key=lambda point: point[0])
-        if place < len(self.points):
-            return _between(self.points[place - 1], self.points[place], load_watts)
+        index = bisect_right(self.points, load_watts, key=lambda point: point[0])
+        if index < len(self.points):
+            return _between(self.points[index - 1], self.points[index], load_watts)
         load, ratio = self.points[-1]
         if len(self.points) == 1:
             return ratio
@@ -70,9 +70,9 @@ class Efficiency:
         return max(lowest, min(ratio, beyond))
 
 
-def _between(one: tuple[int, float], other: tuple[int, float], load_watts: float) -> float:
-    share = (load_watts - one[0]) / (other[0] - one[0])
-    return one[1] + share * (other[1] - one[1])
+def _between(first: tuple[int, float], other: tuple[int, float], load_watts: float) -> float:
+    share = (load_watts - first[0]) / (other[0] - first[0])
+    return first[1] + share * (other[1] - first[1])
 
 
 def round_up(watts: float) -> int:

@@ -21,7 +21,9 @@ def cluster_watts(
     if host is not None:
         gossip = host.view().gossip
         racks = {member.rack for member in gossip.members if member.status not in DEPARTED}
-        parts += [_rack_watts(gossip.racks.get(one)) for one in racks - {host.keys.identity.rack}]
+        parts += [
+            _rack_watts(gossip.racks.get(rack_id)) for rack_id in racks - {host.keys.identity.rack}
+        ]
     return None if None in parts else sum(watts or 0.0 for watts in parts)
 
 

@@ -50,8 +50,10 @@ class MeterPoller:
         """Return the status of every meter, and of every invalid table."""
         state = MeterState.MISCONFIGURED
         invalid = (
-            MeterStatus(id=one.name, protocol="", role="sensor", state=state, reason=one.problem)
-            for one in self._invalid
+            MeterStatus(
+                id=error.name, protocol="", role="sensor", state=state, reason=error.problem
+            )
+            for error in self._invalid
         )
         return (*map(self._status, self._meters), *invalid)
 

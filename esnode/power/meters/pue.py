@@ -12,7 +12,7 @@ RATIO_MAX = 5.0
 def sum_of_role(meters: Sequence[MeterStatus], role: str) -> float | None:
     """Sum the meters of a role; None if there are none or any is unknown."""
     watts = [meter.watts for meter in meters if meter.role == role]
-    return None if not watts or None in watts else sum(one or 0.0 for one in watts)
+    return None if not watts or None in watts else sum(value or 0.0 for value in watts)
 
 
 def compute_pue(

@@ -157,7 +157,9 @@ class RackTotalTracker:
         own_name: str = "",
     ) -> RackTotal | None:
         """Return the rack's total, or None if no member has a rack meter."""
-        retired = {one for record in (charter.retired if charter else ()) for one in record.out}
+        retired = {
+            node_id for record in (charter.retired if charter else ()) for node_id in record.out
+        }
         nodes = {
             node_id: node
             for node_id, node in nodes.items()
@@ -168,14 +170,16 @@ class RackTotalTracker:
             return None
         summed = sum_of_nodes(map(_node_draw, nodes.values()), 0)
         slots = charter.slots if charter else ()
-        absent = [one for one in slots if one.node_id not in nodes and one.node_id not in retired]
-        unheard = [one for one in absent if one.node_id is not None and not one.is_static]
+        absent = [
+            slot for slot in slots if slot.node_id not in nodes and slot.node_id not in retired
+        ]
+        unheard = [slot for slot in absent if slot.node_id is not None and not slot.is_static]
         total = RackTotal(
             state=MeterState.OK,
             meters=meters,
             nodes_watts=summed.watts,
             nodes_missing_count=summed.missing_count + len(unheard),
-            static_watts=sum(one.floor_watts for one in absent if one.is_static),
+            static_watts=sum(slot.floor_watts for slot in absent if slot.is_static),
         )
         maximum = sum(node.state.power_highest_watts or 0.0 for node in nodes.values())
         most_watts = max(maximum + total.static_watts, charter.budget_watts) if charter else None

@@ -158,24 +158,30 @@ def encode_reply(reply: Reply) -> bytes:
     match reply:
         case RangesListed():
             ranges = tuple(
-                (one.device, one.kind, one.minimum_watts, one.maximum_watts, one.default_watts)
-                for one in reply.ranges
+                (
+                    limit_range.device,
+                    limit_range.kind,
+                    limit_range.minimum_watts,
+                    limit_range.maximum_watts,
+                    limit_range.default_watts,
+                )
+                for limit_range in reply.ranges
             )
             return encode_document((VERSION, _LISTED, ranges, _absences(reply.absent)))
         case LimitsRead():
             limits = tuple(
                 (
-                    one.device,
-                    one.enforced_watts,
-                    one.requested_watts,
-                    one.draw_watts,
-                    one.is_held_back,
+                    limit.device,
+                    limit.enforced_watts,
+                    limit.requested_watts,
+                    limit.draw_watts,
+                    limit.is_held_back,
                 )
-                for one in reply.limits
+                for limit in reply.limits
             )
             return encode_document((VERSION, _LIMITS, limits, _absences(reply.absent)))
         case LimitsSet():
-            outcomes = tuple(_outcome(one) for one in reply.outcomes)
+            outcomes = tuple(_outcome(outcome) for outcome in reply.outcomes)
             fault = None if reply.journal_fault is None else _cut(reply.journal_fault)
             return encode_document((VERSION, _OUTCOMES, outcomes, fault))
         case ClockLimitResult():
@@ -277,10 +283,10 @@ def _read_range(item: Document) -> LimitRange:
     )
 
 
-def _read_absences(fields: Document, place: int) -> tuple[Absence, ...]:
+def _read_absences(fields: Document, index: int) -> tuple[Absence, ...]:
     return tuple(
         Absence(what=_text(item, 0, NAME_MAX), reason=_text(item, 1, TEXT_MAX))
-        for item in _items(fields, place)
+        for item in _items(fields, index)
     )
 
 
@@ -291,31 +297,31 @@ def _open(data: bytes) -> tuple[int, Document]:
     return read_number(_field(document, 1)), document[2:]
 
 
-def _field(fields: Document, place: int) -> Value:
-    if place >= len(fields):
+def _field(fields: Document, index: int) -> Value:
+    if index >= len(fields):
         raise Malformed("truncated message")
-    return fields[place]
+    return fields[index]
 
 
-def _items(fields: Document, place: int) -> tuple[Document, ...]:
-    return tuple(map(read_array, read_array(_field(fields, place), DEVICES_MAX)))
+def _items(fields: Document, index: int) -> tuple[Document, ...]:
+    return tuple(map(read_array, read_array(_field(fields, index), DEVICES_MAX)))
 
 
-def _text(fields: Document, place: int, most: int) -> str:
-    return read_text(_field(fields, place), most)
+def _text(fields: Document, index: int, most: int) -> str:
+    return read_text(_field(fields, index), most)
 
 
-def _watts(fields: Document, place: int) -> int:
-    return read_number(_field(fields, place), WATTS_MAX)
+def _watts(fields: Document, index: int) -> int:
+    return read_number(_field(fields, index), WATTS_MAX)
 
 
-def _optional_watts(fields: Document, place: int) -> int | None:
-    return None if _field(fields, place) is None else _watts(fields, place)
+def _optional_watts(fields: Document, index: int) -> int | None:
+    return None if _field(fields, index) is None else _watts(fields, index)
 
 
-def _optional_truth(fields: Document, place: int) -> bool | None:
+def _optional_truth(fields: Document, index: int) -> bool | None:
     """Read a boolean field; None if unknown or omitted by an older setter."""
-    value = fields[place] if place < len(fields) else None
+    value = fields[index] if index < len(fields) else None
     return value if isinstance(value, bool) else None
 
 

@@ -102,16 +102,16 @@ class RemoteSetter:
                     raise SetterUnavailable("the power setter closed the connection")
                 return decode_reply(data)
             except TimeoutError:
-                why = f"the power setter did not answer within {self._deadline_seconds:g} s"
+                reason = f"the power setter did not answer within {self._deadline_seconds:g} s"
             except OSError as error:
-                why = f"the power setter cannot be reached: {error.strerror or error}"
+                reason = f"the power setter cannot be reached: {error.strerror or error}"
             except Malformed as error:
-                why = f"the power setter sent a malformed reply: {error}"
+                reason = f"the power setter sent a malformed reply: {error}"
             except SetterUnavailable as error:
-                why = str(error)
-            self._why_gone = why
+                reason = str(error)
+            self._why_gone = reason
             self._connection.close()
-            raise SetterUnavailable(why)
+            raise SetterUnavailable(reason)
 
     def close(self) -> None:
         """Close the connection. Limits stay in place."""

@@ -217,21 +217,21 @@ class PowerSetter:
         with self._turn:
             outcomes: dict[str, LimitOutcome] = {}
             allowed = [limit for limit in order.limits if self._is_allowed(limit, outcomes)]
-            befores = {
+            original_limits = {
                 device: answer if isinstance(answer, EnforcedLimit) else _unknown(device)
                 for device, answer in self._read_all(limit.device for limit in allowed).items()
             }
             lowerings: list[Limit] = []
             raises: list[Limit] = []
             for limit in allowed:
-                before = befores[limit.device]
+                before = original_limits[limit.device]
                 if before.enforced_watts == before.requested_watts == limit.watts:
                     outcomes[limit.device] = _written(limit, before, limit.watts)
                 elif _is_raise(limit, before):
                     raises.append(limit)
                 else:
                     lowerings.append(limit)
-            fault = self._change(order, lowerings, raises, befores, outcomes)
+            fault = self._change(order, lowerings, raises, original_limits, outcomes)
         return LimitsSet(
             outcomes=tuple(outcomes[device] for device in devices), journal_fault=fault
         )
@@ -255,7 +255,7 @@ class PowerSetter:
         order: SetLimits,
         lowerings: Sequence[Limit],
         raises: Sequence[Limit],
-        befores: Mapping[str, EnforcedLimit],
+        original_limits: Mapping[str, EnforcedLimit],
         outcomes: dict[str, LimitOutcome],
     ) -> str | None:
         """Write reductions, then raises. Return the journal error, if any."""
@@ -263,21 +263,23 @@ class PowerSetter:
         fault = None
         if lowerings or raises:
             fault = self._note(
-                entry_before(number, self._wall_seconds(), order, (*lowerings, *raises), befores)
+                entry_before(
+                    number, self._wall_seconds(), order, (*lowerings, *raises), original_limits
+                )
             )
         elif all(isinstance(outcome, LimitWritten) for outcome in outcomes.values()):
             return None
-        self._write(lowerings, befores, outcomes)
+        self._write(lowerings, original_limits, outcomes)
         if fault is not None:
-            why_not: str | None = f"raise postponed because the journal write failed: {fault}"
+            reason: str | None = f"raise postponed because the journal write failed: {fault}"
         else:
-            why_not = _find_late(lowerings, outcomes)
-        if why_not is None:
-            self._write(raises, befores, outcomes)
+            reason = _find_late(lowerings, outcomes)
+        if reason is None:
+            self._write(raises, original_limits, outcomes)
         else:
             for limit in raises:
-                enforced = befores[limit.device].enforced_watts
-                refused = _refused(limit, enforced, why_not)
+                enforced = original_limits[limit.device].enforced_watts
+                refused = _refused(limit, enforced, reason)
                 outcomes[limit.device] = replace(refused, is_postponed=True)
         after = entry_after(number, self._wall_seconds(), order, tuple(outcomes.values()))
         return self._note(after) or fault
@@ -285,7 +287,7 @@ class PowerSetter:
     def _write(
         self,
         limits: Iterable[Limit],
-        befores: Mapping[str, EnforcedLimit],
+        original_limits: Mapping[str, EnforcedLimit],
         outcomes: dict[str, LimitOutcome],
     ) -> None:
         """Set limits concurrently and read each back."""
@@ -308,7 +310,7 @@ class PowerSetter:
                     may_have_applied=answer.may_have_applied,
                 )
             else:
-                outcomes[device] = _written(limit, befores[device], answer.enforced_watts)
+                outcomes[device] = _written(limit, original_limits[device], answer.enforced_watts)
 
     def _note(self, entry: Mapping[str, object]) -> str | None:
         """Append a journal record. Return an error message, or None."""

@@ -129,7 +129,9 @@ def has_condition(node: Object, kind: str) -> bool:
 
 def admits(node: Object, pod: Object) -> bool:
     """Whether a node is ready, large enough, and has no taint that keeps the pod away."""
-    taints = [one for one in node["spec"].get("taints", ()) if one["effect"] != "PreferNoSchedule"]
+    taints = [
+        taint for taint in node["spec"].get("taints", ()) if taint["effect"] != "PreferNoSchedule"
+    ]
     return (
         has_condition(node, "Ready")
         and not node["spec"].get("unschedulable")
@@ -140,8 +142,10 @@ def admits(node: Object, pod: Object) -> bool:
 
 def _tolerates(pod: Object, taint: Object) -> bool:
     return any(
-        one.get("key") in (None, taint["key"])
-        and one.get("effect") in (None, taint["effect"])
-        and (one.get("operator") == "Exists" or one.get("value") == taint.get("value"))
-        for one in pod["spec"].get("tolerations", ())
+        toleration.get("key") in (None, taint["key"])
+        and toleration.get("effect") in (None, taint["effect"])
+        and (
+            toleration.get("operator") == "Exists" or toleration.get("value") == taint.get("value")
+        )
+        for toleration in pod["spec"].get("tolerations", ())
     )

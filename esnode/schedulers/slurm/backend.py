@@ -98,10 +98,10 @@ class SlurmBackend:
         self._allocation = allocation
         return self._jobs
 
-    async def _has_stale_job(self, seen: frozenset[str]) -> bool:
+    async def _has_stale_job(self, observed_jobs: frozenset[str]) -> bool:
         """Check GPU jobs that telemetry cannot see: a successor may have the same allocation."""
         for job in self._jobs:
-            if job.gpu_count and not {job.id, job.cgroup_id} & seen:
+            if job.gpu_count and not {job.id, job.cgroup_id} & observed_jobs:
                 row = await self._client.job(job.id)
                 if not row or (row.state.lower(), str(row.restarts)) != (job.state, job.attempt):
                     return True

@@ -149,7 +149,7 @@ def _numbers(ranges: str) -> Iterator[str]:
 
 
 def _limited(items: Iterator[str], limit: int = HOSTS_MAX) -> list[str]:
-    found = list(itertools.islice(items, limit + 1))
-    if len(found) > limit:
+    taken = list(itertools.islice(items, limit + 1))
+    if len(taken) > limit:
         raise SchedulerError(f"a host list has more than {HOSTS_MAX} hosts")
-    return found
+    return taken

@@ -64,7 +64,7 @@ class JobFilesCollector:
         names = list_folder(self._folder)
         if isinstance(names, Unreadable):
             raise CollectFailed(names.reason)
-        found: list[Allocation] = []
+        allocations: list[Allocation] = []
         absent: list[Absence] = []
         for name in names:
             path = f"{self._folder}/{name}"
@@ -75,16 +75,16 @@ class JobFilesCollector:
                 absent.append(Absence(what=f"job_files:{name}", reason=text.reason))
                 continue
             jobs = dict.fromkeys(line for line in text.splitlines() if line.strip())
-            found.extend(_read_line(name, line) for line in list(jobs)[:JOBS_PER_GPU_MAX])
+            allocations.extend(_read_line(name, line) for line in list(jobs)[:JOBS_PER_GPU_MAX])
             if len(jobs) > JOBS_PER_GPU_MAX:
                 reason = f"{path} names {len(jobs)} jobs; {JOBS_PER_GPU_MAX} are shown"
                 absent.append(Absence(what=f"job_files:{name}", reason=reason))
-        return AllocationReading(allocations=tuple(found), absent=tuple(absent))
+        return AllocationReading(allocations=tuple(allocations), absent=tuple(absent))
 
 
 def _read_line(device: str, line: str) -> Allocation:
     words = line.split()
     is_owned = len(words) == 2 and words[1].isdigit()
     job = words[0] if is_owned else " ".join(words)
-    shown = "".join(one if one.isprintable() else "?" for one in job)[:_JOB_WORD_MAX]
+    shown = "".join(char if char.isprintable() else "?" for char in job)[:_JOB_WORD_MAX]
     return Allocation(device=device, kind="hpc", job=shown, user=words[1] if is_owned else "")

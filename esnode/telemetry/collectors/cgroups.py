@@ -197,4 +197,4 @@ def _add(reading: GroupReading, other: GroupReading) -> GroupReading:
 
 
 def _printable(name: str) -> str:
-    return "".join(one if one.isprintable() else "?" for one in name)[:80]
+    return "".join(char if char.isprintable() else "?" for char in name)[:80]

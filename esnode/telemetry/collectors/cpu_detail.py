@@ -33,8 +33,8 @@ def _read_processor(folder: str, number: int) -> ProcessorReading:
     has_monitor = not isinstance(list_folder(f"{folder}/thermal_throttle"), Unreadable)
 
     def kilohertz(name: str) -> int | None:
-        found = _count(f"{folder}/cpufreq/{name}") if has_clock else None
-        return None if found is None else found * 1000
+        value = _count(f"{folder}/cpufreq/{name}") if has_clock else None
+        return None if value is None else value * 1000
 
     def throttles(name: str) -> int | None:
         return _count(f"{folder}/thermal_throttle/{name}") if has_monitor else None
@@ -53,10 +53,10 @@ def _read_processor(folder: str, number: int) -> ProcessorReading:
 
 def parse_run_queues(text: str) -> tuple[RunQueueReading, ...] | None:
     """Parse the per-CPU lines of `/proc/schedstat`; ``None`` if there are none."""
-    found = []
+    queues = []
     for match in _RUN_QUEUE.finditer(text):
         running, waiting, timeslices = map(int, match[2].split()[6:])
-        found.append(
+        queues.append(
             RunQueueReading(
                 cpu=int(match[1]),
                 running_seconds_total=running / _NANOSECONDS,
@@ -64,14 +64,14 @@ def parse_run_queues(text: str) -> tuple[RunQueueReading, ...] | None:
                 timeslices_total=timeslices,
             )
         )
-    return tuple(found) or None
+    return tuple(queues) or None
 
 
 def _count(path: str) -> int | None:
-    found = read_number(path, parse_count, read_text)
-    return None if isinstance(found, Unreadable) else found
+    value = read_number(path, parse_count, read_text)
+    return None if isinstance(value, Unreadable) else value
 
 
 def _text(path: str) -> str:
-    found = read_text(path)
-    return "" if isinstance(found, Unreadable) else found.strip()
+    text = read_text(path)
+    return "" if isinstance(text, Unreadable) else text.strip()

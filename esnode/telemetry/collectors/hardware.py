@@ -104,22 +104,22 @@ class HardwareCollector:
                 "skx_edac, amd64_edac ...); normal without ECC memory and in virtual machines"
             )
             absent.append(Absence(what="memory_errors", reason=reason))
-        found: list[MemoryErrorsReading] = []
+        readings: list[MemoryErrorsReading] = []
         for match in controllers:
             folder, number = f"{base}/{match[0]}", match[1]
-            found.append(self._count_errors(folder, number, "", ("ce_count", "ue_count")))
+            readings.append(self._count_errors(folder, number, "", ("ce_count", "ue_count")))
             unplaced = ("ce_noinfo_count", "ue_noinfo_count")
-            found.append(self._count_errors(folder, number, "unknown", unplaced))
+            readings.append(self._count_errors(folder, number, "unknown", unplaced))
             places = list_folder(folder)
             for place in () if isinstance(places, Unreadable) else places:
                 if _PLACE.fullmatch(place):
                     is_row = place.startswith("csrow")
                     names = ("ce_count", "ue_count")
                     files = names if is_row else ("dimm_ce_count", "dimm_ue_count")
-                    found.append(self._count_errors(f"{folder}/{place}", number, place, files))
+                    readings.append(self._count_errors(f"{folder}/{place}", number, place, files))
         return tuple(
             reading
-            for reading in found
+            for reading in readings
             if (reading.corrected_errors_total, reading.uncorrected_errors_total) != (None, None)
         )
 
@@ -152,7 +152,7 @@ class HardwareCollector:
             absent.append(Absence(what="drive_wear", reason=whys[names[0]]))
         else:
             absent.extend(
-                Absence(what=f"drive_wear:{one}", reason=reason) for one, reason in whys.items()
+                Absence(what=f"drive_wear:{drive}", reason=reason) for drive, reason in whys.items()
             )
         return tuple(
             NvmeReading(
@@ -169,7 +169,7 @@ class HardwareCollector:
     def _read_pcie(self, absent: list[Absence]) -> tuple[PcieErrorsReading, ...]:
         base = self._root.sys("bus/pci/devices")
         names = list_folder(base)
-        found = []
+        readings = []
         for device in () if isinstance(names, Unreadable) else names:
             kind = _CLASSES.get(self._text(f"{base}/{device}/class")[:4])
             if kind is None:
@@ -180,7 +180,7 @@ class HardwareCollector:
             ]
             # A server has about a hundred bridge ports; report only those with errors.
             if any(counts) or (kind != "bridge" and counts != [None, None, None]):
-                found.append(
+                readings.append(
                     PcieErrorsReading(
                         device=device,
                         kind=kind,
@@ -189,10 +189,10 @@ class HardwareCollector:
                         fatal_errors_total=counts[2],
                     )
                 )
-        if not found:
+        if not readings:
             reason = "no PCIe error counters: firmware handles AER, or the machine is virtual"
             absent.append(Absence(what="pcie_errors", reason=reason))
-        return tuple(found)
+        return tuple(readings)
 
     def _read_sensors(
         self, absent: list[Absence]

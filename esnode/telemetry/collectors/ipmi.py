@@ -96,7 +96,7 @@ class IpmiCollector:
 
     def _ask(self, question: Sequence[str]) -> tuple[ProcessOutcome, str]:
         """Run ipmitool; return its outcome and an error message, empty on success."""
-        asked = f"{self._binary} {' '.join(question)}"
+        command_line = f"{self._binary} {' '.join(question)}"
         try:
             outcome = self._run((self._binary, *question), self._deadline_seconds)
         except ProcessUnavailable as unavailable:
@@ -105,9 +105,9 @@ class IpmiCollector:
             return ProcessOutcome(exit_status=-1, output="", errors=""), str(unavailable)
         if outcome.is_overdue:
             seconds = f"{self._deadline_seconds:g} s"
-            return outcome, f"{asked} timed out after {seconds} and was killed"
+            return outcome, f"{command_line} timed out after {seconds} and was killed"
         if outcome.is_cut:
-            return outcome, f"{asked} exceeded the output size limit"
+            return outcome, f"{command_line} exceeded the output size limit"
         if has_no_device(outcome):
             raise CollectUnavailable(explain_exit(outcome))
         if outcome.exit_status != 0:

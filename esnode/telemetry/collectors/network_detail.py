@@ -145,13 +145,13 @@ class NetworkDetailCollector:
         return None
 
     def _read_queues(self) -> list[tuple[str, str, int]]:
-        found = []
+        queues = []
         for version, name in (("v4", "udp"), ("v6", "udp6")):
             text = self._read_net(name)
             if text is not None:
                 received, sent = parse_udp_queues(text)
-                found += [(version, "rx", received), (version, "tx", sent)]
-        return found
+                queues += [(version, "rx", received), (version, "tx", sent)]
+        return queues
 
     def _read_queue_drops(
         self, names: Iterable[str], absent: list[Absence]
@@ -204,8 +204,8 @@ class NetworkDetailCollector:
         return "" if isinstance(text, Unreadable) else text.strip()
 
     def _count(self, path: str) -> int | None:
-        found = read_number(path, parse_count, read_text)
-        return None if isinstance(found, Unreadable) else found
+        value = read_number(path, parse_count, read_text)
+        return None if isinstance(value, Unreadable) else value
 
 
 def _index_of(interface: str) -> int | None:

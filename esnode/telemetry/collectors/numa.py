@@ -67,10 +67,10 @@ class NumaCollector:
             return NumaReading(absent=(Absence(what="numa", reason=reason),))
         absent: list[Absence] = []
         nodes = [self._read_node(f"{base}/node{node}", node, numbers, absent) for node in numbers]
-        found = tuple(node for node in nodes if node is not None)
-        if not found:
+        readings = tuple(node for node in nodes if node is not None)
+        if not readings:
             raise CollectFailed(absent[0].reason)
-        return NumaReading(nodes=found, absent=tuple(absent))
+        return NumaReading(nodes=readings, absent=tuple(absent))
 
     def _read_node(
         self, folder: str, node: int, nodes: list[int], absent: list[Absence]

@@ -54,10 +54,10 @@ class PowerCollector:
         for chip in chips:
             if chip.driver in self._skipped_chips:
                 continue
-            found, missing = read_power(chip, self._read)
-            sensors.extend(found)
+            readings, missing = read_power(chip, self._read)
+            sensors.extend(readings)
             absent.extend(missing)
-            if not found and chip.driver in ACPI_METER_CHIPS:
+            if not readings and chip.driver in ACPI_METER_CHIPS:
                 unread += read_power_labels(chip, self._read)
         if not sensors and not absent:
             absent.append(Absence(what="hwmon", reason="no hwmon chip has a power sensor"))

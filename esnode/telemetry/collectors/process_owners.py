@@ -66,4 +66,4 @@ def parse_process_owner(text: str) -> ProcessOwner | None:
 
 def _printable(name: str) -> str:
     """Sanitize an untrusted cgroup name."""
-    return "".join(one if one.isprintable() else "?" for one in name)[:NAME_MAX]
+    return "".join(char if char.isprintable() else "?" for char in name)[:NAME_MAX]

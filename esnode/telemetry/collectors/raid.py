@@ -79,7 +79,7 @@ def _parse_array(head: re.Match[str], rest: str) -> ArrayReading:
 def read_disks(root: HostRoot) -> tuple[DiskIdentity, ...]:
     """Read the udev identity of every disk."""
     names = list_folder(root.sys("block"))
-    found = []
+    disks = []
     for name in () if isinstance(names, Unreadable) else names:
         numbers = read_text(root.sys(f"block/{name}/dev")) if is_whole_disk(name, None) else ""
         if isinstance(numbers, Unreadable) or ":" not in numbers:
@@ -89,5 +89,5 @@ def read_disks(root: HostRoot) -> tuple[DiskIdentity, ...]:
         lines = [] if isinstance(text, Unreadable) else text.splitlines()
         properties = dict(line.removeprefix("E:").partition("=")[::2] for line in lines)
         known = {field: properties[word] for word, field in _UDEV.items() if word in properties}
-        found.append(DiskIdentity(device=name, major=major, minor=minor, **known))
-    return tuple(found)
+        disks.append(DiskIdentity(device=name, major=major, minor=minor, **known))
+    return tuple(disks)

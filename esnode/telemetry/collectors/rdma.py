@@ -101,14 +101,14 @@ class RdmaCollector:
             if what:
                 absent.append(Absence(what=f"rdma:{what}", reason=names.reason))
             return ()
-        found = []
+        counters = []
         for name in names:
             count = read_number(f"{folder}/{name}", parse_count, self._read_file)
             if not isinstance(count, Unreadable):
-                found.append((name, count))
+                counters.append((name, count))
             elif what and "N/A" not in count.reason:  # most iWARP counters are N/A
                 absent.append(Absence(what=f"rdma:{what}:{name}", reason=count.reason))
-        return tuple(found)
+        return tuple(counters)
 
 
 def _bytes_of(words: int | None) -> int | None:

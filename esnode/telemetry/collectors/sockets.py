@@ -32,38 +32,38 @@ def parse_sockets(text: str) -> Counters:
 def _read_protocol(line: str) -> tuple[tuple[str, int], ...]:
     protocol, _, rest = line.partition(":")
     words = rest.split()
-    found = []
+    counters = []
     for name, word in zip(words[::2], words[1::2], strict=False):
         count = parse_count(word)
         if count is not None:
-            found.append((f"{protocol}_{name}", count))
+            counters.append((f"{protocol}_{name}", count))
             if name == "mem":
-                found.append((f"{protocol}_mem_bytes", count * _PAGE_BYTES))
-    return tuple(found)
+                counters.append((f"{protocol}_mem_bytes", count * _PAGE_BYTES))
+    return tuple(counters)
 
 
 def parse_protocols_6(text: str) -> Counters:
     """Parse `/proc/net/snmp6`, renaming ``Udp6InErrors`` to the IPv4-style ``Udp6_InErrors``."""
-    found = {}
+    counters = {}
     for line in text.splitlines():
         name, _, rest = line.partition("6")
         count = parse_count(rest.split()[-1]) if len(rest.split()) == 2 else None
         if count is not None:
-            found[f"{name}6_{rest.split()[0]}"] = count
-    return found
+            counters[f"{name}6_{rest.split()[0]}"] = count
+    return counters
 
 
 def parse_conntrack(text: str) -> Counters | None:
     """Sum the per-CPU conntrack counters, except ``entries``, which is already global."""
     header, *lines = text.splitlines() or [""]
     names = header.split()
-    found: Counters = {}
+    counters: Counters = {}
     for line in lines:
         for name, count in zip(names, _read_row(line), strict=False):
             if count is None:
                 return None
-            found[name] = count if name == _TRACKED else found.get(name, 0) + count
-    return found or None
+            counters[name] = count if name == _TRACKED else counters.get(name, 0) + count
+    return counters or None
 
 
 def _read_row(line: str) -> list[int | None]:
@@ -88,9 +88,9 @@ def read_conntrack(root: HostRoot, net: str) -> tuple[Counters, int | None]:
     if isinstance(limit, Unreadable):
         return {}, None
     text = read_text(f"{net}/stat/nf_conntrack")
-    found = None if isinstance(text, Unreadable) else parse_conntrack(text)
-    if found is None:
+    counters = None if isinstance(text, Unreadable) else parse_conntrack(text)
+    if counters is None:
         path = root.proc("sys/net/netfilter/nf_conntrack_count")
         count = read_number(path, parse_count, read_text)
-        found = {} if isinstance(count, Unreadable) else {_TRACKED: count}
-    return found, limit
+        counters = {} if isinstance(count, Unreadable) else {_TRACKED: count}
+    return counters, limit

@@ -33,12 +33,12 @@ _CLOCK_SOURCES = "devices/system/clocksource/clocksource0"
 
 def parse_os_release(text: str) -> Texts | None:
     """Parse os-release assignments such as ``ID=debian``; ``None`` if there are none."""
-    found = {}
+    values = {}
     for line in text.splitlines():
         name, is_one, value = line.strip().partition("=")
         if is_one and name.isidentifier():
-            found[name.lower()] = value.strip("\"'")
-    return tuple(sorted(found.items())) or None
+            values[name.lower()] = value.strip("\"'")
+    return tuple(sorted(values.items())) or None
 
 
 def parse_file_handles(text: str) -> tuple[int, int] | None:
@@ -107,8 +107,8 @@ class SystemCollector:
         folder = self._root.sys(f"class/watchdog/{name}")
 
         def number(file: str) -> int | None:
-            found = read_number(f"{folder}/{file}", parse_whole, read_text)
-            return None if isinstance(found, Unreadable) else found
+            value = read_number(f"{folder}/{file}", parse_whole, read_text)
+            return None if isinstance(value, Unreadable) else value
 
         return WatchdogReading(
             watchdog=name,
@@ -145,8 +145,8 @@ class SystemCollector:
         return tuple((name, text) for name, text in texts if text)
 
     def _count(self, name: str) -> int | None:
-        found = read_number(self._root.proc(name), parse_count, read_text)
-        return None if isinstance(found, Unreadable) else found
+        value = read_number(self._root.proc(name), parse_count, read_text)
+        return None if isinstance(value, Unreadable) else value
 
     def _text(self, path: str) -> str:
         text = read_text(path)

@@ -54,7 +54,7 @@ def parse_text(text: str) -> tuple[TextfileFamily, ...]:
         BadLine: a line is malformed, is a duplicate or has a timestamp.
     """
     metadata: dict[tuple[str, str], str] = {}
-    found: dict[str, _Family] = {}
+    families: dict[str, _Family] = {}
     for number, raw in enumerate(text.split("\n"), start=1):
         line = raw.strip()
         if line.startswith("#") or not line:
@@ -67,7 +67,7 @@ def parse_text(text: str) -> tuple[TextfileFamily, ...]:
             raise BadLine(f"line {number} is malformed or has a timestamp: {shown!r}")
         pairs = _LABEL.findall(sample["labels"] or "")
         labels = ",".join(f'{name}="{text}"' for name, text in sorted(pairs))
-        family = found.setdefault(sample["name"], _Family())
+        family = families.setdefault(sample["name"], _Family())
         if "__name__" in dict(pairs):
             raise BadLine(f"line {number} has the label __name__, which is reserved")
         if labels in family.samples or len(dict(pairs)) < len(pairs):
@@ -77,7 +77,7 @@ def parse_text(text: str) -> tuple[TextfileFamily, ...]:
         except ValueError:
             raise BadLine(f"line {number} has a non-numeric value") from None
         family.samples[labels] = _format_value(value)
-    return tuple(_finish(name, family, metadata) for name, family in found.items())
+    return tuple(_finish(name, family, metadata) for name, family in families.items())
 
 
 def _format_value(value: float) -> str:
@@ -143,8 +143,8 @@ class TextfileCollector:
             if not problem:
                 room_bytes -= status.st_size
                 mark = (status.st_dev, status.st_ino, status.st_mtime_ns, status.st_size)
-                known = self._kept.get(name)
-                content = known[1] if known and known[0] == mark else _read_file(path)
+                previous = self._kept.get(name)
+                content = previous[1] if previous and previous[0] == mark else _read_file(path)
                 cache[name] = (mark, content)
                 problem = content if isinstance(content, str) else joined.add(content)
             if problem:

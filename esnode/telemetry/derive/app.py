@@ -91,10 +91,10 @@ def _tokens_since(last: Sample[AppReading] | None, sample: Sample[AppReading]) -
     if sample.taken_at_seconds - last.taken_at_seconds > sample.stale_after_seconds:
         return 0.0
     before = {(count.model, count.kind): count.tokens_total for count in last.value.tokens}
-    grown = 0.0
+    delta = 0.0
     for count in sample.value.tokens:
         old = before.get((count.model, count.kind))
         if old is not None:
             step = increase(old, count.tokens_total)
-            grown += count.tokens_total if step is None else step
-    return grown
+            delta += count.tokens_total if step is None else step
+    return delta

@@ -57,8 +57,8 @@ def increase(before: float | None, after: float | None) -> float | None:
 
 def rate_per_second(before: float | None, after: float | None, seconds: float) -> float | None:
     """Return a counter's rate; ``None`` if unknown or after a reset."""
-    grown = increase(before, after)
-    return None if grown is None or seconds <= 0 else grown / seconds
+    delta = increase(before, after)
+    return None if delta is None or seconds <= 0 else delta / seconds
 
 
 def suppress_small_decrease(before: float, after: float, tolerance: float) -> float:
@@ -93,13 +93,13 @@ class WrappingEnergy:
         if seconds <= 0:
             self._last = last
             return
-        grown = microjoules - last[0]
+        delta = microjoules - last[0]
         is_round_unknown = False
         if range_microjoules:
-            grown = grown + range_microjoules if grown < 0 else grown
+            delta = delta + range_microjoules if delta < 0 else delta
             is_round_unknown = range_microjoules / 1e6 < self.SUSTAINED_WATTS * seconds
-        joules = grown / 1e6
-        if grown < 0 or is_round_unknown or joules > self._ceiling_watts * seconds:
+        joules = delta / 1e6
+        if delta < 0 or is_round_unknown or joules > self._ceiling_watts * seconds:
             self.power_watts = None
             return
         self.total_joules += joules

@@ -84,7 +84,9 @@ def _rate(
     both = [(start, ended) for start, ended in pairs if start is not None and ended is not None]
     if not both:
         return None
-    return rate_per_second(sum(one for one, _ in both), sum(one for _, one in both), seconds)
+    return rate_per_second(
+        sum(value for value, _ in both), sum(value for _, value in both), seconds
+    )
 
 
 def link_bytes(links: Iterable[GpuLink]) -> tuple[int | None, int | None]:

@@ -104,12 +104,12 @@ def busy_ratio(before: CpuTimes, after: CpuTimes) -> float | None:
     for mode, (old, new) in enumerate(zip(before, after, strict=False)):
         if mode >= _COUNTED_MODES:
             break
-        grown = max(0.0, new - old) if old - new <= STEP_BACK_TOLERANCE_SECONDS else None
-        if grown is None:
+        delta = max(0.0, new - old) if old - new <= STEP_BACK_TOLERANCE_SECONDS else None
+        if delta is None:
             return None
-        total += grown
+        total += delta
         if mode in _IDLE_MODES:
-            idle += grown
+            idle += delta
     return None if total <= 0 else min(1.0, max(0.0, 1.0 - idle / total))
 
 

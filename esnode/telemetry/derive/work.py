@@ -61,14 +61,14 @@ class CgroupDeriver:
         if not is_new:
             return self._state
         cpus = len(reading.cpu.value.cpu_mode_seconds) if reading.cpu else 0
-        grown = _cpu_deltas(span, cpus)
+        deltas = _cpu_deltas(span, cpus)
         spent = self._spend(span, power, cpus)
         if spent is not None:
-            self._share_out(spent, grown)
-        present = {_key(one) for one in _units(work)}
+            self._share_out(spent, deltas)
+        present = {_key(unit) for unit in _units(work)}
         self._joules = {key: joules for key, joules in self._joules.items() if key in present}
-        groups = self._largest(work.groups, grown, count_max)
-        processes = self._largest(work.processes, grown, count_max)
+        groups = self._largest(work.groups, deltas, count_max)
+        processes = self._largest(work.processes, deltas, count_max)
         self._shown = frozenset({*map(_key, groups), *map(_key, processes)})
         self._state = WorkState(
             groups=tuple(
@@ -102,26 +102,26 @@ class CgroupDeriver:
             return None
         return _CpuConsumption(joules=joules, cpu_seconds=used, cpus=cpus, seconds=span.seconds)
 
-    def _share_out(self, spent: _CpuConsumption, grown: Mapping[Hashable, float]) -> None:
+    def _share_out(self, spent: _CpuConsumption, deltas: Mapping[Hashable, float]) -> None:
         active = spent.active_joules
         self._active_joules = (self._active_joules or 0.0) + active
         self._idle_joules = (self._idle_joules or 0.0) + spent.joules - active
-        for key, seconds in grown.items():
+        for key, seconds in deltas.items():
             share = min(1.0, seconds / spent.cpu_seconds) if spent.cpu_seconds > 0 else 0.0
             self._joules[key] = self._joules.get(key, 0.0) + active * share
 
-    def _of(self, one: GroupReading | ProcessReading) -> float | None:
-        return self._joules.get(_key(one))
+    def _of(self, unit: GroupReading | ProcessReading) -> float | None:
+        return self._joules.get(_key(unit))
 
     def _largest(
-        self, units: Iterable[Unit], grown: Mapping[Hashable, float], count_max: int
+        self, units: Iterable[Unit], deltas: Mapping[Hashable, float], count_max: int
     ) -> list[Unit]:
         units = list(units)
-        seconds = sum(grown.get(_key(unit), 0.0) for unit in units) or 1.0
+        seconds = sum(deltas.get(_key(unit), 0.0) for unit in units) or 1.0
         memory = sum(unit.memory_bytes or 0 for unit in units) or 1
 
         def weight(unit: Unit) -> tuple[float, str]:
-            share = grown.get(_key(unit), 0.0) / seconds
+            share = deltas.get(_key(unit), 0.0) / seconds
             share += MEMORY_WEIGHT * (unit.memory_bytes or 0) / memory
             return share * (HYSTERESIS_FACTOR if _key(unit) in self._shown else 1.0), unit.name
 
@@ -137,14 +137,14 @@ def _cpu_deltas(span: Span[WorkReading] | None, cpus: int) -> dict[Hashable, flo
     if span is None:
         return {}
     before: dict[Hashable, float] = {
-        _key(one): one.cpu_seconds_total for one in _units(span.before)
+        _key(unit): unit.cpu_seconds_total for unit in _units(span.before)
     }
-    grown = {}
-    for one in _units(span.after):
-        key, total = _key(one), one.cpu_seconds_total
+    deltas = {}
+    for unit in _units(span.after):
+        key, total = _key(unit), unit.cpu_seconds_total
         is_newer = total <= span.seconds * cpus
-        grown[key] = increase(before.get(key, 0.0 if is_newer else total), total) or 0.0
-    return grown
+        deltas[key] = increase(before.get(key, 0.0 if is_newer else total), total) or 0.0
+    return deltas
 
 
 def _units(work: WorkReading) -> Iterator[GroupReading | ProcessReading]:
@@ -152,7 +152,7 @@ def _units(work: WorkReading) -> Iterator[GroupReading | ProcessReading]:
     yield from work.processes
 
 
-def _key(one: GroupReading | ProcessReading) -> Hashable:
-    if isinstance(one, GroupReading):
-        return (one.kind, one.name)
-    return (one.pid, one.started_ticks_count)
+def _key(unit: GroupReading | ProcessReading) -> Hashable:
+    if isinstance(unit, GroupReading):
+        return (unit.kind, unit.name)
+    return (unit.pid, unit.started_ticks_count)

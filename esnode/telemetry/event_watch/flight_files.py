@@ -65,10 +65,10 @@ def describe(flight: FlightRecording) -> Document:
 def _files(folder: Path) -> list[tuple[int, Path]]:
     """List the recordings, oldest first."""
     try:
-        found = [(_NAME.fullmatch(path.name), path) for path in folder.iterdir()]
+        matches = [(_NAME.fullmatch(path.name), path) for path in folder.iterdir()]
     except FileNotFoundError:
         return []
-    return sorted((int(match[1]), path) for match, path in found if match is not None)
+    return sorted((int(match[1]), path) for match, path in matches if match is not None)
 
 
 def _prune(folder: Path) -> None:

@@ -303,8 +303,8 @@ def _name_of(status: os.stat_result) -> str:
 
 def _head_of(handle: int) -> str:
     """Return a short hash of the file's first line; empty while that line is incomplete."""
-    head, found, _ = os.pread(handle, HEAD_BYTES_MAX, 0).partition(b"\n")
-    is_whole = found or len(head) == HEAD_BYTES_MAX
+    head, separator, _ = os.pread(handle, HEAD_BYTES_MAX, 0).partition(b"\n")
+    is_whole = separator or len(head) == HEAD_BYTES_MAX
     return hashlib.blake2b(head, digest_size=8).hexdigest() if is_whole else ""
 
 

@@ -179,8 +179,8 @@ class EventWatch:
         known = dict.fromkeys(
             [*(identity.uuid for identity in present), *(fault.gpu for fault in faults)]
         )
-        meant = [one for one in known if one.lower().startswith(gpu.lower())]
-        exact = [one for one in meant if one.lower() == gpu.lower()]
+        meant = [uuid for uuid in known if uuid.lower().startswith(gpu.lower())]
+        exact = [uuid for uuid in meant if uuid.lower() == gpu.lower()]
         if len(meant) > 1 and not exact:
             raise AmbiguousGpu(f"{gpu[:60]!r} matches {len(meant)} GPUs: "
 f"{', '.join(meant[:4])}{' ...' if len(meant) > 4 else ''}")  # fmt: skip

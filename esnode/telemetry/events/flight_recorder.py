@@ -42,7 +42,7 @@ class FlightSample:
     throttle_reasons: tuple[str, ...] = ()
 
 
-SAMPLE_FIELDS = tuple(one.name for one in fields(FlightSample))
+SAMPLE_FIELDS = tuple(definition.name for definition in fields(FlightSample))
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -114,7 +114,7 @@ _ROWS: tuple[Row, ...] = (
 
 
 def _all_meanings() -> dict[int, EventExplanation]:
-    found = {
+    meanings = {
         code: EventExplanation(
             code=code, name=name, severity=severity, remedy=remedy, if_again=again, meaning=text
         )
@@ -122,7 +122,7 @@ def _all_meanings() -> dict[int, EventExplanation]:
     }
     for engine, codes in _ENGINES:
         for code in codes:
-            found[code] = EventExplanation(
+            meanings[code] = EventExplanation(
                 code=code,
                 name=f"{engine} exception",
                 severity=_APPLICATION,
@@ -130,7 +130,7 @@ def _all_meanings() -> dict[int, EventExplanation]:
                 if_again=_MAKER,
                 meaning=f"The {engine} failed to execute an application's request.",
             )
-    return dict(sorted(found.items()))
+    return dict(sorted(meanings.items()))
 
 
 XIDS = _all_meanings()

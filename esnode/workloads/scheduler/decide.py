@@ -117,8 +117,8 @@ def explain_places(
 
 
 def _decide_one(request: ResourceRequest, state: _Pass) -> Decision:
-    found = state.rooms.candidates(request)
-    candidates, why_patient = worth_taking(request, state.rooms, found, state.now)
+    feasible = state.rooms.candidates(request)
+    candidates, why_patient = worth_taking(request, state.rooms, feasible, state.now)
     if why_patient:
         return _wait(request, state, (why_patient,), kept_on="")
     if candidates:
@@ -176,7 +176,7 @@ def _waiting_for_preemption(request: ResourceRequest, state: _Pass) -> Waiting |
 
 def _preempted(request: ResourceRequest, state: _Pass) -> Preempt | None:
     history = PreemptionHistory(preemptions=(*state.history.preemptions, *state.planned))
-    found: list[tuple[NodeReservations, PreemptionPlan]] = []
+    options: list[tuple[NodeReservations, PreemptionPlan]] = []
     for reservations in state.rooms.rooms:
         if any(
             job.is_preemptible and job.priority < request.priority
@@ -184,10 +184,10 @@ def _preempted(request: ResourceRequest, state: _Pass) -> Preempt | None:
         ):
             made = plan(request, reservations.future, history, state.policy, state.now)
             if made is not None:
-                found.append((reservations, made))
-    if not found:
+                options.append((reservations, made))
+    if not options:
         return None
-    reservations, made = min(found, key=lambda one: one[1].cost)
+    reservations, made = min(options, key=lambda option: option[1].cost)
     if not state.rooms.claim(request, reservations, made.after):
         return None
     state.planned += [

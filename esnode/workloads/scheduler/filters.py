@@ -161,7 +161,7 @@ def _unsuitable(request: ResourceRequest, gpu: GpuCapacity) -> str:
     if not gpu.is_up:
         return "does not answer"
     if request.gpu_models and not any(
-        one.lower() in gpu.model.lower() for one in request.gpu_models
+        model.lower() in gpu.model.lower() for model in request.gpu_models
     ):
         return f"is a {gpu.model}"
     if request.gpu_memory_bytes:

@@ -255,7 +255,7 @@ def _is_only(gpu: GpuCapacity, jobs: Collection[str]) -> bool:
 
 
 def _emptied(gpu: GpuCapacity) -> GpuCapacity:
-    known = gpu.draw_watts is not None and gpu.idle_watts is not None
+    is_known = gpu.draw_watts is not None and gpu.idle_watts is not None
     return replace(
         gpu,
         holders=(),
@@ -264,7 +264,9 @@ def _emptied(gpu: GpuCapacity) -> GpuCapacity:
         promised_watts=0.0,
         memory_used_bytes=_empty_bytes(gpu),
         utilization_ratio=None if gpu.utilization_ratio is None else 0.0,
-        draw_watts=min(gpu.draw_watts or 0.0, gpu.idle_watts or 0.0) if known else gpu.draw_watts,
+        draw_watts=min(gpu.draw_watts or 0.0, gpu.idle_watts or 0.0)
+        if is_known
+        else gpu.draw_watts,
     )
 
 

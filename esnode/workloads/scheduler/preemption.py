@@ -242,7 +242,7 @@ def _fewest(
     else:
         return None
     for unit in reversed(chosen[:-1]):
-        fewer = [one for one in chosen if one is not unit]
+        fewer = [other for other in chosen if other is not unit]
         if _fits(request, machine, fewer, change):
             chosen = fewer
     return chosen

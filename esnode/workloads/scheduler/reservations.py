@@ -65,17 +65,17 @@ class ReservationTable:
         if number in self._refused:
             return []
         results = (_cached_fit(reservations, shape, number) for reservations in self.rooms)
-        found = [one for one in results if isinstance(one, Candidate)]
-        if not found:
+        feasible = [result for result in results if isinstance(result, Candidate)]
+        if not feasible:
             self._refused[number] = None
-        return found
+        return feasible
 
     def fits(self, need: ResourceRequest) -> list[Fit]:
         """Return each node's filter result, in the order of `rooms`."""
         shape = need.shape
         number = self.number_of(shape)
         results = [_cached_fit(reservations, shape, number) for reservations in self.rooms]
-        return [one.fitted if isinstance(one, Candidate) else one for one in results]
+        return [result.fitted if isinstance(result, Candidate) else result for result in results]
 
     def number_of(self, shape: ResourceRequest) -> int:
         """Intern a shape as an integer, for faster lookups."""

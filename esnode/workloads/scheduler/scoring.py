@@ -80,7 +80,7 @@ class TermRow:
         """Format the row for a table; unknown values are dashes."""
         raw = "-" if self.raw is None else f"{self.raw:.3g} {self.unit}".rstrip()
         figures = (self.normalised_ratio, self.weight, self.contribution)
-        return (self.node, self.term, raw, *(f"{one:.2f}" for one in figures))
+        return (self.node, self.term, raw, *(f"{value:.2f}" for value in figures))
 
 
 def candidate(need: ResourceRequest, machine: NodeCapacity, fitted: Fit) -> Candidate:
@@ -148,11 +148,11 @@ def explain(need: ResourceRequest, candidates: Sequence[Candidate]) -> tuple[Ter
 def _columns(candidates: Sequence[Candidate]) -> list[list[float]]:
     """Normalize each term. A node without a power bound has the most free watts, not unknown."""
     columns = {
-        name: _normalised([one.value(number) for one in candidates], term)
+        name: _normalised([value.value(number) for value in candidates], term)
         for number, (name, term) in enumerate(TERMS.items())
     }
-    for index, one in enumerate(candidates):
-        if one.machine.power.bound_watts is None:
+    for index, value in enumerate(candidates):
+        if value.machine.power.bound_watts is None:
             columns["free watts"][index] = 1.0
     return list(columns.values())
 

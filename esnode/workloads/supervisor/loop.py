@@ -110,7 +110,7 @@ class JobSupervisor:
         signal.pthread_sigmask(signal.SIG_SETMASK, ())
         self.begin()
         while not (self.state["phase"] == "ended" and self.keep_at is None):
-            streams = [one for one in (wake_read, self.told, self.pipe) if one >= 0]
+            streams = [fd for fd in (wake_read, self.told, self.pipe) if fd >= 0]
             ready, _, _ = select.select(streams, [], [], self.wait_seconds())
             if wake_read in ready:
                 for number in os.read(wake_read, 4096):
@@ -125,7 +125,7 @@ class JobSupervisor:
     def wait_seconds(self) -> float:
         """Return the time until the next timer."""
         due = [self.fence_at, self.kill_at, self.restart_at, self.keep_at]
-        return max(0.0, min(one for one in due if one is not None) - monotonic_seconds())
+        return max(0.0, min(at for at in due if at is not None) - monotonic_seconds())
 
     def hear(self, number: int) -> None:
         """Handle a signal sent to the supervisor."""

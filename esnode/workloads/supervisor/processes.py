@@ -211,7 +211,7 @@ class Cgroup:
 
     def find(self) -> ProcessSet:
         """Return all processes in the cgroups."""
-        found: ProcessSet = {}
+        processes: ProcessSet = {}
         for path in self.paths:
             for folder, _, _ in os.walk(path):
                 try:
@@ -219,8 +219,8 @@ class Cgroup:
                         pids = file.read().split()
                 except OSError:
                     continue  # it went away meanwhile
-                found.update((int(pid), start_ticks(int(pid))) for pid in pids)
-        return {pid: ticks for pid, ticks in found.items() if pid and ticks}
+                processes.update((int(pid), start_ticks(int(pid))) for pid in pids)
+        return {pid: ticks for pid, ticks in processes.items() if pid and ticks}
 
     def kill(self) -> None:
         """Kill all processes atomically (cgroup v2, Linux 5.14 or later)."""
@@ -276,14 +276,14 @@ def descendants() -> ProcessSet:
                 # A zombie is kept here: its children are the job's, too.
                 ticks = 0 if _is_over(fields) else int(fields[19])
                 parents.setdefault(int(fields[1]), []).append((int(name), ticks))
-    found: ProcessSet = {}
+    processes: ProcessSet = {}
     open_pids = [os.getpid()]
     while open_pids:
         for pid, ticks in parents.get(open_pids.pop(), ()):
-            if pid not in found:
-                found[pid] = ticks
+            if pid not in processes:
+                processes[pid] = ticks
                 open_pids.append(pid)
-    return {pid: ticks for pid, ticks in found.items() if ticks}
+    return {pid: ticks for pid, ticks in processes.items() if ticks}
 
 
 def tagged_processes(
@@ -293,7 +293,7 @@ def tagged_processes(
 
     Skips `known` pids. Hung processes can be found only by ancestry or cgroup.
     """
-    found: ProcessSet = {}
+    processes: ProcessSet = {}
     agent = os.environ.get("ESNODE_JOB_AGENT", "")
     own_agent = b"ESNODE_JOB_AGENT=" + agent.encode() if agent else b""
     answers, _ = environments.read(pid for pid in _pids_of(uid) if pid not in known)
@@ -307,13 +307,13 @@ def tagged_processes(
         of = [value[17:] for value in values if value.startswith(b"ESNODE_JOB_EPOCH=")]
         ticks = start_ticks(pid)
         if ticks and not (of and epoch_of(of[0]) > epoch):
-            found[pid] = ticks
-    return found
+            processes[pid] = ticks
+    return processes
 
 
 def _pids_of(uid: int) -> list[int]:
     """Return a user's pids, excluding this process."""
-    found = []
+    pids = []
     for name in os.listdir("/proc"):
         if name.isdecimal() and int(name) != os.getpid():
             try:
@@ -321,8 +321,8 @@ def _pids_of(uid: int) -> list[int]:
             except OSError:
                 continue
             if is_theirs:
-                found.append(int(name))
-    return found
+                pids.append(int(name))
+    return pids
 
 
 def is_log_filter(pid: int) -> bool:
