@@ -2,4 +2,4 @@
 
 from cluster import _aliases, _compat
 
-_compat.register(_aliases.MODULES, _aliases.NAMES)
+_compat.register(_aliases.MODULES, _aliases.NAMES, _aliases.MEMBERS)

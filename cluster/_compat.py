@@ -1,7 +1,7 @@
-"""Keeps the import paths and names of release 0.1.0 working, from each root package's `_aliases`.
+"""Keeps released import paths and names working, from each root package's `_aliases`.
 
-The project itself never uses an alias. Job supervisors load this module under `python -I -S`, so it
-imports only the standard library.
+The project itself never uses the old names in those tables. Job supervisors load this module under
+`python -I -S`, so it imports only the standard library.
 """
 
 import importlib
@@ -9,18 +9,46 @@ import sys
 from collections.abc import Mapping, Sequence
 from functools import partial
 from importlib.machinery import ModuleSpec, PathFinder, SourceFileLoader
-from types import ModuleType
+from operator import attrgetter
+from types import FunctionType, ModuleType
+from typing import TYPE_CHECKING, Any, Generic, TypeVar
+
+_T = TypeVar("_T")
 
 _modules: dict[str, str] = {}
 _names: dict[str, Mapping[str, str]] = {}
+_members: dict[str, Mapping[str, Mapping[str, str]]] = {}
 
 
-def register(modules: Mapping[str, str], names: Mapping[str, Mapping[str, str]]) -> None:
-    """Add aliases: old module to new module and, per new module, old name to `[module:]name`."""
+class FieldAlias(property, Generic[_T]):
+    """The standard name of a field that keeps its old name as a keyword or a stored key."""
+
+    def __init__(self, field: str) -> None:
+        super().__init__(attrgetter(field), lambda owner, value: setattr(owner, field, value))
+
+    if TYPE_CHECKING:
+
+        def __get__(self, instance: object, owner: type | None = None, /) -> _T: ...  # type: ignore[override]
+        def __set__(self, instance: object, value: _T, /) -> None: ...
+
+
+def register(
+    modules: Mapping[str, str],
+    names: Mapping[str, Mapping[str, str]],
+    members: Mapping[str, Mapping[str, Mapping[str, str]]] | None = None,
+) -> None:
+    """Add aliases.
+
+    Args:
+        modules: old module to new module.
+        names: per new module, old name to `[module:]name`.
+        members: per new module and class, old method or attribute to new one.
+    """
     if not _modules:
         sys.meta_path.insert(0, _Finder())
     _modules.update(modules)
     _names.update(names)
+    _members.update(members or {})
 
 
 class _Finder:
@@ -29,7 +57,7 @@ class _Finder:
     ) -> ModuleSpec | None:
         if name in _modules:
             return ModuleSpec(name, _MovedModuleLoader(name, _modules[name]))
-        spec = PathFinder.find_spec(name, path) if name in _names else None
+        spec = PathFinder.find_spec(name, path) if name in _names or name in _members else None
         if spec is not None and isinstance(spec.loader, SourceFileLoader):
             spec.loader = _RenamedNamesLoader(name, spec.loader.path)
         return spec
@@ -47,8 +75,54 @@ class _MovedModuleLoader(SourceFileLoader):
 
 class _RenamedNamesLoader(SourceFileLoader):
     def exec_module(self, module: ModuleType) -> None:
-        vars(module)["__getattr__"] = partial(_renamed_attribute, self.name)
+        if self.name in _names:
+            vars(module)["__getattr__"] = partial(_renamed_attribute, self.name)
         super().exec_module(module)
+        for class_name, renames in _members.get(self.name, {}).items():
+            _alias_members(getattr(module, class_name), renames)
+
+
+class _OldMember:
+    """Forwards the old name of a method, property or instance attribute to the new name."""
+
+    def __init__(self, new_name: str, definition: Any) -> None:
+        self._new_name, self._definition = new_name, definition
+
+    def __get__(self, instance: object, owner: type | None = None) -> Any:
+        is_assigned = self._new_name in getattr(instance, "__dict__", ())
+        if isinstance(self._definition, FunctionType | property) and not is_assigned:
+            # Not a lookup by name: `super().old_name()` in an override would call the override.
+            return self._definition.__get__(instance, owner)
+        return self if instance is None else getattr(instance, self._new_name)
+
+    def __set__(self, instance: object, value: object) -> None:
+        setattr(instance, self._new_name, value)
+
+
+def _alias_members(cls: Any, renames: Mapping[str, str]) -> None:
+    """Add the old names to a class and to its present and future subclasses."""
+
+    def init_subclass(subclass: type, /, **options: object) -> None:
+        super(cls, subclass).__init_subclass__(**options)
+        _link_overrides(subclass, renames)
+
+    for old, new in renames.items():
+        setattr(cls, old, _OldMember(new, vars(cls).get(new)))
+    _link_overrides(cls, renames)
+    cls.__init_subclass__ = classmethod(init_subclass)
+
+
+def _link_overrides(cls: type, renames: Mapping[str, str]) -> None:
+    """Make an override under either name apply to both."""
+    for old, new in renames.items():
+        nearest = next(vars(base) for base in cls.__mro__ if {old, new} & vars(base).keys())
+        if not isinstance(nearest.get(old), _OldMember):
+            definition = nearest[old if old in nearest else new]
+            setattr(cls, new, definition)
+            setattr(cls, old, _OldMember(new, definition))
+    subclasses: list[type] = cls.__subclasses__()
+    for subclass in subclasses:
+        _link_overrides(subclass, renames)
 
 
 def _package_attribute(package: str, name: str) -> object:

@@ -22,7 +22,7 @@ async def capture(demo: DemoCluster) -> str:
     """Move the load across the rack while the power screen is open."""
     first = demo.machines[0]
     endpoint = url_endpoint(announced_address(first.folder))
-    backend = Backend(locate=lambda: endpoint, control=first.door, read_machine=dict)
+    backend = Backend(locate=lambda: endpoint, control=first.endpoint, read_machine=dict)
     app = Console(backend, screen="power", interval_seconds=1)
     async with app.run_test(size=(140, 30)):
         for scenes in LOADS:

@@ -6,4 +6,4 @@ from esnode import _aliases
 __version__ = "0.3.0"
 
 
-_compat.register(_aliases.MODULES, _aliases.NAMES)
+_compat.register(_aliases.MODULES, _aliases.NAMES, _aliases.MEMBERS)

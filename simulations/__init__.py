@@ -3,4 +3,4 @@
 from cluster import _compat
 from simulations import _aliases
 
-_compat.register(_aliases.MODULES, _aliases.NAMES)
+_compat.register(_aliases.MODULES, _aliases.NAMES, _aliases.MEMBERS)

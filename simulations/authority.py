@@ -125,7 +125,7 @@ class SimulatedAuthority:
         self._identities[chain] = identity
         return identity, chain
 
-    def judge(self, chain: Chain) -> NodeIdentity:
+    def validate_chain(self, chain: Chain) -> NodeIdentity:
         """Return the identity that a certificate chain proves.
 
         Raises:
@@ -147,7 +147,7 @@ class SimulatedAuthority:
             case _:
                 return ()
 
-    def old_papers(
+    def old_records(
         self, members: Iterable[tuple[NodeIdentity, Chain]], founder: NodeIdentity, signer: Signer
     ) -> tuple[MembershipRecord, ...]:
         """Return the membership records of a cluster whose founder admitted every member."""

@@ -173,7 +173,7 @@ class MembershipChecker:
             if running:
                 self.check_beliefs(running[self._turn])
 
-    def _addresses_said(self, node_id: NodeId, version: Version) -> tuple[Address | None, ...]:
+    def _announced_addresses(self, node_id: NodeId, version: Version) -> tuple[Address | None, ...]:
         bodies = self._witness.bodies(node_id, version, is_state=False)
         known = self._addresses.get((node_id, version))
         if known is None or len(known) != len(bodies):
@@ -192,7 +192,7 @@ class MembershipChecker:
             what = f"holds version {member.version} of {subject.name}, whose key signed at most"
             self.accuse(node.name, f"{what} {newest}")
             return
-        announced = self._addresses_said(member.node_id, member.version)
+        announced = self._announced_addresses(member.node_id, member.version)
         if member.status is not MemberStatus.LEFT and member.address not in announced:
             what = f"has {subject.name} at {member.address}, which its key never signed"
             self.accuse(node.name, what)

@@ -54,10 +54,10 @@ def make_core(
         own=node.identity,
         signer=node.signer,
         verifier=verifier,
-        judge_chain=office.judge,
+        judge_chain=office.validate_chain,
         read_certificate=read_certificate,
     )
-    roster.learn((node.chain, *node.papers))
+    roster.learn((node.chain, *node.records))
     return Peer(swim=gossip, roster=roster, own=node.identity, rng=rng), gossip
 
 
@@ -66,7 +66,7 @@ def enrol_all(nodes: Sequence[Node], office: SimulatedAuthority) -> None:
     founder, *others = nodes
     invite = office.invite(founder.introduction.rack, uses=1, may_found=True)
     founder.enrolment = office.enrol(founder.introduction, invite)
-    founder.papers.append(office.first_record)
+    founder.records.append(office.first_record)
     racks = dict.fromkeys(node.introduction.rack for node in others)
     invites = {rack: office.invite(rack) for rack in racks}
     for node in others:

@@ -35,7 +35,7 @@ def restart(fleet: Fleet, node: Node, *, is_host_up: bool = True) -> None:
 
 def reset_disk(node: Node) -> None:
     """Erase all persisted state except the key. The caller must restart the node."""
-    node.epoch, node.heads, node.papers = 0, {}, []
+    node.epoch, node.heads, node.records = 0, {}, []
 
 
 def move(fleet: Fleet, node: Node, address: Address) -> None:
@@ -88,7 +88,7 @@ def clone(fleet: Fleet, node: Node, address: Address) -> Node:
         clock=Clock(),
         epoch=node.epoch - 1,
         heads=dict(node.heads),
-        papers=list(node.papers),
+        papers=list(node.records),
         enrolment=node.enrolment,
         known=dict(node.known),
         seeds=node.seeds,

@@ -184,9 +184,9 @@ class Fleet:
         else:
             enrolled = [(node.identity, node.chain) for node in members]
             founder = members[0]
-            records = self.office.old_papers(enrolled, founder.identity, founder.signer)
+            records = self.office.old_records(enrolled, founder.identity, founder.signer)
             for node in members:
-                node.papers = list(records)
+                node.records = list(records)
         for node in members:
             self._live(node, ground, members[:seeds_count])
 
@@ -251,7 +251,7 @@ class Fleet:
         """Sign an operator statement and submit it to a node."""
         assert self.office is not None
         record = self.office.say(statement, now_unix_seconds=self.now_unix_seconds)
-        effects, refused = node.peer.hear_operator(record, self.local(node))
+        effects, refused = node.peer.submit_operator_record(record, self.local(node))
         assert refused is None, refused
         self.do(node, effects)
 
@@ -351,7 +351,7 @@ class Fleet:
             self.wake(node)
 
     def _carry_out(self, node: Node, effect: Effect) -> None:
-        effect_log = node.told
+        effect_log = node.effect_log
         match effect:
             case Send(to=to, datagram=datagram):
                 self._send(node, to, datagram)
@@ -364,7 +364,7 @@ class Fleet:
             case StartSync():
                 self.streams.want(node, effect)
             case PersistRecords(papers=records):
-                node.papers.extend(records)
+                node.records.extend(records)
                 for hook in self.hooks.learned:
                     hook(node)
             case OperatorRecordAccepted(record=record):
@@ -397,7 +397,7 @@ class Fleet:
         self.world.note(node.number, change.node_id.hex(), change.after, change.reason)
         self.changes_total += 1
         node.statuses[change.node_id] = change.after
-        node.told.changes.append((self.world.now, change))
+        node.effect_log.changes.append((self.world.now, change))
         for hook in self.hooks.changed:
             hook(node, change)
 

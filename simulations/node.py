@@ -6,6 +6,7 @@ from collections import Counter, deque
 from collections.abc import Mapping
 from dataclasses import field
 
+from cluster._compat import FieldAlias
 from cluster.base.ids import NodeId
 from cluster.base.signatures import Signer
 from cluster.base.structs import dataclass
@@ -115,6 +116,8 @@ class Node:
     """Datagrams dropped because the queue was full or they were stale."""
     withdrawn: str | None = None
     """Reason for this node's revocation or removal, once received."""
+    effect_log = FieldAlias[EffectLog]("told")
+    records = FieldAlias[list[MembershipRecord]]("papers")
 
     def end(self) -> None:
         """Terminate the process."""

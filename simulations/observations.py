@@ -33,7 +33,7 @@ def changes_to(fleet: Fleet, status: MemberStatus) -> list[tuple[float, Node, No
     changes = [
         (when, node, change.node_id)
         for node in fleet.nodes
-        for when, change in node.told.changes
+        for when, change in node.effect_log.changes
         if change.after is status
     ]
     return sorted(changes, key=lambda one: one[0])

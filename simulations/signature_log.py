@@ -14,14 +14,14 @@ class SignatureLog:
     """A log of signed statements by node and version."""
 
     def __init__(self) -> None:
-        self._said: dict[NodeId, dict[tuple[bool, Version], dict[bytes, None]]] = {}
+        self._statements: dict[NodeId, dict[tuple[bool, Version], dict[bytes, None]]] = {}
         self._newest: dict[NodeId, Version] = {}
 
     def watch(self, signer: Signer) -> Signer:
         """Wrap a signer so that its statements are logged."""
         return _LoggingSigner(signer, self)
 
-    def hear(self, node_id: NodeId, message: bytes) -> None:
+    def record(self, node_id: NodeId, message: bytes) -> None:
         """Log a signed message if it is a member, leave or state statement."""
         if not message.startswith(Purpose.STATEMENT.value):
             return
@@ -33,7 +33,7 @@ class SignatureLog:
         ):
             return
         version = Version(epoch=epoch, sequence=sequence)
-        statements = self._said.setdefault(node_id, {})
+        statements = self._statements.setdefault(node_id, {})
         statements.setdefault((kind == StatementKind.STATE, version), {})[
             message[_START + _HEAD.size :]
         ] = None
@@ -42,7 +42,7 @@ class SignatureLog:
 
     def bodies(self, node_id: NodeId, version: Version, *, is_state: bool) -> tuple[bytes, ...]:
         """Return the bodies signed at a version; more than one means equivocation."""
-        return tuple(self._said.get(node_id, {}).get((is_state, version), ()))
+        return tuple(self._statements.get(node_id, {}).get((is_state, version), ()))
 
     def newest(self, node_id: NodeId) -> Version | None:
         """The highest version of a member record that a key has signed."""
@@ -62,5 +62,5 @@ class _LoggingSigner:
         return self._signer.public_key
 
     def sign(self, message: bytes) -> bytes:
-        self._witness.hear(self._node_id, message)
+        self._witness.record(self._node_id, message)
         return self._signer.sign(message)

@@ -83,7 +83,7 @@ class _SyncState:
     """Sync scheduler state of one node incarnation."""
 
     core: Peer
-    wanted: dict[Address, StartSync] = field(default_factory=dict)
+    pending: dict[Address, StartSync] = field(default_factory=dict)
     running: dict[Address, StartSync] = field(default_factory=dict)
     allowance_count: float = 1.0
     allowance_seconds: float
@@ -120,7 +120,7 @@ class _Call:
     """One exchange between two node incarnations."""
 
     node: Node
-    wishes: _SyncState
+    sync_state: _SyncState
     other: Node
     called: Peer
     asked: StartSync
@@ -130,7 +130,7 @@ class _Call:
     @property
     def is_cut(self) -> bool:
         """Whether either process has exited."""
-        return self.node.core is not self.wishes.core or self.other.core is not self.called
+        return self.node.core is not self.sync_state.core or self.other.core is not self.called
 
 
 class Streams:
@@ -146,7 +146,7 @@ class Streams:
         self._world = world
         self._network = network
         self._chance = chance
-        self._wishes: dict[int, _SyncState] = {}
+        self._sync_states: dict[int, _SyncState] = {}
         self.introduced = {}
 
     def begin(self, node: Node) -> None:
@@ -155,19 +155,19 @@ class Streams:
         sync_state = _SyncState(
             core=node.peer, allowance_seconds=now, patient_until_seconds=now + PATIENCE_SECONDS
         )
-        self._wishes[node.number] = sync_state
+        self._sync_states[node.number] = sync_state
         self._world.after(PATIENCE_SECONDS, self._remind, node, sync_state)
 
     def want(self, node: Node, wish: StartSync) -> None:
         """Queue a sync request."""
-        sync_state = self._wishes[node.number]
+        sync_state = self._sync_states[node.number]
         running = sync_state.running.get(wish.ask)
         if running is not None and is_covered_by(running, wish):
             return
-        held = sync_state.wanted.get(wish.ask)
-        if held is None and len(sync_state.wanted) >= WANTED_MAX:
+        held = sync_state.pending.get(wish.ask)
+        if held is None and len(sync_state.pending) >= WANTED_MAX:
             return
-        sync_state.wanted[wish.ask] = wish if held is None else merge_syncs(held, wish)
+        sync_state.pending[wish.ask] = wish if held is None else merge_syncs(held, wish)
         self._go_on(node, sync_state)
 
     def want_introductions(
@@ -200,7 +200,7 @@ class Streams:
         narrow = partial(_narrowed, node, sync_state.core)
         is_patient = self._world.now < sync_state.patient_until_seconds
         request = pop_next_sync(
-            sync_state.wanted, sync_state.running, narrow, is_patient=is_patient
+            sync_state.pending, sync_state.running, narrow, is_patient=is_patient
         )
         if request is None:
             return
@@ -214,16 +214,16 @@ class Streams:
         else:
             met = other.work(self._world.now, _HANDSHAKE_WORK) if other is not None else 0.0
             self._world.after(self._delay() + met, self._exchange, node, sync_state, asked, request)
-        if sync_state.wanted:
+        if sync_state.pending:
             self._go_on(node, sync_state)
 
     def _remind(self, node: Node, sync_state: _SyncState) -> None:
-        if node.core is sync_state.core and sync_state.wanted:
+        if node.core is sync_state.core and sync_state.pending:
             self._go_on(node, sync_state)
 
     def _end(self, node: Node, sync_state: _SyncState, request: StartSync) -> None:
         sync_state.running.pop(request.ask, None)
-        if node.core is sync_state.core and sync_state.wanted:
+        if node.core is sync_state.core and sync_state.pending:
             self._go_on(node, sync_state)
 
     def _exchange(
@@ -236,7 +236,7 @@ class Streams:
             return
         call = _Call(
             node=node,
-            wishes=sync_state,
+            sync_state=sync_state,
             other=other,
             called=other.peer,
             asked=request,
@@ -249,7 +249,7 @@ class Streams:
         ):
             self._conclude(call, self._meet([call])[0])
             return
-        host = self._wishes[other.number]
+        host = self._sync_states[other.number]
         host.guests.append(call)
         self._hold(call, host, host.crowd.arrive(self._world.now))
 
@@ -285,9 +285,9 @@ class Streams:
 
     def _take(self, call: _Call, parts: tuple[bytes, ...] | None) -> None:
         """Finish an exchange after the client has read the response."""
-        node, sync_state = call.node, call.wishes
+        node, sync_state = call.node, call.sync_state
         if parts is not None and node.core is sync_state.core:
-            self._hear(call, (encode_membership_record(call.other.chain), *parts))
+            self._handle_response(call, (encode_membership_record(call.other.chain), *parts))
             if node.core is sync_state.core:
                 sync_state.kept[call.asked.ask] = self._world.now
                 if is_full_sync(call.asked):
@@ -308,12 +308,12 @@ class Streams:
             sync_state.allowance_count += 1.0
             self.want(node, left)
 
-    def _hear(self, call: _Call, parts: tuple[bytes, ...]) -> None:
+    def _handle_response(self, call: _Call, parts: tuple[bytes, ...]) -> None:
         """Apply a response and send the records that the server requested."""
-        peer = call.wishes.core
+        peer = call.sync_state.core
         local = self._driver.local(call.node)
         should_broadcast = bool(call.asked.node_ids)
-        effects = peer.hear_papers(parts, call.asked.ask, local, are_news=should_broadcast)
+        effects = peer.merge_records(parts, call.asked.ask, local, are_news=should_broadcast)
         self._driver.do(call.node, effects)
         for offer in peer.offers_for(parts):
             if not call.is_cut:
@@ -334,7 +334,7 @@ class Streams:
         for call in calls:
             failure = refused.get(call.node.chain)
             if failure is not None and failure.rule not in _WITHDRAWN:
-                call.node.told.refusals.append(failure.line)
+                call.node.effect_log.refusals.append(failure.line)
         self._driver.do(first.other, effects)
         found = (refused.get(call.node.chain) for call in calls)
         return [None if failure is None else failure.rule for failure in found]

@@ -105,7 +105,7 @@ class FailureDetector:
         self._settings = settings
         self._outbox = outbox
         self._members = members
-        self._doubts = doubts
+        self._suspicions = doubts
         self._records = records
         self._rng = rng
         self.health = LocalHealth(settings.health_max_score)
@@ -187,7 +187,7 @@ class FailureDetector:
         self._outbox.send(member.address, [self._ping(nonce, member), *claims(member), *extra])
         return nonce
 
-    def hear_ack(self, nonce: int, sender: NodeId, datagram: bytes, now: float) -> bool:
+    def handle_ack(self, nonce: int, sender: NodeId, datagram: bytes, now: float) -> bool:
         """Handle an ack; return whether it matches a locally initiated ping."""
         favour = self._favours.get(nonce)
         if favour is not None and favour.target == sender:
@@ -201,29 +201,29 @@ class FailureDetector:
             self._end_well(current, now)
         else:
             return False
-        self._note_heard(sender, now)
+        self._record_contact(sender, now)
         return True
 
     def awaited_through_helpers(self) -> NodeId | None:
         """Return the current probe's target, whose ack a helper may relay."""
         return None if self._round is None else self._round.target
 
-    def hear_relayed_ack(self, nonce: int, now: float) -> bool:
+    def handle_relayed_ack(self, nonce: int, now: float) -> bool:
         """Handle a verified relayed ack; return whether it matches the current probe."""
         current = self._round
         if current is None or current.nonce != nonce:
             return False
         self._round = None
         self.health.probe_succeeded()
-        self._note_heard(current.target, now)
+        self._record_contact(current.target, now)
         return True
 
-    def hear_nack(self, nonce: int, helper: NodeId) -> None:
+    def handle_nack(self, nonce: int, helper: NodeId) -> None:
         """Record that a helper's indirect probe failed."""
         if self._round is not None and self._round.nonce == nonce and helper in self._round.helpers:
             self._round.nacks[helper] = None
 
-    def hear_request(
+    def handle_probe_request(
         self, request: PingRequest, asker: Member, reply_to: Address, now: float
     ) -> None:
         """Perform an indirect probe for another member."""
@@ -241,7 +241,7 @@ class FailureDetector:
         ping = self._ping(request.nonce, target, is_bare=True)
         self._outbox.send(target.address, [ping, *claims(target)])
 
-    def hear_refused(self, address: Address, now: float) -> None:
+    def handle_port_unreachable(self, address: Address, now: float) -> None:
         """Handle ICMP port unreachable. It is evidence only for an outstanding probe."""
         self.answered_seconds = now  # the host is reachable, so this node is not isolated
         current = self._round
@@ -300,7 +300,7 @@ class FailureDetector:
         target = self._members.get(current.target)
         if target is None or current.again_seconds < self.hush_until_seconds:
             return  # the probe was not retried, and one lost ack is not evidence
-        last_contact_seconds = target.heard_seconds
+        last_contact_seconds = target.last_contact_seconds
         if last_contact_seconds is not None and last_contact_seconds > current.began_seconds:
             return
         if target.version != current.version:
@@ -326,9 +326,9 @@ class FailureDetector:
             return True
         since = now - self._settings.newcomer_seconds
         new = [member for member in self._members if member.changed_seconds > since]
-        contacted_count = sum(member.heard_seconds is not None for member in new)
+        contacted_count = sum(member.last_contact_seconds is not None for member in new)
         silent_count = sum(
-            member.heard_seconds is None and member.misses_count > 0 for member in new
+            member.last_contact_seconds is None and member.misses_count > 0 for member in new
         )
         return silent_count > _SILENT_RATIO * contacted_count
 
@@ -345,16 +345,16 @@ class FailureDetector:
             if not current.is_again:
                 target.round_trips.add(now - current.began_seconds)
 
-    def _note_heard(self, node_id: NodeId, now: float) -> None:
+    def _record_contact(self, node_id: NodeId, now: float) -> None:
         self.answered_seconds = now
         member = self._members.get(node_id)
         if member is not None:
-            member.heard_seconds = now
+            member.last_contact_seconds = now
 
     def _accuse(self, node_id: NodeId, evidence: Evidence, started_at: float, now: float) -> None:
         member = self._members.get(node_id)
         if member is not None and now >= self.hush_until_seconds:
-            self._doubts.accuse(member, evidence, started_at, now)
+            self._suspicions.accuse(member, evidence, started_at, now)
             self._remind_seconds = min(self._remind_seconds, now + _REMIND_SECONDS)
 
     def _remind(self, now: float) -> None:

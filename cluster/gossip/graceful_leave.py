@@ -64,7 +64,7 @@ class GracefulLeave:
                 if nonce is not None:
                     self._nonces[nonce] = node_id
 
-    def hear_ack(self, nonce: int) -> None:
+    def handle_ack(self, nonce: int) -> None:
         """Record a peer's acknowledgement of the leave."""
         peer = self._nonces.get(nonce)
         if peer is None or self.is_over:

@@ -66,7 +66,7 @@ class GossipHandlers:
         self._graceful_leave = farewell
         self._settings = settings
         self._outbox = outbox
-        self._beliefs = beliefs
+        self._merger = beliefs
         self._detector = detector
         self._reconciler = reconciler
         self._summaries: dict[NodeId, float] = {}
@@ -81,19 +81,19 @@ class GossipHandlers:
             case Ping():
                 self._answer_ping(message, envelope.sender, source, now)
             case Ack(nonce=nonce, view_digest=digest):
-                if self._detector.hear_ack(nonce, envelope.sender, envelope.datagram, now):
-                    self._beliefs.door.anchor(envelope.sender)
-                    self._graceful_leave.hear_ack(nonce)
+                if self._detector.handle_ack(nonce, envelope.sender, envelope.datagram, now):
+                    self._merger.authenticator.anchor(envelope.sender)
+                    self._graceful_leave.handle_ack(nonce)
                     if self._may_sync(envelope.sender, digest, now):
                         self._outbox.send(source, [self._reconciler.summary()])
             case PingRequest():
-                requester = self._beliefs.members.get(envelope.sender)
+                requester = self._merger.members.get(envelope.sender)
                 if requester is not None:
-                    self._detector.hear_request(message, requester, source, now)
+                    self._detector.handle_probe_request(message, requester, source, now)
             case Nack(nonce=nonce):
-                self._detector.hear_nack(nonce, envelope.sender)
+                self._detector.handle_nack(nonce, envelope.sender)
             case Relayed(datagram=datagram):
-                self._hear_relayed(datagram, source, now)
+                self._handle_relayed(datagram, source, now)
             case BucketSummary():
                 before = self._summaries.get(envelope.sender, -math.inf)
                 if now - before >= _SUMMARY_SECONDS:
@@ -105,22 +105,22 @@ class GossipHandlers:
             case StateDigest():
                 self._answer_states(message, envelope.sender, source)
             case OperatorBroadcast(record=record):
-                self._hear_record(record, source, now)
+                self._handle_record(record, source, now)
             case Application():
                 self._deliver(message, envelope.sender, source, now)
             case Statement():
-                self._beliefs.hear(message, source, now)
+                self._merger.merge_statement(message, source, now)
 
-    def answer_earlier_life(self, datagram: bytes, source: Address, now: float) -> None:
+    def answer_stale_incarnation(self, datagram: bytes, source: Address, now: float) -> None:
         """Send a node with a stale incarnation its latest record, so it can advance past it.
 
         A replay also triggers this reply, which is rate-limited and reveals no secret.
         """
-        envelope = parse_envelope(datagram, self._beliefs.cluster_id)
+        envelope = parse_envelope(datagram, self._merger.cluster_id)
         if isinstance(envelope, DropReason):
             return
-        entry = self._beliefs.records.get(RecordSlot.MEMBER, envelope.sender)
-        member = self._beliefs.members.get(envelope.sender)
+        entry = self._merger.records.get(RecordSlot.MEMBER, envelope.sender)
+        member = self._merger.members.get(envelope.sender)
         if entry is None or member is None or envelope.version.epoch >= entry.version.epoch:
             return
         if now - member.warned_seconds >= _WARN_SECONDS:
@@ -152,9 +152,9 @@ class GossipHandlers:
         self._records_seen[hashlib.sha256(record).digest()] = None
 
     def _answer_ping(self, ping: Ping, sender: NodeId, source: Address, now: float) -> None:
-        member = self._beliefs.members.get(sender)
-        digest = self._beliefs.records.digest
-        if ping.target != self._beliefs.own_id:
+        member = self._merger.members.get(sender)
+        digest = self._merger.records.digest
+        if ping.target != self._merger.own_id:
             return
         ack = Ack(nonce=ping.nonce, view_digest=digest)
         if ping.is_bare:
@@ -169,8 +169,8 @@ class GossipHandlers:
         self._outbox.send(source, reply)
 
     def _may_sync(self, sender: NodeId, digest: int, now: float) -> bool:
-        member = self._beliefs.members.get(sender)
-        if digest == self._beliefs.records.digest:
+        member = self._merger.members.get(sender)
+        if digest == self._merger.records.digest:
             self.views_equal_total += 1
             return False
         self.views_different_total += 1
@@ -181,11 +181,11 @@ class GossipHandlers:
         member.synced_seconds = now
         return True
 
-    def _hear_relayed(self, datagram: bytes, source: Address, now: float) -> None:
+    def _handle_relayed(self, datagram: bytes, source: Address, now: float) -> None:
         awaited = self._detector.awaited_through_helpers()
         if awaited is None:
             return
-        opened = self._beliefs.door.open_relayed(datagram, awaited, source, now)
+        opened = self._merger.authenticator.open_relayed(datagram, awaited, source, now)
         if isinstance(opened, DropReason):
             self._outbox.reject(opened, source)
             return
@@ -196,20 +196,20 @@ class GossipHandlers:
             return
         for message in messages:
             if isinstance(message, Ack):
-                self._detector.hear_relayed_ack(message.nonce, now)
+                self._detector.handle_relayed_ack(message.nonce, now)
 
     def _answer_states(self, asked: StateDigest, sender: NodeId, source: Address) -> None:
-        requester = self._beliefs.members.get(sender)
-        if requester is None or not self._beliefs.members.is_mate(requester):
+        requester = self._merger.members.get(sender)
+        if requester is None or not self._merger.members.is_rack_peer(requester):
             return
         given: list[Statement] = []
         for entry in asked.entries:
-            stored = self._beliefs.records.get(RecordSlot.STATE, entry.node_id)
+            stored = self._merger.records.get(RecordSlot.STATE, entry.node_id)
             if stored is not None and stored.version > entry.version:
                 given.extend(stored.statements)
         self._outbox.send_all(source, given, _STATES_MAX)
 
-    def _hear_record(self, record: bytes, source: Address, now: float) -> None:
+    def _handle_record(self, record: bytes, source: Address, now: float) -> None:
         if hashlib.sha256(record).digest() in self._records_seen:
             return
         elapsed, self._records_seconds = now - self._records_seconds, now
@@ -223,12 +223,12 @@ class GossipHandlers:
         self._outbox.emit(OperatorRecordReceived(record=record, source=source))
 
     def _deliver(self, message: Application, sender: NodeId, source: Address, now: float) -> None:
-        if self._beliefs.door.is_anchored(sender):
+        if self._merger.authenticator.is_anchored(sender):
             self._outbox.emit(Deliver(sender=sender, message=message))
             return
         # Possibly a replay from before startup: challenge the sender with a nonce.
         self._outbox.reject(DropReason.UNANCHORED, source)
-        member = self._beliefs.members.get(sender)
+        member = self._merger.members.get(sender)
         if member is not None and now - member.warned_seconds >= _WARN_SECONDS:
             member.warned_seconds = now
             self._detector.run_errand(member, [], now)

@@ -15,6 +15,7 @@ import random
 from collections.abc import Iterable, Iterator
 from dataclasses import field
 
+from cluster._compat import FieldAlias
 from cluster.base.ids import NodeId, RackId
 from cluster.base.structs import dataclass
 from cluster.gossip.effects import HighWaterMark, MemberChanged, MemberStatus
@@ -107,11 +108,13 @@ class Member:
     flaps: FlapScore = field(default_factory=FlapScore)
     synced_seconds: float = -math.inf
     warned_seconds: float = -math.inf
+    identity = FieldAlias[MemberIdentity]("introduction")
+    last_contact_seconds = FieldAlias[float | None]("heard_seconds")
 
     @property
     def node_id(self) -> NodeId:
         """The member's node ID."""
-        return self.introduction.node_id
+        return self.identity.node_id
 
     @property
     def address(self) -> Address | None:
@@ -153,7 +156,7 @@ class MemberList:
     ) -> None:
         self._own_id = own_id
         self._own_rack = own_rack
-        self._ground = ground
+        self._baseline = ground
         self._members: dict[NodeId, Member] = {}
         """Baseline members are added on first access."""
         self._new_count = 0
@@ -166,7 +169,7 @@ class MemberList:
         self.roll = IndexedNodeSet(ground.order, ground.places)
         """IDs of live members."""
         self.roll.strike(own_id)
-        self._mates: dict[NodeId, Member] = {}
+        self._rack_peers: dict[NodeId, Member] = {}
         self._suspects: dict[NodeId, Member] = {}
         self._failed: dict[NodeId, Member] = {}
         self._racks: dict[RackId, dict[NodeId, None]] = {}
@@ -181,12 +184,12 @@ class MemberList:
             member.changed_seconds = max(member.changed_seconds, now)
 
     def __len__(self) -> int:
-        on_ground = len(self._ground.order) - (self._own_id in self._ground.places)
+        on_ground = len(self._baseline.order) - (self._own_id in self._baseline.places)
         return on_ground - len(self._forgotten) + self._new_count
 
     def __iter__(self) -> Iterator[Member]:
         yield from self._members.values()
-        for node_id in self._ground.order:
+        for node_id in self._baseline.order:
             if node_id not in self._members and self._is_shown(node_id):
                 yield self._from_ground(node_id)
 
@@ -194,8 +197,8 @@ class MemberList:
         """Reap a removed member."""
         node_id = member.node_id
         self._members.pop(node_id, None)
-        self._racks.get(member.introduction.rack, {}).pop(node_id, None)
-        if node_id in self._ground.places:
+        self._racks.get(member.identity.rack, {}).pop(node_id, None)
+        if node_id in self._baseline.places:
             self._forgotten[node_id] = None
         else:
             self._new_count -= 1
@@ -203,7 +206,7 @@ class MemberList:
     def get(self, node_id: NodeId) -> Member | None:
         """Look up a member by ID."""
         member = self._members.get(node_id)
-        if member is None and node_id in self._ground.places and self._is_shown(node_id):
+        if member is None and node_id in self._baseline.places and self._is_shown(node_id):
             member = self._members[node_id] = self._from_ground(node_id)
             self._place(member)
         return member
@@ -215,7 +218,7 @@ class MemberList:
             del self._forgotten[member.node_id]
         else:
             self._new_count += 1
-        self._racks.setdefault(member.introduction.rack, {})[member.node_id] = None
+        self._racks.setdefault(member.identity.rack, {})[member.node_id] = None
         self._locate(member)
         self._place(member)
 
@@ -223,7 +226,7 @@ class MemberList:
         self, member: Member, introduction: MemberIdentity, record: MemberRecord, version: Version
     ) -> None:
         """Apply a newer member record."""
-        member.introduction, member.record, member.version = introduction, record, version
+        member.identity, member.record, member.version = introduction, record, version
         self._locate(member)
 
     def change(self, member: Member, after: MemberStatus, reason: str, now: float) -> MemberChanged:
@@ -246,9 +249,9 @@ class MemberList:
         return self._known(self.roll)
 
     @property
-    def mates(self) -> list[Member]:
+    def rack_peers(self) -> list[Member]:
         """Live members of the local rack."""
-        return list(self._mates.values())
+        return list(self._rack_peers.values())
 
     @property
     def suspects(self) -> list[Member]:
@@ -264,32 +267,32 @@ class MemberList:
         """Sample up to `count` live members."""
         return self._known(self.roll.draw(rng, count, without))
 
-    def is_mate(self, member: Member) -> bool:
+    def is_rack_peer(self, member: Member) -> bool:
         """Whether the member is live and in the local rack."""
-        return member.node_id in self._mates
+        return member.node_id in self._rack_peers
 
     def is_here_at(self, address: Address) -> bool:
         """Whether a live member advertises this address."""
-        node_id = self._addresses.get(address) or self._ground.addresses.get(address)
+        node_id = self._addresses.get(address) or self._baseline.addresses.get(address)
         if node_id is None or node_id not in self.roll:
             return False
         member = self._members.get(node_id)
         return member is None or member.address == address
 
-    def rack_mates(self) -> list[Member]:
+    def rack_members(self) -> list[Member]:
         """Return the members of the local rack, in any status."""
         rack = self._own_rack
-        ids = dict.fromkeys((*self._ground.racks.get(rack, ()), *self._racks.get(rack, ())))
+        ids = dict.fromkeys((*self._baseline.racks.get(rack, ()), *self._racks.get(rack, ())))
         return self._known(ids)
 
     def rack_of(self, member: Member) -> list[NodeId]:
         """Return the node IDs in a member's rack, in any status."""
-        rack = member.introduction.rack
-        return [*self._ground.racks.get(rack, ()), *self._racks.get(rack, ())]
+        rack = member.identity.rack
+        return [*self._baseline.racks.get(rack, ()), *self._racks.get(rack, ())]
 
     def heads(self, floors: dict[NodeId, HighWaterMark]) -> tuple[HighWaterMark, ...]:
         """Merge current member versions with the persisted high-water marks."""
-        newest = dict(self._ground.heads)
+        newest = dict(self._baseline.heads)
         newest.pop(self._own_id, None)
         newest.update(floors)
         for member in self._members.values():
@@ -310,7 +313,7 @@ class MemberList:
         return [member for member in members if member is not None]
 
     def _from_ground(self, node_id: NodeId) -> Member:
-        ground = self._ground
+        ground = self._baseline
         return Member(
             introduction=ground.introductions[node_id],
             record=ground.bodies[node_id],
@@ -330,8 +333,8 @@ class MemberList:
             self.roll.add(node_id)
         else:
             self.roll.strike(node_id)
-        is_rack_peer = member.introduction.rack == self._own_rack
-        _list(self._mates, member, is_listed=member.is_here and is_rack_peer)
+        is_rack_peer = member.identity.rack == self._own_rack
+        _list(self._rack_peers, member, is_listed=member.is_here and is_rack_peer)
         _list(self._suspects, member, is_listed=status is MemberStatus.SUSPECT)
         _list(self._failed, member, is_listed=status is MemberStatus.FAILED)
 

@@ -27,7 +27,7 @@ class Outbox:
         self._members = members
         self._settings = settings
         self._effects: list[Effect] = []
-        self.news = BroadcastQueue()
+        self.broadcasts = BroadcastQueue()
         self.is_urgent = False
         """Whether a broadcast should be sent before the next gossip interval."""
 
@@ -57,7 +57,7 @@ class Outbox:
             isinstance(message, Statement | OperatorBroadcast) for message in messages
         )
         if has_news:
-            parts.extend(part for part in self.news.fill(free) if part not in parts)
+            parts.extend(part for part in self.broadcasts.fill(free) if part not in parts)
         if parts:
             payload = join_messages(parts[:_MESSAGES_MAX])
             self.emit(Send(to=to, datagram=self._own.seal(payload, is_signed=is_signed)))
@@ -89,13 +89,13 @@ class Outbox:
         self, key: tuple[object, ...], statement: Statement, urgency: BroadcastPriority
     ) -> None:
         """Broadcast a statement, replacing any queued under `key`."""
-        self.news.add(key, encode_message(statement), urgency, self._copies_count)
+        self.broadcasts.add(key, encode_message(statement), urgency, self._copies_count)
         self.is_urgent = self.is_urgent or urgency is BroadcastPriority.CLAIM
 
     def spread_record(self, record: bytes) -> None:
         """Broadcast an operator record."""
         encoded = encode_message(OperatorBroadcast(record=record))
-        self.news.add((record,), encoded, BroadcastPriority.CLAIM, self._copies_count)
+        self.broadcasts.add((record,), encoded, BroadcastPriority.CLAIM, self._copies_count)
         self.is_urgent = True
 
     @property

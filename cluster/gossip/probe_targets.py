@@ -47,10 +47,10 @@ class ProbeTargetSelector:
         limit = now - self._settings.state_overdue_seconds
         return [
             member
-            for member in self._members.mates
+            for member in self._members.rack_peers
             if member.status is MemberStatus.ALIVE
             and member.state_seconds is not None
-            and max(member.state_seconds, member.heard_seconds or 0.0) < limit
+            and max(member.state_seconds, member.last_contact_seconds or 0.0) < limit
         ]
 
     def _witnessless(self, suspects: list[Member]) -> Member | None:

@@ -39,18 +39,18 @@ class GossipQueries:
     ) -> None:
         self._own = own
         self._settings = settings
-        self._beliefs = beliefs
+        self._merger = beliefs
         self._members = beliefs.members
         self._detector = detector
         self._graceful_leave = farewell
-        self._defence = defence
-        self._answers = answers
+        self._refuter = defence
+        self._handlers = answers
 
     def view(self, now: float) -> GossipView:
         """Return a full snapshot; scans all members."""
         status = self.standing(now)
         return GossipView(
-            members=view_members((*self._members, *self._beliefs.absent(now)), self._settings, now),
+            members=view_members((*self._members, *self._merger.absent(now)), self._settings, now),
             racks=self.racks(now),
             **{
                 definition.name: getattr(status, definition.name)
@@ -64,20 +64,20 @@ class GossipQueries:
         return LocalGossipStatus(
             node_id=self._own.node_id,
             version=self._own.member.version,
-            digest=self._beliefs.records.digest,
+            digest=self._merger.records.digest,
             health_score=self._detector.health.score,
             is_speaker=is_speaker(self._own, self._members),
-            is_isolated=is_isolated(answered, now, has_others=self._beliefs.has_others()),
+            is_isolated=is_isolated(answered, now, has_others=self._merger.has_others()),
             is_leaving=self._graceful_leave.is_begun,
-            is_contested=self._defence.is_contested(now),
-            checks_total=self._beliefs.door.checks_total,
-            views_equal_total=self._answers.views_equal_total,
-            views_different_total=self._answers.views_different_total,
+            is_contested=self._refuter.is_contested(now),
+            checks_total=self._merger.authenticator.checks_total,
+            views_equal_total=self._handlers.views_equal_total,
+            views_different_total=self._handlers.views_different_total,
         )
 
-    def mates(self, now: float) -> tuple[MemberView, ...]:
+    def rack_peers(self, now: float) -> tuple[MemberView, ...]:
         """Return the local rack's members in any status, sorted by ID."""
-        in_order = sorted(self._members.rack_mates(), key=lambda member: member.node_id)
+        in_order = sorted(self._members.rack_members(), key=lambda member: member.node_id)
         return tuple(view_member(member, self._settings, now) for member in in_order)
 
     def chain_named_by(self, node_id: NodeId) -> bytes:
@@ -90,8 +90,8 @@ class GossipQueries:
         return view_racks(
             self._own,
             self._members,
-            self._beliefs.records,
-            heard_seconds=self._beliefs.summary_seconds,
+            self._merger.records,
+            heard_seconds=self._merger.summary_seconds,
             now=now,
         )
 

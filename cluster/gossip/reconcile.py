@@ -42,7 +42,7 @@ class Reconciler:
     def __init__(
         self, records: StatementTable, outbox: Outbox, doubts: SuspicionTracker, rng: random.Random
     ) -> None:
-        self._doubts = doubts
+        self._suspicions = doubts
         self._records = records
         self._outbox = outbox
         self._rng = rng
@@ -59,7 +59,7 @@ class Reconciler:
             entry = self._records.get(RecordSlot.MEMBER, node_id)
             if entry is not None:
                 given.extend(entry.statements)
-                verdicts.extend(self._doubts.verdicts(node_id))
+                verdicts.extend(self._suspicions.verdicts(node_id))
         return (*given, *verdicts)
 
     def answer_summary(self, summary: BucketSummary, to: Address) -> None:
@@ -79,7 +79,7 @@ class Reconciler:
             if theirs == 0:
                 for node_id, entry in entries:
                     given.extend(entry.statements)
-                    verdicts.extend(self._doubts.verdicts(node_id))
+                    verdicts.extend(self._suspicions.verdicts(node_id))
             else:
                 pages.extend(_pages(bucket, entries))
         # Records go first, because a claim counts only if its signer is a known member.
@@ -101,7 +101,7 @@ class Reconciler:
             version = NEVER if known is None else known.version
             is_other = known is None or known.content_hash != entry.content_hash
             if entry.version > version or (entry.version == version and is_other):
-                given.extend([*entry.statements, *self._doubts.verdicts(node_id)])
+                given.extend([*entry.statements, *self._suspicions.verdicts(node_id)])
         self._outbox.send_all(to, given, _DATAGRAMS_MAX)
         if not page.is_reply and any(self._is_behind(entry) for entry in page.entries):
             reply = DigestPage(

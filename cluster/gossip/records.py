@@ -35,7 +35,7 @@ class StatementTable:
     """The newest entry of each slot of each origin."""
 
     def __init__(self, ground: SharedBaseline = EMPTY_BASELINE) -> None:
-        self._ground = ground
+        self._baseline = ground
         self._held: dict[RecordSlot, dict[NodeId, VersionedEntry | None]] = {
             slot: {} for slot in RecordSlot
         }
@@ -60,7 +60,7 @@ class StatementTable:
         own = self._held[slot]
         if origin in own or slot is not RecordSlot.MEMBER:
             return own.get(origin)
-        return self._ground.held.get(origin)
+        return self._baseline.held.get(origin)
 
     def summaries(self) -> Iterator[tuple[NodeId, VersionedEntry]]:
         """Yield rack summaries with their origins."""
@@ -68,7 +68,7 @@ class StatementTable:
             if entry is not None:
                 yield origin, entry
 
-    def judge(self, statement: Statement) -> MergeOutcome:
+    def compare(self, statement: Statement) -> MergeOutcome:
         """Compare a statement with the stored entry, without verifying its signature."""
         entry = self.get(slot_of(statement.kind), statement.signer)
         version = NEVER if entry is None else entry.version
@@ -81,7 +81,7 @@ class StatementTable:
 
     def put(self, statement: Statement) -> MergeOutcome:
         """Merge a verified statement into the table."""
-        outcome = self.judge(statement)
+        outcome = self.compare(statement)
         if outcome in (MergeOutcome.NEWER, MergeOutcome.EQUIVOCATION):
             slot = slot_of(statement.kind)
             entry = self.get(slot, statement.signer)
@@ -99,8 +99,8 @@ class StatementTable:
     def bucket(self, bucket: int) -> list[tuple[NodeId, VersionedEntry]]:
         """The member entries of a bucket, by id."""
         ids = list(self._ids.get(bucket, ()))
-        if self._ground.buckets:
-            ids.extend(self._ground.buckets[bucket])
+        if self._baseline.buckets:
+            ids.extend(self._baseline.buckets[bucket])
         found = ((node_id, self.get(RecordSlot.MEMBER, node_id)) for node_id in sorted(ids))
         return [(node_id, entry) for node_id, entry in found if entry is not None]
 
@@ -112,7 +112,7 @@ class StatementTable:
         new: VersionedEntry | None,
     ) -> None:
         own = self._held[slot]
-        is_on_ground = slot is RecordSlot.MEMBER and origin in self._ground.held
+        is_on_ground = slot is RecordSlot.MEMBER and origin in self._baseline.held
         if new is None and not is_on_ground:
             own.pop(origin, None)
         else:

@@ -40,7 +40,7 @@ class IncarnationBackoff:
         """Whether repeated recent conflicts show that another process uses this node's key."""
         return self._count >= _CONTESTED_COUNT and now - self._last_seconds <= _RESET_SECONDS
 
-    def hear(self, seen: Version) -> None:
+    def record_version(self, seen: Version) -> None:
         """Record a version signed with the local key by an unknown incarnation."""
         self._seen = seen if self._seen is None else max(seen, self._seen)
 
@@ -78,46 +78,46 @@ class Refuter:
         self._own = own
         self._settings = settings
         self._outbox = outbox
-        self._beliefs = beliefs
-        self._doubts = doubts
+        self._merger = beliefs
+        self._suspicions = doubts
         self._detector = detector
-        self._contacts = contacts
+        self._reconnector = contacts
         self._rng = rng
-        self._rebirth = IncarnationBackoff()
+        self._backoff = IncarnationBackoff()
 
     def is_contested(self, now: float) -> bool:
         """Whether another process appears to use this node's key."""
-        return self._rebirth.is_contested(now)
+        return self._backoff.is_contested(now)
 
     @property
     def due_seconds(self) -> float:
         """When the next incarnation increase is due."""
-        return self._rebirth.due_seconds
+        return self._backoff.due_seconds
 
     def advance(self, now: float) -> None:
         """Supersede a conflicting incarnation, or refute a pending suspicion."""
-        version, self._beliefs.outlived = self._beliefs.outlived, None
+        version, self._merger.outlived = self._merger.outlived, None
         if version is not None:
-            self._rebirth.hear(version)
-        accused_by, self._doubts.accused_by = self._doubts.accused_by, None
-        outlived = self._rebirth.take(now)
+            self._backoff.record_version(version)
+        accused_by, self._suspicions.accused_by = self._suspicions.accused_by, None
+        outlived = self._backoff.take(now)
         if outlived is not None:
-            entry = self._beliefs.records.get(RecordSlot.MEMBER, self._own.node_id)
-            if entry is not None and (entry.is_equivocal or self._rebirth.is_contested(now)):
+            entry = self._merger.records.get(RecordSlot.MEMBER, self._own.node_id)
+            if entry is not None and (entry.is_equivocal or self._backoff.is_contested(now)):
                 self._outbox.emit(Equivocated(node_id=self._own.node_id, proof=entry.statements))
             statement = self._own.outlive(outlived)
             self._outbox.emit(PersistEpoch(epoch=self._own.epoch))
             self.announce(statement)
         elif accused_by is not None:
             self._detector.health.was_accused()
-            self._contacts.hurry(now)
+            self._reconnector.hurry(now)
             self.announce(self._own.refute())
 
     def announce(self, statement: Statement) -> None:
         """Broadcast a statement and send it directly to up to `direct_members_max` members."""
-        self._beliefs.records.put(statement)
+        self._merger.records.put(statement)
         self._outbox.spread(statement, BroadcastPriority.CLAIM)
-        members = self._beliefs.members
+        members = self._merger.members
         for member in members.draw(self._rng, self._settings.direct_members_max):
             if member.address is not None:
                 self._outbox.send(member.address, [statement])

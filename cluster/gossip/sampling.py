@@ -104,7 +104,7 @@ class ShuffledRoundRobin:
     """Round-robin over a `IndexedNodeSet`, reordered each round by a lazy Fisher-Yates shuffle."""
 
     def __init__(self, roll: IndexedNodeSet, rng: random.Random) -> None:
-        self._roll = roll
+        self._nodes = roll
         self._rng = rng
         self._generation = roll.generation
         self._known_count = 0
@@ -113,23 +113,23 @@ class ShuffledRoundRobin:
 
     def next(self) -> NodeId | None:
         """Return the next ID, or None if the set is empty."""
-        if not len(self._roll):
+        if not len(self._nodes):
             return None
         while True:
             self._take_in_newcomers()
             if not self._left_count:
                 self._known_count = 0
                 continue
-            node_id = self._roll.at(self._pull())
+            node_id = self._nodes.at(self._pull())
             if node_id is not None:
                 return node_id
 
     def _take_in_newcomers(self) -> None:
-        if self._generation != self._roll.generation:
-            self._generation = self._roll.generation
+        if self._generation != self._nodes.generation:
+            self._generation = self._nodes.generation
             self._known_count = self._left_count = 0
             self._moved.clear()
-        count = self._roll.places_count
+        count = self._nodes.places_count
         if not self._left_count:
             self._known_count, self._left_count = count, count
         for index in range(self._known_count, count):

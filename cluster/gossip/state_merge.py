@@ -67,21 +67,21 @@ class StateMerger:
         self.floors = dict(heads)
         self.records = StatementTable(ground)
         self.members = doubts.members
-        self._doubts = doubts
-        self._ground = ground
+        self._suspicions = doubts
+        self._baseline = ground
         self._introductions = {own.node_id: own.introduction}
         self._unmet: dict[NodeId, float] = {}
         """When each node without a member record was first trusted."""
         self._excluded: dict[NodeId, str] = {}
         self._pending: dict[NodeId, Statement] = {}
         self._wanted: dict[Address, dict[NodeId, None]] = {}
-        self._are_news = True
+        self._should_broadcast = True
         """Whether joins being merged should be rebroadcast."""
         self.summary_seconds: dict[NodeId, float] = {}
         """Arrival time of the latest rack summary, by origin."""
         self.outlived: Version | None = None
         """A version signed with the local key by an unknown incarnation."""
-        self.door = DatagramAuthenticator(
+        self.authenticator = DatagramAuthenticator(
             cluster_id=own.cluster_id,
             own_id=own.node_id,
             verifier=verifier,
@@ -89,7 +89,7 @@ class StateMerger:
             public_key_of=self._public_key_of,
         )
         for head in heads.values():
-            self.door.floor(head.node_id, head.member.epoch)
+            self.authenticator.floor(head.node_id, head.member.epoch)
         self.records.put(own.member)
 
     @property
@@ -112,7 +112,7 @@ class StateMerger:
             self._unmet.setdefault(node_id, now)
         waiting = self._pending.pop(node_id, None)
         if waiting is not None:
-            self.hear_words([waiting], Address(""), now, are_news=are_news)
+            self.merge_statements([waiting], Address(""), now, are_news=are_news)
 
     def is_known(self, node_id: NodeId) -> bool:
         """Whether the node's certificate is known."""
@@ -146,12 +146,12 @@ class StateMerger:
         self._excluded[node_id] = reason
         self._pending.pop(node_id, None)
         self.records.drop(node_id)
-        self._outbox.news.drop(broadcast_key(StatementKind.MEMBER, node_id, None))
-        self._outbox.news.drop(broadcast_key(StatementKind.SUMMARY, node_id, None))
-        self._doubts.withdraw(node_id)
+        self._outbox.broadcasts.drop(broadcast_key(StatementKind.MEMBER, node_id, None))
+        self._outbox.broadcasts.drop(broadcast_key(StatementKind.SUMMARY, node_id, None))
+        self._suspicions.withdraw(node_id)
         subject = self.members.get(node_id)
         if subject is not None and subject.status is not MemberStatus.REMOVED:
-            self._doubts.void(subject)
+            self._suspicions.void(subject)
             self._outbox.emit(self.members.change(subject, MemberStatus.REMOVED, reason, now))
 
     def forget(self, now: float) -> None:
@@ -171,7 +171,7 @@ class StateMerger:
         self._excluded.pop(introduction.node_id, None)
         self.trust(introduction, now)
 
-    def hear(self, statement: Statement, source: Address, now: float) -> None:
+    def merge_statement(self, statement: Statement, source: Address, now: float) -> None:
         """Validate and merge a received statement."""
         signer = statement.signer
         if signer in self._excluded:
@@ -180,11 +180,11 @@ class StateMerger:
             self._wait_for_chain(statement, source)
         else:
             try:
-                self._hear_known(statement, source, now)
+                self._merge_known(statement, source, now)
             except DecodeError:
                 self._outbox.reject(DropReason.MALFORMED, source)
 
-    def hear_words(
+    def merge_statements(
         self, words: Iterable[Statement], source: Address, now: float, *, are_news: bool
     ) -> None:
         """Merge statements received in a stream sync.
@@ -194,11 +194,11 @@ class StateMerger:
         """
         for word in words:
             if not self.is_known(word.signer):
-                self._keep_waiting(word)  # the certificate follows
+                self._buffer_unknown(word)  # the certificate follows
                 continue
-            self._are_news = are_news
-            self.hear(word, source, now)
-            self._are_news = True
+            self._should_broadcast = are_news
+            self.merge_statement(word, source, now)
+            self._should_broadcast = True
 
     def flush_wanted(self) -> None:
         """Request missing certificates, batched by source."""
@@ -210,7 +210,7 @@ class StateMerger:
 
     def _introduction(self, node_id: NodeId) -> MemberIdentity | None:
         own = self._introductions.get(node_id)
-        return self._ground.introductions.get(node_id) if own is None else own
+        return self._baseline.introductions.get(node_id) if own is None else own
 
     def _introduced(self, node_id: NodeId) -> MemberIdentity:
         known = self._introduction(node_id)
@@ -227,12 +227,12 @@ class StateMerger:
     def _wait_for_chain(self, statement: Statement, source: Address) -> None:
         if statement.kind not in (StatementKind.MEMBER, StatementKind.LEFT):
             self._outbox.reject(DropReason.UNKNOWN, source)
-        elif not self._keep_waiting(statement):
+        elif not self._buffer_unknown(statement):
             self._outbox.reject(DropReason.BUDGET, source)
         else:
             self._wanted.setdefault(source, {})[statement.signer] = None
 
-    def _keep_waiting(self, statement: Statement) -> bool:
+    def _buffer_unknown(self, statement: Statement) -> bool:
         """Buffer an unknown signer's newest member record; return False if that is not possible."""
         if statement.kind not in (StatementKind.MEMBER, StatementKind.LEFT):
             return False
@@ -243,21 +243,21 @@ class StateMerger:
             self._pending[statement.signer] = statement
         return True
 
-    def _hear_known(self, statement: Statement, source: Address, now: float) -> None:
+    def _merge_known(self, statement: Statement, source: Address, now: float) -> None:
         if statement.signer == self._own.node_id:
-            self._hear_of_own(statement, source, now)
+            self._merge_about_self(statement, source, now)
         elif statement.is_claim:
-            self._doubts.hear(
+            self._suspicions.handle_claim(
                 statement,
                 read_claim(statement.body),
                 lambda: self._verify(statement, source, now),
                 now,
             )
-        elif self.records.judge(statement) in (MergeOutcome.NEWER, MergeOutcome.EQUIVOCATION):
-            self._hear_record(statement, source, now)
+        elif self.records.compare(statement) in (MergeOutcome.NEWER, MergeOutcome.EQUIVOCATION):
+            self._handle_record(statement, source, now)
 
     def _verify(self, statement: Statement, source: Address, now: float) -> bool:
-        refusal = self.door.verify(
+        refusal = self.authenticator.verify(
             lambda: verify_statement(
                 statement,
                 cluster_id=self._own.cluster_id,
@@ -271,16 +271,16 @@ class StateMerger:
             self._outbox.reject(refusal, source)
         return refusal is None
 
-    def _hear_of_own(self, statement: Statement, source: Address, now: float) -> None:
+    def _merge_about_self(self, statement: Statement, source: Address, now: float) -> None:
         if statement.kind not in (StatementKind.MEMBER, StatementKind.LEFT):
             return
-        if self.records.judge(statement) not in (MergeOutcome.NEWER, MergeOutcome.EQUIVOCATION):
+        if self.records.compare(statement) not in (MergeOutcome.NEWER, MergeOutcome.EQUIVOCATION):
             return
         if self._verify(statement, source, now):
             self.records.put(statement)
             self.outlived = max(self.outlived or NEVER, statement.version)
 
-    def _hear_record(self, statement: Statement, source: Address, now: float) -> None:
+    def _handle_record(self, statement: Statement, source: Address, now: float) -> None:
         introduction = self._introduced(statement.signer)
         floor = self.floors.get(statement.signer, HighWaterMark(node_id=statement.signer))
         record: MemberRecord | None = None
@@ -319,7 +319,7 @@ class StateMerger:
                 member = self.members.get(statement.signer)
                 if member is not None:
                     member.state_body = read_state(statement.body)
-                    member.state_seconds = member.heard_seconds = now
+                    member.state_seconds = member.last_contact_seconds = now
                     member.state_version = statement.version
             case _:
                 self.summary_seconds[statement.signer] = now
@@ -328,7 +328,7 @@ class StateMerger:
     def _apply_member(self, statement: Statement, record: MemberRecord, now: float) -> None:
         introduction = self._introduced(statement.signer)
         member = self.members.get(statement.signer)
-        self.door.floor(statement.signer, statement.version.epoch)
+        self.authenticator.floor(statement.signer, statement.version.epoch)
         if member is None:
             member = Member(
                 introduction=introduction,
@@ -339,18 +339,18 @@ class StateMerger:
             )
             self.members.add(member)
             self._unmet.pop(member.node_id, None)
-            if self._are_news:
+            if self._should_broadcast:
                 self._outbox.spread(statement, BroadcastPriority.MEMBER)
             self._outbox.emit(
                 MemberChanged(
                     node_id=member.node_id, before=None, after=MemberStatus.ALIVE, reason="joined"
                 )
             )
-            for verdict in self._doubts.ripe(member.node_id):
-                self.hear(verdict, Address(""), now)
+            for verdict in self._suspicions.ripe(member.node_id):
+                self.merge_statement(verdict, Address(""), now)
             return
         is_restart = statement.version.epoch > member.version.epoch
-        self._doubts.void(member)
+        self._suspicions.void(member)
         member.is_quarantined = False
         is_move = member.record.addresses != record.addresses
         self.members.renew(member, introduction, record, statement.version)
@@ -370,7 +370,7 @@ class StateMerger:
             self._unmet.pop(statement.signer, None)
             self._outbox.spread(statement, BroadcastPriority.CLAIM)
             return
-        self._doubts.void(member)
+        self._suspicions.void(member)
         member.version = statement.version
         if member.status is not MemberStatus.LEFT:
             self._outbox.emit(self.members.change(member, MemberStatus.LEFT, "graceful leave", now))

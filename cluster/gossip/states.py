@@ -42,7 +42,7 @@ class StateExchange:
         """Send the local state to every live rack peer."""
         statement = self._own.say(StatementKind.STATE, (state,))
         self._records.put(statement)
-        for peer in self._members.mates:
+        for peer in self._members.rack_peers:
             if peer.address is not None:
                 self._outbox.send(peer.address, [statement])
 
@@ -50,8 +50,8 @@ class StateExchange:
         """Request overdue states from a rack peer whose own state is fresh."""
         self.due_seconds = now + self._settings.probe_interval_seconds
         limit = now - self._settings.state_pull_seconds
-        overdue = [member for member in self._members.mates if _is_overdue(member, limit)]
-        fresh = [member for member in self._members.mates if not _is_overdue(member, limit)]
+        overdue = [member for member in self._members.rack_peers if _is_overdue(member, limit)]
+        fresh = [member for member in self._members.rack_peers if not _is_overdue(member, limit)]
         if not overdue or not fresh:
             return
         chosen = self._rng.sample(overdue, min(_ENTRIES_MAX, len(overdue)))

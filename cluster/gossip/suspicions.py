@@ -45,13 +45,13 @@ class SuspicionTracker:
         """Suspect a member after a failed local probe."""
         if not member.is_here or not member.address:
             return
-        suspicion = self._doubt(member, began, "probe from this node failed", now)
+        suspicion = self._suspect(member, began, "probe from this node failed", now)
         is_enough = len(suspicion.accusers) >= _ACCUSERS_ENOUGH
         if suspicion.accuse(self._own.node_id, evidence, now) and not is_enough:
             self._claim(StatementKind.SUSPECT, member, evidence)
         self._hasten(member)
 
-    def hear(
+    def handle_claim(
         self, statement: Statement, claim: Claim, is_genuine: Callable[[], bool], now: float
     ) -> None:
         """Handle a peer's claim, verifying its signature only if it would change state."""
@@ -63,12 +63,12 @@ class SuspicionTracker:
         member = self.members.get(claim.subject)
         by = self.members.get(statement.signer)
         if member is None or by is None:
-            self._keep_early(statement, claim)
+            self._buffer_early_claim(statement, claim)
             return
         if not by.is_here:
             return
         if member.status is MemberStatus.FAILED:
-            self._hear_verdict(statement, claim, member, is_genuine)
+            self._collect_failure_claim(statement, claim, member, is_genuine)
         if not member.is_here:
             return
         if claim.subject_version != member.version or _is_counted(statement, claim, member):
@@ -78,7 +78,7 @@ class SuspicionTracker:
         # A probe timeout means that the accuser already waited one interval.
         is_silence = claim.evidence is Evidence.SILENCE
         started_at = now - self._settings.probe_interval_seconds if is_silence else now
-        suspicion = self._doubt(member, started_at, f"suspected by {by.introduction.name}", now)
+        suspicion = self._suspect(member, started_at, f"suspected by {by.identity.name}", now)
         suspicion.accuse(statement.signer, claim.evidence, now)
         self._hasten(member)
         member.claims[statement.signer] = statement
@@ -86,7 +86,7 @@ class SuspicionTracker:
             suspicion.gave_up[statement.signer] = None
         self._outbox.spread(statement, BroadcastPriority.CLAIM, claim.subject)
         quorum = min(self._settings.quorum_count, self.members.here_count)
-        if len(suspicion.gave_up) >= quorum and not self._was_heard(member, now):
+        if len(suspicion.gave_up) >= quorum and not self._had_contact(member, now):
             self._give_up(member, now)
 
     def withdraw(self, accuser: NodeId) -> None:
@@ -96,7 +96,7 @@ class SuspicionTracker:
                 member.suspicion.accusers.pop(accuser, None)
                 member.suspicion.gave_up.pop(accuser, None)
                 member.claims.pop(accuser, None)
-                self._outbox.news.drop(
+                self._outbox.broadcasts.drop(
                     broadcast_key(StatementKind.SUSPECT, accuser, member.node_id)
                 )
 
@@ -142,7 +142,9 @@ class SuspicionTracker:
     def void(self, member: Member) -> None:
         """Clear the suspicion and claims against a member."""
         for accuser in member.claims:
-            self._outbox.news.drop(broadcast_key(StatementKind.SUSPECT, accuser, member.node_id))
+            self._outbox.broadcasts.drop(
+                broadcast_key(StatementKind.SUSPECT, accuser, member.node_id)
+            )
         member.claims.clear()
         member.suspicion = None
 
@@ -151,12 +153,12 @@ class SuspicionTracker:
         ripe = [key for key in self._early if node_id in key]
         return [self._early.pop(key) for key in ripe]
 
-    def _keep_early(self, statement: Statement, claim: Claim) -> None:
+    def _buffer_early_claim(self, statement: Statement, claim: Claim) -> None:
         # With reordering, a joining node can receive a claim before its subject's record.
         if statement.kind is StatementKind.FAILED and len(self._early) < _EARLY_MAX:
             self._early[statement.signer, claim.subject] = statement
 
-    def _hear_verdict(
+    def _collect_failure_claim(
         self, statement: Statement, claim: Claim, member: Member, is_genuine: Callable[[], bool]
     ) -> None:
         """Collect up to a quorum of FAILED claims for nodes that join later."""
@@ -180,14 +182,14 @@ class SuspicionTracker:
         )
         return accused > _ACCUSED_FEW and 2 * accused > self.members.here_count
 
-    def _was_heard(self, member: Member, now: float) -> bool:
-        last_contact_seconds = member.heard_seconds
+    def _had_contact(self, member: Member, now: float) -> bool:
+        last_contact_seconds = member.last_contact_seconds
         return (
             last_contact_seconds is not None
             and now - last_contact_seconds < self._settings.suspicion_min_seconds
         )
 
-    def _doubt(self, member: Member, started_at: float, reason: str, now: float) -> Suspicion:
+    def _suspect(self, member: Member, started_at: float, reason: str, now: float) -> Suspicion:
         if member.suspicion is None:
             member.suspicion = Suspicion(version=member.version, began_seconds=started_at)
             member.flaps.add(now, self._settings.flap_half_life_seconds)
@@ -221,7 +223,7 @@ class SuspicionTracker:
             self._settings,
             own_id=self._own.node_id,
             others_count=self.members.here_count,
-            heard_seconds=member.heard_seconds,
+            heard_seconds=member.last_contact_seconds,
         )
 
     def _give_up(self, member: Member, now: float) -> None:

@@ -74,14 +74,14 @@ class Swim:
         self._own = LocalMember(identity, signer)
         self._members = MemberList(self._own.node_id, identity.introduction.rack, ground)
         self._outbox = Outbox(self._own, self._settings, self._members)
-        self._doubts = SuspicionTracker(
+        self._suspicions = SuspicionTracker(
             own=self._own, settings=self._settings, outbox=self._outbox, members=self._members
         )
-        self._beliefs = StateMerger(
+        self._merger = StateMerger(
             own=self._own,
             settings=self._settings,
             outbox=self._outbox,
-            doubts=self._doubts,
+            doubts=self._suspicions,
             verifier=verifier,
             heads=heads or {},
             ground=ground,
@@ -90,12 +90,12 @@ class Swim:
             settings=self._settings,
             outbox=self._outbox,
             members=self._members,
-            doubts=self._doubts,
-            records=self._beliefs.records,
+            doubts=self._suspicions,
+            records=self._merger.records,
             own_id=self._own.node_id,
             rng=rng,
         )
-        self._reconciler = Reconciler(self._beliefs.records, self._outbox, self._doubts, rng)
+        self._reconciler = Reconciler(self._merger.records, self._outbox, self._suspicions, rng)
         self._build_talk(tuple(seeds))
         self._due_seconds = math.inf
         self._gossip_seconds = 0.0
@@ -105,9 +105,9 @@ class Swim:
         """Start the timers and contact the seeds."""
         self._members.start(now)
         self._detector.start(now)
-        self.contacts.due_seconds = now
+        self.reconnector.due_seconds = now
         self._states.start(now)
-        self._heads.start(now)
+        self._high_water_marks.start(now)
         self._gossip_seconds = now
         self._run_timers(now)
         return self._finish(now)
@@ -121,7 +121,7 @@ class Swim:
             case Datagram(source=source, data=data):
                 self._receive(data, source, now)
             case PortUnreachable(address=address):
-                self._detector.hear_refused(address, now)
+                self._detector.handle_port_unreachable(address, now)
             case Backlog(waited_seconds=waited_seconds):
                 # Input can be seconds old even when timers fire on time.
                 if waited_seconds > self._settings.busy_seconds:
@@ -143,23 +143,29 @@ class Swim:
     def _next_due(self) -> float:
         if self._graceful_leave.is_over:
             return math.inf
-        parts = (self.contacts, self._states, self._heads, self._graceful_leave, self._defence)
+        parts = (
+            self.reconnector,
+            self._states,
+            self._high_water_marks,
+            self._graceful_leave,
+            self._refuter,
+        )
         due = min(self._detector.deadline(), *(part.due_seconds for part in parts))
-        end = self._doubts.next_end()
+        end = self._suspicions.next_end()
         if end is not None:
             due = min(due, max(end, self._detector.hush_until_seconds))
-        if self._outbox.news and self._members.here_count:
+        if self._outbox.broadcasts and self._members.here_count:
             due = min(due, self._gossip_seconds)
         return due
 
     @property
     def digest(self) -> int:
         """The membership digest, equal on nodes with the same member records."""
-        return self._beliefs.records.digest
+        return self._merger.records.digest
 
     def view(self, now: float) -> GossipView:
         """Return a full snapshot. `outlook` offers cheaper partial views."""
-        return self.outlook.view(now)
+        return self.queries.view(now)
 
     def words_about(self, node_ids: Iterable[NodeId]) -> tuple[Statement, ...]:
         """Return the statements to send with these nodes' certificates in a stream sync."""
@@ -181,29 +187,29 @@ class Swim:
         """
         was_alone = not self._members.here_count
         for introduction in introductions:
-            if not self._beliefs.is_excluded(introduction.node_id):
-                self._beliefs.trust(introduction, now, are_news=are_news)
-        self._beliefs.hear_words(words, source or Address(""), now, are_news=are_news)
+            if not self._merger.is_excluded(introduction.node_id):
+                self._merger.trust(introduction, now, are_news=are_news)
+        self._merger.merge_statements(words, source or Address(""), now, are_news=are_news)
         if was_alone and self._members.here_count:
             self._detector.arrive(now)
             self._arriving_until_seconds = now + self._settings.newcomer_seconds
-        if source is not None and not self.contacts.is_here_at(source):
+        if source is not None and not self.reconnector.is_here_at(source):
             self._outbox.send(source, [self._own.member, self._reconciler.summary()])
         return self._finish(now)
 
     def seek(self, seeds: Sequence[Address], now: float) -> list[Effect]:
         """Replace the seed addresses after name resolution."""
-        self.contacts.seek(seeds)
+        self.reconnector.seek(seeds)
         return self._finish(now)
 
     def exclude(self, node_id: NodeId, reason: str, now: float) -> list[Effect]:
         """Exclude a node that an operator removed or revoked."""
-        self._beliefs.exclude(node_id, reason, now)
+        self._merger.exclude(node_id, reason, now)
         return self._finish(now)
 
     def readmit(self, introduction: MemberIdentity, now: float) -> list[Effect]:
         """Readmit a removed node that has a new valid certificate."""
-        self._beliefs.readmit(introduction, now)
+        self._merger.readmit(introduction, now)
         return self._finish(now)
 
     def relay_operator_record(self, record: bytes, now: float) -> list[Effect]:
@@ -213,7 +219,7 @@ class Swim:
             Misuse: the record exceeds `OPAQUE_BYTES_MAX` and must go over a stream.
         """
         check_opaque(record)
-        self._answers.keep_record(record)
+        self._handlers.keep_record(record)
         self._outbox.spread_record(record)
         return self._finish(now)
 
@@ -226,7 +232,7 @@ class Swim:
         """Broadcast the rack summary. Only the rack's speaker calls this."""
         summary = RackSummary(rack=self._own.introduction.rack, payload=payload)
         statement = self._own.say(StatementKind.SUMMARY, summary_body(summary))
-        self._beliefs.records.put(statement)
+        self._merger.records.put(statement)
         self._outbox.spread(statement, BroadcastPriority.SUMMARY)
         return self._finish(now)
 
@@ -240,12 +246,12 @@ class Swim:
 
     def move(self, addresses: tuple[Address, ...], now: float) -> list[Effect]:
         """Advertise new addresses."""
-        self._defence.announce(self._own.move(addresses))
+        self._refuter.announce(self._own.move(addresses))
         return self._finish(now)
 
     def leave(self, now: float) -> list[Effect]:
         """Start a graceful leave; `LeaveEnded` signals completion."""
-        self._defence.announce(self._own.leave())
+        self._refuter.announce(self._own.leave())
         self._graceful_leave.begin(self._rng, now)
         return self._finish(now)
 
@@ -256,14 +262,14 @@ class Swim:
             settings=self._settings,
             outbox=self._outbox,
             members=self._members,
-            records=self._beliefs.records,
+            records=self._merger.records,
             rng=self._rng,
         )
-        self._heads = HighWaterMarkWriter(
+        self._high_water_marks = HighWaterMarkWriter(
             settings=self._settings,
             outbox=self._outbox,
             members=self._members,
-            floors=self._beliefs.floors,
+            floors=self._merger.floors,
         )
         self._graceful_leave = GracefulLeave(
             own=self._own,
@@ -272,7 +278,7 @@ class Swim:
             members=self._members,
             detector=self._detector,
         )
-        self.contacts = Reconnector(
+        self.reconnector = Reconnector(
             own=self._own,
             settings=self._settings,
             outbox=self._outbox,
@@ -281,42 +287,42 @@ class Swim:
             seeds=seeds,
             rng=self._rng,
         )
-        self._defence = Refuter(
+        self._refuter = Refuter(
             own=self._own,
             settings=self._settings,
             outbox=self._outbox,
-            beliefs=self._beliefs,
-            doubts=self._doubts,
+            beliefs=self._merger,
+            doubts=self._suspicions,
             detector=self._detector,
-            contacts=self.contacts,
+            contacts=self.reconnector,
             rng=self._rng,
         )
-        self._answers = GossipHandlers(
+        self._handlers = GossipHandlers(
             farewell=self._graceful_leave,
             settings=self._settings,
             outbox=self._outbox,
-            beliefs=self._beliefs,
+            beliefs=self._merger,
             detector=self._detector,
             reconciler=self._reconciler,
         )
-        self.outlook = GossipQueries(
+        self.queries = GossipQueries(
             own=self._own,
             settings=self._settings,
-            beliefs=self._beliefs,
+            beliefs=self._merger,
             detector=self._detector,
             farewell=self._graceful_leave,
-            defence=self._defence,
-            answers=self._answers,
+            defence=self._refuter,
+            answers=self._handlers,
         )
 
     def _receive(self, data: bytes, source: Address, now: float) -> None:
-        opened = self._beliefs.door.open(data, source, now)
+        opened = self._merger.authenticator.open(data, source, now)
         if isinstance(opened, DropReason):
             self._outbox.reject(opened, source)
             if opened is DropReason.UNKNOWN:
-                self.contacts.ask_stranger(claimed_sender(data), source, now)
+                self.reconnector.ask_stranger(claimed_sender(data), source, now)
             elif opened is DropReason.REPLAYED:
-                self._answers.answer_earlier_life(data, source, now)
+                self._handlers.answer_stale_incarnation(data, source, now)
             return
         try:
             messages = decode_payload(opened.payload)
@@ -327,20 +333,20 @@ class Swim:
             if not opened.is_signed and not isinstance(message, Statement | OperatorBroadcast):
                 self._outbox.reject(DropReason.NOT_ALLOWED, source)
                 return
-            self._answers.answer(message, opened, source, now)
+            self._handlers.answer(message, opened, source, now)
 
     def _run_timers(self, now: float) -> None:
         self._detector.advance(now)
         if now >= self._detector.hush_until_seconds:
-            self._doubts.expire(now)
-        if now >= self.contacts.due_seconds:
-            self.contacts.advance(now)
+            self._suspicions.expire(now)
+        if now >= self.reconnector.due_seconds:
+            self.reconnector.advance(now)
         if now >= self._states.due_seconds:
             self._states.advance(now)
-        if now >= self._heads.due_seconds:
-            self._heads.advance(now)
-            self._beliefs.forget(now)
-        if self._outbox.news and now >= self._gossip_seconds:
+        if now >= self._high_water_marks.due_seconds:
+            self._high_water_marks.advance(now)
+            self._merger.forget(now)
+        if self._outbox.broadcasts and now >= self._gossip_seconds:
             self._gossip(now)
         if now >= self._graceful_leave.due_seconds:
             self._graceful_leave.advance(now)
@@ -349,9 +355,9 @@ class Swim:
         """Finish a call and return its effects. Any call may be the first after a pause."""
         self._notice_pause(now)
         if not self._graceful_leave.is_begun:
-            self._defence.advance(now)
-        self._beliefs.flush_wanted()
-        self._heads.notice(now)
+            self._refuter.advance(now)
+        self._merger.flush_wanted()
+        self._high_water_marks.notice(now)
         if self._outbox.is_urgent:
             self._outbox.is_urgent = False
             self._gossip_seconds = min(self._gossip_seconds, now + self._settings.eager_seconds)
@@ -362,7 +368,7 @@ class Swim:
 
     def _gossip(self, now: float) -> None:
         # Gossip faster when claims pile up, as after a rack failure.
-        hurry = min(_HURRY_MAX, 1 + self._outbox.news.urgent_count // _URGENT_FEW)
+        hurry = min(_HURRY_MAX, 1 + self._outbox.broadcasts.urgent_count // _URGENT_FEW)
         self._gossip_seconds = now + self._settings.gossip_interval_seconds / hurry
         for member in self._members.draw(self._rng, self._settings.fanout_count):
             if member.address is not None:
@@ -377,10 +383,10 @@ class Swim:
         self._due_seconds = math.inf
         self._outbox.emit(Paused(pause_seconds=late))
         self._detector.begin_anew(now)
-        self._doubts.begin_anew(now)
+        self._suspicions.begin_anew(now)
         if not self._graceful_leave.is_begun and not is_arriving:
             # Refute preemptively: peers probably suspected this node during the pause.
-            self._defence.announce(self._own.refute())
+            self._refuter.announce(self._own.refute())
         for member in self._members.draw(self._rng, self._settings.fanout_count):
             if member.address is not None:
                 self._outbox.send(member.address, [self._reconciler.summary()])

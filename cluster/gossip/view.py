@@ -3,6 +3,7 @@
 from collections.abc import Iterable, Mapping
 from dataclasses import field
 
+from cluster._compat import FieldAlias
 from cluster.base.fields import DecodeError
 from cluster.base.ids import NodeId, NodeName, RackId
 from cluster.base.structs import base_dataclass, dataclass
@@ -39,6 +40,7 @@ class MemberView:
     state: bytes | None = field(repr=False)
     state_age_seconds: float | None
     state_version: Version
+    contact_age_seconds = FieldAlias[float | None]("heard_age_seconds")
 
     @property
     def is_here(self) -> bool:
@@ -112,13 +114,15 @@ def view_member(member: Member, settings: GossipSettings, now: float) -> MemberV
     suspicion = member.suspicion
     return MemberView(
         node_id=member.node_id,
-        name=member.introduction.name,
-        rack=member.introduction.rack,
+        name=member.identity.name,
+        rack=member.identity.rack,
         address=member.address,
         version=member.version,
         status=member.shown(now, settings),
         status_age_seconds=now - member.changed_seconds,
-        heard_age_seconds=None if member.heard_seconds is None else now - member.heard_seconds,
+        heard_age_seconds=None
+        if member.last_contact_seconds is None
+        else now - member.last_contact_seconds,
         accusers=() if suspicion is None else tuple(suspicion.accusers),
         flaps_ratio=member.flaps.score(now, settings.flap_half_life_seconds),
         is_quarantined=member.is_quarantined,
@@ -131,7 +135,7 @@ def view_member(member: Member, settings: GossipSettings, now: float) -> MemberV
 
 def is_speaker(own: LocalMember, members: MemberList) -> bool:
     """Whether the local node has the lowest live ID in its rack, and so publishes the summary."""
-    return all(own.node_id < peer.node_id for peer in members.mates)
+    return all(own.node_id < peer.node_id for peer in members.rack_peers)
 
 
 def view_racks(

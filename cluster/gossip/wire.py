@@ -172,7 +172,7 @@ def _read_state_digest(fields: Fields) -> StateDigest:
     return StateDigest(entries=tuple(_read_entry(entry) for entry in entries))
 
 
-def _read_operator_news(fields: Fields) -> OperatorBroadcast:
+def _read_operator_record(fields: Fields) -> OperatorBroadcast:
     return OperatorBroadcast(record=read_bytes(take(fields, 1)[0]))
 
 
@@ -196,7 +196,7 @@ _READERS: dict[int, Callable[[Fields], Message | None]] = {
     6: _read_summary,
     7: _read_page,
     8: _read_state_digest,
-    9: _read_operator_news,
+    9: _read_operator_record,
     10: _read_application,
     11: _read_statement,
 }

@@ -121,7 +121,7 @@ class _Evaluation:
         key = (record.node_id, record.invite_serial)
         if key in self._standing:
             return True
-        if refused := self._judge(record):
+        if refused := self._validate(record):
             self._flagged.append(FlaggedAdmission(admission=admission, refused=refused))
             return False
         self._standing[key] = admission
@@ -163,7 +163,7 @@ class _Evaluation:
             pairs=frozenset(self._standing),
         )
 
-    def _judge(self, record: AdmissionRecord) -> ValidationFailure | None:
+    def _validate(self, record: AdmissionRecord) -> ValidationFailure | None:
         invite = self._invites.get(record.invite_serial)
         if invite is None:
             line = f"{record.name} joined with an unknown invite"

@@ -108,7 +108,7 @@ def read_log(
     reading.find_operators(read_certificate)
     reading.check_signatures()
     reading.link()
-    reading.judge_powers()
+    reading.check_revocations()
     reading.drop_revoked_operators()
     return reading.result()
 
@@ -134,7 +134,7 @@ class _LogEvaluation:
         for signed in self._records:
             if not isinstance(signed.record.statement, OperatorAdded):
                 continue
-            result = self._judge_operator(signed.record.statement, read_certificate)
+            result = self._validate_operator(signed.record.statement, read_certificate)
             if isinstance(result, ValidationFailure):
                 self._refuse(signed, result)
             else:
@@ -168,7 +168,7 @@ class _LogEvaluation:
                 line = f"operator record {record.sequence} should have sequence number {expected}"
                 self._refuse(signed, ValidationFailure(rule=ValidationRule.CHAIN_ORDER, line=line))
 
-    def judge_powers(self) -> None:
+    def check_revocations(self) -> None:
         """Reject operator revocations not signed by the CA (rule 2)."""
         serials = {operator.serial for operator in self._operators.values()}
         for signed in self._signed.values():
@@ -236,7 +236,7 @@ class _LogEvaluation:
             ),
         )
 
-    def _judge_operator(
+    def _validate_operator(
         self, statement: OperatorAdded, read_certificate: CertificateReader
     ) -> OperatorIdentity | ValidationFailure:
         try:

@@ -30,9 +30,9 @@ class AdmissionStore:
     ) -> None:
         self._cluster_id = cluster_id
         self._chains = chains
-        self._dossiers = dossiers
+        self._record_store = dossiers
         self._verifier = verifier
-        self._kept = Admissions()
+        self._admissions = Admissions()
         self._new: list[SignedAdmission] = []
         self._waiting: dict[bytes, SignedAdmission] = {}
         self._same: Counter[tuple[int, NodeId, NodeId]] = Counter()
@@ -53,7 +53,7 @@ class AdmissionStore:
             return False
         self._same[same] += 1
         self._new.append(admission)
-        self._dossiers.keep_admission(record.node_id, record.admitted_by, encoded)
+        self._record_store.keep_admission(record.node_id, record.admitted_by, encoded)
         return True
 
     def vouches(self, admission: SignedAdmission, who: NodeIdentity) -> bool:
@@ -70,15 +70,15 @@ class AdmissionStore:
         return [
             admission
             for encoded, admission in waiting.items()
-            if not self._dossiers.has(encoded) and self.take(admission, encoded)
+            if not self._record_store.has(encoded) and self.take(admission, encoded)
         ]
 
     def all(self) -> Admissions:
         """Return all stored admissions."""
         if self._new:
-            self._kept = self._kept.merge(self._new)
+            self._admissions = self._admissions.merge(self._new)
             self._new.clear()
-        return self._kept
+        return self._admissions
 
     def _is_signed(
         self, admission: SignedAdmission, admitter: Mapping[bytes, tuple[Chain, NodeIdentity]]

@@ -29,7 +29,7 @@ class CertificateStore:
     """Validated certificate chains by node."""
 
     def __init__(self, judge: ChainValidator) -> None:
-        self._judge = judge
+        self._validate = judge
         self.by_node: dict[NodeId, dict[bytes, ValidatedChain]] = {}
         """Keyed by chain hash, because an invite holder can choose any serial number."""
         self.invites: dict[int, IssuingRights] = {}
@@ -54,7 +54,7 @@ class CertificateStore:
         `known_as` looks up a member's identity; `is_vouched` reports whether a node was admitted.
         """
         try:
-            identity = self._judge(chain)
+            identity = self._validate(chain)
         except Malformed:
             return None
         if isinstance(identity, ValidationFailure):

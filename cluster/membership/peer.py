@@ -60,14 +60,14 @@ class LogSyncTimer:
 
     def __init__(self, rng: random.Random) -> None:
         self._rng = rng
-        self.has_lost_papers = False
+        self.has_lost_records = False
         """Set before `start` if records were lost on disk; cleared by a successful sync."""
         self.due_seconds = math.inf
 
     def start(self, now: float) -> None:
         """Schedule the first sync."""
         wait_seconds = _PACE_SECONDS * self._rng.random()
-        self.due_seconds = now if self.has_lost_papers else now + wait_seconds
+        self.due_seconds = now if self.has_lost_records else now + wait_seconds
 
     def take_turn(self, now: float) -> bool:
         """Return whether a sync is due and, if so, schedule the next."""
@@ -76,13 +76,13 @@ class LogSyncTimer:
         self._wait(now)
         return True
 
-    def hear_answer(self, now: float) -> None:
+    def record_sync(self, now: float) -> None:
         """Record a successful sync. Every sync includes missing operator records."""
-        self.has_lost_papers = False
+        self.has_lost_records = False
         self._wait(now)
 
     def _wait(self, now: float) -> None:
-        pace_seconds = _PACE_AFTER_LOSS_SECONDS if self.has_lost_papers else _PACE_SECONDS
+        pace_seconds = _PACE_AFTER_LOSS_SECONDS if self.has_lost_records else _PACE_SECONDS
         # Wide jitter desynchronizes nodes that joined together.
         self.due_seconds = now + pace_seconds * (0.5 + self._rng.random())
 
@@ -170,10 +170,10 @@ class Peer:
         self.gossip = swim
         """For queries only; make changes through this object."""
         self._roster = roster
-        roster.chain_named_by = swim.outlook.chain_named_by
+        roster.chain_named_by = swim.queries.chain_named_by
         self._own = own
         self._rng = rng
-        self.comparing = LogSyncTimer(rng)
+        self.sync_timer = LogSyncTimer(rng)
         self._asked: dict[Address, float] = {}
 
     @property
@@ -190,7 +190,7 @@ class Peer:
             effects += self._relay(record, now)
         effects += self._obey(self._roster.found(now_unix_seconds=now_unix_seconds), None, now)
         effects += self._translate(self.gossip.start(now), now)
-        self.comparing.start(now)
+        self.sync_timer.start(now)
         return effects
 
     def receive(self, came: Input, now: float) -> list[Effect]:
@@ -200,14 +200,14 @@ class Peer:
     def advance(self, now: float) -> list[Effect]:
         """Run due timers."""
         effects = self._translate(self.gossip.advance(now), now)
-        if self.gossip.deadline() is not None and self.comparing.take_turn(now):
+        if self.gossip.deadline() is not None and self.sync_timer.take_turn(now):
             effects += self._offer((), 1, now)
         return effects
 
     def deadline(self) -> float | None:
         """Return when `advance` is next due; None after leaving."""
         due = self.gossip.deadline()
-        return None if due is None else min(due, self.comparing.due_seconds)
+        return None if due is None else min(due, self.sync_timer.due_seconds)
 
     def view(self, now: float) -> PeerView:
         """Return a snapshot of cluster membership."""
@@ -295,10 +295,10 @@ class Peer:
         return build_sync_request(
             exchange.node_ids,
             marks=self._roster.marks(),
-            papers=(*words, *exchange.offered, *self._roster.own_papers()),
+            papers=(*words, *exchange.offered, *self._roster.local_records()),
         )
 
-    def hear_papers(
+    def merge_records(
         self, parts: Sequence[bytes], source: Address | None, now: float, *, are_news: bool = True
     ) -> list[Effect]:
         """Merge records from a sync or the local operator.
@@ -306,15 +306,15 @@ class Peer:
         Clear `are_news` for a full sync, so that its statements are not rebroadcast.
         """
         if source is not None:
-            self.comparing.hear_answer(now)
+            self.sync_timer.record_sync(now)
         delta = self._roster.learn(decode_membership_records(parts))
         return self._obey(delta, source, now, words=parse_statements(parts), are_news=are_news)
 
-    def hear_operator(
+    def submit_operator_record(
         self, record: SignedRecord, now: float
     ) -> tuple[list[Effect], ValidationFailure | None]:
         """Apply and broadcast a locally submitted operator record, or return its rejection."""
-        refused = self._roster.judge_record(record)
+        refused = self._roster.validate_record(record)
         if refused is not None:
             return [], refused
         addresses = {member.node_id: member.address for member in self.gossip.view(now).members}
@@ -332,7 +332,7 @@ class Peer:
         """Push local records, such as a renewed certificate, to several members."""
         delta = self._roster.learn(papers)
         effects = self._obey(delta, None, now)
-        return effects + self._offer(self._roster.own_papers(), _OFFERS, now)
+        return effects + self._offer(self._roster.local_records(), _OFFERS, now)
 
     def seek(self, seeds: Sequence[Address], now: float) -> list[Effect]:
         """Replace the seed addresses."""
@@ -366,12 +366,12 @@ class Peer:
                 case FetchCertificates(ask=ask, node_ids=node_ids):
                     translated.append(StartSync(ask=ask, node_ids=node_ids))
                 case OperatorRecordReceived(record=record, source=source):
-                    translated += self._hear_record(record, source, now)
+                    translated += self._handle_record(record, source, now)
                 case _:
                     translated.append(effect)
         return translated
 
-    def _hear_record(self, data: bytes, source: Address, now: float) -> list[Effect]:
+    def _handle_record(self, data: bytes, source: Address, now: float) -> list[Effect]:
         try:
             paper = decode_membership_record(data)
         except Malformed:
@@ -400,8 +400,8 @@ class Peer:
     ) -> list[Effect]:
         """Apply a roster change, exclusions before additions."""
         effects: list[Effect] = []
-        if delta.papers:
-            effects.append(PersistRecords(papers=delta.papers))
+        if delta.membership_records:
+            effects.append(PersistRecords(papers=delta.membership_records))
         for record in delta.records:
             effects += self._relay(record, now)
             effects.append(OperatorRecordAccepted(record=record))

@@ -10,7 +10,7 @@ class RecordStore:
     """Encoded membership records, indexed by node and fingerprint."""
 
     def __init__(self) -> None:
-        self._papers: dict[bytes, bytes] = {}
+        self._encoded_records: dict[bytes, bytes] = {}
         """Keyed by fingerprint."""
         self._of_node: dict[NodeId, list[bytes]] = {}
         self._admitters: dict[NodeId, list[NodeId]] = {}
@@ -19,34 +19,34 @@ class RecordStore:
 
     def has(self, encoded: bytes) -> bool:
         """Whether this record is stored."""
-        return fingerprint_of(encoded) in self._papers
+        return fingerprint_of(encoded) in self._encoded_records
 
     def lacking(self, marks: Iterable[bytes]) -> tuple[bytes, ...]:
         """Return the fingerprints that match no stored record."""
-        return tuple(mark for mark in marks if mark not in self._papers)
+        return tuple(mark for mark in marks if mark not in self._encoded_records)
 
     def by_marks(self, marks: Iterable[bytes]) -> tuple[bytes, ...]:
         """Return the stored records with these fingerprints."""
         requested = frozenset(marks)
         stored = (*self._records, *(mark for marks in self._of_node.values() for mark in marks))
-        return tuple(self._papers[mark] for mark in stored if mark in requested)
+        return tuple(self._encoded_records[mark] for mark in stored if mark in requested)
 
     def marks(self) -> tuple[bytes, ...]:
         """Return the fingerprints of all stored records."""
-        return tuple(self._papers)
+        return tuple(self._encoded_records)
 
     def keep_chain(self, node_id: NodeId, encoded: bytes) -> None:
         """Store a node's certificate chain."""
-        self._keep(self._of_node.setdefault(node_id, []), encoded)
+        self._store(self._of_node.setdefault(node_id, []), encoded)
 
     def keep_admission(self, node_id: NodeId, admitted_by: NodeId, encoded: bytes) -> None:
         """Store a node's admission."""
-        self._keep(self._of_node.setdefault(node_id, []), encoded)
+        self._store(self._of_node.setdefault(node_id, []), encoded)
         self._admitters.setdefault(node_id, []).append(admitted_by)
 
     def keep_record(self, encoded: bytes) -> None:
         """Store an operator record."""
-        self._keep(self._records, encoded)
+        self._store(self._records, encoded)
 
     def records(self, marks: Iterable[bytes] = ()) -> tuple[bytes, ...]:
         """Return operator records whose fingerprints are not in `marks`."""
@@ -69,14 +69,14 @@ class RecordStore:
             node_id for node_id in requested if not has.issuperset(self._of_node.get(node_id, ()))
         )
 
-    def _keep(self, place: list[bytes], encoded: bytes) -> None:
+    def _store(self, place: list[bytes], encoded: bytes) -> None:
         mark = fingerprint_of(encoded)
-        self._papers[mark] = encoded
+        self._encoded_records[mark] = encoded
         place.append(mark)
 
     def _lacking(self, stored: Iterable[bytes], marks: Iterable[bytes]) -> tuple[bytes, ...]:
         has = frozenset(marks)
-        return tuple(self._papers[mark] for mark in stored if mark not in has)
+        return tuple(self._encoded_records[mark] for mark in stored if mark not in has)
 
     def _with_admitters(self, node_ids: Iterable[NodeId]) -> dict[NodeId, None]:
         expanded: dict[NodeId, None] = {}

@@ -39,7 +39,7 @@ _LOST = "its admission is no longer valid; an operator can approve it"
 
 @dataclass(slots=True)
 class _Change:
-    papers: list[MembershipRecord] = field(default_factory=list)
+    records: list[MembershipRecord] = field(default_factory=list)
     is_log_new: bool = False
 
 
@@ -60,15 +60,15 @@ class Roster:
         self._own = own
         self._signer = signer
         self._verifier = CachingVerifier(verifier)
-        self._judge_chain = judge_chain
+        self._validate_chain = judge_chain
         self._read_certificate = read_certificate
-        self._dossiers = RecordStore()
-        self._shown = CertificateStore(judge_chain)
-        self._chains = self._shown.by_node
+        self._record_store = RecordStore()
+        self._certificate_store = CertificateStore(judge_chain)
+        self._chains = self._certificate_store.by_node
         self._admissions = AdmissionStore(
             cluster_id=authority.cluster_id,
             chains=self._chains,
-            dossiers=self._dossiers,
+            dossiers=self._record_store,
             verifier=self._verifier,
         )
         self._records: tuple[SignedRecord, ...] = ()
@@ -90,7 +90,7 @@ class Roster:
 
     def identity_by(self, chain: Chain) -> NodeIdentity | None:
         """Return the identity if this is any valid chain of a member."""
-        identity = self._shown.identity_by(chain)
+        identity = self._certificate_store.identity_by(chain)
         if identity is None or identity.node_id not in self._standing:
             return None
         valid, _ = self._standing_of(identity.node_id)
@@ -134,12 +134,12 @@ class Roster:
 
     def may_come(self, chain: Chain, *, now_unix_seconds: int) -> bool:
         """Whether this chain qualifies for a new admission. Raises `Malformed` if unparsable."""
-        result = self._judge_chain(chain)
+        result = self._validate_chain(chain)
         if isinstance(result, ValidationFailure) or self.identity_by(chain) is not None:
             return False
         return bool(self._decide([result], now_unix_seconds)[0])
 
-    def judge_record(self, record: SignedRecord) -> ValidationFailure | None:
+    def validate_record(self, record: SignedRecord) -> ValidationFailure | None:
         """Validate an operator record against the log; return None if valid."""
         log = self._read_with(record)
         return next(
@@ -157,12 +157,12 @@ class Roster:
 
     def marks(self) -> tuple[bytes, ...]:
         """Return the fingerprints of all stored records."""
-        return self._dossiers.marks()
+        return self._record_store.marks()
 
     @property
     def dossiers(self) -> RecordStore:
         """The store of encoded records."""
-        return self._dossiers
+        return self._record_store
 
     def give(self, node_ids: Iterable[NodeId], marks: Iterable[bytes] = ()) -> tuple[bytes, ...]:
         """Return records not in `marks` for these nodes, or for all nodes if none is given.
@@ -170,15 +170,15 @@ class Roster:
         Operator records always come first, because they may contain revocations.
         """
         has = tuple(marks)
-        return (*self.give_records(has), *self._dossiers.about(node_ids, has))
+        return (*self.give_records(has), *self._record_store.about(node_ids, has))
 
     def give_records(self, marks: Iterable[bytes] = ()) -> tuple[bytes, ...]:
         """Return operator records not in `marks`. Excluded nodes may receive these too."""
-        return self._dossiers.records(marks)
+        return self._record_store.records(marks)
 
-    def own_papers(self) -> tuple[bytes, ...]:
+    def local_records(self) -> tuple[bytes, ...]:
         """Return the local node's records, followed by those of its admitters."""
-        return self._dossiers.about((self._own.node_id,))
+        return self._record_store.about((self._own.node_id,))
 
     def learn(
         self, papers: Iterable[MembershipRecord], *, are_welcome: bool = False
@@ -189,22 +189,22 @@ class Roster:
         """
         change = _Change()
         encoded = {encode_membership_record(record): record for record in papers}
-        new = {key: record for key, record in encoded.items() if not self._dossiers.has(key)}
+        new = {key: record for key, record in encoded.items() if not self._record_store.has(key)}
         # Store chains first, because admissions depend on them.
         admissions = {k: record for k, record in new.items() if isinstance(record, SignedAdmission)}
         for key, paper in new.items():
             if isinstance(paper, Chain) and self._take_chain(
                 paper, key, admissions.values(), is_welcome=are_welcome
             ):
-                change.papers.append(paper)
+                change.records.append(paper)
         for key, admission in admissions.items():
             if self._admissions.take(admission, key):
-                change.papers.append(admission)
-        change.papers.extend(self._admissions.take_waiting())
+                change.records.append(admission)
+        change.records.extend(self._admissions.take_waiting())
         records = self._take_records(
             [record for record in new.values() if isinstance(record, SignedRecord)]
         )
-        change.papers.extend(records)
+        change.records.extend(records)
         change.is_log_new = bool(records)
         return self._conclude(change)
 
@@ -217,7 +217,9 @@ class Roster:
             Malformed: a chain cannot be parsed.
         """
         results = {
-            chain: self._judge_chain(chain) for chain in chains if self.identity_by(chain) is None
+            chain: self._validate_chain(chain)
+            for chain in chains
+            if self.identity_by(chain) is None
         }
         refused = {
             chain: who for chain, who in results.items() if isinstance(who, ValidationFailure)
@@ -265,7 +267,7 @@ class Roster:
         is_welcome: bool,
     ) -> bool:
         """Store a valid chain within the limits; `beside` has the accompanying admissions."""
-        identity = self._shown.take(
+        identity = self._certificate_store.take(
             chain,
             known_as=self.identity_of,
             is_vouched=lambda who: (
@@ -278,7 +280,7 @@ class Roster:
             ),
         )
         if identity is not None:
-            self._dossiers.keep_chain(identity.node_id, encoded)
+            self._record_store.keep_chain(identity.node_id, encoded)
         return identity is not None
 
     def _take_records(self, records: Sequence[SignedRecord]) -> list[SignedRecord]:
@@ -294,9 +296,11 @@ class Roster:
             taken = [record for record in fresh.values() if record.hash not in dropped]
             self._records = merge_records(self._records, taken)
             for record in taken:
-                self._dossiers.keep_record(encode_membership_record(record))
+                self._record_store.keep_record(encode_membership_record(record))
         rest = (
-            record for record in records if not self._dossiers.has(encode_membership_record(record))
+            record
+            for record in records
+            if not self._record_store.has(encode_membership_record(record))
         )
         return [*taken, *(record for record in rest if self._take_record(record))]
 
@@ -311,7 +315,7 @@ class Roster:
         if record.hash in self._read_with(record).dropped:
             return False
         self._records = merge_records(self._records, [record])
-        self._dossiers.keep_record(encode_membership_record(record))
+        self._record_store.keep_record(encode_membership_record(record))
         return True
 
     def _read_with(self, record: SignedRecord) -> OperatorLog:
@@ -336,7 +340,7 @@ class Roster:
         )
 
     def _conclude(self, change: _Change) -> RosterDelta:
-        if not change.papers:
+        if not change.records:
             return EMPTY_DELTA
         records: tuple[SignedRecord, ...] = ()
         if change.is_log_new:
@@ -350,17 +354,17 @@ class Roster:
             introduced=introduced,
             readmitted=readmitted,
             excluded=excluded,
-            papers=tuple(change.papers),
+            papers=tuple(change.records),
             records=records,
             alarms=self._new_alarms(),
         )
 
     def _settle(self) -> None:
-        made_of = (self._admissions.all(), len(self._shown.invites), self.log.approved)
+        made_of = (self._admissions.all(), len(self._certificate_store.invites), self.log.approved)
         if made_of != self._weighed:
             self._weighed = made_of
             self.settlement = evaluate_admissions(
-                made_of[0], invites=self._shown.invites, approved=self.log.approved
+                made_of[0], invites=self._certificate_store.invites, approved=self.log.approved
             )
 
     def _compare(
@@ -392,7 +396,7 @@ class Roster:
             self._out[node_id] = "revoked by an operator"
             if node_id not in was_out:
                 excluded.append((node_id, self._out[node_id]))
-        self._shown.count_strangers(self._standing.keys())
+        self._certificate_store.count_strangers(self._standing.keys())
         return tuple(introduced), tuple(readmitted), tuple(excluded)
 
     def _standing_of(self, node_id: NodeId) -> tuple[tuple[ValidatedChain, ...], str | None]:

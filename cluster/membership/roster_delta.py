@@ -1,5 +1,6 @@
 """Changes to the roster."""
 
+from cluster._compat import FieldAlias
 from cluster.base.ids import NodeId
 from cluster.base.structs import dataclass
 from cluster.gossip.members import MemberIdentity
@@ -20,6 +21,7 @@ class RosterDelta:
     records: tuple[SignedRecord, ...] = ()
     """New valid operator records to relay and apply."""
     alarms: tuple[str, ...] = ()
+    membership_records = FieldAlias[tuple[MembershipRecord, ...]]("papers")
 
     def joined(self, other: "RosterDelta") -> "RosterDelta":
         """Return these changes followed by `other`."""
@@ -27,7 +29,7 @@ class RosterDelta:
             introduced=(*self.introduced, *other.introduced),
             excluded=(*self.excluded, *other.excluded),
             readmitted=(*self.readmitted, *other.readmitted),
-            papers=(*self.papers, *other.papers),
+            papers=(*self.membership_records, *other.membership_records),
             records=(*self.records, *other.records),
             alarms=(*self.alarms, *other.alarms),
         )

@@ -50,7 +50,7 @@ def narrow_sync(wish: StartSync, peer: Peer, own_id: NodeId) -> StartSync | None
     roster = peer.roster
     if not wish.node_ids:
         # Gossip contact is not enough: certificates are presented only over a stream.
-        is_met = peer.gossip.contacts.is_here_at(wish.ask) and roster.is_own_accepted
+        is_met = peer.gossip.reconnector.is_here_at(wish.ask) and roster.is_own_accepted
         return None if is_met else wish
     left = tuple(
         node_id

@@ -57,7 +57,7 @@ def make_peer(
         heads=remembered.heads,
     )
     peer = Peer(swim=swim, roster=roster, own=identity, rng=rng)
-    peer.comparing.has_lost_papers = remembered.is_cut
+    peer.sync_timer.has_lost_records = remembered.is_cut
     return peer
 
 

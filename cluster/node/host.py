@@ -84,15 +84,15 @@ class EpochGate:
 
     def __init__(self, peer: Peer, writing: ClusterStateWriter) -> None:
         self._peer = peer
-        self._writing = writing
+        self._writer = writing
 
     def receive(self, came: Input, now: float) -> list[Effect]:
         """Handle a network input."""
-        return drop_blocked_sends(self._peer.receive(came, now), self._writing)
+        return drop_blocked_sends(self._peer.receive(came, now), self._writer)
 
     def advance(self, now: float) -> list[Effect]:
         """Run due timers."""
-        return drop_blocked_sends(self._peer.advance(now), self._writing)
+        return drop_blocked_sends(self._peer.advance(now), self._writer)
 
     def deadline(self) -> float | None:
         """Return when `advance` is next due."""
@@ -144,12 +144,12 @@ class ClusterHost:
         self._clock = clock
         self._unix_clock = unix_clock
         self._rng = rng
-        self._hear = hear
+        self._on_effect = hear
         self._answers = dict(answers or {})
         self._udp_socket, self._tcp_socket = sockets
-        self._keeping = ClusterStateStore(state_folder)
+        self._state_store = ClusterStateStore(state_folder)
         self._seeds = Seeds((*settings.seeds, *keys.seeds))
-        self._writing = ClusterStateWriter(self._keeping, lambda line: hear(Alarm(line=line)))
+        self._writer = ClusterStateWriter(self._state_store, lambda line: hear(Alarm(line=line)))
         self._left = trio.Event()
         self.informed_count = 0
         self.withdrawn: str | None = None
@@ -165,16 +165,16 @@ class ClusterHost:
             answer=self._answer,
             is_at_member=MemberHosts(lambda: self._seeds.places(self._places()).values()),
         )
-        self._reception = JoinBatcher(self._meet, clock, lambda: self.stream_server.has_room)
+        self._join_batcher = JoinBatcher(self._meet, clock, lambda: self.stream_server.has_room)
         self.stream_client = StreamClient(
             context=tls.client_context(folder, keys.authority),
             introduce=self._introduce,
             bind_host=split_address(_bound(self._udp_socket))[0],
         )
-        self._exchanges = SyncRunner(
+        self._sync_runner = SyncRunner(
             self._exchange, self._narrow, lambda: self.stream_client.kept_address
         )
-        self._announced = AdvertisedAddress(_bound(self._udp_socket), settings.advertise)
+        self._advertised = AdvertisedAddress(_bound(self._udp_socket), settings.advertise)
         self._address = own_address(_bound(self._udp_socket), None, ())
 
     async def run(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
@@ -184,12 +184,12 @@ class ClusterHost:
             StorageError: startup state could not be read or written; nothing was sent.
         """
         remembered = await trio.to_thread.run_sync(
-            self._keeping.begin, self.keys.identity.node_id, abandon_on_cancel=True
+            self._state_store.begin, self.keys.identity.node_id, abandon_on_cancel=True
         )
         self.losses = remembered.losses
         for note in (*remembered.notes, *remembered.losses):
-            self._hear(Alarm(line=note))
-        await self._seeds.look()
+            self._on_effect(Alarm(line=note))
+        await self._seeds.refresh()
         self._address = await self._find_address()
         self._seeds.remember(remembered.addresses, self._rng)
         # Use a thread: revalidating stored records takes 0.3 ms each.
@@ -198,7 +198,7 @@ class ClusterHost:
         self.peer = await trio.to_thread.run_sync(partial(make, seeds=self._seeds.all))
         self.datagrams = UdpDriver[Effect](
             udp_socket=self._udp_socket,
-            core=EpochGate(self.peer, self._writing),
+            core=EpochGate(self.peer, self._writer),
             carry_out=self._carry_out,
             clock=self._clock,
             unix_clock=self._unix_clock,
@@ -206,9 +206,9 @@ class ClusterHost:
         async with trio.open_nursery() as nursery:
             await nursery.start(self.stream_server.run, [self._tcp_socket])
             nursery.start_soon(self.stream_client.run)
-            nursery.start_soon(self._exchanges.run)
-            nursery.start_soon(self._writing.run)
-            nursery.start_soon(self._look_for_ever)
+            nursery.start_soon(self._sync_runner.run)
+            nursery.start_soon(self._writer.run)
+            nursery.start_soon(self._poll_loop)
             now = self._clock()
             self.submit(self.peer.start(now, now_unix_seconds=int(self._unix_clock())))
             if self.withdrawn is None:
@@ -236,28 +236,28 @@ class ClusterHost:
     @property
     def last_failure(self) -> str | None:
         """The latest sync's error, or None if it succeeded."""
-        return self._exchanges.last_failure
+        return self._sync_runner.last_failure
 
     @property
-    def disk_trouble(self) -> str | None:
+    def disk_error(self) -> str | None:
         """The current persistence error, if any."""
-        return self._writing.trouble
+        return self._writer.error
 
     async def kept(self) -> str | None:
         """Wait until queued records are persisted; return the error if that fails."""
-        return await self._writing.kept()
+        return await self._writer.kept()
 
     def view(self) -> PeerView:
         """Return a snapshot of cluster membership."""
         return self.peer.view(self._clock())
 
-    def mates(self) -> tuple[MemberView, ...]:
+    def rack_peers(self) -> tuple[MemberView, ...]:
         """Return the local rack's members, more cheaply than `view`."""
-        return self.peer.gossip.outlook.mates(self._clock())
+        return self.peer.gossip.queries.rack_peers(self._clock())
 
     def standing(self) -> LocalGossipStatus:
         """Return the local node's gossip status."""
-        return self.peer.gossip.outlook.standing(self._clock())
+        return self.peer.gossip.queries.standing(self._clock())
 
     def observed_elsewhere(self) -> str | None:
         """Return the source host that most peers see, if it differs from the advertised host."""
@@ -279,9 +279,9 @@ class ClusterHost:
         """Push local records, such as a renewed certificate, to peers."""
         self.submit(self.peer.show(papers, self._clock()))
 
-    def hear_operator(self, record: SignedRecord) -> str | None:
+    def submit_operator_record(self, record: SignedRecord) -> str | None:
         """Submit an operator record; return the rejection message, or None."""
-        effects, refused = self.peer.hear_operator(record, self._clock())
+        effects, refused = self.peer.submit_operator_record(record, self._clock())
         self.submit(effects)
         return None if refused is None else refused.line
 
@@ -292,18 +292,18 @@ class ClusterHost:
 
     def submit(self, effects: Iterable[Effect]) -> None:
         """Execute the peer's effects."""
-        self.datagrams.submit(drop_blocked_sends(effects, self._writing))
+        self.datagrams.submit(drop_blocked_sends(effects, self._writer))
 
     def _carry_out(self, effect: Effect) -> None:
         match effect:
             case StartSync():
-                self._exchanges.want(effect)
+                self._sync_runner.want(effect)
             case PersistRecords(papers=records):
-                self._writing.keep_papers(records)
+                self._writer.persist_records(records)
             case PersistHighWaterMarks(heads=heads):
-                self._writing.keep_heads(heads, self._seeds.places(self._places()))
+                self._writer.keep_heads(heads, self._seeds.places(self._places()))
             case PersistEpoch(epoch=epoch):
-                self._writing.keep_epoch(epoch)
+                self._writer.keep_epoch(epoch)
             case LeaveEnded(informed_count=count):
                 self.informed_count = count
                 self._left.set()
@@ -312,7 +312,7 @@ class ClusterHost:
                 self._left.set()
             case _:
                 pass
-        self._hear(effect)
+        self._on_effect(effect)
 
     def _introduce(self, address: Address) -> Hello:
         return Hello(
@@ -332,7 +332,7 @@ class ClusterHost:
         one = Caller(chain=chain, address=hello.advertised or None, offered=offered)
         # Batch joining nodes' full syncs, so that each response lists the whole batch.
         is_new = request is not None and not request.node_ids and self._may_come(chain)
-        refused = await self._reception.receive(one) if is_new else self._meet([one]).get(chain)
+        refused = await self._join_batcher.receive(one) if is_new else self._meet([one]).get(chain)
         if refused is not None:
             if request is not None and refused.rule in WITHDRAWN:
                 return self.peer.give_records(request)
@@ -373,31 +373,31 @@ class ClusterHost:
             known_count = len(self.peer.roster.identities())
             begin, end = end, end + min(SYNC_BATCH_MAX, max(SYNC_BATCH_MIN, known_count))
             source = exchange.ask if end >= len(parts) else None
-            effects = self.peer.hear_papers(
+            effects = self.peer.merge_records(
                 parts[begin:end], source, self._clock(), are_news=bool(exchange.node_ids)
             )
             self.submit(effects)
             await trio.lowlevel.checkpoint()
         node_id = tls.node_id_of(hello.certificate)
         if node_id is not None:
-            self.peer.gossip.contacts.meet_at(exchange.ask, node_id)
+            self.peer.gossip.reconnector.meet_at(exchange.ask, node_id)
         for offer in self.peer.offers_for(answer.parts):
             await self.stream_client.ask(exchange.ask, SYNC_RPC, encode_request(offer))
 
     def _places(self) -> Mapping[NodeId, Address]:
-        return self.peer.gossip.contacts.places()
+        return self.peer.gossip.reconnector.places()
 
     async def _find_address(self) -> Address:
-        before = self._announced.trouble
-        address = await self._announced.find(self._seeds.named)
-        if (error := self._announced.trouble) is not None and before is None:
-            self._hear(Alarm(line=error))
+        before = self._advertised.error
+        address = await self._advertised.find(self._seeds.named)
+        if (error := self._advertised.error) is not None and before is None:
+            self._on_effect(Alarm(line=error))
         return address
 
-    async def _look_for_ever(self) -> None:
+    async def _poll_loop(self) -> None:
         while True:
             await trio.sleep(RESOLVE_SECONDS if self._places() else RESOLVE_ALONE_SECONDS)
-            if await self._seeds.look():
+            if await self._seeds.refresh():
                 self.submit(self.peer.seek(self._seeds.all, self._clock()))
             address = await self._find_address()
             if address != self._address:

@@ -37,7 +37,7 @@ class JoinBatcher:
         self._meet = meet
         self._clock = clock
         self._has_room = has_room
-        self._crowd = JoinBatchTimer()
+        self._timer = JoinBatchTimer()
         self._guests: list[_PendingJoin] = []
 
     async def receive(self, caller: Caller) -> ValidationFailure | None:
@@ -45,9 +45,9 @@ class JoinBatcher:
         guest = _PendingJoin(caller)
         self._guests.append(guest)
         try:
-            until = self._crowd.arrive(self._clock())
+            until = self._timer.arrive(self._clock())
             while not guest.is_met.is_set():
-                wait = self._crowd.wait_seconds(until, self._clock())
+                wait = self._timer.wait_seconds(until, self._clock())
                 if wait > 0.0 and self._has_room():
                     with trio.move_on_after(wait):
                         await guest.is_met.wait()

@@ -103,7 +103,7 @@ class ClusterStateStore:
             is_cut=any(stored.cut_bytes or stored.damaged_bytes for _, stored in loaded[:2]),
         )
 
-    def read_papers(self) -> tuple[MembershipRecord, ...]:
+    def read_records(self) -> tuple[MembershipRecord, ...]:
         """Read records without starting an incarnation; corruption is left for `begin`."""
         logs = (self._operators, self._roster)
         return decode_membership_records(
@@ -120,7 +120,7 @@ class ClusterStateStore:
         """Persist an incarnation number, which must not be used unless this succeeds."""
         self._epoch.write(epoch)
 
-    def keep_papers(self, papers: Iterable[MembershipRecord]) -> None:
+    def persist_records(self, papers: Iterable[MembershipRecord]) -> None:
         """Append membership records. The caller retries on failure."""
         records = list(papers)
         self._operators.append(

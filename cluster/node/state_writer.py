@@ -29,19 +29,19 @@ class ClusterStateWriter:
 
     def __init__(self, keeping: ClusterStateStore, complain: Callable[[str], None]) -> None:
         """`complain` is called once when writes start failing."""
-        self._keeping = keeping
+        self._state_store = keeping
         self._complain = complain
         self._records: list[MembershipRecord] = []
         """Operator records, queued separately so a failure of one log cannot duplicate the
         other.
         """
-        self._papers: list[MembershipRecord] = []
+        self._pending_records: list[MembershipRecord] = []
         self._heads: tuple[tuple[HighWaterMark, ...], Mapping[NodeId, Address]] | None = None
         self._epoch: int | None = None
         self._has_work = trio.Event()
         self._is_urgent = trio.Event()
         self._has_tried = trio.Event()
-        self.trouble: str | None = None
+        self.error: str | None = None
         """The current write error, if any."""
 
     @property
@@ -49,22 +49,22 @@ class ClusterStateWriter:
         """Whether sends are blocked by a pending incarnation write."""
         return self._epoch is not None
 
-    def keep_papers(self, papers: Iterable[MembershipRecord]) -> None:
+    def persist_records(self, papers: Iterable[MembershipRecord]) -> None:
         """Queue membership records."""
-        count = len(self._papers)
+        count = len(self._pending_records)
         for paper in papers:
-            waiting = self._records if isinstance(paper, SignedRecord) else self._papers
+            waiting = self._records if isinstance(paper, SignedRecord) else self._pending_records
             if len(waiting) < QUEUED_RECORDS_MAX:
                 waiting.append(paper)
         self._has_work.set()
-        if self._records or len(self._papers) - count < MASS_JOIN_COUNT:
+        if self._records or len(self._pending_records) - count < MASS_JOIN_COUNT:
             self._is_urgent.set()
 
     async def kept(self) -> str | None:
         """Wait until queued records are persisted; return the error if that fails."""
-        while self._records or self._papers:
-            if self.trouble is not None:
-                return self.trouble
+        while self._records or self._pending_records:
+            if self.error is not None:
+                return self.error
             self._is_urgent.set()
             await self._has_tried.wait()
         return None
@@ -92,11 +92,11 @@ class ClusterStateWriter:
             self._has_work, self._is_urgent = trio.Event(), trio.Event()
             try:
                 await trio.to_thread.run_sync(self._write, abandon_on_cancel=True, limiter=limiter)
-                self.trouble = None
+                self.error = None
             except StorageError as error:
-                if self.trouble is None:
+                if self.error is None:
                     self._complain(str(error))
-                self.trouble = str(error)
+                self.error = str(error)
                 self._notify_attempted()
                 await trio.sleep(RETRY_SECONDS)
                 self._write_now()
@@ -114,15 +114,15 @@ class ClusterStateWriter:
         """Run in a worker thread. Items are dequeued only after they are persisted."""
         epoch = self._epoch
         if epoch is not None:
-            self._keeping.keep_epoch(epoch)
+            self._state_store.keep_epoch(epoch)
             if self._epoch == epoch:
                 self._epoch = None
-        for waiting in (self._records, self._papers):
+        for waiting in (self._records, self._pending_records):
             records = list(waiting)
-            self._keeping.keep_papers(records)
+            self._state_store.persist_records(records)
             del waiting[: len(records)]
         heads = self._heads
         if heads is not None:
-            self._keeping.keep_heads(*heads)
+            self._state_store.keep_heads(*heads)
             if self._heads is heads:
                 self._heads = None

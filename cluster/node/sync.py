@@ -50,7 +50,7 @@ class SyncRunner:
         """A connected peer that could not satisfy a redirected sync."""
         self._run_one = run_one
         self._narrow = narrow
-        self._wanted: dict[Address, StartSync] = {}
+        self._pending: dict[Address, StartSync] = {}
         self._running: dict[Address, StartSync] = {}
         self._places = trio.Semaphore(RUNNING_MAX)
         self._allowance_count = 1.0
@@ -67,11 +67,11 @@ class SyncRunner:
         running = self._running.get(exchange.ask)
         if running is not None and is_covered_by(running, exchange):
             return
-        held = self._wanted.get(exchange.ask)
-        if held is None and len(self._wanted) >= WANTED_MAX:
+        held = self._pending.get(exchange.ask)
+        if held is None and len(self._pending) >= WANTED_MAX:
             self.dropped_total += 1
             return
-        self._wanted[exchange.ask] = exchange if held is None else merge_syncs(held, exchange)
+        self._pending[exchange.ask] = exchange if held is None else merge_syncs(held, exchange)
         self._has_more.set()
 
     async def run(self) -> None:
@@ -86,7 +86,7 @@ class SyncRunner:
                 await self._wait_for_allowance()
                 await self._places.acquire()
                 request = pop_next_sync(
-                    self._wanted, self._running, self._narrow, is_patient=self._is_patient
+                    self._pending, self._running, self._narrow, is_patient=self._is_patient
                 )
                 if request is None:
                     self._places.release()
@@ -96,7 +96,7 @@ class SyncRunner:
                 started = replace(request, ask=asked)
                 self._running[asked] = started
                 nursery.start_soon(self._serve, started, request)
-                if self._wanted:
+                if self._pending:
                     self._has_more.set()
 
     async def _wait_for_allowance(self) -> None:
@@ -132,7 +132,7 @@ class SyncRunner:
         finally:
             self._places.release()
             self._running.pop(request.ask, None)
-            if self._wanted:
+            if self._pending:
                 self._has_more.set()
 
     def _settle(self, request: StartSync, meant: StartSync) -> None:

@@ -81,7 +81,7 @@ class Actuator:
         self.settle_seconds = settle_seconds
         self._maximum_watts = maximum_watts
         self._is_gate_open = is_gate_open
-        self._wanted_watts: int | None = None
+        self._target_watts: int | None = None
         self._in_force_watts: int | None = None
         self._writing_watts: int | None = None
         self._past: list[tuple[float, int]] = [(now + settle_seconds, maximum_watts)]
@@ -108,9 +108,9 @@ class Actuator:
     def want(self, watts: int, now: float) -> list[Effect]:
         """Set the target cap, clamped to the hardware maximum."""
         watts = min(watts, self._maximum_watts)
-        if self._wanted_watts is not None and watts < self._wanted_watts:
+        if self._target_watts is not None and watts < self._target_watts:
             self._due_seconds = None  # a decrease bypasses the backoff
-        self._wanted_watts = watts
+        self._target_watts = watts
         return self.advance(now)
 
     def written(
@@ -132,7 +132,7 @@ class Actuator:
         is_in_time = taken_seconds is not None and now - taken_seconds <= self.settle_seconds
         since = taken_seconds if taken_seconds is not None and is_in_time else now
         self._note(in_force_watts, requested_watts, begun=now, now=now, since=since)
-        target_watts = self._wanted_watts
+        target_watts = self._target_watts
         if (
             in_force_watts is not None
             and target_watts is not None
@@ -183,10 +183,10 @@ class Actuator:
         self._past = [entry for entry in self._past if entry[0] > self._looked_seconds]
         effects: list[Effect] = []
         if self._should_write(now):
-            assert self._wanted_watts is not None
-            self._writing_watts = self._wanted_watts
+            assert self._target_watts is not None
+            self._writing_watts = self._target_watts
             self._due_seconds = None
-            effects.append(WriteCap(watts=self._wanted_watts))
+            effects.append(WriteCap(watts=self._target_watts))
         return effects + self._watch_draw(now) + self._move_gate(now)
 
     def deadline(self) -> float | None:
@@ -202,7 +202,7 @@ class Actuator:
     def view(self, now: float) -> ActuatorView:
         """Return a snapshot of the actuator."""
         return ActuatorView(
-            wanted_watts=self._wanted_watts,
+            wanted_watts=self._target_watts,
             in_force_watts=self._in_force_watts if self._is_seen(now) else None,
             bound_watts=self.bound_watts(now),
             is_gate_open=self._is_gate_open,
@@ -226,7 +226,7 @@ class Actuator:
 
     def is_lower_wanted(self, watts: int) -> bool:
         """Whether the target has dropped below `watts`."""
-        return self._wanted_watts is not None and self._wanted_watts < watts
+        return self._target_watts is not None and self._target_watts < watts
 
     def _wait(self, now: float, *, is_failed: bool) -> None:
         """Schedule the next write, with exponential backoff after failures."""
@@ -284,7 +284,7 @@ class Actuator:
         self._looked_seconds = max(self._looked_seconds, begun)
 
     def _should_write(self, now: float) -> bool:
-        target_watts = self._wanted_watts
+        target_watts = self._target_watts
         in_force = self._in_force_watts if self._is_seen(now) else None
         if target_watts is None or self._writing_watts is not None:
             return False
@@ -299,7 +299,7 @@ class Actuator:
 
     def _watch_draw(self, now: float) -> list[Effect]:
         """Detect a draw that stays above the cap."""
-        drawn, target_watts = self._drawn_watts, self._wanted_watts
+        drawn, target_watts = self._drawn_watts, self._target_watts
         if drawn is None or target_watts is None or drawn <= target_watts:
             self._drawn_since_seconds, self._is_disobeyed = None, False
             return []
@@ -311,7 +311,7 @@ class Actuator:
         return [HardwareRefused(wanted_watts=target_watts, in_force_watts=drawn)]
 
     def _move_gate(self, now: float) -> list[Effect]:
-        bound, target_watts = self.bound_watts(now), self._wanted_watts
+        bound, target_watts = self.bound_watts(now), self._target_watts
         if target_watts is None:
             return []
         is_low = bound is not None and bound <= target_watts

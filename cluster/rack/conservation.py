@@ -31,12 +31,12 @@ class ConservationMonitor:
     """Recent balances of one power domain."""
 
     def __init__(self) -> None:
-        self._said: dict[NodeId, list[_Balance]] = {}
+        self._balances: dict[NodeId, list[_Balance]] = {}
         self._over_since_seconds: float | None = None
 
-    def hear(self, row: AccountReport, now: float) -> None:
+    def record_report(self, row: AccountReport, now: float) -> None:
         """Record a member's newest report, including the local node's."""
-        balances = self._said.setdefault(row.node_id, [])
+        balances = self._balances.setdefault(row.node_id, [])
         if balances and _is_alike(balances[-1].row, row):
             balances[-1].last_seconds = now
             return
@@ -56,7 +56,7 @@ class ConservationMonitor:
         fresh = {
             member: balances
             for member in members
-            if (balances := self._said.get(member))
+            if (balances := self._balances.get(member))
             and now - balances[-1].last_seconds <= ROW_ALIVE_SECONDS
         }
         newest = (balances[-1].row for balances in fresh.values())

@@ -100,7 +100,7 @@ class _Report:
 
     stamp: int
     cut_parts: int
-    heard_at: float
+    received_at: float
 
 
 class EmergencyThrottle:
@@ -248,9 +248,9 @@ class EmergencyThrottle:
         if cut_parts <= 0 or (previous is not None and previous.stamp >= message.stamp):
             return []
         self._words[message.witness] = _Report(
-            stamp=message.stamp, cut_parts=cut_parts, heard_at=now
+            stamp=message.stamp, cut_parts=cut_parts, received_at=now
         )
-        is_believed, disputed = self._judge_alone(
+        is_believed, disputed = self._should_honour(
             message.witness, now, is_only_reader=is_only_reader
         )
         if not is_believed:
@@ -262,7 +262,7 @@ class EmergencyThrottle:
         self._cut_parts, self._raised_at = agreed, now
         return [self._changed(reason)]
 
-    def _judge_alone(
+    def _should_honour(
         self, witness: NodeId, now: float, *, is_only_reader: bool
     ) -> tuple[bool, list[Effect]]:
         """Decide whether to honour a report; an uncorroborated witness has a time limit.
@@ -300,7 +300,7 @@ class EmergencyThrottle:
         return {
             witness: report
             for witness, report in self._words.items()
-            if now - report.heard_at <= WITNESS_SECONDS
+            if now - report.received_at <= WITNESS_SECONDS
         }
 
     def _between(self, least: float, most: float) -> float:

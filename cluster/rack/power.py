@@ -58,7 +58,7 @@ class RackPower:
         rack, member or not. `may_found` is False if an expected ledger is missing.
         """
         self._own = own
-        self._rack_currency = rack_currency
+        self._rack_domain_id = rack_currency
         self._may_found = may_found
         self._actuator = actuator
         self._signer = signer
@@ -67,7 +67,7 @@ class RackPower:
         self._rng = rng
         self._books = dict(books)
         self._parts: dict[PowerDomainId, PowerDomain] = {}
-        self._wants = NO_DEMAND
+        self._demand = NO_DEMAND
         self._constraint: Constraint | None = None
         self._is_parked = False
         self._reason = ""
@@ -75,7 +75,7 @@ class RackPower:
         self._decide_seconds: float | None = None
         self._is_refused = False
         """Whether the ledgers must be notified of a failure to lower the cap."""
-        self._told_demand_watts = 0
+        self._reported_demand_watts = 0
         """The demand in the last urgent announcement."""
         self._effects: list[Effect] = []
         self._patience_seconds = decide_seconds
@@ -103,14 +103,14 @@ class RackPower:
             return []
         row = row_of(message)
         if row is not None and row.node_id == sender and sender != self._own:
-            domain.hear_row(row, now)
+            domain.handle_report(row, now)
         if isinstance(message, AccountUpdate) and message.is_urgent:
             domain.find_short(now)  # lets idle nodes lower their demand before rebalancing
             self._decide_soon(now)
         if isinstance(message, RollbackQuery):
             domain.repeat_metered_cut(now)
         if isinstance(message, OverloadReport):
-            domain.hear_excess(sender, message, now)
+            domain.handle_overload(sender, message, now)
         else:
             domain.take(domain.ledger.receive(sender, message, now))
         return self._settle(now)
@@ -145,11 +145,11 @@ class RackPower:
         return PowerView(
             ledgers=tuple(domain.ledger.view() for domain in self._parts.values()),
             actuator=self._actuator.view(now),
-            wants=self._wants,
+            wants=self._demand,
             reason=self._reason,
             cover_watts=max((domain.cover_watts for domain in self._parts.values()), default=0),
             throttle_watts=max(
-                (domain.throttle_watts(self._wants) for domain in self._parts.values()), default=0
+                (domain.throttle_watts(self._demand) for domain in self._parts.values()), default=0
             ),
             is_short=self.is_short,
             is_parked=self._is_outside,
@@ -164,7 +164,7 @@ class RackPower:
 
     def fair_watts(self, now: float) -> float | None:
         """Return the cap that a fully busy node would get here; None if no node is short."""
-        weight = replace(self._wants, gain_ratio=1.0).weight
+        weight = replace(self._demand, gain_ratio=1.0).weight
         caps = []
         for domain in self._parts.values():
             if domain.level_watts is not None:
@@ -199,46 +199,46 @@ class RackPower:
     def row_of(self, currency: PowerDomainId, node_id: NodeId) -> AccountReport | None:
         """Return a member's latest account report, regardless of age."""
         domain = self._parts.get(currency)
-        return None if domain is None else domain.market.row(node_id)
+        return None if domain is None else domain.rebalancer.row(node_id)
 
     def row_age_seconds(self, currency: PowerDomainId, node_id: NodeId, now: float) -> float | None:
         """Return the age of a member's latest report, or None without one."""
         domain = self._parts.get(currency)
-        return None if domain is None else domain.market.age_seconds(node_id, now)
+        return None if domain is None else domain.rebalancer.age_seconds(node_id, now)
 
     def rows(self, now: float) -> tuple[tuple[PowerDomainId, AccountReport], ...]:
         """Return the local account reports for gossip."""
         rows = ((domain_id, domain.ledger.row(now)) for domain_id, domain in self._parts.items())
         return tuple((domain_id, row) for domain_id, row in rows if row is not None)
 
-    def hear_rows(
+    def handle_reports(
         self, rows: Iterable[tuple[PowerDomainId, AccountReport]], now: float
     ) -> list[Effect]:
         """Handle gossiped account reports, which the caller must have authenticated."""
         updated: dict[PowerDomainId, PowerDomain] = {}
         for domain_id, row in rows:
             domain = self._parts.get(domain_id)
-            if domain is not None and row.node_id != self._own and domain.hear_row(row, now):
-                domain.ledger.hear_row(row, now)
+            if domain is not None and row.node_id != self._own and domain.handle_report(row, now):
+                domain.ledger.handle_report(row, now)
                 updated[domain_id] = domain
         for domain in updated.values():
             domain.take(domain.ledger.advance(now))
         return self._settle(now)
 
-    def hear_charters(
+    def apply_configs(
         self, charters: Mapping[PowerDomainId, DomainConfig], now: float, *, are_kept: bool = True
     ) -> list[Effect]:
         """Apply domain configurations. No retirement is signed until `are_kept` (durable)."""
         was_outside = self._is_outside
-        self._is_parked = self._rack_currency in charters
+        self._is_parked = self._rack_domain_id in charters
         for domain_id, config in charters.items():
             if domain_id not in self._parts:
                 if not _concerns(config, self._own):
                     continue
                 self._begin(domain_id, now)
-            self._parts[domain_id].hear_charter(config, now, is_kept=are_kept)
+            self._parts[domain_id].apply_config(config, now, is_kept=are_kept)
             self._parts[domain_id].divide_budget(self.older_peers, now)
-            if domain_id == self._rack_currency:
+            if domain_id == self._rack_domain_id:
                 floors = (slot.floor_watts for slot in config.slots if slot.node_id == self._own)
                 self._floor_watts = next(floors, 0)
         if was_outside and not self._is_outside and self._actuator.view(now).is_gate_open:
@@ -255,20 +255,20 @@ class RackPower:
             domain.announce_soon(now)
         return self._settle(now)
 
-    def doubt(self, now: float) -> list[Effect]:
+    def recheck_rollback(self, now: float) -> list[Effect]:
         """Restart rollback checks after gossip detects a possible restore of memory and disk."""
         for domain in self._parts.values():
-            domain.take(domain.ledger.doubt(now))
+            domain.take(domain.ledger.recheck_rollback(now))
         return self._settle(now)
 
     def want(self, wants: PowerDemand, now: float) -> list[Effect]:
         """Update local demand, announcing significant changes immediately."""
-        self._wants = wants
+        self._demand = wants
         self._report_demand(now)
         return self._settle(now)
 
     def _report_demand(self, now: float) -> None:
-        wants, regulated = self._wants, self._peak_domain
+        wants, regulated = self._demand, self._peak_domain
         reported = wants
         if regulated is not None:
             allowance = self._allowance_watts() or 0
@@ -279,7 +279,7 @@ class RackPower:
                 busy_slack_watts=self._regulator.busy_slack_watts(allowance, now),
                 ratio=regulated.allowance_ratio,
             )
-        step = abs(reported.demand_watts - self._told_demand_watts)
+        step = abs(reported.demand_watts - self._reported_demand_watts)
         is_urgent = step > deadband_watts(reported) or reported.weight != self._reported.weight
         self._reported = reported
         for domain in self._parts.values():
@@ -287,7 +287,7 @@ class RackPower:
             if is_urgent:
                 domain.announce(now, is_urgent=True)
         if is_urgent:
-            self._told_demand_watts = reported.demand_watts
+            self._reported_demand_watts = reported.demand_watts
             self._decide_soon(now)
 
     def node_metered(
@@ -320,15 +320,17 @@ class RackPower:
     @property
     def _peak_domain(self) -> PowerDomain | None:
         """The rack's domain, if it has a peak."""
-        domain = self._parts.get(self._rack_currency)
-        return domain if domain and domain.charter and domain.charter.peak_watts else None
+        domain = self._parts.get(self._rack_domain_id)
+        return domain if domain and domain.config and domain.config.peak_watts else None
 
     def _allowance_watts(self) -> int | None:
         """Return this node's part of the continuous budget, at the inlet; None without a peak."""
         domain = self._peak_domain
         if domain is None:
             return None
-        return int(domain.allowance_ratio * (self._floor_watts + domain.ceiling_watts(self._wants)))
+        return int(
+            domain.allowance_ratio * (self._floor_watts + domain.ceiling_watts(self._demand))
+        )
 
     def is_witness(self, currency: PowerDomainId, now: float) -> bool:
         """Whether this node should read the rack meter."""
@@ -346,7 +348,7 @@ class RackPower:
 
     def metered(self, draw: MeteredDraw | None, now: float) -> list[Effect]:
         """Handle the result of the rack's independent meters; None if there are none."""
-        domain = self._parts.get(self._rack_currency)
+        domain = self._parts.get(self._rack_domain_id)
         if domain is not None:
             domain.metered(draw, now)
         return self._settle(now)
@@ -382,7 +384,7 @@ class RackPower:
     def _settle(self, now: float) -> list[Effect]:
         """Update the cap target, then pass the draw bound to each ledger, until stable."""
         for _ in range(ROUNDS_MAX):
-            target_watts = self._wanted(now)
+            target_watts = self._target_watts(now)
             if target_watts is not None:
                 self._take_hardware(self._actuator.want(target_watts, now))
             bound = self._actuator.bound_watts(now)
@@ -398,18 +400,18 @@ class RackPower:
         self._effects.clear()
         return effects
 
-    def _wanted(self, now: float) -> int | None:
+    def _target_watts(self, now: float) -> int | None:
         """Return the target cap, or None if there is none. It never rises in a rollback check."""
         claims = [
-            (domain.ceiling_watts(self._wants), f"shares of {domain_id}")
+            (domain.ceiling_watts(self._demand), f"shares of {domain_id}")
             for domain_id, domain in self._parts.items()
         ]
         if (allowance := self._allowance_watts()) is not None:
             cap = allowance + self._regulator.slack_watts(allowance, now)
-            reason = f"the continuous budget of {self._rack_currency}"
+            reason = f"the continuous budget of {self._rack_domain_id}"
             claims.append((max(0, cap - self._floor_watts), reason))
         if self._is_outside:
-            claims.append((0, f"not a member of {self._rack_currency}"))
+            claims.append((0, f"not a member of {self._rack_domain_id}"))
         if self._constraint is not None:
             claims.append((self._constraint.watts, self._constraint.reason))
         if any(domain.ledger.is_asking for domain in self._parts.values()):
@@ -428,7 +430,7 @@ class RackPower:
     @property
     def _is_outside(self) -> bool:
         """Whether the rack has a budget that does not include this node."""
-        return self._is_parked and self._rack_currency not in self._parts
+        return self._is_parked and self._rack_domain_id not in self._parts
 
     def _take_hardware(self, effects: Iterable[hardware.Effect]) -> None:
         for effect in effects:
@@ -439,7 +441,7 @@ class RackPower:
                     self._effects.append(effect)
                     self._is_refused = True
                 case hardware.GateOpened() if self._is_outside:
-                    reason = f"has no slot in {self._rack_currency}: its draw is not covered by "
+                    reason = f"has no slot in {self._rack_domain_id}: its draw is not covered by "
                     reason += "the budget; run `esnode power join`"
                     self._effects.append(hardware.GateClosed(reason=reason))
                 case _:
@@ -448,7 +450,7 @@ class RackPower:
     def _begin(self, domain_id: PowerDomainId, now: float) -> None:
         state = self._books.get(domain_id, LedgerState(node_id=self._own, currency=domain_id))
         ledger = self._open_ledger(state)
-        ledger.want(self._wants)
+        ledger.want(self._demand)
         domain = PowerDomain(
             domain_id,
             ledger,
@@ -481,7 +483,7 @@ class RackPower:
 
 def _concerns(config: DomainConfig, local_id: NodeId) -> bool:
     """Whether the node holds or may receive shares in this domain."""
-    named = [node_id for node_id, _ in config.founded.shares]
+    named = [node_id for node_id, _ in config.genesis.shares]
     named += [join.node_id for join in config.joined]
     named += [node_id for record in config.retired for node_id, _ in record.added]
     return local_id in named

@@ -71,10 +71,10 @@ class PowerDomain:
         settle_seconds: float = 0.0,
     ) -> None:
         """Effects are appended to `effects` in order."""
-        self.currency = currency
+        self.domain_id = currency
         self.ledger = ledger
-        self.market = Rebalancer()
-        self.charter: DomainConfig | None = None
+        self.rebalancer = Rebalancer()
+        self.config: DomainConfig | None = None
         self.cover_watts = 0
         self.is_short = False
         self.level_watts: float | None = None
@@ -83,7 +83,7 @@ class PowerDomain:
         """Under a peak: the node's part of the continuous budget, divided by its highest cap."""
         self._started_seconds = now
         self._reported, self._metered = OverloadWindow(), OverloadWindow()
-        own = ledger.book
+        own = ledger.state
         self.emergency = EmergencyThrottle(
             own.node_id, first_stamp=own.incarnation + 1 << 32, rng=rng
         )
@@ -94,12 +94,12 @@ class PowerDomain:
         self._announced_seconds = now - ANNOUNCE_SECONDS
         self._announce_due_seconds: float | None = None
         self._alarmed: dict[str, None] = {}
-        self._sum = ConservationMonitor()
+        self._conservation = ConservationMonitor()
         self._settle_seconds = settle_seconds
         self._superseded: list[tuple[float, float]] = []
         """For each recent planned cut: until when meters may lag, and the shared watts before."""
         self._metered_cut: list[BroadcastEmergency] = []
-        self._begun_seconds: dict[NodeId, float] = {}
+        self._transfer_started_seconds: dict[NodeId, float] = {}
         """Start time of each transfer, by recipient."""
 
     def take(self, effects: Iterable[LedgerEffect]) -> bool:
@@ -109,11 +109,11 @@ class PowerDomain:
             is_any = True
             match effect:
                 case AppendEntry(number=number, entry=entry):
-                    keep = PersistEntry(currency=self.currency, number=number, entry=entry)
+                    keep = PersistEntry(currency=self.domain_id, number=number, entry=entry)
                     self._effects.append(keep)
                 case SendLedgerMessage(to=to, message=message, copies=copies):
                     self._effects.append(
-                        SendMessage(to=to, currency=self.currency, message=message, copies=copies)
+                        SendMessage(to=to, currency=self.domain_id, message=message, copies=copies)
                     )
                 case LedgerAlarm(line=line):
                     self._effects.append(PowerAlarm(line=line))
@@ -129,17 +129,17 @@ class PowerDomain:
                     self._send(excess, EMERGENCY_COPIES)
                 case CutChanged(cut_parts_per_million=cut_ppm, reason=reason):
                     self._effects.append(
-                        EmergencyChanged(currency=self.currency, cut_ppm=cut_ppm, reason=reason)
+                        EmergencyChanged(currency=self.domain_id, cut_ppm=cut_ppm, reason=reason)
                     )
                 case UnconfirmedOverload(line=line):
-                    self._effects.append(PowerAlarm(line=f"{self.currency}: {line}"))
+                    self._effects.append(PowerAlarm(line=f"{self.domain_id}: {line}"))
 
     def _send(self, message: AccountUpdate | OverloadReport, copies: int) -> None:
-        state = self.ledger.book
+        state = self.ledger.state
         others = tuple(entry for entry in state.members if entry != state.node_id)
         if others:
             self._effects.append(
-                SendMessage(to=others, currency=self.currency, message=message, copies=copies)
+                SendMessage(to=others, currency=self.domain_id, message=message, copies=copies)
             )
 
     def advance(self, now: float) -> None:
@@ -155,23 +155,23 @@ class PowerDomain:
         """Return the deadlines of all timers."""
         return self._announce_due_seconds, self.ledger.deadline(), self.emergency.deadline()
 
-    def hear_charter(self, charter: DomainConfig, now: float, *, is_kept: bool = True) -> None:
+    def apply_config(self, charter: DomainConfig, now: float, *, is_kept: bool = True) -> None:
         """Apply the domain configuration."""
-        if self.charter is None or charter.version != self.charter.version:
+        if self.config is None or charter.version != self.config.version:
             self._version_seconds = now
             self._note_planned_cut(charter, now)
-        self.charter = charter
-        self.take(self.ledger.hear_charter(charter, now, is_kept=is_kept))
+        self.config = charter
+        self.take(self.ledger.apply_config(charter, now, is_kept=is_kept))
         for line in charter.alarms:
             if line not in self._alarmed:
                 self._alarmed[line] = None
-                self._effects.append(PowerAlarm(line=f"{self.currency}: {line}"))
+                self._effects.append(PowerAlarm(line=f"{self.domain_id}: {line}"))
 
     def _note_planned_cut(self, config: DomainConfig, now: float) -> None:
-        state = self.ledger.book
+        state = self.ledger.state
         before: float = math.inf  # the first budget cuts from uncapped
-        if self.charter is not None:
-            before = self.charter.version.watts
+        if self.config is not None:
+            before = self.config.version.watts
         elif state.is_open:
             before = state.complied.watts
         self._superseded = [entry for entry in self._superseded if now < entry[0]]
@@ -186,14 +186,14 @@ class PowerDomain:
             for until, before in self._superseded
         )
 
-    def hear_row(self, row: AccountReport, now: float) -> bool:
+    def handle_report(self, row: AccountReport, now: float) -> bool:
         """Store a member's account report; return whether it is new."""
-        is_new = self.market.hear(row, now)
+        is_new = self.rebalancer.record_report(row, now)
         if is_new:
-            self._sum.hear(row, now)
+            self._conservation.record_report(row, now)
         return is_new
 
-    def hear_excess(self, witness: NodeId, excess: OverloadReport, now: float) -> None:
+    def handle_overload(self, witness: NodeId, excess: OverloadReport, now: float) -> None:
         """Handle an overload report, if it comes from a designated meter reader."""
         if witness in self._readers(now):
             message = EmergencyMessage(
@@ -203,24 +203,24 @@ class PowerDomain:
 
     def is_witness(self, now: float) -> bool:
         """Whether this node should read the rack meter."""
-        return self.ledger.book.node_id in self._readers(now)
+        return self.ledger.state.node_id in self._readers(now)
 
     def _readers(self, now: float) -> list[NodeId]:
         """Return the live members with the lowest IDs.
 
         Two readers tolerate one faulty node without overloading a slow meter.
         """
-        state = self.ledger.book
+        state = self.ledger.state
         live = [
             node_id
             for node_id in sorted(state.members)
-            if node_id == state.node_id or self.market.is_alive(node_id, now)
+            if node_id == state.node_id or self.rebalancer.is_alive(node_id, now)
         ]
         return live[:WITNESSES]
 
     def measured(self, watts: float | None, age_seconds: float, now: float) -> None:
         """Handle a rack meter reading."""
-        config = self.charter
+        config = self.config
         if config is None or watts is None or self._is_planned_excess(config, watts, now):
             return
         watts, limit_watts = self._reported.compare(config, watts, now)
@@ -237,19 +237,19 @@ class PowerDomain:
 
     def metered(self, draw: MeteredDraw | None, now: float) -> None:
         """Handle the result of the rack's independent meters. Only witnesses broadcast a cut."""
-        if self.charter is None:
+        if self.config is None:
             return
-        if draw and self._is_planned_excess(self.charter, draw.watts, now - draw.age_seconds):
+        if draw and self._is_planned_excess(self.config, draw.watts, now - draw.age_seconds):
             draw = MeteredDraw(watts=None, is_lost=True)  # neither deepen nor release a cut
-        limit_watts = self.charter.limit_watts
+        limit_watts = self.config.limit_watts
         if draw and draw.watts is not None:
-            watts, limit_watts = self._metered.compare(self.charter, draw.watts, now)
+            watts, limit_watts = self._metered.compare(self.config, draw.watts, now)
             draw = replace(draw, watts=watts)
         effects = self.emergency.metered(
             draw,
             limit_watts,
             now,
-            budget_watts=self.charter.version.watts,
+            budget_watts=self.config.version.watts,
             lag_seconds=self._settle_seconds + METER_LAG_SECONDS,
         )
         if effects and not self.is_witness(now):
@@ -277,40 +277,42 @@ class PowerDomain:
         )
 
     def _watts_by_class(self, wants: PowerDemand) -> tuple[int, ...]:
-        state = self.ledger.book
+        state = self.ledger.state
         held: Counter[int] = Counter({wants.priority: self.ledger.allowance_watts})
         for node_id in state.members:
-            row = self.market.row(node_id)
+            row = self.rebalancer.row(node_id)
             if row is not None and row.epoch == state.epoch:
-                held[row.wants.priority] += watts_of(row.shares, state.version.watts)
+                held[row.demand.priority] += watts_of(row.shares, state.version.watts)
         return tuple(held[priority] for priority in range(len(PRIORITY_WEIGHTS)))
 
     def trade(self, now: float, *, settle_seconds: float) -> None:
         """Start the transfers that rebalancing proposes, given the hardware's settle time."""
-        ledger, state = self.ledger, self.ledger.book
+        ledger, state = self.ledger, self.ledger.state
         row = ledger.row(now)
         if row is not None:
             self._add_up(row, now)
         if row is None or not ledger.may_trade:
             return
         budget = state.version.watts
-        if ledger.view().reserved_shares and self.market.is_below_target(
+        if ledger.view().reserved_shares and self.rebalancer.is_below_target(
             row, state.members, budget, now, last_in=state.last_in
         ):
             self.take(ledger.withdraw(now))
             self.announce(now, is_urgent=True)
             row = ledger.row(now) or row
         self.find_short(now)
-        self.level_watts = self.market.level_watts(
+        self.level_watts = self.rebalancer.level_watts(
             row, state.members, budget, now, last_in=state.last_in
         )
         if row.is_refusing and self._rng.random() > PROBE_RATIO:
             return
         least = now - GROWING_RATIO * settle_seconds
         growing = {
-            to: None for to, started_at in self._begun_seconds.items() if started_at >= least
+            to: None
+            for to, started_at in self._transfer_started_seconds.items()
+            if started_at >= least
         }
-        gifts = self.market.gives(
+        gifts = self.rebalancer.gives(
             row, state.members, budget, now, last_in=state.last_in, growing=growing
         )
         if row.is_refusing and not gifts:
@@ -320,40 +322,40 @@ class PowerDomain:
             self.take(effects)
             if is_begun:
                 if gift.to not in growing:
-                    self._begun_seconds[gift.to] = now
+                    self._transfer_started_seconds[gift.to] = now
                 self.announce_soon(now)
 
     def find_short(self, now: float) -> None:
         """Update whether any member has unmet demand."""
-        state, row = self.ledger.book, self.ledger.row(now)
+        state, row = self.ledger.state, self.ledger.row(now)
         if row is not None:
-            short = self.market.short_watts(
+            short = self.rebalancer.short_watts(
                 row, state.members, state.version.watts, now, last_in=state.last_in
             )
             self.is_short = bool(short)
 
     def _add_up(self, row: AccountReport, now: float) -> None:
         """Alert while reported balances exceed the total shares."""
-        self._sum.hear(row, now)
-        excess = self._sum.excess_shares(self.ledger.book.members, row.epoch, now)
+        self._conservation.record_report(row, now)
+        excess = self._conservation.excess_shares(self.ledger.state.members, row.epoch, now)
         if excess:
             line = (
                 "reported power allocations add up to more than the total: a node's ledger is "
                 "faulty or an old copy, and the budget may be exceeded; compare `esnode power "
                 "status` with the rack's meter"
             )
-            self._effects.append(PowerAlarm(line=f"{self.currency}: {line}"))
+            self._effects.append(PowerAlarm(line=f"{self.domain_id}: {line}"))
 
     def cover(self, now: float) -> None:
         """Lower the local cap to compensate for nodes that have not confirmed a budget cut."""
         row = self.ledger.row(now)
-        if self.charter is None or row is None:
+        if self.config is None or row is None:
             return
-        state = self.ledger.book
-        watts = self.market.coverage(
+        state = self.ledger.state
+        watts = self.rebalancer.coverage(
             row,
             state.members,
-            self.charter.budgets,
+            self.config.budgets,
             now - self._version_seconds - max(0.0, self._settle_seconds - COVER_SETTLE_SECONDS),
             now,
             last_in=state.last_in,
@@ -363,11 +365,11 @@ class PowerDomain:
 
     def divide_budget(self, older_peers: Container[NodeId], now: float) -> None:
         """Update `allowance_ratio`. Silent, refusing and older nodes count at their caps."""
-        config, state, own = self.charter, self.ledger.book, self.ledger.row(now)
+        config, state, own = self.config, self.ledger.state, self.ledger.row(now)
         if config is None or config.peak_watts is None or own is None:
             self.allowance_ratio = 1.0
             return
-        rows = self.market.partners(own, state.members, now)
+        rows = self.rebalancer.partners(own, state.members, now)
         regulating = holdings(rows, own.node_id, state.last_in)
         if now - self._started_seconds < GRACE_SECONDS:  # peers have had no time to report
             regulating = dict.fromkeys(config.holders, 0)

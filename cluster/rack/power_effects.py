@@ -2,6 +2,7 @@
 
 from typing import TypeAlias
 
+from cluster._compat import FieldAlias
 from cluster.base.ids import NodeId
 from cluster.base.structs import dataclass
 from cluster.rack.actuator import ActuatorView, GateClosed, GateOpened, HardwareRefused
@@ -31,6 +32,7 @@ class SendMessage:
     message: Message
     copies: int = 1
     """Transmissions, a few milliseconds apart."""
+    domain_id = FieldAlias[PowerDomainId]("currency")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -74,28 +74,28 @@ class Rebalancer:
     """Tracks a power domain's account reports and proposes transfers."""
 
     def __init__(self, aim: AllocationPolicy = target) -> None:
-        self._aim = aim
+        self._policy = aim
         self._rows: dict[NodeId, AccountReport] = {}
-        self._heard_at: dict[NodeId, float] = {}
+        self._received_at: dict[NodeId, float] = {}
         self._aimed: (
             tuple[tuple[int, Mapping[NodeId, PowerDemand], int], Mapping[NodeId, int]] | None
         )
         self._aimed = None
         """The last inputs and targets, cached because demand rarely changes."""
 
-    def hear(self, row: AccountReport, now: float) -> bool:
+    def record_report(self, row: AccountReport, now: float) -> bool:
         """Store a report if it is the node's newest; return whether it was."""
         known = self._rows.get(row.node_id)
         if known is not None and known.stamp >= row.stamp:
             return False
         self._rows[row.node_id] = row
-        self._heard_at[row.node_id] = now
+        self._received_at[row.node_id] = now
         return True
 
     def forget(self, node_id: NodeId) -> None:
         """Discard a retired node's report."""
         self._rows.pop(node_id, None)
-        self._heard_at.pop(node_id, None)
+        self._received_at.pop(node_id, None)
 
     def row(self, node_id: NodeId) -> AccountReport | None:
         """Return a node's latest report, regardless of age."""
@@ -103,12 +103,12 @@ class Rebalancer:
 
     def age_seconds(self, node_id: NodeId, now: float) -> float | None:
         """Return the age of a node's latest report, or None without one."""
-        received_at = self._heard_at.get(node_id)
+        received_at = self._received_at.get(node_id)
         return None if received_at is None else now - received_at
 
     def is_alive(self, node_id: NodeId, now: float) -> bool:
         """Whether the node reported recently."""
-        received_at = self._heard_at.get(node_id)
+        received_at = self._received_at.get(node_id)
         return received_at is not None and now - received_at <= ROW_ALIVE_SECONDS
 
     def silent(self, members: Sequence[NodeId], now: float) -> tuple[NodeId, ...]:
@@ -167,10 +167,10 @@ class Rebalancer:
         me, rows = own_row.node_id, self.partners(own_row, members, now)
         balances = holdings(rows, me, last_in)
         aim = self._aims(rows, balances, len(members), budget_watts)[me]
-        lacking = min(watts_of(aim, budget_watts), own_row.wants.demand_watts) - watts_of(
+        lacking = min(watts_of(aim, budget_watts), own_row.demand.demand_watts) - watts_of(
             balances[me], budget_watts
         )
-        return lacking > burst_deadband_watts(own_row.wants)
+        return lacking > burst_deadband_watts(own_row.demand)
 
     def level_watts(
         self,
@@ -187,10 +187,10 @@ class Rebalancer:
             rows, holdings(rows, own_row.node_id, last_in), len(members), budget_watts
         )
         short = [
-            (watts, row.wants.weight)
+            (watts, row.demand.weight)
             for node_id, row in rows.items()
             if (watts := watts_of(aims[node_id], budget_watts)) + 1
-            < min(row.wants.demand_watts, row.wants.maximum_watts)
+            < min(row.demand.demand_watts, row.demand.maximum_watts)
         ]
         return sum(one for one, _ in short) / sum(one for _, one in short) if short else None
 
@@ -202,12 +202,12 @@ class Rebalancer:
         budget_watts: int,
     ) -> Mapping[NodeId, int]:
         wants = {
-            node: bounded_wants(row.wants, budget_watts, members_count)
+            node: bounded_wants(row.demand, budget_watts, members_count)
             for node, row in rows.items()
         }
         question = (sum(balances.values()), wants, budget_watts)
         if self._aimed is None or self._aimed[0] != question:
-            self._aimed = question, self._aim(*question)
+            self._aimed = question, self._policy(*question)
         return self._aimed[1]
 
     def short_watts(
@@ -224,7 +224,7 @@ class Rebalancer:
         balances = holdings(rows, own_row.node_id, last_in)
         short: dict[NodeId, int] = {}
         for node_id, row in rows.items():
-            wants = row.wants
+            wants = row.demand
             lacking = min(wants.demand_watts, wants.maximum_watts) - watts_of(
                 balances[node_id], budget_watts
             )
@@ -308,7 +308,7 @@ def holdings(
                 arrived = last_in.get(donor, 0)
             else:
                 arrived = next(
-                    (credit.sequence for credit in recipient.credits if credit.giver == donor), 0
+                    (credit.sequence for credit in recipient.credits if credit.donor == donor), 0
                 )
             if promise.sequence > arrived:
                 balances[promise.to] += promise.shares
@@ -353,14 +353,14 @@ def _sides(
     """
     recipients: dict[NodeId, int] = {}
     for node_id, row in rows.items():
-        demand = shares_of(row.wants.demand_watts, budget_watts)
+        demand = shares_of(row.demand.demand_watts, budget_watts)
         lacking = min(aims[node_id], demand) - balances[node_id]
-        if 2 * lacking > shares_of(deadband_watts(row.wants), budget_watts):
+        if 2 * lacking > shares_of(deadband_watts(row.demand), budget_watts):
             recipients[node_id] = lacking
-    bands = {node_id: deadband_watts(row.wants) for node_id, row in rows.items()}
+    bands = {node_id: deadband_watts(row.demand) for node_id, row in rows.items()}
     if not recipients:
         for node_id, row in rows.items():
-            wide = burst_deadband_watts(row.wants)
+            wide = burst_deadband_watts(row.demand)
             bands[node_id] = wide // 2
             if aims[node_id] - balances[node_id] > shares_of(wide, budget_watts):
                 recipients[node_id] = aims[node_id] - balances[node_id]

@@ -1,5 +1,6 @@
 """Power account reports (rows). A stale report can make allocation unfair but never unsafe."""
 
+from cluster._compat import FieldAlias
 from cluster.base.ids import NodeId
 from cluster.base.structs import dataclass
 from cluster.rack.units import BudgetVersion, Epoch
@@ -27,6 +28,7 @@ class Credit:
 
     giver: NodeId
     sequence: int
+    donor = FieldAlias[NodeId]("giver")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -75,8 +77,9 @@ class AccountReport:
     """Whether the account is frozen for epoch closing or is untrusted."""
     promises: tuple[PendingTransfer, ...] = ()
     credits: tuple[Credit, ...] = ()
+    demand = FieldAlias[PowerDemand]("wants")
 
     @property
-    def life(self) -> int:
+    def incarnation(self) -> int:
         """The ledger incarnation that produced this report."""
         return self.stamp >> STAMP_BITS

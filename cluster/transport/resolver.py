@@ -84,11 +84,11 @@ class AdvertisedAddress:
 
     def __init__(self, bound: Address, wanted: str | None, *, find: LookUp = look_up) -> None:
         """`wanted` is HOST or HOST:PORT; the port defaults to the bound port."""
-        self._look_up = find
+        self._resolver = find
         self._bound = bound
         self._wanted = wanted if wanted is None or _has_port(wanted) else _with_port(wanted, bound)
         self._latest: Address | None = None
-        self.trouble: str | None = None
+        self.error: str | None = None
         """Why the configured address is currently unusable, if it is."""
 
     async def find(self, seeds: Sequence[Address]) -> Address:
@@ -98,15 +98,15 @@ class AdvertisedAddress:
         """
         if self._wanted is None:
             return own_address(self._bound, None, seeds)
-        every = await self._look_up((self._wanted,))
+        every = await self._resolver((self._wanted,))
         addresses = tuple(address for address in every if is_served(address, self._bound))
-        self.trouble = None
+        self.error = None
         if addresses and self._latest not in addresses:
             self._latest = addresses[0]
         if not every:
-            self.trouble = f"cluster_advertise: {self._wanted} is not found; check the name"
+            self.error = f"cluster_advertise: {self._wanted} is not found; check the name"
         elif not addresses:
-            self.trouble = (
+            self.error = (
                 f"cluster_advertise: {self._wanted} has no IPv4 address, but cluster_bind is IPv4 "
                 "only; bind [::] for both families"
             )

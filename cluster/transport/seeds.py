@@ -16,7 +16,7 @@ class Seeds:
     def __init__(self, names: Sequence[str], *, find: LookUp = look_up) -> None:
         """`names` are HOST:PORT."""
         self._names = tuple(dict.fromkeys(names))
-        self._look_up = find
+        self._resolver = find
         self._places: Mapping[NodeId, Address] = {}
         self._remembered: tuple[Address, ...] = ()
         self.named: tuple[Address, ...] = ()
@@ -28,9 +28,9 @@ class Seeds:
         known = sorted(places.values())
         self._remembered = tuple(rng.sample(known, min(REMEMBERED_SEEDS_MAX, len(known))))
 
-    async def look(self) -> bool:
+    async def refresh(self) -> bool:
         """Resolve the names; return whether their addresses changed."""
-        resolved = await self._look_up(self._names)
+        resolved = await self._resolver(self._names)
         if not resolved or resolved == self.named:
             return False
         self.named = resolved

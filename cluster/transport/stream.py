@@ -91,7 +91,7 @@ class StreamServer:
         """`is_at_member` identifies member hosts, which get a separate handshake pool."""
         self._context = context
         self._introduce = introduce
-        self._answer = answer
+        self._handler = answer
         self._limits = limits or StreamLimits()
         self._note = note
         self._limiter = ConnectionLimiter(self._limits.callers, is_at_member=is_at_member)
@@ -179,7 +179,7 @@ class StreamServer:
         try:
             with trio.fail_after(self._limits.answer_seconds):
                 try:
-                    parts = await self._answer(peer, request.kind, request.body)
+                    parts = await self._handler(peer, request.kind, request.body)
                     frames = (Part(body=part) for part in parts)
                     await conversation.send_many(itertools.chain(frames, (End(),)))
                 except PeerFault as fault:
@@ -221,32 +221,32 @@ class StreamClient:
         self._limits = limits or StreamLimits()
         self._turns: dict[Address, trio.Lock] = {}
         self._places = trio.CapacityLimiter(self._limits.exchanges_max)
-        self._kept: dict[Address, _PooledConnection] = {}
-        self._has_kept = trio.Event()
-        self._may_keep = False
+        self._pool: dict[Address, _PooledConnection] = {}
+        self._has_pooled = trio.Event()
+        self._may_pool = False
         self.traffic = StreamTraffic()
         self.exchanges_total: Counter[str] = Counter()
         """By result: `answered`, `refused`, `failed`."""
 
     async def run(self) -> None:
         """Maintain the connection pool until cancelled. Connections are reused only meanwhile."""
-        self._may_keep = True
+        self._may_pool = True
         try:
             while True:
-                await self._has_kept.wait()
+                await self._has_pooled.wait()
                 await trio.sleep(self._limits.kept_seconds / 4)
                 oldest = trio.current_time() - self._limits.kept_seconds
                 await self._drop(
-                    [a for a, connection in self._kept.items() if connection.since_seconds < oldest]
+                    [a for a, connection in self._pool.items() if connection.since_seconds < oldest]
                 )
         finally:
-            self._may_keep = False
-            await self._drop(list(self._kept))
+            self._may_pool = False
+            await self._drop(list(self._pool))
 
     @property
     def kept_address(self) -> Address | None:
         """The address of the most recently used idle connection."""
-        return next(reversed(self._kept), None)
+        return next(reversed(self._pool), None)
 
     async def ask(self, address: Address, kind: str, body: bytes = b"") -> RpcResponse:
         """Send a request, which must be idempotent: it is retried once on a stale connection.
@@ -284,7 +284,7 @@ class StreamClient:
                 self._turns.pop(address, None)
 
     async def _ask(self, address: Address, request: Request) -> RpcResponse:
-        pooled = self._kept.pop(address, None)
+        pooled = self._pool.pop(address, None)
         if pooled is not None:
             try:
                 return await self._exchange(address, pooled.conversation, pooled.peer, request)
@@ -348,7 +348,7 @@ class StreamClient:
             if not is_whole:
                 await conversation.cut()
         if isinstance(frame, Fault):
-            await self._keep(address, conversation, peer)
+            await self._return_to_pool(address, conversation, peer)
             raise StreamRefused(frame.line)
         if frame is None and not parts:
             raise _ClosedMeanwhile
@@ -358,25 +358,27 @@ class StreamClient:
                 if frame is None
                 else "unexpected response frame"
             )
-        await self._keep(address, conversation, peer)
+        await self._return_to_pool(address, conversation, peer)
         return RpcResponse(peer=peer, parts=tuple(parts))
 
-    async def _keep(self, address: Address, conversation: PeerConnection, peer: PeerHello) -> None:
-        if not self._may_keep:
+    async def _return_to_pool(
+        self, address: Address, conversation: PeerConnection, peer: PeerHello
+    ) -> None:
+        if not self._may_pool:
             await conversation.cut()
             return
-        self._kept[address] = _PooledConnection(conversation, peer, trio.current_time())
-        if len(self._kept) > self._limits.kept_max:
-            await self._drop([next(iter(self._kept))])
-        self._has_kept.set()
+        self._pool[address] = _PooledConnection(conversation, peer, trio.current_time())
+        if len(self._pool) > self._limits.kept_max:
+            await self._drop([next(iter(self._pool))])
+        self._has_pooled.set()
 
     async def _drop(self, addresses: Iterable[Address]) -> None:
         for address in addresses:
-            pooled = self._kept.pop(address, None)
+            pooled = self._pool.pop(address, None)
             if pooled is not None:
                 await pooled.conversation.cut()
-        if not self._kept:
-            self._has_kept = trio.Event()
+        if not self._pool:
+            self._has_pooled = trio.Event()
 
 
 def _explain(error: OSError) -> str:

@@ -150,7 +150,7 @@ class AiopsService:
 
     def _context(self) -> Context:
         deps = self._deps
-        jobs = deps.work.book.held(*LIVE)
+        jobs = deps.work.job_table.held(*LIVE)
         stopped, self._stopped_jobs = self._stopped_jobs, {}
         return Context(
             unix_seconds=unix_seconds(),
@@ -178,7 +178,7 @@ class AiopsService:
                 draw_watts=state.gpu_draw_watts,
                 is_overheating=OVERHEATING in state.flags or THERMAL_SLOWDOWN in state.flags,
             )
-            for peer in (host.mates() if host else ())
+            for peer in (host.rack_peers() if host else ())
             if peer.is_here
             and (state := state_of(peer))
             and state.temperature_max_celsius is not None

@@ -27,16 +27,16 @@ class Certificate:
             TlsUnusable: a file is missing or invalid.
         """
         self._paths = (chain_path, key_path or chain_path)
-        self._look_seconds = look_seconds
-        self._seen = self._look()
+        self._poll_seconds = look_seconds
+        self._seen = self._file_versions()
         self.context = self._load()
         """Used for new connections; open connections keep their context."""
 
     async def keep_fresh(self) -> None:
         """Reload changed files until cancelled, warning once per invalid version."""
         while True:
-            await trio.sleep(self._look_seconds)
-            versions = await trio.to_thread.run_sync(self._look, abandon_on_cancel=True)
+            await trio.sleep(self._poll_seconds)
+            versions = await trio.to_thread.run_sync(self._file_versions, abandon_on_cancel=True)
             if versions == self._seen:
                 continue
             self._seen = versions
@@ -48,7 +48,7 @@ class Certificate:
             else:
                 log.info("certificate_renewed", path=self._paths[0])
 
-    def _look(self) -> tuple[tuple[int, int] | None, ...]:
+    def _file_versions(self) -> tuple[tuple[int, int] | None, ...]:
         return tuple(map(_file_version, self._paths))
 
     def _load(self) -> ssl.SSLContext:

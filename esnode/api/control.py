@@ -68,7 +68,7 @@ def make_control_app(
     @app.post("/v1/control/cluster/records")
     async def records(request: Request) -> Response:
         order = await json_body(request)
-        line = await peering.hear_operator(
+        line = await peering.submit_operator_record(
             base64_field(order, "payload"), base64_field(order, "signature")
         )
         return json_response({"schema": "esnode.operator_record/1", "accepted": True, "line": line})
@@ -82,7 +82,7 @@ def _add_certificate_routes(app: App, cluster: ClusterService) -> None:
     @app.post("/v1/control/cluster/renew")
     async def renew(request: Request) -> Response:
         token = optional_string(await json_body(request), "token")
-        renewing = cluster.renewing
+        renewing = cluster.renewer
         keys, is_admitted = await (renewing.by_token(token) if token else renewing.by_member())
         return json_response(
             {
@@ -96,7 +96,7 @@ def _add_certificate_routes(app: App, cluster: ClusterService) -> None:
 
     @app.post("/v1/control/cluster/issuer")
     async def issuer(request: Request) -> Response:
-        made = await cluster.renewing.install(required_string(await json_body(request), "issuer"))
+        made = await cluster.renewer.install(required_string(await json_body(request), "issuer"))
         return json_response(
             {
                 "schema": "esnode.cluster_issuer/1",
@@ -125,7 +125,7 @@ def _joined(cluster: ClusterService, keys: NodeKeys, *, is_admitted: bool) -> Do
         "cluster": {"id": identity.cluster_id.hex(), "name": keys.authority.name},
         "node": {"id": identity.node_id.hex(), "name": identity.name, "rack": identity.rack},
         "admitted": is_admitted,
-        "is_retrying": not is_admitted and not cluster.trouble,
+        "is_retrying": not is_admitted and not cluster.error,
         "detail": detail,
     }
 
@@ -133,7 +133,7 @@ def _joined(cluster: ClusterService, keys: NodeKeys, *, is_admitted: bool) -> Do
 def _not_yet(cluster: ClusterService, what: str = "admitted this node") -> str:
     """Explain why no member has accepted this node's certificate yet."""
     host = cluster.host
-    if cluster.trouble:
-        return cluster.trouble
+    if cluster.error:
+        return cluster.error
     reason = "" if host is None or host.last_failure is None else f": {host.last_failure}"
     return f"no member has {what} yet{reason}; the agent keeps retrying"

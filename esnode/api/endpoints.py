@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING
 import structlog
 import trio
 
+from cluster._compat import FieldAlias
 from esnode import __version__
 from esnode.api.auth import auth_policy_of
 from esnode.api.calibration import add_calibration_controls
@@ -81,17 +82,23 @@ class Endpoints:
     """Adds further read-only routes to both endpoints."""
     _control_app: App = field(init=False)
     _forwarded: ForwardedRequests = field(init=False)
+    cluster_service = FieldAlias[ClusterService]("peering")
+    executor = FieldAlias[ActionExecutor]("acting")
+    migration = FieldAlias[MigrationService]("moves")
+    snapshots = FieldAlias[SnapshotCache]("board")
 
     def __post_init__(self) -> None:
-        app = make_control_app(self.peering, ClusterView(self.peering), self.power, self.work)
-        add_guardrail_views(app, self.acting)
-        add_guardrail_controls(app, self.acting)
-        add_migration_views(app, self.moves, self.work)
-        add_migration_controls(app, self.moves, self.work)
+        app = make_control_app(
+            self.cluster_service, ClusterView(self.cluster_service), self.power, self.work
+        )
+        add_guardrail_views(app, self.executor)
+        add_guardrail_controls(app, self.executor)
+        add_migration_views(app, self.migration, self.work)
+        add_migration_controls(app, self.migration, self.work)
         add_gpu_controls(app, self.releasing)
         add_event_controls(app, self.events)
-        add_forwarding_routes(app, self.moves, self.acting.folder)
-        add_peer_reads(app, self.moves.neighbours)
+        add_forwarding_routes(app, self.migration, self.executor.folder)
+        add_peer_reads(app, self.migration.peers)
         if self.settings is not None:
             add_settings_view(app, self.settings, shows_file=True)
         if self.policies is not None:
@@ -102,7 +109,7 @@ class Endpoints:
             add_calibration_controls(app, self.calibrator)
         self.add_views(app)
         self._control_app = app
-        self._forwarded = serve_peers(app, self.moves, self.peering)
+        self._forwarded = serve_peers(app, self.migration, self.cluster_service)
 
     def make_server(self, config: Config) -> Server:
         """Build the TCP server.
@@ -110,12 +117,17 @@ class Endpoints:
         Raises:
             ListenError: the TLS certificate or key cannot be loaded.
         """
-        view = ClusterView(self.peering)
+        view = ClusterView(self.cluster_service)
         app = make_app(
-            self.board, self.peering, view, self.power, self.work, auth_policy_of(config)
+            self.snapshots,
+            self.cluster_service,
+            view,
+            self.power,
+            self.work,
+            auth_policy_of(config),
         )
-        add_guardrail_views(app, self.acting)
-        add_migration_views(app, self.moves, self.work)
+        add_guardrail_views(app, self.executor)
+        add_migration_views(app, self.migration, self.work)
         add_event_views(app, self.events)
         self.add_views(app)
         if self.policies is not None:
@@ -123,8 +135,8 @@ class Endpoints:
         if self.settings is not None:
             add_settings_view(app, self.settings, shows_file=False)
         self._add_scheduler_routes(app, with_controls=False)
-        self.peering.more_answers[READ] = partial(answer_read, app)
-        return Server(with_metrics(self.board, app), certificate=_certificate(config))
+        self.cluster_service.more_answers[READ] = partial(answer_read, app)
+        return Server(with_metrics(self.snapshots, app), certificate=_certificate(config))
 
     def _add_scheduler_routes(self, app: App, *, with_controls: bool) -> None:
         if self.scheduler is None:

@@ -30,7 +30,7 @@ _SEARCH_CHARACTERS_MAX = 256
 
 def add_forwarding_routes(app: App, moves: MigrationService, audit_folder: Path) -> None:
     """Add the routes that locate a job, forward a request and read a job's audit entries."""
-    peers, workloads = moves.neighbours, moves.mover.work
+    peers, workloads = moves.peers, moves.outbound.work
 
     @app.get("/v1/control/jobs/locate")
     async def locate_job(request: Request) -> Response:
@@ -38,7 +38,7 @@ def add_forwarding_routes(app: App, moves: MigrationService, audit_folder: Path)
         if local_node is None:
             return error_response(peers.why_not_now(), 409, "no-cluster")
         text = request.query_params.get("job", "")[:_SEARCH_CHARACTERS_MAX]
-        return json_response(await locate(workloads.book, local_node, peers, text))
+        return json_response(await locate(workloads.job_table, local_node, peers, text))
 
     @app.post("/v1/control/jobs/forward")
     async def forward_request(request: Request) -> Response:
@@ -73,7 +73,7 @@ def add_forwarding_routes(app: App, moves: MigrationService, audit_folder: Path)
 
 def serve_peers(app: App, moves: MigrationService, peering: ClusterService) -> ForwardedRequests:
     """Register the peer RPCs, before `peering` runs. `app` executes the authorized requests."""
-    workloads = moves.mover.work
+    workloads = moves.outbound.work
 
     def operator_of(envelope: Envelope, request: JobRequest) -> str:
         host = peering.running()
@@ -81,12 +81,14 @@ def serve_peers(app: App, moves: MigrationService, peering: ClusterService) -> F
         return verify_operator(envelope, request, host.keys.authority, revoked, unix_seconds())
 
     async def search(peer: NodeIdentity, request: bytes) -> Iterable[bytes]:
-        return [msgspec.json.encode(matching(workloads.book, request.decode(errors="replace")))]
+        return [
+            msgspec.json.encode(matching(workloads.job_table, request.decode(errors="replace")))
+        ]
 
     requests = ForwardedRequests(
         work=workloads,
-        neighbours=moves.neighbours,
-        judge=moves.answering.judge,
+        neighbours=moves.peers,
+        judge=moves.inbound.judge,
         verify_operator=operator_of,
         execute=partial(_execute, app),
     )

@@ -47,7 +47,7 @@ def add_guardrail_controls(app: App, acting: ActionExecutor) -> None:
 
 def _document(executor: ActionExecutor) -> dict[str, object]:
     document = describe_control(
-        executor.rules, executor.leases.all, trouble=executor.trouble, now=executor.now
+        executor.rules, executor.leases.all, trouble=executor.error, now=executor.now
     )
     return {**document, **{name: describe() for name, describe in executor.more.items()}}
 

@@ -43,7 +43,7 @@ def add_job_views(app: App, workloads: WorkloadManager) -> None:
     @app.get("/v1/jobs")
     async def jobs(request: Request) -> Response:
         return json_response(
-            describe_jobs(workloads.views(), others=workloads.others.now, trouble=workloads.trouble)
+            describe_jobs(workloads.views(), others=workloads.others.now, trouble=workloads.error)
         )
 
     @app.get("/v1/jobs/{job}/ready")
@@ -58,7 +58,7 @@ def add_job_views(app: App, workloads: WorkloadManager) -> None:
         if not views and not is_job_id(job.lower()):  # load balancers probe every node
             raise JobRefused(f"no job {job[:40]!r} on this node", is_unknown=True)
         views = views or [workloads.view(id_of(job))]
-        whys = [await workloads.means.health.why_not_ready(job) for job in views]
+        whys = [await workloads.deps.health.why_not_ready(job) for job in views]
         is_ready = "" in whys
         word = "ready" if is_ready else "draining" if any(v.stage for v in views) else "not ready"
         document: dict[str, object] = {
@@ -152,14 +152,16 @@ def add_job_controls(app: App, workloads: WorkloadManager) -> None:
     @app.get("/v1/jobs/{job}/explain")
     async def explain(request: Request) -> Response:
         job: str = request.path_params["job"]
-        deps, candidate_lines = workloads.means, workloads.find(id_of(job))
+        deps, candidate_lines = workloads.deps, workloads.find(id_of(job))
         if not candidate_lines.is_held:
             raise JobRefused(
                 f"job {candidate_lines.id} is {candidate_lines.phase} "
                 "and no longer scheduled on this node"
             )
         now = deps.unix_clock()
-        document = deps.placer.explain(candidate_lines, workloads.book, workloads.snapshot, now)
+        document = deps.scheduler.explain(
+            candidate_lines, workloads.job_table, workloads.snapshot, now
+        )
         return json_response(
             document | {"power_cap": describe_power_cap(workloads, candidate_lines)}
         )
@@ -168,7 +170,7 @@ def add_job_controls(app: App, workloads: WorkloadManager) -> None:
 def describe_power_cap(workloads: WorkloadManager, job: Job) -> dict[str, int] | None:
     """Describe the node's power shortfall, if it affects this job."""
     uses_gpus = job.is_held and job.spec is not None and job.spec.gpu_count
-    shortfall = workloads.means.power_shortfall() if uses_gpus else None
+    shortfall = workloads.deps.power_shortfall() if uses_gpus else None
     if shortfall is None:
         return None
     demand, cap = shortfall

@@ -35,17 +35,17 @@ def add_migration_views(app: App, moves: MigrationService, workloads: WorkloadMa
 
     @app.get("/v1/migrations")
     async def migrations(request: Request) -> Response:
-        now = moves.answering.clock()
+        now = moves.inbound.clock()
         scheduled = moves.scheduler_migrations
         return json_response(
             {
                 "schema": MOVES_SCHEMA,
-                "migrations": [_describe(migration, workloads) for migration in moves.trips()],
+                "migrations": [_describe(migration, workloads) for migration in moves.migrations()],
                 "replacements": list(map(describe_replacement, moves.replacer.known.values())),
                 **({"scheduler_migrations": scheduled()} if scheduled else {}),
                 "held": [describe_blocked(migration) for migration in moves.evacuator.held],
                 "places": [
-                    describe_reservation(reservation, moves.neighbours, now)
+                    describe_reservation(reservation, moves.peers, now)
                     for reservation in moves.places()
                 ],
             }
@@ -55,7 +55,7 @@ def add_migration_views(app: App, moves: MigrationService, workloads: WorkloadMa
     async def cluster_jobs(request: Request) -> Response:
         """Public, because peers return no more than their `/v1/jobs` shows."""
         try:
-            listing = await moves.listing.look(is_all=request.query_params.get("all") == "1")
+            listing = await moves.listing.list_jobs(is_all=request.query_params.get("all") == "1")
         except PeerRequestFailed as failed:
             return error_response(str(failed), 409, "no-cluster")
         return json_response(describe_cluster_jobs(listing))
@@ -78,10 +78,12 @@ def add_migration_controls(app: App, moves: MigrationService, workloads: Workloa
             only = None if to is None else moves.find_node(to).node_id.hex()
             options = [
                 option
-                for option in await moves.look(found, only or "")
+                for option in await moves.rank_nodes(found, only or "")
                 if only in (None, option.node)
             ]
-            return json_response(describe_options(found.id, options, moves.mover.why_not(found)))
+            return json_response(
+                describe_options(found.id, options, moves.outbound.refusal_reason(found))
+            )
         migration = await moves.send(found, to, by=by)
         return json_response(
             {"schema": MOVES_SCHEMA, "migrations": [_describe(migration, workloads)]}
@@ -93,8 +95,8 @@ def add_migration_controls(app: App, moves: MigrationService, workloads: Workloa
     async def options(request: Request) -> Response:
         job: str = request.path_params["job"]
         found = workloads.find(id_of(job))
-        looked = moves.seeker.looked_for(found.id)
-        reason = moves.mover.why_not(found)
+        looked = moves.scheduler.looked_for(found.id)
+        reason = moves.outbound.refusal_reason(found)
         if looked is None:
             return json_response(describe_options(found.id, (), reason))
         document = describe_options(
@@ -103,7 +105,7 @@ def add_migration_controls(app: App, moves: MigrationService, workloads: Workloa
             reason,
             silent=looked.silent,
             not_asked_count=looked.not_asked_count,
-            age_seconds=moves.seeker.clock() - looked.at_seconds,
+            age_seconds=moves.scheduler.clock() - looked.at_seconds,
         )
         return json_response(document)
 
@@ -121,7 +123,7 @@ def add_migration_controls(app: App, moves: MigrationService, workloads: Workloa
     async def drain_plan(request: Request) -> Response:
         node = _node_of(request.path_params["node"])
         try:
-            plan = await plan_drain(moves.seeker, node, moves.plan_scheduler_drain)
+            plan = await plan_drain(moves.scheduler, node, moves.plan_scheduler_drain)
             steps = [asdict(step) for step in plan]
         except PeerRequestFailed as failed:
             return error_response(str(failed), 502, "no-answer")
@@ -131,16 +133,16 @@ def add_migration_controls(app: App, moves: MigrationService, workloads: Workloa
     async def whereabouts(request: Request) -> Response:
         job: str = request.path_params["job"]
         found = workloads.find(id_of(job))
-        records = await moves.standing.whereabouts(found.id)
-        local_node = moves.neighbours.own()
-        return json_response(describe_whereabouts(found, local_node, records, moves.neighbours))
+        records = await moves.ownership.whereabouts(found.id)
+        local_node = moves.peers.own()
+        return json_response(describe_whereabouts(found, local_node, records, moves.peers))
 
     @app.get("/v1/jobs/{job}/trace")
     async def follow(request: Request) -> Response:
         job: str = request.path_params["job"]
         found = workloads.find(id_of(job))
         await authorize(request, found.owner)
-        return json_response(describe_trace(found, await trace(found, moves.standing)))
+        return json_response(describe_trace(found, await trace(found, moves.ownership)))
 
 
 def _node_of(text: str) -> NodeId:
@@ -151,5 +153,5 @@ def _node_of(text: str) -> NodeId:
 
 
 def _describe(migration: OutboundMigration, workloads: WorkloadManager) -> dict[str, object]:
-    job = workloads.book.get(migration.job)
+    job = workloads.job_table.get(migration.job)
     return describe_migration(migration, "" if job is None else job.name)

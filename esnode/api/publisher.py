@@ -78,7 +78,7 @@ class SnapshotPublisher:
         self._more_status = more_status
         self._config = config
         self._counts = counts
-        self._board = board
+        self._snapshots = board
         self._started_at = unix_seconds()
         self._hostname = socket.gethostname()
         self._dropped = DroppedSeries()
@@ -94,7 +94,7 @@ class SnapshotPublisher:
     ) -> None:
         """Publish a snapshot; response bodies are rendered on first use."""
         wall = unix_seconds()
-        self._board.post(
+        self._snapshots.post(
             CachedSnapshot(
                 number=number,
                 snapshot=snapshot,
@@ -161,7 +161,7 @@ class SnapshotPublisher:
             config_reloads_total=counts.reloads_total,
             config_reload_failures_total=counts.reload_failures_total,
             config_last_reload_successful=counts.is_last_reload_successful,
-            event_clients=self._board.event_clients,
+            event_clients=self._snapshots.event_clients,
             controller_failures_total=tuple(((name,), count) for name, count in failures),
             conditions=tuple(
                 ((condition.kind, condition.severity.value, condition.subject), 1)

@@ -71,7 +71,7 @@ class Server:
         self._open: dict[Connection, HttpConnection] = {}
         self._accepting = trio.CancelScope()
         self._all_gone = trio.Event()
-        self._told_full_seconds: float | None = None
+        self._warned_full_seconds: float | None = None
 
     async def run(
         self,
@@ -129,10 +129,10 @@ class Server:
 
     def _find_least(self) -> Connection:
         """Choose the connection to evict: the busiest client's oldest, preferring idle ones."""
-        now, last_warned_at = trio.current_time(), self._told_full_seconds
+        now, last_warned_at = trio.current_time(), self._warned_full_seconds
         if last_warned_at is None or now - last_warned_at >= FULL_SECONDS:
             log.warning("connections_full", connections=len(self._open))
-            self._told_full_seconds = now
+            self._warned_full_seconds = now
         counts = Counter(_client_key(http.client) for http in self._open.values())
 
         def weight(connection: Connection) -> tuple[int, bool, float]:

@@ -30,7 +30,7 @@ if TYPE_CHECKING:
 class _CurrentDecisions:
     """The agent's current decisions about a subject."""
 
-    trouble: str = ""
+    error: str = ""
     """The error, if the agent did not respond."""
     decisions: tuple[dict[str, Any], ...] = ()
     meanings: tuple[str, ...]
@@ -74,8 +74,8 @@ def why(
     if not what.strip():
         raise click.UsageError("WHAT is empty; name a job, GPU, pid, pod or unit")
     now = _fetch_current(ctx, what, socket_path)
-    if now.trouble:
-        note(f"{now.trouble}; showing the audit log only")
+    if now.error:
+        note(f"{now.error}; showing the audit log only")
     else:
         now = _with_job(ctx, socket_path, what, now)
         local = _slowdowns(control_endpoint(ctx, socket_path), now.meanings)
@@ -113,10 +113,10 @@ def _document(what: str, now: _CurrentDecisions, before: "list[AuditEntry]") -> 
         "schema": "esnode.why/1",
         "about": what,
         "means": list(now.meanings),
-        "trouble": now.trouble,
-        "now": None if now.trouble else list(now.decisions),
+        "trouble": now.error,
+        "now": None if now.error else list(now.decisions),
         "power_cap": now.power_cap,
-        "rca_events": None if now.trouble else list(now.slowdowns),
+        "rca_events": None if now.error else list(now.slowdowns),
         **({"scheduler_runs": list(now.scheduler_runs)} if now.scheduler_runs else {}),
         "before": [dict(entry.fields) for entry in before],
     }
@@ -159,7 +159,7 @@ def _with_job(
         for node in job.nodes:
             try:
                 audit = request_document(
-                    node.door, f"/v1/jobs/{job.id}/audit", schema="esnode.job_audit/"
+                    node.endpoint, f"/v1/jobs/{job.id}/audit", schema="esnode.job_audit/"
                 )
             except (AgentRefused, AgentUnreachable) as error:
                 if node.is_remote and node is job.owner:
@@ -169,7 +169,7 @@ def _with_job(
                 continue
             now = replace(now, power_cap=audit["power_cap"] or now.power_cap)
             if node.is_remote:
-                rules = request_document(node.door, PATH, schema=SCHEMA)
+                rules = request_document(node.endpoint, PATH, schema=SCHEMA)
                 current = [
                     rule
                     for rule in rules["decisions"]
@@ -183,7 +183,7 @@ def _with_job(
                     now,
                     decisions=(*now.decisions, *current),
                     remote_entries=(*now.remote_entries, *past),
-                    slowdowns=(*now.slowdowns, *_slowdowns(node.door, (job.id,))),
+                    slowdowns=(*now.slowdowns, *_slowdowns(node.endpoint, (job.id,))),
                     gpu_indices={**rules.get("gpu_indices", {}), **now.gpu_indices},
                 )
     return now
@@ -200,7 +200,7 @@ def _fetch_current(ctx: click.Context, what: str, socket_path: str | None) -> _C
         jobs = fetch_jobs(endpoint)["jobs"]
         runs = find_runs(endpoint, what)
     except (AgentUnreachable, AgentRefused) as error:
-        return _CurrentDecisions(trouble=str(error), meanings=(what,))
+        return _CurrentDecisions(error=str(error), meanings=(what,))
     indices = document.get("gpu_indices", {})
     number = what.lower().removeprefix("gpu").strip()
     called = [str(job["id"]) for job in jobs if job["name"] == what]

@@ -10,6 +10,7 @@ from pathlib import Path
 import structlog
 import trio
 
+from cluster._compat import FieldAlias
 from cluster.base.structs import dataclass
 
 log = structlog.get_logger("esnode.abilities")
@@ -32,6 +33,7 @@ class HostCapability:
     """Controller names."""
     why_not: str
     """Cause and remedy if unavailable; otherwise empty."""
+    reason = FieldAlias[str]("why_not")
 
 
 class CapabilityProber:
@@ -47,14 +49,14 @@ class CapabilityProber:
         """Probe periodically until cancelled."""
         await trio.sleep(INITIAL_DELAY_SECONDS)
         while True:
-            before = {capability.name: capability.why_not for capability in self.all}
-            self.all = await trio.to_thread.run_sync(self.look, abandon_on_cancel=True)
+            before = {capability.name: capability.reason for capability in self.all}
+            self.all = await trio.to_thread.run_sync(self.probe, abandon_on_cancel=True)
             for capability in self.all:
-                if capability.why_not and before.get(capability.name) != capability.why_not:
-                    log.info("cannot", what=capability.name, detail=capability.why_not)
+                if capability.reason and before.get(capability.name) != capability.reason:
+                    log.info("cannot", what=capability.name, detail=capability.reason)
             await trio.sleep(PROBE_INTERVAL_SECONDS)
 
-    def look(self) -> tuple[HostCapability, ...]:
+    def probe(self) -> tuple[HostCapability, ...]:
         """Run every probe."""
         return tuple(
             HostCapability(name=name, needed_by=needed_by, why_not=probe())
@@ -66,9 +68,9 @@ class CapabilityProber:
         return [
             {
                 "name": capability.name,
-                "is_able": not capability.why_not,
+                "is_able": not capability.reason,
                 "needed_by": list(capability.needed_by),
-                "reason": capability.why_not,
+                "reason": capability.reason,
             }
             for capability in self.all
         ]

@@ -35,7 +35,7 @@ class ClaimedLimits:
         self._power = power
         self._manager, self._table = power.limits, power.limits.table
         self._polled: dict[tuple[str, int | None], int | None] = {}
-        """The original at the time of `look`, by GPU and result."""
+        """The original at the time of `poll`, by GPU and result."""
 
     @property
     def holds(self) -> Mapping[str, ClaimedLimit]:
@@ -53,7 +53,7 @@ class ClaimedLimits:
         return holds
 
     @property
-    def befores(self) -> Mapping[str, int]:
+    def original_watts(self) -> Mapping[str, int]:
         """Original limits by GPU."""
         return {
             gpu: hold.before_watts
@@ -66,7 +66,7 @@ class ClaimedLimits:
         hold = self.holds.get(gpu)
         return None if hold is None or hold.is_returning else hold.watts
 
-    def why_none(self) -> str:
+    def node_error(self) -> str:
         """Return why no GPU can be power-limited, or "" if any can."""
         hardware = self._power.hardware
         if self._power.static_reason:
@@ -74,12 +74,12 @@ class ClaimedLimits:
         if isinstance(hardware, NoPowerHardware):
             return hardware.reason
         is_any = any(view.range.kind == "gpu" for view in hardware.devices.views())
-        return hardware.trouble or ("" if is_any else "no GPU on this node supports power limits")
+        return hardware.error or ("" if is_any else "no GPU on this node supports power limits")
 
-    def why_not(self, gpu: str) -> str:
+    def gpu_error(self, gpu: str) -> str:
         """Return why this GPU cannot be power-limited, or "" if it can."""
         unsupported = "" if self._view(gpu) else "the GPU does not support power limits"
-        return self.why_none() or unsupported
+        return self.node_error() or unsupported
 
     def in_force_watts(self, gpu: str) -> int | None:
         """Return the enforced limit at the last poll, or None if unknown."""
@@ -90,11 +90,11 @@ class ClaimedLimits:
         writer, is_known = self._manager.writer, self.in_force_watts(gpu) is not None
         return writer.devices.limit_source(gpu) if writer and is_known else None
 
-    async def look(self, gpu: str) -> int | None:
+    async def poll(self, gpu: str) -> int | None:
         """Poll the devices and return the enforced or a pending lower limit; None if unknown."""
         if (writer := self._manager.writer) is None:
             return None
-        await writer.look()
+        await writer.poll()
         watts = writer.devices.pending_lower_watts(gpu) or self.in_force_watts(gpu)
         row = self._table.gpus.get(gpu)
         self._polled = {(gpu, watts): row.original_watts if row else watts}
@@ -120,7 +120,7 @@ class ClaimedLimits:
         if path is not None:
             self._manager.damaged_files[self._source] = path
 
-    def follow(self, gpu: str, watts: int | None) -> bool:
+    def update_target(self, gpu: str, watts: int | None) -> bool:
         """Update the target (None lifts it); return whether the episode is over."""
         hold = self.holds[gpu]
         before = None if self._manager.has_budget else hold.before_watts

@@ -8,6 +8,7 @@ from collections.abc import Callable, Iterable, Iterator
 from dataclasses import field
 from itertools import chain
 
+from cluster._compat import FieldAlias
 from cluster.base.structs import dataclass, replace
 from cluster.rack.conditions import KIND_TRAITS, Condition, ConditionKind
 from cluster.rack.migration.policy import NodeConditions
@@ -39,6 +40,7 @@ class ConditionMonitor:
     """Most severe first, then in the order of their kinds."""
     _short_since: float | None = field(default=None)
     _gate_closed_since: float | None = field(default=None)
+    peers = FieldAlias[MigrationPeers]("neighbours")
 
     def update(self, reported: Iterable[Condition]) -> None:
         """Replace the list, keeping the start time of each condition that continues.
@@ -54,24 +56,24 @@ class ConditionMonitor:
         finally:
             self.conditions = tuple(sorted(current.values(), key=_importance))
 
-    def look(self) -> NodeConditions:
+    def poll(self) -> NodeConditions:
         """Return the inputs of migrations and drains. Reads afresh, so it is never outdated."""
         messages: dict[str, dict[str, str]] = defaultdict(dict)
         for condition in self._triggers():
             messages[condition.kind][condition.subject] = condition.message
-        local_node = self.neighbours.own()
+        local_node = self.peers.own()
         rack_peers = [
-            peer for peer in self.neighbours.others() if local_node and peer.rack == local_node.rack
+            peer for peer in self.peers.others() if local_node and peer.rack == local_node.rack
         ]
         return NodeConditions(
-            drain_reason=why_closed(self.neighbours),
+            drain_reason=why_closed(self.peers),
             failing=messages[ConditionKind.GPU_FAULT],
             hot=messages[ConditionKind.GPU_TOO_HOT],
             short_since_seconds=self._short_since,
             short_line=messages[ConditionKind.POWER_SHORTAGE].get("", ""),
             closed_gate=messages[ConditionKind.POWER_GATE_CLOSED].get("", ""),
-            steady_seconds=self.neighbours.steady_seconds(),
-            why_alone=self.neighbours.why_not_now(),
+            steady_seconds=self.peers.steady_seconds(),
+            why_alone=self.peers.why_not_now(),
             mates_moving_count=sum(
                 1 for peer in rack_peers if peer.state and MOVING in peer.state.flags
             ),
@@ -79,13 +81,13 @@ class ConditionMonitor:
 
     def _triggers(self) -> Iterator[Condition]:
         """Yield the conditions that move jobs or drain the node."""
-        snapshot, gate, now = self.work.snapshot, self.power.means.gate, self.clock()
+        snapshot, gate, now = self.work.snapshot, self.power.deps.gate, self.clock()
         # Use indices, because schedulers show only the start of a reason.
         names = {} if snapshot is None else gpu_names(snapshot)
         for uuid, reason in self._failing().items():
             message = reason.replace(uuid, names.get(uuid, uuid))
             yield Condition.of(ConditionKind.GPU_FAULT, message, uuid)
-        for state in self.heat.cares:
+        for state in self.heat.decisions:
             # The thermal state of a removed or replaced GPU never changes again.
             if (state.must_drain or state.must_leave) and (snapshot is None or state.gpu in names):
                 name = names.get(state.gpu, state.gpu)
@@ -105,10 +107,10 @@ class ConditionMonitor:
 
     def _budget_conditions(self) -> Iterator[Condition]:
         """Yield what keeps the node from holding a continuous budget by its meter."""
-        governor = self.power.governed
+        governor = self.power.governor
         if governor is None:
             return
-        if governor.power.budget_control(self.power.means.clock()) is BudgetControl.EXCEEDED:
+        if governor.power.budget_control(self.power.deps.clock()) is BudgetControl.EXCEEDED:
             message = (
                 "Cannot keep its part of the continuous budget: restart silent agents or stop work"
             )
@@ -119,10 +121,10 @@ class ConditionMonitor:
 
     def power_shortfall(self) -> tuple[int, int] | None:
         """Return the node's demand and cap in watts, if the cap is well below the demand."""
-        governor = self.power.governed
+        governor = self.power.governor
         if governor is None:
             return None
-        view = governor.power.view(self.power.means.clock())
+        view = governor.power.view(self.power.deps.clock())
         if view.actuator.in_force_watts is None:
             return None
         demand = governor.floor_watts + view.wants.demand_watts

@@ -18,7 +18,7 @@ class LocalControllers:
         sharing: PriorityThrottler,
         abilities: CapabilityProber,
     ) -> None:
-        self._acting = acting
+        self._executor = acting
         self.cooling, self.throttler, self.prober = cooling, sharing, abilities
         self.thermal_limits = cooling.limits
         acting.more |= {
@@ -30,7 +30,7 @@ class LocalControllers:
     async def run(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
         """Run all four without supervision. The agent starts each one separately."""
         async with trio.open_nursery() as nursery:
-            await nursery.start(self._acting.run)  # installs the SIGUSR2 handler
+            await nursery.start(self._executor.run)  # installs the SIGUSR2 handler
             await nursery.start(self.cooling.run)
             nursery.start_soon(self.throttler.run)
             nursery.start_soon(self.prober.run)

@@ -6,8 +6,7 @@ An operator's drain is audited but needs no authorization.
 from collections.abc import Callable, Iterable
 
 from cluster.rack.migration.effects import MigrationStep
-from cluster.rack.migration.policy import MigrationCause
-from cluster.rack.migration.policy import MigrationProposal as Wish
+from cluster.rack.migration.policy import MigrationCause, MigrationProposal
 from esnode.control.executor import ActionExecutor
 from esnode.control.guardrails.types import (
     MIGRATION,
@@ -33,23 +32,23 @@ class EvictionAuthorizer:
         on_heat_evacuation: Callable[[Iterable[str]], None] = lambda gpus: None,
     ) -> None:
         self._on_heat_evacuation = on_heat_evacuation
-        self._acting = acting
+        self._executor = acting
         self._interval_seconds = interval_seconds
         self._tickets: dict[str, Ticket] = {}
 
-    async def ask(self, wish: Wish, job: Job, to: str) -> JobActionPermit:
+    async def ask(self, wish: MigrationProposal, job: Job, to: str) -> JobActionPermit:
         """Request a permit to migrate the job to node `to`."""
         if wish.cause is MigrationCause.DRAIN:
             line = f"job {job.id} ({job.name}) is migrating to {to}: {wish.evidence}"
-            await self._acting.note(line, target=f"job {job.id}")
+            await self._executor.note(line, target=f"job {job.id}")
             return JobActionPermit()
-        verdict = await self._acting.judge(self._proposal(wish, job, to))
+        verdict = await self._executor.authorize(self._proposal(wish, job, to))
         if isinstance(verdict, Execute):
             self._tickets[verdict.ticket.id] = verdict.ticket
             if wish.cause is MigrationCause.HOT:
                 self._on_heat_evacuation(job.gpus)
             return JobActionPermit(ticket=verdict.ticket.id)
-        return JobActionPermit(why_not=self._acting.rules_line(MIGRATION.name) or verdict.line)
+        return JobActionPermit(why_not=self._executor.rules_line(MIGRATION.name) or verdict.line)
 
     async def follow(
         self, leave: JobActionPermit, trip: OutboundMigration | None, why_not: str
@@ -59,12 +58,12 @@ class EvictionAuthorizer:
         if ticket is None:
             return
         if trip is None:
-            await self._acting.done(ticket, ActionResult.FAILED, read_back=why_not)
+            await self._executor.done(ticket, ActionResult.FAILED, read_back=why_not)
             return
         await trip.decided.wait()
         is_gone = trip.departure.outcome is MigrationStep.RELEASED
-        name = trip.means.neighbours.name_of(trip.departure.plan.to)
-        await self._acting.done(
+        name = trip.deps.peers.name_of(trip.departure.plan.to)
+        await self._executor.done(
             ticket,
             ActionResult.DONE if is_gone else ActionResult.FAILED,
             read_back=f"migrated to {name}"
@@ -73,7 +72,7 @@ class EvictionAuthorizer:
             has_effect=is_gone,
         )
 
-    def _proposal(self, proposal: Wish, job: Job, to: str) -> Proposal:
+    def _proposal(self, proposal: MigrationProposal, job: Job, to: str) -> Proposal:
         evidence = Evidence(
             what=proposal.cause.word,
             value=proposal.evidence,

@@ -105,7 +105,7 @@ class ActionExecutor:
         self._settling_seconds = settling_seconds
         self.rules = self._rules(GuardrailState())
         self.leases = Leases()
-        self.trouble = "the control state has not been loaded yet"
+        self.error = "the control state has not been loaded yet"
         """An error that blocks all actions; otherwise empty."""
         self._is_file_newer = False
         self._open_tickets: dict[str, tuple[Ticket, tuple[object, ...]]] = {}
@@ -127,8 +127,8 @@ class ActionExecutor:
 
     def rules_line(self, feature: str) -> str:
         """Return why a controller cannot act, or "" if it can."""
-        if self.trouble:
-            return self.trouble
+        if self.error:
+            return self.error
         mode = self.rules.mode(feature) if feature in self.rules.features else Mode.OFF
         if mode is not Mode.ENFORCE:
             return f"control_{feature} is {mode.value}"
@@ -159,18 +159,18 @@ class ActionExecutor:
                 break
             except NewerStateFile:
                 self._is_file_newer = True
-                self.trouble = (
+                self.error = (
                     f"{self.folder / STATE_FILE} needs a newer esnode; upgrade, or move the file "
                     "and restart the agent"
                 )
-                self._alarm(f"no automatic actions: {self.trouble}")
+                self._alarm(f"no automatic actions: {self.error}")
                 return
             except TimeoutError:  # retry: starting without the file would lose active leases
                 await trio.lowlevel.checkpoint()
         self.rules = self._rules(memory)
         self.leases = Leases(leases)
-        self.trouble = ""
-        await self.look()
+        self.error = ""
+        await self.reload_pauses()
         if bad:
             reason = f"{STATE_FILE} cannot be read ({bad}); review the audit log before resuming"
             await self.pause(EVERYTHING, reason=reason, by="agent")
@@ -178,7 +178,7 @@ class ActionExecutor:
         for ticket, target in self.rules.interrupted:
             line = f"{ticket} was in progress when the agent stopped; its result is unknown"
             await self.note(line, id=ticket, target=target, result=ActionResult.UNKNOWN.value)
-        await self._keep()
+        await self._persist()
         log.info(
             "control_modes", **{name: self.rules.mode(name).value for name in self.rules.features}
         )
@@ -213,7 +213,7 @@ class ActionExecutor:
                 self.rules.unsettle(self.now)
                 await self.note("clock step or system suspend detected: new actions are delayed")
             ahead = offsets
-            await self.look()
+            await self.reload_pauses()
             for lease in self.leases.expired(self.now):
                 if self.now >= self._retry_at.get(lease.id, 0.0):
                     await self._put_back(lease)
@@ -230,7 +230,7 @@ class ActionExecutor:
             async for _ in received:
                 await self.pause(EVERYTHING, reason="SIGUSR2", by="a signal")
 
-    async def look(self) -> None:
+    async def reload_pauses(self) -> None:
         """Reload the pause files and audit any changes."""
         try:
             found = await self._in_thread(read_pauses, self.folder)
@@ -250,7 +250,7 @@ class ActionExecutor:
         error = await self._change_pause(make_pause, feature, pause)
         if error:
             self._held[feature] = pause
-        await self.look()
+        await self.reload_pauses()
         return error
 
     async def resume(self, feature: str, *, by: str) -> str:
@@ -260,11 +260,11 @@ class ActionExecutor:
         for name in names:
             self._held.pop(name, None)
             error = await self._change_pause(end_pause, name) or error
-        await self.look()
+        await self.reload_pauses()
         if not error:
             self.rules.resume(feature)
             await self.note(f"an operator resumed {feature or 'everything'}", by=by)
-            await self._keep()
+            await self._persist()
         return error
 
     async def undo(self, lease_id: str | None, *, by: str) -> tuple[Lease, ...]:
@@ -277,18 +277,18 @@ class ActionExecutor:
             lease for lease in self.leases.all if lease.id in {lease.id for lease in ended}
         )
 
-    async def judge(self, proposal: Proposal) -> Verdict:
+    async def authorize(self, proposal: Proposal) -> Verdict:
         """Evaluate a proposal. On `Execute` it is already audited; report the result to `done`."""
-        if self.trouble:
-            return Skip(reason="settling", line=self.trouble)
+        if self.error:
+            return Skip(reason="settling", line=self.error)
         if self.rules.mode(proposal.feature) is Mode.ENFORCE:
-            await self.look()
-        verdict = self.rules.judge(proposal, self.now)
+            await self.reload_pauses()
+        verdict = self.rules.evaluate(proposal, self.now)
         match verdict:
             case Skip(alarm=alarm) if alarm:
                 self._alarm(alarm)
                 await self.note(alarm, feature=proposal.feature)
-                await self._keep()
+                await self._persist()
             case DryRun():
                 with self._reporting():
                     await self._write_line(entry_dry_run(proposal, verdict))
@@ -304,7 +304,7 @@ class ActionExecutor:
         except AuditFailed as error:
             self.rules.cancel(ticket)
             return Skip(reason="no-audit", line=f"action skipped: {error}")
-        if not await self._keep():
+        if not await self._persist():
             self.rules.cancel(ticket)
             await self.note(
                 f"{ticket.id} was skipped: {STATE_FILE} cannot be written", id=ticket.id
@@ -359,12 +359,12 @@ class ActionExecutor:
         if alarm:
             self._alarm(alarm)
             await self.note(alarm, feature=ticket.proposal.feature)
-        await self._keep()
+        await self._persist()
 
     async def lend(self, lease: Lease) -> bool:
         """Persist a lease before making its change. On False, do not make the change."""
         self.leases.take(lease)
-        if await self._keep():
+        if await self._persist():
             return True
         self.leases.put_back(lease.id)
         return False
@@ -372,7 +372,7 @@ class ActionExecutor:
     async def renew(self, lease_id: str, until_seconds: float) -> None:
         """Extend a lease."""
         self.leases.renew(lease_id, until_seconds)
-        await self._keep()
+        await self._persist()
 
     async def end(self, lease_id: str, why: str) -> None:
         """Revert a lease now. It stays active until the revert succeeds."""
@@ -388,9 +388,9 @@ class ActionExecutor:
         self._retry_at.pop(lease.id, None)
         self.leases.put_back(lease.id)
         await self.note(f"reverted {lease.line_after}", id=lease.id, target=lease.target)
-        await self._keep()
+        await self._persist()
 
-    async def _keep(self) -> bool:
+    async def _persist(self) -> bool:
         if self._is_file_newer:
             return False
         document = encode_guardrail_state(self.rules.memory, self.leases.all, self.now)

@@ -37,7 +37,7 @@ class PreemptionAuthorizer:
     def __init__(
         self, acting: ActionExecutor, *, interval_seconds: float, unix_clock: Callable[[], float]
     ) -> None:
-        self._acting = acting
+        self._executor = acting
         self._interval_seconds = interval_seconds
         self._unix_clock = unix_clock
         self._tickets: dict[str, Ticket] = {}
@@ -54,11 +54,11 @@ class PreemptionAuthorizer:
             reason = await trio.to_thread.run_sync(why_protected, pids, job.owner.uid)
             if reason:
                 return JobActionPermit(why_not=f"{shown(job)} cannot be preempted: {reason}")
-        verdict = await self._acting.judge(self.proposal(room, book))
+        verdict = await self._executor.authorize(self.proposal(room, book))
         if isinstance(verdict, Execute):
             self._tickets[verdict.ticket.id] = verdict.ticket
             return JobActionPermit(ticket=verdict.ticket.id)
-        refusal = self._acting.rules_line(PREEMPTION.name)
+        refusal = self._executor.rules_line(PREEMPTION.name)
         return JobActionPermit(why_not=refusal or verdict.line)
 
     def proposal(self, room: PreemptionRequest, book: JobTable) -> Proposal:
@@ -137,7 +137,7 @@ class PreemptionAuthorizer:
         ]
         name = shown(waiter, room.for_job)
         after = trio.current_time() - started_at
-        await self._acting.done(
+        await self._executor.done(
             self._tickets.pop(ticket),
             ActionResult.DONE if are_gone else ActionResult.UNKNOWN,
             read_back=", ".join(phases),

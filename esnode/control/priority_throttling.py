@@ -44,7 +44,7 @@ class PriorityThrottler:
         share_power: Callable[[Mapping[str, int]], None],
     ) -> None:
         """`share_power` receives power weights by GPU; unlisted devices have weight 1."""
-        self._acting = acting
+        self._executor = acting
         self._work = work
         self._share_power = share_power
         acting.restores[LeaseKind.CPU_WEIGHT] = restore_weight
@@ -53,11 +53,11 @@ class PriorityThrottler:
         """Reconcile weights periodically until cancelled."""
         while True:
             await sleep_aligned(POLL_SECONDS)
-            await self.look()
+            await self.reconcile()
 
-    async def look(self) -> None:
+    async def reconcile(self) -> None:
         """Throttle jobs that run beside a higher-priority job, and restore the rest."""
-        running = self._work.book.held(Phase.RUNNING)
+        running = self._work.job_table.held(Phase.RUNNING)
         behind = {job.id: first for job in running if (first := _higher_priority_job(job, running))}
         lease_by_job = {_job_of(lease): lease for lease in self._leases()}
         for job in running:
@@ -65,17 +65,19 @@ class PriorityThrottler:
                 await self._lower(job, behind[job.id])
         for job_id, lease in lease_by_job.items():
             if job_id not in behind:
-                await self._acting.end(lease.id, f"no higher-priority job runs beside job {job_id}")
-            elif lease.until_seconds - self._acting.now < LEASE_SECONDS - RENEW_SECONDS:
+                await self._executor.end(
+                    lease.id, f"no higher-priority job runs beside job {job_id}"
+                )
+            elif lease.until_seconds - self._executor.now < LEASE_SECONDS - RENEW_SECONDS:
                 await self._renew(lease)
         self._weigh(running)
 
     def _leases(self) -> tuple[Lease, ...]:
-        return tuple(lease for lease in self._acting.leases.all if lease.feature == SHARING.name)
+        return tuple(lease for lease in self._executor.leases.all if lease.feature == SHARING.name)
 
     async def _renew(self, lease: Lease) -> None:
-        if not self._acting.rules_line(SHARING.name):
-            await self._acting.renew(lease.id, self._acting.now + LEASE_SECONDS)
+        if not self._executor.rules_line(SHARING.name):
+            await self._executor.renew(lease.id, self._executor.now + LEASE_SECONDS)
 
     def _weigh(self, running: tuple[Job, ...]) -> None:
         """Give the GPUs of throttled jobs a lower power weight."""
@@ -88,14 +90,14 @@ class PriorityThrottler:
 
     async def _lower(self, job: Job, first: Job) -> None:
         weight = await trio.to_thread.run_sync(
-            read_cpu_weight, self._work.means.adapter.groups_of(job)
+            read_cpu_weight, self._work.deps.adapter.groups_of(job)
         )
         if weight is None:
             return  # no cgroup CPU controller; the capability probe reports this
         lower = max(weight.lowest, weight.value // WEIGHT_DIVISOR)
         if lower >= weight.value:
             return
-        verdict = await self._acting.judge(_proposal(job, first, weight, lower))
+        verdict = await self._executor.authorize(_proposal(job, first, weight, lower))
         if isinstance(verdict, Execute):
             await self._do(job, weight, lower, verdict.ticket)
 
@@ -107,17 +109,17 @@ class PriorityThrottler:
             target=f"{job.id} {weight.path}",
             original=str(weight.value),
             changed=str(lower),
-            until_seconds=self._acting.now + LEASE_SECONDS,
+            until_seconds=self._executor.now + LEASE_SECONDS,
         )
-        if not await self._acting.lend(lease):
-            await self._acting.done(
+        if not await self._executor.lend(lease):
+            await self._executor.done(
                 ticket, ActionResult.FAILED, read_back="cannot persist the lease"
             )
             return
         error = await trio.to_thread.run_sync(set_weight, weight.path, lower)
         if error:
-            await self._acting.end(lease.id, error)
-        await self._acting.done(
+            await self._executor.end(lease.id, error)
+        await self._executor.done(
             ticket,
             ActionResult.FAILED if error else ActionResult.DONE,
             read_back=error or f"{weight.path.name} is {lower}, was {weight.value}",

@@ -56,7 +56,7 @@ def gpu_conditions(
     """Conditions of the GPUs. `excluded` maps GPUs that get no new jobs to the reason."""
     names = gpu_names(snapshot)
     for decision in cares:
-        sample = decision.look
+        sample = decision.sample
         if sample is None or decision.level < ThermalLevel.HOT or decision.gpu not in names:
             continue
         # The level outlasts the heat by two minutes, so check the latest reading too.

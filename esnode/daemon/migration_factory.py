@@ -10,7 +10,7 @@ from pathlib import Path
 
 from cluster.base.ids import NodeId
 from cluster.identity.chains import NodeIdentity
-from cluster.node.host import MemberRpcHandler as MemberAnswer
+from cluster.node.host import MemberRpcHandler
 from cluster.rack.migration.destination import MigrationDestination
 from esnode.config import Config
 from esnode.control.conditions import ConditionMonitor
@@ -60,7 +60,7 @@ def make_migration_service(
     monitor: ConditionMonitor | None = None,
 ) -> MigrationService:
     """Build the migration service, without I/O."""
-    placer = work.means.placer
+    placer = work.deps.scheduler
     assert isinstance(placer, LocalScheduler)
     peers = ClusterPeers(peering, state_folder)
     monitor = monitor or ConditionMonitor(
@@ -90,9 +90,9 @@ def make_migration_service(
     ownership = OwnershipMonitor(work=work, neighbours=peers, unix_clock=unix_seconds, tell=tell)
     replacer = Replacer(
         work=outbound.work,
-        neighbours=outbound.neighbours,
+        neighbours=outbound.peers,
         copies=outbound.copies,
-        is_leaving=lambda job: job in outbound.trips,
+        is_leaving=lambda job: job in outbound.migrations,
         unix_clock=unix_seconds,
         tell=tell,
     )
@@ -103,7 +103,7 @@ def make_migration_service(
         work=outbound.work,
         mover=outbound,
         seeker=scheduler,
-        condition=monitor.look,
+        condition=monitor.poll,
         rules=rules,
         clock=boottime_seconds,
         unix_clock=unix_seconds,
@@ -111,7 +111,9 @@ def make_migration_service(
     staying = BlockedJobs(
         work=work,
         held=lambda: [
-            migration for migration in evacuator.held if JobId(migration.job) not in outbound.trips
+            migration
+            for migration in evacuator.held
+            if JobId(migration.job) not in outbound.migrations
         ],
         neighbours=peers,
     )
@@ -132,8 +134,8 @@ def make_migration_service(
     placer.refusals = partial(_excluded_gpus, monitor, acting)
     placer.why_held_back = migration.why_held_back
     placer.pace_elsewhere = scheduler.pace_elsewhere
-    work.means.power_shortfall = monitor.power_shortfall
-    work.means.lay_out = checkpoints.lay_out
+    work.deps.power_shortfall = monitor.power_shortfall
+    work.deps.lay_out = checkpoints.lay_out
     peering.more_answers |= _rpc_handlers(answering, ownership, replacer, staying, listing)
     peering.more_answers |= {CHECKPOINT_RPC: serving.answer}
     peering.more_answers[drain_plan.REQUEST] = lambda requester, body: drain_plan.answer_peer(
@@ -144,7 +146,7 @@ def make_migration_service(
 
 def _excluded_gpus(monitor: ConditionMonitor, executor: ActionExecutor) -> dict[str, str]:
     """GPUs that get no new jobs, with the reason: a job placed there would have to move."""
-    failing = {} if executor.rules_line("migration") else monitor.look().failing
+    failing = {} if executor.rules_line("migration") else monitor.poll().failing
     return {**failing, **monitor.heat.refusals()}
 
 
@@ -222,7 +224,7 @@ def _destination(
 
     return MigrationDestination(
         own=own,
-        rights=JournalOwnership(lambda: workloads.book, peers),
+        rights=JournalOwnership(lambda: workloads.job_table, peers),
         judge=admission,
         progress_of=receiver.progress_of,
     )
@@ -234,7 +236,7 @@ def _rpc_handlers(
     replacer: Replacer,
     staying: BlockedJobs,
     listing: JobLister,
-) -> dict[str, MemberAnswer]:
+) -> dict[str, MemberRpcHandler]:
     """Return the peer RPC handlers by kind."""
 
     async def job(requester: NodeIdentity, body: bytes) -> Iterable[bytes]:

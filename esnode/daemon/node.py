@@ -114,8 +114,10 @@ class Node:
         )
         self._clock = clock
         self._hardware = Hardware(loaded.config, environment)
-        self.acting = make_executor(loaded.config, self._state_path, partial(self._emit, "control"))
-        self._supervisor = Supervisor(clock, self.acting.closing_tickets)
+        self.executor = make_executor(
+            loaded.config, self._state_path, partial(self._emit, "control")
+        )
+        self._supervisor = Supervisor(clock, self.executor.closing_tickets)
         self._counts = AgentCounters(controller_failures_total=self._supervisor.failures_total)
         self._event_number = 0
         self._last_read_at = -1.0
@@ -127,43 +129,47 @@ class Node:
             loaded.config, self._hardware, self._state_path, partial(self._emit, "power"),
             guard=self._supervisor.guard,
         )  # fmt: skip
-        self._meters = self.power.means.meters
+        self._meters = self.power.deps.meters
         self._meters.configure(loaded.config.drivers)
         self.events = make_events(
             loaded.config, self._hardware, self._state_path, self.power, partial(self._emit, "gpu")
         )
-        self.peering = ClusterService(
+        self.cluster_service = ClusterService(
             state_folder=self._state_path,
             config=loaded.config,
             agent_version=__version__,
             power=self.power,
         )
-        self.heat = ThermalMonitor(self.acting.rules_line, partial(self._emit, "heat"))
+        self.thermal_monitor = ThermalMonitor(self.executor.rules_line, partial(self._emit, "heat"))
         self.work = make_workloads(
             loaded.config, self._hardware, self._state_path, self.power,
-            self.acting, self.heat, self._emit_job_event, risk_scores=self._risk_scores,
+            self.executor, self.thermal_monitor, self._emit_job_event,
+            risk_scores=self._risk_scores,
         )  # fmt: skip
         self.own_acts = make_local_controllers(
-            loaded.config, self.acting, self.heat, self.power, self.work,
+            loaded.config, self.executor, self.thermal_monitor, self.power, self.work,
             partial(self._emit, "heat"),
         )  # fmt: skip
         self._monitor = ConditionMonitor(
-            neighbours=ClusterPeers(self.peering, self._state_path), heat=self.heat,
+            neighbours=ClusterPeers(self.cluster_service, self._state_path),
+            heat=self.thermal_monitor,
             power=self.power, work=self.work, clock=boottime_seconds,
         )  # fmt: skip
-        self.moves = make_migration_service(
-            loaded.config, self.work, self.peering, self.acting, self.heat, self.power,
+        self.migration = make_migration_service(
+            loaded.config, self.work, self.cluster_service, self.executor, self.thermal_monitor,
+            self.power,
             self._state_path, self._emit_migration_event, self._monitor,
         )  # fmt: skip
-        self.acting.more["conditions"] = lambda: [c.describe() for c in self._monitor.conditions]
+        self.executor.more["conditions"] = lambda: [c.describe() for c in self._monitor.conditions]
         self.insights = Insights(
             loaded.config, environment, state_folder=self._state_path, cache=self._cache,
-            cluster=self.peering, power=self.power, work=self.work, hardware_events=self.events,
+            cluster=self.cluster_service, power=self.power, work=self.work,
+            hardware_events=self.events,
         )  # fmt: skip
         self.scheduler = self._make_scheduler(environment)
         self.policies = self._make_policies()
         self._calibrator = Calibrator(
-            self.power, self.work, self.moves.neighbours, self.acting, self._state_path
+            self.power, self.work, self.migration.peers, self.executor, self._state_path
         )
         self._controllers = self._make_controllers()
         self._endpoints = self._make_endpoints()
@@ -178,8 +184,9 @@ class Node:
         from esnode.daemon.scheduler_factory import make_scheduler
 
         return make_scheduler(
-            self.config, environment, state_folder=self._state_path, executor=self.acting,
-            heat=self.heat, power=self.power, migration=self.moves, cluster=self.peering,
+            self.config, environment, state_folder=self._state_path, executor=self.executor,
+            heat=self.thermal_monitor, power=self.power, migration=self.migration,
+            cluster=self.cluster_service,
             pods=self.insights.pods, emit=partial(self._emit, "control"), monitor=self._monitor,
         )  # fmt: skip
 
@@ -188,11 +195,11 @@ class Node:
             PolicyDependencies(
                 config=self.config,
                 state_folder=self._state_path,
-                executor=self.acting,
+                executor=self.executor,
                 power=self.power,
                 jobs=self.work,
-                migration=self.moves,
-                cluster=self.peering,
+                migration=self.migration,
+                cluster=self.cluster_service,
                 risk_scores=self._risk_scores,
                 emit=partial(self._emit, "policy"),
                 scheduler=self.scheduler,
@@ -207,16 +214,17 @@ class Node:
             optional["scheduler"] = advisory(run=scheduler.run, observe=scheduler.observe)
         return {
             "control": Controller(  # guardrails and the kill switch
-                run=self.acting.run,
+                run=self.executor.run,
                 status=lambda: replace(
-                    count_control(self.acting.rules, self.acting.now), policy=self.policies.stats()
+                    count_control(self.executor.rules, self.executor.now),
+                    policy=self.policies.stats(),
                 ),
                 reports_started=True,
             ),
             # These three restore their limits before the power controller writes any.
             "thermal": advisory(
                 run=self.own_acts.cooling.run,
-                observe=lambda snapshot: self.heat.tick(snapshot, self._clock()),
+                observe=lambda snapshot: self.thermal_monitor.tick(snapshot, self._clock()),
                 reports_started=True,
             ),
             "policy": advisory(
@@ -234,13 +242,15 @@ class Node:
             "jobs": Controller(
                 run=self.work.run,
                 observe=self.work.tick,
-                status=lambda: count_jobs(self.work, self.moves),
+                status=lambda: count_jobs(self.work, self.migration),
             ),
-            "migration": Controller(run=self.moves.run),
+            "migration": Controller(run=self.migration.run),
             "cluster": Controller(
-                run=self.peering.run,
-                observe=lambda snapshot: self.peering.publish(partial(self._own_state, snapshot)),
-                status=lambda: cluster_stats(self.peering),
+                run=self.cluster_service.run,
+                observe=lambda snapshot: self.cluster_service.publish(
+                    partial(self._own_state, snapshot)
+                ),
+                status=lambda: cluster_stats(self.cluster_service),
             ),
             **optional,
         }
@@ -248,11 +258,11 @@ class Node:
     def _make_endpoints(self) -> Endpoints:
         return Endpoints(
             board=self._cache,
-            peering=self.peering,
+            peering=self.cluster_service,
             power=self.power,
             work=self.work,
-            acting=self.acting,
-            moves=self.moves,
+            acting=self.executor,
+            moves=self.migration,
             events=self.events,
             settings=lambda: replace(self._loaded, config=self.config),
             policies=self.policies,
@@ -260,7 +270,7 @@ class Node:
             calibrator=self._calibrator,
             add_views=self.insights.add_routes,
             releasing=GpuReleaseManager(
-                self._hardware.access, self._state_path, self.power.means.read_boot_id,
+                self._hardware.access, self._state_path, self.power.deps.read_boot_id,
                 partial(self._emit, "gpu"),
             ),
         )  # fmt: skip
@@ -302,8 +312,8 @@ class Node:
         except StateUnusable as error:
             # Telemetry needs no state: an agent in a read-only container still serves.
             log.warning("state_dir_unusable", detail=str(error))
-            self.peering.explain_unusable(str(error))
-            self.work.trouble = str(error)
+            self.cluster_service.explain_unusable(str(error))
+            self.work.error = str(error)
             return None
 
     async def _run(
@@ -336,7 +346,7 @@ class Node:
             await self._stop.wait()
             nursery.cancel_scope.deadline = trio.current_time() + STOP_SECONDS
             self._cache.close()
-            self.peering.events.close()
+            self.cluster_service.events.close()
             self.events.close()
             await server.close(grace_seconds=GRACE_SECONDS)
             nursery.cancel_scope.cancel()
@@ -391,7 +401,7 @@ class Node:
                 is_in_step = True
 
     def _tick(self, now: float) -> None:
-        reading = self.events.dress(self._collection.reading())
+        reading = self.events.with_events(self._collection.reading())
         with self._supervisor.guard("meters"):
             reading = self._meters.add_node_meter(reading, now)
         tick = self._pipeline.tick(reading, now=now)
@@ -415,14 +425,16 @@ class Node:
 
     def _report_conditions(self, snapshot: Snapshot) -> Iterator[Condition]:
         yield from self._supervisor.conditions()  # first: reported even if a later source fails
-        yield from self.moves.conditions()
+        yield from self.migration.conditions()
         yield from telemetry_conditions(snapshot)
-        yield from gpu_conditions(snapshot, self.heat.cares, self.moves.seeker.placer.refusals())
+        yield from gpu_conditions(
+            snapshot, self.thermal_monitor.decisions, self.migration.scheduler.placer.refusals()
+        )
         is_observed = (
             self.config.power_control == "observe"
-            and self.peering.rack_power.budget_watts is not None
+            and self.cluster_service.rack_power.budget_watts is not None
         )
-        rules, now = self.acting.rules, self.acting.now
+        rules, now = self.executor.rules, self.executor.now
         yield from controller_conditions(rules, now, is_budget_observed=is_observed)
         yield from self.scheduler.conditions() if self.scheduler else ()
 
@@ -432,7 +444,7 @@ class Node:
         return replace(
             state,
             metrics_endpoint=metrics_endpoint_of(self.addresses[0]) if self.addresses else None,
-            jobs=count_for_rack(self.work, self.moves),
+            jobs=count_for_rack(self.work, self.migration),
             flags=flags_of(self._monitor.conditions),
             conditions=self._monitor.conditions,
         )
@@ -440,27 +452,29 @@ class Node:
     def _adjust_polling(self) -> None:
         """Poll faster while the node has a power budget or jobs, and scrape the jobs' metrics."""
         now = self._clock()
-        if self.power.means.gate.is_governed or self.work.is_any_held or self._calibrator.is_active:
+        if self.power.deps.gate.is_governed or self.work.is_any_held or self._calibrator.is_active:
             self._quick_until = now + QUICK_SECONDS
-        asked = now < self._quick_until, metrics_urls_of(self.work.book.held(*LIVE))
+        asked = now < self._quick_until, metrics_urls_of(self.work.job_table.held(*LIVE))
         if asked != self._asked:
             self._asked = asked
             self._replan.set()
 
     def _emit(self, kind: str, line: str) -> None:
-        self.peering.events.add(kind, kind, reason=line)
+        self.cluster_service.events.add(kind, kind, reason=line)
 
     def _emit_job_event(self, kind: str, job: Job, line: str) -> None:
-        self.peering.events.add("job", job.name, step=kind, reason=line, jobs=(job.name, job.id))
+        self.cluster_service.events.add(
+            "job", job.name, step=kind, reason=line, jobs=(job.name, job.id)
+        )
         if self.insights.aiops:
             self.insights.aiops.job_changed(job)
-        self.moves.hear(kind)
+        self.migration.handle_job_event(kind)
 
     def _emit_migration_event(self, kind: str, job_id: JobId, line: str) -> None:
-        job = self.work.book.get(job_id)
+        job = self.work.job_table.get(job_id)
         name = job_id if job is None else job.name or job_id
-        self.peering.events.add("job", name, step=kind, reason=line, jobs=(name, job_id))
-        self.moves.hear(kind)
+        self.cluster_service.events.add("job", name, step=kind, reason=line, jobs=(name, job_id))
+        self.migration.handle_job_event(kind)
 
     def _show_latest(self) -> None:
         latest = self._cache.latest

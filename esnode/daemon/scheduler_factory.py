@@ -38,7 +38,7 @@ def make_scheduler(
     monitor: ConditionMonitor | None = None,
 ) -> SchedulerService:
     """Build the service and connect it to power, job listings and drains, without I/O."""
-    folder, peers = state_folder / "scheduler", migration.neighbours
+    folder, peers = state_folder / "scheduler", migration.peers
     if config.scheduler == "slurm":
         from esnode.schedulers.slurm.backend import SlurmBackend
         from esnode.schedulers.slurm.client import SlurmClient
@@ -63,7 +63,7 @@ def make_scheduler(
                 neighbours=peers,
                 heat=heat,
                 power=power,
-                work=migration.mover.work,
+                work=migration.outbound.work,
                 clock=boottime_seconds,
             ),
             peers=peers,
@@ -71,7 +71,7 @@ def make_scheduler(
             evictions=migration.evacuator.evictions,
         )
     )
-    power.means.wishes.power_class = service.power_class
+    power.deps.demand_estimator.power_class = service.power_class
     migration.listing.scheduler_jobs = partial(status.listed_jobs, service)
     migration.is_used_by_scheduler = service.is_in_use
     migration.scheduler_migrations = partial(status.describe_migrations, service)

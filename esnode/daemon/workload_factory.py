@@ -53,7 +53,7 @@ def make_workloads(
     placer = LocalScheduler(
         node=partial(_node_name, power),
         power=partial(_power_headroom, power),
-        boot_id=power.means.read_boot_id,
+        boot_id=power.deps.read_boot_id,
         why_no_preemption=partial(acting.rules_line, "preemption"),
         is_preemption_off=config.control_preemption == "off",
         refusals=heat.refusals,
@@ -63,7 +63,7 @@ def make_workloads(
         journal=journal,
         adapter=_adapter(hardware, journal),
         placer=placer,
-        gate=power.means.gate,
+        gate=power.deps.gate,
         room_rules=PreemptionAuthorizer(
             acting, interval_seconds=config.scrape_interval, unix_clock=unix_seconds
         ),
@@ -71,13 +71,15 @@ def make_workloads(
         drain=drain,
         unix_clock=unix_seconds,
         rng=random.Random(secrets.randbits(128)),
-        read_boot_id=power.means.read_boot_id,
+        read_boot_id=power.deps.read_boot_id,
         why_left_on_gpus=GpuContexts(hardware.another_driver).why_left,
         tell=tell,
     )
     workloads = WorkloadManager(deps)
     placer.saved_at = workloads.saved_at
-    power.means.wishes.promised_watts = lambda: extra_watts(workloads.book, workloads.snapshot)
+    power.deps.demand_estimator.promised_watts = lambda: extra_watts(
+        workloads.job_table, workloads.snapshot
+    )
     return workloads
 
 
@@ -100,10 +102,10 @@ def make_local_controllers(
         unix_clock=unix_seconds,
         tell=tell,
     )
-    adapter = work.means.adapter
+    adapter = work.deps.adapter
     abilities = CapabilityProber(
         (
-            ("set-power-limits", (THERMAL.name,), limits.why_none),
+            ("set-power-limits", (THERMAL.name,), limits.node_error),
             ("group-jobs", (THERMAL.name, PREEMPTION.name), adapter.why_no_groups),
             ("weigh-jobs", (SHARING.name,), lambda: why_no_weights(adapter.group_parents())),
             ("signal-other-users", (THERMAL.name, PREEMPTION.name), signal_permission_error),
@@ -127,7 +129,7 @@ def _node_name(power: PowerController) -> NodeName:
 
 def _power_headroom(power: PowerController) -> PowerHeadroom:
     """Return the power available to jobs; unlimited if the rack has no budget."""
-    if power.governed is None or isinstance(power.hardware, NoPowerHardware):
+    if power.governor is None or isinstance(power.hardware, NoPowerHardware):
         return PowerHeadroom()
     devices = power.hardware.devices
     return PowerHeadroom(

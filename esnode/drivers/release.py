@@ -59,7 +59,7 @@ class GpuReleaseManager:
     async def let_go(self, seconds: float) -> GpuReleaseStatus:
         """Release the GPUs for `seconds` (infinity: until `take_up`) and return the status."""
         self._access.let_go(seconds)
-        error = await self._write(partial(self._keep, seconds))
+        error = await self._write(partial(self._persist, seconds))
         with trio.move_on_after(CLOSE_SECONDS):
             await trio.to_thread.run_sync(self._access.close, abandon_on_cancel=True)
             while own_device_files():  # noqa: ASYNC110  # no event to wait on
@@ -106,7 +106,7 @@ class GpuReleaseManager:
             return await trio.to_thread.run_sync(change, abandon_on_cancel=True)
         return f"{self._path}: disk I/O timed out after {DISK_SECONDS:g} s"
 
-    def _keep(self, seconds: float) -> str:
+    def _persist(self, seconds: float) -> str:
         until = None if math.isinf(seconds) else boottime_seconds() + seconds
         words = {"boot_id": self._read_boot_id(), "until_boottime_seconds": until}
         try:

@@ -38,10 +38,10 @@ class ClusterPeers:
     """The peers of this agent's running cluster."""
 
     def __init__(self, peering: ClusterService, state_folder: Path) -> None:
-        self._peering = peering
+        self._cluster = peering
         self._folder = node_folder(state_folder)
         self._verifier = Ed25519Verifier()
-        self._decrees: tuple[tuple[SignedRecord, ...], WorkloadCommands] = ((), WorkloadCommands())
+        self._commands: tuple[tuple[SignedRecord, ...], WorkloadCommands] = ((), WorkloadCommands())
 
     def own(self) -> PeerNode | None:
         """Return this node; None if it is not in a cluster."""
@@ -85,7 +85,7 @@ class ClusterPeers:
         """Return why cluster scheduling is suspended; empty if it is not."""
         host = self._host()
         if host is None:
-            return self._peering.trouble
+            return self._cluster.error
         status = host.standing()
         if status.is_isolated:
             return "the node is isolated from the cluster"
@@ -97,44 +97,44 @@ class ClusterPeers:
         """Return the operator drain and reclaim commands known to this node."""
         host = self._host()
         if host is None:
-            return self._decrees[1]
+            return self._commands[1]
         records = host.peer.roster.log.records
-        if records is not self._decrees[0]:
-            self._decrees = (records, read_workload_commands(records))
-        return self._decrees[1]
+        if records is not self._commands[0]:
+            self._commands = (records, read_workload_commands(records))
+        return self._commands[1]
 
     def steady_seconds(self) -> float:
         """Return the time since a member last joined, left or became suspect."""
         host = self._host()
         if host is None:
             return 0.0
-        steady_seconds = host.peer.gossip.outlook.steady_seconds(host.now)
+        steady_seconds = host.peer.gossip.queries.steady_seconds(host.now)
         return 1e9 if steady_seconds is None else steady_seconds
 
     def name_of(self, node_id: NodeId) -> str:
         """Return a node's name."""
-        return self._peering.name_of(node_id)
+        return self._cluster.name_of(node_id)
 
     def sign(self, right: OwnershipToken) -> SignedOwnershipToken:
         """Sign an ownership token. Raises `PeerRequestFailed` outside a cluster."""
         host = self._host()
         if host is None:
-            raise PeerRequestFailed(self._peering.trouble)
+            raise PeerRequestFailed(self._cluster.error)
         return sign_ownership_token(right, host.keys.signer)
 
     def is_signed(self, right: SignedOwnershipToken) -> bool:
         """Return whether the token is signed by the source node it names."""
         host = self._host()
-        identity = None if host is None else host.peer.roster.identity_of(right.right.giver)
+        identity = None if host is None else host.peer.roster.identity_of(right.token.source)
         return identity is not None and right.is_of(identity.public_key, self._verifier)
 
     async def ask(self, node_id: NodeId, kind: str, body: bytes) -> bytes:
         """Send an RPC and return the whole response. Raises `PeerRequestFailed`."""
         try:
-            host = self._peering.running()
+            host = self._cluster.running()
         except NotInCluster as error:
             raise PeerRequestFailed(str(error)) from None
-        address = host.peer.gossip.contacts.places().get(node_id)
+        address = host.peer.gossip.reconnector.places().get(node_id)
         if address is None:
             raise PeerRequestFailed(f"no known address for {self.name_of(node_id)}")
         try:
@@ -152,7 +152,7 @@ class ClusterPeers:
         return b"".join(answer.parts)
 
     def _host(self) -> ClusterHost | None:
-        host = self._peering.host
+        host = self._cluster.host
         return None if host is None or host.withdrawn is not None else host
 
     def _roles_of(self, node_id: NodeId) -> tuple[str, ...]:
@@ -176,7 +176,7 @@ def _neighbour(member: MemberView, *, is_mate: bool, free: dict[RackId, int]) ->
 def _free_of_racks(host: ClusterHost) -> dict[RackId, int]:
     """Return free GPUs per rack from rack summaries, omitting unknown counts."""
     free = {}
-    for rack, view in host.peer.gossip.outlook.racks(host.now).items():
+    for rack, view in host.peer.gossip.queries.racks(host.now).items():
         try:
             state = decode_rack_state(view.payload)
         except Malformed:

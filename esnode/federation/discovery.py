@@ -43,7 +43,7 @@ class ScrapeTargets:
         for member in known.view.gossip.members:
             if not member.address or not (member.is_here or member.status is MemberStatus.FAILED):
                 continue
-            report = known.told.get(member.node_id)
+            report = known.reported.get(member.node_id)
             endpoint = None if report is None else report.state.metrics_endpoint
             if (endpoint := endpoint or previous.get(member.node_id)) is not None:
                 self._endpoints[member.node_id] = endpoint

@@ -35,7 +35,7 @@ class ClusterEvents:
         self._own_name = own_name
         self.add("self", own_name, after="alive", reason=reason)
 
-    def hear(self, effect: Effect, name_of: Callable[[NodeId], str]) -> Document | None:
+    def record_effect(self, effect: Effect, name_of: Callable[[NodeId], str]) -> Document | None:
         """Record an event for an effect; return None if it is not relevant to operators."""
         match effect:
             case MemberChanged(node_id=node_id, before=before, after=after, reason=reason):

@@ -27,8 +27,7 @@ from cluster.rack.ledger.commands import (
 )
 from cluster.rack.ledger.layout import change_text
 from cluster.rack.migration.commands import KINDS as WORK_KINDS
-from cluster.rack.migration.commands import Drain, Reclaim
-from cluster.rack.migration.commands import decode_workload_command as decode_work_decree
+from cluster.rack.migration.commands import Drain, Reclaim, decode_workload_command
 from esnode.federation import profile_records
 
 NodeNameLookup = Callable[[NodeId], str]
@@ -104,7 +103,7 @@ def _describe_power_command(kind: str, body: bytes, call: NodeNameLookup) -> str
 def _describe_job_command(kind: str, body: bytes, call: NodeNameLookup) -> str:
     """Describe a drain or reclaim command."""
     try:
-        command = decode_work_decree(kind, body)
+        command = decode_workload_command(kind, body)
     except Malformed as error:
         return f"malformed {kind}, ignored ({error})"
     match command:

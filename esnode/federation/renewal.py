@@ -64,7 +64,7 @@ class CertificateRenewer:
     """Renews this node's certificate and, if it is an issuer, those of other members."""
 
     def __init__(self, part: RenewableMembership, folder: Path) -> None:
-        self._part = part
+        self._membership = part
         self._folder = folder
         self._rng = random.Random(secrets.randbits(64))
         self._refused: dict[int, None] = {}
@@ -74,7 +74,7 @@ class CertificateRenewer:
         """Periodically renew the certificate if it is due, until cancelled."""
         while True:
             await trio.sleep(CHECK_INTERVAL_SECONDS * self._rng.uniform(0.5, 1.5))
-            host = self._part.host
+            host = self._membership.host
             if host is None or host.withdrawn is not None:
                 continue
             if not is_due(host.keys.identity, unix_seconds()):
@@ -96,7 +96,7 @@ class CertificateRenewer:
             CredentialsError: the identity cannot be read or written.
         """
         invite = open_invite(parse_token(token))
-        async with self._part.changing:
+        async with self._membership.changing:
             before = load_local_node(self._folder)
             keys = renew_local_node(
                 self._folder,
@@ -113,7 +113,7 @@ class CertificateRenewer:
             PeerFault: no issuer is available, or no member accepted the certificate.
             CredentialsError: the identity cannot be read or written.
         """
-        host = self._part.running()
+        host = self._membership.running()
         refusals: dict[str, None] = {}
         for name, address in self._askable(host):
             try:
@@ -135,7 +135,7 @@ class CertificateRenewer:
         )
 
     async def _take_up(self, adopted: NodeKeys) -> tuple[NodeKeys, bool]:
-        async with self._part.changing:
+        async with self._membership.changing:
             before = load_local_node(self._folder)
             save_renewal(self._folder, adopted)
         try:
@@ -153,7 +153,7 @@ class CertificateRenewer:
         """
         try:
             issuer = await trio.to_thread.run_sync(load_issuer, self._folder)
-            host = self._part.host
+            host = self._membership.host
             if issuer is None or host is None:
                 raise PeerFault("not a certificate issuer")
             _check_issuer(issuer, host, unix_seconds())
@@ -179,22 +179,22 @@ class CertificateRenewer:
         """
         if not is_node(self._folder):
             raise EnrolmentRefused("this machine is in no cluster; run `esnode cluster join TOKEN`")
-        async with self._part.changing:
+        async with self._membership.changing:
             return await trio.to_thread.run_sync(
                 partial(save_issuer, self._folder, text.encode(errors="replace"))
             )
 
     async def _show(self, keys: NodeKeys, before: NodeKeys) -> tuple[NodeKeys, bool]:
         """Restart membership with the new certificate; roll back if no member accepts it."""
-        self._part.begin_anew()
-        is_in = await wait_for_admission(self._part, keys)
+        self._membership.begin_anew()
+        is_in = await wait_for_admission(self._membership, keys)
         if is_in or keys.identity.rights.terms.needs_approval:
             return keys, is_in
-        host = self._part.host
+        host = self._membership.host
         reason = "" if host is None or host.last_failure is None else host.last_failure
-        async with self._part.changing:
+        async with self._membership.changing:
             save_renewal(self._folder, before)
-        self._part.begin_anew()
+        self._membership.begin_anew()
         line = f"no member has accepted the new certificate{reason and f' ({reason})'}"
         raise PeerFault(f"{line}; this node keeps its previous certificate")
 

@@ -20,7 +20,7 @@ def own_summary(host: ClusterHost, own_state: NodeState, power: RackBudgetSummar
             state=state_of(member),
             age_seconds=member.state_age_seconds,
         )
-        for member in host.mates()
+        for member in host.rack_peers()
     )
     own = ObservedNode(status="alive", state=own_state, age_seconds=0.0)
     return summarise(rack, [own, *rack_peers], power=power)
@@ -37,7 +37,7 @@ def rack_reports(host: ClusterHost, own_state: NodeState | None) -> Iterable[byt
         state_age_seconds=None if own_state is None else 0.0,
         view_digest=status.digest,
     )
-    return [encode_report(own), *(_report(peer) for peer in host.mates())]
+    return [encode_report(own), *(_report(peer) for peer in host.rack_peers())]
 
 
 def view_reports(host: ClusterHost) -> Iterable[bytes]:
@@ -49,7 +49,7 @@ def view_reports(host: ClusterHost) -> Iterable[bytes]:
             node_id=member.node_id,
             status=str(member.status),
             status_age_seconds=member.status_age_seconds,
-            heard_age_seconds=member.heard_age_seconds,
+            heard_age_seconds=member.contact_age_seconds,
         )
         for member in gossip.members
     )
@@ -62,7 +62,7 @@ def _report(member: MemberView) -> bytes:
             node_id=member.node_id,
             status=str(member.status),
             status_age_seconds=member.status_age_seconds,
-            heard_age_seconds=member.heard_age_seconds,
+            heard_age_seconds=member.contact_age_seconds,
             state=None if member.is_quarantined else member.state,
             state_age_seconds=member.state_age_seconds,
         )

@@ -25,7 +25,6 @@ from cluster.identity.tokens import parse_token
 from cluster.membership.peer import Effect
 from cluster.node import lifecycle
 from cluster.node.host import ClusterHost, HostSettings, MemberRpcHandler
-from cluster.node.host import MemberRpcHandler as MemberAnswer
 from cluster.node.lifecycle import EnrolmentRefused, enrol_node, has_left, is_node
 from cluster.rack.migration.messages import printable
 from cluster.rack.model import NodeState, RackBudgetSummary
@@ -84,16 +83,14 @@ class ClusterService:
         self._summary_due_seconds = 0.0
         self.events = ClusterEvents(unix_seconds)
         self.host: ClusterHost | None = None
-        self.trouble = (
-            "this agent is in no cluster; run `esnode cluster join TOKEN` on this machine"
-        )
+        self.error = "this agent is in no cluster; run `esnode cluster join TOKEN` on this machine"
         """Reason why no host is running; empty while one is."""
         self.trouble_code = "no-cluster"
         self._make_state: Callable[[], NodeState] | None = None
         self._own_state: NodeState | None = None
         """Cached result of `_make_state`."""
-        self.renewing = CertificateRenewer(self, node_folder(state_folder))
-        self.more_answers: dict[str, MemberAnswer] = {}
+        self.renewer = CertificateRenewer(self, node_folder(state_folder))
+        self.more_answers: dict[str, MemberRpcHandler] = {}
         """Additional RPC handlers by kind. Register them before `run`."""
         self._names: dict[NodeId, str] = {}
         """Includes former members."""
@@ -104,7 +101,7 @@ class ClusterService:
     async def run(self) -> None:
         """Participate in the cluster whenever a node identity exists, until cancelled."""
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(self.renewing.run)
+            nursery.start_soon(self.renewer.run)
             while True:
                 self._changed = trio.Event()
                 wait_seconds = await self._take_part()
@@ -134,7 +131,7 @@ class ClusterService:
         finally:
             self.host = None
             if self._power is not None:
-                self._power.end(self.trouble if self.trouble_code == UNAVAILABLE else "")
+                self._power.end(self.error if self.trouble_code == UNAVAILABLE else "")
         # The task that stopped the host may have been cancelled before signalling: check again.
         return float("inf") if self.trouble_code == "withdrawn" else 0.0
 
@@ -175,19 +172,19 @@ class ClusterService:
             clock=boottime_seconds,
             unix_clock=unix_seconds,
             rng=random.Random(secrets.randbits(64)),
-            hear=self._hear,
+            hear=self._handle_effect,
             answers={kind: guarded(answer) for kind, answer in self._answers().items()},
         )
 
-    def _answers(self) -> dict[str, MemberAnswer]:
-        own = {RACK: self.answer_rack, VIEW: self.answer_view, RENEWAL: self.renewing.answer}
+    def _answers(self) -> dict[str, MemberRpcHandler]:
+        own = {RACK: self.answer_rack, VIEW: self.answer_view, RENEWAL: self.renewer.answer}
         return own | self.more_answers
 
     def _begin(self, host: ClusterHost) -> None:
         self.host = host
         if self._power is not None:
             self._power.begin(host)
-        self.trouble, self.trouble_code = "", ""
+        self.error, self.trouble_code = "", ""
         identity = host.keys.identity
         log.info(
             "cluster_joined",
@@ -210,18 +207,18 @@ class ClusterService:
         self._explain(f"state_dir: {line}; clustering is disabled")
 
     def _explain(self, line: str, *, code: str = "no-cluster", is_trouble: bool = False) -> None:
-        if is_trouble and line != self.trouble:
+        if is_trouble and line != self.error:
             log.warning("cluster_unavailable", detail=line)
-        self.trouble, self.trouble_code = line, code
+        self.error, self.trouble_code = line, code
 
-    def _hear(self, effect: Effect) -> None:
+    def _handle_effect(self, effect: Effect) -> None:
         if self._power is not None:
-            self._power.hear(effect)
+            self._power.handle_effect(effect)
         if isinstance(effect, Rejected):
             reason = str(effect.reason)
             self.rejected_total[reason] = self.rejected_total.get(reason, 0) + 1
             return
-        event = self.events.hear(effect, self.name_of)
+        event = self.events.record_effect(effect, self.name_of)
         if event is None:
             return
         kind = str(event["after"] or event["kind"])
@@ -247,7 +244,7 @@ class ClusterService:
         """The local node state at the latest tick; None before the first."""
         if self._own_state is None and self._make_state is not None:
             state = self._make_state()
-            self._own_state = state if self._power is None else self._power.dress(state)
+            self._own_state = state if self._power is None else self._power.with_power_state(state)
         return self._own_state
 
     def publish(self, make_state: Callable[[], NodeState]) -> None:
@@ -299,7 +296,7 @@ class ClusterService:
         if self.host is not None and self.host.withdrawn is not None:
             self._end(self.host)  # the node has just been removed
         if self.host is None or self.host.withdrawn is not None:
-            raise NotInCluster(self.trouble, self.trouble_code)
+            raise NotInCluster(self.error, self.trouble_code)
         return self.host
 
     async def join(self, token: str, name: str | None) -> tuple[NodeKeys, bool]:
@@ -363,7 +360,7 @@ class ClusterService:
         self._running.cancel()
         self._changed.set()
 
-    async def hear_operator(self, payload: bytes, signature: bytes) -> str:
+    async def submit_operator_record(self, payload: bytes, signature: bytes) -> str:
         """Apply and persist a locally signed operator record; return its description.
 
         Raises:
@@ -372,7 +369,7 @@ class ClusterService:
         """
         host = self.running()
         signed = read_signed_record(payload, signature)
-        refused = host.hear_operator(signed)
+        refused = host.submit_operator_record(signed)
         if refused is not None:
             raise PeerFault(refused)
         line = record_line(signed, self.name_of)

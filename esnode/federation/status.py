@@ -5,6 +5,7 @@ from collections import Counter
 from collections.abc import Mapping, Sequence
 from dataclasses import field
 
+from cluster._compat import FieldAlias
 from cluster.base.ids import NodeId, RackId
 from cluster.base.structs import dataclass, replace
 from cluster.identity.chains import NodeIdentity
@@ -71,6 +72,7 @@ class ClusterSnapshot:
     """Only racks that have a power budget."""
     caps_watts: Mapping[RackId, int] = field(repr=False, default_factory=dict)
     """Each rack's total as `esnode power status` shows it, static loads included, where known."""
+    reported = FieldAlias[Mapping[NodeId, ReportedNodeState]]("told")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -220,7 +222,7 @@ def node_rows(known: ClusterSnapshot) -> list[NodeRow]:
     for member in gossip.members:
         if not member.is_here and (member.name, member.node_id) in known.view.forgotten:
             continue
-        reported = known.told.get(member.node_id)
+        reported = known.reported.get(member.node_id)
         rows.append(
             member_row(
                 member,

@@ -109,7 +109,7 @@ def member_row(
         rack=member.rack,
         status=str(member.status),
         status_age_seconds=member.status_age_seconds,
-        heard_age_seconds=member.heard_age_seconds,
+        heard_age_seconds=member.contact_age_seconds,
         address=member.address,
         epoch=member.version.epoch,
         sequence=member.version.sequence,

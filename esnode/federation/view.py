@@ -70,7 +70,7 @@ class ClusterView:
     """Builds cluster, rack and power status documents from gossip and peer RPCs."""
 
     def __init__(self, peering: ClusterService) -> None:
-        self._peering = peering
+        self._cluster = peering
         self._details: dict[RackId, _Detail] = {}
         self._asked_seconds: dict[RackId, float] = {}
         self._views: dict[NodeId, tuple[float, RemoteView]] = {}
@@ -97,7 +97,7 @@ class ClusterView:
     async def power_document(self, rack: str) -> Document | None:
         """Return a rack's reported power; None if the rack is unknown. May raise `NotInCluster`."""
         known = await self._know()
-        host = self._peering.running()
+        host = self._cluster.running()
         nodes = _reports_by_rack(known).get(RackId(rack))
         if nodes is None:
             return None
@@ -106,10 +106,10 @@ class ClusterView:
         )
 
     async def _know(self) -> ClusterSnapshot:
-        host = self._peering.running()
+        host = self._cluster.running()
         await self._ask_racks(host)
         # The host may have changed during the requests.
-        host = self._peering.running()
+        host = self._cluster.running()
         view = host.view()
         gossip = view.gossip
         now = unix_seconds()
@@ -120,16 +120,16 @@ class ClusterView:
             cluster_name=host.keys.authority.name,
             address=host.address,
             observed_address=host.observed_elsewhere(),
-            own_state=self._peering.own_state or NodeState(agent_version=""),
-            told=self._told(host, gossip),
+            own_state=self._cluster.own_state or NodeState(agent_version=""),
+            told=self._reported_states(host, gossip),
             summaries=_summaries(gossip),
             troubles=ClusterFaults(
                 shared_names=view.shared_names,
                 alarms=view.alarms,
                 waiting=view.waiting,
-                disk=host.disk_trouble,
+                disk=host.disk_error,
                 losses=host.losses,
-                has_answer_since_loss=not host.peer.comparing.has_lost_papers,
+                has_answer_since_loss=not host.peer.sync_timer.has_lost_records,
                 streams=None
                 if any(member.is_here for member in gossip.members)
                 else host.last_failure,
@@ -139,7 +139,7 @@ class ClusterView:
                 now_unix_seconds=now,
             ),
             now_unix_seconds=now,
-            power=self._peering.rack_power,
+            power=self._cluster.rack_power,
             slots={
                 RackId(domain_id.removeprefix("rack:")): slots_of(config)
                 for domain_id, config in configs.items()
@@ -153,7 +153,9 @@ class ClusterView:
                 caps_watts[rack] = budgets[0]["caps_watts"]
         return replace(known, caps_watts=caps_watts)
 
-    def _told(self, host: ClusterHost, gossip: GossipView) -> Mapping[NodeId, ReportedNodeState]:
+    def _reported_states(
+        self, host: ClusterHost, gossip: GossipView
+    ) -> Mapping[NodeId, ReportedNodeState]:
         reported: dict[NodeId, ReportedNodeState] = {}
         for member in gossip.members:
             state = state_of(member)
@@ -210,7 +212,7 @@ class ClusterView:
     async def _ask_everybody(self) -> list[RemoteView]:
         """Return each member's view with its age; refreshed less often in large clusters."""
         async with self._asking:
-            host = self._peering.running()
+            host = self._cluster.running()
             if host.now - self._views_seconds > CACHE_SECONDS:
                 await self._ask_members(host)
                 self._views_seconds = host.now
@@ -276,7 +278,7 @@ def _reports_by_rack(known: ClusterSnapshot) -> dict[RackId, dict[NodeId, Remote
     racks = {known.own.rack: {known.own.node_id: own}}
     for member in known.view.gossip.members:
         nodes = racks.setdefault(member.rack, {})
-        reported = known.told.get(member.node_id)
+        reported = known.reported.get(member.node_id)
         if reported is not None and reported.age_seconds is not None:
             nodes[member.node_id] = RemoteNodeReport(
                 name=member.name, state=reported.state, age_seconds=reported.age_seconds

@@ -330,7 +330,7 @@ def with_latest_labels(metric: Metric) -> Metric:
     def read(view: MetricsView) -> Iterator[Sample]:
         inventory = view.snapshot.gpu_inventory
         for labels, value in metric.read(view):
-            version = inventory.told_by(labels[uuid_at]).driver_version if inventory else None
+            version = inventory.inventory_of(labels[uuid_at]).driver_version if inventory else None
             yield (*labels, view.hostname, as_text(version)), value
 
     return replace(metric, labels=(*metric.labels, "hostname", "DCGM_FI_DRIVER_VERSION"), read=read)

@@ -5,6 +5,7 @@ from dataclasses import field
 
 import trio
 
+from cluster._compat import FieldAlias
 from cluster.base.errors import Malformed
 from cluster.base.ids import NodeId
 from cluster.base.structs import dataclass, replace
@@ -54,8 +55,9 @@ class JobAdmission:
     """Missing-file errors, by job digest."""
     _crowded: dict[bytes, str] = field(default_factory=dict)
     """Disk space errors, by job digest."""
+    scheduler = FieldAlias[LocalScheduler]("placer")
 
-    async def look_up(self, uid: int) -> None:
+    async def resolve_user(self, uid: int) -> None:
         """Resolve and cache a user name, with a timeout because directory services can hang."""
         self._names.pop(uid, None)
         with trio.move_on_after(FILES_SECONDS):
@@ -64,13 +66,13 @@ class JobAdmission:
         while len(self._names) > CACHE_ENTRIES_MAX:
             del self._names[next(iter(self._names))]
 
-    async def look_for_files(self, work: bytes) -> None:
+    async def check_files(self, work: bytes) -> None:
         """Check that the job's files exist and cache the result for the admission check."""
         try:
             read = decode_job(work)
         except Malformed:
             return  # `why_never` rejects the job
-        await self.look_up(read.owner.uid)
+        await self.resolve_user(read.owner.uid)
         line = "checking the job's files on the destination timed out"
         with trio.move_on_after(FILES_SECONDS):
             line = await trio.to_thread.run_sync(
@@ -78,7 +80,7 @@ class JobAdmission:
             )
         _remember(self._lacking, work, line)
 
-    async def look_for_room(self, work: bytes) -> None:
+    async def check_disk_space(self, work: bytes) -> None:
         """Check for checkpoint disk space before the source stops the job; cache the result."""
         try:
             saved_bytes = decode_job(work).saved_bytes
@@ -105,8 +107,8 @@ class JobAdmission:
         never = self.why_never(giver, work) or self._crowded.get(digest_of(work), "")
         if never:
             return never
-        if not self.work.means.gate.is_open:
-            return f"job starts are blocked on the node: {self.work.means.gate.reason}"
+        if not self.work.deps.gate.is_open:
+            return f"job starts are blocked on the node: {self.work.deps.gate.reason}"
         read = decode_job(work)
         stored_job = Job(
             id=JobId(job),
@@ -116,16 +118,16 @@ class JobAdmission:
             owner=read.owner,
             waits_since_unix_seconds=read.waits_since_unix_seconds,
         )
-        now, job_table, snapshot = self.unix_clock(), self.work.book, self.work.snapshot
-        refusals = self.placer.keep_place(stored_job, job_table, snapshot, now)
+        now, job_table, snapshot = self.unix_clock(), self.work.job_table, self.work.snapshot
+        refusals = self.scheduler.keep_place(stored_job, job_table, snapshot, now)
         if refusals and read.is_room_wanted:
-            refusals = self.placer.promise_room(stored_job, job_table, snapshot, now)
+            refusals = self.scheduler.promise_room(stored_job, job_table, snapshot, now)
         return "; ".join(refusals)
 
     def why_never(self, giver: NodeId, work: bytes) -> str:
         """Return why the job cannot run here even with free capacity; empty if it can."""
-        if self.work.trouble:
-            return f"the destination is not accepting jobs: {self.work.trouble}"
+        if self.work.error:
+            return f"the destination is not accepting jobs: {self.work.error}"
         closed = self.why_closed()
         if closed:
             return closed
@@ -161,11 +163,11 @@ class JobAdmission:
 
     def drop_place(self, job: str) -> None:
         """Release the job's reservation."""
-        self.placer.drop_place(JobId(job))
+        self.scheduler.drop_place(JobId(job))
 
     def _why_not_here(self, work: MigratingJob) -> str:
         spec, snapshot = work.spec, self.work.snapshot
-        name = self.placer.node()
+        name = self.scheduler.node()
         if spec.nodes and name.name not in spec.nodes and name.id not in spec.nodes:
             return "the destination is not in the job's placement.nodes"
         if spec.racks and name.rack not in spec.racks:
@@ -177,7 +179,7 @@ class JobAdmission:
         if not spec.gpu_count:
             return ""
         stored_job = Job(id=JobId("0"), epoch=1, phase=Phase.RUNNING, spec=spec)
-        machine = self.placer.machine(self.work.book, snapshot, self.unix_clock())
+        machine = self.scheduler.machine(self.work.job_table, snapshot, self.unix_clock())
         request = resource_request_of(stored_job)
         count = len(usable_gpus(request, with_healthy_gpus(machine, request)))
         if count < spec.gpu_count:

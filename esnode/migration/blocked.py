@@ -2,6 +2,7 @@
 
 from collections.abc import Callable, Sequence
 
+from cluster._compat import FieldAlias
 from cluster.base.codec import decode_document, encode_document
 from cluster.base.errors import Malformed
 from cluster.base.ids import NodeId
@@ -35,10 +36,13 @@ class BlockedJobs:
     work: WorkloadManager
     held: Callable[[], Sequence[BlockedMigration]]
     neighbours: MigrationPeers
+    peers = FieldAlias[MigrationPeers]("neighbours")
 
     def own(self) -> tuple[BlockedJob, ...]:
         """Return this node's blocked jobs."""
-        pairs = [(migration, self.work.book.get(JobId(migration.job))) for migration in self.held()]
+        pairs = [
+            (migration, self.work.job_table.get(JobId(migration.job))) for migration in self.held()
+        ]
         return tuple(
             BlockedJob(
                 job=migration.job, name="" if job is None else job.name, reason=migration.reason
@@ -61,10 +65,10 @@ class BlockedJobs:
 
     async def at(self, node: NodeId) -> tuple[BlockedJob, ...]:
         """Return any node's blocked jobs. Raises `PeerRequestFailed` if it is down or too old."""
-        local_node = self.neighbours.own()
+        local_node = self.peers.own()
         if local_node is not None and local_node.node_id == node:
             return self.own()
-        answer = await self.neighbours.ask(node, BLOCKED_JOBS_RPC, encode_document((_FORMAT,)))
+        answer = await self.peers.ask(node, BLOCKED_JOBS_RPC, encode_document((_FORMAT,)))
         try:
             return _read(answer)
         except Malformed as malformed:

@@ -97,18 +97,18 @@ def owner_id_of(owner: JobOwner) -> int | None:
 class _Transfer:
     pull: CheckpointDownload
     manifest_bytes: int
-    trouble: str = ""
+    error: str = ""
     """The transfer error; empty while in progress."""
 
 
 @dataclass(slots=True, eq=False)
 class _PeerTransport:
-    neighbours: MigrationPeers
-    giver: NodeId
+    peers: MigrationPeers
+    source: NodeId
 
     async def ask(self, question: bytes) -> tuple[bytes, ...]:
         try:
-            return (await self.neighbours.ask(self.giver, CHECKPOINT_RPC, question),)
+            return (await self.peers.ask(self.source, CHECKPOINT_RPC, question),)
         except PeerRequestFailed as failed:
             raise (TransferRefused if failed.is_refused else TransferFailed)(str(failed)) from None
 
@@ -131,19 +131,19 @@ class CheckpointReceiver:
     """Transfers, until they complete or their error is reported."""
     _whole: set[bytes] | None = None
     """Complete checkpoints, cached so that RPCs never wait for the disk; None until loaded."""
-    _spoken_of: dict[bytes, float] = field(default_factory=dict)
+    _last_used_at: dict[bytes, float] = field(default_factory=dict)
     """Time of each checkpoint's last reference, on the agent's clock."""
     _needed: set[bytes] = field(default_factory=set)
     """Digests to retain. Mutate in place: cleanup threads, even abandoned ones, read this set."""
-    _proved: VerifiedCheckpoints = field(init=False)
+    _verified: VerifiedCheckpoints = field(init=False)
     _nursery: trio.Nursery | None = None
 
     def __post_init__(self) -> None:
-        self._proved = VerifiedCheckpoints(self.work.means.journal.folder, self.threads)
+        self._verified = VerifiedCheckpoints(self.work.deps.journal.folder, self.threads)
 
     async def run(self) -> None:
         """Run transfers and garbage collection until cancelled."""
-        await self.work.begun.wait()
+        await self.work.started.wait()
         async with trio.open_nursery() as nursery:
             self._nursery = nursery
             while self._whole is None:
@@ -156,13 +156,13 @@ class CheckpointReceiver:
         """Load checkpoints staged before the agent restarted."""
         try:
             staged = await self.threads.run(self.staging.folder, self.staging.held)
-            proved = await self._proved.read()
+            proved = await self._verified.read()
         except CheckpointRefused as refused:
             log.warning("checkpoints_not_read", detail=str(refused))
             await trio.sleep(COLLECT_SECONDS)
             return
         here = (*(checkpoint.claim.digest for checkpoint in staged), *proved)
-        self._spoken_of |= dict.fromkeys(here, self.clock())
+        self._last_used_at |= dict.fromkeys(here, self.clock())
         self._whole = {
             checkpoint.claim.digest for checkpoint in staged if checkpoint.is_whole
         } | proved
@@ -178,11 +178,11 @@ class CheckpointReceiver:
         coming = self._coming.get(digest)
         if coming is None:
             if digest in self._whole:
-                self._speak_of(digest)  # the caller is about to rely on the checkpoint
+                self._mark_in_use(digest)  # the caller is about to rely on the checkpoint
             return Progress(is_whole=digest in self._whole)
-        if coming.trouble:
+        if coming.error:
             del self._coming[digest]
-            return Progress(trouble=coming.trouble)
+            return Progress(trouble=coming.error)
         progress = coming.pull.progress()
         return Progress(verified_bytes=0 if progress is None else progress.verified_bytes)
 
@@ -191,7 +191,7 @@ class CheckpointReceiver:
         stage = fetch.stage
         if stage.digest in self._coming or self._nursery is None:
             return
-        self._speak_of(stage.digest)
+        self._mark_in_use(stage.digest)
         claim = DeclaredSize(
             digest=Digest(stage.digest),
             manifest_bytes=stage.manifest_bytes,
@@ -209,29 +209,29 @@ class CheckpointReceiver:
             settings=self.settings,
         )
         held_bytes = sum(
-            transfer.manifest_bytes for transfer in self._coming.values() if not transfer.trouble
+            transfer.manifest_bytes for transfer in self._coming.values() if not transfer.error
         )
         coming = self._coming[stage.digest] = _Transfer(pull, stage.manifest_bytes)
         if held_bytes + stage.manifest_bytes > MANIFESTS_BYTES_MAX:
-            coming.trouble = "the destination is busy with other checkpoint manifests; try again"
+            coming.error = "the destination is busy with other checkpoint manifests; try again"
             return
         self._nursery.start_soon(self._carry, coming, stage)
 
-    def _speak_of(self, digest: bytes) -> None:
-        self._spoken_of[digest] = self.clock()
+    def _mark_in_use(self, digest: bytes) -> None:
+        self._last_used_at[digest] = self.clock()
         self._needed.add(digest)
 
     async def _carry(self, coming: _Transfer, stage: Stage) -> None:
         try:
             await self._bring(coming.pull, stage)
         except CheckpointRefused as refused:
-            coming.trouble = str(refused)
-            log.warning("checkpoint_not_fetched", detail=coming.trouble)
+            coming.error = str(refused)
+            log.warning("checkpoint_not_fetched", detail=coming.error)
         else:
             assert self._whole is not None
             self._whole.add(stage.digest)
             del self._coming[stage.digest]
-        self._speak_of(stage.digest)
+        self._mark_in_use(stage.digest)
 
     async def _bring(self, pull: CheckpointDownload, stage: Stage) -> None:
         job = self.kept_job(JobId(stage.job))
@@ -249,7 +249,7 @@ class CheckpointReceiver:
         location = checkpoint_location(job.spec, Path("/"))  # workdir is set, as checked above
         digest, owner_id = Digest(stage.digest), owner_id_of(job.owner)
         await verify_shared(location, manifest, digest, self.threads, owner_id=owner_id)
-        await self._proved.add(stage.digest)
+        await self._verified.add(stage.digest)
 
     async def lay_out(self, job: Job) -> None:
         """Restore a migrated checkpoint into the job's workdir, once. Raises `AdapterFailed`."""
@@ -286,14 +286,14 @@ class CheckpointReceiver:
         """Delete unused checkpoints and the directories of expired jobs."""
         run = partial(self.threads.run, seconds=REMOVE_SECONDS)
         homes = {
-            job.id: self._home_of(job) for job in self.work.book if _has_copied_checkpoint(job)
+            job.id: self._home_of(job) for job in self.work.job_table if _has_copied_checkpoint(job)
         }
         try:
             self._let_go(await run(self.staging.folder, partial(restore_times, homes)))
             await run(self.staging.folder, partial(self.staging.collect, self._needed))
         except CheckpointRefused as refused:
             log.warning("checkpoint_not_removed", detail=str(refused))
-        folder, since = self.work.means.journal.folder, self.unix_clock() - ENDED_KEPT_SECONDS
+        folder, since = self.work.deps.journal.folder, self.unix_clock() - ENDED_KEPT_SECONDS
         remove = partial(remove_folders, folder, self._is_forgotten)
         try:
             await run(folder, partial(remove, unchanged_since_unix_seconds=since))
@@ -306,29 +306,29 @@ class CheckpointReceiver:
             self.clock() - RETENTION_SECONDS,
             self.unix_clock() - RETENTION_SECONDS,
         )
-        self._spoken_of = {
+        self._last_used_at = {
             digest: at
-            for digest, at in self._spoken_of.items()
-            if at > oldest or (digest in self._coming and not self._coming[digest].trouble)
+            for digest, at in self._last_used_at.items()
+            if at > oldest or (digest in self._coming and not self._coming[digest].error)
         }
         self._coming = {
-            key: transfer for key, transfer in self._coming.items() if key in self._spoken_of
+            key: transfer for key, transfer in self._coming.items() if key in self._last_used_at
         }
         held = [
             job
-            for job in self.work.book
+            for job in self.work.job_table
             if (job.is_held or job.is_resumable) and _has_copied_checkpoint(job)
         ]
         unlaid = (job.data_digest for job in held if (laid.get(job.id) or inf) > oldest_unix)
-        needed = {*self._spoken_of, *map(bytes.fromhex, unlaid)}
+        needed = {*self._last_used_at, *map(bytes.fromhex, unlaid)}
         self._needed |= needed
         self._needed &= needed
         if self._whole is not None:
             self._whole &= self._needed
-            self._proved.let_go(self._needed)
+            self._verified.let_go(self._needed)
 
     def _is_forgotten(self, name: str) -> bool:
-        return is_job_id(name) and self.work.book.get(JobId(name)) is None
+        return is_job_id(name) and self.work.job_table.get(JobId(name)) is None
 
 
 def _has_copied_checkpoint(job: Job) -> bool:

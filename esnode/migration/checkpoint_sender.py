@@ -48,7 +48,7 @@ class CheckpointSender(CheckpointProvider):
         Raises:
             NoCheckpoint: the checkpoint cannot be transferred.
         """
-        job = self._work.book.get(trip.job)
+        job = self._work.job_table.get(trip.job)
         if job is None or job.spec is None or not needs_checkpoint_transfer(job):
             return None
         if fault := why_not_transferable(job.spec):

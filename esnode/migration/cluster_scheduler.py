@@ -11,6 +11,7 @@ from dataclasses import field
 import structlog
 import trio
 
+from cluster._compat import FieldAlias
 from cluster.base.ids import NodeId
 from cluster.base.structs import dataclass, replace
 from esnode.federation.fanout import ask_peers
@@ -125,11 +126,15 @@ class ClusterScheduler:
     _woken: trio.Event = field(default_factory=trio.Event)
     _ready_at: float | None = None
     """When outbound migration became available; None until then."""
+    peers = FieldAlias[MigrationPeers]("neighbours")
 
     def why_held_back(self) -> Mapping[JobId, str]:
         """Return jobs that must wait for the cluster search before starting, with reasons."""
-        jobs = self.work.book.held(Phase.QUEUED)
-        return {**{job.id: SEARCHING for job in jobs if self._waits_for_look(job)}, **self._asking}
+        jobs = self.work.job_table.held(Phase.QUEUED)
+        return {
+            **{job.id: SEARCHING for job in jobs if self._awaits_first_query(job)},
+            **self._asking,
+        }
 
     def pace_elsewhere(self, job: JobId) -> NodeSpeed:
         """Return the job's best speed on another node, from the last search."""
@@ -149,12 +154,12 @@ class ClusterScheduler:
 
     async def run(self) -> None:
         """Schedule queued jobs until cancelled."""
-        await self.work.begun.wait()
+        await self.work.started.wait()
         limiter = trio.CapacityLimiter(AT_ONCE_MAX)
         async with trio.open_nursery() as nursery:
             while True:
                 self._woken = trio.Event()
-                self._hear_of_room()
+                self._retry_on_free_capacity()
                 for job in self._due():
                     self._hold_back(job)
                     self._busy.add(job.id)
@@ -163,7 +168,7 @@ class ClusterScheduler:
                 with trio.move_on_at(next_aligned_time(POLL_SECONDS)):
                     await self._woken.wait()
 
-    async def look(
+    async def rank_nodes(
         self, job: Job, *, with_full: bool = False, include: str = ""
     ) -> list[NodeOption]:
         """Query candidate nodes for a job and rank them, best first."""
@@ -180,11 +185,11 @@ class ClusterScheduler:
         self, job: Job, *, are_full_asked: bool = False, known: str = ""
     ) -> _CapacityReports:
         """Collect capacity reports from candidate peers and, unless draining, this node."""
-        local_node = self.neighbours.own()
+        local_node = self.peers.own()
         if local_node is None:
             return _CapacityReports()
         request = self.curves.request_of(job)
-        others, turn = self.neighbours.others(), self.rng.randrange(256)
+        others, turn = self.peers.others(), self.rng.randrange(256)
         chosen = candidates(
             request, local_node, others, turn, are_full_asked=are_full_asked, known=known
         )
@@ -193,7 +198,7 @@ class ClusterScheduler:
         own_machine = None
         if snapshot is not None and not self.why_closed():
             now = self.unix_clock()
-            own_machine = self.placer.machine_with_yields(self.work.book, snapshot, now)
+            own_machine = self.placer.machine_with_yields(self.work.job_table, snapshot, now)
         reporting_nodes = [node.node for node in machines]
         return _CapacityReports(
             own=own_machine,
@@ -204,15 +209,15 @@ class ClusterScheduler:
 
     def _due(self) -> list[Job]:
         """Return queued jobs that are due for a search and may migrate."""
-        local_node = self.neighbours.own()
-        if local_node is None or self.neighbours.why_not_now() or self.work.trouble:
+        local_node = self.peers.own()
+        if local_node is None or self.peers.why_not_now() or self.work.error:
             return []
-        if not any(peer.is_here for peer in self.neighbours.others()):
+        if not any(peer.is_here for peer in self.peers.others()):
             return []
         now = self.clock()
         return [
             job
-            for job in self.work.book.held(Phase.QUEUED)
+            for job in self.work.job_table.held(Phase.QUEUED)
             if job.id not in self._busy
             and self._sought.get(job.id, _SearchState()).next_at <= now
             and self._may_leave(job)
@@ -221,16 +226,16 @@ class ClusterScheduler:
     def _may_leave(self, job: Job) -> bool:
         return (
             not self._has_just_come(job)
-            and original_of(job, self.work.book) is None
-            and not self.mover.why_not(job)
+            and original_of(job, self.work.job_table) is None
+            and not self.mover.refusal_reason(job)
         )
 
-    def _hear_of_room(self) -> None:
+    def _retry_on_free_capacity(self) -> None:
         """Retry the head of the queue immediately when peers report more free GPUs."""
         now = self.clock()
-        if not self._free.are_more(self.neighbours.others(), now):
+        if not self._free.are_more(self.peers.others(), now):
             return
-        jobs = [job for job in self.work.book.held(Phase.QUEUED) if self._may_leave(job)]
+        jobs = [job for job in self.work.job_table.held(Phase.QUEUED) if self._may_leave(job)]
         for request in order(map(resource_request_of, jobs), self.unix_clock())[:AT_ONCE_MAX]:
             if (sought := self._sought.get(JobId(request.job))) is not None:
                 sought.next_at = min(sought.next_at, now)
@@ -245,7 +250,7 @@ class ClusterScheduler:
         if job.id not in self._sought and not job.from_node and not job.attempt:
             self._asking[job.id] = SEARCHING
 
-    def _waits_for_look(self, job: Job) -> bool:
+    def _awaits_first_query(self, job: Job) -> bool:
         """Return whether a job with patience still awaits its first search."""
         assert job.spec is not None
         sought, now = self._sought.get(job.id), self.unix_clock()
@@ -256,13 +261,15 @@ class ClusterScheduler:
         ):
             return False
         is_ready = self.mover.is_ready
-        if (sought is not None and sought.is_looked_for) or (is_ready and self.mover.why_not(job)):
+        if (sought is not None and sought.is_looked_for) or (
+            is_ready and self.mover.refusal_reason(job)
+        ):
             return False
         if self._ready_at is None and is_ready:
             self._ready_at = self.clock()
         ready_seconds = 0.0 if self._ready_at is None else self.clock() - self._ready_at
         since = min(ready_seconds, now - job.waits_since_unix_seconds)
-        return since < FIRST_LOOK_SECONDS and self.neighbours.has_others()
+        return since < FIRST_LOOK_SECONDS and self.peers.has_others()
 
     async def _seek(self, job_id: JobId, limiter: trio.CapacityLimiter) -> None:
         sought = self._sought.setdefault(job_id, _SearchState())
@@ -271,7 +278,7 @@ class ClusterScheduler:
         sought.next_at = self.clock() + wait * self.rng.uniform(0.8, 1.2)
         try:
             async with limiter:
-                job = self.work.book.get(job_id)
+                job = self.work.job_table.get(job_id)
                 if job is None or job.phase is not Phase.QUEUED:
                     return
                 # On retries, include full nodes: the job may be able to preempt there.
@@ -321,7 +328,7 @@ class ClusterScheduler:
         if not is_patient(request, now):
             return NodeSpeed()
         speed = fastest_of(request, others, now)
-        here = [peer.node_id.hex() for peer in self.neighbours.others() if peer.is_here]
+        here = [peer.node_id.hex() for peer in self.peers.others() if peer.is_here]
         is_silent = before.node in here and before.node not in [node.node for node in others]
         return before if is_silent and before.work > speed.work else speed
 
@@ -329,7 +336,7 @@ class ClusterScheduler:
         self, job_id: JobId, sought: _SearchState, reports: _CapacityReports
     ) -> None:
         """Send a job, at most once, to a node where it can preempt, unless it can do so locally."""
-        job = self.work.book.get(job_id)
+        job = self.work.job_table.get(job_id)
         if job is None or job.from_node:
             return
         request = self.curves.request_of(job)
@@ -356,8 +363,8 @@ class ClusterScheduler:
         self, job_id: JobId, node: str, reason: str, *, is_room_wanted: bool = False
     ) -> bool:
         """Offer the job to a node; return False if the next node should be tried."""
-        job = self.work.book.get(job_id)
-        if job is None or job.phase is not Phase.QUEUED or self.mover.why_not(job):
+        job = self.work.job_table.get(job_id)
+        if job is None or job.phase is not Phase.QUEUED or self.mover.refusal_reason(job):
             return True
         try:
             to = NodeId(bytes.fromhex(node))
@@ -380,7 +387,7 @@ class ClusterScheduler:
         }
         due = [peer for peer in peers if peer.node_id not in found]
         results = await ask_peers(
-            self.neighbours, due, CAPACITY_RPC, question,
+            self.peers, due, CAPACITY_RPC, question,
             lambda reply: (self.clock(), decode_machine(reply)),
             all_seconds=ASK_SECONDS, concurrency=len(due),
         )  # fmt: skip
@@ -394,7 +401,7 @@ class ClusterScheduler:
 
     def _forget(self) -> None:
         """Drop state of dequeued jobs and stale capacity reports."""
-        waiting = {job.id for job in self.work.book.held(Phase.QUEUED)}
+        waiting = {job.id for job in self.work.job_table.held(Phase.QUEUED)}
         self._sought = {job: state for job, state in self._sought.items() if job in waiting}
         while len(self._looked) > SEARCH_RESULTS_MAX:
             del self._looked[next(iter(self._looked))]

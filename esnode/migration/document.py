@@ -33,13 +33,13 @@ def describe_migration(trip: OutboundMigration, name: str) -> dict[str, Any]:
     departure = trip.departure
     plan, checkpoint = departure.plan, departure.checkpoint
     outcome = departure.outcome
-    runner = None if outcome else trip.means.work.tenders.get(trip.job)
+    runner = None if outcome else trip.deps.work.tenders.get(trip.job)
     return {
         "job": plan.job,
         "name": name,
         "epoch": plan.epoch,
         "to_node": plan.to.hex(),
-        "to_name": trip.means.neighbours.name_of(plan.to),
+        "to_name": trip.deps.peers.name_of(plan.to),
         "decision": plan.decision,
         "cause": trip.cause,
         "reason": plan.reason,
@@ -47,7 +47,7 @@ def describe_migration(trip: OutboundMigration, name: str) -> dict[str, Any]:
         "step": str(departure.step),
         "outcome": None if outcome is None else str(outcome),
         "may_be_given_up": departure.may_be_given_up,
-        "detail": departure.reason or trip.last_trouble,
+        "detail": departure.reason or trip.last_error,
         "loss": trip.loss or None,
         "is_save_failed": trip.loss in FAILED_SAVES,
         "waiting_for": None if runner is None else runner.waiting_for or None,
@@ -67,8 +67,8 @@ def describe_reservation(
     return {
         "job": place.job,
         "epoch": place.epoch,
-        "from_node": place.giver.hex(),
-        "from_name": neighbours.name_of(place.giver),
+        "from_node": place.source.hex(),
+        "from_name": neighbours.name_of(place.source),
         "left_seconds": round(max(0.0, place.until_seconds - now_seconds), 1),
     }
 

@@ -49,11 +49,11 @@ async def plan_drain(
     Raises:
         PeerRequestFailed: the node does not answer or cannot compute a plan.
     """
-    local_node = seeker.neighbours.own()
+    local_node = seeker.peers.own()
     try:
         if local_node is not None and local_node.node_id == node:
             return await _plan_local(seeker, scheduled)
-        answer = await seeker.neighbours.ask(node, REQUEST, encode_document((_FORMAT,)))
+        answer = await seeker.peers.ask(node, REQUEST, encode_document((_FORMAT,)))
         match decode_document(answer):
             case (1, tuple(rows), *_):
                 return [_read_step(row) for row in rows]
@@ -89,9 +89,9 @@ def _read_step(row: object) -> DrainStep:
 async def _plan_local(
     scheduler: ClusterScheduler, scheduled: SchedulerPlan | None
 ) -> list[DrainStep]:
-    job_table, snapshot = scheduler.work.book, scheduler.work.snapshot
-    if snapshot is None or scheduler.work.trouble:
-        raise PeerFault(scheduler.work.trouble or "the agent is still starting")
+    job_table, snapshot = scheduler.work.job_table, scheduler.work.snapshot
+    if snapshot is None or scheduler.work.error:
+        raise PeerFault(scheduler.work.error or "the agent is still starting")
     steps, planned_gpus = await scheduled() if scheduled else ([], set())
     steps += [
         DrainStep(name=f"GPU {gpu.index}", detail=f"in use outside esnode: {gpu.foreign}")
@@ -114,7 +114,7 @@ async def _plan_job(
     scheduler: ClusterScheduler, job: Job, filled: dict[str, NodeCapacity]
 ) -> DrainStep:
     """Choose a destination, and charge the job to it in `filled` so no GPU is counted twice."""
-    if reason := scheduler.mover.why_not(job):
+    if reason := scheduler.mover.refusal_reason(job):
         return DrainStep(job=job.id, name=job.name, detail=reason)
     request, now = scheduler.curves.request_of(job), scheduler.unix_clock()
     machines = {  # the gate depends on the job's owner

@@ -11,6 +11,7 @@ from typing import Protocol
 import structlog
 import trio
 
+from cluster._compat import FieldAlias
 from cluster.base.ids import NodeId
 from cluster.rack.migration.causes import Cause
 from cluster.rack.migration.effects import MigrationStep
@@ -80,16 +81,17 @@ class Evacuator:
     evictions: Evictions = field(init=False)
     """Shared with the scheduler integration and policies."""
     _nursery: trio.Nursery | None = field(default=None, init=False)
+    outbound = FieldAlias[OutboundManager]("mover")
 
     def __post_init__(self) -> None:
         self.evictions = Evictions(
-            self.condition, lambda: self.mover.neighbours.has_others(), self.clock, self.unix_clock
+            self.condition, lambda: self.outbound.peers.has_others(), self.clock, self.unix_clock
         )
         self.evictions.backends.append(self)
 
     async def run(self) -> None:
         """Evacuate jobs as needed until cancelled."""
-        await self.work.begun.wait()
+        await self.work.started.wait()
         async with trio.open_nursery() as self._nursery:
             while True:
                 proposals = propose(self.condition(), [self._describe(j) for j in self._jobs()])
@@ -101,16 +103,16 @@ class Evacuator:
         """Count the jobs and migrations."""
         moved = [
             move.began_unix_seconds
-            for move in (*self.mover.past, *self.mover.trips.values())
+            for move in (*self.outbound.past, *self.outbound.migrations.values())
             if move.cause in AUTOMATIC_CAUSES
             and not move.departure.may_be_given_up
             and move.departure.outcome in (None, MigrationStep.RELEASED)
         ]
-        return BackendLoad(len(self._jobs()), self.mover.leaving_count, moved)
+        return BackendLoad(len(self._jobs()), self.outbound.leaving_count, moved)
 
     def candidate(self, proposal: EvictionRequest) -> MigrationCandidate:
         """Describe the job, with any reason that it cannot move."""
-        job = self.work.book.get(JobId(proposal.job))
+        job = self.work.job_table.get(JobId(proposal.job))
         if job is None or job.spec is None:
             return MigrationCandidate(job=proposal.job, why_fixed="the job has left this node")
         return self._describe(job)
@@ -121,7 +123,7 @@ class Evacuator:
 
     async def start(self, proposal: EvictionRequest, authorize: Authorize | None) -> Outcome:
         """Start a migration to the best peer, or raise `EvictionRefused`."""
-        job, cause = self.work.book.get(JobId(proposal.job)), proposal.cause
+        job, cause = self.work.job_table.get(JobId(proposal.job)), proposal.cause
         assert job is not None
         assert self._nursery is not None
         destination, permit = await self._destination(job, cause), JobActionPermit()
@@ -129,10 +131,10 @@ class Evacuator:
             await authorize()
         elif (
             permit := await self.rules.ask(proposal.as_proposal(), job, destination.name)
-        ).why_not:
-            raise EvictionRefused(permit.why_not)
+        ).refusal:
+            raise EvictionRefused(permit.refusal)
         try:
-            move = await self.mover.begin(
+            move = await self.outbound.begin(
                 job,
                 NodeId(bytes.fromhex(destination.node)),
                 cause=cause.word,
@@ -149,7 +151,7 @@ class Evacuator:
         return partial(_outcome, move, f"job {job.name} migrated to {destination.name}")
 
     async def _destination(self, job: Job, cause: Cause) -> NodeOption:
-        options = [option for option in await self.seeker.look(job) if not option.is_own]
+        options = [option for option in await self.seeker.rank_nodes(job) if not option.is_own]
         best = next((option for option in options if option.score is not None), None)
         if best is None:
             reasons = "; ".join(f"{option.name}: {option.reason}" for option in options[:3])
@@ -168,8 +170,8 @@ class Evacuator:
     def _jobs(self) -> list[Job]:
         return [
             job
-            for job in self.work.book.held(Phase.QUEUED, Phase.RUNNING, Phase.STOPPING)
-            if job.spec is not None and original_of(job, self.work.book) is None
+            for job in self.work.job_table.held(Phase.QUEUED, Phase.RUNNING, Phase.STOPPING)
+            if job.spec is not None and original_of(job, self.work.job_table) is None
         ]
 
     def _describe(self, job: Job) -> MigrationCandidate:
@@ -183,7 +185,7 @@ class Evacuator:
             gpus=job.gpus,
             priority=job.spec.priority,
             is_running=job.is_live,
-            why_fixed=self.mover.why_not(job) or self.mover.why_paused(job.id),
+            why_fixed=self.outbound.refusal_reason(job) or self.outbound.why_paused(job.id),
             moved_at_seconds=tuple(now - (unix_now - at) for at in job.moved_unix_seconds),
             move_seconds=self._move_seconds(),
             work_seconds_lost=lost,
@@ -193,7 +195,7 @@ class Evacuator:
         """Estimate migration duration, including the stop, from recent migrations."""
         took = [
             sum(migration.step_seconds.values())
-            for migration in self.mover.past
+            for migration in self.outbound.past
             if migration.departure.outcome == "released"
             and migration.down_since_unix_seconds is not None
         ]

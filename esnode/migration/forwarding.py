@@ -84,7 +84,7 @@ class ForwardedRequests:
 
     async def run(self) -> None:
         """Run requests until cancelled."""
-        await self.work.begun.wait()
+        await self.work.started.wait()
         async with trio.open_nursery() as self._nursery:
             try:
                 await trio.sleep_forever()
@@ -146,7 +146,7 @@ class ForwardedRequests:
         path = _JOB_PATH.fullmatch(request.path)
         if path is None:
             return _error(403, "not-allowed", "Only requests about one job can be forwarded.")
-        job = self.work.book.get(JobId(path[1]))
+        job = self.work.job_table.get(JobId(path[1]))
         if job is None:
             return _error(404, "no-such-job", f"{node} has no record of job {path[1]}.")
         if refusal := await self._why_not_owner(job, peer, envelope):
@@ -171,7 +171,7 @@ class ForwardedRequests:
         user = job.owner.user or str(job.owner.uid)
         if (envelope.uid, envelope.user) != (job.owner.uid, user):
             return f"the job belongs to {user}"
-        await self.judge.look_up(job.owner.uid)
+        await self.judge.resolve_user(job.owner.uid)
         if WORK not in peer.roles or self.judge.why_not_as(job.owner):
             return f'{user} on {peer.name} is not trusted (jobs_from_peers = "{self.judge.takes}")'
         return ""

@@ -9,6 +9,7 @@ from dataclasses import field
 import structlog
 import trio
 
+from cluster._compat import FieldAlias
 from cluster.base.durable import StorageError
 from cluster.base.errors import Malformed, PeerFault
 from cluster.base.ids import NodeId
@@ -58,6 +59,7 @@ class InboundMigrations:
     tell: Callable[[str, JobId, str], None]
     fetch: Callable[[FetchCheckpoint], None]
     _turn: trio.Lock = field(default_factory=trio.Lock)
+    peers = FieldAlias[MigrationPeers]("neighbours")
 
     async def run(self) -> None:
         """Expire abandoned reservations until cancelled."""
@@ -65,7 +67,7 @@ class InboundMigrations:
             await trio.sleep(EXPIRE_SECONDS)
             self.arrivals.advance(self.clock())
             if self.arrivals.places:
-                gone = [peer.node_id for peer in self.neighbours.others() if not peer.is_here]
+                gone = [peer.node_id for peer in self.peers.others() if not peer.is_here]
                 self.arrivals.give_up(gone)
 
     async def answer_job(self, asker: NodeId, body: bytes) -> bytes:
@@ -77,19 +79,19 @@ class InboundMigrations:
             parse_job_id(question.job)
         except BadJobId:
             raise Malformed("invalid job id") from None
-        if self.work.trouble:
-            raise PeerFault(f"the destination is not accepting jobs: {self.work.trouble}")
-        if isinstance(question, Commit) and not self.neighbours.is_signed(question.right):
+        if self.work.error:
+            raise PeerFault(f"the destination is not accepting jobs: {self.work.error}")
+        if isinstance(question, Commit) and not self.peers.is_signed(question.signed_token):
             raise PeerFault("the ownership token is not signed by its source node")
         if isinstance(question, Reserve | Commit):
-            await self.judge.look_for_files(question.work)
+            await self.judge.check_files(question.work)
         if isinstance(question, Reserve):
-            await self.judge.look_for_room(question.work)
+            await self.judge.check_disk_space(question.work)
         async with self._turn:
             self.arrivals.advance(self.clock())
             answer = self.arrivals.receive(question, asker, self.clock())
             if answer.record is not None:
-                await self._keep(answer.record)
+                await self._persist(answer.record)
         if answer.fetch is not None:
             self.fetch(answer.fetch)
         return encode_message(answer.reply)
@@ -97,21 +99,21 @@ class InboundMigrations:
     async def answer_machine(self, body: bytes) -> bytes:
         """Report this node's capacity for the requested user. Raises `PeerFault` if unknown."""
         snapshot = self.work.snapshot
-        if snapshot is None or self.work.trouble:
-            raise PeerFault(self.work.trouble or "the node has no telemetry yet")
-        gate = self.work.means.gate
+        if snapshot is None or self.work.error:
+            raise PeerFault(self.work.error or "the node has no telemetry yet")
+        gate = self.work.deps.gate
         owner = decode_owner(body)
-        await self.judge.look_up(owner.uid)
+        await self.judge.resolve_user(owner.uid)
         refusal = self.judge.why_not_as(owner)
-        machine = self.placer.machine_with_yields(self.work.book, snapshot, self.unix_clock())
+        machine = self.placer.machine_with_yields(self.work.job_table, snapshot, self.unix_clock())
         reason = self.why_closed() or refusal or ("" if gate.is_open else gate.reason)
         return encode_machine(replace(machine, gate_reason=reason))
 
-    async def _keep(self, record: InboundRecord) -> None:
+    async def _persist(self, record: InboundRecord) -> None:
         job = JobId(record.job)
         try:
             journal_record = record_of(record, now_unix_seconds=self.unix_clock())
-            await self.work.means.journal.add(journal_record)
+            await self.work.deps.journal.add(journal_record)
         except StorageError as failed:
             log.warning("job_not_taken", job=job, detail=str(failed))
             raise PeerFault(f"journal write failed on the destination: {failed}") from None
@@ -120,7 +122,7 @@ class InboundMigrations:
         if record.kind is InboundRecordKind.ACCEPTED:
             self.placer.expect(job)  # before the reservation is released
         self.arrivals.kept(record)
-        source_name = self.neighbours.name_of(record.giver)
+        source_name = self.peers.name_of(record.source)
         if record.kind is InboundRecordKind.ACCEPTED:
             self.tell("came", job, f"from {source_name}, as epoch {record.epoch}")
             self.work.wake()

@@ -5,6 +5,7 @@ from dataclasses import field
 
 import trio
 
+from cluster._compat import FieldAlias
 from cluster.base.codec import decode_document, encode_document
 from cluster.base.errors import Malformed
 from cluster.base.ids import NodeId
@@ -62,8 +63,9 @@ class JobLister:
     scheduler_jobs: Callable[[bool], list[ListedJob]] = lambda is_all: []
     """Returns this node's Slurm jobs or pods."""
     _asking: trio.Lock = field(default_factory=trio.Lock)
-    _kept: dict[bool, tuple[float, ClusterJobs]] = field(default_factory=dict)
+    _cache: dict[bool, tuple[float, ClusterJobs]] = field(default_factory=dict)
     """Expiry time and cached result, by `is_all`."""
+    peers = FieldAlias[MigrationPeers]("neighbours")
 
     def answer(self, body: bytes) -> bytes:
         """Serve this node's job list to a peer. Raises `Malformed`."""
@@ -76,23 +78,23 @@ class JobLister:
     def _own_jobs(self, is_all: bool) -> tuple[list[ListedJob], int]:
         return select(self.work.views(), is_all=is_all, scheduled=self.scheduler_jobs(is_all))
 
-    async def look(self, *, is_all: bool) -> ClusterJobs:
+    async def list_jobs(self, *, is_all: bool) -> ClusterJobs:
         """List the jobs of all nodes; `is_all` includes ended jobs.
 
         Raises:
             PeerRequestFailed: this node is not in a cluster.
         """
         async with self._asking:
-            local_node = self.neighbours.own()
+            local_node = self.peers.own()
             if local_node is None:
-                raise PeerRequestFailed(self.neighbours.why_not_now())
+                raise PeerRequestFailed(self.peers.why_not_now())
             started_at = self.clock()
-            until, listing = self._kept.get(is_all, (0.0, None))
+            until, listing = self._cache.get(is_all, (0.0, None))
             if listing is None or started_at >= until:
                 listing = await self._ask_everybody(local_node, is_all=is_all)
                 now = self.clock()
                 # Cache slow listings longer, so that querying takes at most half the time.
-                self._kept[is_all] = now + max(CACHE_SECONDS, now - started_at), listing
+                self._cache[is_all] = now + max(CACHE_SECONDS, now - started_at), listing
             return listing
 
     async def _ask_everybody(self, local_node: PeerNode, *, is_all: bool) -> ClusterJobs:
@@ -100,9 +102,9 @@ class JobLister:
         jobs_by_node = {
             local_node.node_id: NodeJobs(node=local_node, jobs=tuple(jobs), more_count=more_count)
         }
-        others = sorted(self.neighbours.others(), key=lambda peer: (peer.name, peer.node_id))
+        others = sorted(self.peers.others(), key=lambda peer: (peer.name, peer.node_id))
         results = await ask_peers(
-            self.neighbours, others, LISTING, encode_document((_FORMAT, is_all)), decode_job_list,
+            self.peers, others, LISTING, encode_document((_FORMAT, is_all)), decode_job_list,
             node_seconds=NODE_SECONDS, all_seconds=ALL_SECONDS, concurrency=AT_ONCE,
         )  # fmt: skip
         for peer in others:

@@ -210,7 +210,7 @@ class FreeGpus:
 
     def __init__(self) -> None:
         self._known: dict[str, int] = {}
-        self._told_at = -TRIGGER_INTERVAL_SECONDS
+        self._announced_at = -TRIGGER_INTERVAL_SECONDS
 
     def are_more(self, others: Sequence[PeerNode], now: float) -> bool:
         """Return whether any count rose above its minimum since the last True result."""
@@ -222,8 +222,8 @@ class FreeGpus:
         }
         before = self._known
         is_more = any(count > before.get(where, 0) for where, count in free.items())
-        if is_more and now >= self._told_at + TRIGGER_INTERVAL_SECONDS:
-            self._known, self._told_at = free, now
+        if is_more and now >= self._announced_at + TRIGGER_INTERVAL_SECONDS:
+            self._known, self._announced_at = free, now
             return True
         # A rate-limited increase stays pending for the next call.
         self._known = {where: min(count, before.get(where, 0)) for where, count in free.items()}

@@ -8,6 +8,7 @@ from dataclasses import field
 
 import trio
 
+from cluster._compat import FieldAlias
 from cluster.base.durable import StorageError
 from cluster.base.errors import Malformed
 from cluster.base.structs import dataclass
@@ -71,6 +72,7 @@ class MigrationDependencies:
     checkpoint_of: "CheckpointProvider"
     tell: Callable[["OutboundMigration", str], None]
     """Called with a message at every step."""
+    peers = FieldAlias[MigrationPeers]("neighbours")
 
 
 class CheckpointProvider:
@@ -126,6 +128,8 @@ class OutboundMigration:
     """The checkpoint request timed out."""
     loss: str = ""
     """Describes any lost progress."""
+    deps = FieldAlias[MigrationDependencies]("means")
+    last_error = FieldAlias[str]("last_trouble")
 
     @property
     def job(self) -> JobId:
@@ -136,15 +140,15 @@ class OutboundMigration:
     def is_unanswered(self) -> bool:
         """Whether the commit is unacknowledged, so only the destination may run the job."""
         return self.departure.step in (MigrationStep.COMMITTING, MigrationStep.HANDING) and bool(
-            self.last_trouble
+            self.last_error
         )
 
     @property
     def line(self) -> str:
         """The status for display."""
-        name = self.means.neighbours.name_of(self.departure.plan.to)
+        name = self.deps.peers.name_of(self.departure.plan.to)
         if self.is_unanswered:
-            return f"is handed to {name}, which does not answer: {self.last_trouble}"
+            return f"is handed to {name}, which does not answer: {self.last_error}"
         return f"is migrating to {name} ({self.departure.step})"
 
     def wake(self) -> None:
@@ -153,7 +157,7 @@ class OutboundMigration:
 
     async def run(self) -> None:
         """Run the migration to completion."""
-        deps = self.means
+        deps = self.deps
         self.began_unix_seconds = self.began_unix_seconds or deps.unix_clock()
         async with trio.open_nursery() as nursery:
             self._nursery = nursery
@@ -170,13 +174,13 @@ class OutboundMigration:
         deps.checkpoint_of.forget(self)
 
     async def _next_effects(self) -> list[Effect]:
-        departure, clock = self.departure, self.means.clock
+        departure, clock = self.departure, self.deps.clock
         while True:
             self._woken = trio.Event()
             if self._inputs:
                 return departure.receive(self._inputs.pop(0), clock())
-            self._look_at_stopping()
-            self._look_at_right()
+            self._check_stopped()
+            self._check_ownership()
             if self._inputs:
                 continue
             deadline = departure.deadline()
@@ -205,30 +209,30 @@ class OutboundMigration:
             case TransferOwnership(data_digest=data_digest):
                 await self._give(data_digest)
             case PersistOutcome(what=what, reason=reason):
-                await self._keep(what, reason)
+                await self._persist(what, reason)
             case MigrationEnded(step=step, reason=reason):
-                self.means.tell(self, reason or str(step))
+                self.deps.tell(self, reason or str(step))
 
     async def _ask(self, say: SendRequest) -> None:
         try:
-            answer = await self.means.neighbours.ask(say.to, JOB, encode_message(say.message))
+            answer = await self.deps.peers.ask(say.to, JOB, encode_message(say.message))
             message = decode_message(answer)
         except PeerRequestFailed as failed:
-            self.last_trouble = str(failed)
+            self.last_error = str(failed)
             return
         except Malformed as malformed:
-            self.last_trouble = f"invalid response: {malformed}"
+            self.last_error = f"invalid response: {malformed}"
             return
         finally:
             self._asking.discard(type(say.message))
-        self.last_trouble = ""
+        self.last_error = ""
         if isinstance(message, Reply):
             self._come(message)
 
     async def _stop(self, reason: str) -> None:
         """Checkpoint and stop the job; runs concurrently so the reservation is renewed."""
         plan = self.departure.plan
-        before = self.means.work.book.get(self.job)
+        before = self.deps.work.job_table.get(self.job)
         if self.cause == "placement" and before is not None and before.is_live:
             self._come(MigrationCancelled(reason="the job has started on the source node"))
             return
@@ -237,7 +241,7 @@ class OutboundMigration:
             self._come(MigrationCancelled(reason=SAVE_TIMED_OUT))
             return
         try:
-            await self.means.work.stop(
+            await self.deps.work.stop(
                 self.job,
                 StopPurpose.MOVE,
                 by=self.by,
@@ -247,7 +251,7 @@ class OutboundMigration:
             )
             self.has_stopped = True
         except JobRefused as refused:
-            job = self.means.work.book.get(self.job)
+            job = self.deps.work.job_table.get(self.job)
             is_queued = job is not None and job.phase is Phase.QUEUED
             is_stopping = job is not None and job.stop and job.stop.purpose is StopPurpose.MOVE
             if not is_queued and not is_stopping:
@@ -258,28 +262,28 @@ class OutboundMigration:
 
     async def _has_saved(self) -> bool:
         """Request a checkpoint if the job needs one; return whether the job may be stopped."""
-        workloads = self.means.work
-        job, runner = workloads.book.get(self.job), workloads.tenders.get(self.job)
+        workloads = self.deps.work
+        job, runner = workloads.job_table.get(self.job), workloads.tenders.get(self.job)
         if job is None or job.spec is None or job.phase is not Phase.RUNNING or runner is None:
             return True
         if job.spec.checkpoint != "app" or job.spec.adapter == "engine":
             return True
         if await runner.save():
             return True
-        now = workloads.book.get(self.job)
+        now = workloads.job_table.get(self.job)
         return now is None or now.phase is not Phase.RUNNING
 
-    def _look_at_right(self) -> None:
+    def _check_ownership(self) -> None:
         """Detect that an operator's reclaim has superseded the token being committed."""
-        plan, job = self.departure.plan, self.means.work.book.get(self.job)
+        plan, job = self.departure.plan, self.deps.work.job_table.get(self.job)
         if self.departure.step is MigrationStep.COMMITTING and job and job.epoch > plan.epoch + 1:
             self._come(Superseded(job=plan.job, epoch=plan.epoch, later_epoch=job.epoch))
 
-    def _look_at_stopping(self) -> None:
+    def _check_stopped(self) -> None:
         """Advance once the journal confirms that the job has stopped."""
         if not self._stopping:
             return
-        job = self.means.work.book.get(self.job)
+        job = self.deps.work.job_table.get(self.job)
         if job is not None and job.is_live:
             if job.stop is None or job.stop.purpose is not StopPurpose.MOVE:
                 self._stopping = False
@@ -298,7 +302,7 @@ class OutboundMigration:
     async def _describe(self) -> None:
         """Hash the checkpoint; runs concurrently so the reservation is renewed."""
         try:
-            checkpoint = await self.means.checkpoint_of(self)
+            checkpoint = await self.deps.checkpoint_of(self)
         except NoCheckpoint as missing:
             self._come(MigrationCancelled(reason=str(missing)))
             return
@@ -306,20 +310,18 @@ class OutboundMigration:
 
     async def _give(self, data_digest: bytes) -> None:
         """Persist the ownership transfer before sending it. This is the point of no return."""
-        deps, plan = self.means, self.departure.plan
-        local_node = deps.neighbours.own()
+        deps, plan = self.deps, self.departure.plan
+        local_node = deps.peers.own()
         if local_node is None:
             self._come(PersistFailed(reason="the source node is no longer in a cluster"))
             return
         try:
-            signed = deps.neighbours.sign(
-                ownership_token_for(plan, local_node.node_id, data_digest)
-            )
-            await deps.work.means.journal.add(
+            signed = deps.peers.sign(ownership_token_for(plan, local_node.node_id, data_digest))
+            await deps.work.deps.journal.add(
                 handed_record(
                     plan,
                     signed,
-                    deps.neighbours.name_of(plan.to),
+                    deps.peers.name_of(plan.to),
                     now_unix_seconds=deps.unix_clock(),
                 )
             )
@@ -328,24 +330,24 @@ class OutboundMigration:
             return
         self._come(WritePersisted(right=signed))
 
-    async def _keep(self, what: OutboundRecordKind, reason: str) -> None:
+    async def _persist(self, what: OutboundRecordKind, reason: str) -> None:
         plan = self.departure.plan
         record = end_record(
-            what, self.job, plan.epoch, reason, now_unix_seconds=self.means.unix_clock()
+            what, self.job, plan.epoch, reason, now_unix_seconds=self.deps.unix_clock()
         )
         try:
-            await self.means.work.means.journal.add(record)
+            await self.deps.work.deps.journal.add(record)
         except StorageError as failed:
-            self.last_trouble = str(failed)
+            self.last_error = str(failed)
             self._come(PersistFailed(reason=str(failed)))
             return
         except InvalidJobTransition:
             pass  # already persisted
-        self.means.work.wake()
+        self.deps.work.wake()
         self._come(WritePersisted())
 
     def _note_step(self) -> None:
-        step, now = self.departure.step, self.means.clock()
+        step, now = self.departure.step, self.deps.clock()
         if step is self._step:
             return
         if step is not MigrationStep.RESERVING:
@@ -353,10 +355,10 @@ class OutboundMigration:
         if self.departure.outcome is not None and not self.decided.is_set():
             self.decided.set()
             if self.down_since_unix_seconds is not None:
-                self.down_seconds = self.means.unix_clock() - self.down_since_unix_seconds
+                self.down_seconds = self.deps.unix_clock() - self.down_since_unix_seconds
         if self._step is not None:
             spent = self.step_seconds.get(str(self._step), 0.0) + now - self._step_at
             self.step_seconds[str(self._step)] = spent
         self._step, self._step_at = step, now
         if not self.departure.is_over:
-            self.means.tell(self, self.departure.reason if self.departure.outcome else self.line)
+            self.deps.tell(self, self.departure.reason if self.departure.outcome else self.line)

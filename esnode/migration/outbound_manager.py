@@ -7,6 +7,7 @@ from dataclasses import dataclass, field
 import structlog
 import trio
 
+from cluster._compat import FieldAlias
 from cluster.base.errors import Malformed
 from cluster.base.ids import NodeId
 from cluster.rack.migration.effects import MigrationPlan, MigrationStep
@@ -65,13 +66,15 @@ class OutboundManager:
     copies: ReplacementJobs = field(init=False)
     """Replacements of replicated model servers."""
     _nursery: trio.Nursery | None = None
+    migrations = FieldAlias[dict[JobId, OutboundMigration]]("trips")
+    peers = FieldAlias[MigrationPeers]("neighbours")
 
     def __post_init__(self) -> None:
         self.copies = ReplacementJobs(work=self.work, unix_clock=self.unix_clock)
 
     async def run(self, cleared: trio.Event) -> None:
         """Run migrations until cancelled, starting once `cleared` confirms job ownership."""
-        await self.work.begun.wait()
+        await self.work.started.wait()
         await cleared.wait()
         async with trio.open_nursery() as nursery:
             self._nursery = nursery
@@ -87,19 +90,21 @@ class OutboundManager:
         """Return the status of each migrating job."""
         return {
             job: migration.line
-            for job, migration in self.trips.items()
+            for job, migration in self.migrations.items()
             if not migration.departure.outcome
         }
 
     @property
     def unanswered(self) -> frozenset[JobId]:
         """Jobs whose destination has not acknowledged the commit."""
-        return frozenset(job for job, migration in self.trips.items() if migration.is_unanswered)
+        return frozenset(
+            job for job, migration in self.migrations.items() if migration.is_unanswered
+        )
 
     @property
     def leaving_count(self) -> int:
         """The number of migrations that have not committed yet."""
-        return sum(migration.departure.may_be_given_up for migration in self.trips.values())
+        return sum(migration.departure.may_be_given_up for migration in self.migrations.values())
 
     def why_paused(self, job: JobId) -> str:
         """Return why automatic migration of the job is backing off; empty if it is not."""
@@ -122,7 +127,7 @@ class OutboundManager:
 
     def wake(self) -> None:
         """Notify active migrations of a job state change."""
-        for migration in self.trips.values():
+        for migration in self.migrations.values():
             migration.wake()
 
     async def begin(
@@ -143,8 +148,8 @@ class OutboundManager:
         Raises:
             JobRefused: the job cannot migrate.
         """
-        job = self.work.book.get(job.id) or job  # the job may have started since the search
-        refusal = self.why_not(job)
+        job = self.work.job_table.get(job.id) or job  # the job may have started since the search
+        refusal = self.refusal_reason(job)
         if refusal:
             raise JobRefused(f"job {job.id} cannot migrate: {refusal}")
         if not may_overlap(job):
@@ -162,7 +167,9 @@ class OutboundManager:
         assert job.spec is not None
         paths = await self._paths_of(job)
         saved_bytes = await self.checkpoint_of.expected_bytes(job)
-        if refusal := self.why_not(self.work.book.get(job.id) or job):  # recheck after I/O
+        if refusal := self.refusal_reason(
+            self.work.job_table.get(job.id) or job
+        ):  # recheck after I/O
             raise JobRefused(f"job {job.id} cannot migrate: {refusal}")
         try:
             now = self.unix_clock()
@@ -174,7 +181,7 @@ class OutboundManager:
             job=job.id,
             epoch=job.epoch,
             to=to,
-            decision=make_job_id(self.unix_clock(), self.work.means.rng),
+            decision=make_job_id(self.unix_clock(), self.work.deps.rng),
             reason=reason,
             work=work,
             stop_seconds=spec.stop_grace_seconds
@@ -192,14 +199,14 @@ class OutboundManager:
             f"job {job.id} cannot migrate: checking the paths in its command timed out"
         )
 
-    def why_not(self, job: Job) -> str:
+    def refusal_reason(self, job: Job) -> str:
         """Return why a job cannot migrate; empty if it can."""
-        if self.work.trouble or self._nursery is None:
-            return self.work.trouble or "the agent is still starting"
-        if self.neighbours.own() is None:
+        if self.work.error or self._nursery is None:
+            return self.work.error or "the agent is still starting"
+        if self.peers.own() is None:
             return "the job's node is not in a cluster"
         if job.id in self.why_held_back():
-            return f"the job {self.trips[job.id].line}"
+            return f"the job {self.migrations[job.id].line}"
         if not job.is_held or job.spec is None:
             to = job.to_name or job.to_node or "another node"
             return _NOT_HERE.get(job.phase, f"the job is {job.phase}").format(to=to)
@@ -208,7 +215,7 @@ class OutboundManager:
         if job.phase is Phase.STOPPING:
             return "the job is stopping"
         if may_overlap(job):
-            return self.copies.why_not(job)
+            return self.copies.refusal_reason(job)
         if needs_checkpoint_transfer(job) and (reason := why_not_transferable(job.spec)):
             return reason
         if job.is_live and not job.spec.may_run_again:
@@ -220,7 +227,7 @@ class OutboundManager:
 
     def _go_on(self) -> None:
         """Resume the migrations recorded in the journal."""
-        for job in self.work.book:
+        for job in self.work.job_table:
             self._resume(job)
 
     def _resume(self, job: Job) -> None:
@@ -244,19 +251,19 @@ class OutboundManager:
         assert self._nursery is not None
         deps = MigrationDependencies(
             work=self.work,
-            neighbours=self.neighbours,
+            neighbours=self.peers,
             clock=self.clock,
             unix_clock=self.unix_clock,
             checkpoint_of=self.checkpoint_of,
-            tell=self._told,
+            tell=self._emit_event,
         )
         migration = OutboundMigration(deps, departure, cause=cause, by=by)
         migration.began_unix_seconds = self.unix_clock()
-        self.trips[migration.job] = migration
-        self._nursery.start_soon(self._run_trip, migration)
+        self.migrations[migration.job] = migration
+        self._nursery.start_soon(self._run_migration, migration)
         return migration
 
-    async def _run_trip(self, migration: OutboundMigration) -> None:
+    async def _run_migration(self, migration: OutboundMigration) -> None:
         try:
             await migration.run()
         except Exception:  # recover this job from the journal, as after a crash
@@ -264,25 +271,25 @@ class OutboundManager:
             migration.reserved.set()
             migration.decided.set()
             await trio.sleep(FAULT_SECONDS)
-            if self.trips.get(migration.job) is not migration:
+            if self.migrations.get(migration.job) is not migration:
                 return  # a newer migration has started
-            del self.trips[migration.job]
-            if (job := self.work.book.get(migration.job)) is not None:
+            del self.migrations[migration.job]
+            if (job := self.work.job_table.get(migration.job)) is not None:
                 self._resume(job)
             self.work.wake()
             return
-        if self.trips.get(migration.job) is migration:
-            del self.trips[migration.job]
+        if self.migrations.get(migration.job) is migration:
+            del self.migrations[migration.job]
         self.past.append(migration)
         self.counts.add(migration)
         self.work.wake()
 
-    def _told(self, migration: OutboundMigration, line: str) -> None:
+    def _emit_event(self, migration: OutboundMigration, line: str) -> None:
         outcome = migration.departure.outcome
         if outcome and migration.is_told:
             return
         migration.is_told = outcome is not None
-        name = self.neighbours.name_of(migration.departure.plan.to)
+        name = self.peers.name_of(migration.departure.plan.to)
         words = {
             MigrationStep.RELEASED: ("moved", f"to {name}"),
             MigrationStep.REOWNED: ("came back", f"{name} declined it: {line}"),

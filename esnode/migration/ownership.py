@@ -66,17 +66,17 @@ class JournalOwnership:
     """Looks up job ownership in the journal and the operator log."""
 
     def __init__(self, book: Callable[[], JobTable], neighbours: MigrationPeers) -> None:
-        self._book = book
-        self._neighbours = neighbours
+        self._job_table = book
+        self._peers = neighbours
 
     def known(self, job: str) -> JobOwnership | None:
         """Return a job's persisted ownership state, if any."""
-        return ownership_of(self._book().get(JobId(job)))
+        return ownership_of(self._job_table().get(JobId(job)))
 
     def decreed_epoch(self, job: str) -> int:
         """Return the epoch at which another node reclaimed the job; 0 if none did."""
-        command = self._neighbours.decrees().reclaimed.get(job)
-        local_node = self._neighbours.own()
+        command = self._peers.decrees().reclaimed.get(job)
+        local_node = self._peers.own()
         if command is None or local_node is None or command.to_node == local_node.node_id:
             return 0
         return command.epoch
@@ -85,7 +85,7 @@ class JournalOwnership:
 def record_of(record: InboundRecord, *, now_unix_seconds: float) -> AnyRecord:
     """Convert a destination's protocol record to a journal record. Raises `Malformed`."""
     job = JobId(record.job)
-    source = record.giver.hex()
+    source = record.source.hex()
     match record.kind:
         case InboundRecordKind.ACCEPTED:
             assert record.right is not None
@@ -101,7 +101,7 @@ def record_of(record: InboundRecord, *, now_unix_seconds: float) -> AnyRecord:
                 user=work.owner.user,
                 from_node=source,
                 right=record.right.encoded.hex(),
-                data_digest=record.right.right.data_digest.hex(),
+                data_digest=record.right.token.data_digest.hex(),
                 waits_since_unix_seconds=work.waits_since_unix_seconds,
                 moved_unix_seconds=work.moved_unix_seconds,
             )
@@ -136,7 +136,7 @@ def handed_record(
     """Build the source's journal record for the irrevocable ownership transfer."""
     return HandedOver(
         job=JobId(plan.job),
-        epoch=signed.right.epoch,
+        epoch=signed.token.epoch,
         at_unix_seconds=now_unix_seconds,
         to_node=plan.to.hex(),
         to_name=to_name,
@@ -161,7 +161,7 @@ def departure_of(job: Job, *, now_unix_seconds: float) -> MigrationSource | None
             job=job.id,
             epoch=job.epoch - 1,
             to=NodeId(bytes.fromhex(job.to_node)),
-            decision=token.right.decision,
+            decision=token.token.decision,
             reason=job.reason,
             work=job.handed_work.encode(),
         )

@@ -12,6 +12,7 @@ from pathlib import Path
 import structlog
 import trio
 
+from cluster._compat import FieldAlias
 from cluster.base.codec import decode_document, encode_document
 from cluster.base.durable import StorageError
 from cluster.base.errors import Malformed
@@ -73,11 +74,12 @@ class OwnershipMonitor:
     """Jobs found at startup; None until the journal is loaded."""
     _claimed: dict[NodeId, float] = field(default_factory=dict)
     """When each peer first reported a reclaim. Monotonic: wall clocks often step after boot."""
+    peers = FieldAlias[MigrationPeers]("neighbours")
 
     async def run(self) -> None:
         """Confirm ownership and apply reclaims until cancelled."""
-        await self.work.begun.wait()
-        self._before = {job.id: None for job in self.work.book}
+        await self.work.started.wait()
+        self._before = {job.id: None for job in self.work.job_table}
         while True:
             if not self.cleared.is_set() and await self._is_clear():
                 self.cleared.set()
@@ -95,7 +97,7 @@ class OwnershipMonitor:
         )
         return {
             job.id: line
-            for job in self.work.book.held(Phase.QUEUED)
+            for job in self.work.job_table.held(Phase.QUEUED)
             if self._before is None or job.id in self._before
         }
 
@@ -106,10 +108,10 @@ class OwnershipMonitor:
                 names = [read_job(job) for job in jobs if isinstance(job, str)]
             case _:
                 raise Malformed("malformed job ownership request")
-        reclaimed = self.neighbours.decrees().reclaimed
+        reclaimed = self.peers.decrees().reclaimed
         rows = []
         for name in names:
-            job = self.work.book.get(JobId(name))
+            job = self.work.job_table.get(JobId(name))
             command = reclaimed.get(name)
             if job is not None or command is not None:
                 epoch = 0 if job is None else job.epoch
@@ -123,7 +125,7 @@ class OwnershipMonitor:
         records: list[PeerJobRecord] = []
         for first in range(0, len(jobs), ASKED_JOBS_MAX):
             body = encode_document((_FORMAT, tuple(jobs[first : first + ASKED_JOBS_MAX])))
-            answer = await self.neighbours.ask(node.node_id, OWNERSHIP_RPC, body)
+            answer = await self.peers.ask(node.node_id, OWNERSHIP_RPC, body)
             try:
                 records += _read(answer)
             except Malformed as malformed:
@@ -134,10 +136,10 @@ class OwnershipMonitor:
     async def whereabouts(self, job: JobId) -> dict[NodeId, PeerJobRecord | str]:
         """Return each peer's record of a job, or its RPC error."""
         # A reclaim relies on silence, so ask every peer, even one declared failed, without haste.
-        peers = [replace(peer, is_here=True) for peer in self.neighbours.others()]
+        peers = [replace(peer, is_here=True) for peer in self.peers.others()]
         unknown = PeerJobRecord(job=job, epoch=0, phase="", reclaimed_epoch=0)
         results = await ask_peers(
-            self.neighbours, peers, OWNERSHIP_RPC, encode_document((_FORMAT, (job,))),
+            self.peers, peers, OWNERSHIP_RPC, encode_document((_FORMAT, (job,))),
             lambda reply: next(iter(_read(reply)), unknown),
             node_seconds=math.inf, all_seconds=math.inf, concurrency=len(peers),
         )  # fmt: skip
@@ -148,10 +150,12 @@ class OwnershipMonitor:
 
     async def _is_clear(self) -> bool:
         """Return whether the ownership recorded in the journal can be trusted."""
-        boot_id = self.work.means.read_boot_id()
-        path = self.work.means.journal.folder / BOOT
+        boot_id = self.work.deps.read_boot_id()
+        path = self.work.deps.journal.folder / BOOT
         jobs = [
-            job for job in self.work.book if job.phase in (*HELD, Phase.HANDED) or job.is_resumable
+            job
+            for job in self.work.job_table
+            if job.phase in (*HELD, Phase.HANDED) or job.is_resumable
         ]
         is_new_boot = await trio.to_thread.run_sync(_kept_boot, path) != boot_id
         if jobs and is_new_boot and not await self._have_asked(jobs):
@@ -164,9 +168,9 @@ class OwnershipMonitor:
 
     async def _have_asked(self, jobs: Sequence[Job]) -> bool:
         """Return whether a peer confirmed ownership; always True in a single-node cluster."""
-        if not self.neighbours.has_others():
+        if not self.peers.has_others():
             return True
-        here = [peer for peer in self.neighbours.others() if peer.is_here]
+        here = [peer for peer in self.peers.others() if peer.is_here]
         has_answer = False
         for peer in here:
             try:
@@ -175,7 +179,7 @@ class OwnershipMonitor:
                 continue
             has_answer = True
             for row in rows:
-                job = self.work.book.get(JobId(row.job))
+                job = self.work.job_table.get(JobId(row.job))
                 if job is not None and row.reclaimed_epoch > job.epoch and self._believes(peer):
                     log.warning("job_reclaimed", job=row.job, by=peer.name)
                     return False  # wait for the signed record and apply it first
@@ -190,9 +194,9 @@ class OwnershipMonitor:
         return False
 
     async def _obey(self) -> None:
-        local_node = self.neighbours.own()
-        for command in self.neighbours.decrees().reclaimed.values():
-            job = self.work.book.get(JobId(command.job))
+        local_node = self.peers.own()
+        for command in self.peers.decrees().reclaimed.values():
+            job = self.work.job_table.get(JobId(command.job))
             if local_node is None or job is None or command.epoch <= job.epoch:
                 continue
             if command.to_node == local_node.node_id:
@@ -201,19 +205,19 @@ class OwnershipMonitor:
                 await self._give_up(job, command)
 
     async def _take_back(self, job: Job, command: Reclaim) -> None:
-        name = self.neighbours.name_of(command.from_node)
+        name = self.peers.name_of(command.from_node)
         reason = f"reclaimed from {name}, which is off"
         reason += f" ({command.evidence})" if command.evidence else ""
         record = Reclaimed(
             job=job.id, epoch=command.epoch, at_unix_seconds=self.unix_clock(), reason=reason
         )
-        if await self._keep(record):
+        if await self._persist(record):
             self.tell("reclaimed", job.id, reason)
             self.work.wake()
 
     async def _give_up(self, job: Job, command: Reclaim) -> None:
         """Persist that another node reclaimed the job, then kill its local processes."""
-        name = self.neighbours.name_of(command.to_node)
+        name = self.peers.name_of(command.to_node)
         record = ReclaimedByPeer(
             job=job.id,
             epoch=command.epoch,
@@ -222,14 +226,14 @@ class OwnershipMonitor:
             to_name=name,
             reason=f"an operator reassigned the job to {name} while its node was off",
         )
-        if await self._keep(record):
-            await trio.to_thread.run_sync(self.work.means.adapter.kill, job, abandon_on_cancel=True)
+        if await self._persist(record):
+            await trio.to_thread.run_sync(self.work.deps.adapter.kill, job, abandon_on_cancel=True)
             self.tell("overtaken", job.id, record.reason)
             self.work.wake()
 
-    async def _keep(self, record: Reclaimed | ReclaimedByPeer) -> bool:
+    async def _persist(self, record: Reclaimed | ReclaimedByPeer) -> bool:
         try:
-            await self.work.means.journal.add(record)
+            await self.work.deps.journal.add(record)
         except StorageError as failed:
             log.warning("reclaim_not_kept", job=record.job, detail=str(failed))
             return False

@@ -12,6 +12,7 @@ from enum import StrEnum
 import structlog
 import trio
 
+from cluster._compat import FieldAlias
 from cluster.base.codec import decode_document, encode_document
 from cluster.base.errors import Malformed
 from cluster.base.ids import KEY_ID_BYTES, NodeId
@@ -118,16 +119,19 @@ class Replacer:
     tell: Callable[[str, JobId, str], None]
     known: dict[JobId, Replacement] = field(default_factory=dict)
     """By replacement job id, oldest first."""
+    peers = FieldAlias[MigrationPeers]("neighbours")
 
     async def run(self, cleared: trio.Event) -> None:
         """Monitor replacements until cancelled."""
-        await self.work.begun.wait()
+        await self.work.started.wait()
         await cleared.wait()
         async with trio.open_nursery() as nursery:
             while True:
-                for copy in self.work.book:
-                    is_left = copy.phase is Phase.QUEUED and is_superfluous(copy, self.work.book)
-                    is_second = is_left or original_of(copy, self.work.book) is not None
+                for copy in self.work.job_table:
+                    is_left = copy.phase is Phase.QUEUED and is_superfluous(
+                        copy, self.work.job_table
+                    )
+                    is_second = is_left or original_of(copy, self.work.job_table) is not None
                     if is_second and copy.id not in self.known:
                         self.known[copy.id] = Replacement(
                             original=JobId(copy.replaces),
@@ -144,15 +148,15 @@ class Replacer:
         """Serve a peer's readiness query for a local server. Raises `Malformed`."""
         match decode_document(body):
             case (1, str() as name, *_):
-                job = self.work.book.get(JobId(read_job(name)))
+                job = self.work.job_table.get(JobId(read_job(name)))
             case _:
                 raise Malformed("malformed readiness request")
         if job is None:
             return encode_document((_FORMAT, "", "", b""))
         reason = job.reason
         if job.phase is Phase.RUNNING:
-            reason = await self.work.means.health.why_not_ready(self.work.view(job.id))
-        heir = replacement_of(job, self.work.book)
+            reason = await self.work.deps.health.why_not_ready(self.work.view(job.id))
+        heir = replacement_of(job, self.work.job_table)
         to_node = bytes.fromhex(job.to_node if heir is None else heir.to_node)
         line = printable(reason[:LINE_CHARACTERS_MAX])
         name = "" if heir is None else heir.id
@@ -163,11 +167,11 @@ class Replacer:
         asked: NodeId | None = None
         while replacement.stage not in OVER:
             copy, original = (
-                self.work.book.get(replacement.copy),
-                self.work.book.get(replacement.original),
+                self.work.job_table.get(replacement.copy),
+                self.work.job_table.get(replacement.original),
             )
             if copy is None or original is None or not original.is_held:
-                await self._judge_end(replacement, copy, original)
+                await self._conclude(replacement, copy, original)
                 await trio.sleep(POLL_SECONDS)  # cancelling can fail while the disk is full
                 continue
             replacement.to_name = copy.to_name or replacement.to_name
@@ -178,7 +182,7 @@ class Replacer:
                     await self._give_up(replacement, "no other node accepted the replacement")
             elif copy.phase is Phase.GONE:
                 at = asked or NodeId(bytes.fromhex(copy.to_node))
-                asked = await self._look_at(replacement, original, at)
+                asked = await self._poll_replacement(replacement, original, at)
             elif copy.phase is Phase.HANDED:
                 await self._note_silence(
                     replacement, f"{copy.to_name} has not confirmed receipt of the replacement"
@@ -187,18 +191,20 @@ class Replacer:
                 await self._give_up(replacement, copy.reason)
             await trio.sleep(POLL_SECONDS)
 
-    async def _look_at(self, replacement: Replacement, original: Job, at: NodeId) -> NodeId:
+    async def _poll_replacement(
+        self, replacement: Replacement, original: Job, at: NodeId
+    ) -> NodeId:
         """Poll the replacement once; return the node to poll next."""
         try:
             serving = await self._ask(at, replacement)
         except PeerRequestFailed as failed:
             replacement.stage = ReplacementStage.STARTING
-            await self._note_silence(replacement, f"{self.neighbours.name_of(at)}: {failed}")
+            await self._note_silence(replacement, f"{self.peers.name_of(at)}: {failed}")
             return at
         replacement.silent_since_seconds = None
         if serving.to_node is not None:
             replacement.heir = serving.heir or replacement.heir
-            replacement.to_name = self.neighbours.name_of(serving.to_node)
+            replacement.to_name = self.peers.name_of(serving.to_node)
             return serving.to_node
         if serving.is_over:
             await self._give_up(
@@ -275,7 +281,7 @@ class Replacer:
 
             nursery.start_soon(watch)
             with trio.move_on_after(original.spec.drain_timeout_seconds):
-                await self.work.means.drain(original)
+                await self.work.deps.drain(original)
             is_drained = not nursery.cancel_scope.cancel_called
             nursery.cancel_scope.cancel()
         return is_drained
@@ -288,13 +294,13 @@ class Replacer:
 
     async def _ask(self, at: NodeId, replacement: Replacement) -> ServerStatus:
         question = encode_document((_FORMAT, replacement.heir or replacement.copy))
-        answer = await self.neighbours.ask(at, READINESS_RPC, question)
+        answer = await self.peers.ask(at, READINESS_RPC, question)
         try:
             return _read(answer)
         except Malformed as malformed:
             raise PeerRequestFailed(f"invalid response: {malformed}") from None
 
-    async def _judge_end(
+    async def _conclude(
         self, replacement: Replacement, copy: Job | None, original: Job | None
     ) -> None:
         """Conclude after the original has ended or left, or the replacement's record expired."""
@@ -311,7 +317,7 @@ class Replacer:
                 f"job {replacement.heir or replacement.copy} is serving on {replacement.to_name}",
             )
             return
-        is_wanted = original is not None and copy and not is_superfluous(copy, self.work.book)
+        is_wanted = original is not None and copy and not is_superfluous(copy, self.work.job_table)
         if copy is not None and copy.phase is Phase.QUEUED and not is_wanted:
             await self._give_up(replacement, "the original job was stopped")
             return
@@ -324,7 +330,7 @@ class Replacer:
         self._enter(replacement, ReplacementStage.REPLACED, line)
 
     async def _give_up(self, replacement: Replacement, reason: str) -> None:
-        copy = self.work.book.get(replacement.copy)
+        copy = self.work.job_table.get(replacement.copy)
         if copy is not None and copy.phase is Phase.QUEUED:
             try:
                 await self.work.stop(copy.id, StopPurpose.CANCEL, by=BY, reason=reason)
@@ -355,7 +361,7 @@ class Replacer:
             replacement.copy for replacement in self.known.values() if replacement.stage in OVER
         ]
         for copy in over[:-KEPT_MAX]:
-            if self.work.book.get(copy) is None:
+            if self.work.job_table.get(copy) is None:
                 del self.known[copy]
                 self.copies.vain.pop(copy, None)
 

@@ -72,13 +72,13 @@ class ReplacementJobs:
         return next(
             (
                 job
-                for job in self.work.book.held(*open_phases)
+                for job in self.work.job_table.held(*open_phases)
                 if job.replaces == original and job.id not in self.vain
             ),
             None,
         )
 
-    def why_not(self, job: Job) -> str:
+    def refusal_reason(self, job: Job) -> str:
         """Return why no replacement can be created; empty if one can."""
         copy = self.copy_of(job.id)
         if copy is None or copy.phase is Phase.QUEUED:
@@ -88,11 +88,11 @@ class ReplacementJobs:
     def why_waiting(self) -> dict[JobId, str]:
         """Return replacements that must not start on this node, with reasons."""
         reasons: dict[JobId, str] = {}
-        for job in self.work.book.held(Phase.QUEUED):
-            original = original_of(job, self.work.book)
+        for job in self.work.job_table.held(Phase.QUEUED):
+            original = original_of(job, self.work.job_table)
             if original is not None:
                 reasons[job.id] = f"waiting to replace job {original.id} on another node"
-            elif is_superfluous(job, self.work.book):
+            elif is_superfluous(job, self.work.job_table):
                 reasons[job.id] = f"the job to be replaced, {job.replaces}, has ended"
         return reasons
 
@@ -115,13 +115,13 @@ class ReplacementJobs:
         assert may_overlap(original)
         assert original.spec is not None
         async with self._turn:  # concurrent requests share one replacement
-            if reason := self.why_not(original):
+            if reason := self.refusal_reason(original):
                 raise JobRefused(f"job {original.id} cannot migrate: {reason}")
             return self.copy_of(original.id) or await self._submit(original, original.spec)
 
     async def _submit(self, original: Job, spec: JobSpec) -> Job:
         now, owner = self.unix_clock(), original.owner
-        copy = JobId(make_job_id(now, self.work.means.rng))
+        copy = JobId(make_job_id(now, self.work.deps.rng))
         record = Submitted(
             job=copy,
             epoch=1,
@@ -136,7 +136,7 @@ class ReplacementJobs:
             replaces=original.id,
         )
         try:
-            await self.work.means.journal.add(record)
+            await self.work.deps.journal.add(record)
         except StorageError as failed:
             raise JobRefused(f"job {original.id} cannot migrate: {failed}") from None
         return self.work.find(copy)

@@ -4,6 +4,7 @@ from collections.abc import Callable, Iterator, Mapping
 
 import trio
 
+from cluster._compat import FieldAlias
 from cluster.base.ids import NodeId
 from cluster.base.structs import dataclass
 from cluster.rack.conditions import Condition, ConditionKind
@@ -71,44 +72,53 @@ class MigrationService:
     """Whether Slurm or Kubernetes has jobs on this node, or may start some."""
     plan_scheduler_drain: SchedulerPlan | None = None
     scheduler_migrations: Callable[[], list[Document]] | None = None
+    inbound = FieldAlias[InboundMigrations]("answering")
+    outbound = FieldAlias[OutboundManager]("mover")
+    ownership = FieldAlias[OwnershipMonitor]("standing")
+    peers = FieldAlias[MigrationPeers]("neighbours")
+    receiver = FieldAlias[CheckpointReceiver]("luggage")
+    scheduler = FieldAlias[ClusterScheduler]("seeker")
 
     async def run(self) -> None:
         """Run all components until cancelled."""
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(self.mover.run, self.standing.cleared)
-            nursery.start_soon(self.replacer.run, self.standing.cleared)
-            nursery.start_soon(self.luggage.run)
-            nursery.start_soon(self.standing.run)
+            nursery.start_soon(self.outbound.run, self.ownership.cleared)
+            nursery.start_soon(self.replacer.run, self.ownership.cleared)
+            nursery.start_soon(self.receiver.run)
+            nursery.start_soon(self.ownership.run)
             nursery.start_soon(self.evacuator.run)
-            nursery.start_soon(self.answering.run)
+            nursery.start_soon(self.inbound.run)
             if self.is_sending:
-                nursery.start_soon(self.seeker.run)
+                nursery.start_soon(self.scheduler.run)
 
-    def hear(self, kind: str) -> None:
+    def handle_job_event(self, kind: str) -> None:
         """Handle a local job event."""
-        self.mover.wake()
+        self.outbound.wake()
         if kind == "submitted" and self.is_sending:
-            self.seeker.wake()
+            self.scheduler.wake()
 
     def why_held_back(self) -> Mapping[JobId, str]:
         """Return jobs that must not start locally now, with reasons."""
-        sought = self.seeker.why_held_back() if self.is_sending else {}
-        reasons = {**sought, **self.mover.why_held_back()}
-        reasons = {**self.standing.why_waiting(), **self.mover.copies.why_waiting(), **reasons}
-        closed = why_closed(self.neighbours)
+        sought = self.scheduler.why_held_back() if self.is_sending else {}
+        reasons = {**sought, **self.outbound.why_held_back()}
+        reasons = {**self.ownership.why_waiting(), **self.outbound.copies.why_waiting(), **reasons}
+        closed = why_closed(self.peers)
         if closed:
             queued = [
                 job.id
-                for job in self.mover.work.book.held(Phase.QUEUED)
-                if not self.mover.why_paused(job.id)  # after a failed migration, restart locally
+                for job in self.outbound.work.job_table.held(Phase.QUEUED)
+                if not self.outbound.why_paused(job.id)  # after a failed migration, restart locally
             ]
             return {**dict.fromkeys(queued, closed), **reasons}
         return reasons
 
     def conditions(self) -> Iterator[Condition]:
         """Yield the progress of a drain and of migrations."""
-        if reason := drain_reason_of(self.neighbours):
-            if self.mover.work.book.held(*HELD, Phase.HANDED) or self.is_used_by_scheduler():
+        if reason := drain_reason_of(self.peers):
+            if (
+                self.outbound.work.job_table.held(*HELD, Phase.HANDED)
+                or self.is_used_by_scheduler()
+            ):
                 yield Condition.of(DRAINING, f"The node is being drained: {reason}")
             else:
                 yield Condition.of(DRAINED, f"The node is drained: {reason}")
@@ -119,17 +129,17 @@ class MigrationService:
         """Return the flags of `conditions`."""
         return tuple(condition.flag for condition in self.conditions())
 
-    def trips(self) -> tuple[OutboundMigration, ...]:
+    def migrations(self) -> tuple[OutboundMigration, ...]:
         """Return active migrations, then finished ones, newest first."""
-        return (*self.mover.trips.values(), *reversed(self.mover.past))
+        return (*self.outbound.migrations.values(), *reversed(self.outbound.past))
 
     def places(self) -> tuple[InboundReservation, ...]:
         """Return the reservations for inbound jobs."""
-        return tuple(self.answering.arrivals.places.values())
+        return tuple(self.inbound.arrivals.places.values())
 
-    async def look(self, job: Job, include: str = "") -> list[NodeOption]:
+    async def rank_nodes(self, job: Job, include: str = "") -> list[NodeOption]:
         """Query candidate nodes for a job and rank them, best first."""
-        return await self.seeker.look(job, with_full=True, include=include)
+        return await self.scheduler.rank_nodes(job, with_full=True, include=include)
 
     def find_node(self, text: str) -> PeerNode:
         """Resolve a destination by name or id prefix.
@@ -137,12 +147,12 @@ class MigrationService:
         Raises:
             JobRefused: the node is unknown, ambiguous, down or the local node.
         """
-        others = self.neighbours.others()
+        others = self.peers.others()
         # Names take precedence: `c1` is also a valid id prefix.
         matches = [peer for peer in others if peer.name == fold_name(text)] or [
             peer for peer in others if peer.node_id.hex().startswith(text.lower())
         ]
-        local_node = self.neighbours.own()
+        local_node = self.peers.own()
         if local_node is not None and text in (local_node.name, local_node.node_id.hex()):
             raise JobRefused(f"the job is already on {text}")
         if not matches:
@@ -162,24 +172,24 @@ class MigrationService:
         Raises:
             MigrationRefused: the migration could not start.
         """
-        refusal = self.mover.why_not(job)
+        refusal = self.outbound.refusal_reason(job)
         if refusal:
             raise MigrationRefused(f"job {job.id} cannot migrate: {refusal}")
         reason = f"moved by {by}"
         targets = [self.find_node(to).node_id] if to else await self._best(job)
         migration: OutboundMigration | None = None
         for target in targets[:3]:
-            migration = await self.mover.begin(job, target, cause=cause, reason=reason, by=by)
+            migration = await self.outbound.begin(job, target, cause=cause, reason=reason, by=by)
             await migration.reserved.wait()
             if not migration.departure.is_over:
                 return migration
         assert migration is not None
-        name = self.neighbours.name_of(migration.departure.plan.to)
-        why = migration.last_trouble or migration.departure.reason
+        name = self.peers.name_of(migration.departure.plan.to)
+        why = migration.last_error or migration.departure.reason
         raise MigrationRefused(f"job {job.id} cannot migrate: {name}: {why}")
 
     async def _best(self, job: Job) -> list[NodeId]:
-        options = await self.look(job)
+        options = await self.rank_nodes(job)
         others = [option for option in options if not option.is_own]
         fine = [NodeId(bytes.fromhex(option.node)) for option in others if option.score is not None]
         if not fine:

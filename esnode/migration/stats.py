@@ -13,11 +13,11 @@ STATES = (Phase.QUEUED, Phase.RUNNING, Phase.STOPPING, Phase.HANDED)
 
 def count_for_rack(workloads: WorkloadManager, moves: MigrationService) -> JobCounts:
     """Count each of this node's jobs once; counts are unknown until the journal is loaded."""
-    if workloads.trouble:
+    if workloads.error:
         return JobCounts()
-    under_way, unanswered = moves.mover.why_held_back(), moves.mover.unanswered
+    under_way, unanswered = moves.outbound.why_held_back(), moves.outbound.unanswered
     running = migrating = held = queued = 0
-    for job in workloads.book.held(*HELD, Phase.HANDED):
+    for job in workloads.job_table.held(*HELD, Phase.HANDED):
         if job.id in unanswered:
             held += 1
         elif job.phase is Phase.HANDED or job.id in under_way:
@@ -31,24 +31,24 @@ def count_for_rack(workloads: WorkloadManager, moves: MigrationService) -> JobCo
 
 def count_jobs(workloads: WorkloadManager, moves: MigrationService) -> JobStats:
     """Collect job and migration metrics."""
-    counts = Counter(job.phase for job in workloads.book)
-    is_known = not workloads.trouble
+    counts = Counter(job.phase for job in workloads.job_table)
+    is_known = not workloads.error
     other_gpus: dict[str, set[str]] = {}
     other_watts: dict[str, float] = {}
     for workload in workloads.others.now:
-        other_gpus.setdefault(workload.keeper.kind, set()).update(workload.gpus)
+        other_gpus.setdefault(workload.owner.kind, set()).update(workload.gpus)
         if workload.power_watts is not None:
-            known = other_watts.get(workload.keeper.kind, 0.0)
-            other_watts[workload.keeper.kind] = known + workload.power_watts
-    moved = moves.mover.counts
+            known = other_watts.get(workload.owner.kind, 0.0)
+            other_watts[workload.owner.kind] = known + workload.power_watts
+    moved = moves.outbound.counts
     return JobStats(
         states=tuple(((str(phase),), counts[phase] if is_known else None) for phase in STATES),
         turns_total=tuple(((turn,), count) for turn, count in sorted(workloads.turns.items())),
-        energy_joules_total=workloads.means.meter.joules_total,
-        has_trouble=bool(workloads.trouble),
+        energy_joules_total=workloads.deps.meter.joules_total,
+        has_trouble=bool(workloads.error),
         other_gpus=tuple(((kind,), len(gpus)) for kind, gpus in sorted(other_gpus.items())),
         other_power_watts=tuple(((kind,), watts) for kind, watts in sorted(other_watts.items())),
-        moves_under_way=len(moves.mover.why_held_back()),
+        moves_under_way=len(moves.outbound.why_held_back()),
         places_kept=len(moves.places()),
         moves_total=tuple(sorted(moved.ends.items())),
         move_seconds_total=tuple(

@@ -26,7 +26,7 @@ class Trace:
 
 async def trace(job: Job, standing: OwnershipMonitor) -> Trace:
     """Follow a job's migrations, starting at this node."""
-    local_node = standing.neighbours.own()
+    local_node = standing.peers.own()
     found = Trace(
         node="" if local_node is None else local_node.node_id.hex(),
         name="" if local_node is None else local_node.name,
@@ -34,7 +34,7 @@ async def trace(job: Job, standing: OwnershipMonitor) -> Trace:
         result="" if job.result is None else str(job.result),
         reason=job.reason,
     )
-    others = {peer.node_id.hex(): peer for peer in standing.neighbours.others()}
+    others = {peer.node_id.hex(): peer for peer in standing.peers.others()}
     to, name = job.to_node, job.to_name
     while found.phase == Phase.GONE and to:
         node = others.pop(to, None)  # query each node once, since responses may form a cycle

@@ -86,7 +86,7 @@ class PolicyAuthorizer:
             interval_seconds=self._deps.config.scrape_interval,
             source="telemetry",
         )
-        verdict = await self._deps.executor.judge(
+        verdict = await self._deps.executor.authorize(
             Proposal(
                 feature=POLICY.name,
                 rule=fingerprint(rule),

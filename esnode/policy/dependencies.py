@@ -51,4 +51,4 @@ class PolicyDependencies:
     @property
     def curves(self) -> LearnedCurves:
         """The curves that placement and migration use."""
-        return self.migration.seeker.curves
+        return self.migration.scheduler.curves

@@ -60,7 +60,7 @@ async def drift_document(engine: PolicyEngine) -> Document:
             if member.status is not MemberStatus.LEFT
         ]
         results = await ask_peers(
-            engine.deps.migration.neighbours, peers, STATUS_RPC, b"",
+            engine.deps.migration.peers, peers, STATUS_RPC, b"",
             lambda reply: _compare(reply, desired),
             node_seconds=TIMEOUT_SECONDS, all_seconds=TIMEOUT_SECONDS,
             concurrency=CONCURRENT_REQUESTS,

@@ -37,7 +37,9 @@ class EfficiencyReport:
         """Report the node, its running workloads and its most recently ended jobs."""
         power = snapshot.power.node
         is_metered = power is not None and not power.is_estimated
-        ended = [job for job in self._jobs.book if job.phase is Phase.ENDED and job.energy_joules]
+        ended = [
+            job for job in self._jobs.job_table if job.phase is Phase.ENDED and job.energy_joules
+        ]
         listed = [*workloads, *(own_workload(job, snapshot) for job in ended[-ENDED_JOBS_MAX:])]
         return {
             "schema": "esnode.efficiency/1",
@@ -84,7 +86,7 @@ class EfficiencyReport:
         if (job := workload.job) is None:
             metered = self._external.get(workload.key, UsageAccumulator())
             return JobUsage(energy_joules=metered.joules, tokens=metered.tokens)
-        attempt = self._jobs.means.meter.use_of(job) if job.is_live else JobUsage()
+        attempt = self._jobs.deps.meter.use_of(job) if job.is_live else JobUsage()
         return JobUsage(
             energy_joules=_add(job.energy_joules, attempt.energy_joules),
             tokens=_add(job.tokens, attempt.tokens),

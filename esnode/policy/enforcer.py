@@ -124,7 +124,7 @@ class Enforcer:
     async def _throttle(
         self, binding: Binding, gpu: GpuFacts, action: ThrottlePower, held_watts: int | None
     ) -> None:
-        if self._authorizer.is_enforcing and (reason := self._limits.power.why_not(gpu.uuid)):
+        if self._authorizer.is_enforcing and (reason := self._limits.power.gpu_error(gpu.uuid)):
             raise NotDone(reason)
         current = None if gpu.reading is None else gpu.reading.power_limit_enforced_watts
         if current is None:

@@ -79,7 +79,7 @@ class PolicyEngine:
     async def run(self) -> None:
         """Enforce the profiles until cancelled. Limits stay in place on exit."""
         await wait_for(
-            lambda: self.deps.jobs.begun.is_set() and self._records() is not None, START_SECONDS
+            lambda: self.deps.jobs.started.is_set() and self._records() is not None, START_SECONDS
         )
         while True:
             self._wake = trio.Event()
@@ -108,11 +108,11 @@ class PolicyEngine:
     def survey(self) -> tuple[Snapshot, list[Workload], dict[str, GpuFacts]]:
         """Return the latest snapshot with its workloads and GPUs."""
         deps = self.deps
-        if node := deps.migration.neighbours.own():
+        if node := deps.migration.peers.own():
             self._tags |= {"node": node.name, "rack": node.rack}
         snapshot = deps.jobs.snapshot or Snapshot(taken_at_seconds=0.0, sequence=0)
         scheduled = scheduled_workloads(snapshot, deps.scheduler) if deps.scheduler else []
-        workloads = list_workloads(snapshot, deps.jobs.book.held(*LIVE), scheduled)
+        workloads = list_workloads(snapshot, deps.jobs.job_table.held(*LIVE), scheduled)
         gpus = gather_facts(snapshot, workloads, self._tags, deps.risk_scores())
         return snapshot, workloads, gpus
 

@@ -120,7 +120,7 @@ def _tags(gpu: GpuState, snapshot: Snapshot) -> dict[str, str]:
         "gpu_index": gpu.index,
         "gpu_model": identity and identity.name,
         "vram_size": memory and f"{memory / 1024**3:.0f}GiB",
-        "driver_version": inventory and inventory.told_by(gpu.uuid).driver_version,
+        "driver_version": inventory and inventory.inventory_of(gpu.uuid).driver_version,
     }
     return {key: str(value) for key, value in tags.items() if value is not None}
 

@@ -80,9 +80,9 @@ class PolicyLimits:
     async def _claim_power(self, desired: Mapping[str, int]) -> None:
         new = desired.keys() - self.power.holds.keys()
         for gpu in self.power.holds.keys() - desired.keys():
-            self.power.follow(gpu, None)
+            self.power.update_target(gpu, None)
         for gpu, watts in desired.items():
-            if watts != self.power.watts(gpu) and (current := await self.power.look(gpu)):
+            if watts != self.power.watts(gpu) and (current := await self.power.poll(gpu)):
                 self.power.hold(gpu, watts, current)
         if not await self._save():
             for gpu in new:
@@ -125,7 +125,7 @@ class PolicyLimits:
         return await self.file.save(
             SavedLimits(
                 watts={gpu: self.power.persisted_watts(gpu, hold) for gpu, hold in holds},
-                original_watts=dict(self.power.befores),
+                original_watts=dict(self.power.original_watts),
                 megahertz=dict(self._to_release),
             )
         )

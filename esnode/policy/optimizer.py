@@ -117,7 +117,7 @@ class PowerOptimizer:
         for uuid in workload.gpus:
             if len(gpus[uuid].workloads) > 1:
                 raise NotDone("the GPU is shared with another workload")
-            if reason := self._authorizer.blocked or self._limits.power.why_not(uuid):
+            if reason := self._authorizer.blocked or self._limits.power.gpu_error(uuid):
                 raise NotDone(reason)
         saved_before, phase_before = tuner.saved_joules, session.phase
         tuner.observe(sample)

@@ -103,7 +103,7 @@ def _warnings(engine: PolicyEngine, rule: Rule, gpus: Sequence[GpuFacts]) -> Ite
         yield "alerts reach only events and the log; set alertmanager_url or alert_webhook_url"
     for gpu in gpus:
         sets_power = isinstance(action, ThrottlePower | OptimizePower)
-        if sets_power and (reason := engine.limits.power.why_not(gpu.uuid)):
+        if sets_power and (reason := engine.limits.power.gpu_error(gpu.uuid)):
             yield f"cannot set power limits: {reason}"
         if isinstance(action, ThrottlePower):
             yield from _range_warnings(action.floor_watts, gpu)

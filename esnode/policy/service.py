@@ -63,7 +63,7 @@ class PolicyService:
 
     def observe(self, snapshot: Snapshot) -> None:
         """Learn the draw of running jobs, and watch the operator log for a first profile."""
-        self._deps.curves.observe(snapshot, self._deps.jobs.book.held(Phase.RUNNING))
+        self._deps.curves.observe(snapshot, self._deps.jobs.job_table.held(Phase.RUNNING))
         host = self._deps.cluster.host
         if host is not None and (records := host.peer.roster.log.records) is not self._checked_log:
             self._checked_log = records

@@ -43,7 +43,7 @@ class CapLink:
 
     async def start(self) -> None:
         """Report the cap that was in force before this run."""
-        in_force = self._above_floor(await self.writer.look())
+        in_force = self._above_floor(await self.writer.poll())
         self._rebalanced_seconds = self.clock()
         self.execute(self.power.observed(in_force, self.clock()))
 
@@ -82,7 +82,7 @@ class CapLink:
 
     async def _poll(self) -> None:
         started_at = self.clock()
-        self._report(await self.writer.look(), started_at)
+        self._report(await self.writer.poll(), started_at)
         devices, now = self.writer.devices, self.clock()
         revision = devices.draws.forecast_revision
         is_due = (

@@ -71,10 +71,10 @@ class CapWriter:
         """Cap writes must not wait for trio's default pool, which hung look-ups can exhaust."""
         self._clock = clock
         self._notify = tell
-        self._told: deque[str] = deque(maxlen=RECENT_NOTICES_MAX)
+        self._recent_notices: deque[str] = deque(maxlen=RECENT_NOTICES_MAX)
         self._given_up: dict[str, str] = {}
         """The latest `LimitContested` message per device."""
-        self.trouble: str | None = None
+        self.error: str | None = None
         """The current setter error, if any."""
         self.journal_fault: str | None = None
         self.is_any_missing = False
@@ -86,10 +86,10 @@ class CapWriter:
         given_up = (
             line
             for device, line in self._given_up.items()
-            if self.devices.foreign.is_given_up(device)
+            if self.devices.external_writers.is_given_up(device)
         )
-        problems = [line for line in (self.trouble, self._journal_line) if line]
-        return (*problems, *given_up, *self.devices.draws.obedience.told)
+        problems = [line for line in (self.error, self._journal_line) if line]
+        return (*problems, *given_up, *self.devices.draws.compliance.alarms)
 
     @property
     def _journal_line(self) -> str:
@@ -107,18 +107,18 @@ class CapWriter:
             }
             self.devices.found(reply.ranges, lost=lost)
             self.is_any_missing = bool(self.devices.unbounded)
-            await self.look()
+            await self.poll()
             return tuple(f"{absence.what}: {absence.reason}" for absence in reply.absent)
-        return () if self.trouble is None else (self.trouble,)
+        return () if self.error is None else (self.error,)
 
-    async def look(self) -> int | None:
+    async def poll(self) -> int | None:
         """Poll device limits and return the enforced cap, or None if unknown."""
         reply = await self._ask(ReadLimits())
         if not isinstance(reply, LimitsRead):
             return None
         findings = self.devices.seen(reply.limits, self._clock())
         for finding in findings:
-            self._hear(finding)
+            self._handle_finding(finding)
         if any(isinstance(finding, ExternallyRaised | LimitReset) for finding in findings):
             await self.arrange("a limit was changed externally")
         return self.devices.in_force_watts
@@ -145,13 +145,13 @@ class CapWriter:
         await self._order(reason)
         # The result counts as a poll. A write's read-back is not enough: it omits the other
         # devices, and a lower BMC limit hides a write that was ignored.
-        await self.look()
+        await self.poll()
         end = self._clock() + max(APPLY_SECONDS_MIN, self.devices.settle_seconds)
         while not (self._is_obeyed(cap_watts) or is_overtaken() or self._clock() >= end):
             await self._sleep(POLL_SECONDS)
             started_at = self._clock()
-            seen(await self.look(), started_at)
-        return None if self.trouble is not None else self.devices.in_force_watts
+            seen(await self.poll(), started_at)
+        return None if self.error is not None else self.devices.in_force_watts
 
     async def arrange(self, reason: str, source: str = "rack") -> None:
         """Rebalance device limits after a change in load or claims."""
@@ -162,7 +162,7 @@ class CapWriter:
         reply = await self._ask(SetClockLimit(device=device, megahertz=megahertz))
         if isinstance(reply, ClockLimitResult):
             return reply
-        return ClockLimitResult(error=self.trouble or "unexpected reply from the power setter")
+        return ClockLimitResult(error=self.error or "unexpected reply from the power setter")
 
     def _is_obeyed(self, cap_watts: int) -> bool:
         in_force = self.devices.in_force_watts
@@ -184,9 +184,9 @@ class CapWriter:
         try:
             reply = await self._call_setter(request)
         except SetterUnavailable as error:
-            self._note_trouble(str(error))
+            self._record_error(str(error))
             return None
-        self._note_trouble(reply.reason if isinstance(reply, Refused) else None)
+        self._record_error(reply.reason if isinstance(reply, Refused) else None)
         return reply
 
     async def _call_setter(self, request: Request) -> Reply:
@@ -198,15 +198,15 @@ class CapWriter:
     async def _sleep(self, seconds: float) -> None:
         await trio.sleep(seconds)
 
-    def _note_trouble(self, error: str | None) -> None:
-        if error is not None and error != self.trouble:
+    def _record_error(self, error: str | None) -> None:
+        if error is not None and error != self.error:
             self._notify(DeviceNotice(line=error, is_alarm=True))
-        self.trouble = error
+        self.error = error
 
-    def _hear(self, finding: Finding) -> None:
+    def _handle_finding(self, finding: Finding) -> None:
         line = f"{finding.device}: {finding.reason}"
         if isinstance(finding, LimitContested):
             self._given_up[finding.device] = line
-        if line not in self._told:
-            self._told.append(line)
+        if line not in self._recent_notices:
+            self._recent_notices.append(line)
             self._notify(DeviceNotice(line=line, is_alarm=isinstance(finding, LimitContested)))

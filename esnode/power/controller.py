@@ -64,20 +64,20 @@ class PowerController:
     """Runs this node's power governor and restarts it as cluster state changes."""
 
     def __init__(self, means: PowerDependencies, hardware: MachineHardware) -> None:
-        self.means = means
+        self.deps = means
         self.hardware = hardware
         self.limits = LimitManager(self)
         self._unsettable = ""
         """Why no device supports limits; otherwise empty."""
-        self.trouble = ""
+        self.error = ""
         """Why the ledger is unusable; otherwise empty."""
-        self.governed: PowerGovernor | None = None
+        self.governor: PowerGovernor | None = None
         self.host: ClusterHost | None = None
-        self.host_trouble = ""
+        self.host_error = ""
         """Why the cluster host cannot start; empty if it is merely still starting."""
         self._host_changed = trio.Event()
-        self._life = trio.CancelScope()
-        self._has_news = trio.Event()
+        self._governor_scope = trio.CancelScope()
+        self._wakeup = trio.Event()
         self._forgetting: tuple[str, ...] = ()
         """Warnings for GPUs without persistence mode."""
         self._named: frozenset[PowerDomainId] = frozenset()
@@ -86,74 +86,76 @@ class PowerController:
     @property
     def static_reason(self) -> str:
         """Why this node does not trade power; otherwise empty."""
-        return self.means.terms.static_reason or self._unsettable
+        return self.deps.terms.static_reason or self._unsettable
 
     def begin(self, host: ClusterHost) -> None:
         """Attach a newly started cluster host, whose state is still that on disk."""
-        self.host, self.host_trouble = host, ""
-        self._life.cancel()  # stop the offline governor
-        self.means.heard.forget()
-        self.means.heard.read_charters(host, rack_domain(host))
+        self.host, self.host_error = host, ""
+        self._governor_scope.cancel()  # stop the offline governor
+        self.deps.rack_state.forget()
+        self.deps.rack_state.read_charters(host, rack_domain(host))
         self._named = self._named_to(host)
         self._host_changed.set()
 
     def end(self, trouble: str = "") -> None:
         """Detach the host, recording any error. Hardware limits stay in place."""
-        self.host_trouble = trouble
+        self.host_error = trouble
         if self.host is None:
             return  # keep the offline governor running
-        self.host, self.governed = None, None
-        self._life.cancel()
+        self.host, self.governor = None, None
+        self._governor_scope.cancel()
         self._host_changed.set()
 
-    def hear(self, effect: Effect) -> None:
+    def handle_effect(self, effect: Effect) -> None:
         """Handle a peer message, incarnation change or operator command."""
         if isinstance(effect, Deliver):
-            if effect.message.channel == POWER_CHANNEL and self.governed is not None:
-                self.governed.hear_message(effect)
+            if effect.message.channel == POWER_CHANNEL and self.governor is not None:
+                self.governor.handle_message(effect)
         elif isinstance(effect, PersistEpoch):
-            if self.governed is not None:
-                self.governed.hear_set_back()
+            if self.governor is not None:
+                self.governor.handle_newer_incarnation()
         elif isinstance(effect, OperatorRecordAccepted):
-            self._has_news.set()
-            if self.governed is not None:
-                self.governed.hear_operators()
+            self._wakeup.set()
+            if self.governor is not None:
+                self.governor.handle_operator_log_change()
 
     def tick(self, snapshot: Snapshot) -> None:
         """Process a telemetry snapshot and refresh ongoing alarms."""
-        host, now = self.host, self.means.clock()
-        rows = [] if host is None else self.means.heard.hear_states(host, now)
-        with self.means.guard("meters"):
-            self.means.meters.tick(snapshot, host, self.means.heard, now)
+        host, now = self.host, self.deps.clock()
+        rows = [] if host is None else self.deps.rack_state.record_peer_states(host, now)
+        with self.deps.guard("meters"):
+            self.deps.meters.tick(snapshot, host, self.deps.rack_state, now)
         if not isinstance(self.hardware, NoPowerHardware):
-            self._look_after(self.hardware.devices, snapshot)
-        if self.governed is not None:
-            self.governed.tick(snapshot, rows)
+            self._monitor_devices(self.hardware.devices, snapshot)
+        if self.governor is not None:
+            self.governor.tick(snapshot, rows)
         elif not isinstance(self.hardware, NoPowerHardware):
-            self.means.wishes.take(snapshot, self.hardware.devices, is_settled=False, now=now)
+            self.deps.demand_estimator.take(
+                snapshot, self.hardware.devices, is_settled=False, now=now
+            )
         for line in self._standing():
-            self.means.alarm(line, is_standing=True)
+            self.deps.alarm(line, is_standing=True)
 
     def _standing(self) -> Iterator[str]:
         """Yield the ongoing alarms."""
-        if self.trouble:
-            yield self.trouble
-        is_throttled = self.governed is not None and self.governed.power.is_throttled
-        yield from self.means.meters.alarms(is_throttled=is_throttled)
+        if self.error:
+            yield self.error
+        is_throttled = self.governor is not None and self.governor.power.is_throttled
+        yield from self.deps.meters.alarms(is_throttled=is_throttled)
         not_kept = CAP_NOT_ENFORCED.format(reason=self.static_reason)
-        if self.static_reason and self.means.gate.reason == not_kept:
+        if self.static_reason and self.deps.gate.reason == not_kept:
             yield not_kept
         if isinstance(self.hardware, NoPowerHardware):
             return
         yield from self.hardware.standing
         yield from self.limits.errors()
-        if self.governed is not None:
+        if self.governor is not None:
             for line in self.hardware.devices.unbounded:
                 yield f"{line}; the node's draw is unbounded, so job starts are blocked"
             yield from self._forgetting
 
-    def _look_after(self, devices: PowerDevices, snapshot: Snapshot) -> None:
-        if self.means.is_let_go():
+    def _monitor_devices(self, devices: PowerDevices, snapshot: Snapshot) -> None:
+        if self.deps.is_let_go():
             devices.release()
         forget = gpus_without_persistence(snapshot)
         limited = [part.range.device for part in devices.parts()]
@@ -161,15 +163,15 @@ class PowerController:
             PERSISTENCE_OFF.format(gpu=gpu) for gpu in limited if gpu in forget
         )
 
-    def dress(self, state: NodeState) -> NodeState:
+    def with_power_state(self, state: NodeState) -> NodeState:
         """Add this node's cap and ledger rows to its gossip state."""
-        governor, host, now = self.governed, self.host, self.means.clock()
+        governor, host, now = self.governor, self.host, self.deps.clock()
         state = replace(
             self._with_bounds(state),
             is_power_unset=bool(self.unset_reason),
             supports_layout_changes=True,
             budget_control=governor.power.budget_control(now) if governor else BudgetControl.CAP,
-            meters=self.means.meters.reports,
+            meters=self.deps.meters.reports,
         )
         if governor is not None:
             in_force = governor.actuator.view(now).in_force_watts
@@ -182,7 +184,7 @@ class PowerController:
             state = fit_state(state, ())
         if host is not None:
             identity = host.keys.identity
-            self.means.heard.hear_own(identity.name, identity.node_id, state, now)
+            self.deps.rack_state.record_local_state(identity.name, identity.node_id, state, now)
         return state
 
     @property
@@ -193,7 +195,7 @@ class PowerController:
         if isinstance(self.hardware, NoPowerHardware):
             return self.static_reason or self.hardware.reason
         devices = self.hardware.devices
-        if self.static_reason or self.means.is_let_go():
+        if self.static_reason or self.deps.is_let_go():
             return self.static_reason or GPUS_RELEASED
         if devices.is_held_above:
             return HELD_ABOVE
@@ -212,17 +214,19 @@ class PowerController:
 
     async def run(self) -> None:
         """Control this node's power until cancelled."""
-        deps = self.means
+        deps = self.deps
         async with trio.open_nursery() as nursery:
             nursery.start_soon(deps.audit.run)
-            nursery.start_soon(sync_gate_file, deps.gate, deps.logs.folder, deps.read_boot_id)
+            nursery.start_soon(
+                sync_gate_file, deps.gate, deps.ledger_store.folder, deps.read_boot_id
+            )
             await self._discover()
-            nursery.start_soon(self._keep_discovering)
+            nursery.start_soon(self._discovery_loop)
             while True:
                 self._host_changed = trio.Event()
                 host = self.host
                 if host is not None:
-                    with trio.CancelScope() as self._life:
+                    with trio.CancelScope() as self._governor_scope:
                         await self._take_part(host)
                 else:
                     await self._begin_alone()
@@ -240,16 +244,16 @@ class PowerController:
         self._unsettable = ""
         if not devices.is_any_settable:
             self._unsettable = absent[0] if absent else "no device supports power limits"
-        if self.governed is not None and len(devices.parts()) > before:
-            self.governed.end_life()  # restart with all devices
+        if self.governor is not None and len(devices.parts()) > before:
+            self.governor.request_restart()  # restart with all devices
         elif was_static and not self._unsettable:
-            self._life.cancel()
+            self._governor_scope.cancel()
             self._host_changed.set()
 
-    async def _keep_discovering(self) -> None:
+    async def _discovery_loop(self) -> None:
         while not isinstance(self.hardware, NoPowerHardware):
-            due = self.means.clock() + DISCOVER_SECONDS
-            while self.means.clock() < due:
+            due = self.deps.clock() + DISCOVER_SECONDS
+            while self.deps.clock() < due:
                 await trio.sleep(DISCOVER_SOON_SECONDS)
                 # An unresponsive GPU is unbounded, so report it to the rack promptly.
                 is_silent = self.hardware.devices.in_force_watts is None
@@ -259,8 +263,8 @@ class PowerController:
 
     async def _begin_alone(self) -> None:
         """Without a host, enforce the cap from the local ledger if it may hold shares."""
-        deps = self.means
-        holds_any = await deps.logs.in_thread(deps.logs.holds_any)
+        deps = self.deps
+        holds_any = await deps.ledger_store.in_thread(deps.ledger_store.holds_any)
         if self.host is not None:
             return
         if not holds_any:
@@ -268,40 +272,40 @@ class PowerController:
                 deps.gate.open()
             return
         if self.static_reason:
-            self._say_not_kept()
+            self._alarm_cap_not_enforced()
             return
         if not deps.gate.is_governed:
             deps.gate.close(OFFLINE, is_governed=True)
         with trio.move_on_after(OFFLINE_DELAY_SECONDS):
             await self._host_changed.wait()
             return
-        alone = await deps.logs.in_thread(open_offline_host, deps.logs.state_folder)
+        alone = await deps.ledger_store.in_thread(open_offline_host, deps.ledger_store.state_folder)
         if self._host_changed.is_set():
             return
-        with trio.CancelScope() as self._life:
+        with trio.CancelScope() as self._governor_scope:
             if alone is None:
                 await self._hold_lowest(OFFLINE)
             else:
                 await self._take_part(alone)
 
     async def _take_part(self, host: ClusterHost | OfflineHost) -> None:
-        deps, domain_id = self.means, rack_domain(host)
+        deps, domain_id = self.deps, rack_domain(host)
         if self.static_reason or isinstance(self.hardware, NoPowerHardware):
-            if await deps.logs.in_thread(deps.logs.holds_any):
-                self._say_not_kept()
+            if await deps.ledger_store.in_thread(deps.ledger_store.holds_any):
+                self._alarm_cap_not_enforced()
             elif not deps.gate.is_governed:
                 deps.gate.open()
             await self._watch(host, domain_id, is_once=False)
         while True:
-            self._has_news = trio.Event()
+            self._wakeup = trio.Event()
             try:
                 books, is_lost = await self._read_ledgers(host, domain_id)
             except LedgerUnusable as error:
                 await self._wait_unusable(str(error))
                 continue
             self._named = frozenset()  # from now on, a missing log may belong to a new domain
-            deps.heard.read_charters(host, domain_id)
-            if not deps.heard.charters and not any(state.is_open for state in books.values()):
+            deps.rack_state.read_charters(host, domain_id)
+            if not deps.rack_state.charters and not any(state.is_open for state in books.values()):
                 deps.gate.open()
                 await self._watch(host, domain_id, is_once=True)
                 continue
@@ -311,12 +315,12 @@ class PowerController:
         self, host: ClusterHost | OfflineHost, domain_id: PowerDomainId
     ) -> tuple[Mapping[PowerDomainId, LedgerState], bool]:
         local_id = host.keys.identity.node_id
-        ledgers = await self.means.logs.in_thread(
-            self.means.logs.begin, local_id, domain_id, self._named
+        ledgers = await self.deps.ledger_store.in_thread(
+            self.deps.ledger_store.begin, local_id, domain_id, self._named
         )
-        self.trouble = ""
+        self.error = ""
         for note in ledgers.notes:
-            self.means.alarm(note)
+            self.deps.alarm(note)
         # Skip ledgers that were never started.
         initialized = {
             power_domain_id: state
@@ -326,27 +330,27 @@ class PowerController:
         return initialized, ledgers.is_lost
 
     async def _wait_unusable(self, line: str) -> None:
-        self.trouble = line
-        self.means.alarm(line, is_standing=True)
-        self.means.gate.close(line, is_governed=True)
+        self.error = line
+        self.deps.alarm(line, is_standing=True)
+        self.deps.gate.close(line, is_governed=True)
         with trio.move_on_after(READ_AGAIN_SECONDS):
             await self._hold_lowest(line)
 
     async def _hold_lowest(self, reason: str) -> None:
         """Enforce the lowest cap until cancelled, if the node may hold shares."""
-        deps, local_id = self.means, None if self.host is None else self.host.keys.identity.node_id
-        configs = deps.heard.charters.values()
-        may_hold = bool(configs) or await deps.logs.in_thread(deps.logs.holds_any)
+        deps, local_id = self.deps, None if self.host is None else self.host.keys.identity.node_id
+        configs = deps.rack_state.charters.values()
+        may_hold = bool(configs) or await deps.ledger_store.in_thread(deps.ledger_store.holds_any)
         if may_hold and not isinstance(self.hardware, NoPowerHardware):
             floor = None if local_id is None else floor_of(configs, local_id)
             await hold_lowest(self.hardware, floor, reason)
         await trio.sleep_forever()
 
-    def _say_not_kept(self) -> None:
+    def _alarm_cap_not_enforced(self) -> None:
         """Raise an alarm and close the gate: the node has a ledger but cannot enforce a cap."""
         line = CAP_NOT_ENFORCED.format(reason=self.static_reason)
-        self.means.alarm(line, is_standing=True)
-        self.means.gate.close(line, is_governed=True)
+        self.deps.alarm(line, is_standing=True)
+        self.deps.gate.close(line, is_governed=True)
 
     async def _govern(
         self,
@@ -358,23 +362,23 @@ class PowerController:
     ) -> None:
         assert not isinstance(self.hardware, NoPowerHardware)
         governor = PowerGovernor(
-            self.means, self.hardware, host, domain_id, books, may_found=not is_lost
+            self.deps, self.hardware, host, domain_id, books, may_found=not is_lost
         )
-        self.governed = governor
+        self.governor = governor
         try:
             await governor.run()
         finally:
-            self.governed = None
+            self.governor = None
 
     async def _watch(
         self, host: ClusterHost | OfflineHost, domain_id: PowerDomainId, *, is_once: bool
     ) -> None:
         """Follow the operator log. With `is_once`, return when a budget exists."""
         while True:
-            await self._has_news.wait()
-            self._has_news = trio.Event()
-            self.means.heard.read_charters(host, domain_id)
-            if is_once and self.means.heard.charters:
+            await self._wakeup.wait()
+            self._wakeup = trio.Event()
+            self.deps.rack_state.read_charters(host, domain_id)
+            if is_once and self.deps.rack_state.charters:
                 return
 
     def _named_to(self, host: ClusterHost) -> frozenset[PowerDomainId]:
@@ -382,8 +386,8 @@ class PowerController:
         local_id = host.keys.identity.node_id
         return frozenset(
             domain_id
-            for domain_id, config in self.means.heard.charters.items()
-            if any(node_id == local_id and shares for node_id, shares in config.founded.shares)
+            for domain_id, config in self.deps.rack_state.charters.items()
+            if any(node_id == local_id and shares for node_id, shares in config.genesis.shares)
         )
 
 
@@ -399,7 +403,7 @@ async def hold_lowest(hardware: CapWriter, floor_watts: int | None, reason: str)
     """
     devices = hardware.devices
     while True:
-        await hardware.look()
+        await hardware.poll()
         lowest = devices.lowest_watts
         cap_watts = lowest if floor_watts is None else min(lowest, floor_watts)
         await hardware.set_cap(cap_watts, reason, _ignore, is_overtaken=_is_true)

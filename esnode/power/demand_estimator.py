@@ -37,7 +37,7 @@ class NodeDemandEstimator:
         self._reported = (0, 1.0)
         """The last demand and gain."""
         self._gang = GangDemand()
-        self._learning = UncappedLoadSampler()
+        self._sampler = UncappedLoadSampler()
         self.promised_watts = promised_watts
         """Power reserved for jobs above the devices' minimum limits."""
         self.draw = NodeDraw(watts=None, source="", is_estimated=True)
@@ -57,7 +57,7 @@ class NodeDemandEstimator:
         if cap_watts is None or self._kept is None or self._kept[0] != cap_watts:
             self._kept = None if cap_watts is None else (cap_watts, now)
         watts = devices.devices_watts
-        self._learning.observe(
+        self._sampler.observe(
             devices.rest,
             snapshot,
             watts,

@@ -8,6 +8,7 @@ from dataclasses import field
 
 import structlog
 
+from cluster._compat import FieldAlias
 from cluster.base.structs import dataclass
 from esnode.power.audit import PowerAudit
 from esnode.power.cap_writer import CapWriter
@@ -62,6 +63,9 @@ class PowerDependencies:
     counts: Counter[str] = field(default_factory=Counter)
     _alarms: dict[str, float] = field(default_factory=dict)
     """Expiry time by message."""
+    demand_estimator = FieldAlias[NodeDemandEstimator]("wishes")
+    ledger_store = FieldAlias[LedgerStore]("logs")
+    rack_state = FieldAlias[RackStateCache]("heard")
 
     @property
     def alarms(self) -> tuple[str, ...]:

@@ -62,8 +62,8 @@ class PowerDevices:
         """`rest_watts` is the configured maximum uncapped load, if any."""
         self.settle_seconds = settle_seconds
         self.efficiency = efficiency
-        self._besides = UncappedLoadBound(rest_watts, efficiency)
-        self.foreign = ExternalWriters(settle_seconds=max(settle_seconds, SETTLE_SECONDS))
+        self._uncapped_load = UncappedLoadBound(rest_watts, efficiency)
+        self.external_writers = ExternalWriters(settle_seconds=max(settle_seconds, SETTLE_SECONDS))
         self._ranges: dict[str, LimitRange] = {}
         self._limits: dict[str, EnforcedLimit] = {}
         self._peaks: dict[str, list[tuple[float, int]]] = {}
@@ -109,7 +109,9 @@ class PowerDevices:
         self._ranges = self._ranges | {entry.device: entry for entry in ranges}
         self.draws.track(self._ranges.values())
         if self._ranges:
-            self._besides.count_gpus(sum(entry.kind == "gpu" for entry in self._ranges.values()))
+            self._uncapped_load.count_gpus(
+                sum(entry.kind == "gpu" for entry in self._ranges.values())
+            )
 
     def saw_gpus(self, gpus: Mapping[str, bool]) -> None:
         """Record all GPUs, each mapped to whether it reports that limits are unsupported."""
@@ -119,7 +121,7 @@ class PowerDevices:
     def unbounded(self) -> tuple[str, ...]:
         """One message per GPU with unbounded draw. Any such GPU leaves the node unbounded."""
         lost = (f"{gpu}: not responding ({reason})" for gpu, reason in self._lost.items())
-        return (*lost, *self._besides.uncounted(self._gpus, self._ranges))
+        return (*lost, *self._uncapped_load.uncounted(self._gpus, self._ranges))
 
     @property
     def is_any_settable(self) -> bool:
@@ -129,12 +131,12 @@ class PowerDevices:
     @property
     def rest(self) -> UncappedLoadEstimator:
         """The meter-based estimate of uncapped load."""
-        return self._besides.rest
+        return self._uncapped_load.rest
 
     @property
     def chassis(self) -> Chassis:
         """Maximum uncapped load and power supply efficiency."""
-        return self._besides.chassis
+        return self._uncapped_load.chassis
 
     @property
     def lowest_watts(self) -> int:
@@ -158,12 +160,12 @@ class PowerDevices:
     @property
     def is_held_above(self) -> bool:
         """Whether an external writer holds devices too high for the others to compensate."""
-        given_up = any(map(self.foreign.is_given_up, self._ranges))
+        given_up = any(map(self.external_writers.is_given_up, self._ranges))
         return given_up and self.cap_watts is not None and self.lowest_watts > self.cap_watts
 
     def drawn_watts(self, now: float) -> int | None:
         """Bound the draw, counting noncompliant devices as measured; None if all comply."""
-        drawn = {device: self.draws.obedience.drawn_watts(device, now) for device in self._ranges}
+        drawn = {device: self.draws.compliance.drawn_watts(device, now) for device in self._ranges}
         if not any(drawn.values()):
             return None
         counted = tuple(
@@ -177,7 +179,7 @@ class PowerDevices:
     @property
     def is_draw_measured(self) -> bool:
         """Whether a reading confirms that every device respects its current limit."""
-        return bool(self._ranges) and all(map(self.draws.obedience.is_measured, self._ranges))
+        return bool(self._ranges) and all(map(self.draws.compliance.is_measured, self._ranges))
 
     def views(self) -> tuple[DeviceView, ...]:
         """Return the devices' state for display."""
@@ -188,7 +190,7 @@ class PowerDevices:
                 draw_watts=None if (load := self.draws.newest(device)) is None else load.draw_watts,
                 set_by=self._set_by(device),
                 limited_by=self._limited_by(device),
-                is_given_up=self.foreign.is_given_up(device),
+                is_given_up=self.external_writers.is_given_up(device),
                 is_refusing=self._raises.is_refusing(device),
                 refusal=self._refusals[device].reason if device in self._refusals else "",
             )
@@ -209,28 +211,28 @@ class PowerDevices:
                 if self.pending_lower_watts(entry.device)
                 and reduction[1] < (entry.shows_watts or 0)
             ]
-            self.draws.obedience.limited(entry.device, entry.shows_watts, now)
+            self.draws.compliance.limited(entry.device, entry.shows_watts, now)
         self.draws.seen(known, now)
-        return self.foreign.judge(known, now)
+        return self.external_writers.detect(known, now)
 
     def asked(self, limits: Iterable[Limit], now: float) -> None:
         """Record limits about to be written. Raises count from this moment."""
         for limit in limits:
             self._note_peak(limit.device, limit.watts, now)
             self._note_current(limit.device, now)
-            self.foreign.asked(limit.device, limit.watts)
+            self.external_writers.asked(limit.device, limit.watts)
 
     def answered(self, outcomes: Iterable[LimitOutcome], now: float) -> None:
         """Record the outcomes of a write."""
         for outcome in outcomes:
             device, before = outcome.device, self._limits.get(outcome.device)
-            shows = self.may_show(device)
+            shows = self.upper_bound_watts(device)
             self._note_current(device, now)  # the old limit may have applied until now
             is_raise = shows is not None and outcome.asked_watts > shows
             if isinstance(outcome, LimitRefused):
                 self._refusals[device] = outcome
                 self._reductions.pop(device, None)
-                self.foreign.refused(outcome)
+                self.external_writers.refused(outcome)
                 if is_raise:
                     self._raises.refused(device, now, is_postponed=outcome.is_postponed)
                 requested = None if before is None else before.requested_watts
@@ -247,16 +249,16 @@ class PowerDevices:
                 if is_raise:
                     self._raises.took(device)
                 requested = outcome.asked_watts
-                self.foreign.wrote(device, requested, now)
+                self.external_writers.wrote(device, requested, now)
             self._limits[device] = EnforcedLimit(
                 device=device, enforced_watts=outcome.enforced_watts, requested_watts=requested
             )
-            self.draws.obedience.limited(device, self.may_show(device), now)
+            self.draws.compliance.limited(device, self.upper_bound_watts(device), now)
 
     def release(self) -> None:
         """Forget external writes because an operator released the devices."""
         for device in self._ranges:
-            self.foreign.release(device)
+            self.external_writers.release(device)
 
     def loaded(self, loads: Mapping[str, DeviceLoad], now: float) -> tuple[str, ...]:
         """Record device loads and return new alarms for exceeded limits."""
@@ -265,7 +267,7 @@ class PowerDevices:
     @property
     def devices_watts(self) -> float | None:
         """Total device draw in the last snapshot; None if any is unknown."""
-        return self.draws.told_watts(self._ranges)
+        return self.draws.total_watts(self._ranges)
 
     def parts(self) -> tuple[NodePart, ...]:
         """Return the devices as input for `split`."""
@@ -287,7 +289,7 @@ class PowerDevices:
         targets: list[Limit] = []
         raises: list[Limit] = []
         for part, limit in zip(settable, split(self.cap_watts, parts, chassis), strict=True):
-            shows = self.may_show(limit.device)
+            shows = self.upper_bound_watts(limit.device)
             if shows is not None and limit.watts >= shows:
                 if self._raises.is_resting(limit.device, now):
                     continue
@@ -301,7 +303,7 @@ class PowerDevices:
                 self._settling_watts(limit.device, now) and limit.watts == shows
             ):
                 targets.append(limit)
-            elif limit.watts == shows and self.foreign.ours_watts(limit.device) is None:
+            elif limit.watts == shows and self.external_writers.ours_watts(limit.device) is None:
                 targets.append(limit)  # rewrite a pre-existing limit to take ownership
             elif limit.watts > shows:
                 raises.append(limit)
@@ -328,24 +330,28 @@ class PowerDevices:
         return [
             limit
             for limit, full in zip(scaled, raises, strict=True)
-            if limit == full or limit.watts - (self.may_show(limit.device) or 0) >= _STEP_WATTS_MIN
+            if limit == full
+            or limit.watts - (self.upper_bound_watts(limit.device) or 0) >= _STEP_WATTS_MIN
         ]
 
     def _set_unseen(self, limit: Limit, room_watts: int) -> Limit:
         """For an unreadable device, exceed our last limit only if there is headroom."""
-        ours = self.foreign.ours_watts(limit.device) or self._ranges[limit.device].minimum_watts
+        ours = (
+            self.external_writers.ours_watts(limit.device)
+            or self._ranges[limit.device].minimum_watts
+        )
         return replace(limit, watts=min(limit.watts, max(ours, room_watts)))
 
     def _lowered_again(self, cap_watts: int) -> list[Limit]:
         """Return the periodic reductions due for contested devices, at their normal split."""
-        if not any(map(self.foreign.is_to_lower, self._ranges)):
+        if not any(map(self.external_writers.is_to_lower, self._ranges)):
             return []
         free = tuple(self._part(entry, is_obeyed=True) for entry in self._ranges.values())
         return [
             limit
             for limit in split(cap_watts, free, self.chassis)
-            if self.foreign.is_to_lower(limit.device)
-            and limit.watts < (self.may_show(limit.device) or 0)
+            if self.external_writers.is_to_lower(limit.device)
+            and limit.watts < (self.upper_bound_watts(limit.device) or 0)
         ]
 
     def _claimed(self, now: float) -> tuple[Limit, ...]:
@@ -356,13 +362,13 @@ class PowerDevices:
             if limits is None or claim is None:
                 continue
             watts = min(max(claim.watts, limits.minimum_watts), limits.maximum_watts)
-            shows = self.may_show(device)
+            shows = self.upper_bound_watts(device)
             is_raise = shows is not None and watts > shows
-            if self.foreign.is_given_up(device) and (
-                is_raise or not self.foreign.is_to_lower(device)
+            if self.external_writers.is_given_up(device) and (
+                is_raise or not self.external_writers.is_to_lower(device)
             ):
                 continue
-            if watts == shows and self.foreign.ours_watts(device) is not None:
+            if watts == shows and self.external_writers.ours_watts(device) is not None:
                 continue  # skip only limits we wrote, so that external changes are detected
             if not (is_raise and self._raises.is_resting(device, now)):
                 targets.append(Limit(device=device, watts=watts))
@@ -376,10 +382,10 @@ class PowerDevices:
         refused = self._refusals.get(device)
         is_locked = limits.kind == "cpu" and refused is not None and not refused.is_postponed
         demand = None if curve is None else curve.likely_watts
-        if (self.foreign.is_given_up(device) and not is_obeyed) or is_locked:
+        if (self.external_writers.is_given_up(device) and not is_obeyed) or is_locked:
             found = max(limits.minimum_watts, self._enforced(device) or limits.maximum_watts)
-            raised = self.foreign.raised_watts(device)  # may be set again at any moment
-            shows = self.may_show(device) or limits.maximum_watts
+            raised = self.external_writers.raised_watts(device)  # may be set again at any moment
+            shows = self.upper_bound_watts(device) or limits.maximum_watts
             most = limits.maximum_watts if is_locked else max(found, raised, shows)
             counted = replace(limits, maximum_watts=max(limits.minimum_watts, most))
             return NodePart(
@@ -389,7 +395,7 @@ class PowerDevices:
             range=narrow(limits, arbitrate(self._claims_on(device, is_free=is_free))),
             demand_watts=demand,
             is_settable=True,
-            enforced_watts=self.may_show(device),
+            enforced_watts=self.upper_bound_watts(device),
             weight=self.weights.get(device, 1),
             curve=curve,
             requested_watts=self.pending_lower_watts(device),
@@ -403,7 +409,7 @@ class PowerDevices:
             claims.append(
                 LimitClaim(source=ClaimSource.OTHER, watts=foreign)
             )  # respect a lower limit
-        shows = self.may_show(device)
+        shows = self.upper_bound_watts(device)
         if shows is not None and self._raises.is_refusing(device):
             claims.append(LimitClaim(source=ClaimSource.DEVICE, watts=shows + TRY_WATTS))
         return claims
@@ -414,8 +420,8 @@ class PowerDevices:
         For an out-of-band ceiling, request one watt more: the request bounds the device when the
         ceiling is lifted, and the extra watt reveals that it was.
         """
-        ceiling = self.foreign.ceiling_watts(device)
-        if ceiling is None or not self.foreign.is_ceiling_out_of_band(device):
+        ceiling = self.external_writers.ceiling_watts(device)
+        if ceiling is None or not self.external_writers.is_ceiling_out_of_band(device):
             return ceiling
         return max(ceiling, self._ranges[device].minimum_watts) + TRY_WATTS
 
@@ -423,7 +429,7 @@ class PowerDevices:
         limit = self._limits.get(device)
         return None if limit is None else limit.enforced_watts
 
-    def may_show(self, device: str) -> int | None:
+    def upper_bound_watts(self, device: str) -> int | None:
         """Return the higher of the enforced and pending limits, or None if unknown."""
         limit = self._limits.get(device)
         return None if limit is None else limit.shows_watts
@@ -451,7 +457,9 @@ class PowerDevices:
 
         A limit settles from the write that replaced it, unless the read-back comes late.
         """
-        self._note_peak(device, self._settling_watts(device, now) or self.may_show(device), now)
+        self._note_peak(
+            device, self._settling_watts(device, now) or self.upper_bound_watts(device), now
+        )
 
     def _note_peak(self, device: str, watts: int | None, now: float) -> None:
         if watts is None:
@@ -463,7 +471,7 @@ class PowerDevices:
 
     def _peak(self, device: str, now: float) -> int:
         """Return the highest limit that may still affect the draw."""
-        shows = self.may_show(device)
+        shows = self.upper_bound_watts(device)
         if shows is None:
             shows = self._ranges[device].maximum_watts
         return max([shows, *(watts for until, watts in self._peaks.get(device, []) if until > now)])
@@ -485,8 +493,10 @@ class PowerDevices:
         limit, limits = self._limits.get(device), self._ranges[device]
         if limit is None or limit.enforced_watts is None:
             return "unknown"
-        is_others = self.foreign.is_given_up(device) or self.foreign.ceiling_watts(device)
-        if not is_others and self.foreign.ours_watts(device) in (
+        is_others = self.external_writers.is_given_up(
+            device
+        ) or self.external_writers.ceiling_watts(device)
+        if not is_others and self.external_writers.ours_watts(device) in (
             limit.enforced_watts,
             limit.requested_watts,  # still being applied
         ):

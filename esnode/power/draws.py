@@ -20,7 +20,7 @@ PEAK_SECONDS = 0.3
 seconds to regain.
 """
 SIGNIFICANT_CHANGE_WATTS = 25.0
-"""The smallest change in draw that `has_news` reports."""
+"""The smallest change in draw that `has_changed` reports."""
 _AT_LIMIT_RATIO = 0.95
 """Without a throttle flag, a draw this close to the limit counts as throttled."""
 
@@ -41,12 +41,12 @@ class DrawTracker:
 
     def __init__(self, settle_seconds: float) -> None:
         self.settling = SettleTimeTracker()
-        self.obedience = ComplianceMonitor(settle_seconds)
-        self.told: Mapping[str, DeviceLoad] = {}
+        self.compliance = ComplianceMonitor(settle_seconds)
+        self.snapshot_loads: Mapping[str, DeviceLoad] = {}
         """Loads from the latest snapshot."""
         self._looked: dict[str, list[tuple[DeviceLoad, float]]] = {}
         self._known: dict[str, DeviceLoad] = {}
-        """Loads as last reported by `has_news`."""
+        """Loads as last reported by `has_changed`."""
         self._lines: list[str] = []
         self._now_seconds = 0.0
         self._forecasts: dict[str, DemandForecast] = {}
@@ -63,7 +63,7 @@ class DrawTracker:
 
     def curve(self, device: str) -> DemandCurve | None:
         """Return a device's demand forecast; None while its draw is unknown."""
-        load, forecast = self.told.get(device), self._forecasts.get(device)
+        load, forecast = self.snapshot_loads.get(device), self._forecasts.get(device)
         is_known = self._is_looked(device) or (load is not None and load.draw_watts is not None)
         return forecast.curve if forecast is not None and is_known else None
 
@@ -105,11 +105,11 @@ class DrawTracker:
                 self._looked[limit.device] = [*recent, (load, now)]
                 draws[limit.device] = (float(limit.draw_watts), 0.0)
                 self._forecast(limit.device, load, now)
-        self._judge(draws, now)
+        self._check_draws(draws, now)
 
     def loaded(self, loads: Mapping[str, DeviceLoad], now: float) -> tuple[str, ...]:
         """Record draws from a snapshot and return new alarms for exceeded limits."""
-        self.told, self._now_seconds = loads, now
+        self.snapshot_loads, self._now_seconds = loads, now
         draws = {
             device: (load.draw_watts, load.age_seconds)
             for device, load in loads.items()
@@ -117,7 +117,7 @@ class DrawTracker:
             and load.age_seconds is not None
             and not self._is_looked(device)
         }
-        self._judge(draws, now)
+        self._check_draws(draws, now)
         for device, load in loads.items():
             if not self._is_looked(device):
                 self._forecast(device, load, now)
@@ -127,7 +127,7 @@ class DrawTracker:
     def newest(self, device: str) -> DeviceLoad | None:
         """Return the device's current load, or None if unknown."""
         if not self._is_looked(device):
-            return self.told.get(device)
+            return self.snapshot_loads.get(device)
         loads = [load for load, _ in self._looked[device]]
         return DeviceLoad(
             draw_watts=max(load.draw_watts or 0.0 for load in loads),
@@ -142,15 +142,15 @@ class DrawTracker:
         loads = {device: self.newest(device) for device in devices}
         return {device: load for device, load in loads.items() if load is not None}
 
-    def told_watts(self, devices: Iterable[str]) -> float | None:
+    def total_watts(self, devices: Iterable[str]) -> float | None:
         """Return the total draw in the last snapshot, or None if any is unknown."""
-        return _sum([self.told.get(device) for device in devices])
+        return _sum([self.snapshot_loads.get(device) for device in devices])
 
     def newest_watts(self, devices: Iterable[str]) -> float | None:
         """Return the current total draw, or None if any is unknown."""
         return _sum([self.newest(device) for device in devices])
 
-    def has_news(self) -> bool:
+    def has_changed(self) -> bool:
         """Whether any device's throttle state or draw changed notably since last reported."""
         is_new = False
         for device, load in self.loads(self._looked).items():
@@ -163,9 +163,9 @@ class DrawTracker:
         looked = self._looked.get(device, [])
         return bool(looked) and self._now_seconds - looked[-1][1] <= POLL_AGE_SECONDS_MAX
 
-    def _judge(self, draws: Mapping[str, tuple[float, float]], now: float) -> None:
+    def _check_draws(self, draws: Mapping[str, tuple[float, float]], now: float) -> None:
         self.settling.drew(draws, now)
-        self._lines += self.obedience.drew(draws, now)
+        self._lines += self.compliance.drew(draws, now)
 
 
 def _sum(loads: Sequence[DeviceLoad | None]) -> float | None:

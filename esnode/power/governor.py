@@ -73,16 +73,16 @@ class PowerGovernor:
         self._deps = means
         self._hardware = hardware
         self._host = host
-        self._currency = currency
+        self._domain_id = currency
         self.identity = host.keys.identity
         self._own: NodeId = self.identity.node_id
         devices = hardware.devices
-        floor = floor_of(means.heard.charters.values(), self._own)
+        floor = floor_of(means.rack_state.charters.values(), self._own)
         self._slot_floor = floor
         self.floor_watts = devices.lowest_watts if floor is None else floor
         """AC watts. A node without a slot uses its lowest enforceable cap."""
         self._inbox: deque[Deliver] = deque(maxlen=INBOX_MAX)
-        self._has_news = trio.Event()
+        self._wakeup = trio.Event()
         self._is_log_new = True
         self._wake = trio.Event()
         self._has_order = trio.Event()
@@ -116,7 +116,7 @@ class PowerGovernor:
             clock=means.clock,
             execute=self._do,
             has_rebooted=self._has_restarted,
-            estimator=means.wishes,
+            estimator=means.demand_estimator,
             on_write=self._audit_write,
         )
 
@@ -128,16 +128,16 @@ class PowerGovernor:
         """Run until cancelled or a restart is needed."""
         deps, now = self._deps, self._deps.clock()
         deps.gate.close(NOT_SET, is_governed=True)
-        log.info("power_governed", rack=self._currency, floor_watts=self.floor_watts)
+        log.info("power_governed", rack=self._domain_id, floor_watts=self.floor_watts)
         with self._scope:
             async with trio.open_nursery() as nursery:
                 self._nursery = nursery
                 try:
-                    nursery.start_soon(deps.logs.run, self._own, self._kept)
+                    nursery.start_soon(deps.ledger_store.run, self._own, self._on_persisted)
                     self._do(self.power.start(now))
                     await self._begin_cap()
-                    nursery.start_soon(self._keep_cap)
-                    nursery.start_soon(self._keep_time)
+                    nursery.start_soon(self._enforce_cap)
+                    nursery.start_soon(self._timer_loop)
                     await self._listen()
                 finally:
                     self._nursery = None  # late callers must not start tasks
@@ -151,14 +151,14 @@ class PowerGovernor:
             limit = Constraint(watts=watts, reason="power_limit_watts of this node")
             self._do(self.power.constrain(limit, now))
 
-    def end_life(self) -> None:
+    def request_restart(self) -> None:
         """Stop this governor so that the controller starts a new one."""
         self._scope.cancel()
 
-    def _kept(self, domain_id: PowerDomainId, number: int) -> None:
+    def _on_persisted(self, domain_id: PowerDomainId, number: int) -> None:
         self._do(self.power.kept(domain_id, number, self._deps.clock()))
 
-    async def _keep_time(self) -> None:
+    async def _timer_loop(self) -> None:
         """Advance the core at each of its deadlines."""
         while True:
             self._wake = trio.Event()
@@ -171,7 +171,7 @@ class PowerGovernor:
             self._do(self.power.advance(now))
             await trio.sleep(STEP_SECONDS_MIN)
 
-    async def _keep_cap(self) -> None:
+    async def _enforce_cap(self) -> None:
         """Write requested caps and poll the hardware in between."""
         while True:
             with trio.move_on_after(POLL_SECONDS):
@@ -198,23 +198,23 @@ class PowerGovernor:
         self._scope.cancel()
         return True
 
-    def hear_message(self, delivered: Deliver) -> None:
+    def handle_message(self, delivered: Deliver) -> None:
         """Queue a power message from a peer."""
         self._inbox.append(delivered)
-        self._has_news.set()
+        self._wakeup.set()
 
-    def hear_set_back(self) -> None:
+    def handle_newer_incarnation(self) -> None:
         """Handle a newer incarnation of this node in gossip: a clone or a state rollback."""
         self._deps.alarm(
             "peers have seen a newer incarnation of this node: its disk or memory was rolled "
             "back, or another machine is using its key; checking the ledger against peer records"
         )
-        self._do(self.power.doubt(self._deps.clock()))
+        self._do(self.power.recheck_rollback(self._deps.clock()))
 
-    def hear_operators(self) -> None:
+    def handle_operator_log_change(self) -> None:
         """Schedule a reread of the operator log."""
         self._is_log_new = True
-        self._has_news.set()
+        self._wakeup.set()
 
     async def _listen(self) -> None:
         while True:
@@ -222,27 +222,27 @@ class PowerGovernor:
                 self._is_log_new = False
                 self._obey(are_kept=False)
                 if self._nursery is not None:
-                    self._nursery.start_soon(self._obey_what_is_kept)
+                    self._nursery.start_soon(self._apply_persisted_records)
             while self._inbox:
                 self._receive(self._inbox.popleft())
-            await self._has_news.wait()
-            self._has_news = trio.Event()
+            await self._wakeup.wait()
+            self._wakeup = trio.Event()
 
     def _obey(self, *, are_kept: bool) -> None:
-        rack_state = self._deps.heard
-        rack_state.read_charters(self._host, self._currency)
+        rack_state = self._deps.rack_state
+        rack_state.read_charters(self._host, self._domain_id)
         if floor_of(rack_state.charters.values(), self._own) != self._slot_floor:
             self._scope.cancel()  # restart with the new floor
             return
         now = self._deps.clock()
-        self._do(self.power.hear_charters(rack_state.charters, now, are_kept=are_kept))
+        self._do(self.power.apply_configs(rack_state.charters, now, are_kept=are_kept))
 
-    async def _obey_what_is_kept(self) -> None:
+    async def _apply_persisted_records(self) -> None:
         """Allow signing once the operator records are durable. Budgets apply without waiting."""
         host = self._host
         if not isinstance(host, OfflineHost) and await host.kept() is not None:
             await trio.sleep(REBALANCE_SECONDS)  # write failed; budgets still apply
-            self.hear_operators()
+            self.handle_operator_log_change()
             return
         self._obey(are_kept=True)  # before any other task can run
 
@@ -255,7 +255,7 @@ class PowerGovernor:
         row, now = row_of(message), self._deps.clock()
         with self._guarded(delivered.sender.short):
             if row is not None and row.node_id == delivered.sender:
-                self._deps.heard.hear_row(domain_id, row, now)
+                self._deps.rack_state.handle_report(domain_id, row, now)
             self._do(self.power.receive(delivered.sender, domain_id, message, now))
 
     @contextmanager
@@ -274,22 +274,22 @@ class PowerGovernor:
     def tick(self, snapshot: Snapshot, rows: Rows) -> None:
         """Process the latest snapshot and peer ledger rows. Called every second."""
         deps, now = self._deps, self._deps.clock()
-        self.power.older_peers = deps.heard.older_peers()
+        self.power.older_peers = deps.rack_state.older_peers()
         for line in self._link.observe(snapshot):
             deps.alarm(line, is_standing=True)
         for domain_id, row in rows:
             with self._guarded(row.node_id.short):
-                self._do(self.power.hear_rows([(domain_id, row)], now))
-        reading = rack_reading(deps.heard, self._currency, self._own, now)
+                self._do(self.power.handle_reports([(domain_id, row)], now))
+        reading = rack_reading(deps.rack_state, self._domain_id, self._own, now)
         if reading is not None:
-            self._do(self.power.measured(self._currency, reading.watts, reading.age_seconds, now))
+            self._do(self.power.measured(self._domain_id, reading.watts, reading.age_seconds, now))
         total = deps.meters.rack
         self._do(self.power.metered(total.draw() if total else None, now))
 
     @property
     def meter_problem(self) -> str:
         """Why this node cannot use the rack's peak; empty if it can, or if there is none."""
-        config = self._deps.heard.charters.get(self._currency)
+        config = self._deps.rack_state.charters.get(self._domain_id)
         return self._link.meter.problem if config and config.peak_watts else ""
 
     def _do(self, effects: list[Effect]) -> None:
@@ -301,7 +301,7 @@ class PowerGovernor:
         deps = self._deps
         match effect:
             case PersistEntry(currency=domain_id, number=number, entry=entry):
-                deps.logs.keep(domain_id, number, entry)
+                deps.ledger_store.keep(domain_id, number, entry)
             case SendMessage():
                 self._send(effect)
             case SetCap():
@@ -311,12 +311,12 @@ class PowerGovernor:
                 report_effect(effect, deps)
 
     def _send(self, effect: SendMessage) -> None:
-        payload = fit_message(effect.currency, effect.message)
+        payload = fit_message(effect.domain_id, effect.message)
         if payload is None:
             self._deps.counts["too_large"] += 1
             if isinstance(effect.message, ClosingMessage):
                 self._deps.alarm(
-                    f"{effect.currency}: the closing statement does not fit into a datagram, so "
+                    f"{effect.domain_id}: the closing statement does not fit into a datagram, so "
                     "the epoch cannot end; retire fewer nodes at a time, or report this as a bug"
                 )
             return

@@ -17,7 +17,7 @@ def unclaimed_watts(reports: Iterable[AccountReport]) -> int | None:
     them by trading.
     """
     spare = [
-        watts_of(slot.shares, slot.version.watts) - slot.wants.demand_watts for slot in reports
+        watts_of(slot.shares, slot.version.watts) - slot.demand.demand_watts for slot in reports
     ]
     return max(0, sum(spare)) if spare else None
 

@@ -71,7 +71,7 @@ class LoadedLedgers:
 @dataclass(slots=True)
 class _Log:
     file: RecordLog
-    book: LedgerState
+    state: LedgerState
     """As on disk."""
     entries_count: int
 
@@ -92,12 +92,12 @@ class LedgerStore:
         self._reads = count(1)
         self._last_read = 0
         """Number of the latest `begin`; earlier calls that are still waiting abort."""
-        self._life_number = 0
+        self._incarnation = 0
         """Load generation. Writes from earlier generations are discarded."""
-        self.trouble: str | None = None
+        self.error: str | None = None
         """The current write error, if any."""
         self.written_total = 0
-        self._rack_currency = PowerDomainId("")
+        self._rack_domain_id = PowerDomainId("")
         self._cuts: list[str] = []
         """Truncation warnings for the next `begin`; any reader may truncate a torn tail."""
         self._limiter = trio.CapacityLimiter(THREADS_MAX)
@@ -125,7 +125,7 @@ class LedgerStore:
         with self._in_use:
             if number != self._last_read:
                 raise LedgerUnusable(f"{self.folder}: load superseded by a newer one")
-            self._life_number += 1
+            self._incarnation += 1
             self._queues.clear()
             self._logs.clear()
             notes: list[str] = []
@@ -137,7 +137,7 @@ class LedgerStore:
             for path in paths:
                 self._read(path, own, notes)
             try:
-                self._rack_currency = rack_currency
+                self._rack_domain_id = rack_currency
                 is_lost = self._is_any_lost(named)
                 if rack_currency not in self._logs and not is_lost:
                     self._found(own, rack_currency)
@@ -145,7 +145,7 @@ class LedgerStore:
                     _touch(self._mark(domain_id))
             except (StorageError, OSError) as error:
                 raise LedgerUnusable(f"{self.folder}: cannot create a ledger: {error}") from None
-            books = {domain_id: log.book for domain_id, log in self._logs.items()}
+            books = {domain_id: log.state for domain_id, log in self._logs.items()}
             notes += self._cuts
             self._cuts = []
             return LoadedLedgers(books=books, is_lost=is_lost, notes=tuple(notes))
@@ -158,11 +158,11 @@ class LedgerStore:
             for path in sorted(folder.glob(f"{prefix}*"))
         ]
         if (folder / MARK).exists():
-            marked.append(self._rack_currency)
+            marked.append(self._rack_domain_id)
         return any(domain_id not in self._logs for domain_id in (*sorted(named), *marked))
 
     def _mark(self, domain_id: PowerDomainId) -> Path:
-        is_rack = domain_id == self._rack_currency
+        is_rack = domain_id == self._rack_domain_id
         name = MARK if is_rack else f"{MARK}-{quote(domain_id, safe=':')}"
         return node_folder(self.state_folder) / name
 
@@ -192,8 +192,8 @@ class LedgerStore:
             if not entries:
                 return
             first = entries[0]
-            if isinstance(first, LedgerSnapshot) and first.book.node_id != local_id:
-                _move_aside(path, first.book.node_id)
+            if isinstance(first, LedgerSnapshot) and first.state.node_id != local_id:
+                _move_aside(path, first.state.node_id)
                 notes.append(f"{path}: belongs to another key; renamed with that node's ID")
                 return
             state = replay(LedgerState(node_id=local_id, currency=domain_id), entries)
@@ -202,7 +202,7 @@ class LedgerStore:
         except Malformed as error:
             raise LedgerUnusable(f"{path}: is inconsistent ({error}): {_ADVICE}") from None
         self._note_cut(path, stored.cut_bytes)
-        log = _Log(file=file, book=state, entries_count=len(entries))
+        log = _Log(file=file, state=state, entries_count=len(entries))
         self._logs[domain_id] = log
         if log.entries_count > COMPACT_ENTRIES:
             _compact(log)
@@ -219,7 +219,7 @@ class LedgerStore:
         file = RecordLog(path, KIND, _ADVICE)
         file.load(may_lose_records=False)
         file.append([encode_entry(LedgerSnapshot(book=state))])
-        self._logs[domain_id] = _Log(file=file, book=state, entries_count=1)
+        self._logs[domain_id] = _Log(file=file, state=state, entries_count=1)
 
     def keep(self, currency: PowerDomainId, number: int, entry: LedgerEntry) -> None:
         """Queue an entry for writing, in order."""
@@ -236,11 +236,11 @@ class LedgerStore:
             for domain_id in [domain_id for domain_id, queue in self._queues.items() if queue]:
                 error = await self._write_queue(own, domain_id, kept) or error
             if error is None:
-                self.trouble, wait_seconds = None, RETRY_SECONDS
+                self.error, wait_seconds = None, RETRY_SECONDS
                 continue
-            if self.trouble is None:
+            if self.error is None:
                 self._complain(f"{error}: retrying the power ledger write")
-            self.trouble = error
+            self.error = error
             await trio.sleep(wait_seconds)
             wait_seconds = min(RETRY_SECONDS_MAX, 2 * wait_seconds)
             self._has_work.set()
@@ -252,7 +252,7 @@ class LedgerStore:
         queue = self._queues[domain_id]
         batch = list(queue)
         entries = [entry for _, entry in batch]
-        write = partial(self._write, self._life_number, local_id, domain_id, entries)
+        write = partial(self._write, self._incarnation, local_id, domain_id, entries)
         try:
             is_ours = await self.in_thread(write)
         except (StorageError, Malformed) as error:
@@ -279,16 +279,16 @@ class LedgerStore:
             Malformed: the entries conflict with the log; nothing was written.
         """
         with self._in_use:
-            if incarnation != self._life_number:
+            if incarnation != self._incarnation:
                 return False
             if domain_id not in self._logs:
                 self._found(local_id, domain_id)
                 with contextlib.suppress(OSError):  # the next load creates missing markers
                     _touch(self._mark(domain_id))
             log = self._logs[domain_id]
-            state = replay(log.book, entries)
+            state = replay(log.state, entries)
             log.file.append(map(encode_entry, entries))
-            log.book = state
+            log.state = state
             log.entries_count += len(entries)
             if log.entries_count > COMPACT_RUNNING_ENTRIES:
                 _compact(log)
@@ -298,14 +298,14 @@ class LedgerStore:
 def _is_unopened(entry: LedgerEntry) -> bool:
     """Whether the entry can occur in a ledger that was never opened."""
     return isinstance(entry, Started) or (
-        isinstance(entry, LedgerSnapshot) and not entry.book.is_open
+        isinstance(entry, LedgerSnapshot) and not entry.state.is_open
     )
 
 
 def _compact(log: _Log) -> None:
     """Replace the log with one snapshot entry. A failed write leaves it unchanged."""
     with contextlib.suppress(StorageError):
-        log.file.replace([encode_entry(LedgerSnapshot(book=log.book))])
+        log.file.replace([encode_entry(LedgerSnapshot(book=log.state))])
         log.entries_count = 1
 
 

@@ -20,10 +20,10 @@ if TYPE_CHECKING:
 
 class _RackPower(Protocol):
     hardware: MachineHardware
-    means: PowerDependencies
+    deps: PowerDependencies
 
     @property
-    def governed(self) -> object: ...
+    def governor(self) -> object: ...
     @property
     def static_reason(self) -> str: ...
 
@@ -47,14 +47,14 @@ class LimitManager:
     @property
     def has_budget(self) -> bool:
         """Whether the rack power governor writes this node's limits."""
-        return self._power.governed is not None
+        return self._power.governor is not None
 
     @property
     def is_uncapped(self) -> bool:
         """Whether it is known that no node cap applies. Until then a share may be in force."""
         if self.writer is None or self.has_budget or self._power.static_reason:
             return False
-        return self._power.means.gate.is_open and self.writer.devices.cap_watts is None
+        return self._power.deps.gate.is_open and self.writer.devices.cap_watts is None
 
     def device(self, gpu: str) -> DeviceState | None:
         """Return a GPU's limit at the last poll; None if unknown."""
@@ -66,10 +66,10 @@ class LimitManager:
             return None
         return DeviceState(
             enforced_watts=enforced,
-            upper_watts=devices.may_show(gpu) or enforced,
+            upper_watts=devices.upper_bound_watts(gpu) or enforced,
             is_lowering=devices.pending_lower_watts(gpu) is not None,
-            ceiling_watts=devices.foreign.ceiling_watts(gpu),
-            is_ceiling_out_of_band=devices.foreign.is_ceiling_out_of_band(gpu),
+            ceiling_watts=devices.external_writers.ceiling_watts(gpu),
+            is_ceiling_out_of_band=devices.external_writers.is_ceiling_out_of_band(gpu),
         )
 
     def errors(self, source: ClaimSource | None = None) -> list[str]:
@@ -93,7 +93,7 @@ class LimitManager:
         table.commit(source)
         async with self._lock:
             if self._is_writing(writer):
-                await writer.look()
+                await writer.poll()
             for gpu in table.gpus if self.is_uncapped else ():
                 if device := self.device(gpu):
                     table.observe(gpu, device)
@@ -107,7 +107,9 @@ class LimitManager:
             }
             self._submit(writer)
             for gpu in outcomes.keys() - table.gpus.keys() if self.is_uncapped else ():
-                writer.devices.foreign.forget(gpu)  # the limit is the administrator's again
+                writer.devices.external_writers.forget(
+                    gpu
+                )  # the limit is the administrator's again
         return {gpu: outcome for gpu, outcome in outcomes.items() if outcome}
 
     def _is_writing(self, writer: CapWriter) -> bool:

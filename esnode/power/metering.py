@@ -34,7 +34,7 @@ def _readers(rack_state: RackStateCache, domain_id: PowerDomainId, now: float) -
 
 
 def _sum(rack_state: RackStateCache, config: DomainConfig, now: float) -> MeterReading:
-    rack_peers, rows = rack_state.mates(now), rack_state.rows(now)
+    rack_peers, rows = rack_state.peer_reports(now), rack_state.rows(now)
     draws: list[NodeDraw] = []
     static_watts, most_watts = 0, 0
     for slot in config.slots:
@@ -43,8 +43,8 @@ def _sum(rack_state: RackStateCache, config: DomainConfig, now: float) -> MeterR
         if report is None:
             static_watts += slot.floor_watts if slot.is_static else 0
             continue
-        row = rows.get((config.currency, slot.node_id)) if slot.node_id is not None else None
-        most_watts += 0 if row is None else row.row.wants.maximum_watts
+        row = rows.get((config.domain_id, slot.node_id)) if slot.node_id is not None else None
+        most_watts += 0 if row is None else row.row.demand.maximum_watts
         draws.append(
             NodeDraw(
                 watts=report.draw_watts,

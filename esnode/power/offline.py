@@ -35,7 +35,7 @@ def open_offline_host(state_folder: Path) -> OfflineHost | None:
     """Load an offline host, or None if its state is missing or unusable. Blocks."""
     try:
         keys = load_node(node_folder(state_folder))
-        roster = make_roster(keys, ClusterStateStore(state_folder).read_papers())
+        roster = make_roster(keys, ClusterStateStore(state_folder).read_records())
     except (CredentialsError, StorageError, PeerFault):
         return None
     return OfflineHost(keys=keys, peer=OfflinePeer(roster=roster))

@@ -25,7 +25,7 @@ class RackStateCache:
         self.charters: Mapping[PowerDomainId, DomainConfig] = {}
         """The rack's domain and any others that include this node."""
         self._rows: dict[tuple[PowerDomainId, NodeId], tuple[AccountReport, float]] = {}
-        self._mates: dict[NodeId, tuple[str, NodeState, float]] = {}
+        self._rack_peers: dict[NodeId, tuple[str, NodeState, float]] = {}
         self._states: dict[NodeId, bytes] = {}
         """Raw peer states, to skip decoding unchanged ones."""
         self._departed: set[NodeId] = set()
@@ -41,10 +41,10 @@ class RackStateCache:
             if domain_id == rack_currency or local_id in nodes_of(config)
         }
 
-    def hear_states(self, host: ClusterHost, now: float) -> Rows:
+    def record_peer_states(self, host: ClusterHost, now: float) -> Rows:
         """Record rack peers' states and return the ledger rows of those that changed."""
         new: Rows = []
-        for member in host.mates():
+        for member in host.rack_peers():
             if member.status in (MemberStatus.LEFT, MemberStatus.REMOVED):
                 self._departed.add(member.node_id)
             else:
@@ -56,14 +56,14 @@ class RackStateCache:
                 continue
             assert member.state is not None
             self._states[member.node_id] = member.state
-            self._mates[member.node_id] = (member.name, state, _reported_seconds(member, now))
+            self._rack_peers[member.node_id] = (member.name, state, _reported_seconds(member, now))
             for domain_id, row in state.power_rows:
                 if row.node_id == member.node_id:
-                    self.hear_row(domain_id, row, now)
+                    self.handle_report(domain_id, row, now)
                     new.append((domain_id, row))
         return new
 
-    def hear_row(self, currency: PowerDomainId, row: AccountReport, now: float) -> bool:
+    def handle_report(self, currency: PowerDomainId, row: AccountReport, now: float) -> bool:
         """Store an authenticated row if it is newer; return whether it was stored."""
         if currency not in self.charters:
             return False
@@ -73,10 +73,10 @@ class RackStateCache:
         self._rows[(currency, row.node_id)] = (row, now)
         return True
 
-    def hear_own(self, name: str, own: NodeId, state: NodeState, now: float) -> None:
+    def record_local_state(self, name: str, own: NodeId, state: NodeState, now: float) -> None:
         """Record this node's own state."""
         self.own_id = own
-        self._mates[own] = (name, state, now)
+        self._rack_peers[own] = (name, state, now)
         for domain_id, row in state.power_rows:
             self._rows[(domain_id, own)] = (row, now)
 
@@ -87,7 +87,7 @@ class RackStateCache:
             for key, (row, at) in self._rows.items()
         }
 
-    def mates(self, now: float) -> Mapping[NodeId, PeerPowerReport]:
+    def peer_reports(self, now: float) -> Mapping[NodeId, PeerPowerReport]:
         """Return members' power reports."""
         return {
             node_id: PeerPowerReport(
@@ -101,7 +101,7 @@ class RackStateCache:
                 acknowledged_changes=state.acknowledged_changes,
                 budget_control=state.budget_control,
             )
-            for node_id, (name, state, at) in self._mates.items()
+            for node_id, (name, state, at) in self._rack_peers.items()
         }
 
     def older_peers(self) -> frozenset[NodeId]:
@@ -109,20 +109,20 @@ class RackStateCache:
         holders = {node_id for config in self.charters.values() for node_id in config.holders}
         return frozenset(
             node_id
-            for node_id, (_, state, _) in self._mates.items()
+            for node_id, (_, state, _) in self._rack_peers.items()
             if state.budget_control is None and node_id in holders
         )
 
     @property
     def has_meters(self) -> bool:
         """Whether any member has reported a rack meter."""
-        return any(state.meters for _, state, _ in self._mates.values())
+        return any(state.meters for _, state, _ in self._rack_peers.values())
 
     def nodes(self, now: float) -> dict[NodeId, RackNode]:
         """Return the last state of each member that has not left the cluster."""
         return {
             node_id: RackNode(name=name, state=state, age_seconds=max(0.0, now - at))
-            for node_id, (name, state, at) in self._mates.items()
+            for node_id, (name, state, at) in self._rack_peers.items()
             if node_id not in self._departed
         }
 
@@ -130,14 +130,14 @@ class RackStateCache:
         """Clear the cache when cluster membership restarts."""
         self.charters = {}
         self._rows.clear()
-        self._mates.clear()
+        self._rack_peers.clear()
         self._states.clear()
 
 
 def nodes_of(charter: DomainConfig) -> tuple[NodeId, ...]:
     """Return the domain's past, present and pending members and slot occupants."""
     return (
-        *(node_id for node_id, _ in charter.founded.shares),
+        *(node_id for node_id, _ in charter.genesis.shares),
         *(join.node_id for join in charter.joined),
         *(node_id for record in charter.retired for node_id, _ in record.added),
         *(slot.node_id for slot in charter.slots if slot.node_id is not None),

@@ -19,7 +19,7 @@ GRADES = ("A", "B", "C")
 
 def count_power(powering: PowerController) -> RackPowerStats | None:
     """Return node and rack power metrics, or None if there is no budget."""
-    if not powering.means.heard.charters and powering.governed is None:
+    if not powering.deps.rack_state.charters and powering.governor is None:
         return None
     status = power_status_of(powering)
     view = status.view
@@ -37,7 +37,7 @@ def count_power(powering: PowerController) -> RackPowerStats | None:
         shares_watts=()
         if view is None
         else tuple(
-            ((ledger_view.currency,), status.cap_watts(ledger_view.own_watts))
+            ((ledger_view.domain_id,), status.cap_watts(ledger_view.own_watts))
             for ledger_view in view.ledgers
         ),
         is_gate_open=status.is_gate_open,
@@ -61,7 +61,7 @@ def count_power(powering: PowerController) -> RackPowerStats | None:
         ),
         stranded_watts=_each(status, lambda config: stranded_watts(status, config)),
         epochs=tuple(
-            ((ledger_view.currency,), ledger_view.epoch.number)
+            ((ledger_view.domain_id,), ledger_view.epoch.number)
             for ledger_view in (() if view is None else view.ledgers)
             if ledger_view.epoch is not None
         ),

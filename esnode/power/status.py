@@ -7,6 +7,7 @@ from collections.abc import Mapping
 from dataclasses import field
 from math import ceil
 
+from cluster._compat import FieldAlias
 from cluster.base.ids import NodeId
 from cluster.base.structs import dataclass
 from cluster.rack.ledger.domain_config import DomainConfig
@@ -117,11 +118,12 @@ class PowerStatus:
     """The meters that this node reads."""
     rack_meter: RackTotal | None = None
     pue: Pue | None = None
+    peer_reports = FieldAlias[Mapping[NodeId, PeerPowerReport]]("mates")
 
     def ledger(self, currency: PowerDomainId) -> LedgerView | None:
         """Return this node's ledger for a power domain."""
         views = () if self.view is None else self.view.ledgers
-        return next((view for view in views if view.currency == currency), None)
+        return next((view for view in views if view.domain_id == currency), None)
 
     def cap_watts(self, dynamic_watts: int | None) -> int | None:
         """Add the floor to a value that is relative to it."""

@@ -58,7 +58,7 @@ def describe_power(known: PowerStatus) -> NodePowerStatus:
         "pue": to_builtins(known.pue),
         "peak_support": {
             node_id.hex(): report.budget_control is not None
-            for node_id, report in known.mates.items()
+            for node_id, report in known.peer_reports.items()
             if _is_fresh(report)
         },
     }
@@ -117,7 +117,7 @@ def describe_domain(known: PowerStatus, currency: PowerDomainId) -> DomainStatus
         "pending_changes": pending,
         "layout_support": {
             node_id.hex(): report.supports_layout_changes
-            for node_id, report in known.mates.items()
+            for node_id, report in known.peer_reports.items()
             if _is_fresh(report)
         },
     }
@@ -127,14 +127,16 @@ def describe_domain(known: PowerStatus, currency: PowerDomainId) -> DomainStatus
 
 def _pending_changes(status: PowerStatus, config: DomainConfig) -> list[dict[str, Any]]:
     acknowledged = {
-        node_id: report.acknowledged_changes for node_id, report in status.mates.items()
+        node_id: report.acknowledged_changes for node_id, report in status.peer_reports.items()
     }
     return [
         {
             "id": change_id,
             "description": change_text(change),
             "waiting_for": [
-                status.mates[node_id].name if node_id in status.mates else node_id.short
+                status.peer_reports[node_id].name
+                if node_id in status.peer_reports
+                else node_id.short
                 for node_id in config.waiting_for(change_id, acknowledged)
             ],
         }
@@ -181,7 +183,7 @@ def grade(known: PowerStatus, charter: DomainConfig) -> EnforcementStatus:
 
 def _metered_watts(status: PowerStatus, config: DomainConfig) -> float | None:
     total = status.rack_meter
-    return total.watts if total and config.currency == f"rack:{status.rack}" else None
+    return total.watts if total and config.domain_id == f"rack:{status.rack}" else None
 
 
 def grade_reason(graded: EnforcementStatus) -> str:
@@ -212,10 +214,10 @@ def stranded_watts(known: PowerStatus, charter: DomainConfig) -> int | None:
 
     Rows add up only within one epoch, so a live member in another epoch makes it unknown.
     """
-    live = {row.node_id: row for row in live_reports(known, charter.currency)}
+    live = {row.node_id: row for row in live_reports(known, charter.domain_id)}
     if not live:
         return None
-    ledger = known.ledger(charter.currency)
+    ledger = known.ledger(charter.domain_id)
     if ledger is not None and ledger.epoch is not None:
         epoch, members = ledger.epoch, ledger.members
     else:
@@ -233,12 +235,12 @@ def stranded_watts(known: PowerStatus, charter: DomainConfig) -> int | None:
 
 def _outside(status: PowerStatus, config: DomainConfig) -> dict[NodeId, PeerPowerReport]:
     """Return this rack's reporting nodes that have no slot, including retired ones."""
-    if config.currency != f"rack:{status.rack}":
+    if config.domain_id != f"rack:{status.rack}":
         return {}
     standing = {slot.node_id: not _is_out(config, slot) for slot in config.slots}
     return {
         node_id: report
-        for node_id, report in status.mates.items()
+        for node_id, report in status.peer_reports.items()
         if not standing.get(node_id, False)
         and report.age_seconds is not None
         and report.age_seconds <= (FRESH_SECONDS if node_id in standing else SILENT_SECONDS)
@@ -291,10 +293,10 @@ def _describe_slot(
         "share_watts": share,
         "cap_watts": slot.floor_watts if is_fixed else cap,
         "draw_watts": whole(report.draw_watts) if report is not None and is_fresh else None,
-        "demand_watts": None if fact is None else slot.floor_watts + fact.row.wants.demand_watts,
-        "minimum_watts": None if fact is None else slot.floor_watts + fact.row.wants.minimum_watts,
-        "priority": None if fact is None else fact.row.wants.priority,
-        "gang": None if fact is None else fact.row.wants.gang or None,
+        "demand_watts": None if fact is None else slot.floor_watts + fact.row.demand.demand_watts,
+        "minimum_watts": None if fact is None else slot.floor_watts + fact.row.demand.minimum_watts,
+        "priority": None if fact is None else fact.row.demand.priority,
+        "gang": None if fact is None else fact.row.demand.gang or None,
         "version": None if fact is None else fact.row.version.sequence or None,
         "epoch": None if fact is None else list(fact.row.epoch),
         "is_behind": slot.name in graded.late,
@@ -325,7 +327,7 @@ def _state(
         if slot.node_id is None:
             return "empty", "declared empty by an operator"
         return "off", "declared powered off by an operator"
-    fact, ledger = _row(status, config, slot.node_id), status.ledger(config.currency)
+    fact, ledger = _row(status, config, slot.node_id), status.ledger(config.domain_id)
     if slot.node_id == status.node_id and ledger is not None and ledger.quarantine:
         return "quarantined", ledger.quarantine
     if fact is None:
@@ -358,7 +360,7 @@ def _closing(
     if ledger is None or not ledger.is_closing or ledger.epoch is None:
         return None
     records = config.closings_of(ledger.epoch)
-    names = {node_id: report.name for node_id, report in status.mates.items()}
+    names = {node_id: report.name for node_id, report in status.peer_reports.items()}
     return {
         "rank": records[-1].rank if records else 0,
         "absent": [names.get(node_id, node_id.short) for node_id in ledger.absent],
@@ -366,11 +368,11 @@ def _closing(
 
 
 def _row(status: PowerStatus, config: DomainConfig, node_id: NodeId | None) -> RowFact | None:
-    return None if node_id is None else status.rows.get((config.currency, node_id))
+    return None if node_id is None else status.rows.get((config.domain_id, node_id))
 
 
 def _peer_report(status: PowerStatus, node_id: NodeId | None) -> PeerPowerReport | None:
-    return None if node_id is None else status.mates.get(node_id)
+    return None if node_id is None else status.peer_reports.get(node_id)
 
 
 def _is_fresh(report: PeerPowerReport) -> bool:

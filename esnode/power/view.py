@@ -11,7 +11,7 @@ from esnode.power.status_rack import grade, stranded_watts
 
 def power_status_of(powering: PowerController) -> PowerStatus:
     """Return a snapshot of the controller's state."""
-    deps, governor, host = powering.means, powering.governed, powering.host
+    deps, governor, host = powering.deps, powering.governor, powering.host
     now = deps.clock()
     view = None if governor is None else governor.power.view(now)
     state, detail = _state(powering, view)
@@ -20,8 +20,8 @@ def power_status_of(powering: PowerController) -> PowerStatus:
         identity = governor.identity
     devices = None if isinstance(powering.hardware, NoPowerHardware) else powering.hardware.devices
     is_found = devices is not None and bool(devices.parts())
-    error = deps.logs.trouble
-    draw = deps.wishes.draw
+    error = deps.ledger_store.error
+    draw = deps.demand_estimator.draw
     return PowerStatus(
         state=state,
         detail=detail,
@@ -41,9 +41,9 @@ def power_status_of(powering: PowerController) -> PowerStatus:
         settle_seen=None if devices is None else devices.draws.settling.seen,
         view=view,
         devices=() if devices is None else _device_facts(powering),
-        charters=deps.heard.charters,
-        rows=deps.heard.rows(now),
-        mates=deps.heard.mates(now),
+        charters=deps.rack_state.charters,
+        rows=deps.rack_state.rows(now),
+        mates=deps.rack_state.peer_reports(now),
         alarms=(*deps.alarms, *(() if error is None else (error,))),
         counts=dict(deps.counts),
         has_disk_trouble=error is not None,
@@ -57,7 +57,7 @@ def rack_power_of(powering: PowerController) -> RackBudgetSummary:
     """Return the budget, stranded power and grade of this node's rack."""
     if powering.host is None:
         return RackBudgetSummary()
-    config = powering.means.heard.charters.get(rack_domain(powering.host))
+    config = powering.deps.rack_state.charters.get(rack_domain(powering.host))
     if config is None:
         return RackBudgetSummary()
     status = power_status_of(powering)
@@ -71,17 +71,17 @@ def rack_power_of(powering: PowerController) -> RackBudgetSummary:
 
 def _state(controller: PowerController, view: PowerView | None) -> tuple[str, str]:
     """Return the node's power state and an explanation."""
-    deps = controller.means
+    deps = controller.deps
     if deps.terms.is_observing:
         return "observing", controller.static_reason
     if controller.static_reason:
         return "static", controller.static_reason
-    if controller.trouble:
-        return "unavailable", controller.trouble
+    if controller.error:
+        return "unavailable", controller.error
     if view is None:
         if controller.host is None and deps.gate.is_governed:
-            if controller.host_trouble:  # failed, not merely starting
-                return "unavailable", f"the cluster service cannot run: {controller.host_trouble}"
+            if controller.host_error:  # failed, not merely starting
+                return "unavailable", f"the cluster service cannot run: {controller.host_error}"
             return "starting", "the cluster service is not running; the last cap stays in place"
         if controller.host is None:
             return "ungoverned", "this node is not in a running cluster"
@@ -96,7 +96,7 @@ def _state(controller: PowerController, view: PowerView | None) -> tuple[str, st
     is_begun = [ledger.epoch is not None and ledger.complied.sequence for ledger in view.ledgers]
     if not (is_begun and all(is_begun)):
         return "starting", "the cap is not set and settled yet"
-    governor, hardware = controller.governed, controller.hardware
+    governor, hardware = controller.governor, controller.hardware
     if governor is not None and not isinstance(hardware, NoPowerHardware):
         lowest = hardware.devices.lowest_watts
         reason = parked_reason(view.actuator, floor_watts=governor.floor_watts, lowest_watts=lowest)
@@ -133,7 +133,7 @@ def _has_static_slot(controller: PowerController) -> bool:
     local_id = None if host is None else host.keys.identity.node_id
     return any(
         slot.is_static and slot.node_id == local_id
-        for config in controller.means.heard.charters.values()
+        for config in controller.deps.rack_state.charters.values()
         for slot in config.slots
     )
 

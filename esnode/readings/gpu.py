@@ -3,6 +3,7 @@
 ``None`` means unavailable; `GpuReading.absent` gives the reason and driver return code per field.
 """
 
+from cluster._compat import FieldAlias
 from cluster.base.structs import dataclass
 from esnode.readings.host import Absence
 
@@ -54,7 +55,7 @@ class GpuInventory:
     parts: tuple["GpuInventory", ...] = ()
     """Inventory of each back end, if several have devices."""
 
-    def told_by(self, uuid: str) -> "GpuInventory":
+    def inventory_of(self, uuid: str) -> "GpuInventory":
         """Return the inventory of the back end that owns the device."""
         return next(
             (part for part in self.parts if any(gpu.uuid == uuid for gpu in part.gpus)), self
@@ -107,6 +108,7 @@ class GpuProcess:
     """``None`` if unknown or the same as the agent's."""
     user: str = ""
     """The uid of its owner; empty when the process is gone or in another pid namespace."""
+    owner = FieldAlias[ProcessOwner | None]("keeper")
 
 
 SW_POWER_CAP = "sw_power_cap"

@@ -54,7 +54,7 @@ class SchedulerDependencies:
             interval_seconds=self.config.scrape_interval,
             source="agent",
         )
-        verdict = await self.executor.judge(
+        verdict = await self.executor.authorize(
             Proposal(
                 feature=feature, rule=rule, target=target, action=action, evidence=(condition,)
             )

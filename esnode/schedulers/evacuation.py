@@ -32,7 +32,7 @@ class Evacuator:
         self._jobs: dict[str, SchedulerJob] = {}
         self._is_drained = False
         self._evictions = deps.evictions or Evictions(
-            deps.monitor.look, deps.peers.has_others, lambda: deps.executor.now
+            deps.monitor.poll, deps.peers.has_others, lambda: deps.executor.now
         )
         self._evictions.backends.append(self)
 

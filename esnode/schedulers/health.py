@@ -29,12 +29,12 @@ class NodeHealth:
     def observe(self, snapshot: Snapshot, drain: str) -> None:
         """Update `conditions` and `headroom`. `drain` is the cause of the present drain."""
         config, monitor, now = self._deps.config, self._deps.monitor, self._deps.executor.now
-        conditions, present = monitor.look(), {gpu.uuid for gpu in snapshot.gpus}
-        decisions = [decision for decision in monitor.heat.cares if decision.gpu in present]
+        conditions, present = monitor.poll(), {gpu.uuid for gpu in snapshot.gpus}
+        decisions = [decision for decision in monitor.heat.decisions if decision.gpu in present]
         hot = {gpu: text for gpu, text in conditions.hot.items() if gpu in present}
         short_seconds = now - (conditions.short_since_seconds or now)
         self.conditions = Conditions(
-            operator_drain=drain_reason_of(monitor.neighbours),
+            operator_drain=drain_reason_of(monitor.peers),
             closed_gate=self._failed_prolog_check()
             if drain == Cause.GATE
             else conditions.closed_gate,
@@ -60,12 +60,12 @@ class NodeHealth:
         power = self._deps.monitor.power
         if power.host is None:
             return None
-        rack, rack_state = rack_domain(power.host), power.means.heard
+        rack, rack_state = rack_domain(power.host), power.deps.rack_state
         if (config := rack_state.charters.get(rack)) is None:
             return None
         spare = [
-            watts_of(report.row.shares, config.version.watts) - report.row.wants.demand_watts
-            for (domain, _), report in rack_state.rows(power.means.clock()).items()
+            watts_of(report.row.shares, config.version.watts) - report.row.demand.demand_watts
+            for (domain, _), report in rack_state.rows(power.deps.clock()).items()
             if domain == rack and report.age_seconds <= REPORT_AGE_SECONDS_MAX
         ]
         return headroom_of(sum(spare), config.budget_watts) if spare else None

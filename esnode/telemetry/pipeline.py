@@ -73,7 +73,7 @@ class TelemetryPipeline:
 
     def tick(self, reading: Reading, *, now: float) -> PipelineResult:
         """Process one reading. `now` is monotonic time."""
-        snapshot = self._fold(reading, now=now)
+        snapshot = self._derive(reading, now=now)
         return PipelineResult(
             snapshot=snapshot,
             changes=(
@@ -83,13 +83,13 @@ class TelemetryPipeline:
             ),
         )
 
-    def _fold(self, reading: Reading, *, now: float) -> Snapshot:
+    def _derive(self, reading: Reading, *, now: float) -> Snapshot:
         self._sequence += 1
         settings = self.settings
-        cpu, cpu_usage = self._host.fold_cpu(reading, now=now)
-        rates = self._host.fold_rates(reading, now=now)
-        gpus = self._gpu.fold(reading, now=now)
-        power = self._power.fold(
+        cpu, cpu_usage = self._host.derive_cpu(reading, now=now)
+        rates = self._host.derive_rates(reading, now=now)
+        gpus = self._gpu.derive(reading, now=now)
+        power = self._power.derive(
             reading,
             cpu_utilization_ratio=cpu_usage.utilization_ratio,
             gpu_watts=total_draw_watts(reading, gpus, now=now),
@@ -97,7 +97,7 @@ class TelemetryPipeline:
             envelope_watts=settings.envelope_watts,
             now=now,
         )
-        app = self._app.fold(
+        app = self._app.derive(
             reading,
             node_energy_joules_total=power.node_energy_joules_total,
             price=settings.price,
@@ -130,8 +130,8 @@ class TelemetryPipeline:
             units=reading.units.fresh(now) if reading.units else None,
             textfile=reading.textfile.fresh(now) if reading.textfile else None,
             clock_reading=reading.clock.fresh(now) if reading.clock else None,
-            clock=self._clock.fold(reading.clock, now=now),
-            work=self._work.fold(reading, power, count_max=settings.work_count, now=now),
+            clock=self._clock.derive(reading.clock, now=now),
+            work=self._work.derive(reading, power, count_max=settings.work_count, now=now),
             gpu_jobs=derive_gpu_jobs(reading, gpus, now=now),
             gpu_inventory=reading.gpu.fresh(now) if reading.gpu else None,
             gpus=gpus,

@@ -128,13 +128,13 @@ class CollectorScheduler:
     ) -> None:
         """Run rounds `before_beat_seconds` before each aligned tick, or from the plan's start."""
         self._clock = clock
-        self._before_beat_seconds = before_beat_seconds
+        self._lead_seconds = before_beat_seconds
         self._crew = crew or WorkerPool()
         self._workers: dict[tuple[str, str], Worker] = {}
         self._sources: dict[tuple[str, str], _Source] = {}
         self._finders: dict[str, _TargetDiscovery] = {}
         self._plan = CollectionPlan()
-        self._begun_at_seconds = 0.0
+        self._started_at_seconds = 0.0
         """Time origin of this plan's rounds."""
 
     async def run(self, plan: CollectionPlan) -> None:
@@ -176,9 +176,9 @@ class CollectorScheduler:
     def _take_up(self, plan: CollectionPlan) -> None:
         """Rebuild the schedule, retaining known targets until the next discovery."""
         self._plan = plan
-        now = self._begun_at_seconds = self._clock()
-        if self._before_beat_seconds is not None:
-            self._begun_at_seconds -= trio.current_time() + self._before_beat_seconds
+        now = self._started_at_seconds = self._clock()
+        if self._lead_seconds is not None:
+            self._started_at_seconds -= trio.current_time() + self._lead_seconds
         before, self._sources = self._sources, {}
         self._finders = {}
         for planned in plan.collectors:
@@ -215,7 +215,7 @@ class CollectorScheduler:
     def _ahead_seconds(self, planned: ScheduledCollector, first: float) -> float:
         """Return a first read's offset from the nearest round; aligned reads save CPU wakeups."""
         interval_seconds = planned.interval_seconds
-        ahead_seconds = (first - self._begun_at_seconds) % interval_seconds
+        ahead_seconds = (first - self._started_at_seconds) % interval_seconds
         is_late = ahead_seconds > interval_seconds / 2
         return ahead_seconds - interval_seconds if is_late else ahead_seconds
 
@@ -250,9 +250,9 @@ class CollectorScheduler:
         await self._crew.run([*calls, *last])
         for planned in self._plan.collectors:
             self._follow(planned)
-        self._look_for_lost()
+        self._schedule_discovery()
 
-    def _look_for_lost(self) -> None:
+    def _schedule_discovery(self) -> None:
         """Schedule discovery when a target fails or recovers, and at each read while it fails."""
         now = self._clock()
         for (name, target), source in self._sources.items():

@@ -44,7 +44,7 @@ class Call:
     def __init__(self, read: Callable[[], object], clock: Clock) -> None:
         self._read = read
         self._clock = clock
-        self.begun_at_seconds: float | None = None
+        self.started_at_seconds: float | None = None
         self.ended_at_seconds: float | None = None
         self.is_done = False
         self.is_dropped = False
@@ -54,7 +54,7 @@ class Call:
 
     def run(self) -> None:
         """Run the call and store its result or exception."""
-        self.begun_at_seconds = self._clock()
+        self.started_at_seconds = self._clock()
         try:
             self.value = self._read()
         except Exception as error:  # isolate collector failures
@@ -71,7 +71,7 @@ class Worker:
         self.sample: Sample[Any] | None = None
         self._clock = clock
         self._call: Call | None = None
-        self._terms: PollTiming | None = None
+        self._timing: PollTiming | None = None
 
     @property
     def is_waiting(self) -> bool:
@@ -86,7 +86,7 @@ class Worker:
 
     def begin(self, read: Callable[[], object], terms: PollTiming) -> Call | None:
         """Create the next call; ``None`` while the previous one is in flight."""
-        self._terms = terms
+        self._timing = terms
         self.harvest(self._clock())
         if self._call is not None:
             return None
@@ -97,7 +97,7 @@ class Worker:
 
     def harvest(self, now: float) -> None:
         """Collect a finished call's result, or mark the source stalled after its deadline."""
-        call, terms = self._call, self._terms
+        call, terms = self._call, self._timing
         if call is None or terms is None:
             return
         if call.is_done:
@@ -106,22 +106,22 @@ class Worker:
         elif call.is_dropped:
             self._call = None
         elif (
-            call.begun_at_seconds is not None
+            call.started_at_seconds is not None
             and self.status.stalled_since_seconds is None
-            and now - call.begun_at_seconds >= terms.deadline_seconds
+            and now - call.started_at_seconds >= terms.deadline_seconds
         ):
             self.status = replace(
                 self.status,
                 state="stalled",
                 reason=f"no response within {terms.deadline_seconds:g} s; the read is still "
                 "pending",
-                stalled_since_seconds=call.begun_at_seconds,
-                last_error_at_seconds=call.begun_at_seconds,
+                stalled_since_seconds=call.started_at_seconds,
+                last_error_at_seconds=call.started_at_seconds,
                 stalls_total=self.status.stalls_total + 1,
             )
 
     def _finish(self, call: Call, terms: PollTiming) -> None:
-        started_at, ended = call.begun_at_seconds or 0.0, call.ended_at_seconds or 0.0
+        started_at, ended = call.started_at_seconds or 0.0, call.ended_at_seconds or 0.0
         changes: dict[str, Any] = {
             "stalled_since_seconds": None,
             "duration_seconds": ended - started_at,

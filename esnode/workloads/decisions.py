@@ -4,6 +4,7 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import field
 from typing import Any, Protocol
 
+from cluster._compat import FieldAlias
 from cluster.base.structs import dataclass
 from esnode.readings.snapshot import Snapshot
 from esnode.workloads.adapters import JobAllocation
@@ -54,11 +55,11 @@ class PreemptionRequest:
     reading_age_seconds: float | None
     """Age of the oldest GPU reading used; None if one is missing."""
 
-    def told(self, leave: "JobActionPermit") -> str:
+    def pending_reason(self, leave: "JobActionPermit") -> str:
         """Return the pending reason shown for the queued job."""
         if leave.ticket:
             return f"preempting {self.victims_shown} ({self.level}, {leave.ticket})"
-        return f"would preempt {self.victims_shown} ({self.level}), but {leave.why_not}"
+        return f"would preempt {self.victims_shown} ({self.level}), but {leave.refusal}"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -68,6 +69,7 @@ class JobActionPermit:
     ticket: str = ""
     """The authorized action's id; empty if denied."""
     why_not: str = ""
+    refusal = FieldAlias[str]("why_not")
 
 
 class PreemptionGuardrails(Protocol):

@@ -4,6 +4,7 @@ import random
 from collections.abc import Awaitable, Callable, Collection
 from dataclasses import field
 
+from cluster._compat import FieldAlias
 from cluster.base.structs import dataclass
 from esnode.power.gate import WorkloadGate
 from esnode.runtime.clock import monotonic_seconds
@@ -51,3 +52,4 @@ class WorkloadDependencies:
     """Called for every job event with its kind, the job and a message."""
     power_shortfall: Callable[[], tuple[int, int] | None] = lambda: None
     """The node's demand and its cap in watts, while the rack budget keeps the cap below demand."""
+    scheduler = FieldAlias[JobScheduler]("placer")

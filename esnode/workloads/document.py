@@ -125,9 +125,9 @@ def describe_jobs(
 def _describe_other(work: ExternalWorkload) -> dict[str, Any]:
     tokens, energy = work.tokens, work.energy_joules
     return {
-        "kind": work.keeper.kind,
-        "name": work.keeper.name,
-        "line": work.keeper.line,
+        "kind": work.owner.kind,
+        "name": work.owner.name,
+        "line": work.owner.line,
         "pids": list(work.pids),
         "gpus": list(work.gpus),
         "memory_bytes": work.memory_bytes,

@@ -6,6 +6,7 @@ A GPU's power and energy are attributed only to a workload that uses it exclusiv
 from collections.abc import Iterable, Mapping
 from dataclasses import field
 
+from cluster._compat import FieldAlias
 from cluster.base.structs import dataclass
 from esnode.readings.gpu import GpuProcess, ProcessOwner
 from esnode.readings.snapshot import GpuState, Snapshot
@@ -33,6 +34,7 @@ class ExternalWorkload:
     """Energy of exclusively used GPUs since the agent first saw the workload."""
     tokens: float | None
     """From the metrics endpoints configured for the workload."""
+    owner = FieldAlias[ProcessOwner]("keeper")
 
 
 @dataclass(slots=True, kw_only=True)
@@ -112,7 +114,7 @@ class ExternalWorkloads:
 
 def _external_owner(process: GpuProcess, *, is_held: bool) -> ProcessOwner | None:
     """Return the process's external owner; None if it may belong to an esnode job."""
-    owner = process.keeper
+    owner = process.owner
     if owner is None:
         name = f"{process.name or 'hidden'} (pid {process.pid})"
         return None if is_held else ProcessOwner(kind="process", name=name)

@@ -22,11 +22,11 @@ class GpuContexts:
             return ""
         with trio.move_on_after(ANSWER_SECONDS):
             return await trio.to_thread.run_sync(
-                self._look, gpus, pids, abandon_on_cancel=True, limiter=self._limiter
+                self._check_gpus, gpus, pids, abandon_on_cancel=True, limiter=self._limiter
             )
         return f"the GPU driver has not answered for {ANSWER_SECONDS:g} s"
 
-    def _look(self, gpus: Collection[str], pids: Collection[int]) -> str:
+    def _check_gpus(self, gpus: Collection[str], pids: Collection[int]) -> str:
         """Check each GPU, skipping lost GPUs because they cannot run anything."""
         driver = self._make_driver()
         try:

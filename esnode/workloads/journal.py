@@ -36,7 +36,7 @@ class JobJournal:
     def __init__(self, state_folder: Path, unix_clock: Callable[[], float]) -> None:
         self.folder = state_folder / FOLDER
         self.path = self.folder / NAME
-        self.book = JobTable()
+        self.table = JobTable()
         """Reflects persisted records only."""
         self._unix_clock = unix_clock
         self._file = RecordLog(self.path, KIND, _ADVICE)
@@ -57,7 +57,7 @@ class JobJournal:
             # A lost record could be an ownership transfer.
             stored = self._file.load(may_lose_records=False)
             records = [decode_record(data) for data in stored.records if data]
-            self.book = JobTable(records)
+            self.table = JobTable(records)
         except OSError as error:
             raise JournalUnusable(f"{self.folder}: {error.strerror}") from None
         except StorageError as error:
@@ -83,19 +83,19 @@ class JobJournal:
         async with self._turn:
             records = make()
             for record in records:
-                self.book.check(record)
+                self.table.check(record)
             with trio.CancelScope(shield=True):
                 data = list(map(encode_record, records))
                 await trio.to_thread.run_sync(self._file.append, data)
             for record in records:
-                self.book.apply(record)
+                self.table.apply(record)
             self._records_count += len(records)
-            if self._records_count > COMPACT_RECORDS + 2 * len(self.book):
+            if self._records_count > COMPACT_RECORDS + 2 * len(self.table):
                 await self._compact()
 
     async def _compact(self) -> None:
         """Rewrite the journal with one record per job; a failed write leaves it unchanged."""
-        summed = self.book.sum_up(self._unix_clock())
+        summed = self.table.sum_up(self._unix_clock())
         data = list(map(encode_record, summed))
         with contextlib.suppress(StorageError), trio.CancelScope(shield=True):
             await trio.to_thread.run_sync(self._file.replace, data)

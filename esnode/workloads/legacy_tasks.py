@@ -72,7 +72,7 @@ class Tasks:
             if task.id not in self._pending and len(self._pending) >= PENDING_MAX:
                 raise TaskRefused(f"the limit of {PENDING_MAX} pending tasks is reached")
             self._pending[task.id] = task
-        self._keep(result.devices)
+        self._store_devices(result.devices)
         return result
 
     def _try_pending(self, snapshot: Snapshot | None, *, is_thermal_on: bool) -> None:
@@ -80,9 +80,9 @@ class Tasks:
             result = submit(task, self.devices(snapshot), is_thermal_on=is_thermal_on)
             if result.assigned_device is not None:
                 del self._pending[task.id]
-                self._keep(result.devices)
+                self._store_devices(result.devices)
 
-    def _keep(self, devices: Iterable[Device]) -> None:
+    def _store_devices(self, devices: Iterable[Device]) -> None:
         for device in devices:
             if device.id in self._devices:
                 self._devices[device.id] = device

@@ -50,7 +50,7 @@ class LocalProcesses:
 
     def _use(self, groups: cgroups.Cgroups) -> None:
         self.groups = groups
-        self._remains = LeftoverProcesses(self._folder, groups)
+        self._leftovers = LeftoverProcesses(self._folder, groups)
 
     def prepare(self) -> None:
         """Detect cgroup support and create the parent cgroups."""
@@ -231,20 +231,20 @@ class LocalProcesses:
 
     def kill(self, job: Job) -> None:
         """Kill all of the job's processes."""
-        self._remains.kill(_runs(job))
+        self._leftovers.kill(_runs(job))
 
     def why_not_dead(self, job: Job) -> str:
         """Describe the job's remaining processes; empty once all are confirmed gone."""
-        return self._remains.why_not_dead(_runs(job))
+        return self._leftovers.why_not_dead(_runs(job))
 
     def sweep(self, owned: Mapping[JobId, int]) -> tuple[str, ...]:
         """Kill job epochs that this node does not own; return a message for each."""
-        return self._remains.sweep(owned)
+        return self._leftovers.sweep(owned)
 
     def clean(self, job: Job) -> None:
         """Release an ended attempt's resources, keeping its logs and working directory."""
         self._checkpointers.pop((job.id, job.attempt), None)
-        self._remains.clean(_runs(job))
+        self._leftovers.clean(_runs(job))
 
 
 def _why_exit_not_persisted(folder: Path, state: launch.SupervisorState) -> str:

@@ -27,8 +27,14 @@ from esnode.workloads.preemption import (
     why_not_preempted,
     with_preemptible_gpus,
 )
-from esnode.workloads.scheduler.decide import Decision, Placed, Preempt, decide, explain_places
-from esnode.workloads.scheduler.decide import Waiting as NoPlace
+from esnode.workloads.scheduler.decide import (
+    Decision,
+    Placed,
+    Preempt,
+    Waiting,
+    decide,
+    explain_places,
+)
 from esnode.workloads.scheduler.filters import fit, gpu_refusal, reserve_free_resources
 from esnode.workloads.scheduler.machine import RISKY_SCORE, GpuCapacity, NodeCapacity, release
 from esnode.workloads.scheduler.packing import level_of
@@ -119,7 +125,7 @@ class LocalScheduler:
                 case Placed():
                     self._room_for.pop(job_id, None)
                     starts.append(self._chosen(decision, machine, snapshot))
-                case NoPlace():
+                case Waiting():
                     waits[job_id] = decision.lines + why_not_preempted(
                         priorities[job_id], machine, book, history, self.policy, now, why_off
                     )
@@ -208,7 +214,7 @@ class LocalScheduler:
                 case Placed() if decision.job == job.id:
                     self.kept[job.id] = replace(job, phase=Phase.RUNNING, gpus=decision.gpus)
                     return ()
-                case NoPlace() if decision.job == job.id:
+                case Waiting() if decision.job == job.id:
                     return decision.lines
                 case _:
                     pass
@@ -293,8 +299,8 @@ def _reserved_ahead_of(
     for decision in decisions:
         if decision.job == job:
             of = {request.job: request for request in needs}
-            return [of[other] for other in reserved] if isinstance(decision, NoPlace) else []
-        if isinstance(decision, NoPlace) and decision.kept_on:
+            return [of[other] for other in reserved] if isinstance(decision, Waiting) else []
+        if isinstance(decision, Waiting) and decision.kept_on:
             reserved.append(decision.job)
     return []
 

@@ -185,7 +185,7 @@ def _foreign(gpu: GpuState) -> str:
     if processes:
         first = processes[0]
         more = f" and {len(processes) - 1} more" if len(processes) > 1 else ""
-        of = ", which is not an esnode job" if first.keeper is None else f" of {first.keeper.line}"
+        of = ", which is not an esnode job" if first.owner is None else f" of {first.owner.line}"
         return f"{first.name or 'a hidden process'} (pid {first.pid}){more}{of}"
     return "processes that the agent cannot see" if reading.process_count else ""
 

@@ -48,8 +48,8 @@ class WorkloadManager:
     """The workload manager of one node."""
 
     def __init__(self, means: WorkloadDependencies) -> None:
-        self.means = means
-        self.trouble = "the job journal is not loaded yet"
+        self.deps = means
+        self.error = "the job journal is not loaded yet"
         """Why jobs cannot be accepted or started; empty if healthy."""
         self.notes: list[str] = []
         self.turns: Counter[str] = Counter()
@@ -60,7 +60,7 @@ class WorkloadManager:
         self.snapshot: Snapshot | None = None
         self.tasks = Tasks()
         """Tasks of the legacy orchestrator API."""
-        self.begun = trio.Event()
+        self.started = trio.Event()
         """Set once the journal is loaded and running jobs are adopted."""
         self._nursery: trio.Nursery | None = None
         self._woken = trio.Event()
@@ -68,26 +68,26 @@ class WorkloadManager:
         self._has_new_jobs = False
 
     @property
-    def book(self) -> JobTable:
+    def job_table(self) -> JobTable:
         """The persisted state of all jobs."""
-        return self.means.journal.book
+        return self.deps.journal.table
 
     @property
     def is_any_held(self) -> bool:
         """Whether this node has any queued or running job."""
-        return bool(self.book.held(*HELD))
+        return bool(self.job_table.held(*HELD))
 
     async def run(self) -> None:
         """Manage jobs until cancelled; running jobs outlive the call."""
-        deps = self.means
+        deps = self.deps
         await self._begin()
         async with trio.open_nursery() as nursery:
             self._nursery = nursery
             for job in self._live():
                 log.info("job_adopted", job=job.id, name=job.name)
                 self._tend(job, None, await load_usage(self.folder_of(job.id)))
-            self.trouble = ""
-            self.begun.set()
+            self.error = ""
+            self.started.set()
             nursery.start_soon(run_retention, deps.journal, deps.unix_clock, self.tenders)
             nursery.start_soon(persist_usage, deps.meter, self._live, self.folder_of)
             while True:
@@ -97,7 +97,7 @@ class WorkloadManager:
                 except Exception as fault:  # keep monitoring running jobs
                     log.exception("jobs_not_placed")
                     reason = f"internal scheduler error: {type(fault).__name__}"
-                    self.waits = {job.id: (reason,) for job in self.book.held(Phase.QUEUED)}
+                    self.waits = {job.id: (reason,) for job in self.job_table.held(Phase.QUEUED)}
                     await trio.sleep(READ_AGAIN_SECONDS)
                 passed, self._passed = self._passed, trio.Event()
                 passed.set()
@@ -114,12 +114,12 @@ class WorkloadManager:
 
     async def _begin(self) -> None:
         """Load the journal and kill processes of jobs that this node does not own."""
-        note = await self._insist(self.means.journal.load)
+        note = await self._insist(self.deps.journal.load)
         if note:
             log.warning("jobs_note", detail=note)
-        await trio.to_thread.run_sync(self.means.adapter.prepare)
-        owned = {job.id: job.epoch for job in self.book if job.is_held}
-        for line in await self._insist(partial(self.means.adapter.sweep, owned)):
+        await trio.to_thread.run_sync(self.deps.adapter.prepare)
+        owned = {job.id: job.epoch for job in self.job_table if job.is_held}
+        for line in await self._insist(partial(self.deps.adapter.sweep, owned)):
             log.warning("jobs_note", detail=line)
 
     async def _insist(self, call: Callable[[], T]) -> T:
@@ -128,16 +128,16 @@ class WorkloadManager:
             try:
                 return await trio.to_thread.run_sync(call)
             except (JournalUnusable, OSError) as unusable:
-                if self.trouble != str(unusable):
+                if self.error != str(unusable):
                     log.error("jobs_unusable", detail=str(unusable))
-                self.trouble = str(unusable)
+                self.error = str(unusable)
                 await trio.sleep(READ_AGAIN_SECONDS)
 
     def tick(self, snapshot: Snapshot) -> None:
         """Update usage accounting from a telemetry snapshot."""
         self.snapshot = snapshot
         live = self._live()
-        self.means.meter.take(snapshot, live)
+        self.deps.meter.take(snapshot, live)
         self.others.take(snapshot, live)
 
     def wake(self) -> None:
@@ -150,17 +150,17 @@ class WorkloadManager:
 
     def views(self) -> tuple[JobView, ...]:
         """Return all jobs with their runtime status, oldest first."""
-        return tuple(map(self._view, self.book))
+        return tuple(map(self._view, self.job_table))
 
     def _view(self, job: Job) -> JobView:
-        runner, meter = self.tenders.get(job.id), self.means.meter
+        runner, meter = self.tenders.get(job.id), self.deps.meter
         use = meter.use_of(job)
         saving = (runner.waiting_for,) if runner is not None and runner.waiting_for else ()
         return JobView(
             job=job,
             seen=None if runner is None else runner.seen,
             stage="" if runner is None else runner.stage,
-            trouble="" if runner is None else runner.trouble,
+            trouble="" if runner is None else runner.error,
             waits=saving or self.waits.get(job.id, ()),
             power_watts=meter.power_watts_of(job),
             run_energy_joules=use.energy_joules,
@@ -170,16 +170,16 @@ class WorkloadManager:
 
     def folder_of(self, job_id: JobId) -> Path:
         """Return the job's state directory."""
-        return self.means.journal.folder / job_id
+        return self.deps.journal.folder / job_id
 
     def _live(self) -> tuple[Job, ...]:
-        return self.book.held(Phase.RUNNING, Phase.STOPPING)
+        return self.job_table.held(Phase.RUNNING, Phase.STOPPING)
 
     async def submit(self, spec: JobSpec, owner: Owner, job_id: JobId | None = None) -> Job:
         """Persist and queue a job; idempotent per job id. Raises `JobRefused`."""
-        now = self.means.unix_clock()
-        job_id = job_id or make_job_id(now, self.means.rng)
-        known = self.book.get(job_id)
+        now = self.deps.unix_clock()
+        job_id = job_id or make_job_id(now, self.deps.rng)
+        known = self.job_table.get(job_id)
         if known is not None:
             return _same(known, spec, owner)
         await self._check_usable()
@@ -195,7 +195,7 @@ class WorkloadManager:
             waits_since_unix_seconds=now,
         )
         try:
-            await self.means.journal.add(submitted)
+            await self.deps.journal.add(submitted)
         except StorageError as failed:
             raise JobRefused(f"job not submitted: {failed}") from None
         except InvalidJobTransition:
@@ -215,7 +215,7 @@ class WorkloadManager:
 
     def find(self, job_id: JobId) -> Job:
         """Return a job by id. Raises `JobRefused` if it is unknown."""
-        job = self.book.get(job_id)
+        job = self.job_table.get(job_id)
         if job is None:
             raise JobRefused(f"no job {job_id} on this node", is_unknown=True)
         return job
@@ -241,9 +241,9 @@ class WorkloadManager:
             to_node=to_node,
             decision=decision,
         )
-        now = self.means.unix_clock()
+        now = self.deps.unix_clock()
         try:
-            await self.means.journal.add_made(lambda: [stop_record(self.find(job_id), order, now)])
+            await self.deps.journal.add_made(lambda: [stop_record(self.find(job_id), order, now)])
         except StorageError as failed:
             runner, job = self.tenders.get(job_id), self.find(job_id)
             record = stop_record(job, order, now)
@@ -266,9 +266,9 @@ class WorkloadManager:
             JobRefused: the job cannot be resumed.
         """
         await self._check_usable()
-        now = self.means.unix_clock()
+        now = self.deps.unix_clock()
         try:
-            await self.means.journal.add_made(
+            await self.deps.journal.add_made(
                 lambda: [resume_record(self.find(job_id), by, now, may_restart=may_restart)]
             )
         except StorageError as failed:
@@ -280,21 +280,21 @@ class WorkloadManager:
 
     async def _check_usable(self) -> None:
         with trio.move_on_after(2 * DECIDE_SECONDS):  # the agent may still be starting
-            await self.begun.wait()
-        if self.trouble:
-            raise JobRefused(f"jobs cannot be submitted or changed: {self.trouble}")
+            await self.started.wait()
+        if self.error:
+            raise JobRefused(f"jobs cannot be submitted or changed: {self.error}")
 
     async def _decide(self) -> None:
-        now = self.means.unix_clock()
-        queued = self.book.held(Phase.QUEUED)
+        now = self.deps.unix_clock()
+        queued = self.job_table.held(Phase.QUEUED)
         if not queued:
             self.waits = {}
             return
-        if not self.means.gate.is_open:
-            reason = f"job starts are blocked on the node: {self.means.gate.reason}"
+        if not self.deps.gate.is_open:
+            reason = f"job starts are blocked on the node: {self.deps.gate.reason}"
             self.waits = {job.id: (reason,) for job in queued}
             return
-        decided = self.means.placer.decide(self.book, self.snapshot, now)
+        decided = self.deps.scheduler.decide(self.job_table, self.snapshot, now)
         self.waits = dict(decided.waits)
         for request in decided.rooms:
             await self._make_room(request)
@@ -302,15 +302,15 @@ class WorkloadManager:
             await self._start(chosen)
 
     async def _make_room(self, request: PreemptionRequest) -> None:
-        deps, waiting = self.means, self.book.get(request.for_job)
+        deps, waiting = self.deps, self.job_table.get(request.for_job)
         if waiting is None or waiting.phase is not Phase.QUEUED:
             return
-        permit = await deps.room_rules.ask(request, self.book, self.pids_of)
+        permit = await deps.room_rules.ask(request, self.job_table, self.pids_of)
         lines = self.waits.get(request.for_job, ())
-        self.waits = {**self.waits, request.for_job: (*lines, request.told(permit))}
+        self.waits = {**self.waits, request.for_job: (*lines, request.pending_reason(permit))}
         if not permit.ticket:
             return
-        deps.placer.made_room(request, deps.unix_clock())
+        deps.scheduler.made_room(request, deps.unix_clock())
         for target in request.makings:
             try:
                 await self.stop(
@@ -321,7 +321,7 @@ class WorkloadManager:
             except JobRefused as refused:
                 log.warning("job_keeps_its_place", job=target.job, detail=str(refused))
         assert self._nursery is not None
-        self._nursery.start_soon(deps.room_rules.follow, permit.ticket, request, self.book)
+        self._nursery.start_soon(deps.room_rules.follow, permit.ticket, request, self.job_table)
 
     def pids_of(self, job_id: JobId) -> tuple[int, ...]:
         """Return the job's pids from the last poll."""
@@ -334,19 +334,19 @@ class WorkloadManager:
         return None if runner is None else runner.saved_unix_seconds
 
     async def _start(self, chosen: ScheduledStart) -> None:
-        job = self.book.get(chosen.job)
+        job = self.job_table.get(chosen.job)
         if job is None or job.id in self.tenders:
             return  # its last run is still being cleaned up: the next pass starts it
         starting = Starting(
             job=job.id,
             epoch=job.epoch,
-            at_unix_seconds=self.means.unix_clock(),
+            at_unix_seconds=self.deps.unix_clock(),
             attempt=job.attempt + 1,
             gpus=chosen.given.gpus,
             boot_id=chosen.given.boot_id,
         )
         try:
-            await self.means.journal.add(starting)
+            await self.deps.journal.add(starting)
         except InvalidJobTransition:
             return  # stopped or migrated since it was scheduled
         except StorageError as failed:
@@ -360,7 +360,7 @@ class WorkloadManager:
         self, job: Job, allocation: JobAllocation | None, stored_usage: dict[str, Any] | None
     ) -> None:
         assert self._nursery is not None
-        deps = self.means
+        deps = self.deps
         runner = JobRunner(
             RunnerDependencies(
                 journal=deps.journal,
@@ -384,8 +384,8 @@ class WorkloadManager:
         job = runner.job
         if self.tenders.get(job.id) is runner:
             del self.tenders[job.id]
-        self.means.meter.end(job)
-        self.means.placer.freed(runner.gpus, self.means.unix_clock())
+        self.deps.meter.end(job)
+        self.deps.scheduler.freed(runner.gpus, self.deps.unix_clock())
         self.others.left(runner.gpus)
         if job.phase is not Phase.GONE:  # otherwise the reclaim already emitted an event
             kind = "ended" if job.phase is Phase.ENDED else "queued again"
@@ -396,7 +396,7 @@ class WorkloadManager:
         log.info("job_" + kind.replace(" ", "_"), job=job.id, name=job.name, detail=line)
         is_over = job.phase is Phase.ENDED and job.result is not None
         self.turns[str(job.result) if is_over else kind] += 1
-        self.means.tell(kind, job, line)
+        self.deps.tell(kind, job, line)
 
 
 def _same(job: Job, spec: JobSpec, owner: Owner) -> Job:

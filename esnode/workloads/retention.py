@@ -88,12 +88,12 @@ async def run_retention(
     stored = clock = await trio.to_thread.run_sync(_read, path, now, abandon_on_cancel=True)
     while True:
         await trio.sleep(POLL_SECONDS)
-        clock = clock.at(unix_clock(), [job.id for job in journal.book if _is_over(job)])
+        clock = clock.at(unix_clock(), [job.id for job in journal.table if _is_over(job)])
         if abs(clock.last_unix_seconds - stored.last_unix_seconds) > KEEP_SECONDS:
             stored = clock
             await trio.to_thread.run_sync(_write, path, clock, abandon_on_cancel=True)
         records = [
-            record for record in expiry_records(journal.book, clock) if record.job not in busy
+            record for record in expiry_records(journal.table, clock) if record.job not in busy
         ]
         if records:
             with contextlib.suppress(StorageError, InvalidJobTransition):  # retried next pass

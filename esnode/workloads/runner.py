@@ -81,17 +81,17 @@ class JobRunner:
         self._id = job
         self._woken = trio.Event()
         self._limiter = trio.CapacityLimiter(1)
-        self.gpus = means.journal.book.gpus_of(job)
+        self.gpus = means.journal.table.gpus_of(job)
         """The attempt's GPUs; the job record drops them on requeue."""
         self._stopping: trio.CancelScope | None = None
         self._stopping_for: StopPurpose | None = None
-        self._unkept: StopRequested | None = None
+        self._unpersisted_stop: StopRequested | None = None
         """A stop request that could not be persisted; it is executed now and written at exit."""
         self._why_unkept = ""
         self.seen: AttemptStatus | None = None
         self._pids: tuple[int, ...] = ()
         """The last observed pids, to check for leftover GPU contexts."""
-        self.trouble = ""
+        self.error = ""
         """Why the job cannot be stopped or its exit cannot be persisted."""
         self._has_saved = True
         self._saved_at_seconds = -SAVED_JUST_NOW_SECONDS
@@ -106,14 +106,14 @@ class JobRunner:
     @property
     def job(self) -> Job:
         """The job's persisted state."""
-        job = self._deps.journal.book.get(self._id)
+        job = self._deps.journal.table.get(self._id)
         assert job is not None
         return job
 
     @property
     def _stop(self) -> StopRequested | None:
         """The latest stop request, persisted or not."""
-        record, unkept = self.job.stop, self._unkept
+        record, unkept = self.job.stop, self._unpersisted_stop
         if record is None or unkept is None:
             return record or unkept
         return max(record, unkept, key=lambda record: record.at_unix_seconds)
@@ -130,8 +130,8 @@ class JobRunner:
         """
         if not isinstance(order, StopRequested) or order.purpose not in TERMINAL_PURPOSES:
             return False
-        self._unkept, self.stage = order, "stopping"
-        self._why_unkept = self.trouble = f"the stop request is not persisted yet: {why}"
+        self._unpersisted_stop, self.stage = order, "stopping"
+        self._why_unkept = self.error = f"the stop request is not persisted yet: {why}"
         self.wake()
         return True
 
@@ -152,7 +152,7 @@ class JobRunner:
                 return
             except Exception as fault:  # one job's failure must not affect the others
                 log.exception("job_not_tended", job=self._id)
-                self.trouble = f"internal agent error ({type(fault).__name__}); retrying"
+                self.error = f"internal agent error ({type(fault).__name__}); retrying"
             given, self._stopping, self._stopping_for = None, None, None
             await trio.sleep(FAULT_SECONDS)
 
@@ -163,7 +163,7 @@ class JobRunner:
                 nursery.start_soon(self._follow_saves)
                 end = await self._watch(nursery)
                 nursery.cancel_scope.cancel()
-        await self._keep(end)
+        await self._persist(end)
 
     async def _start(self, allocation: JobAllocation) -> AttemptEnd | None:
         try:
@@ -184,7 +184,7 @@ class JobRunner:
         started_at = trio.current_time()
         while True:
             self._woken = trio.Event()
-            end = await self._look()
+            end = await self._poll()
             if end is not None:
                 return end
             if not self.job.is_live:  # another node owns the job; keep killing it
@@ -200,7 +200,7 @@ class JobRunner:
             with trio.move_on_after(FAST_POLL_SECONDS if stop else max(pause, FAST_POLL_SECONDS)):
                 await self._woken.wait()
 
-    async def _look(self) -> AttemptEnd | None:
+    async def _poll(self) -> AttemptEnd | None:
         """Return the attempt's end; None while it runs or its exit is unconfirmed."""
         job = self.job
         status = await self._ask(lambda: self._deps.adapter.look(job))
@@ -209,13 +209,13 @@ class JobRunner:
             return await self._proved(_end_of(status))
         if status.is_supervised:
             unsaved = "" if self._has_saved else "no checkpoint within checkpoint.timeout"
-            self.trouble = status.trouble or self._why_unkept or unsaved
+            self.error = status.trouble or self._why_unkept or unsaved
             return None
         is_new_boot = self._deps.read_boot_id() != job.boot_id
         if not is_new_boot:
             await self._ask(lambda: self._deps.adapter.kill(job))
         left = await self._ask(lambda: self._deps.adapter.why_not_dead(job))
-        self.trouble = f"cannot kill the job: {left}" if left else ""
+        self.error = f"cannot kill the job: {left}" if left else ""
         if left:
             return None
         if status.end:
@@ -228,7 +228,7 @@ class JobRunner:
     async def _proved(self, end: AttemptEnd) -> AttemptEnd | None:
         """Return `end` once the driver has released the job's GPU contexts."""
         left = await self._deps.why_left_on_gpus(self.job.gpus, self._pids)
-        self.trouble = f"the job has not released its GPUs: {left}" if left else ""
+        self.error = f"the job has not released its GPUs: {left}" if left else ""
         return None if left else end
 
     async def _end_it(self, purpose: StopPurpose, scope: trio.CancelScope) -> None:
@@ -282,7 +282,7 @@ class JobRunner:
             )
             await trio.sleep(FOLLOW_SAVES_SECONDS)
 
-    async def _keep(self, end: AttemptEnd) -> None:
+    async def _persist(self, end: AttemptEnd) -> None:
         """Persist the exit, retrying until that succeeds, then clean up."""
         use = self._deps.use_of(self.job)
         end = replace(
@@ -301,12 +301,12 @@ class JobRunner:
                 )
                 break
             except StorageError as failed:
-                self.trouble = f"the job's exit is not persisted yet: {failed}"
+                self.error = f"the job's exit is not persisted yet: {failed}"
                 await trio.sleep(RETRY_SECONDS)
             except InvalidJobTransition as contradicted:
                 if not self.job.is_live:
                     break  # already persisted
-                self.trouble = f"the job's exit is not persisted yet: {contradicted}"
+                self.error = f"the job's exit is not persisted yet: {contradicted}"
                 await trio.sleep(RETRY_SECONDS)
         await self._ask(lambda: self._deps.adapter.clean(self.job))
 

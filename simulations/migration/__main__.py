@@ -69,21 +69,21 @@ def play(
         chaos.play()
     except Exception as error:
         what = describe_exception(error)
-        chaos.witness.violations.append(
+        chaos.checker.violations.append(
             Violation(at_seconds=chaos.world.now, node="all", what=what)
         )
     return Report(
         scenario="migration",
         nodes=nodes,
         seed=seed,
-        violations=tuple(chaos.witness.violations),
-        violations_total=len(chaos.witness.violations),
+        violations=tuple(chaos.checker.violations),
+        violations_total=len(chaos.checker.violations),
         trace_digest=chaos.world.trace_digest,
         virtual_seconds=chaos.world.now,
         wall_seconds=monotonic_seconds() - started_at,
         figures={
             **chaos.figures,
-            "starts": chaos.witness.starts_total,
+            "starts": chaos.checker.starts_total,
             "events": chaos.events_total,
         },
     )
@@ -102,7 +102,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
         return USAGE
     match options.what:
         case "storm":
-            return _storm(options)
+            return _run_chaos(options)
         case "mistakes":
             return _mistakes(options)
         case "explore":
@@ -140,7 +140,7 @@ def _parser() -> argparse.ArgumentParser:
     return parser
 
 
-def _storm(options: argparse.Namespace) -> int:
+def _run_chaos(options: argparse.Namespace) -> int:
     broken = 0
     totals: dict[str, int] = {}
     seeds = range(options.seed, options.seed + options.seeds)

@@ -121,7 +121,7 @@ class MigrationModel:
                     yield "arrive-unwelcome", self.places[sent.to], number
 
     def _own(self, state: MigrationModelState, index: int, node: MigrationNode) -> Iterator[Event]:
-        job = node.book.get(JOB)
+        job = node.job_table.get(JOB)
         moves = self.plan.moves
         if state.moves_begun < len(moves) and moves[state.moves_begun][0] == index:
             is_free = not node.is_leaving(JOB)
@@ -142,7 +142,7 @@ class MigrationModel:
             yield "crash", index, 0
         if state.reboots:
             yield "reboot", index, 0
-        if state.waits and (node.trips or node.arrivals.places):
+        if state.waits and (node.migrations or node.arrivals.places):
             yield "wait", index, 0
 
     def _running(self, index: int, node: MigrationNode, job: Job) -> Iterator[Event]:
@@ -179,7 +179,9 @@ class MigrationModel:
                 spent = {f"{what}es" if what == "crash" else "reboots": 0}
                 spent = {name: getattr(state, name) - 1 for name in spent}
             case "wait":
-                due = [migration.departure._late_at or 0.0 for migration in node.trips.values()]
+                due = [
+                    migration.departure._late_at or 0.0 for migration in node.migrations.values()
+                ]
                 due += [reservation.until_seconds for reservation in node.arrivals.places.values()]
                 node.pass_time(max(due, default=0.0))
                 spent["waits"] = state.waits - 1
@@ -251,7 +253,7 @@ class MigrationModel:
         running = [index for index, node in enumerate(state.nodes) if JOB in node.processes]
         if len(running) > 1:
             return f"the job runs on nodes {running} at once"
-        jobs = [node.book.get(JOB) for node in state.nodes]
+        jobs = [node.job_table.get(JOB) for node in state.nodes]
         holders = [index for index, job in enumerate(jobs) if job is not None and job.phase in HELD]
         if len(holders) > 1:
             return f"nodes {holders} hold the ownership token at once"
@@ -286,31 +288,33 @@ class MigrationModel:
 def _writes(node: MigrationNode) -> list[int]:
     """Return the migrations with a pending write; 0 denotes a reply's write."""
     writing = [
-        migration.number for migration in node.trips.values() if migration.writing is not None
+        migration.number for migration in node.migrations.values() if migration.writing is not None
     ]
     return [*writing, 0] if node.answering is not None else writing
 
 
 def _message_key(sent: SentMessage) -> bytes:
-    return b"".join((sent.sender, sent.to, bytes([sent.trip]), encode_message(sent.message)))
+    return b"".join(
+        (sent.sender, sent.to, bytes([sent.migration_id]), encode_message(sent.message))
+    )
 
 
 def _node_fingerprint(node: MigrationNode) -> bytes:
     """Hash a node's state, omitting start counts and times, which affect no decision."""
-    job, answering = node.book.get(JOB), node.answering
+    job, answering = node.job_table.get(JOB), node.answering
     seen: list[object] = [node.folders, node.staged, node.processes, node.is_up, node.trips_total]
     seen += [
-        (reservation.epoch, reservation.giver) for reservation in node.arrivals.places.values()
+        (reservation.epoch, reservation.source) for reservation in node.arrivals.places.values()
     ]
     if job is not None:
         seen += [job.phase, job.epoch, job.came_epoch, job.from_node, job.to_node, job.is_settled]
         seen += [job.right, job.data_digest, job.stop is None]
-    for migration in node.trips.values():
+    for migration in node.migrations.values():
         departure, writing = migration.departure, migration.writing
         seen += [migration.number, departure.step, departure._ends_as, migration.is_stopping]
         seen += [None if writing is None else writing.kind, departure._late_at is None]
     if answering is not None:
-        seen += [answering.trip, answering.record.kind, answering.record.epoch]
+        seen += [answering.migration_id, answering.record.kind, answering.record.epoch]
     return hashlib.blake2b(repr(seen).encode(), digest_size=16).digest()
 
 

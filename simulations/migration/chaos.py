@@ -2,6 +2,7 @@
 
 from dataclasses import field
 
+from cluster._compat import FieldAlias
 from cluster.base.ids import NodeId
 from cluster.base.signatures import KeyedHashKeyring
 from cluster.base.structs import dataclass
@@ -72,10 +73,11 @@ class MigrationHost:
     """Migrations with a write in flight; 0 denotes a reply's write."""
     is_cleared: bool = True
     """Whether the node has learned of reclaims issued while it was off."""
+    incarnation = FieldAlias[int]("life")
 
     def free_gpus(self) -> int:
         """Count GPUs that are neither in use nor reserved."""
-        live = [job for job in self.node.book if job.is_live]
+        live = [job for job in self.node.job_table if job.is_live]
         return self.gpu_count - len(live) - len(self.kept)
 
 
@@ -92,18 +94,18 @@ class MigrationChaos:
     ) -> None:
         """Pass `make` to substitute a mutant node class."""
         self.world = World(seed)
-        self.weather = weather
-        self.witness = MigrationChecker()
+        self.fault_rates = weather
+        self.checker = MigrationChecker()
         self.figures: dict[str, int] = dict.fromkeys(
             ("moves_begun", "moves_done", "crashes", "reboots", "deaths", "refusals", "reclaims"), 0
         )
-        self.decrees: dict[JobId, SimulatedReclaim] = {}
+        self.reclaims: dict[JobId, SimulatedReclaim] = {}
         self.network = Network(self.world.chance("network"))
         self.network.change(loss_ratio=weather.loss_ratio, duplicate_ratio=weather.duplicate_ratio)
         self._chance = self.world.chance("story")
         keys = self.world.chance("keys")
         keyring = KeyedHashKeyring()
-        self.places: dict[NodeId, MigrationHost] = {}
+        self.hosts: dict[NodeId, MigrationHost] = {}
         for number in range(nodes):
             signer = keyring.new_signer(keys.randbytes)
             node = make(id=NodeId.of_public_key(signer.public_key), signer=signer)
@@ -112,31 +114,31 @@ class MigrationChaos:
                 node=node, address=address, gpu_count=self._chance.choice((1, 2, 2, 4))
             )
             node.judgement = self._judgement(host)
-            self.places[node.id] = host
+            self.hosts[node.id] = host
         self.events_total = 0
-        self._nodes = [host.node for host in self.places.values()]
+        self._nodes = [host.node for host in self.hosts.values()]
         self._is_storming = True
 
     def play(self) -> None:
         """Run the fault phase, then the recovery phase."""
         chance = self._chance
-        for host in self.places.values():
+        for host in self.hosts.values():
             for _ in range(chance.randint(1, host.gpu_count)):
                 job = make_job_id(1.8e9 + self.world.now, chance)
                 host.node.submit(job, SPEC)
             self.world.after(chance.random() * TICK_SECONDS, self._tick, host)
-        self.world.run_until(self.weather.storm_seconds, self._look)
+        self.world.run_until(self.fault_rates.storm_seconds, self._check_invariants)
         self._is_storming = False
         self.network.heal()
         self.network.change(loss_ratio=0.0, duplicate_ratio=0.0)
-        self.world.run_until(self.world.now + HEAL_SECONDS, self._look)
+        self.world.run_until(self.world.now + HEAL_SECONDS, self._check_invariants)
         self._reclaim_all()
-        self.world.run_until(self.world.now + HEAL_SECONDS, self._look)
-        self.witness.judge_end(self.world.now, self._nodes)
+        self.world.run_until(self.world.now + HEAL_SECONDS, self._check_invariants)
+        self.checker.check_final_state(self.world.now, self._nodes)
 
-    def _look(self) -> bool:
+    def _check_invariants(self) -> bool:
         self.events_total += 1
-        self.witness.look(self.world.now, self._nodes)
+        self.checker.check_processes(self.world.now, self._nodes)
         return False
 
     def _tick(self, host: MigrationHost) -> None:
@@ -154,18 +156,18 @@ class MigrationChaos:
         if self._is_storming:
             self._misfortune(host)
         self._settle(host)
-        self.witness.look_at_disks(self.world.now, self._nodes)
+        self.checker.check_journals(self.world.now, self._nodes)
 
     def _run_jobs(self, host: MigrationHost) -> None:
         node = host.node
-        for job in tuple(node.book):
+        for job in tuple(node.job_table):
             if job.phase is Phase.RUNNING and job.id not in node.processes:
                 node.tend(job.id)
             elif job.phase is Phase.STOPPING:
                 node.end(job.id)
             elif self._may_start(host) and node.may_start(job) and host.free_gpus() > 0:
                 node.mark_started(job.id)
-                if self._falls(self.weather.crash_at_write_ratio):
+                if self._falls(self.fault_rates.crash_at_write_ratio):
                     self._crash(host)
                     return
                 node.run(job.id)
@@ -175,7 +177,7 @@ class MigrationChaos:
         return host.is_cleared
 
     def _misfortune(self, host: MigrationHost) -> None:
-        weather = self.weather
+        weather = self.fault_rates
         if self._falls(weather.move_ratio * TICK_SECONDS):
             self._move(host)
         if self._falls(weather.cut_ratio * TICK_SECONDS):
@@ -192,10 +194,10 @@ class MigrationChaos:
         node = host.node
         going = [
             job
-            for job in node.book
+            for job in node.job_table
             if job.phase in (Phase.QUEUED, Phase.RUNNING) and not node.is_leaving(job.id)
         ]
-        others = [node_id for node_id in self.places if node_id != node.id]
+        others = [node_id for node_id in self.hosts if node_id != node.id]
         if going and host.is_cleared:
             self.figures["moves_begun"] += 1
             job = self._chance.choice(going)
@@ -204,11 +206,7 @@ class MigrationChaos:
     def _cut(self, host: MigrationHost) -> None:
         """Temporarily cut the link to a random host, in one or both directions."""
         other = self._chance.choice(
-            [
-                migration_host
-                for migration_host in self.places.values()
-                if migration_host is not host
-            ]
+            [migration_host for migration_host in self.hosts.values() if migration_host is not host]
         )
         ways = [(host, other), (other, host)][: self._chance.choice((1, 2))]
         for migration_host, two in ways:
@@ -225,19 +223,19 @@ class MigrationChaos:
         """Power off a host until its jobs have been reclaimed."""
         self.figures["deaths"] += 1
         host.node.reboot()
-        host.is_dead, host.life = True, host.life + 1
+        host.is_dead, host.incarnation = True, host.incarnation + 1
 
     def _fall(self, host: MigrationHost, away: float, *, is_reboot: bool) -> None:
         self.figures["reboots" if is_reboot else "crashes"] += 1
-        host.life += 1
+        host.incarnation += 1
         if is_reboot:
             host.node.reboot()
         else:
             host.node.crash()
-        self.world.after(away, self._come_back, host, host.life, is_reboot)
+        self.world.after(away, self._come_back, host, host.incarnation, is_reboot)
 
     def _come_back(self, host: MigrationHost, incarnation: int, is_new_boot: bool) -> None:
-        if incarnation != host.life or host.is_dead:
+        if incarnation != host.incarnation or host.is_dead:
             return
         host.kept.clear()
         host.writing.clear()
@@ -252,11 +250,11 @@ class MigrationChaos:
 
     def _clear(self, host: MigrationHost, incarnation: int) -> None:
         """Resume a rebooted host once it can learn of reclaims from a peer."""
-        if incarnation != host.life:
+        if incarnation != host.incarnation:
             return
         others = [
             migration_host
-            for migration_host in self.places.values()
+            for migration_host in self.hosts.values()
             if migration_host is not host and migration_host.node.is_up
         ]
         if not any(
@@ -277,7 +275,7 @@ class MigrationChaos:
         node.outbox.clear()
         for number in [0] if node.answering is not None else []:
             self._write_later(host, number)
-        for migration in node.trips.values():
+        for migration in node.migrations.values():
             if migration.writing is not None:
                 self._write_later(host, migration.number)
 
@@ -285,38 +283,38 @@ class MigrationChaos:
         if number not in host.writing:
             host.writing[number] = None
             wait = self._chance.uniform(0.0005, 0.008)
-            self.world.after(wait, self._write, host, host.life, number)
+            self.world.after(wait, self._write, host, host.incarnation, number)
 
     def _write(self, host: MigrationHost, incarnation: int, number: int) -> None:
-        if incarnation != host.life:
+        if incarnation != host.incarnation:
             return
         host.writing.pop(number)
         node = host.node
-        if self._falls(self.weather.crash_at_write_ratio):
+        if self._falls(self.fault_rates.crash_at_write_ratio):
             if self._chance.random() < 0.5:  # persisted but not acknowledged
                 node.write(number)
             self._crash(host)
             return
-        if self._falls(self.weather.refusal_ratio):
+        if self._falls(self.fault_rates.refusal_ratio):
             self.figures["refusals"] += 1
             node.refuse(number)
         else:
-            migration = node.trips.get(number)
+            migration = node.migrations.get(number)
             if migration is not None and isinstance(migration.writing, Released):
                 self.figures["moves_done"] += 1
             node.write(number)
         self._settle(host)
 
     def _send(self, host: MigrationHost, sent: SentMessage) -> None:
-        other = self.places[sent.to]
-        self.world.trace(repr((sent.trip, type(sent.message).__name__)).encode())
+        other = self.hosts[sent.to]
+        self.world.trace(repr((sent.migration_id, type(sent.message).__name__)).encode())
         for delay in self.network.delays(host.address, other.address):
-            self.world.after(delay, self._arrive, other, sent, host, host.life)
+            self.world.after(delay, self._arrive, other, sent, host, host.incarnation)
 
     def _arrive(
         self, host: MigrationHost, sent: SentMessage, sender: MigrationHost, sender_incarnation: int
     ) -> None:
-        if not host.node.is_up or host.is_dead or sender.life != sender_incarnation:
+        if not host.node.is_up or host.is_dead or sender.incarnation != sender_incarnation:
             return  # the connection closes when either agent exits
         is_question = not isinstance(sent.message, Reply)
         if is_question and host.node.answering is not None:
@@ -337,7 +335,7 @@ class MigrationChaos:
             return ""
 
         def why_never(job: str) -> str:
-            return "it could not run here" if self._falls(self.weather.decline_ratio) else ""
+            return "it could not run here" if self._falls(self.fault_rates.decline_ratio) else ""
 
         return AdmissionHooks(
             why_no_place=why_no_place,
@@ -347,28 +345,30 @@ class MigrationChaos:
 
     def _reclaim_all(self) -> None:
         """Reassign dead hosts' jobs to their previous owners, then restart those hosts."""
-        for host in self.places.values():
+        for host in self.hosts.values():
             if not host.is_dead:
                 continue
-            for job in tuple(host.node.book):
+            for job in tuple(host.node.job_table):
                 if job.is_held or job.phase is Phase.HANDED:
                     self._reclaim(job.id)
-        dead = [host.node.id.hex() for host in self.places.values() if host.is_dead]
-        for host in self.places.values():
-            for job in () if host.is_dead else tuple(host.node.book.held(Phase.HANDED)):
+        dead = [host.node.id.hex() for host in self.hosts.values() if host.is_dead]
+        for host in self.hosts.values():
+            for job in () if host.is_dead else tuple(host.node.job_table.held(Phase.HANDED)):
                 if job.to_node in dead:
                     self._reclaim(job.id)
-        for host in self.places.values():
+        for host in self.hosts.values():
             if host.is_dead:
                 host.is_dead = False
-                host.life += 1
-                self.world.after(30.0, self._come_back, host, host.life, True)
+                host.incarnation += 1
+                self.world.after(30.0, self._come_back, host, host.incarnation, True)
 
     def _reclaim(self, job: JobId) -> None:
         """Reclaim a job that no live node owns, like `esnode job reclaim`."""
-        alive = [host for host in self.places.values() if not host.is_dead]
+        alive = [host for host in self.hosts.values() if not host.is_dead]
         known = {
-            host.node.id: found for host in alive if (found := host.node.book.get(job)) is not None
+            host.node.id: found
+            for host in alive
+            if (found := host.node.job_table.get(job)) is not None
         }
         knowing = [
             node_id
@@ -379,16 +379,16 @@ class MigrationChaos:
             return
         self.figures["reclaims"] += 1
         latest = max(knowing, key=lambda node_id: known[node_id].epoch)
-        self.witness.excuse(job)
+        self.checker.excuse(job)
         epoch = max(found.epoch for found in known.values()) + 1000
-        self.decrees[job] = SimulatedReclaim(job=job, epoch=epoch, to=latest)
+        self.reclaims[job] = SimulatedReclaim(job=job, epoch=epoch, to=latest)
 
     def _obey(self, host: MigrationHost) -> None:
         node = host.node
-        for command in self.decrees.values():
+        for command in self.reclaims.values():
             if command.to != node.id:
                 node.decreed[command.job] = command.epoch
-            job = node.book.get(command.job)
+            job = node.job_table.get(command.job)
             if job is None or job.epoch >= command.epoch:
                 continue
             about = {"job": job.id, "epoch": command.epoch, "at_unix_seconds": self.world.now}

@@ -38,7 +38,7 @@ class MigrationChecker:
     starts_total: int = 0
     _epochs: dict[tuple[int, str], int] = field(default_factory=dict)
 
-    def look(self, now: float, nodes: Sequence[MigrationNode]) -> None:
+    def check_processes(self, now: float, nodes: Sequence[MigrationNode]) -> None:
         """Check the invariants on running processes."""
         running: dict[str, int] = {}
         for index, node in enumerate(nodes):
@@ -55,12 +55,12 @@ class MigrationChecker:
             if job not in running:
                 seen.at = -1
 
-    def look_at_disks(self, now: float, nodes: Sequence[MigrationNode]) -> None:
-        """Check the invariants on journals. Slower than `look`, so called once per tick."""
+    def check_journals(self, now: float, nodes: Sequence[MigrationNode]) -> None:
+        """Check the invariants on journals. This is slow, so it is called once per tick."""
         had: dict[str, None] = {}
         known: dict[str, None] = {}
         for index, node in enumerate(nodes):
-            for job in node.book:
+            for job in node.job_table:
                 known[job.id] = None
                 if job.phase in OWNING_PHASES:
                     had[job.id] = None
@@ -76,22 +76,22 @@ class MigrationChecker:
         seen = self.jobs.setdefault(job, ObservedJob())
         seen.saved_steps, seen.is_lost = 0, True
 
-    def judge_end(self, now: float, nodes: Sequence[MigrationNode]) -> None:
+    def check_final_state(self, now: float, nodes: Sequence[MigrationNode]) -> None:
         """Check that no migration or reservation remains after recovery."""
         for index, node in enumerate(nodes):
-            for migration in node.trips.values():
+            for migration in node.migrations.values():
                 plan = migration.departure.plan
                 self._accuse(
                     now, plan.job, f"still migrating from {index}: {migration.departure.step}"
                 )
             for reservation in node.arrivals.places:
                 self._accuse(now, reservation, f"reservation remains on node {index}")
-            for job in node.book:
+            for job in node.job_table:
                 if job.phase is Phase.HANDED:
                     self._accuse(now, job.id, f"ownership transfer unconfirmed on node {index}")
         holders: dict[str, list[int]] = {}
         for index, node in enumerate(nodes):
-            for job in node.book:
+            for job in node.job_table:
                 if job.phase in OWNING_PHASES:
                     holders.setdefault(job.id, []).append(index)
         for held, places in holders.items():

@@ -24,7 +24,7 @@ class TimeoutRefundNode(MigrationNode):
     def pass_time(self, now: float) -> None:
         """Advance time and take back jobs whose commit timed out."""
         MigrationNode.pass_time(self, now)
-        for migration in tuple(self.trips.values()):
+        for migration in tuple(self.migrations.values()):
             if (
                 migration.departure.step is not MigrationStep.COMMITTING
                 or migration.writing is not None
@@ -34,7 +34,7 @@ class TimeoutRefundNode(MigrationNode):
                 continue
             plan = migration.departure.plan
             job = JobId(plan.job)
-            held = self.book.get(job)
+            held = self.job_table.get(job)
             if held is not None and held.phase is Phase.HANDED:
                 self._put(
                     end_record(
@@ -45,7 +45,7 @@ class TimeoutRefundNode(MigrationNode):
                         now_unix_seconds=now,
                     )
                 )
-            del self.trips[migration.number]
+            del self.migrations[migration.number]
 
 
 class EarlyReplyNode(MigrationNode):
@@ -56,7 +56,7 @@ class EarlyReplyNode(MigrationNode):
     def _answer(self, sent: SentMessage, answer: InboundResponse) -> None:
         MigrationNode._answer(self, sent, answer)
         if answer.record is not None:
-            self._say(sent.sender, sent.trip, answer.reply)
+            self._send(sent.sender, sent.migration_id, answer.reply)
 
 
 class VolatileTransferNode(MigrationNode):
@@ -66,7 +66,7 @@ class VolatileTransferNode(MigrationNode):
 
     def write(self, number: int) -> None:
         """Complete a pending write, but discard ownership transfer records."""
-        migration = self.trips.get(number)
+        migration = self.migrations.get(number)
         if migration is None or not isinstance(migration.writing, HandedOver):
             MigrationNode.write(self, number)
             return
@@ -81,7 +81,7 @@ class UnverifiedStopNode(MigrationNode):
 
     def _stop(self, migration: SimulatedMigration, reason: str) -> None:
         MigrationNode._stop(self, migration, reason)
-        held = self.book.get(JobId(migration.departure.plan.job))
+        held = self.job_table.get(JobId(migration.departure.plan.job))
         if held is not None and held.phase is Phase.STOPPING:
             self.save(held.id)
             self.tend(held.id)

@@ -7,6 +7,7 @@ in the agent, at most one write per migration and one for a reply are pending.
 import copy
 from dataclasses import dataclass, field, replace
 
+from cluster._compat import FieldAlias
 from cluster.base.ids import NodeId
 from cluster.base.signatures import Signer
 from cluster.rack.migration.destination import (
@@ -38,9 +39,9 @@ from esnode.migration.ownership import (
     end_record,
     handed_record,
     ownership_of,
+    ownership_token_for,
     record_of,
 )
-from esnode.migration.ownership import ownership_token_for as make_right
 from esnode.workloads.ids import JobId
 from esnode.workloads.job import InvalidJobTransition, Job, Phase
 from esnode.workloads.outcome import AttemptEnd, attempt_end_record
@@ -90,13 +91,15 @@ class MigrationNode:
     trips_total: int = 0
     outbox: list[SentMessage] = field(default_factory=list)
     arrivals: MigrationDestination = field(init=False)
+    job_table = FieldAlias[JobTable]("book")
+    migrations = FieldAlias[dict[int, SimulatedMigration]]("trips")
 
     def __post_init__(self) -> None:
         self.arrivals = self._new_arrivals()
 
     def known(self, job: str) -> JobOwnership | None:
         """Return the job's persisted ownership state."""
-        return ownership_of(self.book.get(JobId(job)))
+        return ownership_of(self.job_table.get(JobId(job)))
 
     def decreed_epoch(self, job: str) -> int:
         """Return the epoch at which an operator reassigned the job, or 0."""
@@ -134,7 +137,7 @@ class MigrationNode:
 
     def begin(self, job: JobId, to: NodeId, stop_seconds: float = 60.0) -> None:
         """Start migrating a job."""
-        held = self.book.get(job)
+        held = self.job_table.get(job)
         assert held is not None
         plan = MigrationPlan(
             job=job,
@@ -150,7 +153,7 @@ class MigrationNode:
     def receive(self, sent: SentMessage) -> None:
         """Handle a message."""
         if isinstance(sent.message, Reply):
-            migration = self._trip_of(sent)
+            migration = self._migration_of(sent)
             if migration is not None:
                 self._turn(migration, sent.message)
         elif self.answering is None:
@@ -161,7 +164,7 @@ class MigrationNode:
         if number == 0:
             self._written_answer()
             return
-        migration = self.trips[number]
+        migration = self.migrations[number]
         record, migration.writing = migration.writing, None
         assert record is not None
         try:
@@ -177,7 +180,7 @@ class MigrationNode:
         if number == 0:
             self.answering = None
             return
-        migration = self.trips[number]
+        migration = self.migrations[number]
         migration.writing = None
         self._turn(migration, PersistFailed(reason="the disk is full"))
 
@@ -187,7 +190,7 @@ class MigrationNode:
         if not self.is_up:
             return
         self.arrivals.advance(self.now)
-        for migration in tuple(self.trips.values()):
+        for migration in tuple(self.migrations.values()):
             due = migration.departure.deadline()
             if migration.writing is None and due is not None and due <= self.now:
                 self._carry_out(migration, migration.departure.advance(self.now))
@@ -202,7 +205,7 @@ class MigrationNode:
 
     def is_leaving(self, job: str) -> bool:
         """Return whether the job has an undecided outbound migration."""
-        trips = self.trips.values()
+        trips = self.migrations.values()
         return any(
             migration.departure.plan.job == job and not migration.departure.outcome
             for migration in trips
@@ -210,7 +213,7 @@ class MigrationNode:
 
     def mark_started(self, job: JobId) -> None:
         """Persist the start record, which permits the job to run."""
-        held = self.book.get(job)
+        held = self.job_table.get(job)
         assert held is not None
         self._put(
             Starting(
@@ -224,7 +227,7 @@ class MigrationNode:
 
     def run(self, job: JobId) -> None:
         """Restore the job's checkpoint and start its process."""
-        held = self.book.get(job)
+        held = self.job_table.get(job)
         assert held is not None
         folder = self.folders.get(job)
         if held.data_digest and (folder is None or folder.epoch < held.came_epoch):
@@ -254,16 +257,16 @@ class MigrationNode:
 
     def tend(self, job: JobId) -> None:
         """Persist the exit of a job whose process is gone."""
-        held = self.book.get(job)
+        held = self.job_table.get(job)
         assert held is not None
         end = AttemptEnd(reason="the job exited", is_own=False)
         self._put(attempt_end_record(held, end, now_unix_seconds=self.now))
-        self.look()
+        self.advance()
 
-    def look(self) -> None:
+    def advance(self) -> None:
         """Advance the migrations whose job has stopped."""
-        for migration in tuple(self.trips.values()):
-            held = self.book.get(JobId(migration.departure.plan.job))
+        for migration in tuple(self.migrations.values()):
+            held = self.job_table.get(JobId(migration.departure.plan.job))
             if not migration.is_stopping or held is None or held.is_live:
                 continue
             migration.is_stopping = False
@@ -279,7 +282,7 @@ class MigrationNode:
         self._put(record)
         if isinstance(record, ReclaimedByPeer):
             self.processes.pop(record.job, None)
-        for migration in tuple(self.trips.values()):
+        for migration in tuple(self.migrations.values()):
             plan = migration.departure.plan
             if plan.job == record.job and migration.writing is None:
                 later = Superseded(job=plan.job, epoch=plan.epoch, later_epoch=record.epoch)
@@ -288,7 +291,7 @@ class MigrationNode:
     def crash(self) -> None:
         """Crash the agent; job processes keep running."""
         self.is_up = False
-        self.trips.clear()
+        self.migrations.clear()
         self.answering = None
         self.outbox.clear()
 
@@ -304,7 +307,7 @@ class MigrationNode:
 
     def go_on(self) -> None:
         """Resume the outbound migrations recorded in the journal."""
-        for job in tuple(self.book):
+        for job in tuple(self.job_table):
             departure = departure_of(job, now_unix_seconds=self.now)
             if departure is not None:
                 self._start(departure)
@@ -312,15 +315,15 @@ class MigrationNode:
     def copy(self) -> "MigrationNode":
         """Return an independently mutable copy."""
         other = copy.copy(self)
-        other.book = copy.copy(self.book)
-        other.book._jobs = dict(self.book._jobs)
+        other.job_table = copy.copy(self.job_table)
+        other.job_table._jobs = dict(self.job_table._jobs)
         other.folders, other.staged = dict(self.folders), dict(self.staged)
         other.processes, other.outbox = dict(self.processes), []
-        other.trips = {
+        other.migrations = {
             number: replace(migration, departure=copy.copy(migration.departure))
-            for number, migration in self.trips.items()
+            for number, migration in self.migrations.items()
         }
-        for migration in other.trips.values():
+        for migration in other.migrations.values():
             migration.departure._effects = []
         places = self.arrivals._places
         other.arrivals = other._new_arrivals()
@@ -336,17 +339,17 @@ class MigrationNode:
         )
 
     def _put(self, record: AnyRecord) -> None:
-        self.book.apply(record)
+        self.job_table.apply(record)
 
     def _answer(self, sent: SentMessage, answer: InboundResponse) -> None:
         if answer.fetch is not None:
             self.staged.setdefault(answer.fetch.stage.digest, False)
         if answer.record is None:
-            self._say(sent.sender, sent.trip, answer.reply)
+            self._send(sent.sender, sent.migration_id, answer.reply)
             return
         self.answering = PendingReply(
             to=sent.sender,
-            trip=sent.trip,
+            trip=sent.migration_id,
             reply=answer.reply,
             taken=answer.record,
             record=record_of(answer.record, now_unix_seconds=self.now),
@@ -360,16 +363,16 @@ class MigrationNode:
         except InvalidJobTransition:
             return  # no answer, as in the agent
         self.arrivals.kept(answering.taken)
-        self._say(answering.to, answering.trip, answering.reply)
+        self._send(answering.to, answering.migration_id, answering.reply)
 
     def _start(self, departure: MigrationSource) -> None:
         self.trips_total += 1
         migration = SimulatedMigration(number=self.trips_total, departure=departure)
-        self.trips[migration.number] = migration
+        self.migrations[migration.number] = migration
         self._carry_out(migration, departure.start(self.now))
 
-    def _trip_of(self, sent: SentMessage) -> SimulatedMigration | None:
-        migration = self.trips.get(sent.trip)
+    def _migration_of(self, sent: SentMessage) -> SimulatedMigration | None:
+        migration = self.migrations.get(sent.migration_id)
         return migration if migration is not None and migration.writing is None else None
 
     def _turn(self, migration: SimulatedMigration, reply: Input) -> None:
@@ -380,12 +383,12 @@ class MigrationNode:
         for effect in effects:
             match effect:
                 case SendRequest(to=to, message=message):
-                    self._say(to, migration.number, message)
+                    self._send(to, migration.number, message)
                 case Stop(reason=reason):
                     self._stop(migration, reason)
                 case TransferOwnership(data_digest=data_digest):
                     signed = sign_ownership_token(
-                        make_right(plan, self.id, data_digest), self.signer
+                        ownership_token_for(plan, self.id, data_digest), self.signer
                     )
                     migration.given = signed
                     migration.writing = handed_record(plan, signed, "", now_unix_seconds=self.now)
@@ -395,11 +398,11 @@ class MigrationNode:
                         what, JobId(plan.job), plan.epoch, reason, now_unix_seconds=self.now
                     )
                 case MigrationEnded():
-                    self.trips.pop(migration.number, None)
+                    self.migrations.pop(migration.number, None)
 
     def _stop(self, migration: SimulatedMigration, reason: str) -> None:
         plan = migration.departure.plan
-        held = self.book.get(JobId(plan.job))
+        held = self.job_table.get(JobId(plan.job))
         if held is not None and held.phase is Phase.RUNNING:
             to, by = plan.to.hex(), "esnode"
             order = StopRequest(
@@ -407,7 +410,7 @@ class MigrationNode:
             )
             self._put(stop_record(held, order, self.now))
         migration.is_stopping = True
-        self.look()
+        self.advance()
 
-    def _say(self, to: NodeId, migration_id: int, message: Question | Reply) -> None:
+    def _send(self, to: NodeId, migration_id: int, message: Question | Reply) -> None:
         self.outbox.append(SentMessage(sender=self.id, to=to, trip=migration_id, message=message))

@@ -51,10 +51,10 @@ class PoweredMigrationChaos(MigrationChaos):
         super().__init__(nodes, seed, make=make)
         self.rack = _Rack(nodes, seed, step_crash_ratio=STEP_CRASH_RATIO, world=self.world)
         self.rack.hall = self
-        self._power = dict(zip(self.places, self.rack.nodes.values(), strict=True))
-        self._trouble = {node_id: HostConditions() for node_id in self.places}
+        self._power = dict(zip(self.hosts, self.rack.nodes.values(), strict=True))
+        self._host_conditions = {node_id: HostConditions() for node_id in self.hosts}
         addresses = {
-            power.node_id: self.places[node_id].address for node_id, power in self._power.items()
+            power.node_id: self.hosts[node_id].address for node_id, power in self._power.items()
         }
         self.rack.cut(lambda a, b: self.network.way(addresses[a], addresses[b]).is_cut)
         self.figures |= dict.fromkeys(("budgets", "drains", "heats", "left_by_policy"), 0)
@@ -67,17 +67,17 @@ class PoweredMigrationChaos(MigrationChaos):
     def crash_agent(self, power: PowerNode) -> None:
         """Crash an agent during a ledger step."""
         node_id = next(node_id for node_id, node in self._power.items() if node is power)
-        self._fall(self.places[node_id], self._chance.uniform(0.5, 10.0), is_reboot=False)
+        self._fall(self.hosts[node_id], self._chance.uniform(0.5, 10.0), is_reboot=False)
 
-    def _look(self) -> bool:
+    def _check_invariants(self) -> bool:
         self.rack.check()
         for checker in self.rack.checkers.values():
             for violation in checker.violations:
                 what = f"{violation.promise}: {violation.detail}"
                 accused = Violation(at_seconds=violation.at_seconds, node="power", what=what)
-                if accused not in self.witness.violations:
-                    self.witness.violations.append(accused)
-        return MigrationChaos._look(self)
+                if accused not in self.checker.violations:
+                    self.checker.violations.append(accused)
+        return MigrationChaos._check_invariants(self)
 
     def _tick(self, host: MigrationHost) -> None:
         MigrationChaos._tick(self, host)
@@ -89,27 +89,27 @@ class PoweredMigrationChaos(MigrationChaos):
             power.push_wants()
         if host.node.is_up and not host.is_dead:
             self._note_shortage(host, power)
-            self._leave(host)
+            self._evacuate(host)
 
     def _may_start(self, host: MigrationHost) -> bool:
-        machine, conditions = self._power[host.node.id].machine, self._trouble[host.node.id]
+        machine, conditions = self._power[host.node.id].machine, self._host_conditions[host.node.id]
         return host.is_cleared and machine.is_gate_open and not conditions.drain_reason
 
     def _note_shortage(self, host: MigrationHost, power: PowerNode) -> None:
-        conditions = self._trouble[host.node.id]
+        conditions = self._host_conditions[host.node.id]
         if power.machine.limit_watts >= power.machine.demand_watts:
             conditions.short_since_seconds = None
         elif conditions.short_since_seconds is None:
             conditions.short_since_seconds = self.world.now
 
-    def _leave(self, host: MigrationHost) -> None:
+    def _evacuate(self, host: MigrationHost) -> None:
         """Migrate the jobs chosen by the eviction policy to random undrained hosts."""
-        node, conditions = host.node, self._trouble[host.node.id]
+        node, conditions = host.node, self._host_conditions[host.node.id]
         if not host.is_cleared or conditions == HostConditions():
             return
         jobs = [
             MigrationCandidate(job=job.id, gpus=("gpu",), moved_at_seconds=job.moved_unix_seconds)
-            for job in node.book.held(Phase.QUEUED, Phase.RUNNING)
+            for job in node.job_table.held(Phase.QUEUED, Phase.RUNNING)
             if not node.is_leaving(job.id)
         ]
         condition = NodeConditions(
@@ -118,37 +118,37 @@ class PoweredMigrationChaos(MigrationChaos):
             short_since_seconds=conditions.short_since_seconds,
             steady_seconds=60.0,
         )
-        leaving = sum(not migration.departure.outcome for migration in node.trips.values())
+        leaving = sum(not migration.departure.outcome for migration in node.migrations.values())
         proposals, _ = decide(condition, jobs, (), leaving, self.world.now)
         others = [
             node_id
-            for node_id, migration_host in self.places.items()
-            if migration_host is not host and not self._trouble[node_id].drain_reason
+            for node_id, migration_host in self.hosts.items()
+            if migration_host is not host and not self._host_conditions[node_id].drain_reason
         ]
         for proposal in proposals if others else ():
             self.figures["left_by_policy"] += 1
-            held = next(job for job in node.book if job.id == proposal.job)
+            held = next(job for job in node.job_table if job.id == proposal.job)
             node.begin(held.id, self._chance.choice(others), stop_seconds=30.0)
         self._settle(host)
 
     def _misfortune(self, host: MigrationHost) -> None:
         node_id = host.node.id
-        if self._falls(BUDGET_RATIO * TICK_SECONDS / len(self.places)):
+        if self._falls(BUDGET_RATIO * TICK_SECONDS / len(self.hosts)):
             self.figures["budgets"] += 1
             most = sum(node.machine.maximum_watts for node in self._power.values())
             self.rack.set_budget(self._chance.uniform(*BUDGETS) * most)
         if self._falls(DRAIN_RATIO * TICK_SECONDS):
             self.figures["drains"] += 1
-            self._trouble[node_id].drain_reason = "new fans"
+            self._host_conditions[node_id].drain_reason = "new fans"
             self.world.after(self._chance.uniform(*LASTS_SECONDS), self._mend, node_id)
         if self._falls(HEAT_RATIO * TICK_SECONDS):
             self.figures["heats"] += 1
-            self._trouble[node_id].heat = "hot"
+            self._host_conditions[node_id].heat = "hot"
             self.world.after(self._chance.uniform(*LASTS_SECONDS), self._mend, node_id)
         MigrationChaos._misfortune(self, host)
 
     def _mend(self, node_id: NodeId) -> None:
-        self._trouble[node_id] = HostConditions()
+        self._host_conditions[node_id] = HostConditions()
 
     def _die(self, host: MigrationHost) -> None:
         MigrationChaos._die(self, host)
@@ -168,7 +168,7 @@ class PoweredMigrationChaos(MigrationChaos):
     def _come_back(self, host: MigrationHost, incarnation: int, is_new_boot: bool) -> None:
         MigrationChaos._come_back(self, host, incarnation, is_new_boot)
         power = self._power[host.node.id]
-        if incarnation != host.life or host.is_dead or power.is_up:
+        if incarnation != host.incarnation or host.is_dead or power.is_up:
             return
         if not power.machine.is_on:
             power.machine.is_on = True

@@ -2,9 +2,10 @@
 
 from collections.abc import Callable
 
+from cluster._compat import FieldAlias
 from cluster.base.ids import NodeId
 from cluster.base.structs import dataclass
-from cluster.rack.migration.destination import InboundRecord as Taken
+from cluster.rack.migration.destination import InboundRecord
 from cluster.rack.migration.effects import Checkpoint
 from cluster.rack.migration.messages import Question, Reply
 from cluster.rack.migration.ownership import DIGEST_BYTES, SignedOwnershipToken
@@ -56,8 +57,9 @@ class PendingReply:
     to: NodeId
     trip: int
     reply: Reply
-    taken: Taken
+    taken: InboundRecord
     record: AnyRecord
+    migration_id = FieldAlias[int]("trip")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -68,6 +70,7 @@ class SentMessage:
     to: NodeId
     trip: int
     message: Question | Reply
+    migration_id = FieldAlias[int]("trip")
 
 
 @dataclass(slots=True, kw_only=True)

@@ -32,24 +32,24 @@ class FormulaPower(RackPower):
     def _trade(self, now: float) -> None:
         for domain in self._parts.values():
             rows = rows_of(domain, now)
-            state = domain.ledger.book
+            state = domain.ledger.state
             if self._own not in rows or len(rows) < len(state.members):
                 return  # wait until every member has reported
-            wants = {node_id: row.wants for node_id, row in rows.items()}
+            wants = {node_id: row.demand for node_id, row in rows.items()}
             aims = target(SHARES_TOTAL, wants, state.version.watts)
             watts = watts_of(aims[self._own], state.version.watts)
             self._goal_watts = min(MAXIMUM_WATTS, watts)
 
-    def _wanted(self, now: float) -> int | None:
-        return super()._wanted(now) if self._goal_watts is None else self._goal_watts
+    def _target_watts(self, now: float) -> int | None:
+        return super()._target_watts(now) if self._goal_watts is None else self._goal_watts
 
 
 def rows_of(part: PowerDomain, now: float) -> dict[NodeId, AccountReport]:
     """Return the latest known row of each member, including this node."""
     rows: dict[NodeId, AccountReport] = {}
-    for node_id in part.ledger.book.members:
-        is_own = node_id == part.ledger.book.node_id
-        row = part.ledger.row(now) if is_own else part.market.row(node_id)
+    for node_id in part.ledger.state.members:
+        is_own = node_id == part.ledger.state.node_id
+        row = part.ledger.row(now) if is_own else part.rebalancer.row(node_id)
         if row is not None:
             rows[node_id] = row
     return rows
@@ -95,14 +95,14 @@ class LeasePower(RackPower):
     def _settle(self, now: float) -> list[Effect]:
         self._now = now
         domain = next(iter(self._parts.values()), None)
-        if self._is_first and domain is not None and domain.ledger.book.own_shares:
+        if self._is_first and domain is not None and domain.ledger.state.own_shares:
             self._is_first = False  # a rack begins with equal caps, and a lease for them
-            state = domain.ledger.book
+            state = domain.ledger.state
             self._cap_watts = watts_of(state.own_shares, state.version.watts)
             self._until_seconds = now + LEASE_SECONDS
         return super()._settle(now)
 
-    def _wanted(self, now: float) -> int | None:
+    def _target_watts(self, now: float) -> int | None:
         return self._cap_watts if self._now < self._until_seconds else 0
 
     def _trade(self, now: float) -> None:
@@ -110,11 +110,11 @@ class LeasePower(RackPower):
             self._reports.remove((due, leader, cap))
             self._report(leader, cap, now)
         for domain_id, domain in self._parts.items():
-            members = domain.ledger.book.members
+            members = domain.ledger.state.members
             live = [
                 node_id
                 for node_id in members
-                if node_id == self._own or domain.market.is_alive(node_id, now)
+                if node_id == self._own or domain.rebalancer.is_alive(node_id, now)
             ]
             if len(live) * 2 <= len(members) or min(live) != self._own:
                 self._assigned, self._leading_since = {}, None
@@ -127,9 +127,9 @@ class LeasePower(RackPower):
     def _assign(
         self, domain_id: PowerDomainId, domain: PowerDomain, live: list[NodeId], now: float
     ) -> None:
-        budget = domain.ledger.book.version.watts
+        budget = domain.ledger.state.version.watts
         rows = {node_id: row for node_id, row in rows_of(domain, now).items() if node_id in live}
-        aims = target(SHARES_TOTAL, {node_id: row.wants for node_id, row in rows.items()}, budget)
+        aims = target(SHARES_TOTAL, {node_id: row.demand for node_id, row in rows.items()}, budget)
         for node_id, (_, since) in list(self._assigned.items()):
             if node_id not in live and now - since > LEASE_SECONDS * 1.05 + LEASE_MARGIN_SECONDS:
                 del self._assigned[node_id]  # the leader assumes that the lease expired

@@ -9,6 +9,7 @@ import random
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import field
 
+from cluster._compat import FieldAlias
 from cluster.base.ids import NodeId
 from cluster.base.signatures import KeyedHashKeyring, Signer
 from cluster.base.structs import dataclass
@@ -42,6 +43,7 @@ class PlannedTransfer:
     giver: int
     to: int
     shares: int
+    donor = FieldAlias[int]("giver")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -80,10 +82,10 @@ class PowerModel:
             NodeId.of_public_key(signer.public_key): signer.public_key for signer in self._signers
         }
         slots: dict[str, NodeId | None] = {f"u{at}": node_id for at, node_id in enumerate(self.ids)}
-        self.desk = SimulatedOperator(FLOORS_WATTS + DYNAMIC_WATTS, slots)
-        plan.decrees(self.desk, self.ids)
+        self.operator = SimulatedOperator(FLOORS_WATTS + DYNAMIC_WATTS, slots)
+        plan.decrees(self.operator, self.ids)
         self.charters = [
-            self.desk.charters(count)[CURRENCY] for count in range(1, self.desk.count + 1)
+            self.operator.charters(count)[CURRENCY] for count in range(1, self.operator.count + 1)
         ]
 
     def first(self) -> PowerModelState:
@@ -126,8 +128,8 @@ class PowerModel:
         """Start a node from its persisted state."""
         node = state.nodes[index]
         self._take(state, index, node.ledger.start(node.now))
-        config = self.charters[node.heard - 1]
-        self._take(state, index, node.ledger.hear_charter(config, node.now))
+        config = self.charters[node.records_received - 1]
+        self._take(state, index, node.ledger.apply_config(config, node.now))
 
     def events(self, state: PowerModelState) -> Iterator[Event]:
         """Yield the enabled events."""
@@ -138,8 +140,8 @@ class PowerModel:
             if not node.is_off:
                 yield from self._own(state, index, node)
         for which, gift in enumerate(self._plan.gifts):
-            if state.gifts_left >> which & 1 and not state.nodes[gift.giver].is_off:
-                yield "give", gift.giver, which
+            if state.gifts_left >> which & 1 and not state.nodes[gift.donor].is_off:
+                yield "give", gift.donor, which
         for index, node in enumerate(state.nodes):
             if not node.is_off:
                 yield from self._ends(state, index, node)
@@ -154,7 +156,9 @@ class PowerModel:
             yield "cap", index, 0
         if node.showing_watts or (node.is_told and node.assumed_watts):
             yield "settle", index, 0
-        if node.heard < len(self.charters) and self._may_hear(state, node.heard + 1):
+        if node.records_received < len(self.charters) and self._may_receive(
+            state, node.records_received + 1
+        ):
             yield "decree", index, 0
 
     def _ends(self, state: PowerModelState, index: int, node: PowerModelNode) -> Iterator[Event]:
@@ -169,7 +173,7 @@ class PowerModel:
                 if state.reboots_left:
                     yield "reboot", index, written
 
-    def _may_hear(self, state: PowerModelState, command_index: int) -> bool:
+    def _may_receive(self, state: PowerModelState, command_index: int) -> bool:
         """Allow a retirement only after power-off, and a commit only after acknowledgement."""
         if self.charters[command_index - 2].layout.pending and not self.is_committed(state):
             return False
@@ -212,7 +216,7 @@ class PowerModel:
                 node.now = max(node.now, node.ledger.deadline() or node.now)
                 self._take(state, index, node.ledger.advance(node.now))
             case "decree":
-                self._hear_decree(state, index)
+                self._receive_command(state, index)
             case "off":
                 node.is_off = True
             case "give":
@@ -226,13 +230,13 @@ class PowerModel:
                 effects = node.ledger.receive(self.ids[sender], message, node.now)
                 self._take(state, index, effects)
 
-    def _hear_decree(self, state: PowerModelState, index: int) -> None:
+    def _receive_command(self, state: PowerModelState, index: int) -> None:
         node = state.nodes[index]
-        node.heard += 1
-        config = self.charters[node.heard - 1]
+        node.records_received += 1
+        config = self.charters[node.records_received - 1]
         offset = floor_offset_watts(config, self.ids[index])
         if offset == node.floor_offset_watts:
-            self._take(state, index, node.ledger.hear_charter(config, node.now))
+            self._take(state, index, node.ledger.apply_config(config, node.now))
         else:  # like the agent, restart power control when the floor changes
             node.floor_offset_watts = offset
             self._restart(state, index)
@@ -246,7 +250,7 @@ class PowerModel:
         self._take(state, index, effects)
 
     def _put(self, node: PowerModelNode, keep: AppendEntry) -> None:
-        node.book = apply_entry(node.book, keep.entry)
+        node.ledger_state = apply_entry(node.ledger_state, keep.entry)
         node.account.read(keep.entry)
 
     def _crash(self, state: PowerModelState, index: int, written: int, *, is_reboot: bool) -> None:
@@ -263,7 +267,7 @@ class PowerModel:
     def _restart(self, state: PowerModelState, index: int) -> None:
         node = state.nodes[index]
         node.waiting, node.is_told, node.assumed_watts = (), False, MAXIMUM_WATTS
-        node.ledger = self._open(index, node.book)
+        node.ledger = self._open(index, node.ledger_state)
         self._live(state, index)
 
     def _set_cap(self, state: PowerModelState, index: int) -> None:

@@ -8,6 +8,7 @@ import hashlib
 from collections import deque
 from typing import TypeVar
 
+from cluster._compat import FieldAlias
 from cluster.base.structs import dataclass, replace
 from cluster.rack.ledger.account import AppendEntry
 from cluster.rack.ledger.ledger import Ledger
@@ -56,6 +57,8 @@ class PowerModelNode:
     floor_offset_watts: int = 0
     has_acknowledged: bool = False
     """Whether the node ever acknowledged the layout change of the plan."""
+    ledger_state = FieldAlias[LedgerState]("book")
+    records_received = FieldAlias[int]("heard")
 
     @property
     def bound_watts(self) -> int:
@@ -118,28 +121,32 @@ def node_fingerprint(node: PowerModelNode) -> bytes:
     if node.is_off:
         return hashlib.blake2b(repr(node.account).encode(), digest_size=16).digest()
     ledger = node.ledger
-    account, closings, recollections = ledger._account, ledger._closings, ledger._recollections
+    account, closings, recollections = (
+        ledger._account,
+        ledger._epoch_closer,
+        ledger._rollback_detector,
+    )
     seen = (
-        _print_of_book(node.book),
-        _print_of_book(account.ahead),
+        _ledger_fingerprint(node.ledger_state),
+        _ledger_fingerprint(account.pending_state),
         [type(keep.entry).__name__ for keep in node.waiting],
         sorted(account.reserved.items()),
         (ledger._bound_watts, ledger._is_known_low, ledger._transfers.is_refusing),
         sorted(ledger._transfers._resends),
-        sorted(closings._words._statements),
-        sorted(closings._words._switches),
+        sorted(closings._statements._statements),
+        sorted(closings._statements._switches),
         (recollections._began_seconds is None, recollections._is_fresh),
         sorted(recollections._confirmed),
         sorted(recollections._claims),
         sorted(recollections._distrusted),
         (node.limit_watts, node.showing_watts, node.assumed_watts, node.is_told),
-        (node.is_gate_open, node.is_off, node.heard, ledger.deadline() is None),
+        (node.is_gate_open, node.is_off, node.records_received, ledger.deadline() is None),
         node.has_acknowledged,
     )
     return hashlib.blake2b(repr(seen).encode(), digest_size=16).digest()
 
 
-def _print_of_book(state: LedgerState) -> bytes:
+def _ledger_fingerprint(state: LedgerState) -> bytes:
     return encode_entry(LedgerSnapshot(book=replace(state, incarnation=0)))
 
 
@@ -164,15 +171,15 @@ def _fork_ledger(ledger: Ledger) -> Ledger:
     account = _fork_parts(ledger._account)
     other = _fork_parts(ledger)
     other._account = account
-    other._recollections = _fork_parts(ledger._recollections)
-    other._recollections._account = account
+    other._rollback_detector = _fork_parts(ledger._rollback_detector)
+    other._rollback_detector._account = account
     other._transfers = _fork_parts(ledger._transfers)
     other._transfers._account = account
-    other._transfers._recollections = other._recollections
-    other._closings = _fork_parts(ledger._closings)
-    other._closings._account = account
-    other._closings._words = _fork_parts(ledger._closings._words)
-    other._closings._words._account = account
+    other._transfers._rollback_detector = other._rollback_detector
+    other._epoch_closer = _fork_parts(ledger._epoch_closer)
+    other._epoch_closer._account = account
+    other._epoch_closer._statements = _fork_parts(ledger._epoch_closer._statements)
+    other._epoch_closer._statements._account = account
     return other
 
 

@@ -45,7 +45,7 @@ class PowerChaos:
         self._plan_deaths(end)
         site.world.at(chance.uniform(10, end * 0.5), site.join)
         LayoutChanges(site, end + CALM_SECONDS / 2).schedule()
-        site.world.at(1.0, self._look, end)
+        site.world.at(1.0, self._sample, end)
         if site.minutes is not None:
             for _ in range(len(site.machines)):
                 site.world.at(chance.uniform(5, end), self._toggle_meter)
@@ -118,7 +118,7 @@ class PowerChaos:
         elif site.chance.random() < REPLACED_RATIO:
             site.world.after(site.chance.uniform(10, 40), site.replace, node)
 
-    def _look(self, end: float) -> None:
+    def _sample(self, end: float) -> None:
         self.stranded_ratios.append(stranded_ratio(self.site))
         if self.site.world.now < end:
-            self.site.world.after(1.0, self._look, end)
+            self.site.world.after(1.0, self._sample, end)

@@ -111,8 +111,8 @@ class Checker:
         clock: Callable[[], float],
         currency: PowerDomainId = CURRENCY,
     ) -> None:
-        self._desk = desk
-        self._currency = currency
+        self._operator = desk
+        self._domain_id = currency
         self._clock = clock
         self.nodes: dict[NodeId, PowerNode] = {}
         self.accounts: dict[NodeId, Account] = {}
@@ -132,8 +132,8 @@ class Checker:
         self.checks_nodes = True
 
     @property
-    def _charter(self) -> DomainConfig:
-        return self._desk.charter_of(self._currency)
+    def _config(self) -> DomainConfig:
+        return self._operator.domain_config(self._domain_id)
 
     def add(self, node: PowerNode) -> None:
         """Start tracking a node."""
@@ -151,9 +151,9 @@ class Checker:
     def budgets_changed(self) -> None:
         """Record a budget or layout change."""
         self._has_new_budget = True
-        self._least_watts = min(version.watts for version in self._charter.budgets)
-        if self._charter.changed_layout is not None:
-            self._least_watts = self._desk.room_watts(self._desk.count)
+        self._least_watts = min(version.watts for version in self._config.budgets)
+        if self._config.changed_layout is not None:
+            self._least_watts = self._operator.room_watts(self._operator.count)
             self._dirty.update({key: owner.machine for key, owner in self._owners.items()})
 
     def oldest_sequence(self) -> int:
@@ -172,10 +172,10 @@ class Checker:
     def allowed_watts(self) -> int:
         """Return the largest budget that a powered member may still be using."""
         behind = self.oldest_sequence()
-        if self._charter.changed_layout is not None:
-            return self._desk.room_watts(behind)
-        newest = self._charter.version
-        budgets = [version.watts for version in self._charter.budgets if version.sequence >= behind]
+        if self._config.changed_layout is not None:
+            return self._operator.room_watts(behind)
+        newest = self._config.version
+        budgets = [version.watts for version in self._config.budgets if version.sequence >= behind]
         return max([newest.watts, *budgets])
 
     def after_event(self) -> None:
@@ -198,7 +198,7 @@ class Checker:
         if owner is None or owner.is_retired or not self.checks_nodes:
             return
         worth = self.accounts[owner.node_id].worth_watts
-        worth += self._desk.floor_offsets.get(owner.slot, 0)
+        worth += self._operator.floor_offsets.get(owner.slot, 0)
         if machine.bound_watts > worth:
             self.accuse(
                 "node", f"{owner.name}: {machine.bound_watts} W in force, {worth:.0f} W owned"
@@ -248,7 +248,7 @@ class Checker:
             self.accuse("lost", f"{SHARES_TOTAL - total} shares are missing")
 
     def _founders_count(self) -> int:
-        return len(self._charter.founded.shares)
+        return len(self._config.genesis.shares)
 
     def _has_arrived(
         self, donor: NodeId, epoch: Epoch, to: NodeId, sequence: int, newest: Epoch

@@ -121,7 +121,7 @@ class Meter:
         self._open: tuple[float, int] | None = None
         """Start time and initial shortfall of the current shift."""
         self._to_90: list[float | None] = []
-        world.after(STEP_SECONDS, self._look)
+        world.after(STEP_SECONDS, self._sample)
 
     def demands_changed(self, demands: Sequence[int], *, is_shift: bool) -> None:
         """Recompute the ideal allocation for new demands."""
@@ -137,8 +137,8 @@ class Meter:
             for machine, ideal in zip(self._machines, self._ideal, strict=True)
         )
 
-    def _look(self) -> None:
-        self._world.after(STEP_SECONDS, self._look)
+    def _sample(self) -> None:
+        self._world.after(STEP_SECONDS, self._sample)
         if self._open is not None and self._missing() <= 0.1 * self._open[1]:
             self._to_90.append(round(self._world.now - self._open[0], 3))
             self._open = None

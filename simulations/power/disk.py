@@ -6,6 +6,7 @@ Entries are stored encoded, so every restart decodes the log as an agent does.
 import random
 from collections.abc import Callable
 
+from cluster._compat import FieldAlias
 from cluster.base.structs import dataclass
 from cluster.rack.ledger.state import LedgerEntry, LedgerSnapshot, LedgerState, Started, replay
 from cluster.rack.ledger.state_wire import decode_entry, encode_entry
@@ -24,6 +25,7 @@ class Write:
     currency: PowerDomainId
     number: int
     entry: LedgerEntry
+    domain_id = FieldAlias[PowerDomainId]("currency")
 
 
 class Disk:
@@ -43,7 +45,7 @@ class Disk:
         self.logs: dict[PowerDomainId, list[bytes]] = {}
         self._queue: list[Write] = []
         self._writing: list[Write] = []
-        self._life = 0
+        self._incarnation = 0
 
     def append(self, write: Write, kept: Callable[[PowerDomainId, int], None]) -> None:
         """Append an entry. Entries queued during a write are committed as one batch."""
@@ -53,10 +55,10 @@ class Disk:
 
     def _begin(self, on_persisted: Callable[[PowerDomainId, int], None]) -> None:
         self._writing, self._queue = self._queue, []
-        incarnation = self._life
+        incarnation = self._incarnation
 
         def end() -> None:
-            if incarnation != self._life:
+            if incarnation != self._incarnation:
                 return
             written, self._writing = self._writing, []
             for write in written:
@@ -64,14 +66,14 @@ class Disk:
             if self._queue:
                 self._begin(on_persisted)
             for write in written:
-                if incarnation == self._life:
-                    on_persisted(write.currency, write.number)
+                if incarnation == self._incarnation:
+                    on_persisted(write.domain_id, write.number)
 
         self._world.after(self._chance.uniform(*WRITE_SECONDS), end)
 
     def crash(self) -> None:
         """Persist a random prefix of the current batch and drop the rest."""
-        self._life += 1
+        self._incarnation += 1
         made_it = self._writing[: self._chance.randint(0, len(self._writing))]
         self._writing, self._queue = [], []
         for write in made_it:
@@ -90,8 +92,8 @@ class Disk:
         return forgotten
 
     def _put(self, write: Write) -> None:
-        self.logs.setdefault(write.currency, []).append(encode_entry(write.entry))
-        self._on_disk(write.currency, write.entry)
+        self.logs.setdefault(write.domain_id, []).append(encode_entry(write.entry))
+        self._on_disk(write.domain_id, write.entry)
 
     def read(
         self, empty: Callable[[PowerDomainId], LedgerState]

@@ -112,7 +112,7 @@ class VirtualWriter(CapWriter):
             if claim is not None and limit.watts > claim.watts:
                 raise RuntimeError(f"{limit} exceeds {claim}")
 
-    def _hear(self, finding: Finding) -> None:
+    def _handle_finding(self, finding: Finding) -> None:
         """Check the attribution: apart from the BMC, the agent is the only writer."""
         is_bmc = isinstance(finding, ExternallyLowered) and finding.is_out_of_band
         if not is_bmc and finding.device != STUCK_GPU:
@@ -130,14 +130,16 @@ class CappingNode(PowerNode, ABC):
         """Start other tasks, once the devices are discovered."""
 
     def _attach(self, power: RackPower, actuator: Actuator) -> None:
-        incarnation = self._life
+        incarnation = self._incarnation
         self._link = CapLink(
             writer=self._make_writer(),
             power=power,
             actuator=actuator,
             floor_watts=FLOOR_WATTS + self.floor_offset_watts,
             clock=lambda: self.now,
-            execute=lambda effects: self._carry_out(effects) if incarnation == self._life else None,
+            execute=lambda effects: (
+                self._carry_out(effects) if incarnation == self._incarnation else None
+            ),
         )
         self._resume(self._enforce(self._link))
         self._carry_out(power.start(self.now))
@@ -145,13 +147,13 @@ class CappingNode(PowerNode, ABC):
     def _set_cap(self, request: SetCap) -> None:
         self._link.pending = request
 
-    def _look(self) -> None:
+    def _poll_limit(self) -> None:
         """Do nothing: `_enforce` polls on its own schedule."""
 
     def _resume(self, task: Coroutine[float, None, None]) -> None:
         """Run an endless task to its next sleep. A crash abandons the task."""
-        incarnation, seconds = self._life, task.send(None)
-        if incarnation == self._life:
+        incarnation, seconds = self._incarnation, task.send(None)
+        if incarnation == self._incarnation:
             self._later(seconds, self._resume, task)
 
     async def _enforce(self, link: CapLink) -> None:
@@ -192,7 +194,7 @@ class GpuNode(CappingNode):
                 if watts is not None
             }
             writer.devices.claim(source, claims)
-            await writer.look()  # the controllers poll too; the next rebalancing applies the claims
+            await writer.poll()  # the controllers poll too; the next rebalancing applies the claims
 
     async def _disturb(self) -> None:
         while True:

@@ -32,17 +32,17 @@ class LayoutChanges:
 
     def _prepare(self) -> None:
         site, change = self._site, self._choose()
-        config = site.desk.charter
-        spare = config.layout.applying(change).spare_watts(config.founded.budget_watts)
+        config = site.operator.rack_config
+        spare = config.layout.applying(change).spare_watts(config.genesis.budget_watts)
         if spare < (1 - COST_RATIO_MAX) * site.dynamic_watts:
             self.schedule()
             return
-        change_id = site.desk.prepare(change)
+        change_id = site.operator.prepare(change)
         site.publish()
         self._poll(change_id, change, min(self._end_seconds, site.world.now + TIMEOUT_SECONDS))
 
     def _choose(self) -> ChangePrepared:
-        chance, operator = self._chance, self._site.desk
+        chance, operator = self._chance, self._site.operator
         match chance.choice(("load", "load", "floor", "floor", "margin", "slot")):
             case "margin":
                 return ChangePrepared(currency=CURRENCY, margin_ppm=chance.randrange(50_000))
@@ -63,14 +63,14 @@ class LayoutChanges:
         for node in site.living:
             if node.power is not None:
                 self._acknowledged[node.node_id] = node.power.acknowledged
-        is_ready = not site.desk.charter.waiting_for(change_id, self._acknowledged)
+        is_ready = not site.operator.rack_config.waiting_for(change_id, self._acknowledged)
         if not is_ready and site.world.now < deadline:
             site.world.after(POLL_SECONDS, self._poll, change_id, change, deadline)
             return
-        site.desk.finish(change_id, is_committed=is_ready)
+        site.operator.finish(change_id, is_committed=is_ready)
         site.counts["changes committed" if is_ready else "changes cancelled"] += 1
         site.publish()
         for slot in change.slots:
-            if is_ready and not slot.is_static and slot.name not in site.desk.slots:
+            if is_ready and not slot.is_static and slot.name not in site.operator.slots:
                 site.install(slot.name)
         self.schedule()

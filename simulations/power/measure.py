@@ -35,7 +35,7 @@ def held_among(site: Site, nodes: Iterable[PowerNode]) -> int:
 def ideal_among(site: Site, nodes: Iterable[PowerNode]) -> dict[NodeId, int]:
     """Return the ideal allocation, in watts, of these nodes' combined shares."""
     some = list(nodes)
-    budget = site.desk.charter.version.watts
+    budget = site.operator.rack_config.version.watts
     aims = target(held_among(site, some), {node.node_id: wants_of(node) for node in some}, budget)
     return {node_id: watts_of(shares, budget) for node_id, shares in aims.items()}
 
@@ -47,7 +47,7 @@ def ideal_of_rack(site: Site) -> dict[NodeId, int]:
         for node_id, account in site.checker.accounts.items()
         if site.nodes[node_id].is_dead and not site.nodes[node_id].is_retired
     )
-    budget = site.desk.charter.version.watts
+    budget = site.operator.rack_config.version.watts
     wants = {node.node_id: wants_of(node) for node in site.living}
     aims = target(SHARES_TOTAL - gone, wants, budget)
     return {node_id: watts_of(shares, budget) for node_id, shares in aims.items()}
@@ -69,7 +69,7 @@ def unserved_watts(site: Site) -> tuple[int, int]:
     """
     able = [node for node in site.living if node.is_up and not node.machine.is_stuck]
     ideal = ideal_among(site, able)
-    budget = site.desk.charter.version.watts
+    budget = site.operator.rack_config.version.watts
     not_owned = not_in_force = 0
     for node in able:
         could_use = min(wants_of(node).demand_watts, ideal[node.node_id])

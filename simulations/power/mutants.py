@@ -41,7 +41,7 @@ class HastyLedger(Ledger):
         return effects
 
     def _grant(self, entry: Debited, now: float) -> SendLedgerMessage:
-        epoch, row = self.book.epoch, self.row(now)
+        epoch, row = self.state.epoch, self.row(now)
         assert epoch is not None
         assert row is not None
         grant = Grant(epoch=epoch, sequence=entry.sequence, shares=entry.shares, row=row)
@@ -57,17 +57,17 @@ class RefundingLedger(Ledger):
         account = self._account
         if not hasattr(self, "_sent_seconds"):
             self._sent_seconds = {}
-        for to, debt in account.book.outbox.items():
+        for to, debt in account.state.outbox.items():
             since = self._sent_seconds.setdefault((to, debt.sequence), now)
             if now - since > REFUND_SECONDS and account.is_idle:
                 left = {
                     other: transfer
-                    for other, transfer in account.ahead.outbox.items()
+                    for other, transfer in account.pending_state.outbox.items()
                     if other != to
                 }
-                own = account.ahead.own_shares + debt.shares
-                account.keep(
-                    LedgerSnapshot(book=replace(account.ahead, own_shares=own, outbox=left))
+                own = account.pending_state.own_shares + debt.shares
+                account.persist(
+                    LedgerSnapshot(book=replace(account.pending_state, own_shares=own, outbox=left))
                 )
                 break
         return super()._go_on(now)
@@ -77,8 +77,8 @@ class EarlyAckLedger(Ledger):
     """Acknowledges a layout change on receipt, before the cap is lowered."""
 
     def _go_on(self, now: float) -> list[Effect]:
-        if self._charter is not None:
-            self.acknowledged = tuple(self._charter.layout.pending)
+        if self._config is not None:
+            self.acknowledged = tuple(self._config.layout.pending)
         return super()._go_on(now)
 
 
@@ -145,7 +145,7 @@ class LazyPower(RackPower):
         """Record the time of each credit."""
         entry = self._in_flight(currency)
         if isinstance(entry, Credited):
-            self.late.credited[entry.giver] = entry.sequence, now
+            self.late.credited[entry.donor] = entry.sequence, now
         self.late.last_seconds = now
         return super().kept(currency, number, now)
 
@@ -166,7 +166,7 @@ class LazyPower(RackPower):
         forgetful = replace(state, last_in=last_in)
         ledger = super()._open_ledger(forgetful)
         if forgetful != state:
-            ledger._account.keep(LedgerSnapshot(book=forgetful))
+            ledger._account.persist(LedgerSnapshot(book=forgetful))
         return ledger
 
 

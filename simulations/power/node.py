@@ -101,7 +101,7 @@ class PowerNode:
         """Nodes with the same gang name run one synchronous job."""
         self.power: RackPower | None = None
         self.records_count = 0
-        self.records_kept_count = 0
+        self.records_persisted_count = 0
         """Persisted operator records; their log is written independently of the ledger."""
         self.unheard_record: int | None = None
         """Index of an operator record withheld from this node, to simulate a log fork."""
@@ -116,7 +116,7 @@ class PowerNode:
         self.disk = Disk(
             world, chance, on_disk=lambda domain_id, entry: on_disk(self, domain_id, entry)
         )
-        self._life = 0
+        self._incarnation = 0
         self.floor_offset_watts = 0
         self._rate = 1.0
         self._wake_at: float | None = None
@@ -130,7 +130,7 @@ class PowerNode:
 
     def start(self) -> None:
         """Start the agent from its persisted state."""
-        self._start(self.records_kept_count)
+        self._start(self.records_persisted_count)
 
     def _floor_offset(self, records_count: int) -> int:
         config = self._desk.charters(records_count, self.unheard_record).get(CURRENCY)
@@ -141,7 +141,7 @@ class PowerNode:
 
     def _start(self, records_count: int) -> None:
         self.floor_offset_watts = self._floor_offset(records_count)
-        self._life += 1
+        self._incarnation += 1
         self.is_up = True
         self.rows = {}
         self._wake_at = None
@@ -167,7 +167,7 @@ class PowerNode:
         )
         self._attach(self.power, actuator)
         self.records_count = records_count
-        self.hear_records(self.records_count, is_new=True)
+        self.receive_records(self.records_count, is_new=True)
         self.push_wants()
         self._later(self._chance.uniform(0, GOSSIP_SECONDS), self._gossip)
 
@@ -178,7 +178,7 @@ class PowerNode:
 
     def stop(self) -> None:
         """Crash the agent; the hardware keeps its limit."""
-        self._life += 1
+        self._incarnation += 1
         self.is_up = False
         self.power = None
         self.disk.crash()
@@ -192,10 +192,10 @@ class PowerNode:
         return self._offset + self._world.now * self._rate
 
     def _later(self, seconds: float, action: Callable[..., None], *given: object) -> None:
-        incarnation = self._life
+        incarnation = self._incarnation
 
         def act() -> None:
-            if incarnation == self._life and self.is_up:
+            if incarnation == self._incarnation and self.is_up:
                 action(*given)
 
         self._world.after(seconds / self._rate, act)
@@ -217,18 +217,18 @@ class PowerNode:
             effects = self.power.measured(CURRENCY, rack_watts, age_seconds, self.now)
             self._carry_out(effects)
 
-    def hear_records(self, count: int, *, is_new: bool = False) -> None:
+    def receive_records(self, count: int, *, is_new: bool = False) -> None:
         """Receive the first `count` operator records."""
         if self.power is None or (count <= self.records_count and not is_new):
             return
         self.records_count = max(count, self.records_count)
         self._obey(self.records_count)
-        self._later(self._chance.uniform(*OPERATOR_LOG_SECONDS), self._keep_records)
+        self._later(self._chance.uniform(*OPERATOR_LOG_SECONDS), self._mark_records_persisted)
         if not is_new:
             for peer in self._some_peers(4):
                 self._send(peer, RowGossip((), self.records_count))
 
-    def hear_all_branches(self) -> None:
+    def receive_withheld_record(self) -> None:
         """Receive the withheld operator record."""
         self.unheard_record = None
         self._obey(self.records_count)
@@ -239,13 +239,13 @@ class PowerNode:
             self._start(count)
         elif self.power is not None:
             configs = self._desk.charters(count, self.unheard_record)
-            is_kept = count <= self.records_kept_count
-            self._carry_out(self.power.hear_charters(configs, self.now, are_kept=is_kept))
+            is_kept = count <= self.records_persisted_count
+            self._carry_out(self.power.apply_configs(configs, self.now, are_kept=is_kept))
 
-    def _keep_records(self) -> None:
+    def _mark_records_persisted(self) -> None:
         """Mark the received operator records as persisted."""
-        if self.records_kept_count < self.records_count:
-            self.records_kept_count = self.records_count
+        if self.records_persisted_count < self.records_count:
+            self.records_persisted_count = self.records_count
             self._obey(self.records_count)
 
     def receive(self, sender: NodeId, datagram: Datagram) -> None:
@@ -253,10 +253,10 @@ class PowerNode:
         if self.power is None:
             return
         if isinstance(datagram, RowGossip):
-            self.hear_records(datagram.records_count)
+            self.receive_records(datagram.records_count)
             if self.power is not None:
                 rows = [row for row in datagram.rows if self._is_newer(*row)]
-                self._carry_out(self.power.hear_rows(rows, self.now))
+                self._carry_out(self.power.handle_reports(rows, self.now))
             return
         domain_id, message = datagram
         row = getattr(message, "row", None)
@@ -271,7 +271,7 @@ class PowerNode:
         self.rows[domain_id, row.node_id] = row
         return True
 
-    def _look(self) -> None:
+    def _poll_limit(self) -> None:
         """Poll the hardware limit."""
         if self.power is not None:
             now = self.now + 1e-9
@@ -285,7 +285,7 @@ class PowerNode:
             )
 
     def _gossip(self) -> None:
-        self._look()
+        self._poll_limit()
         self._read_own_meter()
         if self.power is not None:
             received_rows = [(domain_id, row) for (domain_id, _), row in self.rows.items()]
@@ -310,10 +310,10 @@ class PowerNode:
         self._network.send(self.node_id, to, datagram)
 
     def _carry_out(self, effects: list[Effect]) -> None:
-        incarnation = self._life
+        incarnation = self._incarnation
         for effect in effects:
             self._do(effect)
-            if incarnation != self._life:
+            if incarnation != self._incarnation:
                 return  # crashed between two effects
         self._wake_later()
 
@@ -321,7 +321,7 @@ class PowerNode:
         match effect:
             case PersistEntry():
                 write = Write(currency=effect.currency, number=effect.number, entry=effect.entry)
-                self.disk.append(write, self._kept)
+                self.disk.append(write, self._on_persisted)
                 self._may_die(effect.entry)
             case SendMessage(to=receivers, currency=domain_id, message=message, copies=copies):
                 for to in receivers:
@@ -348,10 +348,10 @@ class PowerNode:
                 self.alarms.append(line)
 
     def _set_cap(self, request: SetCap) -> None:
-        incarnation = self._life
+        incarnation = self._incarnation
 
         def written(limit_watts: int) -> None:
-            if incarnation == self._life and self.power is not None:
+            if incarnation == self._incarnation and self.power is not None:
                 self._carry_out(self.power.written(self._above_floor(limit_watts), self.now))
 
         self.machine.set_limit(self.floor_offset_watts + request.watts, written)
@@ -366,7 +366,7 @@ class PowerNode:
         if self._crash is not None and is_step and self._chance.random() < self.step_crash_ratio:
             self._crash(self)
 
-    def _kept(self, domain_id: PowerDomainId, number: int) -> None:
+    def _on_persisted(self, domain_id: PowerDomainId, number: int) -> None:
         if self.power is None:
             return
         self._carry_out(self.power.kept(domain_id, number, self.now))
@@ -386,10 +386,10 @@ class PowerNode:
         if due is None or (self._wake_at is not None and self._wake_at <= due):
             return
         self._wake_at = due
-        incarnation = self._life
+        incarnation = self._incarnation
 
         def wake() -> None:
-            if incarnation != self._life or self._wake_at != due:
+            if incarnation != self._incarnation or self._wake_at != due:
                 return  # superseded
             self._wake_at = None
             deadline = None if self.power is None else self.power.deadline()
@@ -397,7 +397,7 @@ class PowerNode:
                 self._wake_later()  # the deadline moved
                 return
             self._count_vain_wakes()
-            self._look()
+            self._poll_limit()
             if self.power is not None:
                 self._carry_out(self.power.advance(self.now + 1e-9))
 

@@ -104,11 +104,11 @@ class SimulatedOperator:
         return self._budgets != self._continuous
 
     @property
-    def charter(self) -> DomainConfig:
+    def rack_config(self) -> DomainConfig:
         """The rack's latest domain configuration."""
-        return self.charter_of(CURRENCY)
+        return self.domain_config(CURRENCY)
 
-    def charter_of(self, currency: PowerDomainId) -> DomainConfig:
+    def domain_config(self, currency: PowerDomainId) -> DomainConfig:
         """Return the latest configuration of a power domain."""
         return self.charters(self.count)[currency]
 
@@ -135,11 +135,11 @@ class SimulatedOperator:
     def prepare(self, change: ChangePrepared) -> str:
         """Sign the first phase of a layout change and return its ID."""
         self._sign(change)
-        return list(self.charter.layout.pending)[-1]
+        return list(self.rack_config.layout.pending)[-1]
 
     def finish(self, change_id: str, *, is_committed: bool) -> None:
         """Commit or cancel a change. New loads are plugged in at the instant of the commit."""
-        change = self.charter.layout.pending[change_id]
+        change = self.rack_config.layout.pending[change_id]
         self._sign(
             ChangeFinished(currency=CURRENCY, change_id=change_id, is_committed=is_committed)
         )
@@ -186,7 +186,7 @@ class SimulatedOperator:
         self, epoch: Epoch, gone: NodeId, newcomer: tuple[NodeId, str] | None
     ) -> RetireCommand:
         """Retire a powered-off node, extending any pending retirement at the next rank."""
-        open_records = self.charter.closings_of(epoch)
+        open_records = self.rack_config.closings_of(epoch)
         added = () if newcomer is None else (newcomer,)
         if open_records:
             last = open_records[-1]
@@ -204,7 +204,7 @@ class SimulatedOperator:
                 currency=CURRENCY,
                 epoch=epoch,
                 rank=0,
-                members=self.charter.members_of(epoch),
+                members=self.rack_config.members_of(epoch),
                 out=(gone,),
                 added=added,
                 evidence="powered off",

@@ -24,7 +24,7 @@ class TwoOperators:
 
     def play(self) -> None:
         """Partition the rack, heal it and resolve the conflict."""
-        site, operator = self.site, self.site.desk
+        site, operator = self.site, self.site.operator
         nodes = list(site.nodes.values())
         site.chance.shuffle(nodes)
         sides = nodes[: len(nodes) // 2], nodes[len(nodes) // 2 :]
@@ -35,13 +35,13 @@ class TwoOperators:
         count = operator.count
         for node in sides[1]:
             node.unheard_record = count - 2
-            node.hear_records(count)
+            node.receive_records(count)
         for node in sides[0]:
-            node.hear_records(count - 1)
+            node.receive_records(count - 1)
         site.run_for(APART_SECONDS)
         site.cut(None)
         for node in sides[1]:
-            node.hear_all_branches()
+            node.receive_withheld_record()
         accounts = site.checker.accounts
         self.to_the_lower_seconds = self.until(
             lambda: all(max(accounts[node.node_id].budgets.values()) == watts[1] for node in nodes)
@@ -50,8 +50,8 @@ class TwoOperators:
         self.alarmed_count = sum(any("forks" in line for line in node.alarms) for node in nodes)
         operator.settle(int(SETTLED_RATIO * site.dynamic_watts) + operator.floors_watts)
         site.checker.budgets_changed()
-        nodes[0].hear_records(operator.count)
-        newest = operator.charter.version.sequence
+        nodes[0].receive_records(operator.count)
+        newest = operator.rack_config.version.sequence
         self.settled_seconds = self.until(
             lambda: all(accounts[node.node_id].complied_sequence == newest for node in nodes)
         )

@@ -76,10 +76,10 @@ def run_chaos(run: Run, *, is_heavy: bool = False) -> Played:
     )
     chaos = PowerChaos(site, is_heavy=is_heavy)
     chaos.play()
-    budget = site.desk.charter.version.watts
+    budget = site.operator.rack_config.version.watts
     not_owned, not_in_force = unserved_watts(site)
     stranded = chaos.stranded_ratios
-    largest = site.desk.largest_budget_watts() - site.desk.floors_watts
+    largest = site.operator.largest_budget_watts() - site.operator.floors_watts
     counted = {f"{name.replace(' ', '_')}_total": count for name, count in site.counts.items()}
     return site, {
         **counted,
@@ -145,7 +145,7 @@ def run_two_feeds(run: Run) -> Played:
     site.shift()
     site.run_for(WARM_SECONDS)
     # Either feed must be able to carry the sum of all caps.
-    least = min(site.desk.charter_of(domain_id).version.watts for domain_id in site.checkers)
+    least = min(site.operator.domain_config(domain_id).version.watts for domain_id in site.checkers)
     carried = site.checker.bound_watts / least
     site.set_budget(site.dynamic_watts, FEED)
     _want_all(site)
@@ -211,7 +211,7 @@ def run_cut(run: Run, *, dead: int = 0) -> Played:
     for node in list(site.nodes.values())[:dead]:
         site.kill(node)
     site.set_budget(site.dynamic_watts * 0.7)
-    low = site.desk.charter.version.watts
+    low = site.operator.rack_config.version.watts
     return site, {
         "to_the_new_budget_seconds": _until(site, lambda: site.checker.bound_watts <= low)
     }
@@ -288,7 +288,7 @@ def run_emergency(run: Run) -> Played:
     _want_all(site)
     site.run_for(30.0)
     floors = FLOOR_WATTS * run.nodes
-    budget = site.desk.charter.version.watts + floors
+    budget = site.operator.rack_config.version.watts + floors
     for machine in site.chance.sample(site.machines, min(4, run.nodes)):
         machine.uncapped_watts = int(0.08 * budget / min(4, run.nodes))
 

@@ -96,22 +96,22 @@ class Site:
         self.dynamic_watts = int(BUDGET_RATIO * sum(kinds))
         floors = FLOOR_WATTS * count + static_watts
         feed_watts = None if feed_ratio is None else int(feed_ratio * self.dynamic_watts) + floors
-        self.desk = SimulatedOperator(
+        self.operator = SimulatedOperator(
             self.dynamic_watts + floors, slots, static_watts=static_watts, feed_watts=feed_watts
         )
         self._peak_ratio = peak_ratio
         if peak_ratio is not None:
             self._sign_budget(self.dynamic_watts, CURRENCY)
         self.checkers = {
-            domain_id: Checker(self.desk, lambda: self.world.now, domain_id)
-            for domain_id in self.desk.charters(self.desk.count)
+            domain_id: Checker(self.operator, lambda: self.world.now, domain_id)
+            for domain_id in self.operator.charters(self.operator.count)
         }
         self.checker = self.checkers[CURRENCY]
         self._budgets_changed()
         self.machines = [self._make_machine(index, kind) for index, kind in enumerate(kinds)]
         self.minutes = None
         if peak_ratio is not None:
-            self.minutes = MinuteChecker(self.world, self.desk, self.checker, self.machines)
+            self.minutes = MinuteChecker(self.world, self.operator, self.checker, self.machines)
         self._fill(signers, slots)
         for node in self.nodes.values():
             node.start()
@@ -123,7 +123,7 @@ class Site:
             node.weight = self.chance.choice(WEIGHTS)
             ratio = self.chance.uniform(0.1, 1.0)
             node.machine.demand_watts = int(ratio * node.machine.maximum_watts)
-            node.records_kept_count = self.desk.count
+            node.records_persisted_count = self.operator.count
 
     def _make_machine(self, index: int, maximum_watts: int) -> Machine:
         chance = self.world.chance(f"machine {index}")
@@ -142,7 +142,7 @@ class Site:
             world=self.world,
             network=self,
             machine=machine,
-            desk=self.desk,
+            desk=self.operator,
             chance=self.world.chance(f"node {name}"),
             on_disk=self._on_disk,
             public_key_of=self._public_keys.get,
@@ -279,7 +279,7 @@ class Site:
     def _notify(self, nodes: list[PowerNode]) -> None:
         up = [node for node in nodes if node.is_up]
         for node in self.chance.sample(up, min(2, len(up))):
-            node.hear_records(self.desk.count)
+            node.receive_records(self.operator.count)
 
     def set_budget(self, dynamic_watts: float, currency: PowerDomainId = CURRENCY) -> None:
         """Sign a budget and deliver it to two nodes."""
@@ -287,12 +287,12 @@ class Site:
         self.publish()
 
     def _sign_budget(self, dynamic_watts: float, domain_id: PowerDomainId) -> None:
-        watts, ratio = int(dynamic_watts) + self.desk.floors_watts, self._peak_ratio
-        self.desk.set_budget(watts, domain_id, None if ratio is None else int(ratio * watts))
+        watts, ratio = int(dynamic_watts) + self.operator.floors_watts, self._peak_ratio
+        self.operator.set_budget(watts, domain_id, None if ratio is None else int(ratio * watts))
 
     def install(self, slot: str) -> None:
         """Put a machine into a newly committed slot, and join it."""
-        self.desk.slots[slot] = None
+        self.operator.slots[slot] = None
         self.machines.append(self._make_machine(len(self.machines), MAXIMUM_WATTS))
         self.join()
 
@@ -313,7 +313,7 @@ class Site:
 
     def _sign_retirement(self, node: PowerNode) -> None:
         epoch = self.epoch()
-        if epoch is None or self.desk.charter.members_of(epoch) == ():
+        if epoch is None or self.operator.rack_config.members_of(epoch) == ():
             self.world.after(3.0, self._sign_retirement, node)
             return
         signer = self._keys.new_signer(self.chance.randbytes)
@@ -323,11 +323,11 @@ class Site:
         newcomer.weight = node.weight
         machine.is_on = True
         machine.reboot()
-        if self.desk.charter.closings_of(epoch):
+        if self.operator.rack_config.closings_of(epoch):
             self.counts["superseded"] += 1
-        self.desk.retire(epoch, node.node_id, (newcomer.node_id, node.slot))
+        self.operator.retire(epoch, node.node_id, (newcomer.node_id, node.slot))
         self.counts["retirements"] += 1
-        newcomer.records_kept_count = self.desk.count
+        newcomer.records_persisted_count = self.operator.count
         newcomer.start()
         self._notify([other for other in self.living if other is not newcomer])
 
@@ -335,18 +335,18 @@ class Site:
         """Add a node with high demand to an empty slot."""
         epoch = self.epoch()
         taken = {node.slot for node in self.nodes.values() if not node.is_retired}
-        free = [name for name in self.desk.slots if name not in taken]
+        free = [name for name in self.operator.slots if name not in taken]
         if not free:
             return
-        if epoch is None or self.desk.charter.closings_of(epoch):
+        if epoch is None or self.operator.rack_config.closings_of(epoch):
             self.world.after(7.0, self.join)
             return
         signer = self._keys.new_signer(self.chance.randbytes)
-        node = self._add(signer, free[0], self.machines[list(self.desk.slots).index(free[0])])
+        node = self._add(signer, free[0], self.machines[list(self.operator.slots).index(free[0])])
         node.weight = 2
         node.machine.demand_watts = int(0.9 * node.machine.maximum_watts)
-        self.desk.join(node.node_id, free[0], epoch)
-        node.records_kept_count = self.desk.count
+        self.operator.join(node.node_id, free[0], epoch)
+        node.records_persisted_count = self.operator.count
         node.start()
         self._notify(self.living)
 

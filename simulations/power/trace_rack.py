@@ -79,7 +79,7 @@ class TraceRack:
             node.peers = partial(
                 list, [node_id for node_id in public_keys if node_id != node.node_id]
             )
-            node.records_kept_count = operator.count
+            node.records_persisted_count = operator.count
             self.nodes[node.node_id] = node
         for node in self.nodes.values():
             node.start()

@@ -47,8 +47,10 @@ def forger(stage: ScenarioContext) -> None:
     stage.measure(
         failed_total=failed,
         suspicions_total=stage.count_changes(MemberStatus.SUSPECT, started_at),
-        false_signatures_total=sum(node.told.rejected[DropReason.SIGNATURE] for node in others),
-        dropped_unread_total=sum(node.told.rejected[DropReason.BUDGET] for node in others),
+        false_signatures_total=sum(
+            node.effect_log.rejected[DropReason.SIGNATURE] for node in others
+        ),
+        dropped_unread_total=sum(node.effect_log.rejected[DropReason.BUDGET] for node in others),
         all_see_all_seconds=elapsed,
     )
 
@@ -89,7 +91,7 @@ def replayer(stage: ScenarioContext) -> None:
     stage.checkers.vouch(receiver)
     elapsed = stage.demand("views converge", AllSee(fleet, fleet.nodes), within_seconds=5.0)
 
-    payloads = [step.message.payload for step in receiver.told.delivered]
+    payloads = [step.message.payload for step in receiver.effect_log.delivered]
     payloads = payloads[1:] if payloads[:1] == [opening] else payloads
     stage.require(payloads == words, f"of {len(words)} messages {len(payloads)} were delivered")
     failed = stage.count_changes(MemberStatus.FAILED, started_at)
@@ -97,7 +99,7 @@ def replayer(stage: ScenarioContext) -> None:
     stage.measure(
         recorded_total=len(recorded),
         refused_as_replayed_total=sum(
-            node.told.rejected[DropReason.REPLAYED] for node in fleet.nodes
+            node.effect_log.rejected[DropReason.REPLAYED] for node in fleet.nodes
         ),
         delivered_total=len(payloads),
         suspicions_total=stage.count_changes(MemberStatus.SUSPECT, started_at),
@@ -117,7 +119,7 @@ def cloned_node(stage: ScenarioContext) -> None:
     fleet.start(twin, [others[0]])
     detected_seconds = stage.demand(
         "the clone is reported",
-        lambda: any(node.told.equivocated for node in fleet.nodes),
+        lambda: any(node.effect_log.equivocated for node in fleet.nodes),
         within_seconds=10.0,
     )
     fleet.run_for(20.0)
@@ -129,13 +131,13 @@ def cloned_node(stage: ScenarioContext) -> None:
     failed = sum(
         change.after is MemberStatus.FAILED and change.node_id != original.node_id
         for node in others
-        for when, change in node.told.changes
+        for when, change in node.effect_log.changes
         if when >= started_at
     )
     stage.require(failed == 0, f"other nodes were marked failed {failed} times")
     stage.measure(
         reported_seconds=detected_seconds,
-        reported_by_ratio=sum(bool(node.told.equivocated) for node in others) / len(others),
+        reported_by_ratio=sum(bool(node.effect_log.equivocated) for node in others) / len(others),
         shown_well_by=well,
         epoch_of_original=original.epoch,
         epoch_of_twin=twin.epoch,

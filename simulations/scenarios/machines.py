@@ -156,7 +156,7 @@ def _accused(context: ScenarioContext, started_at: float, guilty: list[Node]) ->
         when >= started_at and change.after is MemberStatus.SUSPECT and change.node_id in sound
         for node in fleet.nodes
         if node.node_id in sound
-        for when, change in node.told.changes
+        for when, change in node.effect_log.changes
     )
 
 

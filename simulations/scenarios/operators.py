@@ -50,7 +50,7 @@ def revocation(stage: ScenarioContext) -> None:
     stage.measure(
         all_ignore_it_seconds=elapsed_seconds,
         who_was_away_knows_seconds=back,
-        refused_total=sum(node.told.rejected[DropReason.EXCLUDED] for node in others),
+        refused_total=sum(node.effect_log.rejected[DropReason.EXCLUDED] for node in others),
     )
 
 
@@ -88,7 +88,7 @@ def invites(stage: ScenarioContext) -> None:
     shown = sum(status_of(fleet, peer, loser) in HERE for peer in members)
     stage.require(shown == 0, f"the flagged node is shown by {shown} members")
     for node in (late, asking):
-        stage.require(bool(node.told.refusals), f"{node.name} received no rejection reason")
+        stage.require(bool(node.effect_log.refusals), f"{node.name} received no rejection reason")
 
     took: dict[str, float | None] = {}
     for word, node, outside in (("waiting", asking, (late, loser)), ("flagged", loser, (late,))):
@@ -116,7 +116,7 @@ def invites(stage: ScenarioContext) -> None:
         flagged_shown_by_total=shown,
         approved_waiting_seconds=took["waiting"],
         approved_flagged_seconds=took["flagged"],
-        refusals_total=sum(len(node.told.refusals) for node in fleet.nodes),
+        refusals_total=sum(len(node.effect_log.refusals) for node in fleet.nodes),
     )
 
 

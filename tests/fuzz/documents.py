@@ -97,7 +97,7 @@ def papers(seed: int) -> Step:
         after = (club.roster.identities(), club.roster.withdrawals(), club.roster.log)
         if after != before:
             return "VIOLATION: somebody was believed who signed nothing"
-        return "kept" if learned.papers else "passed-over"
+        return "kept" if learned.membership_records else "passed-over"
 
     return step
 

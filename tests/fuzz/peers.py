@@ -133,4 +133,4 @@ class Peers:
         self._obey(other, effects)
         if not refused:
             parts = (encode_membership_record(chain_of(other.keys)), *other.peer.give(request))
-            self._obey(node, node.peer.hear_papers(parts, wish.ask, self.now))
+            self._obey(node, node.peer.merge_records(parts, wish.ask, self.now))

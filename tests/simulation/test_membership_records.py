@@ -36,11 +36,11 @@ def together(count: int = 6) -> Fleet:
 def test_founder_and_admitted_nodes_form_a_cluster() -> None:
     fleet = together()
 
-    admissions = [one for one in fleet.nodes[3].papers if isinstance(one, SignedAdmission)]
+    admissions = [one for one in fleet.nodes[3].records if isinstance(one, SignedAdmission)]
 
     assert [members_of(node) for node in fleet.nodes] == [names(fleet.nodes)] * 6
     assert {one.record.name for one in admissions} == set(names(fleet.nodes))
-    assert all(node.told.alarms == [] for node in fleet.nodes)
+    assert all(node.effect_log.alarms == [] for node in fleet.nodes)
 
 
 def test_nodes_without_a_founder_form_no_cluster() -> None:
@@ -105,7 +105,7 @@ def test_preformed_fleet_starts_with_all_nodes_admitted() -> None:
 
     assert [members_of(node) for node in fleet.nodes] == [names(fleet.nodes)] * 6
     assert AllSee(fleet, fleet.nodes)()
-    assert all(node.told.changes == [] for node in fleet.nodes)
+    assert all(node.effect_log.changes == [] for node in fleet.nodes)
 
 
 @pytest.mark.parametrize("is_key_revoked", [True, False], ids=["revoked", "removed"])
@@ -124,7 +124,7 @@ def test_removed_node_is_notified_and_stops(is_key_revoked: bool) -> None:
     assert {status_of(fleet, node, bad) for node in others} == {MemberStatus.REMOVED}
     assert bad.withdrawn is not None
     assert not bad.is_running
-    assert [len(node.told.records) for node in others] == [1, 2, 2, 2, 2]
+    assert [len(node.effect_log.records) for node in others] == [1, 2, 2, 2, 2]
 
 
 def test_removal_survives_a_full_cluster_restart() -> None:
@@ -162,7 +162,7 @@ def test_pending_node_joins_after_operator_approval() -> None:
     came = fleet.run_for(5.0, until=AllSee(fleet, fleet.nodes))
 
     assert before == [names(members)] * 3
-    assert late.told.refusals[0] == "n003: is waiting for an operator's approval"
+    assert late.effect_log.refusals[0] == "n003: is waiting for an operator's approval"
     assert came
 
 
@@ -199,4 +199,4 @@ def test_certificates_not_issued_by_the_simulation_are_rejected() -> None:
     office = SimulatedAuthority(random.Random(1).randbytes)
 
     with pytest.raises(Malformed, match="not certificates of this cluster"):
-        office.judge(Chain(node_der=b"node", issuer_der=b"invite"))
+        office.validate_chain(Chain(node_der=b"node", issuer_der=b"invite"))

@@ -148,7 +148,7 @@ def test_slow_node_processes_events_sequentially() -> None:
         fleet.inject(node, bytes(60))
     fleet.run_for(0.05)
     for _ in range(4):
-        done.append(node.told.rejected[DropReason.FORMAT])
+        done.append(node.effect_log.rejected[DropReason.FORMAT])
         fleet.run_for(0.1)
 
     assert done == [0, 1, 2, 3]

@@ -127,7 +127,7 @@ def _soak(
             is_set_back = True
         if now - told >= PROGRESS_SECONDS:
             told = now
-            seen = witness.look(now)
+            seen = witness.poll(now)
             tell(
                 f"{now - began:5.0f} s  limits in force {seen.now_watts or 0:,.0f} W of "
                 f"{rack.allowed_watts:,.0f} W, at most {seen.worst_watts or 0:,.0f} W; "

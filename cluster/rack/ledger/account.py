@@ -49,9 +49,9 @@ class Account:
     """The local node's account in one power domain."""
 
     def __init__(self, book: LedgerState) -> None:
-        self.book = book
+        self.state = book
         """The durable state."""
-        self.ahead = book
+        self.pending_state = book
         """The state including pending writes."""
         self.reserved: dict[NodeId, int] = {}
         """Shares reserved by recipient while the cap is being lowered."""
@@ -66,7 +66,7 @@ class Account:
         self._effects: list[Effect] = []
         self._alarmed: dict[str, None] = {}
 
-    def say(self, to: Iterable[NodeId], message: Message, *, copies: int = 1) -> None:
+    def send(self, to: Iterable[NodeId], message: Message, *, copies: int = 1) -> None:
         """Queue a message to each recipient."""
         receivers = tuple(to)
         if receivers:
@@ -88,9 +88,9 @@ class Account:
         effects, self._effects = self._effects, []
         return effects
 
-    def keep(self, entry: LedgerEntry) -> None:
+    def persist(self, entry: LedgerEntry) -> None:
         """Queue an entry for persistence."""
-        self.ahead = apply_entry(self.ahead, entry)
+        self.pending_state = apply_entry(self.pending_state, entry)
         self._number += 1
         keep = AppendEntry(number=self._number, entry=entry)
         self._in_flight.append(keep)
@@ -101,7 +101,7 @@ class Account:
         if not self._in_flight or self._in_flight[0].number != number:
             raise Misuse(f"entry {number} was persisted out of order")
         entry = self._in_flight.popleft().entry
-        self.book = apply_entry(self.book, entry)
+        self.state = apply_entry(self.state, entry)
         return entry
 
     @property
@@ -115,21 +115,21 @@ class Account:
 
         During a switch, `ahead` no longer has the sequence numbers of the epoch in `book`.
         """
-        return self.ahead.frozen is not None or self.ahead.epoch != self.book.epoch
+        return self.pending_state.frozen is not None or self.pending_state.epoch != self.state.epoch
 
     def quarantine(self, reason: str) -> None:
         """Permanently stop spending from this account."""
-        if self.ahead.quarantine:
+        if self.pending_state.quarantine:
             return
         self.reserved.clear()
-        self.alarm(f"{self.book.currency}: {reason}; this node is capped at its floor")
-        self.keep(Quarantined(reason=reason))
+        self.alarm(f"{self.state.domain_id}: {reason}; this node is capped at its floor")
+        self.persist(Quarantined(reason=reason))
 
     def hold(self, kind: str, reason: str) -> None:
         """Suspend spending until `release`."""
         if kind not in self.held:
             self.reserved.clear()
-            self.alarm(f"{self.book.currency}: {reason}; this node is capped at its floor")
+            self.alarm(f"{self.state.domain_id}: {reason}; this node is capped at its floor")
         self.held[kind] = reason
 
     def release(self, kind: str) -> None:
@@ -139,24 +139,24 @@ class Account:
     @property
     def is_believed(self) -> bool:
         """Whether the account is neither quarantined nor on hold."""
-        return not (self.ahead.quarantine or self.held)
+        return not (self.pending_state.quarantine or self.held)
 
     @property
     def spendable_shares(self) -> int:
         """The durable balance minus pending debits and reservations; 0 if untrusted."""
-        if not self.is_believed or not self.book.is_open:
+        if not self.is_believed or not self.state.is_open:
             return 0
         if self.is_idle:
-            return self.book.own_shares
+            return self.state.own_shares
         leaving = sum(
             keep.entry.shares for keep in self._in_flight if isinstance(keep.entry, Debited)
         )
-        return self.book.own_shares - leaving - sum(self.reserved.values())
+        return self.state.own_shares - leaving - sum(self.reserved.values())
 
     @property
     def budget_watts(self) -> int:
         """The lowest of the configured, pending and durable budgets."""
-        return min(self.decreed.watts, self.ahead.version.watts, self.book.version.watts)
+        return min(self.decreed.watts, self.pending_state.version.watts, self.state.version.watts)
 
     @property
     def allowance_watts(self) -> int:
@@ -167,4 +167,4 @@ class Account:
 
     def takes(self, version: BudgetVersion) -> bool:
         """Whether a budget supersedes the latest one written or queued."""
-        return version.replaces(self.ahead.version)
+        return version.replaces(self.pending_state.version)

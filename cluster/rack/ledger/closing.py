@@ -102,11 +102,11 @@ class EpochCloser:
     ) -> None:
         self._account = account
         self._rng = rng
-        self._words = ClosingStatementStore(
+        self._statements = ClosingStatementStore(
             account, signer=signer, verifier=verifier, public_key_of=public_key_of
         )
         self._records: tuple[RetireCommand, ...] = ()
-        self._is_kept = False
+        self._is_persisted = False
         """Whether the records are durable, a precondition for signing."""
         self._restate_seconds: float | None = None
         self._helped_seconds: dict[NodeId, float] = {}
@@ -114,9 +114,9 @@ class EpochCloser:
         """Digests of the records signed since startup."""
         self._last: SignedClosingStatement | None = None
         """The local closing statement of the previous epoch."""
-        if account.book.last_statement is not None:
-            self._last = decode_signed_statement(account.book.last_statement)
-            self._words.remember(self._last)
+        if account.state.last_statement is not None:
+            self._last = decode_signed_statement(account.state.last_statement)
+            self._statements.remember(self._last)
 
     @property
     def is_open(self) -> bool:
@@ -132,7 +132,7 @@ class EpochCloser:
         return tuple(
             node_id
             for node_id in record.signers
-            if self._words.statement_of(record, node_id) is None
+            if self._statements.statement_of(record, node_id) is None
         )
 
     @property
@@ -142,45 +142,45 @@ class EpochCloser:
 
     def obey(self, charter: DomainConfig, *, is_kept: bool) -> None:
         """Load the current epoch's retirements. Nothing is signed unless `is_kept`."""
-        state = self._account.book
-        self._words.named = charter.retired
+        state = self._account.state
+        self._statements.named = charter.retired
         self._records = () if state.epoch is None else charter.closings_of(state.epoch)
-        self._is_kept = is_kept
+        self._is_persisted = is_kept
         if self._records:
             self._account.reserved.clear()  # cancel transfers not yet debited
 
-    def hear_epoch(self, node_id: NodeId, epoch: Epoch, now: float) -> None:
+    def handle_peer_epoch(self, node_id: NodeId, epoch: Epoch, now: float) -> None:
         """Resend closing statements to a peer that reports an older epoch."""
-        state = self._account.book
+        state = self._account.state
         if state.epoch is None or epoch >= state.epoch:
             return
         if now < self._helped_seconds.get(node_id, now) or node_id in self._gone_from(epoch):
             return
         self._helped_seconds[node_id] = now + RESTATE_SECONDS
-        for words in self._words.of(epoch):
-            self._account.say((node_id,), words)
+        for words in self._statements.of(epoch):
+            self._account.send((node_id,), words)
         if self._last is not None and self._last.statement.epoch == epoch:
-            switch = self._words.switch(self._last.statement)
-            self._account.say((node_id,), SwitchMessage(signed=switch))
+            switch = self._statements.switch(self._last.statement)
+            self._account.send((node_id,), SwitchMessage(signed=switch))
 
     def _gone_from(self, epoch: Epoch) -> tuple[NodeId, ...]:
         ended = self._last
         return tuple(
             gone
-            for retirement in self._words.named
+            for retirement in self._statements.named
             if ended is not None
             and (retirement.epoch, retirement.digest) == (epoch, ended.statement.digest)
             for gone in retirement.out
         )
 
-    def hear(self, signed: SignedClosingStatement) -> None:
+    def handle_statement(self, signed: SignedClosingStatement) -> None:
         """Handle a closing statement, relaying it if new."""
-        if self._words.hear_stated(signed):
+        if self._statements.add_statement(signed):
             self._pass_on(ClosingMessage(signed=signed))
 
-    def hear_switched(self, signed: SignedSwitch) -> None:
+    def handle_switch(self, signed: SignedSwitch) -> None:
         """Handle an epoch switch notice, relaying it if new."""
-        if self._words.hear_switched(signed):
+        if self._statements.add_switch(signed):
             self._pass_on(SwitchMessage(signed=signed))
 
     def _pass_on(self, message: ClosingMessage | SwitchMessage) -> None:
@@ -189,19 +189,19 @@ class EpochCloser:
         others = [
             node_id
             for node_id in self._records[-1].signers
-            if node_id != self._account.book.node_id
+            if node_id != self._account.state.node_id
         ]
         chosen = self._rng.sample(others, min(RELAY_COUNT, len(others)))
-        self._account.say(chosen, message)
+        self._account.send(chosen, message)
 
     def advance(self, now: float) -> None:
         """Sign, resend or complete the closing as far as possible."""
         account = self._account
-        state = account.book
+        state = account.state
         restate_seconds, self._restate_seconds = self._restate_seconds, None
         if not self._records or state.epoch is None or not account.is_believed:
             return
-        if account.ahead.epoch != state.epoch:
+        if account.pending_state.epoch != state.epoch:
             return  # the switch is being persisted
         record = self._records[-1]
         if state.node_id in record.out:
@@ -219,8 +219,8 @@ class EpochCloser:
         """Whether this node may sign the highest-ranked record; alerts if not."""
         account = self._account
         where = f"retirement {record.rank} of epoch {record.epoch.number}"
-        frozen = account.ahead.frozen
-        if account.book.node_id not in record.signers:
+        frozen = account.pending_state.frozen
+        if account.state.node_id not in record.signers:
             account.alarm(f"{where} omits a node")
         elif len(self._records) > 1 and self._records[-2].rank == record.rank:
             account.alarm(
@@ -243,7 +243,7 @@ class EpochCloser:
         That signer must be required by every higher-ranked record, any of which this node may have
         signed. It will never sign them, so none of them can complete.
         """
-        frozen = self._account.ahead.frozen
+        frozen = self._account.pending_state.frozen
         if frozen is None:
             return None  # completion requires this node's statement
         is_known = any(_is_of(frozen, retirement) for retirement in self._records)
@@ -252,7 +252,7 @@ class EpochCloser:
             if not (is_lower or _is_of(frozen, retirement)):
                 continue
             higher = [other for other in self._records if other.rank > retirement.rank]
-            for speaker in self._words.finishers(retirement):
+            for speaker in self._statements.finishers(retirement):
                 if all(speaker in other.signers for other in higher):
                     return retirement
         return None
@@ -261,18 +261,18 @@ class EpochCloser:
         """Freeze once idle and the record is durable; send the statement once the freeze is."""
         account = self._account
         frozen = Frozen(rank=record.rank, digest=record.digest)
-        if account.ahead.frozen != frozen:
+        if account.pending_state.frozen != frozen:
             strangers = [
-                node_id for node_id in account.book.members if node_id not in record.members
+                node_id for node_id in account.state.members if node_id not in record.members
             ]
             if strangers:
                 account.alarm(
                     f"retirement {record.rank} of epoch {record.epoch.number} does not name the "
                     f"member {strangers[0].short}: it is not signed"
                 )
-            elif account.is_idle and self._is_kept:
-                account.keep(Froze(frozen=frozen))
-        elif account.book.frozen == frozen:
+            elif account.is_idle and self._is_persisted:
+                account.persist(Froze(frozen=frozen))
+        elif account.state.frozen == frozen:
             self._restate(record, restate_seconds, now)
 
     def _restate(self, record: RetireCommand, due_seconds: float | None, now: float) -> None:
@@ -282,46 +282,46 @@ class EpochCloser:
         reproduced after a restart.
         """
         account = self._account
-        if account.book.frozen is None or account.book.node_id not in record.signers:
+        if account.state.frozen is None or account.state.node_id not in record.signers:
             return
         if record.digest not in self._stated:
             if not self._make_word(record):
                 return
             due_seconds = now
         self._restate_seconds = now if due_seconds is None else due_seconds
-        statement = self._words.statement_of(record, account.book.node_id)
+        statement = self._statements.statement_of(record, account.state.node_id)
         if statement is not None and now >= self._restate_seconds:
             self._restate_seconds = now + RESTATE_SECONDS
-            others = (node_id for node_id in record.signers if node_id != account.book.node_id)
-            account.say(others, ClosingMessage(signed=statement))
+            others = (node_id for node_id in record.signers if node_id != account.state.node_id)
+            account.send(others, ClosingMessage(signed=statement))
 
     def _make_word(self, record: RetireCommand) -> bool:
         """Sign the closing statement. A different one under the local key proves a rollback."""
         account = self._account
-        statement = self._words.state(record)
+        statement = self._statements.state(record)
         if statement is None:
             account.alarm(f"retirement {record.rank} of epoch {record.epoch.number} omits a node")
             return False
-        known = self._words.statement_of(record, account.book.node_id)
+        known = self._statements.statement_of(record, account.state.node_id)
         if known is not None and known.payload != statement.payload:
             account.quarantine(
                 "peers hold a different closing statement from this node: its ledger is an old copy"
             )
             return False
-        self._words.remember(statement)
+        self._statements.remember(statement)
         self._stated[record.digest] = None
         return True
 
     def _finish(self, record: RetireCommand) -> None:
         """Switch epochs if every signer has sent a statement and none has equivocated."""
         account = self._account
-        own_id = account.book.node_id
-        is_mine = account.book.frozen is not None and own_id in record.signers
-        if not (is_mine and account.is_idle) or self._words.is_contradicted(record):
+        own_id = account.state.node_id
+        is_mine = account.state.frozen is not None and own_id in record.signers
+        if not (is_mine and account.is_idle) or self._statements.is_contradicted(record):
             return
         statements: dict[NodeId, ClosingStatement] = {}
         for node_id in record.signers:
-            signed = self._words.statement_of(record, node_id)
+            signed = self._statements.statement_of(record, node_id)
             if signed is None or not _fits(record, signed.statement):
                 return
             statements[node_id] = signed.statement
@@ -330,9 +330,9 @@ class EpochCloser:
         except Malformed as error:
             account.alarm(f"epoch {record.epoch.number} cannot be closed: {error}")
             return
-        own = self._words.statement_of(record, own_id)
+        own = self._statements.statement_of(record, own_id)
         if own is not None:
-            account.keep(
+            account.persist(
                 Switched(
                     epoch=outcome.epoch,
                     members=outcome.members,
@@ -343,18 +343,18 @@ class EpochCloser:
 
     def kept_switch(self) -> None:
         """Notify all signers once the switch is durable, retaining statements for slow peers."""
-        state = self._account.book
+        state = self._account.state
         records, self._records = self._records, ()
         self._restate_seconds = None
         self._stated.clear()
         if state.epoch is None or state.last_statement is None:
             return
-        self._words.forget_before(state.epoch.number - 1)
+        self._statements.forget_before(state.epoch.number - 1)
         self._last = decode_signed_statement(state.last_statement)
-        switch = self._words.switch(self._last.statement)
+        switch = self._statements.switch(self._last.statement)
         signers = dict.fromkeys(signer for retirement in records for signer in retirement.signers)
         others = [node_id for node_id in signers if node_id != state.node_id]
-        self._account.say(others, SwitchMessage(signed=switch))
+        self._account.send(others, SwitchMessage(signed=switch))
 
 
 def _is_of(frozen: Frozen, record: RetireCommand) -> bool:

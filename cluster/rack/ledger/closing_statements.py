@@ -49,14 +49,14 @@ class ClosingStatementStore:
         """Second statements, which prove equivocation."""
         self._switches: dict[_Key, SignedSwitch] = {}
 
-    def hear_stated(self, signed: SignedClosingStatement) -> bool:
+    def add_statement(self, signed: SignedClosingStatement) -> bool:
         """Store a closing statement; return whether it is new and valid."""
         stated = signed.statement
         key = (stated.epoch, stated.rank, stated.digest, stated.node_id)
         known = self._statements.get(key)
         if known is not None and (known.payload == signed.payload or key in self._seconds):
             return False
-        if not self._may_speak(key) or not self._is_signed(
+        if not self._is_eligible(key) or not self._is_signed(
             stated.node_id, signed.currency, signed.payload, signed.signature
         ):
             return False
@@ -70,11 +70,11 @@ class ClosingStatementStore:
             )
         return True
 
-    def hear_switched(self, signed: SignedSwitch) -> bool:
+    def add_switch(self, signed: SignedSwitch) -> bool:
         """Store a switch notice; return whether it is new and valid."""
         switch = signed.switch
         key = (switch.epoch, switch.rank, switch.digest, switch.node_id)
-        if key in self._switches or self._record_of(key) is None or not self._may_speak(key):
+        if key in self._switches or self._record_of(key) is None or not self._is_eligible(key):
             return False
         if not self._is_signed(switch.node_id, signed.currency, signed.payload, signed.signature):
             return False
@@ -86,16 +86,16 @@ class ClosingStatementStore:
             )
         return True
 
-    def _may_speak(self, key: _Key) -> bool:
+    def _is_eligible(self, key: _Key) -> bool:
         """Whether the signer is eligible and the epoch is the current or pending one."""
         account = self._account
         epoch, *_, node_id = key
-        if epoch not in (account.book.epoch, account.ahead.epoch):
+        if epoch not in (account.state.epoch, account.pending_state.epoch):
             return False  # `ahead` covers a new node whose account is not yet durable
         record = self._record_of(key)
         if record is not None:
             return node_id in record.signers
-        if node_id not in (*account.book.members, *account.ahead.members):
+        if node_id not in (*account.state.members, *account.pending_state.members):
             return False
         unnamed = (
             stored_key for stored_key in self._statements if self._record_of(stored_key) is None
@@ -120,7 +120,7 @@ class ClosingStatementStore:
         if public_key is None or NodeId.of_public_key(public_key) != node_id:
             return False
         message = Purpose.POWER_STATEMENT.wrap(payload)
-        return domain_id == self._account.book.currency and self._verifier.verify(
+        return domain_id == self._account.state.domain_id and self._verifier.verify(
             public_key=public_key, signature=signature, message=message
         )
 
@@ -136,7 +136,7 @@ class ClosingStatementStore:
 
     def state(self, record: RetireCommand) -> SignedClosingStatement | None:
         """Sign the local closing statement; None if the record omits a transfer recipient."""
-        state = self._account.book
+        state = self._account.state
         places = {node_id: index for index, node_id in enumerate(record.members)}
         if any(to not in places for to in state.outbox):
             return None
@@ -152,22 +152,22 @@ class ClosingStatementStore:
             ),
             last_in=tuple(state.last_in.get(stored_key, 0) for stored_key in record.members),
         )
-        payload = encode_statement(state.currency, statement)
+        payload = encode_statement(state.domain_id, statement)
         signature = self._signer.sign(Purpose.POWER_STATEMENT.wrap(payload))
         return SignedClosingStatement(
-            currency=state.currency, statement=statement, payload=payload, signature=signature
+            currency=state.domain_id, statement=statement, payload=payload, signature=signature
         )
 
     def switch(self, ended: ClosingStatement) -> SignedSwitch:
         """Sign a notice that this node completed the record named in `ended`."""
-        state = self._account.book
+        state = self._account.state
         switch = Switch(
             node_id=state.node_id, epoch=ended.epoch, rank=ended.rank, digest=ended.digest
         )
-        payload = encode_switch(state.currency, switch)
+        payload = encode_switch(state.domain_id, switch)
         signature = self._signer.sign(Purpose.POWER_STATEMENT.wrap(payload))
         return SignedSwitch(
-            currency=state.currency, switch=switch, payload=payload, signature=signature
+            currency=state.domain_id, switch=switch, payload=payload, signature=signature
         )
 
     def statement_of(self, record: RetireCommand, node_id: NodeId) -> SignedClosingStatement | None:

@@ -5,6 +5,7 @@ import hashlib
 from dataclasses import field
 from typing import TypeAlias
 
+from cluster._compat import FieldAlias
 from cluster.base.codec import Document, Value, decode_document, encode_document
 from cluster.base.errors import Malformed
 from cluster.base.fields import read_array, read_printable
@@ -58,6 +59,7 @@ class GenesisCommand:
     slots: tuple[Slot, ...]
     shares: tuple[tuple[NodeId, int], ...]
     """Initial balances, summing to `SHARES_TOTAL`."""
+    domain_id = FieldAlias[PowerDomainId]("currency")
 
     @property
     def digest(self) -> bytes:
@@ -75,6 +77,7 @@ class BudgetSet:
     """Head hashes of the log branches that this record overrides."""
     peak_watts: int | None = None
     """If set, caps may total this much, and the budget bounds the mean draw of each minute."""
+    domain_id = FieldAlias[PowerDomainId]("currency")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -85,6 +88,7 @@ class JoinCommand:
     node_id: NodeId
     slot: str
     epoch: Epoch
+    domain_id = FieldAlias[PowerDomainId]("currency")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -103,6 +107,7 @@ class RetireCommand:
     """New nodes and their slots."""
     evidence: str = ""
     """How the operator knows that the machines are off."""
+    domain_id = FieldAlias[PowerDomainId]("currency")
 
     @property
     def signers(self) -> tuple[NodeId, ...]:
@@ -132,6 +137,7 @@ class ChangePrepared:
     removed: tuple[str, ...] = ()
     margin_ppm: int | None = None
     """None leaves the margin as it is."""
+    domain_id = FieldAlias[PowerDomainId]("currency")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -142,6 +148,7 @@ class ChangeFinished:
     change_id: str
     """The first hexadecimal digits of the hash of the record that prepared the change."""
     is_committed: bool
+    domain_id = FieldAlias[PowerDomainId]("currency")
 
 
 PowerCommand: TypeAlias = (
@@ -266,24 +273,31 @@ def encode_power_command(decree: PowerCommand) -> tuple[str, bytes]:
     match decree:
         case GenesisCommand():
             slots = _encode_slots(decree.slots)
-            body: Document = (decree.currency, decree.budget_watts, decree.margin_ppm, slots)
+            body: Document = (decree.domain_id, decree.budget_watts, decree.margin_ppm, slots)
             return GENESIS, encode_document((*body, decree.shares))
         case BudgetSet(peak_watts=peak):
-            body = (decree.currency, decree.budget_watts, decree.settles)
+            body = (decree.domain_id, decree.budget_watts, decree.settles)
             if peak is None:
                 return BUDGET, encode_document(body)
             return _PEAK, encode_document((*body, peak))
         case JoinCommand():
-            body = (decree.currency, decree.node_id, decree.slot, decree.epoch)
+            body = (decree.domain_id, decree.node_id, decree.slot, decree.epoch)
             return JOIN, encode_document(body)
         case RetireCommand():
-            body = (decree.currency, decree.epoch, decree.rank, decree.members, decree.out)
+            body = (decree.domain_id, decree.epoch, decree.rank, decree.members, decree.out)
             return RETIRE, encode_document((*body, decree.added, decree.evidence))
         case ChangePrepared():
-            body = (decree.currency, _encode_slots(decree.slots), decree.removed, decree.margin_ppm)
+            body = (
+                decree.domain_id,
+                _encode_slots(decree.slots),
+                decree.removed,
+                decree.margin_ppm,
+            )
             return PREPARE, encode_document(body)
         case ChangeFinished():
-            return FINISH, encode_document((decree.currency, decree.change_id, decree.is_committed))
+            return FINISH, encode_document(
+                (decree.domain_id, decree.change_id, decree.is_committed)
+            )
 
 
 def _encode_slots(slots: tuple[Slot, ...]) -> Document:

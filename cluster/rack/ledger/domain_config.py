@@ -17,6 +17,7 @@ Membership and budget never depend on liveness, so nodes with the same records a
 from collections.abc import Container, Iterable, Mapping
 from dataclasses import field
 
+from cluster._compat import FieldAlias
 from cluster.base.errors import Malformed
 from cluster.base.ids import NodeId
 from cluster.base.structs import dataclass, replace
@@ -62,6 +63,7 @@ class DomainConfig:
     """None until the first change to slots or margin is prepared."""
     peak_watts: int | None = None
     """If set, this bounds the caps, and the budget bounds the mean draw."""
+    genesis = FieldAlias[GenesisCommand]("founded")
 
     @property
     def limit_watts(self) -> int:
@@ -71,7 +73,7 @@ class DomainConfig:
     @property
     def layout(self) -> Layout:
         """The current slots and margin, with pending changes."""
-        return self.changed_layout or _first_layout(self.founded)
+        return self.changed_layout or _first_layout(self.genesis)
 
     @property
     def holders(self) -> tuple[NodeId, ...]:
@@ -92,14 +94,14 @@ class DomainConfig:
         )
 
     @property
-    def currency(self) -> PowerDomainId:
+    def domain_id(self) -> PowerDomainId:
         """The power domain's ID."""
-        return self.founded.currency
+        return self.genesis.domain_id
 
     def members_of(self, epoch: Epoch) -> tuple[NodeId, ...]:
         """Return the nodes that may hold shares in an epoch; empty if it is unknown."""
         if epoch == FIRST_EPOCH:
-            founders = tuple(node_id for node_id, _ in self.founded.shares)
+            founders = tuple(node_id for node_id, _ in self.genesis.shares)
         else:
             began = (retirement for retirement in self.retired if _follows(epoch, retirement))
             founders = next((retirement.signers for retirement in began), ())
@@ -159,7 +161,7 @@ def read_domain_configs(
             command = decode_power_command(statement.kind, statement.body)
         except Malformed:
             continue  # every node skips it, and submission already reported the error
-        decreed.setdefault(command.currency, []).append((signed, command))
+        decreed.setdefault(command.domain_id, []).append((signed, command))
     branches = _Branches((*standing, *links))
     configs = {}
     for domain_id, several in sorted(decreed.items()):

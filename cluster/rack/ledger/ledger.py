@@ -33,6 +33,7 @@ Guarantee: the enforced caps above the floors, summed over the domain, never exc
 import random
 from functools import partial
 
+from cluster._compat import FieldAlias
 from cluster.base.ids import NodeId
 from cluster.base.signatures import Signer, Verifier
 from cluster.base.structs import dataclass, replace
@@ -91,6 +92,7 @@ class LedgerView:
     """Nodes whose closing statement a pending retirement still needs."""
     quarantine: str
     alarms: tuple[str, ...]
+    domain_id = FieldAlias[PowerDomainId]("currency")
 
 
 class Ledger:
@@ -108,9 +110,9 @@ class Ledger:
     ) -> None:
         """Start from replayed state. `may_found` is False if an expected log is missing."""
         self._account = Account(book)
-        self._recollections = RollbackDetector(self._account)
-        self._transfers = Transfers(self._account, self._recollections)
-        self._closings = EpochCloser(
+        self._rollback_detector = RollbackDetector(self._account)
+        self._transfers = Transfers(self._account, self._rollback_detector)
+        self._epoch_closer = EpochCloser(
             self._account,
             signer=signer,
             verifier=verifier,
@@ -118,47 +120,47 @@ class Ledger:
             rng=rng,
         )
         self._may_found = may_found
-        self._charter: DomainConfig | None = None
-        self._is_charter_kept = False
+        self._config: DomainConfig | None = None
+        self._is_config_persisted = False
         self._bound_watts: int | None = None
         self._is_known_low = False
         """Whether the hardware has complied since startup. Until then, earlier grants are not
         resent, because a reboot may have reset the cap that backed them.
         """
-        self._wants: PowerDemand = NO_DEMAND
+        self._demand: PowerDemand = NO_DEMAND
         self._count = 0
         self.acknowledged: tuple[str, ...] = ()
         """IDs of the pending layout changes for which this node has lowered its cap."""
 
     def start(self, now: float) -> list[Effect]:
         """Start a new incarnation, which is persisted before any message is sent."""
-        self._account.keep(Started(incarnation=self._account.book.incarnation + 1))
+        self._account.persist(Started(incarnation=self._account.state.incarnation + 1))
         self._transfers.start(now)
-        self._recollections.start(now)
+        self._rollback_detector.start(now)
         return self._account.drain()
 
     def receive(self, sender: NodeId, message: Message, now: float) -> list[Effect]:
         """Handle a message from an authenticated sender."""
         match message:
             case AccountUpdate(row=row) if row.node_id == sender:
-                self.hear_row(row, now)
+                self.handle_report(row, now)
             case Grant(row=row) if row.node_id == sender:
-                self.hear_row(row, now)
-                is_closing = self._closings.is_open
-                self._transfers.hear_grant(sender, message, self._row(now), is_closing=is_closing)
+                self.handle_report(row, now)
+                is_closing = self._epoch_closer.is_open
+                self._transfers.handle_grant(sender, message, self._row(now), is_closing=is_closing)
             case Receipt(row=row) if row.node_id == sender:
-                self.hear_row(row, now)
-                self._transfers.hear_receipt(sender, message)
+                self.handle_report(row, now)
+                self._transfers.handle_receipt(sender, message)
             case RollbackQuery(row=row) if row.node_id == sender:
-                self._recollections.hear_asked(sender, message, self._row(now))
-                self.hear_row(row, now)
+                self._rollback_detector.handle_query(sender, message, self._row(now))
+                self.handle_report(row, now)
             case RollbackResponse(row=row) if row.node_id == sender:
-                self._recollections.hear_recalled(sender, message)
-                self.hear_row(row, now)
+                self._rollback_detector.handle_response(sender, message)
+                self.handle_report(row, now)
             case ClosingMessage(signed=signed):
-                self._closings.hear(signed)
+                self._epoch_closer.handle_statement(signed)
             case SwitchMessage(signed=switched):
-                self._closings.hear_switched(switched)
+                self._epoch_closer.handle_switch(switched)
             case _:
                 pass
         return self._go_on(now)
@@ -170,15 +172,15 @@ class Ledger:
     def deadline(self) -> float | None:
         """Return when `advance` is next due, or None if idle."""
         resend = self._transfers.deadline if self._is_known_low else None
-        closing = None if self._is_doubtful else self._closings.deadline
-        deadlines = (resend, closing, self._recollections.deadline)
+        closing = None if self._is_doubtful else self._epoch_closer.deadline
+        deadlines = (resend, closing, self._rollback_detector.deadline)
         return min((at for at in deadlines if at is not None), default=None)
 
     def view(self) -> LedgerView:
         """Return a snapshot of the account."""
-        account, state = self._account, self._account.book
+        account, state = self._account, self._account.state
         return LedgerView(
-            currency=state.currency,
+            currency=state.domain_id,
             epoch=state.epoch,
             members=state.members,
             own_shares=state.own_shares,
@@ -190,16 +192,16 @@ class Ledger:
             complied=state.complied,
             bound_watts=self._bound_watts,
             is_refusing=self._transfers.is_refusing,
-            is_closing=self._closings.is_open,
-            absent=self._closings.absent,
+            is_closing=self._epoch_closer.is_open,
+            absent=self._epoch_closer.absent,
             quarantine=state.quarantine,
             alarms=account.alarms,
         )
 
     @property
-    def book(self) -> LedgerState:
+    def state(self) -> LedgerState:
         """The durable state."""
-        return self._account.book
+        return self._account.state
 
     @property
     def allowance_watts(self) -> int:
@@ -209,22 +211,22 @@ class Ledger:
     @property
     def may_trade(self) -> bool:
         """Whether transfers may start: the account is open, trusted and not closing."""
-        account, state = self._account, self._account.ahead
-        is_busy = self._closings.is_open or self._recollections.is_asking
+        account, state = self._account, self._account.pending_state
+        is_busy = self._epoch_closer.is_open or self._rollback_detector.is_asking
         return state.is_open and state.frozen is None and account.is_believed and not is_busy
 
     @property
     def is_asking(self) -> bool:
         """Whether the rollback check is pending, during which the cap must not rise."""
-        return self._recollections.is_asking
+        return self._rollback_detector.is_asking
 
     def want(self, wants: PowerDemand) -> None:
         """Set the demand included in account reports."""
-        self._wants = wants
+        self._demand = wants
 
     def row(self, now: float) -> AccountReport | None:
         """Return the account report for peers; None before the account is opened."""
-        return None if self._account.book.epoch is None else self._row(now)
+        return None if self._account.state.epoch is None else self._row(now)
 
     def give(self, to: NodeId, shares: int, now: float) -> tuple[bool, list[Effect]]:
         """Try to reserve shares for a transfer; return success and effects.
@@ -258,21 +260,21 @@ class Ledger:
         """Clear the refusal flag when no decrease is needed, so peers do not starve this node."""
         self._transfers.is_refusing = False
 
-    def hear_row(self, row: AccountReport, now: float) -> None:
+    def handle_report(self, row: AccountReport, now: float) -> None:
         """Handle a peer's account report, which may reveal a local rollback."""
-        state = self._account.book
+        state = self._account.state
         if row.node_id == state.node_id:
             return
-        self._closings.hear_epoch(row.node_id, row.epoch, now)
-        self._recollections.hear_row(row)
+        self._epoch_closer.handle_peer_epoch(row.node_id, row.epoch, now)
+        self._rollback_detector.handle_report(row)
 
-    def doubt(self, now: float) -> list[Effect]:
+    def recheck_rollback(self, now: float) -> list[Effect]:
         """Restart the rollback check, because memory and disk may both have been restored."""
-        if self._account.book.is_open:
-            self._recollections.doubt(now)
+        if self._account.state.is_open:
+            self._rollback_detector.restart(now)
         return self._go_on(now)
 
-    def hear_charter(
+    def apply_config(
         self, charter: DomainConfig, now: float, *, is_kept: bool = True
     ) -> list[Effect]:
         """Apply the current domain configuration.
@@ -280,7 +282,7 @@ class Ledger:
         `is_kept` means that its records are durable. No retirement is signed before that, because
         after a crash the node would not know what it had signed.
         """
-        self._charter, self._is_charter_kept = charter, is_kept
+        self._config, self._is_config_persisted = charter, is_kept
         self._obey()
         return self._go_on(now)
 
@@ -291,11 +293,11 @@ class Ledger:
         match entry:
             case Switched():
                 self._transfers.forget()
-                self._recollections.switched(now)
-                self._closings.kept_switch()
+                self._rollback_detector.switched(now)
+                self._epoch_closer.kept_switch()
                 self._obey()
             case Opened():
-                self._recollections.opened(now)
+                self._rollback_detector.opened(now)
                 self._obey()
             case MemberAdded():
                 self._obey()
@@ -306,31 +308,31 @@ class Ledger:
     @property
     def _is_doubtful(self) -> bool:
         """Whether the ledger may be rolled back, so no closing statement may be signed."""
-        return self._recollections.is_asking or bool(self._account.held)
+        return self._rollback_detector.is_asking or bool(self._account.held)
 
     def _go_on(self, now: float) -> list[Effect]:
         """Perform every enabled step. The order matters for safety."""
         account = self._account
-        self._recollections.advance(partial(self._row, now), now)
+        self._rollback_detector.advance(partial(self._row, now), now)
         if not self._is_doubtful:
-            self._closings.advance(now)
+            self._epoch_closer.advance(now)
         is_low = self._bound_watts is not None and self._bound_watts <= account.allowance_watts
-        if is_low and account.book.is_open:
-            if account.reserved and account.ahead.frozen is None:
+        if is_low and account.state.is_open:
+            if account.reserved and account.pending_state.frozen is None:
                 self._transfers.debit()
-            version = account.book.version
-            if account.ahead.complied != version and account.decreed == version:
-                account.keep(Complied(version=version))
+            version = account.state.version
+            if account.pending_state.complied != version and account.decreed == version:
+                account.persist(Complied(version=version))
             self._acknowledge_changes()
         self._is_known_low = self._is_known_low or is_low
-        if self._is_known_low and account.book.epoch is not None:
+        if self._is_known_low and account.state.epoch is not None:
             self._transfers.send_due(partial(self._row, now), now)
         return account.drain()
 
     def _acknowledge_changes(self) -> None:
         """Acknowledge pending layout changes. Called only while the hardware is low enough."""
-        config, state = self._charter, self._account.book
-        if config is None or config.changed_layout is None or not self._is_charter_kept:
+        config, state = self._config, self._account.state
+        if config is None or config.changed_layout is None or not self._is_config_persisted:
             return
         is_persisted = state.complied == state.version == self._account.decreed
         if is_persisted and state.version.watts <= config.version.watts:
@@ -338,32 +340,34 @@ class Ledger:
 
     def _obey(self) -> None:
         """Apply configured membership, budget and retirements."""
-        config, account = self._charter, self._account
+        config, account = self._config, self._account
         if config is None:
             return
-        if account.ahead.is_blank and not config.is_contested:
+        if account.pending_state.is_blank and not config.is_contested:
             self._open(config)
-        if not account.ahead.is_open:
+        if not account.pending_state.is_open:
             return
-        self._judge_genesis(config)
-        account.has_slot = config.has_slot(account.book.node_id)
+        self._check_genesis(config)
+        account.has_slot = config.has_slot(account.state.node_id)
         if config.version.replaces(account.decreed):
             account.decreed = config.version
-        if config.version.replaces(account.ahead.version):
-            account.keep(BudgetTaken(version=config.version))
-        self._recollections.retire(gone for retirement in config.retired for gone in retirement.out)
-        self._closings.obey(config, is_kept=self._is_charter_kept)
-        if account.ahead.frozen is None and not self._closings.is_open:
+        if config.version.replaces(account.pending_state.version):
+            account.persist(BudgetTaken(version=config.version))
+        self._rollback_detector.retire(
+            gone for retirement in config.retired for gone in retirement.out
+        )
+        self._epoch_closer.obey(config, is_kept=self._is_config_persisted)
+        if account.pending_state.frozen is None and not self._epoch_closer.is_open:
             for joined in config.joined:
-                is_due = joined.epoch == account.ahead.epoch
-                if is_due and joined.node_id not in account.ahead.members:
-                    account.keep(MemberAdded(node_id=joined.node_id))
+                is_due = joined.epoch == account.pending_state.epoch
+                if is_due and joined.node_id not in account.pending_state.members:
+                    account.persist(MemberAdded(node_id=joined.node_id))
 
-    def _judge_genesis(self, config: DomainConfig) -> None:
+    def _check_genesis(self, config: DomainConfig) -> None:
         """Hold the account while its genesis is not the effective one."""
         account = self._account
-        opened_by = account.ahead.founded
-        if opened_by and opened_by != config.founded.digest:
+        opened_by = account.pending_state.founded
+        if opened_by and opened_by != config.genesis.digest:
             account.hold(
                 _GENESIS,
                 "this account was opened by a superseded genesis record, so its shares are void; "
@@ -375,10 +379,10 @@ class Ledger:
     def _open(self, config: DomainConfig) -> None:
         """Open the account from the newest record that names this node."""
         account = self._account
-        local_id = account.book.node_id
+        local_id = account.state.node_id
         found = opening_of(config, local_id)
         if found is None or (
-            account.ahead.epoch is not None and found.epoch <= account.ahead.epoch
+            account.pending_state.epoch is not None and found.epoch <= account.pending_state.epoch
         ):
             return
         if not self._may_found:
@@ -388,10 +392,10 @@ class Ledger:
             )
             return
         account.decreed = config.version
-        account.keep(found)
+        account.persist(found)
 
     def _row(self, now: float) -> AccountReport:
-        account, state = self._account, self._account.book
+        account, state = self._account, self._account.state
         self._count += 1
         return AccountReport(
             node_id=state.node_id,
@@ -399,9 +403,9 @@ class Ledger:
             epoch=state.epoch or FIRST_EPOCH,
             shares=account.spendable_shares,
             version=state.complied,
-            wants=self._wants,
+            wants=self._demand,
             is_refusing=self._transfers.is_refusing,
-            is_frozen=account.ahead.frozen is not None or not account.is_believed,
+            is_frozen=account.pending_state.frozen is not None or not account.is_believed,
             promises=self._transfers.promises(),
             credits=self._transfers.credits(now),
         )
@@ -412,7 +416,7 @@ def opening_of(charter: DomainConfig, own: NodeId) -> Opened | None:
     openings: list[Opened] = []
     if own in (gone for record in charter.retired for gone in record.out):
         return None
-    for node_id, shares in charter.founded.shares:
+    for node_id, shares in charter.genesis.shares:
         if node_id == own:
             openings.append(_opened(charter, FIRST_EPOCH, shares))
     openings += [
@@ -431,5 +435,5 @@ def _opened(config: DomainConfig, epoch: Epoch, shares: int) -> Opened:
         members=config.members_of(epoch),
         own_shares=shares,
         version=config.version,
-        founded=config.founded.digest,
+        founded=config.genesis.digest,
     )

@@ -7,6 +7,7 @@ they carry their own signatures.
 from dataclasses import field
 from typing import TypeAlias
 
+from cluster._compat import FieldAlias
 from cluster.base.codec import Document, Value, decode_document, encode_document
 from cluster.base.errors import Malformed
 from cluster.base.ids import NodeId
@@ -136,6 +137,8 @@ class RollbackResponse:
     sequence: int
     """The last sequence credited from the requester; 0 for none."""
     row: AccountReport
+    incarnation = FieldAlias[int]("life")
+    known_incarnation = FieldAlias[int]("known_life")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -181,7 +184,12 @@ def _encode(message: Message) -> Document:
         case RollbackQuery(life=incarnation, row=row):
             return "ask", incarnation, encode_row(row)
         case RollbackResponse():
-            fields = (message.epoch, message.life, message.known_life, message.sequence)
+            fields = (
+                message.epoch,
+                message.incarnation,
+                message.known_incarnation,
+                message.sequence,
+            )
             return "recall", *fields, encode_row(message.row)
         case OverloadReport(stamp=stamp, cut_ppm=cut_ppm):
             return "excess", stamp, cut_ppm

@@ -12,7 +12,7 @@ means that this ledger is an old copy or that the peer is lying.
   or is retired, so a liar does no lasting harm.
 3. A peer that confirms and later claims more contradicts itself, since later transfers are in local
   memory. It is reported and excluded from transfers, and lowers no cap. Only if gossip finds that
-  memory and disk were rolled back together (`doubt`) are all peers queried again under rule 2.
+  memory and disk were rolled back together (`restart`) are all peers queried again under rule 2.
 4. Two claims under rule 2 quarantine the ledger permanently.
 """
 
@@ -43,7 +43,7 @@ class RollbackDetector:
         self._met_seconds: float | None = None
         """Time of first contact with a peer."""
         self._due_seconds = 0.0
-        self._heard: dict[NodeId, None] = {}
+        self._live_peers: dict[NodeId, None] = {}
         self._confirmed: dict[NodeId, None] = {}
         self._is_fresh = False
         """True if no earlier incarnation wrote in this epoch, so nothing needs confirming."""
@@ -52,17 +52,17 @@ class RollbackDetector:
         self._claims: dict[NodeId, str] = {}
         self._distrusted: dict[NodeId, None] = {}
         self._gone: tuple[NodeId, ...] = ()
-        self._lives: dict[NodeId, int] = {}
+        self._incarnations: dict[NodeId, int] = {}
 
     def start(self, now: float) -> None:
         """Start a check if the account predates this incarnation."""
-        if self._account.book.is_open:
-            self.doubt(now)
+        if self._account.state.is_open:
+            self.restart(now)
 
     def opened(self, now: float) -> None:
         """Check a newly opened account, unless this is the first incarnation."""
-        if self._account.book.incarnation > 1:
-            self.doubt(now)
+        if self._account.state.incarnation > 1:
+            self.restart(now)
         else:
             self._is_fresh = True
 
@@ -73,18 +73,18 @@ class RollbackDetector:
         """
         was_frozen = self._was_frozen
         self._claims.clear()
-        self._judge()
-        self.doubt(now)
+        self._evaluate()
+        self.restart(now)
         if not was_frozen:
             self._is_fresh, self._began_seconds = True, None
 
-    def doubt(self, now: float) -> None:
+    def restart(self, now: float) -> None:
         """Discard all confirmations and query every member."""
         self._is_fresh = False
-        self._was_frozen = self._account.ahead.frozen is not None
+        self._was_frozen = self._account.pending_state.frozen is not None
         self._confirmed.clear()
         self._distrusted.clear()
-        self._heard.clear()
+        self._live_peers.clear()
         self._began_seconds = self._due_seconds = now
         self._met_seconds = None
 
@@ -97,9 +97,9 @@ class RollbackDetector:
     def deadline(self) -> float | None:
         """When to resend queries."""
         account = self._account
-        is_written = account.ahead.incarnation == account.book.incarnation
+        is_written = account.pending_state.incarnation == account.state.incarnation
         is_wanted = self.is_asking or self.claims or self._late()
-        if account.ahead.quarantine or not is_written or not is_wanted:
+        if account.pending_state.quarantine or not is_written or not is_wanted:
             return None
         return self._due_seconds
 
@@ -115,32 +115,32 @@ class RollbackDetector:
         asked = missing if self.is_asking else tuple(dict.fromkeys((*self.claims, *self._late())))
         wait_seconds = ASK_SECONDS if self.is_asking else DOUBTFUL_ASK_SECONDS
         self._due_seconds = now + wait_seconds
-        account.say(asked, RollbackQuery(life=account.book.incarnation, row=row()))
+        account.send(asked, RollbackQuery(life=account.state.incarnation, row=row()))
 
     def _has_waited(self, missing: tuple[NodeId, ...], now: float) -> bool:
         """Whether no further responses can be expected."""
-        if self._met_seconds is None and self._heard:
+        if self._met_seconds is None and self._live_peers:
             self._met_seconds = now
         if self._met_seconds is None:
             return False
         waited_seconds = now - self._met_seconds
         is_anybody_coming = waited_seconds < ASK_SECONDS_MIN or any(
-            node_id in self._heard for node_id in missing
+            node_id in self._live_peers for node_id in missing
         )
         return not is_anybody_coming or waited_seconds >= ASK_SECONDS_MAX
 
     def _late(self) -> tuple[NodeId, ...]:
         """Return peers seen since the restart that have not yet confirmed."""
-        if self._is_fresh or self._account.book.incarnation <= 1:
+        if self._is_fresh or self._account.state.incarnation <= 1:
             return ()
         return tuple(
             node_id
             for node_id in self._missing()
-            if node_id in self._heard and node_id not in self._distrusted
+            if node_id in self._live_peers and node_id not in self._distrusted
         )
 
     def _missing(self) -> tuple[NodeId, ...]:
-        state, confirmed, gone = self._account.book, self._confirmed, self._gone
+        state, confirmed, gone = self._account.state, self._confirmed, self._gone
         if len(confirmed) + 1 == len(state.members):
             return ()  # only members can confirm, so all have
         return tuple(
@@ -149,27 +149,29 @@ class RollbackDetector:
             if node_id not in confirmed and node_id not in gone and node_id != state.node_id
         )
 
-    def hear_row(self, row: AccountReport) -> None:
+    def handle_report(self, row: AccountReport) -> None:
         """Record that a peer is live, and check its reported credits from this node."""
         account = self._account
-        self._heard[row.node_id] = None
-        self._lives[row.node_id] = max(row.life, self._lives.get(row.node_id, 0))
-        if row.epoch != account.book.epoch:
+        self._live_peers[row.node_id] = None
+        self._incarnations[row.node_id] = max(
+            row.incarnation, self._incarnations.get(row.node_id, 0)
+        )
+        if row.epoch != account.state.epoch:
             return
         for credit in row.credits:
-            if credit.giver == account.book.node_id:
-                self.hear_credit(row.node_id, credit.sequence)
+            if credit.donor == account.state.node_id:
+                self.check_credit(row.node_id, credit.sequence)
 
-    def hear_asked(self, asker: NodeId, asked: RollbackQuery, row: AccountReport) -> None:
+    def handle_query(self, asker: NodeId, asked: RollbackQuery, row: AccountReport) -> None:
         """Reply with the requester's last credited transfer and highest known incarnation."""
         account = self._account
-        state = account.book
+        state = account.state
         if state.epoch is None or asker not in state.members:
             return
-        number = 0 if account.is_deaf else account.ahead.last_in.get(asker, 0)
+        number = 0 if account.is_deaf else account.pending_state.last_in.get(asker, 0)
         number = max(number, state.last_in.get(asker, 0))
         report = replace(row, credits=(Credit(giver=asker, sequence=number),))
-        known_incarnation = self._lives.get(asker, 0)
+        known_incarnation = self._incarnations.get(asker, 0)
         recalled = RollbackResponse(
             epoch=state.epoch,
             life=asked.life,
@@ -177,27 +179,29 @@ class RollbackDetector:
             sequence=number,
             row=report,
         )
-        account.say((asker,), recalled)
+        account.send((asker,), recalled)
 
-    def hear_recalled(self, witness: NodeId, recalled: RollbackResponse) -> None:
+    def handle_response(self, witness: NodeId, recalled: RollbackResponse) -> None:
         """Treat a response as a confirmation or as evidence of rollback."""
         account = self._account
-        state = account.book
-        if witness not in state.members or recalled.life != state.incarnation:
+        state = account.state
+        if witness not in state.members or recalled.incarnation != state.incarnation:
             return
-        if recalled.known_life > state.incarnation:
-            self._claim(witness, f"incarnation {recalled.known_life} (local: {recalled.life})")
+        if recalled.known_incarnation > state.incarnation:
+            self._claim(
+                witness, f"incarnation {recalled.known_incarnation} (local: {recalled.incarnation})"
+            )
         elif self._has_forgotten_its_word(recalled):
             number = recalled.epoch.number
             self._claim(witness, f"this node's consent to epoch {number} (not recorded locally)")
         elif recalled.epoch != state.epoch or account.is_deaf:
             self._confirmed[witness] = None  # sequences of different epochs are not comparable
-        elif recalled.sequence <= account.ahead.out_sequences.get(witness, 0):
+        elif recalled.sequence <= account.pending_state.out_sequences.get(witness, 0):
             self._confirmed[witness] = None
             if self._claims.pop(witness, None) is not None:
-                self._judge()
+                self._evaluate()
         else:
-            self.hear_credit(witness, recalled.sequence)
+            self.check_credit(witness, recalled.sequence)
 
     def _has_forgotten_its_word(self, recalled: RollbackResponse) -> bool:
         """Whether a peer's later epoch implies that local history was lost.
@@ -205,22 +209,22 @@ class RollbackDetector:
         Closing needs every survivor's statement. A frozen node one epoch behind is merely late,
         unless the peer has credited a transfer from it in the new epoch.
         """
-        own, frozen = self._account.book.epoch, self._account.ahead.frozen
+        own, frozen = self._account.state.epoch, self._account.pending_state.frozen
         ahead = 0 if own is None else recalled.epoch.number - own.number
         return ahead > 1 or (ahead == 1 and (frozen is None or recalled.sequence > 0))
 
-    def hear_credit(self, witness: NodeId, sequence: int) -> None:
+    def check_credit(self, witness: NodeId, sequence: int) -> None:
         """Check the last sequence that a peer credited from this node."""
         account = self._account
-        known = account.ahead.out_sequences.get(witness, 0)
-        if sequence > known and witness in account.book.members and not account.is_deaf:
+        known = account.pending_state.out_sequences.get(witness, 0)
+        if sequence > known and witness in account.state.members and not account.is_deaf:
             self._claim(
                 witness, f"transfer {sequence} from this node (last recorded locally: {known})"
             )
 
-    def hear_gap(self, giver: NodeId, sequence: int) -> None:
+    def handle_gap(self, giver: NodeId, sequence: int) -> None:
         """Handle a grant that skips a sequence, implying a receipt missing from this ledger."""
-        last = self._account.ahead.last_in.get(giver, 0)
+        last = self._account.pending_state.last_in.get(giver, 0)
         self._claim(giver, f"a receipt for transfer {sequence - 1} (last recorded locally: {last})")
 
     def _claim(self, witness: NodeId, what: str) -> None:
@@ -230,13 +234,13 @@ class RollbackDetector:
         if self._is_fresh or witness in self._confirmed:
             self._distrusted[witness] = None
             account.alarm(
-                f"{account.book.currency}: {witness.short} claims to have seen {what}, which is "
+                f"{account.state.domain_id}: {witness.short} claims to have seen {what}, which is "
                 "impossible in this incarnation; transfers with that node are suspended; retire "
                 "it if its ledger is an old copy or it is compromised"
             )
             return
         self._claims.setdefault(witness, what)
-        self._judge()
+        self._evaluate()
 
     def trusts(self, node_id: NodeId) -> bool:
         """Whether transfers with this peer are allowed."""
@@ -247,7 +251,7 @@ class RollbackDetector:
         gone = tuple(gone)
         if gone != self._gone:
             self._gone = gone
-            self._judge()
+            self._evaluate()
 
     @property
     def claims(self) -> Mapping[NodeId, str]:
@@ -256,7 +260,7 @@ class RollbackDetector:
             node_id: what for node_id, what in self._claims.items() if node_id not in self._gone
         }
 
-    def _judge(self) -> None:
+    def _evaluate(self) -> None:
         account, claims = self._account, self.claims
         names = " and ".join(sorted(node_id.short for node_id in claims))
         if not claims:

@@ -19,7 +19,7 @@ _TEXT_MAX = 40
 
 def encode_row(row: AccountReport) -> Document:
     """Convert an account report to a document."""
-    wants = row.wants
+    wants = row.demand
     return (
         row.node_id,
         row.stamp,
@@ -37,7 +37,7 @@ def encode_row(row: AccountReport) -> Document:
         row.is_refusing,
         row.is_frozen,
         tuple((item.to, item.sequence, item.shares) for item in row.promises[:PROMISES_MAX]),
-        tuple((item.giver, item.sequence) for item in row.credits[:CREDITS_MAX]),
+        tuple((item.donor, item.sequence) for item in row.credits[:CREDITS_MAX]),
     )
 
 

@@ -8,6 +8,7 @@ from collections.abc import Iterable, Mapping
 from dataclasses import field
 from typing import TypeAlias
 
+from cluster._compat import FieldAlias
 from cluster.base.errors import Malformed
 from cluster.base.ids import NodeId
 from cluster.base.structs import dataclass, replace
@@ -58,6 +59,7 @@ class LedgerState:
     """Digest of the genesis that opened the account; empty in older logs."""
     quarantine: str = ""
     """Why the ledger is untrusted; empty if it is trusted."""
+    domain_id = FieldAlias[PowerDomainId]("currency")
 
     @property
     def is_open(self) -> bool:
@@ -110,6 +112,7 @@ class Credited:
     giver: NodeId
     sequence: int
     shares: int
+    donor = FieldAlias[NodeId]("giver")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -170,6 +173,7 @@ class LedgerSnapshot:
     """A snapshot that replaces all earlier entries."""
 
     book: LedgerState
+    state = FieldAlias[LedgerState]("book")
 
 
 LedgerEntry: TypeAlias = (
@@ -234,9 +238,9 @@ def apply_entry(book: LedgerState, entry: LedgerEntry) -> LedgerState:
             return _switch(book, entry)
         case Quarantined(reason=reason):
             return replace(book, quarantine=reason)
-        case LedgerSnapshot(book=whole) if (whole.node_id, whole.currency) == (
+        case LedgerSnapshot(book=whole) if (whole.node_id, whole.domain_id) == (
             book.node_id,
-            book.currency,
+            book.domain_id,
         ):
             return whole
         case _:

@@ -73,7 +73,7 @@ def _encode_state(state: LedgerState) -> Document:
     later = (state.founded,) if state.founded else ()
     return (
         state.node_id,
-        state.currency,
+        state.domain_id,
         state.incarnation,
         state.epoch,
         state.members,

@@ -37,7 +37,7 @@ class Transfers:
 
     def __init__(self, account: Account, recollections: RollbackDetector) -> None:
         self._account = account
-        self._recollections = recollections
+        self._rollback_detector = recollections
         self._resends: dict[NodeId, tuple[float, float]] = {}
         """(next send time, backoff) by recipient."""
         self._credited_seconds: dict[NodeId, float] = {}
@@ -46,7 +46,7 @@ class Transfers:
 
     def start(self, now: float) -> None:
         """Schedule retransmission of grants from before the restart."""
-        for to in self._account.book.outbox:
+        for to in self._account.state.outbox:
             self._resends[to] = (now + RESEND_AFTER_START_SECONDS, RESEND_FIRST_SECONDS)
 
     def give(self, to: NodeId, shares: int) -> bool:
@@ -56,15 +56,15 @@ class Transfers:
         """
         account = self._account
         can_give = (
-            account.book.is_open
-            and to in account.book.members
-            and to != account.book.node_id
-            and to not in account.ahead.outbox
+            account.state.is_open
+            and to in account.state.members
+            and to != account.state.node_id
+            and to not in account.pending_state.outbox
             and (
                 to in account.reserved
-                or len(account.reserved) + len(account.ahead.outbox) < OUTBOX_MAX
+                or len(account.reserved) + len(account.pending_state.outbox) < OUTBOX_MAX
             )
-            and self._recollections.trusts(to)
+            and self._rollback_detector.trusts(to)
             and 0 < shares <= account.spendable_shares
         )
         if can_give:
@@ -75,8 +75,8 @@ class Transfers:
         """Debit all reservations. The hardware must already enforce the reduced allowance."""
         account = self._account
         for to, shares in tuple(account.reserved.items()):
-            sequence = account.ahead.out_sequences.get(to, 0) + 1
-            account.keep(Debited(to=to, sequence=sequence, shares=shares))
+            sequence = account.pending_state.out_sequences.get(to, 0) + 1
+            account.persist(Debited(to=to, sequence=sequence, shares=shares))
             del account.reserved[to]
             self.is_refusing = False
 
@@ -97,7 +97,7 @@ class Transfers:
                 self._resends[to] = (now + wait_seconds, wait_seconds)
 
     def _send(self, to: NodeId, row: AccountReport, *, copies: int) -> bool:
-        state = self._account.book
+        state = self._account.state
         debt = state.outbox.get(to)
         if debt is None or state.epoch is None:
             self._resends.pop(to, None)
@@ -107,7 +107,7 @@ class Transfers:
         )  # must survive truncation
         row = replace(row, promises=tuple(first))
         grant = Grant(epoch=state.epoch, sequence=debt.sequence, shares=debt.shares, row=row)
-        self._account.say((to,), grant, copies=copies)
+        self._account.send((to,), grant, copies=copies)
         return True
 
     @property
@@ -117,28 +117,28 @@ class Transfers:
             return None
         return min((due for due, _ in self._resends.values()), default=None)
 
-    def hear_grant(
+    def handle_grant(
         self, giver: NodeId, grant: Grant, row: AccountReport, *, is_closing: bool
     ) -> None:
         """Credit a valid grant, or acknowledge it again if it is already durable."""
         account = self._account
-        state = account.book
+        state = account.state
         if grant.epoch != state.epoch or giver not in state.members:
             return
         if grant.sequence <= state.last_in.get(giver, 0):
             self._acknowledge(giver, row)
             return
-        last = account.ahead.last_in.get(giver, 0)
+        last = account.pending_state.last_in.get(giver, 0)
         is_deaf = is_closing or account.is_deaf or not account.is_believed
         if grant.sequence <= last or is_deaf or grant.shares <= 0:
             return
-        if not self._recollections.trusts(giver):
+        if not self._rollback_detector.trusts(giver):
             return
         if grant.sequence != last + 1:
-            self._recollections.hear_gap(giver, grant.sequence)
+            self._rollback_detector.handle_gap(giver, grant.sequence)
             return
         if self._is_covered(giver, grant):
-            account.keep(Credited(giver=giver, sequence=grant.sequence, shares=grant.shares))
+            account.persist(Credited(giver=giver, sequence=grant.sequence, shares=grant.shares))
 
     def _is_covered(self, donor: NodeId, grant: Grant) -> bool:
         """Whether the sender's report, under the same signature, backs the grant.
@@ -146,8 +146,8 @@ class Transfers:
         The grant must appear in the report, where peers can audit it, and fit in the total with the
         local balance. A stale report may count shares twice; the grant then waits for a resend.
         """
-        account, own = self._account, self._account.ahead.own_shares
-        to, row = account.book.node_id, grant.row
+        account, own = self._account, self._account.pending_state.own_shares
+        to, row = account.state.node_id, grant.row
         promise = PendingTransfer(to=to, sequence=grant.sequence, shares=grant.shares)
         if promise not in row.promises or grant.shares + own > SHARES_TOTAL:
             account.alarm(
@@ -159,23 +159,23 @@ class Transfers:
 
     def _acknowledge(self, donor: NodeId, row: AccountReport) -> None:
         """Acknowledge the last credited sequence, which also reveals a sender's rollback."""
-        state = self._account.book
+        state = self._account.state
         last = state.last_in.get(donor, 0)
         if state.epoch is not None and last:
-            self._account.say((donor,), Receipt(epoch=state.epoch, sequence=last, row=row))
+            self._account.send((donor,), Receipt(epoch=state.epoch, sequence=last, row=row))
 
-    def hear_receipt(self, taker: NodeId, receipt: Receipt) -> None:
+    def handle_receipt(self, taker: NodeId, receipt: Receipt) -> None:
         """Complete an acknowledged transfer."""
         account = self._account
-        if receipt.epoch != account.book.epoch or account.is_deaf:
+        if receipt.epoch != account.state.epoch or account.is_deaf:
             return
-        if receipt.sequence > account.ahead.out_sequences.get(taker, 0):
-            self._recollections.hear_credit(taker, receipt.sequence)
+        if receipt.sequence > account.pending_state.out_sequences.get(taker, 0):
+            self._rollback_detector.check_credit(taker, receipt.sequence)
             return
-        debt = account.ahead.outbox.get(taker)
-        is_on_disk = account.book.outbox.get(taker) == debt
+        debt = account.pending_state.outbox.get(taker)
+        is_on_disk = account.state.outbox.get(taker) == debt
         if debt is not None and is_on_disk and debt.sequence == receipt.sequence:
-            account.keep(Settled(to=taker, sequence=receipt.sequence))
+            account.persist(Settled(to=taker, sequence=receipt.sequence))
 
     def kept(self, entry: LedgerEntry, row: AccountReport, now: float) -> None:
         """Continue a transfer once its entry is durable."""
@@ -198,7 +198,7 @@ class Transfers:
 
     def promises(self) -> tuple[PendingTransfer, ...]:
         """Return reserved and unacknowledged outgoing transfers."""
-        ahead = self._account.ahead
+        ahead = self._account.pending_state
         prepared = (
             PendingTransfer(to=to, sequence=ahead.out_sequences.get(to, 0) + 1, shares=shares)
             for to, shares in self._account.reserved.items()
@@ -211,7 +211,7 @@ class Transfers:
 
     def credits(self, now: float) -> tuple[Credit, ...]:
         """Return the last credit from each recent sender."""
-        last_in = self._account.book.last_in
+        last_in = self._account.state.last_in
         return tuple(
             Credit(giver=donor, sequence=last_in[donor])
             for donor, at in self._credited_seconds.items()

@@ -10,6 +10,7 @@ from dataclasses import field
 from enum import StrEnum
 from typing import Protocol, TypeAlias
 
+from cluster._compat import FieldAlias
 from cluster.base.ids import NodeId
 from cluster.base.structs import dataclass
 from cluster.rack.migration.messages import (
@@ -61,6 +62,7 @@ class JobOwnership:
     """Whether the source has confirmed that it will not retry."""
     passed_to: NodeId | None = None
     """The destination of an unacknowledged outbound migration."""
+    source = FieldAlias[NodeId | None]("giver")
 
 
 class OwnershipJournal(Protocol):
@@ -111,6 +113,7 @@ class InboundRecord:
     reason: str = ""
     right: SignedOwnershipToken | None = None
     work: bytes = field(default=b"", repr=False)
+    source = FieldAlias[NodeId]("giver")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -147,6 +150,7 @@ class InboundReservation:
     epoch: int
     giver: NodeId
     until_seconds: float
+    source = FieldAlias[NodeId]("giver")
 
 
 ProgressOf: TypeAlias = Callable[[bytes], Progress]
@@ -166,8 +170,8 @@ class MigrationDestination:
     ) -> None:
         """`own` returns the current node ID, which can change on rejoining."""
         self._own = own
-        self._rights = rights
-        self._judge = judge
+        self._ownership = rights
+        self._admission = judge
         self._progress_of = progress_of
         self._places: dict[str, InboundReservation] = {}
 
@@ -183,7 +187,7 @@ class MigrationDestination:
                 return self._reserve(question, giver, now)
             case Cancel():
                 reservation = self._places.get(question.job)
-                if reservation is not None and (reservation.giver, reservation.epoch) == (
+                if reservation is not None and (reservation.source, reservation.epoch) == (
                     giver,
                     question.epoch,
                 ):
@@ -211,7 +215,7 @@ class MigrationDestination:
         A late commit from such a source is still accepted.
         """
         for job in [
-            reservation.job for reservation in self._places.values() if reservation.giver in givers
+            reservation.job for reservation in self._places.values() if reservation.source in givers
         ]:
             self._drop(job)
 
@@ -227,13 +231,13 @@ class MigrationDestination:
             self._drop(record.job)
 
     def _reserve(self, asked: Reserve, source: NodeId, now: float) -> InboundResponse:
-        known = self._rights.known(asked.job)
+        known = self._ownership.known(asked.job)
         reservation = self._places.get(asked.job)
         if known is not None and known.epoch > asked.epoch:
             reason = f"the destination has the job at epoch {known.epoch}, not {asked.epoch}"
         elif known is not None and known.standing is OwnershipStatus.HELD:
             reason = "the destination already owns the job"
-        elif reservation is not None and (reservation.giver, reservation.epoch) != (
+        elif reservation is not None and (reservation.source, reservation.epoch) != (
             source,
             asked.epoch,
         ):
@@ -243,7 +247,7 @@ class MigrationDestination:
         elif reservation is not None:
             reason = ""
         else:
-            reason = self._judge.why_no_place(asked.job, source, asked.work)
+            reason = self._admission.why_no_place(asked.job, source, asked.work)
         if reason:
             return _refuse(asked, reason)
         self._places[asked.job] = InboundReservation(
@@ -255,7 +259,7 @@ class MigrationDestination:
 
     def _stage(self, asked: Stage, source: NodeId, now: float) -> InboundResponse:
         reservation = self._places.get(asked.job)
-        if reservation is None or (reservation.giver, reservation.epoch) != (source, asked.epoch):
+        if reservation is None or (reservation.source, reservation.epoch) != (source, asked.epoch):
             return _refuse(asked, "the job has no reservation")
         self._places[asked.job] = InboundReservation(
             job=asked.job, epoch=asked.epoch, giver=source, until_seconds=now + TTL_SECONDS
@@ -271,25 +275,25 @@ class MigrationDestination:
         )
 
     def _commit(self, asked: Commit, source: NodeId) -> InboundResponse:
-        right = asked.right.right
-        named = (right.job, right.epoch, right.giver, right.taker)
+        right = asked.signed_token.token
+        named = (right.job, right.epoch, right.source, right.taker)
         if named != (asked.job, asked.epoch + 1, source, self._own()):
             return _refuse(asked, "the ownership token does not match this migration")
         if right.work_digest != digest_of(asked.work):
             return _refuse(asked, "the ownership token is for a different job specification")
-        known = self._rights.known(asked.job)
+        known = self._ownership.known(asked.job)
         if known is not None and known.epoch >= right.epoch:
-            return InboundResponse(reply=self._said_before(asked, known, source))
+            return InboundResponse(reply=self._earlier_response(asked, known, source))
         reason = self._why_not_by(asked.job, known, source)
         if reason:
             return _refuse(asked, reason)
-        decreed = self._rights.decreed_epoch(asked.job)
+        decreed = self._ownership.decreed_epoch(asked.job)
         if decreed >= right.epoch:
             later = Superseded(job=asked.job, epoch=asked.epoch, later_epoch=decreed)
             return InboundResponse(reply=later)
         if known is not None and known.standing is OwnershipStatus.HELD:
             return _refuse(asked, f"the destination already owns the job at epoch {known.epoch}")
-        reason = self._judge.why_never(source, asked.work)
+        reason = self._admission.why_never(source, asked.work)
         if not reason and right.data_digest:
             progress = self._progress_of(right.data_digest)
             if not progress.is_whole:
@@ -306,7 +310,7 @@ class MigrationDestination:
             epoch=right.epoch,
             giver=source,
             reason=reason,
-            right=asked.right,
+            right=asked.signed_token,
             work=b"" if reason else asked.work,
         )
         return InboundResponse(reply=reply, record=record)
@@ -314,16 +318,16 @@ class MigrationDestination:
     def _why_not_by(self, job: str, known: JobOwnership | None, source: NodeId) -> str:
         """Return why this source cannot commit the job yet, or an empty string."""
         reservation = self._places.get(job)
-        if reservation is not None and reservation.giver != source:
+        if reservation is not None and reservation.source != source:
             return "another node holds a reservation for the job"
         if known is not None and known.passed_to not in (None, source):
             return "the destination is migrating the job to another node"
         return ""
 
-    def _said_before(self, asked: Commit, known: JobOwnership, source: NodeId) -> Reply:
+    def _earlier_response(self, asked: Commit, known: JobOwnership, source: NodeId) -> Reply:
         """Repeat the earlier response to a token, or report it as superseded or conflicting."""
-        epoch = asked.right.right.epoch
-        if known.came_epoch == epoch and known.giver == source:
+        epoch = asked.signed_token.token.epoch
+        if known.came_epoch == epoch and known.source == source:
             if known.standing is OwnershipStatus.DECLINED:
                 return Declined(job=asked.job, epoch=asked.epoch, reason="declined before")
             return Accepted(job=asked.job, epoch=asked.epoch)
@@ -336,10 +340,10 @@ class MigrationDestination:
         )
 
     def _settle(self, asked: Settle, source: NodeId) -> InboundResponse:
-        known = self._rights.known(asked.job)
+        known = self._ownership.known(asked.job)
         done = Done(job=asked.job, epoch=asked.epoch)
         came_by_it = (
-            known is not None and known.came_epoch == asked.epoch + 1 and known.giver == source
+            known is not None and known.came_epoch == asked.epoch + 1 and known.source == source
         )
         if not came_by_it or known is None or known.is_settled:
             return InboundResponse(reply=done)
@@ -350,7 +354,7 @@ class MigrationDestination:
 
     def _drop(self, job: str) -> None:
         if self._places.pop(job, None) is not None:
-            self._judge.drop_place(job)
+            self._admission.drop_place(job)
 
 
 def _refuse(request: Question, reason: str) -> InboundResponse:

@@ -7,6 +7,7 @@ Mutual TLS authenticates them. Only the ownership token is signed, because it is
 from dataclasses import field
 from typing import TypeAlias
 
+from cluster._compat import FieldAlias
 from cluster.base.codec import Document, Value, decode_document, encode_document
 from cluster.base.errors import Malformed
 from cluster.base.fields import (
@@ -71,6 +72,7 @@ class Commit(About):
 
     right: SignedOwnershipToken
     work: bytes = field(repr=False)
+    signed_token = FieldAlias[SignedOwnershipToken]("right")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -164,7 +166,7 @@ def _fields(message: Message) -> Document:
             sizes = (message.manifest_bytes, message.data_bytes, message.entries_count)
             return (message.digest, *sizes, message.token, message.is_shared)
         case Commit():
-            return (message.right.encoded, message.work)
+            return (message.signed_token.encoded, message.work)
         case Reserved():
             return (message.ttl_seconds,)
         case Refused() | Declined():

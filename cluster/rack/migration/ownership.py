@@ -6,6 +6,7 @@ A token does not prove that its signer owned the job; `docs/protocol.md` has the
 import hashlib
 from dataclasses import field
 
+from cluster._compat import FieldAlias
 from cluster.base.codec import decode_document, encode_document
 from cluster.base.errors import Malformed
 from cluster.base.ids import KEY_ID_BYTES, NodeId
@@ -34,6 +35,7 @@ class OwnershipToken:
     """SHA-256 of the encoded job specification."""
     data_digest: bytes = field(default=b"", repr=False)
     """Digest of the checkpoint to resume from; empty for none."""
+    source = FieldAlias[NodeId]("giver")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -43,6 +45,7 @@ class SignedOwnershipToken:
     right: OwnershipToken
     payload: bytes = field(repr=False)
     signature: bytes = field(repr=False)
+    token = FieldAlias[OwnershipToken]("right")
 
     @property
     def encoded(self) -> bytes:
@@ -52,7 +55,7 @@ class SignedOwnershipToken:
     def is_of(self, public_key: bytes, verifier: Verifier) -> bool:
         """Whether this key belongs to the source and signed the token."""
         message = Purpose.RUN_RIGHT.wrap(self.payload)
-        return NodeId.of_public_key(public_key) == self.right.giver and verifier.verify(
+        return NodeId.of_public_key(public_key) == self.token.source and verifier.verify(
             public_key=public_key, signature=self.signature, message=message
         )
 
@@ -64,7 +67,7 @@ def sign_ownership_token(right: OwnershipToken, signer: Signer) -> SignedOwnersh
             _FORMAT,
             right.job,
             right.epoch,
-            right.giver,
+            right.source,
             right.taker,
             right.decision,
             right.work_digest,

@@ -117,9 +117,9 @@ class MigrationSource:
         self.verified_bytes: int | None = None
         """Checkpoint bytes verified by the destination."""
         self.checkpoint: Checkpoint | None = None
-        self._right = right
+        self._token = right
         self._ends_as = MigrationStep.RELEASED
-        self._say_at = 0.0
+        self._resend_at = 0.0
         self._wait_seconds = RETRY_SECONDS
         self._late_at: float | None = None
         self._effects: list[Effect] = []
@@ -162,7 +162,7 @@ class MigrationSource:
             case JobStopped(checkpoint=checkpoint):
                 self.checkpoint = checkpoint
             case WritePersisted(right=token):
-                self._right = token or self._right
+                self._token = token or self._token
             case Staging(verified_bytes=verified_bytes):
                 self._note_progress(verified_bytes, now)
                 return self._drain()
@@ -179,15 +179,15 @@ class MigrationSource:
         """Run due timeouts and retries."""
         if self._late_at is not None and now >= self._late_at:
             self._turn(Event.LATE, now)
-        elif not self.is_over and now >= self._say_at:
-            self._say_again(now)
+        elif not self.is_over and now >= self._resend_at:
+            self._resend(now)
         return self._drain()
 
     def deadline(self) -> float | None:
         """Return when `advance` is next due."""
         if self.is_over:
             return None
-        return min(self._say_at, float("inf") if self._late_at is None else self._late_at)
+        return min(self._resend_at, float("inf") if self._late_at is None else self._late_at)
 
     def _is_for_us(self, reply: Reply) -> bool:
         return (reply.job, reply.epoch) == (self.plan.job, self.plan.epoch)
@@ -209,31 +209,31 @@ class MigrationSource:
             MigrationStep.RESERVING,
             Event.NO,
         ):
-            self._say(Cancel(job=self.plan.job, epoch=self.plan.epoch))
+            self._send(Cancel(job=self.plan.job, epoch=self.plan.epoch))
         self._enter(now)
 
     def _enter(self, now: float) -> None:
         """Run the current step's entry actions."""
         self._wait_seconds, self._late_at = RETRY_SECONDS, None
-        self._say_at = now + RETRY_SECONDS
+        self._resend_at = now + RETRY_SECONDS
         match self.step:
             case MigrationStep.RESERVING:
                 self._late_at = now + RESERVE_SECONDS
-                self._say(self._reserve())
+                self._send(self._reserve())
             case MigrationStep.STOPPING:
                 self._late_at = now + self.plan.stop_seconds
-                self._say_at = now + RENEW_SECONDS
+                self._resend_at = now + RENEW_SECONDS
                 self._effects.append(Stop(reason=self.plan.reason))
             case MigrationStep.STAGING:
                 self._late_at = now + STALL_SECONDS
-                self._say_at = now + STAGE_SECONDS
-                self._say(self._stage())
+                self._resend_at = now + STAGE_SECONDS
+                self._send(self._stage())
             case MigrationStep.HANDING:
-                self._say_at = float("inf")  # no retry: wait for the write's result or a restart
+                self._resend_at = float("inf")  # no retry: wait for the write's result or a restart
                 digest = b"" if self.checkpoint is None else self.checkpoint.digest
                 self._effects.append(TransferOwnership(data_digest=digest))
             case MigrationStep.COMMITTING:
-                self._say(self._commit())
+                self._send(self._commit())
             case MigrationStep.RELEASING:
                 self._effects.append(
                     PersistOutcome(what=OutboundRecordKind.RELEASED, reason=self.reason)
@@ -244,25 +244,25 @@ class MigrationSource:
                 )
             case MigrationStep.SETTLING:
                 self._late_at = now + SETTLE_SECONDS
-                self._say(Settle(job=self.plan.job, epoch=self.plan.epoch))
+                self._send(Settle(job=self.plan.job, epoch=self.plan.epoch))
             case MigrationStep.RELEASED | MigrationStep.REOWNED | MigrationStep.ABORTED:
                 self._effects.append(MigrationEnded(step=self.step, reason=self.reason))
 
-    def _say_again(self, now: float) -> None:
+    def _resend(self, now: float) -> None:
         self._wait_seconds = min(2 * self._wait_seconds, RETRY_SECONDS_MAX)
-        self._say_at = now + self._wait_seconds
+        self._resend_at = now + self._wait_seconds
         match self.step:
             case MigrationStep.RESERVING:
-                self._say_at = now + RETRY_SECONDS
-                self._say(self._reserve())
+                self._resend_at = now + RETRY_SECONDS
+                self._send(self._reserve())
             case MigrationStep.STOPPING:
-                self._say_at = now + RENEW_SECONDS
-                self._say(self._reserve())
+                self._resend_at = now + RENEW_SECONDS
+                self._send(self._reserve())
             case MigrationStep.STAGING:
-                self._say_at = now + STAGE_SECONDS
-                self._say(self._stage())
+                self._resend_at = now + STAGE_SECONDS
+                self._send(self._stage())
             case MigrationStep.COMMITTING:
-                self._say(self._commit())
+                self._send(self._commit())
             case MigrationStep.RELEASING:
                 self._effects.append(
                     PersistOutcome(what=OutboundRecordKind.RELEASED, reason=self.reason)
@@ -272,7 +272,7 @@ class MigrationSource:
                     PersistOutcome(what=OutboundRecordKind.REOWNED, reason=self.reason)
                 )
             case MigrationStep.SETTLING:
-                self._say(Settle(job=self.plan.job, epoch=self.plan.epoch))
+                self._send(Settle(job=self.plan.job, epoch=self.plan.epoch))
             case (
                 MigrationStep.HANDING
                 | MigrationStep.RELEASED
@@ -307,12 +307,12 @@ class MigrationSource:
         )
 
     def _commit(self) -> Commit:
-        assert self._right is not None
+        assert self._token is not None
         return Commit(
-            job=self.plan.job, epoch=self.plan.epoch, right=self._right, work=self.plan.work
+            job=self.plan.job, epoch=self.plan.epoch, right=self._token, work=self.plan.work
         )
 
-    def _say(self, message: Question) -> None:
+    def _send(self, message: Question) -> None:
         self._effects.append(SendRequest(to=self.plan.to, message=message))
 
     def _drain(self) -> list[Effect]:

@@ -52,7 +52,7 @@ def describe_gpu(state: GpuState, inventory: GpuInventory | None) -> GpuStatus:
     document |= {
         "name": reading.identity.name,
         "vendor": reading.identity.vendor,
-        "identity": _identity(reading, inventory.told_by(state.uuid) if inventory else None),
+        "identity": _identity(reading, inventory.inventory_of(state.uuid) if inventory else None),
         "topo": {
             "pci_link_gen": reading.pcie_link_generation,
             "pci_link_width": reading.pcie_link_width,
@@ -156,8 +156,8 @@ def _processes(reading: GpuReading) -> list[Document] | None:
             "kind": process.kind,
             "memory_used_bytes": process.memory_used_bytes,
             "keeper": None
-            if process.keeper is None
-            else {"kind": process.keeper.kind, "name": process.keeper.name},
+            if process.owner is None
+            else {"kind": process.owner.kind, "name": process.owner.name},
         }
         for process in reading.processes
     ]

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 
 import click
 
+from cluster._compat import FieldAlias
 from cluster.base.structs import dataclass
 from esnode.cli.shared.context import EXIT_USAGE, fail
 from esnode.cli.shared.node_lookup import (
@@ -62,14 +63,15 @@ class OperatorSession:
     door: "AgentEndpoint"
     path: Path
     folder: "OperatorCredentials"
+    endpoint = FieldAlias["AgentEndpoint"]("door")
 
     def status(self) -> dict[str, Any]:
         """Fetch the cluster status and check that the keys belong to that cluster."""
         from esnode.cli.shared.operator_log import check_cluster
         from esnode.client import request_document
 
-        document = request_document(self.door, "/v1/cluster", schema="esnode.cluster_status/")
-        with parsing_response(self.door.shown):
+        document = request_document(self.endpoint, "/v1/cluster", schema="esnode.cluster_status/")
+        with parsing_response(self.endpoint.shown):
             check_cluster(document, self.folder.authority, self.path)
             # Validate the fields that callers rely on.
             _ = [
@@ -91,18 +93,18 @@ class OperatorSession:
             return False
         if self.folder.authority_keys is not None:
             return True
-        operator_log = verify_log(fetch_log(self.door), self.folder.authority)
+        operator_log = verify_log(fetch_log(self.endpoint), self.folder.authority)
         if any(identity.serial == serial for identity in operator_log.log.operators.values()):
             return True
         note(f"note: no node has presented certificate {serial:x}; if it is an operator's, this "
 "has no effect: only the authority key can revoke operators")  # fmt: skip
         return False
 
-    def say(self, statement: "OperatorStatement", *, by_authority: bool = False) -> list[str]:
+    def submit(self, statement: "OperatorStatement", *, by_authority: bool = False) -> list[str]:
         """Sign a statement as the next log record and submit it."""
         from esnode.cli.shared.operator_log import fetch_log, next_records, post_records, verify_log
 
-        operator_log = verify_log(fetch_log(self.door), self.folder.authority)
+        operator_log = verify_log(fetch_log(self.endpoint), self.folder.authority)
         for fork in operator_log.log.forks:
             note(f"note: {fork.line}")
         if operator_log.waiting:
@@ -117,7 +119,7 @@ class OperatorSession:
             by_authority=by_authority,
             now_unix_seconds=now_unix_seconds(),
         )
-        return post_records(self.door, records)
+        return post_records(self.endpoint, records)
 
 
 def operator_session(
@@ -179,7 +181,7 @@ def approve(
     )
     serial = parse_serial(invite) if invite is not None else invite_serial_of(row)
     statement = NodeApproved(node_id=node_id_of(row), invite_serial=serial)
-    print_accepted(session.say(statement), as_json=as_json)
+    print_accepted(session.submit(statement), as_json=as_json)
 
 
 @click.command()
@@ -215,7 +217,7 @@ def remove(
     question = f"{_node_label(row)} is {row['state']}{works}. Remove it from the cluster?"
     _note_reserved_power(session, row)
     confirm(question, is_sure=is_sure)
-    print_accepted(session.say(statement), as_json=as_json)
+    print_accepted(session.submit(statement), as_json=as_json)
 
 
 def _note_reserved_power(session: OperatorSession, node: dict[str, Any]) -> None:
@@ -223,7 +225,7 @@ def _note_reserved_power(session: OperatorSession, node: dict[str, Any]) -> None
     from cluster.rack.ledger.domain_config import domain_configs_of
     from esnode.cli.shared.operator_log import fetch_log, verify_log
 
-    operator_log = verify_log(fetch_log(session.door), session.folder.authority)
+    operator_log = verify_log(fetch_log(session.endpoint), session.folder.authority)
     for domain_id, config in domain_configs_of(operator_log.log).items():
         if node_id_of(node) in config.holders:
             option = "" if domain_id == f"rack:{node['rack']}" else f" --currency {domain_id}"
@@ -268,7 +270,7 @@ def forget(
     row = _find_old_node(session.status(), requested, old_id)
     statement = NameForgotten(name=requested, node_id=node_id_of(row))
     confirm(f"Take the name {requested} from {_node_label(row)}, {row['state']}?", is_sure=is_sure)
-    print_accepted(session.say(statement), as_json=as_json)
+    print_accepted(session.submit(statement), as_json=as_json)
 
 
 def _find_old_node(status: dict[str, Any], name: str, old_id: str | None) -> dict[str, Any]:
@@ -339,7 +341,7 @@ def revoke(
         by_authority = session.needs_authority(status, serial)
         question = f"Revoke certificate {serial:x}?"
     confirm(question, is_sure=is_sure)
-    print_accepted(session.say(statement, by_authority=by_authority), as_json=as_json)
+    print_accepted(session.submit(statement, by_authority=by_authority), as_json=as_json)
 
 
 def _check_note(reason: str) -> None:

@@ -100,7 +100,7 @@ def drain(
         from esnode.cli.shared.forwarding import endpoint_for_node
 
         _report_lost_progress(
-            endpoint_for_node(ctx, session.door, via=cluster["asked"]["id"], to=row["id"])
+            endpoint_for_node(ctx, session.endpoint, via=cluster["asked"]["id"], to=row["id"])
         )
     if not is_empty:
         ctx.exit(EXIT_DEGRADED)
@@ -131,7 +131,7 @@ def _submit_drain(
 
     command = Drain(node_id=node_id_of(node), is_on=is_on, reason=reason)
     kind, body = encode_workload_command(command)
-    return session.say(OpaqueCommand(kind=kind, body=body))
+    return session.submit(OpaqueCommand(kind=kind, body=body))
 
 
 def _follow(session: OperatorSession, node: dict[str, Any], wait: str) -> bool:
@@ -156,12 +156,12 @@ def _follow(session: OperatorSession, node: dict[str, Any], wait: str) -> bool:
         if line != last_printed:
             note(line)
             last_printed = line
-        for job, reason in _blocked_jobs(session.door, row) if is_acknowledged else ():
+        for job, reason in _blocked_jobs(session.endpoint, row) if is_acknowledged else ():
             words = _FIGURES.sub("", reason)  # ignore changes in countdowns
             if printed_by_job.get(job) != words:
                 note(f"  {job} is still there: {reason}")
             printed_by_job[job] = words
-        for text in _scheduler_obstacles(session.door, row) if is_acknowledged else ():
+        for text in _scheduler_obstacles(session.endpoint, row) if is_acknowledged else ():
             if (words := _FIGURES.sub("", text)) not in printed_by_job:
                 note(f"  {text}")
             printed_by_job[words] = text

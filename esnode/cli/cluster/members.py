@@ -89,12 +89,12 @@ def rack(ctx: click.Context, /, rack_id: str, as_json: bool, **looks: Any) -> No
 
 def _render(document: dict[str, Any], options: StatusOptions) -> str:
     options = dataclasses.replace(
-        options, look=dataclasses.replace(options.look, width=terminal_width())
+        options, look=dataclasses.replace(options.style, width=terminal_width())
     )
     head = dataclasses.replace(options, columns=None, condition=None, order=None)
     blocks = [
         table_of([document["rack"]], RACK_COLUMNS, head, is_asked=False),
         table_of(document["nodes"], NODE_COLUMNS, options, is_asked=True),
-        warnings(document["warnings"], options.look),
+        warnings(document["warnings"], options.style),
     ]
     return "\n\n".join(block for block in blocks if block)

@@ -95,7 +95,9 @@ def add(
     note(f"keys of operator {requested} ({keys.operator.serial:x}): {path}; the operator should "
 f"store them as ~/.config/esnode/{authority.authority.name}")  # fmt: skip
     try:
-        lines = session.say(OperatorAdded(certificate_der=keys.certificate.der), by_authority=True)
+        lines = session.submit(
+            OperatorAdded(certificate_der=keys.certificate.der), by_authority=True
+        )
     except AgentUnreachable as error:
         note(f"note: {error}")
         lines = [
@@ -112,7 +114,7 @@ def _check_new(session: "OperatorSession", name: "NodeName") -> None:
     own = session.folder.operator_keys
     standing = {} if own is None else {own.operator.name: own.operator.serial}
     with contextlib.suppress(AgentUnreachable):  # reported later, by `add`
-        operator_log = verify_log(fetch_log(session.door), session.folder.authority)
+        operator_log = verify_log(fetch_log(session.endpoint), session.folder.authority)
         standing |= {
             identity.name: identity.serial for identity in operator_log.log.operators.values()
         }
@@ -169,7 +171,7 @@ def remove_operator(
     from esnode.cli.shared.operator_log import fetch_log, verify_log
 
     session = operator_session(ctx, operator_dir, cluster_name, socket_path)
-    operator_log = verify_log(fetch_log(session.door), session.folder.authority)
+    operator_log = verify_log(fetch_log(session.endpoint), session.folder.authority)
     matches = [
         identity
         for identity in operator_log.log.operators.values()
@@ -189,7 +191,7 @@ def remove_operator(
         )
     confirm(f"Revoke operator {matches[0].name} ({matches[0].operator_id.short})?", is_sure=is_sure)
     statement = CertificateRevoked(serial=matches[0].serial, note=reason)
-    print_accepted(session.say(statement, by_authority=True), as_json=as_json)
+    print_accepted(session.submit(statement, by_authority=True), as_json=as_json)
 
 
 @operator.command("list")
@@ -213,7 +215,7 @@ def list_(
     from esnode.cli.shared.operator_log import fetch_log, verify_log
 
     session = operator_session(ctx, operator_dir, cluster_name, socket_path)
-    operator_log = verify_log(fetch_log(session.door), session.folder.authority)
+    operator_log = verify_log(fetch_log(session.endpoint), session.folder.authority)
     own = session.folder.operator_keys
     rows = [
         {

@@ -4,6 +4,7 @@ import re
 from collections.abc import Sequence
 from dataclasses import field
 
+from cluster._compat import FieldAlias
 from cluster.base.structs import dataclass
 from esnode.cli.shared.text import UNKNOWN, at_width
 from esnode.display.cluster_text import (
@@ -37,6 +38,7 @@ class StatusOptions:
     columns: tuple[Column, ...] | None = None
     condition: Condition | None = None
     order: SortOrder | None = None
+    style = FieldAlias[TableStyle]("look")
 
     @property
     def table_columns(self) -> tuple[Column, ...]:
@@ -48,7 +50,7 @@ def render(document: ClusterStatus, wish: StatusOptions) -> str:
     """Render the status screen."""
     blocks = []
     if "summary" in wish.parts:
-        blocks.append(summary(document, wish.look))
+        blocks.append(summary(document, wish.style))
     is_filtered = wish.condition is not None  # an empty result is then reported
     if "racks" in wish.parts and (document["racks"] or (is_filtered and len(wish.parts) == 1)):
         is_asked = wish.parts == ("racks",)
@@ -56,9 +58,9 @@ def render(document: ClusterStatus, wish: StatusOptions) -> str:
     if "nodes" in wish.parts and (document["nodes"] or is_filtered):
         blocks.append(table_of(document["nodes"], NODE_COLUMNS, wish, is_asked=True))
     if "views" in document:
-        blocks.append(views(document, wish.look))
+        blocks.append(views(document, wish.style))
     if "summary" in wish.parts or document["warnings"]:
-        blocks.append(warnings(document["warnings"], wish.look))
+        blocks.append(warnings(document["warnings"], wish.style))
     return "\n\n".join(block for block in blocks if block)
 
 
@@ -77,8 +79,8 @@ def table_of(
     chosen = choose_columns(columns, wish.columns if is_asked else None, is_wide=wish.is_wide)
     if not shown:
         return "(no rows match --filter)"
-    table = lay_out(shown, chosen, wish.look, is_fixed=is_asked and wish.columns is not None)
-    return with_left_out(table, wish.look)
+    table = lay_out(shown, chosen, wish.style, is_fixed=is_asked and wish.columns is not None)
+    return with_left_out(table, wish.style)
 
 
 def summary(document: ClusterStatus, look: TableStyle) -> str:

@@ -122,7 +122,7 @@ def status(
             return json.dumps(document)
         if node is not None:
             row = find_node(document, node)
-            return render_node(row, units=options.look.units, paint=options.look.paint)
+            return render_node(row, units=options.style.units, paint=options.style.paint)
         return render(cast("ClusterStatus", document), _at_width(options, width))
 
     if watch is not None:
@@ -180,7 +180,7 @@ def usage_errors() -> Iterator[None]:
 
 
 def _at_width(options: StatusOptions, width: int | None) -> StatusOptions:
-    return dataclasses.replace(options, look=dataclasses.replace(options.look, width=width))
+    return dataclasses.replace(options, look=dataclasses.replace(options.style, width=width))
 
 
 def _reader(

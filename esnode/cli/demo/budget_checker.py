@@ -12,6 +12,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import field
 from pathlib import Path
 
+from cluster._compat import FieldAlias
 from cluster.base.structs import dataclass
 
 SUPPLY_RATIO = 0.92
@@ -50,12 +51,13 @@ class GpuLimitHistory:
     board: GpuPowerSpec
     limits: list[tuple[float, int]] = field(default_factory=list)
     """Pairs of request time and watts."""
+    spec = FieldAlias[GpuPowerSpec]("board")
 
     def in_force_watts(self, at_seconds: float) -> int | None:
         """Return the effective limit at an instant; None before the first."""
         obeyed: int | None = None
         for number, (at, watts) in enumerate(self.limits):
-            if at + (self.board.settle_seconds if number else 0.0) <= at_seconds:
+            if at + (self.spec.settle_seconds if number else 0.0) <= at_seconds:
                 obeyed = watts
         return obeyed
 
@@ -73,7 +75,7 @@ class MachineHistory:
     @property
     def chassis_watts(self) -> float:
         """Maximum non-GPU draw."""
-        return sum(gpu.board.chassis_watts for gpu in self.gpus.values())
+        return sum(gpu.spec.chassis_watts for gpu in self.gpus.values())
 
     def read(self) -> int:
         """Read new history lines and return the number of limit changes.
@@ -108,9 +110,9 @@ class MachineHistory:
             case "limit":
                 limited = {str(event["gpu"]): int(event["watts"])}
             case "created" | "reboot":
-                limited = {uuid: gpu.board.maximum_watts for uuid, gpu in self.gpus.items()}
+                limited = {uuid: gpu.spec.maximum_watts for uuid, gpu in self.gpus.items()}
             case "fault" if event["kind"] == "forget-limit":
-                limited = {str(event["gpu"]): self.gpus[str(event["gpu"])].board.maximum_watts}
+                limited = {str(event["gpu"]): self.gpus[str(event["gpu"])].spec.maximum_watts}
             case _:
                 limited = {}
         for uuid, watts in limited.items():
@@ -160,20 +162,20 @@ class BudgetChecker:
         """Heap of (time, 0 for start or 1 for end, machine, GPU, watts)."""
         self._in_force: dict[tuple[int, str], list[int]] = {}
         self._sum_watts = 0
-        self._has_begun = False
+        self._has_started = False
         self._instants = 0
         self._over = 0
         self._overs: list[BudgetViolation] = []
         self._worst_watts: float | None = None
 
-    def look(self, now_seconds: float) -> BudgetCheckResult:
+    def poll(self, now_seconds: float) -> BudgetCheckResult:
         """Read new history and check every instant older than `LATE_SECONDS`.
 
         Raises:
             OSError, ValueError: a machine's files cannot be read.
         """
         self._read()
-        self._judge(now_seconds - LATE_SECONDS)
+        self._check_until(now_seconds - LATE_SECONDS)
         return self._verdict()
 
     def conclude(self) -> BudgetCheckResult:
@@ -184,7 +186,7 @@ class BudgetChecker:
         self._read()
         whole.machines = self.machines
         whole._take_limits()
-        whole._judge(math.inf)
+        whole._check_until(math.inf)
         return whole._verdict()
 
     def _read(self) -> None:
@@ -203,23 +205,23 @@ class BudgetChecker:
                     at, watts = limits[index]
                     heapq.heappush(self._due, (at, 0, number, uuid, watts))
                     if index:
-                        end = at + gpu.board.settle_seconds
+                        end = at + gpu.spec.settle_seconds
                         heapq.heappush(self._due, (end, 1, number, uuid, limits[index - 1][1]))
                 self._taken[key] = len(limits)
 
-    def _judge(self, until_seconds: float) -> None:
+    def _check_until(self, until_seconds: float) -> None:
         while self._due and self._due[0][0] <= until_seconds:
             at = self._due[0][0]
-            self._judge_beginning(at)
+            self._check_start(at)
             self._change_all(at, is_end=False)
             self._check(at)  # limits that start and end at the same instant overlap
             self._change_all(at, is_end=True)
-        self._judge_beginning(until_seconds)
+        self._check_start(until_seconds)
 
-    def _judge_beginning(self, before_seconds: float) -> None:
+    def _check_start(self, before_seconds: float) -> None:
         """Check the limits at `since_seconds`, even if none changes then."""
-        if not self._has_begun and self._in_force and before_seconds > self.since_seconds:
-            self._has_begun = True
+        if not self._has_started and self._in_force and before_seconds > self.since_seconds:
+            self._has_started = True
             self._check(self.since_seconds)
 
     def _change_all(self, at_seconds: float, *, is_end: bool) -> None:

@@ -71,7 +71,7 @@ class DemoNode:
         return self.process is not None and self.process.poll() is None
 
     @property
-    def door(self) -> AgentEndpoint:
+    def endpoint(self) -> AgentEndpoint:
         """The agent's control socket."""
         return socket_endpoint(self.folder / SOCKET_NAME)
 
@@ -143,7 +143,7 @@ class DemoNode:
         if self.is_frozen:
             return None
         try:
-            return request_document(self.door, path, schema=schema)
+            return request_document(self.endpoint, path, schema=schema)
         except (AgentUnreachable, AgentRefused):
             return None
 

@@ -95,7 +95,7 @@ class MigrationScenario:
         }
         with contextlib.suppress(AgentRefused, AgentUnreachable):
             request_document(
-                machine.door, PATH, schema=JOB_SCHEMA, order={"job": self._job, "spec": spec}
+                machine.endpoint, PATH, schema=JOB_SCHEMA, order={"job": self._job, "spec": spec}
             )
             return True
         return False

@@ -59,7 +59,7 @@ class DemoRacks:
         )
         lowest, highest = power["cap"]["lowest_watts"], power["cap"]["highest_watts"]
         folder = self._demo.operator_folder
-        session = OperatorSession(door=first.door, path=folder, folder=load_operator(folder))
+        session = OperatorSession(door=first.endpoint, path=folder, folder=load_operator(folder))
         for rack, machines in self._demo.racks().items():
             spec = _rack_spec(rack, machines, (lowest, highest), self._wanted_watts)
             _sign_genesis(session, spec)
@@ -109,14 +109,14 @@ class DemoRacks:
                 working += [machine.name] if is_busy else []
         return f"load moves to {', '.join(working)}"
 
-    def look(self) -> list[DemoRackState]:
+    def states(self) -> list[DemoRackState]:
         """Return the current state of every rack."""
         return [
             DemoRackState(
                 rack=rack,
                 budget_watts=self._budgets_watts[rack],
                 document=next(filter(None, map(_power, machines)), None),
-                verdict=self._witnesses[rack].look(boottime_seconds()),
+                verdict=self._witnesses[rack].poll(boottime_seconds()),
             )
             for rack, machines in self._demo.racks().items()
         ]
@@ -157,7 +157,7 @@ def _sign_genesis(session: OperatorSession, spec: "RackSpec") -> None:
 
     try:
         context = fetch_power_context(session)
-        sign(session, context, plan_genesis(spec, context.machines, context.charters).founded)
+        sign(session, context, plan_genesis(spec, context.machines, context.domain_configs).genesis)
     except PowerCommandError as refused:
         raise DemoFailed("; ".join(refused.lines)) from None
 

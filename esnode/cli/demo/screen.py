@@ -95,7 +95,7 @@ def _show_once(
     if racks is not None:
         racks.shift(monotonic_seconds())
         time.sleep(FOLLOW_SECONDS)
-        seen = racks.look()
+        seen = racks.states()
     document = demo.settled(has_budget=racks is not None)
     if options.as_json:
         echo(json.dumps(document, indent=2))
@@ -133,7 +133,7 @@ def _show_live(
             if isinstance(screen, Screen):
                 _draw(demo, racks, screen, style, events)
             else:
-                checks = [] if racks is None else racks.look()
+                checks = [] if racks is None else racks.states()
                 over = "".join(
                     f"{rack.rack} exceeded its budget. " for rack in checks if rack.verdict.over
                 )
@@ -160,7 +160,7 @@ def _draw(
         f"esnode demo  {len(demo.machines)} agents on this machine; view from {name}  (Ctrl-C to "
         "exit)"
     )
-    looked = [] if racks is None else racks.look()
+    looked = [] if racks is None else racks.states()
     # Rack tables come last, because a small terminal cuts off the end.
     blocks = [
         "\n".join(f"{rack.rack}: {_verdict_text(rack, style)}" for rack in looked),

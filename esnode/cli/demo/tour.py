@@ -136,14 +136,14 @@ class _Tour:
             apply_load(machine.folder, IDLE)
         nodes = self._demo.settled()["nodes"]
         stable_at = monotonic_seconds() + STEADY_SECONDS
-        self._say(f"Nodes {', '.join(node['name'] for node in nodes)} formed a cluster.")
+        self._narrate(f"Nodes {', '.join(node['name'] for node in nodes)} formed a cluster.")
 
         self._racks.found(lambda _: None)
         capped_since = boottime_seconds()
-        (rack,) = self._racks.look()
+        (rack,) = self._racks.states()
         nodes = self._demo.settled(has_budget=True)["nodes"]
         uncapped = sum(node["power"]["highest_watts"]["value"] for node in nodes)
-        self._say(
+        self._narrate(
             f"Rack {rack.rack} has a {rack.budget_watts:,} W budget. "
             f"Uncapped, it could draw {uncapped:,.0f} W."
         )
@@ -152,7 +152,9 @@ class _Tour:
         self._submit("batch", machines[1], gpus=1)
         self._show_nodes("Idle nodes give their unused power to busy ones:")
 
-        self._say(f"Automatic migration starts once membership is stable for {STEADY_SECONDS:g} s.")
+        self._narrate(
+            f"Automatic migration starts once membership is stable for {STEADY_SECONDS:g} s."
+        )
         time.sleep(max(0.0, stable_at - monotonic_seconds() - REBALANCE_SECONDS))
         source = job["machine"]
         self._overheat(source, job["gpus"][0])
@@ -165,7 +167,7 @@ class _Tour:
         if target is source:
             raise DemoFailed(f"job train restarted on {source.name} instead of migrating")
         self._show_alerts(source)
-        self._say(f"Job train migrated from {source.name} to {target.name}.")
+        self._narrate(f"Job train migrated from {source.name} to {target.name}.")
         self._show_nodes("Power follows the job:")
 
         step = resumed_step(self._progress("train"))
@@ -197,29 +199,31 @@ class _Tour:
             "stop": {"grace": "2s"},
         }
         job_id = make_job_id(unix_seconds(), random.Random(secrets.randbits(64)))
-        request_document(machine.door, PATH, schema=JOB_SCHEMA, order={"job": job_id, "spec": spec})
+        request_document(
+            machine.endpoint, PATH, schema=JOB_SCHEMA, order={"job": job_id, "spec": spec}
+        )
         job = self._wait(lambda: self._running_jobs().get(name), f"job {name} did not start")
-        self._say(f"Job {name} is running on {job['machine'].name}, on {gpus} of its GPUs.")
+        self._narrate(f"Job {name} is running on {job['machine'].name}, on {gpus} of its GPUs.")
         return job
 
     def _overheat(self, machine: DemoNode, gpu: str) -> None:
         failure = CoolingSet(gpu=gpu, cooling_ratio=FAILED_FAN_RATIO)
         Store(machine.hardware_path).change(lambda _: [failure], cause="demo")
-        self._say(f"Simulating a fan failure on {machine.name}, under job train.")
+        self._narrate(f"Simulating a fan failure on {machine.name}, under job train.")
 
         def warning() -> dict[str, Any] | None:
             found = (machine.ask() or {}).get("warnings", ())
             return next((entry for entry in found if entry["code"] == "gpu-overheating"), None)
 
         reported = self._wait(warning, "the GPU did not overheat")
-        self._say("`esnode cluster status` reports:", f"{machine.name}: {reported['text']}")
+        self._narrate("`esnode cluster status` reports:", f"{machine.name}: {reported['text']}")
         text = warnings([cast("ClusterWarning", reported)], TableStyle(width=terminal_width()))
         echo(f"\n{text}\n")
 
     def _show_alerts(self, machine: DemoNode) -> None:
         for rule in (machine.ask("/v1/policy", "esnode.policy_status/") or {}).get("rules", ()):
             if (rule["action"], rule["state"]) == ("alert", "firing"):
-                self._say(f"Policy {rule['policy']} raised an alert: {rule['condition']}.")
+                self._narrate(f"Policy {rule['policy']} raised an alert: {rule['condition']}.")
 
     def _show_nodes(self, title: str) -> None:
         time.sleep(REBALANCE_SECONDS)
@@ -240,7 +244,7 @@ class _Tour:
             ]
             for node in self._demo.settled()["nodes"]
         ]
-        self._say(title)
+        self._narrate(title)
         echo(f"\n{table(['NODE', 'DRAW', 'CAP', 'GPU TEMP', 'JOBS'], rows, right=(1, 2, 3))}\n")
 
     def _running_jobs(self) -> dict[str, dict[str, Any]]:
@@ -264,7 +268,7 @@ class _Tour:
 
         return wait_for(checked, STEP_TIMEOUT_SECONDS, failure)
 
-    def _say(self, text: str, caption: str = "") -> None:
+    def _narrate(self, text: str, caption: str = "") -> None:
         if self._caption:
             self._caption(f"Demo: {(caption or text).rstrip(':.')}.")
         echo(fitted(f"[{monotonic_seconds() - self._started:3.0f}s] {text}", indent=7))

@@ -44,7 +44,7 @@ def explain(ctx: click.Context, job: str, socket_path: str | None, *, as_json: b
       esnode job explain ticker
     """
     located = locate_job(ctx, socket_path, job)
-    endpoint = located.owner.door
+    endpoint = located.owner.endpoint
     document = {**fetch_job(endpoint, located.id), "node_name": located.owner.name or None}
     if document["phase"] == "gone" and document["to_node"]:
         document["to_node"] = fetch_trace(endpoint, document["id"])["node_name"]
@@ -52,7 +52,7 @@ def explain(ctx: click.Context, job: str, socket_path: str | None, *, as_json: b
     places = _fetch_candidates(endpoint, document)
     for node in located.nodes[:-1]:
         if not node.is_remote:  # the node that placed the job knows why
-            places = places or _fetch_candidates(node.door, document)
+            places = places or _fetch_candidates(node.endpoint, document)
     decisions, indices = _decisions(endpoint, document["id"])
     if as_json:
         echo(json.dumps({**explained, "job": document, "places": places, "decisions": decisions}))

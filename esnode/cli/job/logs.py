@@ -94,7 +94,7 @@ def logs(
                 break  # no other node knows the job
         if reader.last.get("phase") == "gone" and reader.last["to_node"]:
             where = location_hint(
-                fetch_trace(groups.owner.door, groups.id), f"esnode job logs {groups.id}"
+                fetch_trace(groups.owner.endpoint, groups.id), f"esnode job logs {groups.id}"
             )
             note(f"the job {where}; each node stores only its own part of the log")
         elif reader.last.get("phase") == "queued" and not any(reader.cursors.values()):
@@ -145,7 +145,7 @@ class _Reader:
         while True:
             cursor = self.cursors.get(key)
             query = f"cursor={quote(cursor)}" if cursor else f"tail={tail_bytes}"
-            self.last = request_document(node.door, f"{self._path}?{query}", schema=SCHEMA)
+            self.last = request_document(node.endpoint, f"{self._path}?{query}", schema=SCHEMA)
             self.cursors[key] = self.last["cursor"]
             texts.append(self.last["text"])
             if self.last["has_gap"]:  # the job writes faster than its log is read

@@ -85,7 +85,7 @@ def migrate(
         migrate_run(ctx, local, runs, order, waits=not no_wait, as_json=as_json)
         return
     found = locate_job(ctx, socket_path, job)
-    endpoint, job_id = found.owner.door, found.id
+    endpoint, job_id = found.owner.endpoint, found.id
     send = partial(
         request_document,
         endpoint,

@@ -45,7 +45,7 @@ def where(ctx: click.Context, job: str, socket_path: str | None, *, as_json: boo
     reachable = [node for node in found.nodes if not node.record.get("is_unreachable")]
     node = next((node for node in reachable if not node.is_remote), reachable[-1])
     path = f"{PATH}/{found.id}/whereabouts"
-    document = request_document(node.door, path, schema=SCHEMA, timeout_seconds=TIMEOUT_SECONDS)
+    document = request_document(node.endpoint, path, schema=SCHEMA, timeout_seconds=TIMEOUT_SECONDS)
     if as_json:
         echo(json.dumps(document))
         return
@@ -97,9 +97,12 @@ def reclaim(
     from esnode.client import request_document
 
     session = operator_session(ctx, keys["operator_dir"], keys["cluster_name"], keys["socket_path"])
-    job_id = find_job(session.door, job)
+    job_id = find_job(session.endpoint, job)
     document = request_document(
-        session.door, f"{PATH}/{job_id}/whereabouts", schema=SCHEMA, timeout_seconds=TIMEOUT_SECONDS
+        session.endpoint,
+        f"{PATH}/{job_id}/whereabouts",
+        schema=SCHEMA,
+        timeout_seconds=TIMEOUT_SECONDS,
     )
     _check(document, off)
     name = f"job {job_id} ({document['name']})"
@@ -122,10 +125,10 @@ def reclaim(
         evidence=evidence,
     )
     kind, body = encode_workload_command(command)
-    print_accepted(session.say(OpaqueCommand(kind=kind, body=body)), as_json=as_json)
+    print_accepted(session.submit(OpaqueCommand(kind=kind, body=body)), as_json=as_json)
     ends = monotonic_seconds() + FOLLOW_SECONDS
     while monotonic_seconds() < ends:
-        if fetch_job(session.door, job_id)["epoch"] >= epoch:
+        if fetch_job(session.endpoint, job_id)["epoch"] >= epoch:
             note(f"{name} was reclaimed by this node, as epoch {epoch}")
             return
         time.sleep(0.2)

@@ -6,6 +6,7 @@ from urllib.parse import quote
 
 import click
 
+from cluster._compat import FieldAlias
 from cluster.base.structs import dataclass
 from esnode.cli.job.client import fetch_jobs, matching_jobs, only_job
 from esnode.cli.shared.context import EXIT_DEGRADED, EXIT_UNREACHABLE, fail
@@ -27,11 +28,12 @@ class JobNode:
     """Empty if only the local agent was queried."""
     door: "AgentEndpoint"
     record: Mapping[str, Any]
+    endpoint = FieldAlias["AgentEndpoint"]("door")
 
     @property
     def is_remote(self) -> bool:
         """Whether requests to this node are forwarded."""
-        return self.door.wrap is not None
+        return self.endpoint.wrap is not None
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

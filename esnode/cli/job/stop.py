@@ -115,9 +115,11 @@ def resume(
     from esnode.client import request_document
 
     def send(job: LocatedJob) -> dict[str, Any]:
-        _wait_until_stopped(job, fetch_job(job.owner.door, job.id))
+        _wait_until_stopped(job, fetch_job(job.owner.endpoint, job.id))
         path = f"{PATH}/{job.id}/resume"
-        return request_document(job.owner.door, path, schema=JOB_SCHEMA, order={"restart": restart})
+        return request_document(
+            job.owner.endpoint, path, schema=JOB_SCHEMA, order={"restart": restart}
+        )
 
     _for_each(ctx, socket_path, jobs, send, as_json=as_json)
 
@@ -127,9 +129,9 @@ def _send_stop(purpose: str, reason: str | None, job: LocatedJob) -> dict[str, A
 
     order = {"purpose": purpose, **({"reason": reason} if reason else {})}
     command = {"cancel": "cancel", "requeue": "stop --requeue"}.get(purpose, "stop")
-    with explain_if_migrated(job.owner.door, job.id, f"esnode job {command} {job.id}"):
+    with explain_if_migrated(job.owner.endpoint, job.id, f"esnode job {command} {job.id}"):
         return request_document(
-            job.owner.door, f"{PATH}/{job.id}/stop", schema=JOB_SCHEMA, order=order
+            job.owner.endpoint, f"{PATH}/{job.id}/stop", schema=JOB_SCHEMA, order=order
         )
 
 
@@ -175,5 +177,5 @@ def _wait_until_stopped(job: LocatedJob, document: dict[str, Any]) -> dict[str, 
             if (line := ": ".join(filter(None, details))) != shown:
                 note(shown := line)
             time.sleep(POLL_SECONDS)
-            document = fetch_job(job.owner.door, job.id)
+            document = fetch_job(job.owner.endpoint, job.id)
     return document

@@ -110,7 +110,7 @@ def show(ctx: click.Context, job: str, socket_path: str | None, *, as_json: bool
       esnode job show ticker
     """
     found = locate_job(ctx, socket_path, job, with_history=True)
-    endpoint = found.owner.door
+    endpoint = found.owner.endpoint
     document = {**fetch_job(endpoint, found.id), "node_name": found.owner.name or None}
     # Each node records the losses of its own attempts.
     records = [*(node.record for node in found.nodes), document]

@@ -93,7 +93,7 @@ class Scope:
         if not text and not current:
             fail(f"No profile {name!r} in {self}; see `esnode policy status`.", code=EXIT_USAGE)
         if text != current:
-            self.operator.say(encode_profile_record(name, text))
+            self.operator.submit(encode_profile_record(name, text))
         return {"schema": "esnode.policy_change/1"} | self.revisions(name)[-1]
 
 

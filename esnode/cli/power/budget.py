@@ -113,7 +113,7 @@ def set_(
                 or all(
                     node.node_id.hex() in now.power.get("peak_support", {})
                     for node in now.machines
-                    if node.rack == name and node.is_heard
+                    if node.rack == name and node.is_reporting
                 )
             ),
         )
@@ -121,12 +121,12 @@ def set_(
             name,
             requested_watts,
             peak_watts,
-            config=context.charters.get(PowerDomainId(f"rack:{name}")),
+            config=context.domain_configs.get(PowerDomainId(f"rack:{name}")),
             machines=context.machines,
             support=context.power.get("peak_support", {}),
         )
-    if name in context.racks and f"rack:{name}" not in context.charters:
-        reporting = sum(node.rack == name and node.is_heard for node in context.machines)
+    if name in context.racks and f"rack:{name}" not in context.domain_configs:
+        reporting = sum(node.rack == name and node.is_reporting for node in context.machines)
         if reporting < min_nodes:
             fail(
                 f"only {reporting} of {min_nodes} nodes of rack {name} are reporting; retry when "
@@ -146,11 +146,11 @@ def set_(
             peak_notes=peak_notes,
         )
         return
-    config = find_domain_config(rack, context.charters, context.racks)
+    config = find_domain_config(rack, context.domain_configs, context.racks)
     is_same = (config.budget_watts, config.peak_watts) == (requested_watts, peak_watts)
     if if_changed and is_same and not context.other_ends:
         line = (
-            f"the budget of {config.currency} is already "
+            f"the budget of {config.domain_id} is already "
             f"{_budget_text(requested_watts, peak_watts)}"
         )
         unchanged = {"schema": "esnode.operator_record/1", "accepted": False, "line": line}
@@ -159,28 +159,28 @@ def set_(
     plan = plan_budget(
         config,
         requested_watts,
-        known=find_domain(context.currencies, config.currency),
+        known=find_domain(context.domains, config.domain_id),
         machines=context.machines,
         settles=context.other_ends,
         peak_watts=peak_watts,
     )
     plan = replace(plan, notes=(*plan.notes, *peak_notes))
-    slowdown = budget_slowdown(session.door, context.machines, config, plan)
+    slowdown = budget_slowdown(session.endpoint, context.machines, config, plan)
     echo(preview_budget(plan, context.names, slowdown), err=as_json or not dry_run)
     if dry_run:
         return
     parks = f", which parks {len(plan.parked)} nodes" if plan.parked else ""
     question = (
-        f"Set the budget of {config.currency} to "
+        f"Set the budget of {config.domain_id} to "
         f"{_budget_text(requested_watts, peak_watts)}{parks}?"
     )
     confirm(question, is_sure=is_sure)
-    print_accepted(sign(session, context, plan.decree), as_json=as_json)
-    if find_domain(context.currencies, config.currency) is None:
+    print_accepted(sign(session, context, plan.command), as_json=as_json)
+    if find_domain(context.domains, config.domain_id) is None:
         note("note: this node is not in that power domain; check progress on one of its nodes")
         return
-    domain_id, version = config.currency, config.version.sequence
-    if not follow(session.door, wait, lambda power: budget_progress(power, domain_id, version)):
+    domain_id, version = config.domain_id, config.version.sequence
+    if not follow(session.endpoint, wait, lambda power: budget_progress(power, domain_id, version)):
         note("note: not every node enforces the new budget yet; see `esnode power status`")
 
 
@@ -214,7 +214,7 @@ def _create(
         session,
         context,
         lambda now: all(
-            node.lowest_watts for node in now.machines if node.rack == rack and node.is_heard
+            node.lowest_watts for node in now.machines if node.rack == rack and node.is_reporting
         ),
     )
     proposal = propose(rack, context.machines, read_local_bounds(context.power), budget_watts=watts)
@@ -226,10 +226,10 @@ def _create(
             f"--rack {rack} --budget {watts}` and pass it to `esnode power genesis --file`",
             code=EXIT_DEGRADED,
         )
-    plan = plan_genesis(proposal.wish, context.machines, context.charters)
+    plan = plan_genesis(proposal.spec, context.machines, context.domain_configs)
     notes = [f"the floor of {slot.machine.name} is an estimate: {slot.reason}" for slot in guessed]
     plan = replace(plan, notes=(*plan.notes, *notes, *peak_notes))
-    slowdown = genesis_slowdown(session.door, context.machines, plan, peak_watts)
+    slowdown = genesis_slowdown(session.endpoint, context.machines, plan, peak_watts)
     echo(preview_genesis(plan, slowdown), err=as_json or not dry_run)
     note(f"note: add switches and other loads with `esnode power slot add {rack} NAME --static W`")
     if dry_run:
@@ -237,13 +237,15 @@ def _create(
     confirm(
         f"Create a budget of {_budget_text(watts, peak_watts)} for rack {rack}?", is_sure=is_sure
     )
-    accepted = sign(session, context, plan.founded)
+    accepted = sign(session, context, plan.genesis)
     if peak_watts is not None:  # if interrupted here, the rack has the stricter budget
-        peak = BudgetSet(currency=plan.founded.currency, budget_watts=watts, peak_watts=peak_watts)
+        peak = BudgetSet(currency=plan.genesis.domain_id, budget_watts=watts, peak_watts=peak_watts)
         accepted += sign(session, fetch_power_context(session), peak)
     print_accepted(accepted, as_json=as_json)
-    domain_id, is_local = plan.founded.currency, context.power["rack"] == rack
-    if not (is_local and follow(session.door, wait, lambda power: enforcement(power, domain_id))):
+    domain_id, is_local = plan.genesis.domain_id, context.power["rack"] == rack
+    if not (
+        is_local and follow(session.endpoint, wait, lambda power: enforcement(power, domain_id))
+    ):
         note(f"note: enforcement is not confirmed yet; see `esnode power status --rack {rack}`")
 
 

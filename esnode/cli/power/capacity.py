@@ -157,4 +157,4 @@ def _proposed_layout(rack: str, machines: "Sequence[InventoryNode]") -> "Layout"
         Slot(name=slot.slot.name, floor_watts=slot.slot.floor_watts, node_id=slot.machine.node_id)
         for slot in proposal.slots
     )
-    return Layout(margin_ppm=proposal.wish.margin_ppm, slots=tuple(slots))
+    return Layout(margin_ppm=proposal.spec.margin_ppm, slots=tuple(slots))

@@ -37,15 +37,15 @@ def apply_change(
     from esnode.power.admin.layout_changes import check_room, rack_argument
 
     seconds_of("--timeout", timeout)  # a bad value must fail before anything is signed
-    domain_id = change.currency
-    if change not in look.charters[domain_id].layout.pending.values():
+    domain_id = change.domain_id
+    if change not in look.domain_configs[domain_id].layout.pending.values():
         for line in sign(speaks, look, change):
             note(line)
         look = fetch_power_context(speaks)
     change_id = _pending_id(look, change)
-    follow(speaks.door, timeout, lambda power: _progress(power, change_id))
+    follow(speaks.endpoint, timeout, lambda power: _progress(power, change_id))
     look = fetch_power_context(speaks)
-    change_id, config = _pending_id(look, change), look.charters[domain_id]
+    change_id, config = _pending_id(look, change), look.domain_configs[domain_id]
     is_acknowledged, line = _progress(look.power, change_id)
     if not is_acknowledged:
         fail(
@@ -59,7 +59,7 @@ def apply_change(
 
 
 def _pending_id(context: PowerContext, change: "ChangePrepared") -> str:
-    pending = context.charters[change.currency].layout.pending
+    pending = context.domain_configs[change.domain_id].layout.pending
     change_id = next(
         (key for key, change_prepared in pending.items() if change_prepared == change), None
     )

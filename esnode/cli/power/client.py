@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any, ParamSpec, TypeVar
 
 import click
 
+from cluster._compat import FieldAlias
 from cluster.base.structs import dataclass
 from esnode.cli.cluster.admission import OperatorSession
 from esnode.cli.cluster.status import seconds_of
@@ -114,6 +115,8 @@ class PowerContext:
     machines: "tuple[InventoryNode, ...]"
     currencies: "tuple[InventoryDomain, ...]"
     power: dict[str, Any]
+    domain_configs = FieldAlias["Mapping[PowerDomainId, DomainConfig]"]("charters")
+    domains = FieldAlias["tuple[InventoryDomain, ...]"]("currencies")
 
     @property
     def racks(self) -> tuple[str, ...]:
@@ -137,7 +140,7 @@ class PowerContext:
         """Return the state of a power domain; exit if the agent is not a member."""
         from esnode.power.admin.inventory import find_domain
 
-        domain = find_domain(self.currencies, currency)
+        domain = find_domain(self.domains, currency)
         if domain is None:
             fail(
                 f"this node is not a member of {currency}: run the command on a member, or select "
@@ -156,10 +159,10 @@ def fetch_power_context(speaks: OperatorSession) -> PowerContext:
     from esnode.power.admin.inventory import read_domains, read_machines
 
     cluster = speaks.status()
-    power = read_power(speaks.door)
-    operator_log = verify_log(fetch_log(speaks.door), speaks.folder.authority)
+    power = read_power(speaks.endpoint)
+    operator_log = verify_log(fetch_log(speaks.endpoint), speaks.folder.authority)
     try:
-        with parsing_response(speaks.door.shown):
+        with parsing_response(speaks.endpoint.shown):
             machines, domains = read_machines(cluster), read_domains(power)
     except Malformed as error:
         raise AgentRefused(f"cannot parse the agent's response: {error}") from None
@@ -190,7 +193,7 @@ def sign(speaks: OperatorSession, look: PowerContext, decree: "PowerCommand") ->
     from cluster.rack.ledger.commands import encode_power_command
     from esnode.cli.shared.operator_log import fetch_log, next_records, post_records, verify_log
 
-    operator_log = verify_log(fetch_log(speaks.door), speaks.folder.authority)
+    operator_log = verify_log(fetch_log(speaks.endpoint), speaks.folder.authority)
     if {record.hash for record in operator_log.log.heads} != {
         record.hash for record in look.said.log.heads
     }:
@@ -207,7 +210,7 @@ def sign(speaks: OperatorSession, look: PowerContext, decree: "PowerCommand") ->
         by_authority=False,
         now_unix_seconds=now_unix_seconds(),
     )
-    return post_records(speaks.door, records)
+    return post_records(speaks.endpoint, records)
 
 
 @message_on_interrupt("the signed change still applies; follow it with `esnode power status`")

@@ -86,7 +86,7 @@ def _getter(
     def get(path: str, **options: Any) -> dict[str, Any]:
         if machine.is_asked:
             return request_document(endpoint, path, **options)
-        if not machine.is_heard:
+        if not machine.is_reporting:
             raise AgentRefused("not reporting")
         if socket is None:
             raise AgentRefused("other nodes cannot be read with --agent")

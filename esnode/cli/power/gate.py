@@ -53,10 +53,10 @@ def gate(ctx: click.Context, timeout: str, as_json: bool, socket_path: str | Non
             note(f"waiting: {line}")
             last_printed = line
         if now >= ends:
-            _say(False, line, as_json=as_json)
+            _print(False, line, as_json=as_json)
             fail(f"the power gate is closed: {line}", code=EXIT_DEGRADED)
         time.sleep(min(POLL_SECONDS, max(0.0, ends - now)))
-    _say(True, line, as_json=as_json)
+    _print(True, line, as_json=as_json)
 
 
 def query_gate(door: "AgentEndpoint", seconds: float) -> tuple[bool, str]:
@@ -77,7 +77,7 @@ def query_gate(door: "AgentEndpoint", seconds: float) -> tuple[bool, str]:
         )
 
 
-def _say(is_open: bool, line: str, *, as_json: bool) -> None:
+def _print(is_open: bool, line: str, *, as_json: bool) -> None:
     if as_json:
         echo(json.dumps({"schema": "esnode.power_gate/1", "is_open": is_open, "line": line}))
     elif is_open:

@@ -117,15 +117,15 @@ def _create_budget(
     from esnode.cli.power.slowdown import genesis_slowdown
     from esnode.power.admin.genesis import plan_genesis
 
-    plan = plan_genesis(spec, context.machines, context.charters)
-    slowdown = genesis_slowdown(session.door, context.machines, plan)
+    plan = plan_genesis(spec, context.machines, context.domain_configs)
+    slowdown = genesis_slowdown(session.endpoint, context.machines, plan)
     echo(preview_genesis(plan, slowdown), err=as_json or not dry_run)
     if dry_run:
         return
-    confirm(f"Create the power budget of {plan.founded.currency}?", is_sure=is_sure)
-    print_accepted(sign(session, context, plan.founded), as_json=as_json)
-    domain_id = plan.founded.currency
-    if not follow(session.door, wait, lambda power: enforcement(power, domain_id)):
+    confirm(f"Create the power budget of {plan.genesis.domain_id}?", is_sure=is_sure)
+    print_accepted(sign(session, context, plan.genesis), as_json=as_json)
+    domain_id = plan.genesis.domain_id
+    if not follow(session.endpoint, wait, lambda power: enforcement(power, domain_id)):
         note("note: not every slot is enforced yet; see `esnode power status --watch`")
 
 

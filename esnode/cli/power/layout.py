@@ -55,14 +55,14 @@ def _change_command(build: "Callable[..., ChangePrepared]") -> Callable[..., Non
 
         session = operator_session(ctx, operator_dir, cluster_name, socket_path)
         context = fetch_power_context(session)
-        config = find_domain_config(rack, context.charters, context.racks)
+        config = find_domain_config(rack, context.domain_configs, context.racks)
         change = build(context, config, **arguments)
-        known = context.known_of(config.currency)
+        known = context.known_of(config.domain_id)
         plan = plan_change(config, change, known=known, machines=context.machines)
-        slowdown = change_slowdown(session.door, context.machines, config, plan)
+        slowdown = change_slowdown(session.endpoint, context.machines, config, plan)
         echo(preview_change(plan, context.names, slowdown), err=as_json or not dry_run)
         if not dry_run:
-            confirm(f"Apply this change to {config.currency}?", is_sure=is_sure)
+            confirm(f"Apply this change to {config.domain_id}?", is_sure=is_sure)
             print_accepted(apply_change(session, context, change, timeout), as_json=as_json)
 
     return run
@@ -119,12 +119,12 @@ def add(
         if static is None:
             fail("--node needs --static; add a capped node with `power join`", code=EXIT_USAGE)
         machine = find_machine(look.machines, node)
-        raise_if_any(check_rack(machine, charter.currency, look.racks))
+        raise_if_any(check_rack(machine, charter.domain_id, look.racks))
         node_id = machine.node_id
         if charter.has_slot(node_id):
-            fail(f"{machine.name} already has a slot in {charter.currency}", code=EXIT_DEGRADED)
+            fail(f"{machine.name} already has a slot in {charter.domain_id}", code=EXIT_DEGRADED)
     new = Slot(name=name, floor_watts=watts, node_id=node_id, is_static=static is not None)
-    return ChangePrepared(currency=charter.currency, slots=(new,))
+    return ChangePrepared(currency=charter.domain_id, slots=(new,))
 
 
 @slot.command("set")
@@ -153,7 +153,7 @@ def set_slot(
     if machine is not None and machine.node_id in charter.holders:
         watts = floor_for(machine, watts)
     changed = Slot(name=found.name, floor_watts=watts, is_static=found.is_static)
-    return ChangePrepared(currency=charter.currency, slots=(changed,))
+    return ChangePrepared(currency=charter.domain_id, slots=(changed,))
 
 
 @slot.command()
@@ -173,7 +173,7 @@ def remove(look: PowerContext, charter: "DomainConfig", name: str) -> "ChangePre
 
     found = find_slot(charter, name)
     check_removable(charter, found, look.machines)
-    return ChangePrepared(currency=charter.currency, removed=(found.name,))
+    return ChangePrepared(currency=charter.domain_id, removed=(found.name,))
 
 
 @click.group(cls=CommandGroup)
@@ -201,7 +201,9 @@ def set_margin(look: PowerContext, charter: "DomainConfig", value: str) -> "Chan
     from esnode.power.admin.quantities import BadQuantity, read_part
 
     try:
-        return ChangePrepared(currency=charter.currency, margin_ppm=int(read_part(value) * MILLION))
+        return ChangePrepared(
+            currency=charter.domain_id, margin_ppm=int(read_part(value) * MILLION)
+        )
     except BadQuantity as bad:
         fail(f"MARGIN {bad}", code=EXIT_USAGE)
 
@@ -229,12 +231,12 @@ def cancel(
 
     session = operator_session(ctx, keys["operator_dir"], keys["cluster_name"], keys["socket_path"])
     context = fetch_power_context(session)
-    config = find_domain_config(rack, context.charters, context.racks)
+    config = find_domain_config(rack, context.domain_configs, context.racks)
     if not config.layout.pending:
-        fail(f"{config.currency} has no pending change", code=EXIT_DEGRADED)
+        fail(f"{config.domain_id} has no pending change", code=EXIT_DEGRADED)
     change_id, change = list(config.layout.pending.items())[-1]
     confirm(f"Cancel the pending change ({change_text(change)})?", is_sure=is_sure)
-    record = ChangeFinished(currency=config.currency, change_id=change_id, is_committed=False)
+    record = ChangeFinished(currency=config.domain_id, change_id=change_id, is_committed=False)
     print_accepted(sign(session, context, record), as_json=as_json)
 
 

@@ -74,17 +74,20 @@ def join(
     session = operator_session(ctx, keys["operator_dir"], keys["cluster_name"], keys["socket_path"])
     context = fetch_power_context(session)
     machine = find_machine(context.machines, node)
-    config = find_domain_config(currency or machine.rack, context.charters, context.racks)
+    config = find_domain_config(currency or machine.rack, context.domain_configs, context.racks)
     slot = slot_name(config, slot)
     if config.layout.slot(slot) is None or config.changed_layout is not None:
         context = poll_power_context(session, context, lambda now: _has_reported(now, config, node))
-        machine, config = find_machine(context.machines, node), context.charters[config.currency]
+        machine, config = (
+            find_machine(context.machines, node),
+            context.domain_configs[config.domain_id],
+        )
     command = _plan_join(context, config, machine, slot, creates_slot=True)
     change = _slot_change(config, machine, slot, floor_watts)
     if change is not None:
-        known = context.known_of(config.currency)
+        known = context.known_of(config.domain_id)
         plan = plan_change(config, change, known=known, machines=context.machines)
-        slowdown = change_slowdown(session.door, context.machines, config, plan)
+        slowdown = change_slowdown(session.endpoint, context.machines, config, plan)
         echo(preview_change(plan, context.names, slowdown), err=as_json or not dry_run)
     echo(preview_join(command, machine.name), err=as_json or not dry_run)
     if dry_run:
@@ -94,11 +97,11 @@ def join(
         for line in apply_change(session, context, change, timeout):
             note(line)
         context = fetch_power_context(session)
-        command = _plan_join(context, context.charters[config.currency], machine, slot)
+        command = _plan_join(context, context.domain_configs[config.domain_id], machine, slot)
     print_accepted(sign(session, context, command), as_json=as_json)
     node_id, name = str(machine.node_id), machine.name
     if not follow(
-        session.door, wait, lambda power: join_progress(power, config.currency, node_id, name)
+        session.endpoint, wait, lambda power: join_progress(power, config.domain_id, node_id, name)
     ):
         note(f"note: {name} does not enforce a cap yet; `esnode power explain {name}` says why")
 
@@ -108,8 +111,8 @@ def _has_reported(context: PowerContext, config: "DomainConfig", node: str) -> b
     from esnode.power.admin.node_lookup import find_machine
 
     machine = find_machine(context.machines, node)
-    support = context.known_of(config.currency).layout_support
-    if support is None or not machine.is_heard:
+    support = context.known_of(config.domain_id).layout_support
+    if support is None or not machine.is_reporting:
         return True
     return machine.node_id in support and machine.lowest_watts is not None
 
@@ -127,7 +130,7 @@ def _plan_join(
     return plan_join(
         config,
         SlotAssignment(machine=machine, slot=slot),
-        known=context.known_of(config.currency),
+        known=context.known_of(config.domain_id),
         machines=context.machines,
         creates_slot=creates_slot,
     )
@@ -149,7 +152,7 @@ def _slot_change(
             )
         return None
     slot = Slot(name=name, floor_watts=floor_for(machine, floor_watts))
-    return ChangePrepared(currency=config.currency, slots=(slot,))
+    return ChangePrepared(currency=config.domain_id, slots=(slot,))
 
 
 def join_progress(
@@ -218,14 +221,14 @@ def retire(
     session = operator_session(ctx, keys["operator_dir"], keys["cluster_name"], keys["socket_path"])
     context = fetch_power_context(session)
     machine, rack = _find_retiring_node(context, node)
-    config = find_domain_config(currency or rack, context.charters, context.racks)
+    config = find_domain_config(currency or rack, context.domain_configs, context.racks)
     newcomer = _newcomer(context, config, machine, replace_with, slot)
     plan = plan_retire(
         config,
         machine,
         evidence=evidence,
         newcomer=newcomer,
-        known=context.known_of(config.currency),
+        known=context.known_of(config.domain_id),
         machines=context.machines,
         is_insisting=insist,
     )
@@ -238,7 +241,7 @@ def retire(
     print_accepted(sign(session, context, plan.decree), as_json=as_json)
     number = plan.decree.epoch.number
     if not follow(
-        session.door, wait, lambda power: retire_progress(power, config.currency, number)
+        session.endpoint, wait, lambda power: retire_progress(power, config.domain_id, number)
     ):
         note("note: not every node has acknowledged yet; see `esnode power status`")
 
@@ -273,10 +276,10 @@ def _find_retiring_node(context: PowerContext, text: str) -> "tuple[InventoryNod
         InventoryNode(
             node_id=slot.node_id,
             name=slot.node_id.short,
-            rack=config.currency.partition(":")[2],
+            rack=config.domain_id.partition(":")[2],
             state="forgotten",
         )
-        for config in context.charters.values()
+        for config in context.domain_configs.values()
         for slot in config.slots
         if slot.node_id is not None and slot.node_id not in met
     ]

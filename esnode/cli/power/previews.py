@@ -22,7 +22,7 @@ _CAPS_LEGEND = "CAP THEN assumes the current shares; nodes keep trading them as 
 
 def preview_genesis(plan: "GenesisPlan", slowdown: str = "") -> str:
     """Preview the initial cap of each slot and the budget breakdown."""
-    genesis = plan.founded
+    genesis = plan.genesis
     rows = [
         [
             slot.slot,
@@ -48,7 +48,7 @@ def preview_genesis(plan: "GenesisPlan", slowdown: str = "") -> str:
         ]
     )
     return _page(
-        f"NEW BUDGET of {genesis.currency}",
+        f"NEW BUDGET of {genesis.domain_id}",
         table(head, rows, right=(2, 3, 4, 5)),
         sums,
         slowdown,
@@ -65,7 +65,7 @@ def _emptiness(slot: "GenesisSlot") -> str:
 def preview_budget(plan: "BudgetPlan", names: "Mapping[NodeId, str]", slowdown: str = "") -> str:
     """Preview the cap changes and the nodes that would be parked."""
     old, new = plan.old_watts, plan.new_watts
-    peaks = (plan.decree.peak_watts, plan.old_peak_watts)
+    peaks = (plan.command.peak_watts, plan.old_peak_watts)
     peak, old_peak = ("none" if watts is None else watts_text(watts) for watts in peaks)
     sums = figures(
         [
@@ -76,7 +76,7 @@ def preview_budget(plan: "BudgetPlan", names: "Mapping[NodeId, str]", slowdown: 
         ]
     )
     return _page(
-        f"BUDGET of {plan.decree.currency}",
+        f"BUDGET of {plan.command.domain_id}",
         _caps_table(plan.changes, plan.parked, names),
         sums,
         _CAPS_LEGEND,
@@ -100,7 +100,7 @@ def preview_change(plan: "ChangePlan", names: "Mapping[NodeId, str]", slowdown: 
         (key, new, "" if new == before[key] else f"was {before[key]}") for key, new in after.items()
     ]
     return _page(
-        f"CHANGE to {plan.change.currency}: {change_text(plan.change)}",
+        f"CHANGE to {plan.change.domain_id}: {change_text(plan.change)}",
         _caps_table(plan.caps, plan.parked, names),
         figures(sums),
         _CAPS_LEGEND,
@@ -153,7 +153,7 @@ def preview_retire(plan: "RetirePlan", newcomers: Mapping[str, str]) -> str:
         ),
     ]
     return _page(
-        f"RETIREMENT in {command.currency}, rank {command.rank}",
+        f"RETIREMENT in {command.domain_id}, rank {command.rank}",
         "\n".join(f"  {line}" for line in lines),
         _notes(tuple(notes)),
     )
@@ -162,7 +162,7 @@ def preview_retire(plan: "RetirePlan", newcomers: Mapping[str, str]) -> str:
 def preview_join(decree: JoinCommand, name: str) -> str:
     """Preview a node joining a power domain."""
     return (
-        f"JOIN {decree.currency}: {name} ({decree.node_id.short}) into slot {decree.slot}, "
+        f"JOIN {decree.domain_id}: {name} ({decree.node_id.short}) into slot {decree.slot}, "
         f"epoch {decree.epoch.number}.{decree.epoch.rank}, with no shares; it gets watts by trading"
     )
 

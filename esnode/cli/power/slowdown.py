@@ -38,9 +38,9 @@ def genesis_slowdown(
     peak_watts: int | None = None,
 ) -> str:
     """Describe the effect of a rack's first budget."""
-    layout = Layout(margin_ppm=plan.founded.margin_ppm, slots=plan.founded.slots)
+    layout = Layout(margin_ppm=plan.genesis.margin_ppm, slots=plan.genesis.slots)
     return _describe(
-        socket, machines, None, _Setting(layout, plan.founded.budget_watts, peak_watts)
+        socket, machines, None, _Setting(layout, plan.genesis.budget_watts, peak_watts)
     )
 
 
@@ -53,7 +53,7 @@ def budget_slowdown(
     """Describe the effect of a new budget."""
     layout = _occupied(config.layout, config)
     before = _Setting(layout, config.budget_watts, config.peak_watts)
-    after = _Setting(layout, plan.new_watts, plan.decree.peak_watts)
+    after = _Setting(layout, plan.new_watts, plan.command.peak_watts)
     return _describe(socket, machines, before, after)
 
 

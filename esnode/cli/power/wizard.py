@@ -39,9 +39,9 @@ def run_wizard(look: "PowerContext", rack: str | None) -> RackSpec:
 def prompt_rack_spec(look: "PowerContext", rack: str | None) -> RackSpec:
     """Prompt for every field of a rack file."""
     rack_name = rack or _ask("Rack", _text, str(look.power["rack"]))
-    check_new(PowerDomainId(f"rack:{rack_name}"), look.charters, look.racks)
+    check_new(PowerDomainId(f"rack:{rack_name}"), look.domain_configs, look.racks)
     proposal = propose(rack_name, look.machines, read_local_bounds(look.power))
-    highest = proposal.wish.budget_watts
+    highest = proposal.spec.budget_watts
     note(
         "\nEnter the capacity of the rack's feed, in watts. Its nodes could draw "
         f"{highest:,} W at once."

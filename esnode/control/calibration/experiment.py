@@ -154,7 +154,7 @@ class Experiment:
         if len(self._steady) == len(self._lowest) and self._clock() - meter.age_seconds >= since:
             # An unknown CPU draw is not subtracted, which errs on the safe side.
             gpus_watts = sum(total / count for total, count in self._steady.values())
-            limited = gpus_watts + (devices.draws.told_watts(cpus) or 0.0)
+            limited = gpus_watts + (devices.draws.total_watts(cpus) or 0.0)
             step.rest_watts.append(devices.efficiency.load_watts(meter.power_watts) - limited)
 
     async def _read(self) -> list[EnforcedLimit]:
@@ -164,7 +164,7 @@ class Experiment:
         """Return the instantaneous draw, or else the slower figure of the telemetry."""
         if limit.draw_watts is not None:
             return limit.draw_watts
-        load = self._writer.devices.draws.told.get(limit.device)
+        load = self._writer.devices.draws.snapshot_loads.get(limit.device)
         return None if load is None else load.draw_watts
 
 

@@ -63,7 +63,7 @@ class Calibrator:
         state_folder: Path,
     ) -> None:
         self._power, self._work, self._peers, self._executor = power, work, peers, executor
-        self._clock = power.means.clock
+        self._clock = power.deps.clock
         self._limits = ClaimedLimits(power, ClaimSource.CALIBRATION, "power calibration")
         self._file = StateFile(state_folder / "calibration.json", dict[str, int])
         self._run: Run | None = None
@@ -163,10 +163,10 @@ class Calibrator:
     async def _save_originals(self, gpus: Mapping[str, int]) -> None:
         try:
             for gpu in gpus:
-                if (watts := await self._limits.look(gpu)) is None:
+                if (watts := await self._limits.poll(gpu)) is None:
                     raise CalibrationError(f"cannot read the power limit of {gpu}")
                 self._limits.hold(gpu, watts, watts)
-            if not await self._file.save(dict(self._limits.befores)):
+            if not await self._file.save(dict(self._limits.original_watts)):
                 raise CalibrationError(self._file.error)
         except BaseException:
             for gpu in gpus:
@@ -175,7 +175,7 @@ class Calibrator:
 
     async def _set_limits(self, limits: Mapping[str, int]) -> None:
         for gpu, watts in limits.items():
-            self._limits.hold(gpu, watts, self._limits.befores[gpu])
+            self._limits.hold(gpu, watts, self._limits.original_watts[gpu])
         with trio.CancelScope(shield=True):  # an abandoned write could land after the restore
             await self._limits.write()
 
@@ -189,7 +189,7 @@ class Calibrator:
                     self._limits.freeze(gpu)
             else:
                 for gpu in self._limits.holds:
-                    self._limits.follow(gpu, None)
+                    self._limits.update_target(gpu, None)
                 await self._limits.write()
                 self.restore_blocker = next(self._restore_failures(), "")
             await trio.sleep(POLL_SECONDS)
@@ -201,30 +201,32 @@ class Calibrator:
     def _forget_removed_gpus(self) -> None:
         """Give up on GPUs that were replaced while the agent was down."""
         writer = self._power.hardware
-        if isinstance(writer, CapWriter) and not (self._limits.why_none() or writer.is_any_missing):
-            for gpu in filter(self._limits.why_not, self._limits.holds):
+        if isinstance(writer, CapWriter) and not (
+            self._limits.node_error() or writer.is_any_missing
+        ):
+            for gpu in filter(self._limits.gpu_error, self._limits.holds):
                 self._limits.forget(gpu)
 
     def _restore_failures(self) -> Iterator[str]:
         for gpu in self._limits.holds:
-            if reason := self._limits.why_none() or self._limits.refusal(gpu):
+            if reason := self._limits.node_error() or self._limits.refusal(gpu):
                 yield f"{gpu}: {reason}; the agent keeps trying"
 
     def _stop_reasons(self) -> Iterator[str]:
         """Yield the reasons why a calibration may neither start nor continue."""
         power, local_node = self._power, self._peers.own()
-        if (reason := self._limits.why_none()) or not isinstance(power.hardware, CapWriter):
+        if (reason := self._limits.node_error()) or not isinstance(power.hardware, CapWriter):
             yield reason
             return
-        if power.means.is_let_go():
+        if power.deps.is_let_go():
             yield "the GPUs are released; run `esnode release --resume`"
         if self._executor.rules.pause_of(EVERYTHING):
             yield PAUSED
-        if not power.means.gate.is_open:
-            yield f"the power gate is closed: {power.means.gate.reason}"
+        if not power.deps.gate.is_open:
+            yield f"the power gate is closed: {power.deps.gate.reason}"
         if local_node is not None and not why_closed(self._peers):
             yield f"this node is not drained; run `esnode cluster drain {local_node.name}`"
-        for job in self._work.book.held(*LIVE):
+        for job in self._work.job_table.held(*LIVE):
             yield f"job {job.name or job.id} is running; stop or migrate it"
         yield from power.hardware.devices.unbounded
         for source in sorted(power.hardware.devices.claim_sources - {ClaimSource.CALIBRATION}):

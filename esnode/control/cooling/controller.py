@@ -54,7 +54,7 @@ class _Episode:
     """Thermal actions in progress on one GPU."""
 
     rules: dict[str, None] = field(default_factory=dict)
-    told: dict[str, None] = field(default_factory=dict)
+    logged: dict[str, None] = field(default_factory=dict)
     """Warnings already emitted in this episode."""
 
 
@@ -74,8 +74,8 @@ class CoolingController:
     ) -> None:
         """`tell` receives warnings for the operator."""
         self.limits = limits
-        self._acting = acting
-        self._heat = heat
+        self._executor = acting
+        self._monitor = heat
         self._work = work
         self._interval_seconds = interval_seconds
         self._unix_clock = unix_clock
@@ -83,17 +83,17 @@ class CoolingController:
         self._folder = acting.folder
         self._open: dict[str, _Episode] = {}
         self._is_file_newer = False
-        self._kept_at = 0.0
-        self._kept: object = None
+        self._persisted_at = 0.0
+        self._persisted: object = None
         self._nursery: trio.Nursery | None = None
-        self.next_look = trio.Event()
+        self.next_poll = trio.Event()
         """Set when the next control cycle completes."""
-        self.trouble = ""
+        self.error = ""
         """Error from the last state write; empty on success."""
 
     def describe(self) -> list[dict[str, object]]:
         """Return the active thermal power limits as JSON."""
-        words = {decision.gpu: decision for decision in self._heat.cares}
+        words = {decision.gpu: decision for decision in self._monitor.decisions}
         indices = self.gpu_indices()
         return [
             {
@@ -126,13 +126,13 @@ class CoolingController:
             task_status.started()
             while True:
                 await sleep_aligned(POLL_SECONDS)
-                for decision in self._heat.cares:
-                    await self._look_after(decision)
+                for decision in self._monitor.decisions:
+                    await self._apply_decision(decision)
                 # Persist first, or after a restart the reduction would look like an external write.
-                await self._keep()
+                await self._persist()
                 for gpu, line in await self.limits.write():
-                    await self._acting.note(f"GPU {gpu} thermal limit lifted: {line}", target=gpu)
-                looked, self.next_look = self.next_look, trio.Event()
+                    await self._executor.note(f"GPU {gpu} thermal limit lifted: {line}", target=gpu)
+                looked, self.next_poll = self.next_poll, trio.Event()
                 looked.set()
 
     async def _begin(self) -> None:
@@ -142,23 +142,23 @@ class CoolingController:
             )
         except NewerStateFile:
             self._is_file_newer = True
-            self.trouble = (
+            self.error = (
                 f"{self._folder / FILE} needs a newer esnode; upgrade, or move the file and "
                 "restart the agent"
             )
-            self._heat.begin(None)
-            self._say(f"thermal control sets no power limits: {self.trouble}")
+            self._monitor.begin(None)
+            self._warn(f"thermal control sets no power limits: {self.error}")
             return
         except (InvalidThermalState, OSError) as error:
             line = (
                 f"cannot read the saved thermal state ({error}): GPUs get no new jobs until they "
                 "report a temperature, and lowered power limits stay in place"
             )
-            self._heat.begin(None)
+            self._monitor.begin(None)
             await trio.to_thread.run_sync(set_aside, self._folder)
-            self._say(line)
+            self._warn(line)
             return
-        self._heat.begin(memory.kept)
+        self._monitor.begin(memory.kept)
         for state in memory.kept:
             if state.ceiling_watts is not None:
                 before = dict(memory.befores).get(state.gpu)
@@ -166,20 +166,20 @@ class CoolingController:
                 self._opened(state.gpu).rules[orders.LESS_POWER] = None
                 log.info("heat_ceiling_held", gpu=state.gpu, ceiling_watts=state.ceiling_watts)
 
-    async def _look_after(self, decision: ThermalDecision) -> None:
+    async def _apply_decision(self, decision: ThermalDecision) -> None:
         episode = self._opened(decision.gpu)
         facts = orders.evidence_of(
-            decision, now=self._heat.now or 0.0, interval_seconds=self._interval_seconds
+            decision, now=self._monitor.now or 0.0, interval_seconds=self._interval_seconds
         )
         if decision.is_taking_work:
             if episode.rules.pop(orders.NO_NEW_WORK, "none") is None:
-                await self._acting.note(
+                await self._executor.note(
                     f"GPU {decision.gpu} accepts new jobs again", target=decision.gpu
                 )
-            episode.told.clear()
+            episode.logged.clear()
         elif orders.NO_NEW_WORK not in episode.rules and facts:
             await self._ask(episode, orders.exclude_gpu(decision, facts), self._keep_away)
-        await self._look_after_power(decision, episode, facts)
+        await self._apply_power_limit(decision, episode, facts)
         jobs = self._jobs_on(decision.gpu)
         if not decision.must_drain:
             episode.rules.pop(orders.DRAIN, None)
@@ -200,7 +200,7 @@ class CoolingController:
         self, episode: _Episode, proposal: Proposal, do: Callable[[Ticket], Awaitable[None]]
     ) -> bool:
         """Run the action if the guardrails allow it; return whether they did."""
-        verdict = await self._acting.judge(proposal)
+        verdict = await self._executor.authorize(proposal)
         if not isinstance(verdict, Execute):
             return False
         episode.rules[proposal.rule] = None
@@ -208,11 +208,11 @@ class CoolingController:
         return True
 
     async def _keep_away(self, ticket: Ticket) -> None:
-        await self._acting.done(
+        await self._executor.done(
             ticket, ActionResult.DONE, read_back="excluded from scheduling", has_effect=True
         )
 
-    async def _look_after_power(
+    async def _apply_power_limit(
         self, decision: ThermalDecision, episode: _Episode, facts: tuple[Evidence, ...]
     ) -> None:
         gpu, wished = decision.gpu, decision.ceiling_watts
@@ -221,18 +221,18 @@ class CoolingController:
         limit_watts = self.limits.watts(gpu)
         if orders.LESS_POWER in episode.rules:
             if self._is_frozen:
-                self._heat.settle(gpu, limit_watts)
-            elif wished != limit_watts and self.limits.follow(gpu, wished):
+                self._monitor.settle(gpu, limit_watts)
+            elif wished != limit_watts and self.limits.update_target(gpu, wished):
                 episode.rules.pop(orders.LESS_POWER)
             return
         if wished is None:
             return
-        reason = self.limits.why_not(gpu)
+        reason = self.limits.gpu_error(gpu)
         if reason:
-            self._heat.settle(gpu, None)
-            self._say_once(episode, f"GPU {gpu}: cannot set a power limit: {reason}")
+            self._monitor.settle(gpu, None)
+            self._warn_once(episode, f"GPU {gpu}: cannot set a power limit: {reason}")
             return
-        before = await self.limits.look(gpu)
+        before = await self.limits.poll(gpu)
         proposal = orders.lower_power_limit(
             decision,
             facts,
@@ -242,7 +242,7 @@ class CoolingController:
             jobs=tuple(map(self._hot_job, self._jobs_on(gpu))),
         )
         if not await self._ask(episode, proposal, partial(self._lower, decision, before)):
-            self._heat.settle(gpu, None)
+            self._monitor.settle(gpu, None)
 
     async def _lower(
         self, decision: ThermalDecision, before_watts: int | None, ticket: Ticket
@@ -251,11 +251,11 @@ class CoolingController:
         assert wished is not None
         assert before_watts is not None  # the guardrails reject unknown evidence
         self.limits.hold(gpu, wished, before_watts)
-        if not await self._keep(is_urgent=True):
+        if not await self._persist(is_urgent=True):
             self.limits.forget(gpu)
-            self._heat.settle(gpu, None)
+            self._monitor.settle(gpu, None)
             self._opened(gpu).rules.pop(orders.LESS_POWER, None)
-            await self._acting.done(ticket, ActionResult.FAILED, read_back=self.trouble)
+            await self._executor.done(ticket, ActionResult.FAILED, read_back=self.error)
             return
         self._nursery_of().start_soon(self._see_effect, ticket, decision, before_watts)
 
@@ -266,7 +266,7 @@ class CoolingController:
         after = next(
             (
                 thermal_decision
-                for thermal_decision in self._heat.cares
+                for thermal_decision in self._monitor.decisions
                 if thermal_decision.gpu == decision.gpu
             ),
             None,
@@ -275,7 +275,7 @@ class CoolingController:
         is_lower = None if in_force is None else in_force < before_watts
         refusal = self.limits.refusal(decision.gpu)
         shown = "unknown" if in_force is None else f"{in_force} W"
-        await self._acting.done(
+        await self._executor.done(
             ticket,
             ActionResult.UNKNOWN
             if is_lower is None
@@ -291,11 +291,11 @@ class CoolingController:
     @property
     def _is_frozen(self) -> bool:
         """Whether limits must be neither lowered nor raised."""
-        executor = self._acting
+        executor = self._executor
         return bool(executor.rules_line(FEATURE)) or executor.rules.is_settling(executor.now)
 
     def _jobs_on(self, gpu: str) -> tuple[Job, ...]:
-        return tuple(job for job in self._work.book.held(Phase.RUNNING) if gpu in job.gpus)
+        return tuple(job for job in self._work.job_table.held(Phase.RUNNING) if gpu in job.gpus)
 
     def _hot_job(self, job: Job) -> HotJob:
         spec = job.spec
@@ -336,7 +336,7 @@ class CoolingController:
             for job in jobs:
                 nursery.start_soon(ask, job)
         lines = "; ".join(f"{name} {line}" for name, line in sorted(last_reasons.items()))
-        await self._acting.done(ticket, ActionResult.DONE, read_back=lines, has_effect=None)
+        await self._executor.done(ticket, ActionResult.DONE, read_back=lines, has_effect=None)
 
     async def _send_away(
         self, decision: ThermalDecision, episode: _Episode, facts: tuple[Evidence, ...], job: Job
@@ -348,9 +348,9 @@ class CoolingController:
                 f"{hot.shown} cannot be evicted: {reason}; "
                 "check the GPU"
             )
-            self._say_once(episode, line)
+            self._warn_once(episode, line)
             return
-        verdict = await self._acting.judge(orders.stop(decision, facts, hot))
+        verdict = await self._executor.authorize(orders.stop(decision, facts, hot))
         if isinstance(verdict, Execute):
             await self._stop(decision, job, verdict.ticket)
 
@@ -367,7 +367,7 @@ class CoolingController:
                 promised_by_unix_seconds=self._unix_clock() + orders.RESTART_DEADLINE_SECONDS,
             )
         except JobRefused as refused:
-            await self._acting.done(ticket, ActionResult.FAILED, read_back=str(refused))
+            await self._executor.done(ticket, ActionResult.FAILED, read_back=str(refused))
             return
         self._nursery_of().start_soon(self._see_stopped, job, ticket)
 
@@ -380,10 +380,10 @@ class CoolingController:
                 if self._has_gone(job):
                     break
                 await trio.sleep(POLL_SECONDS)
-        now, is_gone = self._work.book.get(job.id), self._has_gone(job)
+        now, is_gone = self._work.job_table.get(job.id), self._has_gone(job)
         again = now is not None and now.is_live and is_gone
         where = "" if now is None or not again else f" again, on {', '.join(now.gpus) or 'no GPU'}"
-        await self._acting.done(
+        await self._executor.done(
             ticket,
             ActionResult.DONE if is_gone else ActionResult.UNKNOWN,
             read_back="forgotten" if now is None else f"the job is {now.phase}{where}",
@@ -393,23 +393,23 @@ class CoolingController:
 
     def _has_gone(self, before: Job) -> bool:
         """Whether this attempt has ended, even if a later attempt is running."""
-        now = self._work.book.get(before.id)
+        now = self._work.job_table.get(before.id)
         return now is None or not now.is_live or now.attempt != before.attempt
 
-    async def _keep(self, *, is_urgent: bool = False) -> bool:
+    async def _persist(self, *, is_urgent: bool = False) -> bool:
         """Persist the thermal state if needed; return False on failure."""
         if self._is_file_newer:
             return False
-        gpu_states, original_watts = self._heat.keep(), self.limits.befores
-        gpu_states = self.limits.dress(gpu_states)
+        gpu_states, original_watts = self._monitor.keep(), self.limits.original_watts
+        gpu_states = self.limits.with_applied_limits(gpu_states)
         summary = [
             (state.gpu, state.level, state.ceiling_watts, state.flap_count) for state in gpu_states
         ]
-        fact, now = (summary, dict(original_watts)), self._acting.now
-        is_due = bool(gpu_states) and now - self._kept_at >= PERSIST_SECONDS
-        if fact == self._kept and not is_due and not is_urgent:
+        fact, now = (summary, dict(original_watts)), self._executor.now
+        is_due = bool(gpu_states) and now - self._persisted_at >= PERSIST_SECONDS
+        if fact == self._persisted and not is_due and not is_urgent:
             return True
-        if self._kept is None and not gpu_states:
+        if self._persisted is None and not gpu_states:
             return True
         try:
             await trio.to_thread.run_sync(
@@ -420,22 +420,22 @@ class CoolingController:
                 self._unix_clock(),
             )
         except (CredentialsError, OSError) as error:
-            if not self.trouble:
-                self._say(f"cannot save the thermal state: {error}")
-            self.trouble = str(error)
+            if not self.error:
+                self._warn(f"cannot save the thermal state: {error}")
+            self.error = str(error)
             return False
-        self.trouble = ""
-        self._kept, self._kept_at = fact, now
+        self.error = ""
+        self._persisted, self._persisted_at = fact, now
         return True
 
-    def _say(self, line: str) -> None:
+    def _warn(self, line: str) -> None:
         log.warning("heat", detail=line)
         self._notify(line)
 
-    def _say_once(self, episode: _Episode, line: str) -> None:
-        if line not in episode.told:
-            episode.told[line] = None
-            self._say(line)
+    def _warn_once(self, episode: _Episode, line: str) -> None:
+        if line not in episode.logged:
+            episode.logged[line] = None
+            self._warn(line)
 
     def _nursery_of(self) -> trio.Nursery:
         assert self._nursery is not None

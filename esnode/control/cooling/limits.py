@@ -19,7 +19,9 @@ class ThermalLimits(ClaimedLimits):
     def __init__(self, power: PowerController) -> None:
         super().__init__(power, ClaimSource.THERMAL, REASON)
 
-    def dress(self, kept: Iterable[SavedGpuThermalState]) -> tuple[SavedGpuThermalState, ...]:
+    def with_applied_limits(
+        self, kept: Iterable[SavedGpuThermalState]
+    ) -> tuple[SavedGpuThermalState, ...]:
         """Return the state to persist, with applied limits in place of the policy's targets."""
         watts = {gpu: self.persisted_watts(gpu, hold) for gpu, hold in self.holds.items()}
         return tuple(replace(state, ceiling_watts=watts.get(state.gpu)) for state in kept)

@@ -30,32 +30,32 @@ class ThermalMonitor:
         settings: ThermalSettings | None = None,
     ) -> None:
         """`rules_line` returns why a controller cannot act; `tell` receives state changes."""
-        self._care = ThermalPolicy(settings)
+        self._policy = ThermalPolicy(settings)
         self._rules_line = rules_line
         self._notify = tell
         self._words: dict[str, str] = {}
-        self.cares: tuple[ThermalDecision, ...] = ()
+        self.decisions: tuple[ThermalDecision, ...] = ()
         """One per GPU seen or restored from disk."""
         self.now: float | None = None
         """When `cares` was computed; None before the first tick."""
-        self._kept: tuple[SavedGpuThermalState, ...] = ()
+        self._saved_states: tuple[SavedGpuThermalState, ...] = ()
         self._evacuated: set[str] = set()
         """GPUs that became hot enough to evacuate and have not recovered since."""
 
     def begin(self, kept: Iterable[SavedGpuThermalState] | None) -> None:
         """Restore persisted state. None means that the state was lost."""
         if kept is None:
-            self._care.distrust()
+            self._policy.distrust()
         else:
-            self._kept = tuple(kept)
-            self._evacuated = {state.gpu for state in self._kept}
+            self._saved_states = tuple(kept)
+            self._evacuated = {state.gpu for state in self._saved_states}
 
     def tick(self, snapshot: Snapshot, now: float) -> None:
         """Update the thermal state from a snapshot."""
         self.now = now
-        if self._kept:
-            self._care.begin(self._kept, now)
-            self._kept = ()
+        if self._saved_states:
+            self._policy.begin(self._saved_states, now)
+            self._saved_states = ()
         inlet = inlet_celsius(snapshot.ipmi)
         looks = [
             thermal_sample(
@@ -64,15 +64,15 @@ class ThermalMonitor:
             for gpu in snapshot.gpus
             if gpu.is_up and gpu.reading is not None
         ]
-        self.cares = self._care.take(looks, now)
+        self.decisions = self._policy.take(looks, now)
         self._evacuated = {
             decision.gpu
-            for decision in self.cares
+            for decision in self.decisions
             if decision.must_drain
             or (decision.gpu in self._evacuated and not decision.is_taking_work)
         }
         reason = self._rules_line("thermal")
-        for decision in self.cares:
+        for decision in self.decisions:
             before = self._words.get(decision.gpu, "ok")
             self._words[decision.gpu] = decision.word
             if decision.word != before and {decision.word, before} != {"ok", "unknown"}:
@@ -85,16 +85,20 @@ class ThermalMonitor:
 
     def settle(self, gpu: str, ceiling_watts: int | None) -> None:
         """Record the applied limit when it differs from the policy's target."""
-        self._care.settle(gpu, ceiling_watts)
+        self._policy.settle(gpu, ceiling_watts)
 
     def keep(self) -> tuple[SavedGpuThermalState, ...]:
         """Return the state to persist."""
-        return self._kept if self._kept or self.now is None else self._care.keep(self.now)
+        return (
+            self._saved_states
+            if self._saved_states or self.now is None
+            else self._policy.keep(self.now)
+        )
 
     def exclude(self, gpus: Iterable[str]) -> None:
         """A job is migrating off these GPUs: keep new jobs off the overheated ones for a while."""
         for gpu in self._evacuated.intersection(gpus):
-            self._care.exclude(gpu, self.now or 0.0)
+            self._policy.exclude(gpu, self.now or 0.0)
 
     def refusals(self) -> Mapping[str, str]:
         """GPUs that get no new jobs, with the reason.
@@ -103,10 +107,11 @@ class ThermalMonitor:
         only the GPUs that it evacuates.
         """
         reasons = {
-            state.gpu: f"heat level was {state.level} before the restart" for state in self._kept
+            state.gpu: f"heat level was {state.level} before the restart"
+            for state in self._saved_states
         } | {
             decision.gpu: decision.away_line
-            for decision in self.cares
+            for decision in self.decisions
             if not decision.is_taking_work
         }
         if not self._rules_line("thermal"):

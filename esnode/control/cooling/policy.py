@@ -19,6 +19,7 @@ from collections import deque
 from collections.abc import Iterable
 from dataclasses import field
 
+from cluster._compat import FieldAlias
 from cluster.base.structs import dataclass
 from esnode.readings.limits import round_up
 from esnode.readings.thermal_severity import RISING, ThermalLevel, ThermalSample, worst_of
@@ -81,6 +82,7 @@ class ThermalDecision:
     """The latest sample, possibly stale."""
     lines: tuple[str, ...]
     """Evidence and consequences, for display."""
+    sample = FieldAlias[ThermalSample | None]("look")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -102,7 +104,7 @@ class _GpuState:
     level: ThermalLevel = ThermalLevel.OK
     newest: ThermalLevel = ThermalLevel.OK
     """Level of the latest sample alone."""
-    look: ThermalSample | None = None
+    sample: ThermalSample | None = None
     core_at_seconds: float = NEVER
     levels: deque[tuple[float, ThermalLevel]] = field(default_factory=deque)
     draws: deque[float] = field(default_factory=deque)
@@ -131,8 +133,8 @@ class ThermalPolicy:
         """Process samples, ignoring repeats, and return a decision per GPU."""
         for sample in looks:
             gpu = self._gpus.setdefault(sample.gpu, _GpuState())
-            if gpu.look is None or sample.at_seconds > gpu.look.at_seconds:
-                self._take_look(gpu, sample)
+            if gpu.sample is None or sample.at_seconds > gpu.sample.at_seconds:
+                self._record_sample(gpu, sample)
         for gpu in self._gpus.values():
             self._act(gpu, now)
         return tuple(self._describe(uuid, gpu, now) for uuid, gpu in self._gpus.items())
@@ -178,8 +180,8 @@ class ThermalPolicy:
         if state is not None:
             state.ceiling_watts = ceiling_watts
 
-    def _take_look(self, gpu: _GpuState, sample: ThermalSample) -> None:
-        gpu.look = sample
+    def _record_sample(self, gpu: _GpuState, sample: ThermalSample) -> None:
+        gpu.sample = sample
         at = sample.at_seconds
         if sample.draw_watts is not None:
             gpu.draws.append(sample.draw_watts)
@@ -271,7 +273,7 @@ class ThermalPolicy:
         return min(seconds, self._settings.penalty_max_seconds)
 
     def _act(self, gpu: _GpuState, now: float) -> None:
-        sample = gpu.look
+        sample = gpu.sample
         if sample is None or now - sample.at_seconds > self._settings.stale_seconds:
             return
         settings = self._settings
@@ -334,13 +336,13 @@ class ThermalPolicy:
             must_leave=must_stop or self._is_beyond_help(gpu, now),
             is_degraded=gpu.is_degraded,
             level=gpu.level,
-            look=gpu.look,
+            look=gpu.sample,
             lines=tuple(self._lines(gpu, now, is_known=is_known)),
         )
 
     def _is_beyond_help(self, gpu: _GpuState, now: float) -> bool:
         """Whether the GPU has long been severe, is still hot, and its limit can go no lower."""
-        since, sample = gpu.severe_since, gpu.look
+        since, sample = gpu.severe_since, gpu.sample
         if since is None or sample is None or gpu.newest < ThermalLevel.HOT:
             return False
         is_fresh = now - sample.at_seconds <= self._settings.stale_seconds
@@ -351,7 +353,7 @@ class ThermalPolicy:
         return is_fresh and is_at_least and now - since >= self._settings.leave_seconds
 
     def _lines(self, gpu: _GpuState, now: float, *, is_known: bool) -> list[str]:
-        sample = gpu.look
+        sample = gpu.sample
         lines: list[str] = []
         if sample is not None and is_known:
             lines += [warmth.line for warmth in sample.warmths]
@@ -382,7 +384,7 @@ def _exclusion_reason(gpu: _GpuState, now: float, *, is_known: bool) -> str:
         return f"recently overheated, excluded for another {gpu.penalty_until_seconds - now:.0f} s"
     if gpu.newest < gpu.level:
         return f"cooling down, was {gpu.level.word}"
-    worst = worst_of(gpu.look.warmths) if gpu.look else None
+    worst = worst_of(gpu.sample.warmths) if gpu.sample else None
     if worst is not None and worst.sensor == "inlet" and worst.level is gpu.level:
         return worst.line
     return f"thermal state is {gpu.level.word}"

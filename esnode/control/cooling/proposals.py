@@ -39,7 +39,7 @@ def evidence_of(
     care: ThermalDecision, *, now: float, interval_seconds: float
 ) -> tuple[Evidence, ...]:
     """Return the GPU's available sensor readings as evidence."""
-    sample = care.look
+    sample = care.sample
     if sample is None:
         return ()
     age, source = max(0.0, now - sample.at_seconds), f"gpu {care.gpu}"
@@ -157,7 +157,7 @@ def limit_evidence(
 
 def effect_line(before: ThermalDecision, after: ThermalDecision | None) -> str:
     """Format draw and temperatures before and after, with a dash for unknown values."""
-    then, now = _figures(before.look), _figures(None if after is None else after.look)
+    then, now = _figures(before.sample), _figures(None if after is None else after.sample)
     named = zip(("draw", "core", "margin"), then, now, ("W", "C", "C"), strict=True)
     return ", ".join(
         f"{what} {_whole(was)} -> {_whole(is_now)} {unit}" for what, was, is_now, unit in named

@@ -1,6 +1,6 @@
 """Guardrail state machine, shared by all controllers.
 
-`judge` runs these checks in order; the first to fail is the skip reason in metrics:
+`evaluate` runs these checks in order; the first to fail is the skip reason in metrics:
 
 - off: the controller is disabled
 - settling: recent agent start, system resume or clock step
@@ -182,7 +182,7 @@ class Guardrails:
         """Whether actions are blocked after a recent start, suspend or clock step."""
         return now < self._quiet_until
 
-    def judge(self, proposal: Proposal, now: float) -> Verdict:
+    def evaluate(self, proposal: Proposal, now: float) -> Verdict:
         """Decide whether the proposal may run now.
 
         Raises:
@@ -191,7 +191,7 @@ class Guardrails:
         feature = self.features[proposal.feature]
         key = (proposal.feature, proposal.rule, proposal.target)
         condition = self._touch(key, now)
-        verdict = self._judge(feature, proposal, condition, now)
+        verdict = self._evaluate(feature, proposal, condition, now)
         if isinstance(verdict, Skip):
             self.skipped[proposal.feature, verdict.reason] += 1
         elif isinstance(verdict, DryRun):
@@ -209,7 +209,7 @@ class Guardrails:
             return _dry_run(proposal)  # use the current proposal
         return verdict
 
-    def _judge(
+    def _evaluate(
         self, feature: Feature, proposal: Proposal, condition: RuleState, now: float
     ) -> Verdict:
         mode = self.mode(feature.name)

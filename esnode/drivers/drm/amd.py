@@ -284,24 +284,24 @@ class Amd:
             version = metrics.version if metrics else "unknown"
             reason = f"{path} version {version} does not report this value in a known unit"
         if metrics is None or metrics.energy_joules_total is None:
-            fields.leave_out("energy_joules_total", reason)
+            fields.mark_absent("energy_joules_total", reason)
         if metrics is not None and metrics.residencies:
             before = self._last_metrics.get(card.address, metrics)
             metrics = replace(metrics, throttle_reasons=reasons_between(before, metrics))
             self._last_metrics[card.address] = metrics
             reason = f"the throttle counters in {path} have not advanced yet"
         if metrics is None or metrics.throttle_reasons is None:
-            fields.leave_out("throttle_reasons", reason)
+            fields.mark_absent("throttle_reasons", reason)
         return metrics
 
     def _processes(self, card: Card, fields: SysfsFieldReader) -> tuple[GpuProcess, ...] | None:
         node = self._nodes.get(slot_of(card.address))
         if node is None:
-            fields.leave_out("processes", UNKNOWN_TO_KFD)
+            fields.mark_absent("processes", UNKNOWN_TO_KFD)
             return None
         processes = read_processes(self._sysfs, self._procfs, node, self._read)
         if isinstance(processes, Unreadable):
-            fields.leave_out("processes", processes.reason)
+            fields.mark_absent("processes", processes.reason)
             return None
         return processes
 

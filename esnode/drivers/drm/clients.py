@@ -44,7 +44,7 @@ class DrmClients:
         with self._lock:
             if self._clock() - self._looked_at >= SCAN_SECONDS:
                 self._looked_at = self._clock()
-                self._files = self._look()
+                self._files = self._scan()
             files = self._files
         if isinstance(files, Unreadable):
             return files
@@ -59,7 +59,7 @@ class DrmClients:
                 clients.setdefault(fdinfo["drm-client-id"], _client(pid, fdinfo, now))
         return tuple(clients.values())
 
-    def _look(self) -> tuple[tuple[int, str], ...] | Unreadable:
+    def _scan(self) -> tuple[tuple[int, str], ...] | Unreadable:
         descriptors = []
         pids = list_folder(str(self._procfs))
         for pid in () if isinstance(pids, Unreadable) else filter(str.isdecimal, pids):

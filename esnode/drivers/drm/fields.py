@@ -33,14 +33,14 @@ class SysfsFieldReader:
         self.read = read
         self.absent: list[Absence] = []
 
-    def leave_out(self, what: str, reason: str, *, is_passing: bool = False) -> None:
+    def mark_absent(self, what: str, reason: str, *, is_passing: bool = False) -> None:
         """Record a missing value."""
         self.absent.append(Absence(what=what, reason=reason, is_passing=is_passing))
 
     def leave_out_cap(self, why: Absence) -> None:
         """Record the power limit and its range as missing."""
         for what in ("enforced_watts", "min_watts", "max_watts"):
-            self.leave_out(f"power_limit_{what}", why.reason, is_passing=why.is_passing)
+            self.mark_absent(f"power_limit_{what}", why.reason, is_passing=why.is_passing)
 
     @property
     def passing(self) -> Absence | None:
@@ -55,7 +55,7 @@ class SysfsFieldReader:
         """Read a percentage as a ratio."""
         percent = self.count(what, path)
         if percent is not None and percent > 100:
-            self.leave_out(what, f"{path} reports {percent} %")
+            self.mark_absent(what, f"{path} reports {percent} %")
             return None
         return None if percent is None else percent / 100
 
@@ -66,7 +66,7 @@ class SysfsFieldReader:
             return None
         watts = microwatts / 1e6
         if (is_draw and watts == 0) or watts > MAX_POWER_WATTS:
-            self.leave_out(what, f"{path} reports {watts:g} W: implausible value")
+            self.mark_absent(what, f"{path} reports {watts:g} W: implausible value")
             return None
         return watts
 
@@ -74,7 +74,7 @@ class SysfsFieldReader:
         """Read millidegrees as degrees Celsius. Exactly 0 indicates an inactive sensor."""
         celsius = self._known(what, read_millidegrees(path, self.read))
         if celsius == 0:
-            self.leave_out(what, f"{path} reports 0 degrees Celsius: the sensor is inactive")
+            self.mark_absent(what, f"{path} reports 0 degrees Celsius: the sensor is inactive")
             return None
         return celsius
 
@@ -85,7 +85,7 @@ class SysfsFieldReader:
 
     def _known(self, what: str, value: Number | Unreadable) -> Number | None:
         if isinstance(value, Unreadable):
-            self.leave_out(what, value.reason, is_passing=value.is_passing)
+            self.mark_absent(what, value.reason, is_passing=value.is_passing)
             return None
         return value
 

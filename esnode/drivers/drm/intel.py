@@ -143,7 +143,7 @@ class Intel:
         """Return (total joules, watts)."""
         folder = hwmon_folder(card.device, self._read, card.driver)
         if folder is None:
-            fields.leave_out("energy_joules_total", f"{card.device}/hwmon holds no sensors")
+            fields.mark_absent("energy_joules_total", f"{card.device}/hwmon holds no sensors")
             return None, None
         # Under xe, Max and Flex cards have only the package's channel.
         counters = [name for name in self._names(folder, "energy") if name.endswith("_input")]
@@ -199,13 +199,13 @@ class Intel:
         clients = self._clients.of(card.address)
         if isinstance(clients, Unreadable):
             for what in ("utilization_ratio", "memory_used_bytes", "processes"):
-                fields.leave_out(what, clients.reason)
+                fields.mark_absent(what, clients.reason)
             return reading
         with self._lock:
             before = self._users.get(card.address)
             self._users[card.address] = clients
         if before is None:
-            fields.leave_out("utilization_ratio", "requires two readings")
+            fields.mark_absent("utilization_ratio", "requires two readings")
         used: dict[int, int] = {}
         for client in clients:
             used[client.pid] = used.get(client.pid, 0) + client.memory_used_bytes
@@ -256,6 +256,6 @@ class Intel:
                     if any(values):
                         active.add(reason)
         if not is_reported:
-            fields.leave_out("throttle_reasons", "not exposed by the driver")
+            fields.mark_absent("throttle_reasons", "not exposed by the driver")
             return None
         return tuple(reason for reason, _ in _REASONS if reason in active)

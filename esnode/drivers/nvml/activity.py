@@ -108,7 +108,7 @@ def read_memory(identity: GpuIdentity, fields: NvmlFieldReader) -> Values:
     if memory is not None and max(memory.used, memory.free, reserved or 0) > memory.total:
         # Symptom of a struct version mismatch.
         for what in ("memory_total_bytes", "memory_used_bytes", "memory_free_bytes"):
-            fields.leave_out(
+            fields.mark_absent(
                 what,
                 f"nvmlDeviceGetMemoryInfo: {memory.used} bytes used and {memory.free} free of "
                 f"{memory.total} is inconsistent",
@@ -140,7 +140,7 @@ def read_temperatures(identity: GpuIdentity, fields: NvmlFieldReader) -> Values:
             "temperature_margin_celsius", pynvml.nvmlDeviceGetMarginTemperature, fields.handle
         )
     else:
-        fields.leave_out(
+        fields.mark_absent(
             "temperature_margin_celsius",
             "this version of nvidia-ml-py has no nvmlDeviceGetMarginTemperature",
         )
@@ -156,7 +156,7 @@ def read_draw(identity: GpuIdentity, fields: NvmlFieldReader) -> Values:
     memory_celsius = values.get("memory_temperature_celsius")
     if memory_celsius == 0:
         # Parts without this sensor answer with success and 0.
-        fields.leave_out(
+        fields.mark_absent(
             "memory_temperature_celsius", "the device has no such sensor (it reports 0)"
         )
         memory_celsius = None
@@ -177,7 +177,7 @@ def read_violations(fields: NvmlFieldReader, violations: Mapping[str, FieldId]) 
     values = fields.take_field_values({key_of[name]: violations[name] for name in violations})
     for name in _REASON_COUNTERS:
         if name not in violations:
-            fields.leave_out(
+            fields.mark_absent(
                 f"violation_seconds_total.{name}",
                 "the field ID is not known for this driver branch",
             )
@@ -290,7 +290,7 @@ def _take_performance_state(fields: NvmlFieldReader) -> int | None:
     state = fields.take("performance_state", pynvml.nvmlDeviceGetPerformanceState, fields.handle)
     if state is None or state in _PERFORMANCE_STATES:
         return state
-    fields.leave_out("performance_state", f"nvmlDeviceGetPerformanceState: {state}, unknown")
+    fields.mark_absent("performance_state", f"nvmlDeviceGetPerformanceState: {state}, unknown")
     return None
 
 
@@ -306,6 +306,6 @@ def _to_ratio(what: str, percent: int | None, fields: NvmlFieldReader) -> float 
     if percent is None:
         return None
     if percent > 100:
-        fields.leave_out(what, f"NVML reports {percent} %, which is out of range")
+        fields.mark_absent(what, f"NVML reports {percent} %, which is out of range")
         return None
     return percent / 100

@@ -152,7 +152,7 @@ def _read_fabric(fields: NvmlFieldReader) -> GpuFabric | None:
         return None
     state = _FABRIC_STATES.get(info.state)
     if state is None:
-        fields.leave_out("fabric", "the device is not part of a fabric")
+        fields.mark_absent("fabric", "the device is not part of a fabric")
         return None
     is_joined = state == "completed"
     mask = info.healthMask

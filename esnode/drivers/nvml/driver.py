@@ -193,7 +193,7 @@ class NvmlDriver:
             self._drop(lease)
             raise
         finally:
-            self._leave(lease)
+            self._release_lease(lease)
         if lease.session.has_void_handles:
             self._has_lost = True
         return inventory
@@ -265,7 +265,7 @@ class NvmlDriver:
                 self._has_lost = True
             raise DeviceFault(f"{what}: {gone.line}", is_lost=True) from gone
         finally:
-            self._leave(lease)
+            self._release_lease(lease)
 
     @contextmanager
     def _counted(self, lease: _Lease) -> Iterator[None]:
@@ -273,14 +273,14 @@ class NvmlDriver:
         try:
             yield
         finally:
-            self._leave(lease)
+            self._release_lease(lease)
 
     def _enter(self, lease: _Lease) -> _Lease:
         with self._gate:
             lease.calls += 1
         return lease
 
-    def _leave(self, lease: _Lease) -> None:
+    def _release_lease(self, lease: _Lease) -> None:
         with self._gate:
             lease.calls -= 1
             is_last = lease.calls == 0

@@ -97,7 +97,7 @@ class NvmlFieldReader:
         """
         skipped = self._unsupported.reason(what)
         if skipped is not None:
-            self.leave_out(what, skipped)
+            self.mark_absent(what, skipped)
             return None
         name = getattr(function, "__name__", "NVML")
         try:
@@ -106,7 +106,7 @@ class NvmlFieldReader:
             self.refuse(what, name, error.value)
         except ValueError as error:
             # Invalid UTF-8 from a corrupt InfoROM.
-            self.leave_out(what, f"{name}: the answer is unreadable ({error})")
+            self.mark_absent(what, f"{name}: the answer is unreadable ({error})")
         return None
 
     def take_field_values(self, wanted: dict[str, FieldId]) -> dict[str, float]:
@@ -121,7 +121,7 @@ class NvmlFieldReader:
             if skipped is None:
                 requested[what] = field
             else:
-                self.leave_out(what, skipped)
+                self.mark_absent(what, skipped)
         if not requested:
             return {}
         name = "nvmlDeviceGetFieldValues"
@@ -141,7 +141,7 @@ class NvmlFieldReader:
                 continue
             value = _unwrap(answer)
             if value is None:
-                self.leave_out(what, f"{name} field {field_id}: type {answer.valueType} unknown")
+                self.mark_absent(what, f"{name} field {field_id}: type {answer.valueType} unknown")
             else:
                 values[what] = value
         return values
@@ -150,7 +150,7 @@ class NvmlFieldReader:
         """Whether the value is cached as unsupported."""
         return self._unsupported.reason(what) is not None
 
-    def leave_out(self, what: str, reason: str, *, is_passing: bool = False) -> None:
+    def mark_absent(self, what: str, reason: str, *, is_passing: bool = False) -> None:
         """Record a missing value."""
         self.absent.append(Absence(what=what, reason=reason, is_passing=is_passing))
 
@@ -169,7 +169,7 @@ class NvmlFieldReader:
         is_unsupported = code in UNSUPPORTED_CODES
         if is_unsupported:
             self._unsupported.remember(what, line)
-        self.leave_out(what, line, is_passing=not is_unsupported)
+        self.mark_absent(what, line, is_passing=not is_unsupported)
 
 
 class _FieldValue(Structure):

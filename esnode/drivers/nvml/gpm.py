@@ -60,7 +60,7 @@ class Sampler:
             return {}
         before, self._before, self._spare = self._before, sample, self._before
         if before is None:
-            fields.leave_out(self._name, "requires two readings; available after the next one")
+            fields.mark_absent(self._name, "requires two readings; available after the next one")
             return {}
         return self._compare(fields, before, sample)
 
@@ -94,7 +94,7 @@ class Sampler:
             if metric.nvmlReturn != pynvml.NVML_SUCCESS:
                 fields.refuse(what, f"nvmlGpmMetricsGet {metric.metricId}", metric.nvmlReturn)
             elif not 0 <= metric.value < float("inf"):
-                fields.leave_out(what, f"NVML reports an invalid value: {metric.value}")
+                fields.mark_absent(what, f"NVML reports an invalid value: {metric.value}")
             elif name in _RATES:
                 values[name] = metric.value * _MEBIBYTE
             else:
@@ -102,7 +102,7 @@ class Sampler:
         if not values:
             reason = fields.absent[first_absent].reason
             del fields.absent[first_absent:]
-            fields.leave_out(self._name, reason)
+            fields.mark_absent(self._name, reason)
         return values
 
 
@@ -115,6 +115,6 @@ def _to_ratio(what: str, percent: float, fields: NvmlFieldReader) -> float:
     """Convert to a ratio, clamping the values above 100% seen on MIG (DCGM issue 152)."""
     if percent > 100:
         if percent > 101:
-            fields.leave_out(what, f"NVML reports {percent:.0f} %: clamped to 100 %")
+            fields.mark_absent(what, f"NVML reports {percent:.0f} %: clamped to 100 %")
         return 1.0
     return round(percent / 100, 6)

@@ -175,7 +175,7 @@ def _sum_up_absent(fields: NvmlFieldReader, first: int, count: int) -> None:
     for name, reasons in by_name.items():
         is_of_all = len(reasons) >= min(count, 12)
         suffix = "" if is_of_all else f" (on {len(reasons)} of {count} links)"
-        fields.leave_out(name, reasons[0] + suffix)
+        fields.mark_absent(name, reasons[0] + suffix)
 
 
 def _with_counters(fields: NvmlFieldReader, fact: GpuLink, values: dict[str, float]) -> GpuLink:

@@ -58,7 +58,7 @@ def _open(fields: NvmlFieldReader, index: int) -> pynvml.c_nvmlDevice_t | None:
         function = "nvmlDeviceGetMigDeviceHandleByIndex"
         raise_if_gone(function, error.value)
         if error.value != pynvml.NVML_ERROR_NOT_FOUND:
-            fields.leave_out("instances", describe(function, error.value))
+            fields.mark_absent("instances", describe(function, error.value))
         return None
 
 

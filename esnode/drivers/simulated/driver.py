@@ -339,14 +339,14 @@ class SimulatedGpus:
     def _answering(self, identity: GpuIdentity) -> tuple[Gpu, Machine]:
         """Wait out a ``hang`` fault, then return the GPU and its machine."""
         while True:
-            gpu, machine = self._look(identity.uuid)
+            gpu, machine = self._advance_gpu(identity.uuid)
             if gpu.is_lost:
                 raise DeviceFault(_why_lost(gpu), is_lost=True)
             if HANG not in gpu.faults:
                 return gpu, machine
             self._sleep(HANG_POLL_SECONDS)
 
-    def _look(self, uuid: str) -> tuple[Gpu, Machine]:
+    def _advance_gpu(self, uuid: str) -> tuple[Gpu, Machine]:
         """Advance only this GPU to now, so that reading all GPUs takes linear time."""
         clocks = self._store.clocks
         host_boot_id = clocks.host_boot_id()

@@ -76,18 +76,18 @@ class CheckpointDownload:
         settings: FetchSettings | None = None,
     ) -> None:
         self._ticket = ticket
-        self._carrier = carrier
+        self._transport = carrier
         self._staging = staging
         self._threads = threads
         self._clock = clock
         self._rng = rng
         self._settings = settings or FetchSettings()
-        self._fetching: FetchState | None = None
+        self._fetch_state: FetchState | None = None
         self._changed = trio.Event()
 
     def progress(self) -> TransferProgress | None:
         """Return progress; None until the manifest is fetched and existing chunks are verified."""
-        return None if self._fetching is None else self._fetching.progress(self._clock())
+        return None if self._fetch_state is None else self._fetch_state.progress(self._clock())
 
     async def manifest(self) -> Manifest:
         """Fetch only the manifest, for a checkpoint on shared storage.
@@ -115,14 +115,14 @@ class CheckpointDownload:
         filling = CheckpointWriter(staged, await self._fetch_manifest())
         await self._in_thread(filling.prepare)
         verified = await self._verify_written(filling)
-        self._fetching = FetchState(
+        self._fetch_state = FetchState(
             filling.manifest,
             verified,
             settings=self._settings,
             rng=self._rng,
             now=self._clock(),
         )
-        fetch = partial(self._fetch, self._fetching, filling)
+        fetch = partial(self._fetch, self._fetch_state, filling)
         await run_workers(fetch, count=self._settings.window_count)
         await self._in_thread(filling.finish)
         return await self._threads.run(folder, partial(self._staging.settle, staged))
@@ -167,7 +167,7 @@ class CheckpointDownload:
     async def _ask(self, request: ManifestRange | Pieces, size_bytes: int) -> tuple[bytes, ...]:
         ticket = self._ticket
         question = CheckpointRequest(passage=ticket.passage, token=ticket.token, wanted=request)
-        parts = await self._carrier.ask(encode_checkpoint_request(question))
+        parts = await self._transport.ask(encode_checkpoint_request(question))
         if sum(map(len, parts)) != size_bytes:
             raise TransferFailed(f"received {sum(map(len, parts))} bytes, expected {size_bytes}")
         return parts

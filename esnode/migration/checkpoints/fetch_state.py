@@ -145,7 +145,7 @@ class FetchState:
             if (entry, chunk) not in have
         )
         self._next_fresh = next(self._fresh, None)
-        self._begun: dict[Chunk, _PartialChunk] = {}
+        self._partial_chunks: dict[Chunk, _PartialChunk] = {}
         """Chunks started but not yet verified."""
         self._open: dict[Chunk, None] = {}
         """Started chunks with ranges left to request."""
@@ -154,7 +154,7 @@ class FetchState:
         self._range_bytes = RANGE_BYTES_FIRST
         self._paced_until_seconds = now
         self._verified_at_seconds = now
-        self._troubles = _Failures()
+        self._faults = _Failures()
         self._meter = TransferMeter(
             total_bytes=manifest.content_bytes,
             verified_bytes=sum(self._size_of(chunk) for chunk in have),
@@ -163,10 +163,10 @@ class FetchState:
 
     def next(self, now: float) -> FetchAction:
         """Return the next action. A returned request counts as in flight."""
-        problems = self._troubles
+        problems = self._faults
         if problems.end is not None:
             return FetchAborted(line=problems.end)
-        if self._next_fresh is None and not self._begun:
+        if self._next_fresh is None and not self._partial_chunks:
             return Finished()
         stalled_at = self._verified_at_seconds + self._settings.stall_seconds
         if now >= stalled_at:
@@ -195,7 +195,7 @@ class FetchState:
             chunk = self._choose(left_bytes, is_first=not count)
             if chunk is None:
                 return
-            partial_chunk = self._begun[chunk]
+            partial_chunk = self._partial_chunks[chunk]
             offset_bytes, size_bytes = partial_chunk.take(left_bytes)
             if partial_chunk.is_all_asked:
                 del self._open[chunk]
@@ -213,7 +213,7 @@ class FetchState:
         if fresh is None or not (is_first or self._size_of(fresh) <= left_bytes):
             return None
         self._next_fresh = next(self._fresh, None)
-        self._begun[fresh] = _PartialChunk(size_bytes=self._size_of(fresh))
+        self._partial_chunks[fresh] = _PartialChunk(size_bytes=self._size_of(fresh))
         self._open[fresh] = None
         return fresh
 
@@ -235,9 +235,9 @@ class FetchState:
 
     def arrived(self, took_seconds: float) -> None:
         """Record a complete response and adapt the request size to its latency."""
-        self._troubles.failures_count = 0
-        self._troubles.refusals_count = 0
-        self._troubles.line = ""
+        self._faults.failures_count = 0
+        self._faults.refusals_count = 0
+        self._faults.line = ""
         if took_seconds < self._settings.quick_seconds:
             self._range_bytes = min(self._range_bytes * 2, RANGE_BYTES_MAX)
         elif took_seconds > 4 * self._settings.quick_seconds:
@@ -248,7 +248,7 @@ class FetchState:
         complete = []
         for piece in self._under_way.pop(number).pieces:
             chunk = (piece.entry, piece.chunk)
-            partial_chunk = self._begun[chunk]
+            partial_chunk = self._partial_chunks[chunk]
             partial_chunk.stored_bytes += piece.size_bytes
             if partial_chunk.stored_bytes == partial_chunk.size_bytes:
                 complete.append(chunk)
@@ -257,7 +257,7 @@ class FetchState:
     def checked(self, complete: Sequence[Chunk], wrong: Sequence[Chunk], now: float) -> None:
         """Record verification results; `wrong` lists the chunks with a hash mismatch."""
         for chunk in complete:
-            partial_chunk = self._begun.pop(chunk)
+            partial_chunk = self._partial_chunks.pop(chunk)
             if chunk in wrong:
                 self._spoil(chunk)
             else:
@@ -268,10 +268,10 @@ class FetchState:
         """Record a failed request and schedule its retry."""
         for piece in self._under_way.pop(number).pieces:
             chunk = (piece.entry, piece.chunk)
-            self._begun[chunk].again.append((piece.offset_bytes, piece.size_bytes))
+            self._partial_chunks[chunk].again.append((piece.offset_bytes, piece.size_bytes))
             self._open[chunk] = None
         self._range_bytes = max(self._range_bytes // 2, RANGE_BYTES_MIN)
-        problems = self._troubles
+        problems = self._faults
         problems.line = line
         problems.refusals_count = problems.refusals_count + 1 if is_refused else 0
         if problems.refusals_count >= self._settings.refusals_max:
@@ -283,10 +283,10 @@ class FetchState:
         problems.not_before_seconds = max(problems.not_before_seconds, now + seconds)
 
     def _spoil(self, chunk: Chunk) -> None:
-        self._troubles.spoils[chunk] += 1
-        self._begun[chunk] = _PartialChunk(size_bytes=self._size_of(chunk))
+        self._faults.spoils[chunk] += 1
+        self._partial_chunks[chunk] = _PartialChunk(size_bytes=self._size_of(chunk))
         self._open[chunk] = None
-        if self._troubles.spoils[chunk] >= self._settings.spoils_max:
+        if self._faults.spoils[chunk] >= self._settings.spoils_max:
             file = self._manifest.file(chunk[0])
             path = "" if file is None else escape_name(file.path)
             times = self._settings.spoils_max
@@ -296,8 +296,8 @@ class FetchState:
             )
 
     def _give_up(self, line: str) -> FetchAborted:
-        self._troubles.end = self._troubles.end or line
-        return FetchAborted(line=self._troubles.end)
+        self._faults.end = self._faults.end or line
+        return FetchAborted(line=self._faults.end)
 
     def progress(self, now: float) -> TransferProgress:
         """Return the current progress."""

@@ -12,6 +12,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from functools import partial
 from typing import Protocol
 
+from cluster._compat import FieldAlias
 from cluster.base.errors import PeerFault
 from cluster.base.ids import KeyId
 from cluster.base.structs import dataclass
@@ -63,6 +64,7 @@ class CheckpointOffer:
     """File fingerprints at hashing time, to detect later changes."""
     is_shared: bool = False
     """The files are on shared storage, so only the manifest is served."""
+    destination_id = FieldAlias[KeyId]("taker_id")
 
 
 class _Parts:
@@ -93,7 +95,7 @@ class CheckpointServer:
     def offer(self, offer: CheckpointOffer) -> bytes:
         """Register an offer and return its access token."""
         self._offers[offer.passage] = offer
-        return make_token(self._secret, offer.passage, offer.taker_id)
+        return make_token(self._secret, offer.passage, offer.destination_id)
 
     def withdraw(self, passage: TransferId) -> None:
         """Stop serving a checkpoint."""
@@ -112,12 +114,12 @@ class CheckpointServer:
         question = decode_checkpoint_request(body)
         is_allowed = is_token(question.token, self._secret, question.passage, caller.node_id)
         offer = self._offers.get(question.passage)
-        if not is_allowed or offer is None or offer.taker_id != caller.node_id:
+        if not is_allowed or offer is None or offer.destination_id != caller.node_id:
             raise PeerFault(NO_SUCH_OFFER)
-        if self._held[offer.taker_id] >= ANSWERS_MAX:
+        if self._held[offer.destination_id] >= ANSWERS_MAX:
             raise PeerFault("too many pending responses; retry")
         # The slot is held from the read until the response is garbage collected.
-        self._held[offer.taker_id] += 1
+        self._held[offer.destination_id] += 1
         parts: _Parts | None = None
         try:
             match question.wanted:
@@ -138,9 +140,9 @@ class CheckpointServer:
                     self.sent_bytes_total += len(data)
         finally:
             if parts is None:
-                self._release(offer.taker_id)
+                self._release(offer.destination_id)
             else:
-                weakref.finalize(parts, self._release, offer.taker_id)
+                weakref.finalize(parts, self._release, offer.destination_id)
         return parts
 
     def _release(self, destination_id: KeyId) -> None:

@@ -47,9 +47,9 @@ class WorkdirSwap:
 
     def laid_unix_seconds(self) -> float | None:
         """Return when the checkpoint was installed; None if it has not been."""
-        return self._said(RESTORED_MARKER)
+        return self._marker_time(RESTORED_MARKER)
 
-    def _said(self, name: str) -> float | None:
+    def _marker_time(self, name: str) -> float | None:
         path = self.folder / name
         with translate_os_errors(path):
             try:
@@ -63,7 +63,7 @@ class WorkdirSwap:
         with translate_os_errors(self.folder):
             self.folder.mkdir(mode=_FOLDER_MODE, exist_ok=True)
             is_there = os.path.lexists(self.new) or os.path.lexists(work)
-            if self._said(RESTORING_MARKER) is not None and is_there:
+            if self._marker_time(RESTORING_MARKER) is not None and is_there:
                 return True
             (self.folder / RESTORING_MARKER).unlink(missing_ok=True)
             sync_folder(self.folder)
@@ -78,7 +78,7 @@ class WorkdirSwap:
 
     def built(self) -> None:
         """Record that the replacement is complete and synced."""
-        self._say(RESTORING_MARKER)
+        self._write_marker(RESTORING_MARKER)
 
     def move_in(self) -> None:
         """Swap the replacement in; fails if another thread is still doing so."""
@@ -99,10 +99,10 @@ class WorkdirSwap:
                     sync_folder(self.folder)
                 self.new.rename(work)
                 sync_folder(self.folder)
-            self._say(RESTORED_MARKER)
+            self._write_marker(RESTORED_MARKER)
             (self.folder / RESTORING_MARKER).unlink(missing_ok=True)
 
-    def _say(self, name: str) -> None:
+    def _write_marker(self, name: str) -> None:
         try:
             replace_file(self.folder / name, self.mark.encode())
         except CredentialsError as error:

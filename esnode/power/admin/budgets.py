@@ -2,6 +2,7 @@
 
 from collections.abc import Mapping, Sequence
 
+from cluster._compat import FieldAlias
 from cluster.base.ids import NodeId
 from cluster.base.structs import dataclass
 from cluster.rack.fair_share import parked
@@ -47,6 +48,7 @@ class BudgetPlan:
     """Slots whose jobs must stop because the budget cannot cover every minimum."""
     notes: tuple[str, ...]
     old_peak_watts: int | None = None
+    command = FieldAlias[BudgetSet]("decree")
 
 
 def find_domain_config(
@@ -118,7 +120,7 @@ def plan_budget(
         margin = percent_text(charter.layout.charged_margin_ppm / MILLION)
         raise PowerCommandError(
             f"a budget of {watts_text(watts)} is too low: floors and static loads of "
-            f"{charter.currency} total {watts_text(floors)}; with {margin} margin the minimum is "
+            f"{charter.domain_id} total {watts_text(floors)}; with {margin} margin the minimum is "
             f"{watts_text(lowest)}"
         )
     support = {} if known is None else known.layout_support or {}
@@ -138,7 +140,7 @@ def plan_budget(
     changes = cap_changes(charter, shared, known)
     return BudgetPlan(
         decree=BudgetSet(
-            currency=charter.currency, budget_watts=watts, settles=settles, peak_watts=peak_watts
+            currency=charter.domain_id, budget_watts=watts, settles=settles, peak_watts=peak_watts
         ),
         old_watts=charter.budget_watts,
         new_watts=watts,
@@ -241,4 +243,4 @@ def _notes(
 
 
 def _is_silent(machine: InventoryNode, changes: Sequence[CapChange]) -> bool:
-    return not machine.is_heard and any(change.node_id == machine.node_id for change in changes)
+    return not machine.is_reporting and any(change.node_id == machine.node_id for change in changes)

@@ -4,6 +4,7 @@ import math
 from collections.abc import Mapping, Sequence
 from fractions import Fraction
 
+from cluster._compat import FieldAlias
 from cluster.base.errors import Malformed
 from cluster.base.ids import NodeId
 from cluster.base.structs import dataclass
@@ -48,21 +49,22 @@ class GenesisPlan:
     slots: tuple[GenesisSlot, ...]
     notes: tuple[str, ...]
     """Warnings to show before confirmation."""
+    genesis = FieldAlias[GenesisCommand]("founded")
 
     @property
     def floors_watts(self) -> int:
         """Sum of floors and static loads."""
-        return sum(slot.floor_watts for slot in self.founded.slots)
+        return sum(slot.floor_watts for slot in self.genesis.slots)
 
     @property
     def shared_watts(self) -> int:
         """The pool that nodes trade."""
-        return dynamic_watts(self.founded, self.founded.budget_watts)
+        return dynamic_watts(self.genesis, self.genesis.budget_watts)
 
     @property
     def margin_watts(self) -> int:
         """The unallocated safety margin."""
-        return self.founded.budget_watts - self.floors_watts - self.shared_watts
+        return self.genesis.budget_watts - self.floors_watts - self.shared_watts
 
     @property
     def first_caps_watts(self) -> int:
@@ -83,11 +85,11 @@ def plan_genesis(
     Raises:
         PowerCommandError: the specification is invalid, or the rack already has a budget.
     """
-    domain_id = PowerDomainId(wish.currency)
+    domain_id = PowerDomainId(wish.domain_id)
     racks = tuple(dict.fromkeys(node.rack for node in machines))
     check_new(domain_id, charters, racks)
     lines: list[str] = []
-    node_by_slot = _look_up(wish, machines, racks, lines)
+    node_by_slot = _resolve_nodes(wish, machines, racks, lines)
     holders = [slot for slot in wish.slots if slot.name in node_by_slot and not slot.is_static]
     lines += _share_problems(wish.slots)
     lines += _floor_problems(wish)
@@ -131,7 +133,7 @@ def check_new(
         )
 
 
-def _look_up(
+def _resolve_nodes(
     spec: RackSpec, machines: Sequence[InventoryNode], racks: Sequence[str], lines: list[str]
 ) -> dict[str, InventoryNode]:
     """Resolve each slot's node, appending errors to `lines`."""
@@ -145,7 +147,7 @@ def _look_up(
         except PowerCommandError as refused:
             lines += [f"slot {slot.name}: {line}" for line in refused.lines]
             continue
-        wrong_rack = check_rack(machine, PowerDomainId(spec.currency), racks)
+        wrong_rack = check_rack(machine, PowerDomainId(spec.domain_id), racks)
         lines += [f"slot {slot.name}: {line}" for line in wrong_rack]
         if machine.state not in MEMBER_STATES:
             lines.append(
@@ -265,7 +267,7 @@ def _notes(
             f"{', '.join(left_out)}: in this rack but assigned no slot; parked at the lowest cap "
             "until `esnode power join`"
         )
-    silent = [slot for slot in slots if slot.machine is not None and not slot.machine.is_heard]
+    silent = [slot for slot in slots if slot.machine is not None and not slot.machine.is_reporting]
     notes += [
         f"{slot.machine.name} is not reporting: the rack is unprotected until the node enforces "
         "its cap"

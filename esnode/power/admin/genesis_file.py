@@ -4,6 +4,7 @@ import difflib
 from collections.abc import Callable, Mapping
 from fractions import Fraction
 
+from cluster._compat import FieldAlias
 from cluster.base.ids import parse_node_name, parse_rack
 from cluster.base.structs import dataclass
 from cluster.rack.ledger.commands import MILLION, NAME_CHARACTERS_MAX
@@ -41,6 +42,7 @@ class RackSpec:
     budget_watts: int
     margin_ppm: int
     slots: tuple[SlotSpec, ...]
+    domain_id = FieldAlias[str]("currency")
 
 
 def read_rack_spec(document: Mapping[str, object]) -> RackSpec:
@@ -51,7 +53,7 @@ def read_rack_spec(document: Mapping[str, object]) -> RackSpec:
     """
     reading = _SpecParser()
     reading.check_keys("the file", document, RACK_KEYS)
-    domain_id = reading.currency(document)
+    domain_id = reading.domain_id(document)
     budget = reading.watts("budget", document.get("budget"))
     margin = reading.margin(document.get("margin"))
     slots = reading.slots(document.get("slots"))
@@ -73,7 +75,7 @@ class _SpecParser:
                 hint = f"did you mean {near[0]}?" if near else f"valid keys: {', '.join(known)}"
                 self.lines.append(f"{where}: unknown key {shortened(str(key))!r}; {hint}")
 
-    def currency(self, document: Mapping[str, object]) -> str:
+    def domain_id(self, document: Mapping[str, object]) -> str:
         rack, domain_id = document.get("rack"), document.get("currency")
         if isinstance(domain_id, str) and domain_id.partition(":")[2]:
             return fold_currency(domain_id)

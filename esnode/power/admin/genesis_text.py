@@ -31,8 +31,8 @@ SPARE = """\
 
 def write_proposal(proposal: RackProposal) -> str:
     """Return the TOML text."""
-    spec = proposal.wish
-    rack = spec.currency.partition(":")[2]
+    spec = proposal.spec
+    rack = spec.domain_id.partition(":")[2]
     margin = percent_text(Fraction(spec.margin_ppm, MILLION))
     blocks = [
         HEAD,

@@ -40,7 +40,7 @@ class InventoryNode:
     """Maximum draw, as reported by the node."""
 
     @property
-    def is_heard(self) -> bool:
+    def is_reporting(self) -> bool:
         """Whether the node reported recently."""
         return self.state in REPORTING_STATES
 

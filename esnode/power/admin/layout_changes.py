@@ -107,7 +107,7 @@ def check_room(charter: DomainConfig, change: ChangePrepared) -> None:
     needed = after.lowest_budget_watts
     if needed > max(charter.budget_watts, before.lowest_budget_watts):
         raise PowerCommandError(
-            f"the budget of {charter.currency} has no room for this change "
+            f"the budget of {charter.domain_id} has no room for this change "
             f"({change_text(change)}): {watts_text(needed - charter.budget_watts)} missing. "
             f"Floors, static loads and margin would need {watts_text(needed)}; the budget is "
             f"{watts_text(charter.budget_watts)}. Remove a slot or, if the feed allows it, run "
@@ -120,7 +120,7 @@ def support_problems(machine: InventoryNode, known: InventoryDomain) -> list[str
     if known.layout_support is None and not machine.is_asked:
         return []  # the local agent is too old to tell, and is reported itself
     is_supported = known.layout_support is not None and known.layout_support.get(machine.node_id)
-    if is_supported is None or not machine.is_heard:
+    if is_supported is None or not machine.is_reporting:
         return [_not_reporting(machine.name)]
     if not is_supported:
         return [
@@ -136,7 +136,7 @@ def find_slot(charter: DomainConfig, name: str) -> Slot:
     if slot is None:
         names = ", ".join(slot.name for slot in charter.slots)
         raise PowerCommandError(
-            f"{charter.currency} has no slot {name!r}; its slots are {names}", is_usage=True
+            f"{charter.domain_id} has no slot {name!r}; its slots are {names}", is_usage=True
         )
     return slot
 
@@ -180,7 +180,7 @@ def check_removable(charter: DomainConfig, slot: Slot, machines: Sequence[Invent
             f"slot {slot.name} is occupied by {name}. Power the node off and run "
             f"`esnode power retire {name} --powered-off` first"
         )
-    if machine is not None and machine.is_heard:
+    if machine is not None and machine.is_reporting:
         raise PowerCommandError(
             f"{name} in slot {slot.name} is still running. Power the node off first"
         )
@@ -188,7 +188,7 @@ def check_removable(charter: DomainConfig, slot: Slot, machines: Sequence[Invent
 
 def rack_argument(charter: DomainConfig) -> str:
     """The RACK argument that selects this budget on the command line."""
-    return charter.currency.removeprefix("rack:")
+    return charter.domain_id.removeprefix("rack:")
 
 
 def _node_problems(
@@ -197,7 +197,7 @@ def _node_problems(
     holders, listed = config.holders, {node.node_id for node in machines}
     lines = [_not_reporting(node_id.short) for node_id in holders if node_id not in listed]
     for machine in machines:
-        is_in_rack = machine.rack == rack_of(config.currency) and machine.is_heard
+        is_in_rack = machine.rack == rack_of(config.domain_id) and machine.is_reporting
         is_old = (known.layout_support or {}).get(machine.node_id) is False
         if machine.node_id in holders or machine.is_asked or (is_in_rack and is_old):
             lines += support_problems(machine, known)

@@ -72,11 +72,11 @@ def plan_join(
     if charter.closings_of(epoch):
         absent = ", ".join(known.absent) or "unknown nodes"
         raise PowerCommandError(
-            f"a retirement is in progress in {charter.currency} (waiting for {absent}); retry "
+            f"a retirement is in progress in {charter.domain_id} (waiting for {absent}); retry "
             "when it completes, or add the node with `esnode power retire ... --replace-with`"
         )
     return JoinCommand(
-        currency=charter.currency,
+        currency=charter.domain_id,
         node_id=newcomer.machine.node_id,
         slot=newcomer.slot,
         epoch=epoch,
@@ -150,7 +150,7 @@ def _epoch_of(config: DomainConfig, known: InventoryDomain) -> Epoch:
     """Return the current epoch. Raises `PowerCommandError` if it is unknown or disputed."""
     if known.epoch is None:
         raise PowerCommandError(
-            f"the local agent is not a member of {config.currency} and does not know its epoch; "
+            f"the local agent is not a member of {config.domain_id} and does not know its epoch; "
             "run the command on a member"
         )
     members = config.members_of(known.epoch)
@@ -189,9 +189,9 @@ def _check_retirable(config: DomainConfig, machine: InventoryNode, epoch: Epoch)
         raise PowerCommandError(f"{machine.name} ({node_id.short}) is already retired")
     if node_id not in config.members_of(epoch) and node_id not in newcomers:
         raise PowerCommandError(
-            f"{machine.name} is not a member of {config.currency}", is_usage=True
+            f"{machine.name} is not a member of {config.domain_id}", is_usage=True
         )
-    if machine.is_heard:
+    if machine.is_reporting:
         report_age_seconds = machine.heard_seconds
         ago = (
             ""
@@ -219,7 +219,7 @@ def _next_retirement(
     out = (gone,) if last is None else (*last.out, gone)
     retained = () if last is None else tuple(added for added in last.added if added[0] != gone)
     command = RetireCommand(
-        currency=config.currency,
+        currency=config.domain_id,
         epoch=epoch,
         rank=0 if last is None else last.rank + 1,
         members=members,
@@ -252,7 +252,9 @@ def _absent(
         report_age_seconds = min((age for age in ages if age is not None), default=None)
         if report_age_seconds is None:
             absent.append(f"{name} (never seen)")
-        elif report_age_seconds > SILENT_SECONDS or (machine is not None and not machine.is_heard):
+        elif report_age_seconds > SILENT_SECONDS or (
+            machine is not None and not machine.is_reporting
+        ):
             absent.append(f"{name} ({report_age_seconds:.0f} s ago)")
     return tuple(absent)
 
@@ -268,11 +270,11 @@ def _newcomer_problems(
     """Return the reasons why the node cannot take the slot."""
     machine, node_id = newcomer.machine, newcomer.machine.node_id
     racks = tuple(dict.fromkeys(node.rack for node in machines))
-    lines = check_rack(machine, config.currency, racks)
+    lines = check_rack(machine, config.domain_id, racks)
     gone = {node_id for record in config.retired for node_id in record.out}
     coming = {node_id for record in config.closings_of(epoch) for node_id, _ in record.added}
     if node_id in config.members_of(epoch) or node_id in coming:
-        lines.append(f"{machine.name} is already a member of {config.currency}")
+        lines.append(f"{machine.name} is already a member of {config.domain_id}")
     elif node_id in gone:
         lines.append(
             f"{machine.name} was retired under this identity and needs a new one: run `esnode "
@@ -280,7 +282,7 @@ def _newcomer_problems(
         )
     elif any(slot.is_static and slot.node_id == node_id for slot in config.slots):
         lines.append(f"{machine.name} is counted as a static load; remove that slot first")
-    if not machine.is_heard:
+    if not machine.is_reporting:
         lines.append(f"{machine.name} is not reporting ({machine.state}); start its agent first")
     slots = {slot.name: slot for slot in config.slots}
     slot = slots.get(newcomer.slot)
@@ -291,7 +293,7 @@ def _newcomer_problems(
         rest = f"free slots: {', '.join(free)}"
         if not free:
             rest = "add it with `esnode power slot add`"
-        lines.append(f"{config.currency} has no slot {newcomer.slot}; {rest}")
+        lines.append(f"{config.domain_id} has no slot {newcomer.slot}; {rest}")
     elif slot.is_static:
         lines.append(
             f"slot {slot.name} is a static load and cannot trade power; choose another slot"

@@ -36,7 +36,7 @@ def check_peak(
     nodes = [
         node
         for node in machines
-        if node.rack == rack and (node.is_heard or (config and node.node_id in config.holders))
+        if node.rack == rack and (node.is_reporting or (config and node.node_id in config.holders))
     ]
     if older := [node.name for node in nodes if support.get(node.node_id.hex()) is False]:
         raise PowerCommandError(

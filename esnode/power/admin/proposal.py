@@ -6,6 +6,7 @@ Estimates err high: a high floor costs performance, but a low floor can breach t
 import math
 from collections.abc import Sequence
 
+from cluster._compat import FieldAlias
 from cluster.base.structs import dataclass
 from esnode.power.admin.errors import PowerCommandError
 from esnode.power.admin.genesis_file import MARGIN_PPM_DEFAULT, RackSpec, SlotSpec
@@ -56,6 +57,7 @@ class RackProposal:
     wish: RackSpec
     slots: tuple[ProposedSlot, ...]
     budget_reason: str
+    spec = FieldAlias[RackSpec]("wish")
 
 
 def read_local_bounds(power: Document) -> LocalPowerBounds:

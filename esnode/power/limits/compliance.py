@@ -34,9 +34,9 @@ class _DeviceState:
     read_seconds: float = -inf
     late_count: int = 0
     """Consecutive excessive readings after the settle time."""
-    told_watts: float | None = None
+    alarm_watts: float | None = None
     """The limit named in the active alarm."""
-    told_line: str = ""
+    alarm_line: str = ""
     lowered_seconds: float = -inf
     recent: list[tuple[float, float]] = field(default_factory=list)
     """(time, watts) of the readings within `AVERAGE_SECONDS`."""
@@ -94,28 +94,28 @@ class ComplianceMonitor:
             since = watch.forbidden_seconds()
             if since is None or at - since < self._settle_seconds:
                 watch.late_count = 0
-                if watch.told_watts is not None and _allows(watch.told_watts, watts):
-                    watch.told_watts = None
+                if watch.alarm_watts is not None and _allows(watch.alarm_watts, watts):
+                    watch.alarm_watts = None
                 continue
             watch.late_count += 1
             is_sustained = watch.late_count >= ALARM_READINGS and not _allows(
                 watch.limit_watts, mean
             )
-            if is_sustained and watch.told_watts is None:
-                watch.told_watts = watch.limit_watts
-                watch.told_line = (
+            if is_sustained and watch.alarm_watts is None:
+                watch.alarm_watts = watch.limit_watts
+                watch.alarm_line = (
                     f"{device}: draws {max(watts, mean):.0f} W, {at - since:.1f} s after its "
                     f"limit was lowered (now {watch.limit_watts:.0f} W); the measured draw is "
                     "counted and that power is not reallocated"
                 )
-                lines.append(watch.told_line)
+                lines.append(watch.alarm_line)
         return tuple(lines)
 
     @property
-    def told(self) -> tuple[str, ...]:
+    def alarms(self) -> tuple[str, ...]:
         """Active alarms."""
         return tuple(
-            watch.told_line for watch in self._watches.values() if watch.told_watts is not None
+            watch.alarm_line for watch in self._watches.values() if watch.alarm_watts is not None
         )
 
     def drawn_watts(self, device: str, now: float) -> int | None:

@@ -172,7 +172,7 @@ class ExternalWriters:
         if watch is not None and (refusal.is_postponed or is_rejected):
             watch.asked_watts.discard(requested_watts)
 
-    def judge(self, limits: Iterable[EnforcedLimit], now: float) -> tuple[Finding, ...]:
+    def detect(self, limits: Iterable[EnforcedLimit], now: float) -> tuple[Finding, ...]:
         """Return new findings for the caller to act on and audit."""
         findings: list[Finding] = []
         for limit in limits:
@@ -193,10 +193,10 @@ class ExternalWriters:
             if _is_unattributed(watch, limit.enforced_watts):
                 finding = self._take_back(watch, limit.device, limit.enforced_watts, now)
             elif limit.enforced_watts > watch.ours_watts:
-                finding = self._judge_higher(watch, limit.device, limit.enforced_watts, now)
+                finding = self._classify_higher(watch, limit.device, limit.enforced_watts, now)
             else:
                 watch.is_out_of_sight = watch.is_released = False
-                finding = _judge_lower(watch, limit, limit.enforced_watts, now)
+                finding = _classify_lower(watch, limit, limit.enforced_watts, now)
                 _expire_attempts(watch, now)
             if finding is not None:
                 findings.append(finding)
@@ -245,7 +245,7 @@ class ExternalWriters:
         watch.is_to_lower = True
         return LimitReset(device=device, ours_watts=watch.ours_watts, found_watts=found_watts)
 
-    def _judge_higher(
+    def _classify_higher(
         self, watch: _DeviceState, device: str, found_watts: int, now: float
     ) -> Finding | None:
         watch.ceiling_watts = None
@@ -284,7 +284,7 @@ def _is_unattributed(watch: _DeviceState, found_watts: int) -> bool:
     return watch.is_out_of_sight and found_watts > watch.ours_watts
 
 
-def _judge_lower(
+def _classify_lower(
     watch: _DeviceState, limit: EnforcedLimit, found_watts: int, now: float
 ) -> Finding | None:
     if found_watts == watch.ours_watts:

@@ -115,7 +115,7 @@ class TextfileCollector:
 
     def __init__(self, folder: str) -> None:
         self._folder = folder
-        self._kept: dict[str, tuple[FileFingerprint, tuple[TextfileFamily, ...] | str]] = {}
+        self._cache: dict[str, tuple[FileFingerprint, tuple[TextfileFamily, ...] | str]] = {}
 
     def read(self) -> TextfileReading:
         """Read every file whose name ends in ``.prom``.
@@ -143,7 +143,7 @@ class TextfileCollector:
             if not problem:
                 room_bytes -= status.st_size
                 mark = (status.st_dev, status.st_ino, status.st_mtime_ns, status.st_size)
-                previous = self._kept.get(name)
+                previous = self._cache.get(name)
                 content = previous[1] if previous and previous[0] == mark else _read_file(path)
                 cache[name] = (mark, content)
                 problem = content if isinstance(content, str) else joined.add(content)
@@ -159,7 +159,7 @@ class TextfileCollector:
         if len(names) > FILES_MAX:
             reason = f"{self._folder} has {len(names)} files: the first {FILES_MAX} are read"
             absent.append(Absence(what="files", reason=reason))
-        self._kept = cache
+        self._cache = cache
         return TextfileReading(
             families=tuple(joined.families()), files=tuple(files), absent=tuple(absent)
         )

@@ -122,9 +122,9 @@ def _jobs_from_processes(
     for gpu in gpus:
         processes = () if gpu.reading is None else gpu.reading.processes or ()
         found = {
-            (process.keeper.kind, process.keeper.name, process.user): process
+            (process.owner.kind, process.owner.name, process.user): process
             for process in processes
-            if process.keeper is not None
+            if process.owner is not None
         }
         for kind, name, user in found:
             namespace, pod = pods.get(name, ("", "")) if kind == "kubernetes" else ("", "")

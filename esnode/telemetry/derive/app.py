@@ -22,7 +22,7 @@ class AppDeriver:
         self._window: deque[tuple[float, float, float | None]] = deque()
         """(time, tokens counted so far, node's joules so far), oldest first."""
 
-    def fold(
+    def derive(
         self,
         reading: Reading,
         *,

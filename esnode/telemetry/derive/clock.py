@@ -15,7 +15,7 @@ class ClockDeriver:
         self._lead_seconds: float | None = None
         self._state = ClockState()
 
-    def fold(self, sample: Sample[ClockReading] | None, *, now: float) -> ClockState:
+    def derive(self, sample: Sample[ClockReading] | None, *, now: float) -> ClockState:
         """Return the step count since the agent started and the size of the last step."""
         reading = sample.fresh(now) if sample else None
         if reading is None or reading.wall_lead_seconds is None:

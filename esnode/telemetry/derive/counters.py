@@ -27,7 +27,7 @@ class SpanTracker(Generic[T]):
         self._last: Sample[T] | None = None
         self._span: Span[T] | None = None
 
-    def fold(self, sample: Sample[T] | None, *, now: float) -> tuple[Span[T] | None, bool]:
+    def update(self, sample: Sample[T] | None, *, now: float) -> tuple[Span[T] | None, bool]:
         """The span that ends at `sample`, and whether it is new.
 
         There is none for the first sample, after a gap longer than the sample's own stale age, and
@@ -84,7 +84,7 @@ class WrappingEnergy:
         self.total_joules = 0.0
         self.power_watts: float | None = None
 
-    def fold(self, microjoules: int, range_microjoules: int | None, taken_at: float) -> None:
+    def add(self, microjoules: int, range_microjoules: int | None, taken_at: float) -> None:
         """Add a raw reading; ignore it unless it is newer than the last."""
         last, self._last = self._last, (microjoules, taken_at)
         if last is None:
@@ -113,7 +113,7 @@ class Integral:
         self._last: tuple[float, float] | None = None
         self.total: float | None = None
 
-    def fold(self, value: float | None, taken_at: float, *, gap_seconds: float) -> float:
+    def add(self, value: float | None, taken_at: float, *, gap_seconds: float) -> float:
         """Add a sample and return the increase of the integral."""
         if value is None:
             self._last = None

@@ -36,7 +36,7 @@ class GpuDeriver:
         self._devices: dict[str, _Device] = {}
         """Includes removed GPUs, so that their totals continue if they return."""
 
-    def fold(self, reading: Reading, *, now: float) -> tuple[GpuState, ...]:
+    def derive(self, reading: Reading, *, now: float) -> tuple[GpuState, ...]:
         """Return the state of each GPU that is a collection target."""
         statuses = {s.target: s for s in reading.sources if s.collector == "gpu" and s.target}
         listed = reading.gpu.fresh(now) if reading.gpu else None
@@ -45,7 +45,7 @@ class GpuDeriver:
         for uuid, status in statuses.items():
             device = self._devices.setdefault(uuid, _Device())
             device.identity = found.get(uuid, device.identity)
-            detail = device.detail.fold(reading.gpu_details.get(uuid), now=now)
+            detail = device.detail.derive(reading.gpu_details.get(uuid), now=now)
             states.append(
                 self._state(uuid, device, reading.gpus.get(uuid), detail, status, now=now)
             )
@@ -113,7 +113,7 @@ def _accumulate(device: _Device, sample: Sample[GpuReading]) -> None:
             for end in (last.value, reading):
                 for reason in end.throttle_reasons or ():
                     device.throttle_seconds[reason] += seconds / 2
-    device.energy.fold(
+    device.energy.add(
         reading.power_watts, sample.taken_at_seconds, gap_seconds=sample.stale_after_seconds
     )
     if reading.identity.is_superchip and device.energy_source == "counter":

@@ -21,7 +21,7 @@ class GpuDetailDeriver:
     transmit: Integral = field(default_factory=Integral)
     receive: Integral = field(default_factory=Integral)
 
-    def fold(self, sample: Sample[GpuDetail] | None, *, now: float) -> GpuDetail | None:
+    def derive(self, sample: Sample[GpuDetail] | None, *, now: float) -> GpuDetail | None:
         """Return the latest reading with derived rates, or None if it is stale."""
         if sample is None:
             return None
@@ -33,8 +33,8 @@ class GpuDetailDeriver:
         last, self.last = self.last, sample
         detail = sample.value
         at, gap_seconds = sample.taken_at_seconds, sample.stale_after_seconds
-        self.transmit.fold(detail.pcie_transmit_bytes_per_second, at, gap_seconds=gap_seconds)
-        self.receive.fold(detail.pcie_receive_bytes_per_second, at, gap_seconds=gap_seconds)
+        self.transmit.add(detail.pcie_transmit_bytes_per_second, at, gap_seconds=gap_seconds)
+        self.receive.add(detail.pcie_receive_bytes_per_second, at, gap_seconds=gap_seconds)
         self.links.update(
             (link.link, _fill_missing_counters(self.links.get(link.link), link))
             for link in detail.links

@@ -43,9 +43,9 @@ class HostDeriver:
         self._held_modes: CpuTimes | None = None
         self._held_cpus: dict[int, CpuTimes] = {}
 
-    def fold_cpu(self, reading: Reading, *, now: float) -> tuple[CpuReading | None, CpuUsage]:
+    def derive_cpu(self, reading: Reading, *, now: float) -> tuple[CpuReading | None, CpuUsage]:
         """Return the CPU reading, with small counter decreases suppressed, and utilization."""
-        span, _ = self._cpu.fold(reading.cpu, now=now)
+        span, _ = self._cpu.update(reading.cpu, now=now)
         usage = CpuUsage()
         if span is not None:
             numa = reading.numa.fresh(now) if reading.numa else None
@@ -75,11 +75,11 @@ class HostDeriver:
         self._held_cpu = current
         return current
 
-    def fold_rates(self, reading: Reading, *, now: float) -> RatesState:
+    def derive_rates(self, reading: Reading, *, now: float) -> RatesState:
         """Return disk, interface, TCP and swap rates."""
-        disk, _ = self._disk.fold(reading.disk, now=now)
-        network, _ = self._network.fold(reading.network, now=now)
-        memory, _ = self._memory.fold(reading.memory, now=now)
+        disk, _ = self._disk.update(reading.disk, now=now)
+        network, _ = self._network.update(reading.network, now=now)
+        memory, _ = self._memory.update(reading.memory, now=now)
         return RatesState(
             disks=disk_usages(disk) if disk else (),
             interfaces=interface_usages(network) if network else (),

@@ -53,7 +53,7 @@ class PowerDeriver:
         self._cost: float | None = None
         self._carbon: float | None = None
 
-    def fold(
+    def derive(
         self,
         reading: Reading,
         *,
@@ -64,7 +64,7 @@ class PowerDeriver:
         now: float,
     ) -> PowerState:
         """Return the state at `now`. `gpu_watts` is the total GPU draw; ``None`` if unknown."""
-        zones = self._fold_zones(reading.power, now=now)
+        zones = self._derive_zones(reading.power, now=now)
         node, rejected = select_meter(reading, now=now, gpu_watts=gpu_watts)
         if node is None:
             node = model_node_power(
@@ -75,7 +75,7 @@ class PowerDeriver:
                 now=now,
             )
         if node is not None:
-            joules = self._energy.fold(
+            joules = self._energy.add(
                 node.power_watts, now - node.age_seconds, gap_seconds=max(10.0, _gap(reading))
             )
             self._charge(joules, price)
@@ -105,17 +105,17 @@ class PowerDeriver:
             grams = kilowatt_hours * price.carbon_grams_per_kilowatt_hour
             self._carbon = (self._carbon or 0.0) + grams
 
-    def _fold_zones(
+    def _derive_zones(
         self, sample: Sample[PowerReading] | None, *, now: float
     ) -> tuple[RaplZoneState, ...]:
         power = sample.fresh(now) if sample else None
         if sample is None or power is None:
             return ()
-        return tuple(self._fold_zone(zone, sample.taken_at_seconds) for zone in power.zones)
+        return tuple(self._derive_zone(zone, sample.taken_at_seconds) for zone in power.zones)
 
-    def _fold_zone(self, zone: RaplZoneReading, taken_at: float) -> RaplZoneState:
+    def _derive_zone(self, zone: RaplZoneReading, taken_at: float) -> RaplZoneState:
         energy = self._zones.setdefault(zone.path, WrappingEnergy(ceiling_watts=ZONE_CEILING_WATTS))
-        energy.fold(zone.energy_microjoules, zone.energy_range_microjoules, taken_at)
+        energy.add(zone.energy_microjoules, zone.energy_range_microjoules, taken_at)
         return RaplZoneState(
             path=zone.path,
             zone=zone.zone,

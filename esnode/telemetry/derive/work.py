@@ -51,9 +51,11 @@ class CgroupDeriver:
         self._shown: frozenset[Hashable] = frozenset()
         self._state = WorkState()
 
-    def fold(self, reading: Reading, power: PowerState, *, count_max: int, now: float) -> WorkState:
+    def derive(
+        self, reading: Reading, power: PowerState, *, count_max: int, now: float
+    ) -> WorkState:
         """Update all energy totals and return the top `count_max` cgroups and processes."""
-        span, is_new = self._span.fold(reading.work, now=now)
+        span, is_new = self._span.update(reading.work, now=now)
         work = reading.work.fresh(now) if reading.work else None
         if work is None:
             self._state = WorkState()

@@ -48,15 +48,15 @@ class SourceHealth:
     def __init__(self, name: str, clock: Callable[[], float]) -> None:
         self._clock = clock
         self._status = SourceStatus(collector=name)
-        self._begun_at: float | None = None
+        self._started_at: float | None = None
 
     async def call(self, function: Callable[[], T], limiter: trio.CapacityLimiter) -> T:
         """Run a call in a thread, abandoning the thread on cancellation."""
-        self._begun_at = self._clock()
+        self._started_at = self._clock()
         try:
             return await trio.to_thread.run_sync(function, abandon_on_cancel=True, limiter=limiter)
         finally:
-            self._begun_at = None
+            self._started_at = None
 
     def good(self) -> None:
         """Mark the source healthy."""
@@ -77,7 +77,7 @@ class SourceHealth:
 
     def status(self) -> SourceStatus:
         """Return the current status; ``stalled`` if a call has exceeded its deadline."""
-        now, started_at = self._clock(), self._begun_at
+        now, started_at = self._clock(), self._started_at
         if started_at is not None and now - started_at > DEADLINE_SECONDS:
             return replace(
                 self._status,

@@ -76,7 +76,7 @@ class EventWatch:
     def __init__(self, means: EventWatchDependencies) -> None:
         self._deps = means
         self._folder: Path | None = means.folder / FOLDER
-        self._book = EventTracker()
+        self._tracker = EventTracker()
         self._recorder = FlightRecorder()
         self._flights: list[FlightRecording] = []
         self._served = StoredEventState()
@@ -85,11 +85,11 @@ class EventWatch:
         self._inventory: GpuInventory | None = None
         self._urgent = trio.Event()
         self._changed = trio.Event()
-        self._kept = StoredEventState()
+        self._persisted = StoredEventState()
         self._is_closed = False
         self.restored = trio.Event()
         """Set once the persisted events and faults are loaded."""
-        self.trouble = ""
+        self.error = ""
         """The current persistence error, or empty."""
         clocks = means.clocks
         self._log = KernelLogSource(
@@ -109,23 +109,23 @@ class EventWatch:
             async with trio.open_nursery() as nursery:
                 for source in self._sources:
                     nursery.start_soon(source.run)
-                nursery.start_soon(self._keep_for_ever)
+                nursery.start_soon(self._persist_loop)
         finally:
             self.close()
             with trio.move_on_after(STOP_SECONDS, shield=True):
                 self._flights += self._recorder.end_all()
-                await self._keep()
+                await self._persist()
 
     def close(self) -> None:
         """Release all subscribers for shutdown."""
         self._is_closed = True
         self._changed.set()
 
-    def dress(self, reading: Reading) -> Reading:
+    def with_events(self, reading: Reading) -> Reading:
         """Add unresolved GPU faults and event source statuses to a reading."""
         statuses = tuple(source.progress.status() for source in self._sources)
         return replace(
-            reading, sources=(*reading.sources, *statuses), troubles=self._book.troubles()
+            reading, sources=(*reading.sources, *statuses), troubles=self._tracker.troubles()
         )
 
     def tick(self, snapshot: Snapshot) -> None:
@@ -136,11 +136,11 @@ class EventWatch:
             self._inventory = inventory
             for gpu in inventory.gpus:
                 if gpu.pci_bus_id:
-                    self._book.name(short_address(gpu.pci_bus_id), gpu.uuid)
+                    self._tracker.name(short_address(gpu.pci_bus_id), gpu.uuid)
         for state in snapshot.gpus:
             joules = None if state.reading is None else state.reading.energy_joules_total
             if joules is not None:
-                self._book.read_energy(state.uuid, joules, now)
+                self._tracker.read_energy(state.uuid, joules, now)
         self._flights += self._recorder.tick(snapshot, now)
         if self._flights:
             self._urgent.set()
@@ -157,7 +157,7 @@ class EventWatch:
 
     def after(self, event_id: int) -> Sequence[HardwareEvent]:
         """Return the retained events after this ID, oldest first."""
-        return [event for event in self._book.events() if event.id > event_id]
+        return [event for event in self._tracker.events() if event.id > event_id]
 
     async def newer(self, event_id: int) -> Sequence[HardwareEvent]:
         """Wait for events after this ID; return an empty list on shutdown."""
@@ -174,7 +174,7 @@ class EventWatch:
         Raises:
             AmbiguousGpu: the UUID prefix `gpu` matches several GPUs.
         """
-        faults = self._book.troubles()
+        faults = self._tracker.troubles()
         present = () if self._inventory is None else self._inventory.gpus
         known = dict.fromkeys(
             [*(identity.uuid for identity in present), *(fault.gpu for fault in faults)]
@@ -186,7 +186,7 @@ class EventWatch:
 f"{', '.join(meant[:4])}{' ...' if len(meant) > 4 else ''}")  # fmt: skip
         resolved = [fault for fault in faults if fault.gpu in (exact or meant)]
         for fault in resolved:
-            self._book.settle(fault.gpu)
+            self._tracker.settle(fault.gpu)
             log.info("gpu_resolved", gpu=fault.gpu, detail=fault.line)
             self._deps.tell(f"GPU {fault.gpu} fault cleared by an operator: {fault.line}")
         if resolved:
@@ -202,7 +202,7 @@ f"{', '.join(meant[:4])}{' ...' if len(meant) > 4 else ''}")  # fmt: skip
     def _take(self, findings: list[Finding]) -> None:
         now = self._deps.clocks.unix_seconds()
         booted_at = self._deps.clocks.booted_at()
-        for event in self._book.take(findings, now, booted_at=booted_at):
+        for event in self._tracker.take(findings, now, booted_at=booted_at):
             if event.at_unix_seconds >= booted_at:  # skip events of earlier boots
                 self._announce(event, now)
         if any(
@@ -237,35 +237,35 @@ f"{', '.join(meant[:4])}{' ...' if len(meant) > 4 else ''}")  # fmt: skip
         try:
             memory = load_event_state(self._folder)
         except NewerEventState as error:
-            self._say(f"{self._folder}: event state is from a newer esnode version ({error}); new "
+            self._warn(f"{self._folder}: event state is from a newer esnode version ({error}); new "
 "events will not be persisted")  # fmt: skip
             self._folder = None
             return
         except InvalidEventState as error:
-            self._say(f"{self._folder}: event state is corrupt ({error}); moved aside")
+            self._warn(f"{self._folder}: event state is corrupt ({error}); moved aside")
             set_aside(self._folder)
         except OSError as error:
-            self._say(f"{self._folder}: {error.strerror}")
+            self._warn(f"{self._folder}: {error.strerror}")
         if memory == StoredEventState():
             newest = flight_files.newest_id(self._folder) if self._folder.is_dir() else 0
             memory = StoredEventState(book=EventTrackerState(next_id=newest + 1))
-        self._kept = self._served = memory
-        self._book = EventTracker(memory.book)
+        self._persisted = self._served = memory
+        self._tracker = EventTracker(memory.book)
         if memory.boot_id != self._boot_id:
-            self._book.settle_all()
+            self._tracker.settle_all()
         self._log.position = memory.position
         self._log.gaps_total = memory.gaps_total
         self._log.lost_messages_total = memory.lost_messages_total
 
-    async def _keep_for_ever(self) -> None:
+    async def _persist_loop(self) -> None:
         while True:
             with trio.move_on_after(PERSIST_INTERVAL_SECONDS):
                 await self._urgent.wait()
             self._urgent = trio.Event()
-            await self._keep()
+            await self._persist()
             await trio.sleep(PERSIST_PAUSE_SECONDS)
 
-    async def _keep(self) -> None:
+    async def _persist(self) -> None:
         """Persist any changes, then export them."""
         flights, self._flights = self._flights[-FLIGHTS_AT_ONCE:], []
         memory = StoredEventState(
@@ -273,9 +273,9 @@ f"{', '.join(meant[:4])}{' ...' if len(meant) > 4 else ''}")  # fmt: skip
             position=self._log.position,
             gaps_total=self._log.gaps_total,
             lost_messages_total=self._log.lost_messages_total,
-            book=self._book.keep(),
+            book=self._tracker.keep(),
         )
-        if self._folder is not None and (flights or memory != self._kept):
+        if self._folder is not None and (flights or memory != self._persisted):
             await trio.to_thread.run_sync(self._write, self._folder, memory, flights)
         self._served = memory
 
@@ -286,17 +286,17 @@ f"{', '.join(meant[:4])}{' ...' if len(meant) > 4 else ''}")  # fmt: skip
         self._boot_id = self._deps.read_boot_id()  # a simulated machine can reboot
         try:
             save_event_state(folder, replace(memory, boot_id=self._boot_id))
-            self._kept = memory
+            self._persisted = memory
             while flights:
                 flight_files.save_recording(folder, flights[0])
                 flights.pop(0)
         except (CredentialsError, OSError) as error:
-            if not self.trouble:
-                self._say(f"cannot persist events: {error}")
-            self.trouble = str(error)
+            if not self.error:
+                self._warn(f"cannot persist events: {error}")
+            self.error = str(error)
             self._flights = [*flights, *self._flights]  # retry with the next write
         else:
-            self.trouble = ""
+            self.error = ""
 
-    def _say(self, line: str) -> None:
+    def _warn(self, line: str) -> None:
         log.warning("events_memory", detail=line)

@@ -100,11 +100,11 @@ class EventTracker:
         kept = kept or EventTrackerState()
         self._next_id = kept.next_id
         self._events = {event.id: event for event in kept.events}
-        self._tally = EventCounters(kept.counts)
-        self._troubles = {fault.device: fault for fault in kept.troubles}
+        self._counters = EventCounters(kept.counts)
+        self._faults = {fault.device: fault for fault in kept.troubles}
         self._names = dict(kept.names)
-        self._matcher = EventDeduplicator()
-        self._matcher.begin(kept.occurrences)
+        self._deduplicator = EventDeduplicator()
+        self._deduplicator.begin(kept.occurrences)
         self._energies: dict[str, float] = {}
         self._booted_at = 0.0
         self._latest = {(event.device, event.kind, event.code): event.id for event in kept.events}
@@ -125,7 +125,7 @@ class EventTracker:
                     self.name(address, uuid)
                 case DriverLoaded(at_unix_seconds=at):
                     self._settle_before(at)
-        self._matcher.forget(now)
+        self._deduplicator.forget(now)
         return tuple(self._events.get(event.id, event) for event in new_events)
 
     def name(self, address: str, uuid: str) -> None:
@@ -133,22 +133,22 @@ class EventTracker:
         if self._names.get(address) == uuid or len(self._names) >= NAMES_MAX:
             return
         self._names[address] = uuid
-        self._matcher.rename(address, uuid)
-        self._tally.rename(address, uuid)
+        self._deduplicator.rename(address, uuid)
+        self._counters.rename(address, uuid)
         for event in [event for event in self._events.values() if event.device == address]:
             self._events[event.id] = replace(event, device=uuid)
             self._latest[uuid, event.kind, event.code] = event.id
-        if address in self._troubles:
-            self._troubles[uuid] = replace(self._troubles.pop(address), device=uuid)
+        if address in self._faults:
+            self._faults[uuid] = replace(self._faults.pop(address), device=uuid)
 
     def settle(self, device: str) -> None:
         """Clear a GPU's fault."""
-        self._troubles.pop(device, None)
+        self._faults.pop(device, None)
 
     def read_energy(self, device: str, energy_joules: float, now: float) -> None:
         """Record a GPU's energy counter, and clear its fault if the counter was reset."""
         self._energies[device] = energy_joules
-        fault = self._troubles.get(device)
+        fault = self._faults.get(device)
         if fault is None:
             return
         least = fault.energy_joules
@@ -157,11 +157,11 @@ class EventTracker:
         if energy_joules < least:
             self.settle(device)
         elif fault.energy_joules is None:
-            self._troubles[device] = replace(fault, energy_joules=energy_joules)
+            self._faults[device] = replace(fault, energy_joules=energy_joules)
 
     def settle_all(self) -> None:
         """Clear all faults after a reboot."""
-        self._troubles.clear()
+        self._faults.clear()
 
     def events(self) -> tuple[HardwareEvent, ...]:
         """Return the retained events, oldest first."""
@@ -169,13 +169,13 @@ class EventTracker:
 
     def counts(self) -> tuple[EventCount, ...]:
         """Return the event counters."""
-        return self._tally.counts()
+        return self._counters.counts()
 
     def troubles(self) -> tuple[GpuFault, ...]:
         """Return the unresolved GPU faults."""
         return tuple(
             GpuFault(gpu=fault.device, line=fault.line, is_lost=fault.remedy in _REBOOT_REMEDIES)
-            for fault in self._troubles.values()
+            for fault in self._faults.values()
         )
 
     def keep(self) -> EventTrackerState:
@@ -184,24 +184,24 @@ class EventTracker:
             next_id=self._next_id,
             events=self.events(),
             counts=self.counts(),
-            troubles=tuple(self._troubles.values()),
+            troubles=tuple(self._faults.values()),
             names=tuple(self._names.items()),
-            occurrences=tuple(self._matcher.kept()),
+            occurrences=tuple(self._deduplicator.kept()),
         )
 
     def _report(self, report: EventReport) -> HardwareEvent | None:
         device = self._names.get(report.device, report.device)
         subject = (device, report.kind, report.code)
-        known = self._matcher.find(report, subject)
+        known = self._deduplicator.find(report, subject)
         event_id = self._echoed(device, subject) if known is None and report.is_echo else 0
         if known is not None or event_id:
             self._confirm(known.event_id if known else event_id, report)
             return None
-        self._tally.add(subject, report.at_unix_seconds)
+        self._counters.add(subject, report.at_unix_seconds)
         if report.kind in QUIET_KINDS:
             return None
         event, is_new = self._list(device, report)
-        self._matcher.add(
+        self._deduplicator.add(
             Occurrence(
                 subject=subject,
                 at_unix_seconds=report.at_unix_seconds,
@@ -209,12 +209,12 @@ class EventTracker:
                 event_id=event.id,
             )
         )
-        self._judge(event)
+        self._update_faults(event)
         return event if is_new else None
 
     def _echoed(self, device: str, subject: Subject) -> int:
         """Return the ID of the event that an echo repeats during an open fault, or 0."""
-        fault, last = self._troubles.get(device), self._latest.get(subject, 0)
+        fault, last = self._faults.get(device), self._latest.get(subject, 0)
         return last if fault is not None and last >= fault.event_id else 0
 
     def _list(self, device: str, report: EventReport) -> tuple[HardwareEvent, bool]:
@@ -267,21 +267,21 @@ class EventTracker:
             address=event.address or (report.device if ":" in report.device else ""),
         )
         if not event.text and report.text:
-            self._judge(self._events[event.id])
+            self._update_faults(self._events[event.id])
 
-    def _judge(self, event: HardwareEvent) -> None:
+    def _update_faults(self, event: HardwareEvent) -> None:
         if not event.device or event.last_at_unix_seconds < self._booted_at:
             return
         if recovery_action(EventSignature(kind=event.kind, code=event.code, text=event.text)) == 0:
             self.settle(event.device)
             return
         meaning = event.meaning
-        before = self._troubles.get(event.device)
+        before = self._faults.get(event.device)
         if meaning.remedy not in FAULT_REMEDIES or (before and before.remedy in _REBOOT_REMEDIES):
             return
-        if before is None and len(self._troubles) >= FAULTS_MAX:
+        if before is None and len(self._faults) >= FAULTS_MAX:
             return
-        self._troubles[event.device] = GpuFaultRecord(
+        self._faults[event.device] = GpuFaultRecord(
             device=event.device,
             event_id=event.id,
             at_unix_seconds=event.last_at_unix_seconds,
@@ -291,7 +291,7 @@ class EventTracker:
         )
 
     def _settle_before(self, at_unix_seconds: float) -> None:
-        for fault in list(self._troubles.values()):
+        for fault in list(self._faults.values()):
             probed_seconds = PROBE_SECONDS if fault.remedy in _REBOOT_REMEDIES else 0.0
             if fault.at_unix_seconds <= at_unix_seconds - probed_seconds:
                 self.settle(fault.device)

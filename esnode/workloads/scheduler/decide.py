@@ -163,7 +163,7 @@ def _backfilled(request: ResourceRequest, state: _Pass) -> Placed | None:
 def _waiting_for_preemption(request: ResourceRequest, state: _Pass) -> Waiting | None:
     """Wait for preemptions in progress instead of starting more."""
     for reservations in state.rooms.rooms:
-        being_preempted = reservations.yielding
+        being_preempted = reservations.being_preempted
         if being_preempted and state.rooms.claim(request, reservations, reservations.future):
             name = reservations.plain.shown
             line = (

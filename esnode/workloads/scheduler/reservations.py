@@ -37,7 +37,7 @@ class NodeReservations:
     """Filter results for `kept`, by shape number; cleared on every change."""
 
     @property
-    def yielding(self) -> tuple[str, ...]:
+    def being_preempted(self) -> tuple[str, ...]:
         """Jobs that are already being stopped or throttled."""
         return tuple(job.job for job in self.plain.running if job.is_stopping or job.is_pressed)
 

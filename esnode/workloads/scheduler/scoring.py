@@ -192,7 +192,7 @@ def _work_and_watts(
     added = 0.0
     for gpu in gpus:
         peak, highest = peak_work(gpu.model, request.load), gpu.highest_watts
-        demand_watts = _wanted_watts(request, gpu)
+        demand_watts = _demand_watts(request, gpu)
         if peak is None or not highest or demand_watts is None:
             return None, None
         limit = fit.minimum_watts[gpu.uuid] + extra
@@ -226,7 +226,7 @@ def _extra_watts(machine: NodeCapacity, gpu_count: int, free_watts: float | None
     return each * machine.power.supply_efficiency_ratio
 
 
-def _wanted_watts(request: ResourceRequest, gpu: GpuCapacity) -> float | None:
+def _demand_watts(request: ResourceRequest, gpu: GpuCapacity) -> float | None:
     """Estimate the job's uncapped draw on a GPU."""
     highest = gpu.highest_watts
     knee = None if highest is None else (request.curve or CURVES[request.load]).knee_ratio * highest

@@ -59,12 +59,12 @@ class JobSupervisor:
         self.status: int | None = None
         self.pipe = -1
         """The job's stdout and stderr."""
-        self.told = -1
+        self.exec_error_fd = -1
         """Pipe that closes on a successful exec, or carries the start error."""
         self.stop_signal = signal.Signals["SIG" + launch["stop"]["signal"]]
         self.grace_seconds = float(launch["stop"]["grace_seconds"])
         self.restart = dict(launch["restart"])
-        self.asked = ""
+        self.stop_reason = ""
         self.start_error = ""
         self.kill_at: float | None = None
         self.restart_at: float | None = None
@@ -72,7 +72,7 @@ class JobSupervisor:
         self.restarts = 0
         self.failures = 0
         self.fence_at = 0.0
-        self.keep_at: float | None = None
+        self.persist_at: float | None = None
         """When to retry a failed state write."""
         self.kept_at = 0.0
         self.state: dict[str, Any] = {
@@ -109,14 +109,14 @@ class JobSupervisor:
             signal.signal(ignored, signal.SIG_IGN)
         signal.pthread_sigmask(signal.SIG_SETMASK, ())
         self.begin()
-        while not (self.state["phase"] == "ended" and self.keep_at is None):
-            streams = [fd for fd in (wake_read, self.told, self.pipe) if fd >= 0]
+        while not (self.state["phase"] == "ended" and self.persist_at is None):
+            streams = [fd for fd in (wake_read, self.exec_error_fd, self.pipe) if fd >= 0]
             ready, _, _ = select.select(streams, [], [], self.wait_seconds())
             if wake_read in ready:
                 for number in os.read(wake_read, 4096):
-                    self.hear(number)
-            if self.told in ready:
-                self.begun()
+                    self.handle_signal(number)
+            if self.exec_error_fd in ready:
+                self.started()
             if self.pipe in ready:
                 self.read_output()
             self.reap()
@@ -124,10 +124,10 @@ class JobSupervisor:
 
     def wait_seconds(self) -> float:
         """Return the time until the next timer."""
-        due = [self.fence_at, self.kill_at, self.restart_at, self.keep_at]
+        due = [self.fence_at, self.kill_at, self.restart_at, self.persist_at]
         return max(0.0, min(at for at in due if at is not None) - monotonic_seconds())
 
-    def hear(self, number: int) -> None:
+    def handle_signal(self, number: int) -> None:
         """Handle a signal sent to the supervisor."""
         if number == signal.SIGTERM:
             self.end("stopped")
@@ -145,27 +145,27 @@ class JobSupervisor:
                 self.end("fenced")
             is_old = now - self.kept_at >= KEEP_OUTPUT_SECONDS
             if is_old and self.state["output_bytes_total"] != self.output.written_total:
-                self.keep()
+                self.persist()
         if self.kill_at is not None and now >= self.kill_at:
             self.kill()
         if self.restart_at is not None and now >= self.restart_at:
             self.restart_at = None
             self.restarts += 1
             if read_fence() > self.epoch:
-                self.asked = "fenced"
+                self.stop_reason = "fenced"
                 self.over(None)
             else:
                 self.begin()
-        if self.keep_at is not None and now >= self.keep_at:
-            self.keep()
+        if self.persist_at is not None and now >= self.persist_at:
+            self.persist()
 
     def begin(self) -> None:
         """Start the job's main process."""
-        self.status, self.asked, self.kill_at = None, "", None
+        self.status, self.stop_reason, self.kill_at = None, "", None
         try:
             pid = self.fork()
         except OSError as error:
-            self.asked, self.start_error = "refused", str(error.strerror)
+            self.stop_reason, self.start_error = "refused", str(error.strerror)
             self.over(None)
             return
         self.main_pid, self.began = pid, monotonic_seconds()
@@ -175,11 +175,11 @@ class JobSupervisor:
             started_at=unix_seconds(),
             restarts=self.restarts,
         )
-        self.keep()
+        self.persist()
 
     def fork(self) -> int:
         """The child's pid; in the child this does not return."""
-        self.told, error_write_fd = os.pipe2(os.O_CLOEXEC)
+        self.exec_error_fd, error_write_fd = os.pipe2(os.O_CLOEXEC)
         self.pipe, written = os.pipe2(os.O_CLOEXEC | os.O_NONBLOCK)
         os.set_blocking(written, True)
         # Block signals until the child resets its handlers, or they would reach our wakeup pipe.
@@ -194,33 +194,33 @@ class JobSupervisor:
             os.close(error_write_fd)
         return pid
 
-    def begun(self) -> None:
+    def started(self) -> None:
         """Handle the result of the child's exec."""
-        error = os.read(self.told, 4096).decode(errors="replace")
-        os.close(self.told)
-        self.told = -1
+        error = os.read(self.exec_error_fd, 4096).decode(errors="replace")
+        os.close(self.exec_error_fd)
+        self.exec_error_fd = -1
         if error:
-            self.asked, self.start_error = "refused", error
+            self.stop_reason, self.start_error = "refused", error
         elif self.state["phase"] == "starting":
             self.state["phase"] = "running"
-            self.keep()
+            self.persist()
 
     def end(self, how: str) -> None:
         """Stop the job gracefully if `how` is "stopped"; otherwise kill it."""
-        if self.state["phase"] == "ended" or self.asked in ("killed", "fenced"):
+        if self.state["phase"] == "ended" or self.stop_reason in ("killed", "fenced"):
             return
         if self.state["phase"] == "waiting":
             self.restart_at = None
-            self.asked = how
+            self.stop_reason = how
             self.over(None)
             return
-        is_first = not self.asked
-        self.asked = how
+        is_first = not self.stop_reason
+        self.stop_reason = how
         if how != "stopped":
             self.kill_at = monotonic_seconds()
         elif is_first:
             self.state["phase"] = "stopping"
-            self.keep()
+            self.persist()
             self.ask_all()
 
     def near(self) -> ProcessSet:
@@ -254,8 +254,8 @@ class JobSupervisor:
 
     def kill(self) -> None:
         """Kill all processes and schedule a repeat."""
-        if self.asked == "stopped":
-            self.asked = "killed"
+        if self.stop_reason == "stopped":
+            self.stop_reason = "killed"
         kill_everyone(self.cgroup, self.everyone)
         self.kill_at = monotonic_seconds() + KILL_AGAIN_SECONDS
 
@@ -275,8 +275,8 @@ class JobSupervisor:
     def main_ended(self, status: int) -> None:
         """Record the main process's exit and stop the remaining processes."""
         self.status = status
-        if not self.asked:
-            self.asked = "exited"
+        if not self.stop_reason:
+            self.stop_reason = "exited"
         if self.kill_at is None:
             self.ask_all()
 
@@ -284,12 +284,12 @@ class JobSupervisor:
         """Finish or restart once no children and no other job processes remain."""
         if self.status is None or self.everyone():
             return  # remaining processes are killed after the grace period
-        if self.told >= 0:
-            self.begun()
+        if self.exec_error_fd >= 0:
+            self.started()
         self.read_output(is_last=True)
         status, self.kill_at = self.status, None
         code = os.waitstatus_to_exitcode(status)
-        if self.asked == "exited" and self.wants_restart(code):
+        if self.stop_reason == "exited" and self.wants_restart(code):
             self.wait_for_restart(code)
             return
         if self.state["phase"] != "ended":
@@ -311,7 +311,7 @@ class JobSupervisor:
         self.restart_at = monotonic_seconds() + min(pause, longest)
         self.status = None
         self.state.update(phase="waiting", main=None, exit=self.exit_of(code))
-        self.keep()
+        self.persist()
 
     def over(self, code: int | None) -> None:
         """Record that the job has ended and no process remains."""
@@ -322,17 +322,17 @@ class JobSupervisor:
             exit=self.exit_of(code),
             is_proved_empty=True,
         )
-        self.keep()
+        self.persist()
 
     def exit_of(self, code: int | None) -> dict[str, Any]:
         """Return the exit status for the state file."""
-        if self.asked == "refused":  # older agents read the prefix of the reason
+        if self.stop_reason == "refused":  # older agents read the prefix of the reason
             reason = f"cannot start: {self.start_error}"
             return {"code": None, "signal": None, "reason": reason, "start_error": self.start_error}
         return {
             "code": code if code is not None and code >= 0 else None,
             "signal": -code if code is not None and code < 0 else None,
-            "reason": self.asked or "exited",
+            "reason": self.stop_reason or "exited",
         }
 
     def read_output(self, *, is_last: bool = False) -> None:
@@ -352,13 +352,13 @@ class JobSupervisor:
             os.close(self.pipe)
             self.pipe = -1
 
-    def keep(self) -> None:
+    def persist(self) -> None:
         """Persist the state, retrying every second on failure."""
         self.state["output_bytes_total"] = self.output.written_total
         self.state["output_lost_bytes_total"] = self.output.lost_total
-        self.state["trouble"] = self.output.trouble
+        self.state["trouble"] = self.output.error
         data = json.dumps(self.state).encode()
-        self.keep_at, self.kept_at = None, monotonic_seconds()
+        self.persist_at, self.kept_at = None, monotonic_seconds()
         try:
             file = os.open(".state.new", _STATE_FLAGS, 0o600)
             try:
@@ -372,7 +372,7 @@ class JobSupervisor:
                 _sync_folder()
         except OSError:
             if os.stat(".").st_nlink:  # no retry if the job directory was deleted
-                self.keep_at = self.kept_at + RETRY_SECONDS
+                self.persist_at = self.kept_at + RETRY_SECONDS
 
 
 def _sync_folder() -> None:

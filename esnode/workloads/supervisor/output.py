@@ -13,7 +13,7 @@ class RotatingLog:
         self.owner = (launch["uid"], launch["gid"])
         self.written_total = 0
         self.lost_total = 0
-        self.trouble = ""
+        self.error = ""
         """The last write error."""
         self.file = -1
         self.size = 0
@@ -28,7 +28,7 @@ class RotatingLog:
                 count = os.write(self.file, view[: max(1, self.size_max - self.size)])
             except OSError as error:
                 self.lost_total += len(view)
-                self.trouble = f"output was lost: {error.strerror}"
+                self.error = f"output was lost: {error.strerror}"
                 return
             self.size += count
             self.written_total += count

@@ -47,7 +47,7 @@ def test_console_operates_a_running_cluster(tmp_path_factory):
         other = next(node["id"] for node in demo.settled()["nodes"] if node["name"] == "n2")
         with pytest.raises(AgentForbids):
             request_document(
-                first.door, f"/v1/control/nodes/{other}?path=/v1/jobs/a/logs", schema=""
+                first.endpoint, f"/v1/control/nodes/{other}?path=/v1/jobs/a/logs", schema=""
             )
         DemoRacks(demo, None).found(print)
         spec = {"name": "talker", "command": [sys.executable, "-c", PROGRAM]}

@@ -236,7 +236,7 @@ async def test_revoked_key_is_rejected_by_all_nodes(tmp_path: Path) -> None:
             nodes.cluster.introduce_operator(),
             nodes.cluster.say(NodeRevoked(node_id=bad.node_id, note="stolen")),
         ):
-            assert target.hear_operator(record) is None
+            assert target.submit_operator_record(record) is None
         await until(lambda: all(sees(one)["n3"] == "removed" for one in nodes.hosts[:3]))
         with Thief(nodes.machines[3].keys) as thief:
             checks = target.view().gossip.checks_total
@@ -342,7 +342,7 @@ async def test_forged_operator_records_are_rate_limited_and_not_persisted(
     async with ring(tmp_path, 3) as nodes:
         target, machine = nodes.hosts[0], nodes.machines[0]
         real = nodes.cluster.introduce_operator()
-        assert target.hear_operator(real) is None
+        assert target.submit_operator_record(real) is None
         log = machine.folder / OPERATOR_LOG
         await until(lambda: log.exists() and log.stat().st_size > 0)
         size, chance = log.stat().st_size, random.Random(5)

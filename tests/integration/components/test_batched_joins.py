@@ -99,8 +99,8 @@ async def test_node_revoked_while_waiting_receives_only_the_revocation(tmp_path:
             await until(lambda: founder.stream_server.connections_total["met"] == 2)
             introduced = cluster.introduce_operator()
             revoked = cluster.say(NodeRevoked(node_id=victim.keys.identity.node_id))
-            assert founder.hear_operator(introduced) is None
-            assert founder.hear_operator(revoked) is None
+            assert founder.submit_operator_record(introduced) is None
+            assert founder.submit_operator_record(revoked) is None
             assert not answers
 
     assert all(isinstance(one, SignedRecord) for one in answers)
@@ -120,7 +120,7 @@ async def test_node_revoked_at_admission_receives_only_the_revocation(tmp_path: 
             papers = effect.papers if isinstance(effect, PersistRecords) else ()
             admissions = (one.record for one in papers if isinstance(one, SignedAdmission))
             if any(one.node_id == victim_id for one in admissions):
-                assert [founder.hear_operator(one) for one in said] == [None, None]
+                assert [founder.submit_operator_record(one) for one in said] == [None, None]
 
     first.heard = Operator()
     async with first.running(clock=slowly) as founder:

@@ -62,7 +62,7 @@ async def test_an_agent_leaves_stays_away_and_comes_back(tmp_path: Path) -> None
 
         assert await second.leave() == 1
 
-        await until(lambda: "left" in second.trouble)
+        await until(lambda: "left" in second.error)
         with pytest.raises(NotInCluster, match="join"):
             second.running()
         again, is_in = await second.rejoin()
@@ -93,7 +93,7 @@ async def test_renewal_keeps_the_key_and_peers_get_the_new_certificate(
         keys, _ = await second.join(token_of(cluster, first.running().address), "n2")
 
         await trio.sleep(1.1)  # certificates are dated to the second
-        renewed, is_in = await second.renewing.by_token(token_of(cluster, first.running().address))
+        renewed, is_in = await second.renewer.by_token(token_of(cluster, first.running().address))
 
         assert is_in
         assert renewed.identity.node_id == keys.identity.node_id
@@ -115,7 +115,7 @@ async def test_delegated_issuer_renews_others_but_admits_none(
         await first.join(token_of(cluster, may_found=True), "n1")
         keys, _ = await second.join(token_of(cluster, first.running().address), "n2")
         with pytest.raises(PeerFault, match="not a certificate issuer"):
-            await second.renewing.by_member()
+            await second.renewer.by_member()
 
         await trio.sleep(1.1)  # certificates are dated to the second
         issuer = delegate_issuer(
@@ -125,15 +125,15 @@ async def test_delegated_issuer_renews_others_but_admits_none(
             random_bytes=secrets.token_bytes,
         )
         with pytest.raises(PeerFault, match="issuer make"):
-            await first.renewing.install("junk")
-        await first.renewing.install(serialize_issuer(issuer).decode())
-        renewed, is_in = await second.renewing.by_member()
+            await first.renewer.install("junk")
+        await first.renewer.install(serialize_issuer(issuer).decode())
+        renewed, is_in = await second.renewer.by_member()
 
         assert is_in
         assert renewed.identity.node_id == keys.identity.node_id
         assert renewed.identity.rights.kind is CertificateKind.ISSUER
         with pytest.raises(PeerFault, match="would not extend the certificate"):
-            await second.renewing.by_member()
+            await second.renewer.by_member()
 
 
 async def test_a_node_that_was_renewed_is_removed_with_its_older_certificates(
@@ -144,7 +144,7 @@ async def test_a_node_that_was_renewed_is_removed_with_its_older_certificates(
         await first.join(token_of(cluster, may_found=True), "n1")
         keys, _ = await second.join(token_of(cluster, first.running().address), "n2")
         await trio.sleep(1.1)  # certificates are dated to the second
-        renewed, _ = await second.renewing.by_token(token_of(cluster, first.running().address))
+        renewed, _ = await second.renewer.by_token(token_of(cluster, first.running().address))
         node_id = keys.identity.node_id
 
         def serial_at_first() -> int | None:
@@ -153,9 +153,9 @@ async def test_a_node_that_was_renewed_is_removed_with_its_older_certificates(
 
         await until(lambda: serial_at_first() == renewed.identity.serial)
         said = cluster.introduce_operator()
-        await first.hear_operator(said.payload, said.signature)
+        await first.submit_operator_record(said.payload, said.signature)
         said = cluster.say(NodeRemoved(node_id=node_id, serial=renewed.identity.serial))
-        await first.hear_operator(said.payload, said.signature)
+        await first.submit_operator_record(said.payload, said.signature)
 
         assert serial_at_first() is None
         await until(lambda: second.trouble_code == "withdrawn")
@@ -174,12 +174,12 @@ async def test_expired_issuer_reports_it_and_keeps_running(
     async with agent(tmp_path / "a") as first, agent(tmp_path / "b") as second:
         await first.join(token_of(cluster, may_found=True), "n1")
         await second.join(token_of(cluster, first.running().address), "n2")
-        await first.renewing.install(serialize_issuer(issuer).decode())
+        await first.renewer.install(serialize_issuer(issuer).decode())
         end = issuer.rights.window.end_unix_seconds
         monkeypatch.setattr("esnode.federation.renewal.unix_seconds", lambda: end + 1.0)
 
         with pytest.raises(PeerFault, match="has expired"):
-            await second.renewing.by_member()
+            await second.renewer.by_member()
 
         assert first.running().view().gossip.members
 
@@ -200,9 +200,9 @@ async def test_revoked_agent_reports_it_and_rejoins_only_with_a_new_key(
         await first.join(token_of(cluster, may_found=True), "n1")
         keys, _ = await second.join(token_of(cluster, first.running().address), "n2")
         record = cluster.introduce_operator()
-        await first.hear_operator(record.payload, record.signature)
+        await first.submit_operator_record(record.payload, record.signature)
         record = cluster.say(NodeRevoked(node_id=keys.identity.node_id))
-        await first.hear_operator(record.payload, record.signature)
+        await first.submit_operator_record(record.payload, record.signature)
 
         await until(lambda: second.trouble_code == "withdrawn")
 
@@ -235,7 +235,7 @@ async def test_port_in_use_is_reported_and_bound_once_free(
     async with agent(tmp_path / "a", port=taken.getsockname()[1]) as peering:
         _, is_in = await peering.join(token_of(cluster, may_found=True), "n1")
         assert not is_in
-        assert "in use" in peering.trouble
+        assert "in use" in peering.error
         assert peering.trouble_code == "cluster-unavailable"
 
         taken.close()
@@ -255,12 +255,12 @@ async def test_invalid_or_foreign_token_changes_nothing(tmp_path: Path) -> None:
         with pytest.raises(PeerFault, match="already"):
             await peering.join(token_of(theirs, may_found=True), "n1")
         with pytest.raises(PeerFault, match="cluster"):
-            await peering.renewing.by_token(token_of(theirs))
+            await peering.renewer.by_token(token_of(theirs))
         with pytest.raises(PeerFault, match="already"):
             await peering.rejoin()
         forged = theirs.introduce_operator()
         with pytest.raises(PeerFault):
-            await peering.hear_operator(forged.payload, forged.signature)
+            await peering.submit_operator_record(forged.payload, forged.signature)
         assert peering.running().keys.identity.name == "n1"
 
 
@@ -272,7 +272,7 @@ async def test_broken_identity_is_reported_and_the_agent_continues(tmp_path: Pat
 
     async with agent(tmp_path / "a") as peering:
         await until(lambda: peering.trouble_code == "cluster-unavailable")
-        assert "node.crt" in peering.trouble
+        assert "node.crt" in peering.error
         with pytest.raises(NotInCluster):
             peering.running()
 
@@ -300,7 +300,7 @@ async def test_disk_failure_is_reported_and_the_agent_continues(tmp_path: Path) 
 
         assert not is_in
         assert first.trouble_code == "cluster-unavailable"
-        assert "roster.log" in first.trouble
+        assert "roster.log" in first.error
 
 
 async def test_peer_request_while_not_a_member_gives_one_line_error(
@@ -321,7 +321,7 @@ async def test_renewal_that_no_member_accepts_is_not_reported_as_done(tmp_path: 
         await first.join(token_of(cluster, may_found=True), "n1")
         await second.join(token_of(cluster, first.running().address), "n2")
 
-        _, is_in = await second.renewing.by_token(
+        _, is_in = await second.renewer.by_token(
             token_of(cluster, first.running().address, needs_approval=True)
         )
 
@@ -341,7 +341,7 @@ async def test_after_a_renewal_by_an_invite_that_is_used_up_the_old_certificate_
             others, _ = await third.join(token_of(cluster, first.running().address), "n3")
 
             with pytest.raises(PeerFault, match="this node keeps its previous certificate"):
-                await third.renewing.by_token(used)
+                await third.renewer.by_token(used)
 
             assert load_node(node_folder(tmp_path / "c")).identity == others.identity
             await until(lambda: third.host is not None and third.host.is_accepted)
@@ -360,5 +360,5 @@ async def test_leave_completes_after_the_client_disconnects(tmp_path: Path) -> N
                 await trio.lowlevel.checkpoint()
             nursery.cancel_scope.cancel()
 
-        await until(lambda: "has left" in second.trouble)
+        await until(lambda: "has left" in second.error)
         assert second.trouble_code == "no-cluster"

@@ -11,7 +11,7 @@ async def test_newer_thermal_state_is_preserved(tmp_path, mock_clock):
         await hall.run(10)
         hall.cool(hall.on(await hall.submit()), 0.1)
         await hall.run(120)
-        assert "needs a newer esnode" in agent.cooling.trouble
+        assert "needs a newer esnode" in agent.cooling.error
 
     assert path.read_text() == newer
     assert not path.with_name("heat.json.unreadable").exists()

@@ -24,7 +24,7 @@ def staying(node: NodeId, answer: Any = None) -> BlockedJobs:
 
     own = PeerNode(node_id=node, name="n", rack="r")
     neighbours: Any = SimpleNamespace(own=lambda: own, ask=ask)
-    work: Any = SimpleNamespace(book=JobTable([submitted()]))
+    work: Any = SimpleNamespace(job_table=JobTable([submitted()]))
     held = BlockedMigration(job=JOB, cause=MigrationCause.DRAIN, reason=STAY.reason)
     return BlockedJobs(work=work, held=lambda: (held,), neighbours=neighbours)
 

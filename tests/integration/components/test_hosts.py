@@ -203,9 +203,9 @@ async def test_revocation_reaches_all_nodes_including_its_target(
         await until(lambda: all(len(sees(one)) == 3 for one in (founder, *hosts)))
         victim = hosts[0]
 
-        assert founder.hear_operator(cluster.introduce_operator()) is None
+        assert founder.submit_operator_record(cluster.introduce_operator()) is None
         revoked = NodeRevoked(node_id=victim.keys.identity.node_id, note="stolen")
-        assert founder.hear_operator(cluster.say(revoked)) is None
+        assert founder.submit_operator_record(cluster.say(revoked)) is None
 
         others = (founder, *hosts[1:])
         await until(lambda: all(sees(one).get("n2") == "removed" for one in others))
@@ -225,8 +225,10 @@ async def test_record_too_large_for_a_datagram_spreads_by_stream(tmp_path: Path)
             hosts.append(await stack.enter_async_context(machine.running()))
         await until(lambda: all(len(sees(one)) == 4 for one in (founder, *hosts)))
 
-        founder.hear_operator(cluster.introduce_operator())
-        founder.hear_operator(cluster.say(OpaqueCommand(kind="rack-budget", body=b"w" * 8000)))
+        founder.submit_operator_record(cluster.introduce_operator())
+        founder.submit_operator_record(
+            cluster.say(OpaqueCommand(kind="rack-budget", body=b"w" * 8000))
+        )
 
         await until(
             lambda: all(one.view().operator_records_count == 2 for one in hosts), seconds=15
@@ -288,8 +290,8 @@ async def test_revocation_lost_on_disk_is_refetched_from_a_member(tmp_path: Path
         revoked = NodeRevoked(node_id=NodeId(b"thief of 16 byte"), note="stolen")
         async with second.running() as mate:
             await until(lambda: sees(founder) == {"n2": "alive"})
-            founder.hear_operator(cluster.introduce_operator())
-            founder.hear_operator(cluster.say(revoked))
+            founder.submit_operator_record(cluster.introduce_operator())
+            founder.submit_operator_record(cluster.say(revoked))
             await until(lambda: revoked.node_id in mate.view().withdrawn)
             assert await mate.kept() is None
         path = second.folder / "operator.log"
@@ -297,7 +299,7 @@ async def test_revocation_lost_on_disk_is_refetched_from_a_member(tmp_path: Path
 
         async with second.running() as again:
             await until(lambda: revoked.node_id in again.view().withdrawn, seconds=4)
-            await until(lambda: not again.peer.comparing.has_lost_papers, seconds=4)
+            await until(lambda: not again.peer.sync_timer.has_lost_records, seconds=4)
 
             assert "operator.log" in again.losses[0]
             assert any(isinstance(one, Alarm) and "damaged" in one.line for one in second.heard)

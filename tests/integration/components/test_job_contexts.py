@@ -66,7 +66,7 @@ async def test_job_is_not_ended_until_its_gpu_contexts_close(tmp_path: Path, moc
         return f"GPU 0 still lists pid {PID}" if listed & set(pids) else ""
 
     async with hall.life() as life:
-        life.work.means.why_left_on_gpus = why_left
+        life.work.deps.why_left_on_gpus = why_left
         job = await hall.submit()
         gpus = life.work.find(job).gpus
         await life.work.stop(job, StopPurpose.CANCEL, by="alice", reason="enough")

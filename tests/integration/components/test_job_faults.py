@@ -52,7 +52,7 @@ async def working(folder: Path, placer: Any) -> AsyncIterator[WorkloadManager]:
     async with trio.open_nursery() as nursery:
         nursery.start_soon(work.run)
         with trio.fail_after(10):
-            await work.begun.wait()
+            await work.started.wait()
             yield work
         nursery.cancel_scope.cancel()
 
@@ -102,7 +102,7 @@ async def test_failed_migration_task_resumes_from_the_journal(
         await journal.add(record)
     woken: list[None] = []
     work: Any = SimpleNamespace(
-        book=journal.book, begun=trio.Event(), wake=lambda: woken.append(None), trouble=""
+        job_table=journal.table, started=trio.Event(), wake=lambda: woken.append(None), error=""
     )
     neighbours: Any = SimpleNamespace(name_of=lambda node: "n2")
     mover = OutboundManager(
@@ -113,13 +113,13 @@ async def test_failed_migration_task_resumes_from_the_journal(
         checkpoint_of=CheckpointProvider(),
         tell=lambda *_: None,
     )
-    work.begun.set()
+    work.started.set()
     async with trio.open_nursery() as nursery:
-        nursery.start_soon(mover.run, work.begun)
+        nursery.start_soon(mover.run, work.started)
         with trio.fail_after(10):
             await until(lambda: len(begun) == 2)
         nursery.cancel_scope.cancel()
 
     first, second = begun
     assert first.reserved.is_set()
-    assert (second.departure.plan.to, mover.trips) == (OTHER, {JOB: second})
+    assert (second.departure.plan.to, mover.migrations) == (OTHER, {JOB: second})

@@ -58,7 +58,7 @@ async def test_silent_node_times_out_and_is_named(autojump_clock: MockClock) -> 
     members = Members(gone, silent, fine, silent=(silent,))
     began = trio.current_time()
 
-    found = await listing(JOB, members).look(is_all=False)
+    found = await listing(JOB, members).list_jobs(is_all=False)
 
     assert trio.current_time() - began == pytest.approx(NODE_SECONDS)
     assert [(where, one.job) for where, one in found.jobs] == [
@@ -78,7 +78,7 @@ async def test_many_silent_nodes_cost_one_timeout(autojump_clock: MockClock) -> 
     members = Members(*others, silent=others)
     began = trio.current_time()
 
-    found = await listing(JOB, members).look(is_all=False)
+    found = await listing(JOB, members).list_jobs(is_all=False)
 
     assert trio.current_time() - began == pytest.approx(ALL_SECONDS)
     assert members.asked_at_once == AT_ONCE
@@ -89,10 +89,10 @@ async def test_repeated_listing_is_served_from_cache(autojump_clock: MockClock) 
     members = Members(node(1))
     here = listing(JOB, members)
 
-    first = await here.look(is_all=False)
-    again = await here.look(is_all=False)
+    first = await here.list_jobs(is_all=False)
+    again = await here.list_jobs(is_all=False)
     await trio.sleep(1.5)
-    await here.look(is_all=False)
+    await here.list_jobs(is_all=False)
 
     assert again is first
     assert members.asked_count == 2
@@ -102,4 +102,4 @@ async def test_listing_outside_a_cluster_gives_an_error() -> None:
     neighbours: Any = SimpleNamespace(own=lambda: None, why_not_now=lambda: "in no cluster")
 
     with pytest.raises(PeerRequestFailed, match="in no cluster"):
-        await listing(JOB, neighbours).look(is_all=False)
+        await listing(JOB, neighbours).list_jobs(is_all=False)

@@ -30,7 +30,7 @@ class Member:
             for job in reclaimed
         }
         knows: Any = SimpleNamespace(decrees=lambda: WorkloadCommands(reclaimed=decrees))
-        work: Any = SimpleNamespace(book=JobTable())
+        work: Any = SimpleNamespace(job_table=JobTable())
         self._standing = OwnershipMonitor(
             work=work, neighbours=knows, unix_clock=lambda: 0.0, tell=lambda *_: None
         )
@@ -66,10 +66,10 @@ def begun(folder: Path, jobs: Sequence[JobId], member: Member) -> OwnershipMonit
     event = trio.Event()
     event.set()
     work: Any = SimpleNamespace(
-        begun=event,
-        book=JobTable(map(submitted, jobs)),
+        started=event,
+        job_table=JobTable(map(submitted, jobs)),
         wake=lambda: None,
-        means=SimpleNamespace(
+        deps=SimpleNamespace(
             read_boot_id=lambda: "this boot", journal=SimpleNamespace(folder=folder)
         ),
     )

@@ -48,18 +48,18 @@ async def test_cancel_during_start_write_stops_the_job(
     monkeypatch.setattr(trio.to_thread, "run_sync", write_after_the_request)
 
     async def cancel() -> None:
-        job = journal.book.get(JOB)
+        job = journal.table.get(JOB)
         assert job is not None
         assert job.phase is Phase.QUEUED  # as the order came
         requested.set()
-        await journal.add_made(lambda: [stop_record(journal.book.get(JOB) or job, ORDER, 3.0)])
+        await journal.add_made(lambda: [stop_record(journal.table.get(JOB) or job, ORDER, 3.0)])
 
     async with trio.open_nursery() as nursery:
         nursery.start_soon(journal.add, STARTING)
         await trio.testing.wait_all_tasks_blocked()
         nursery.start_soon(cancel)
 
-    job = journal.book.get(JOB)
+    job = journal.table.get(JOB)
     assert job is not None
     assert job.phase is Phase.STOPPING
 
@@ -68,7 +68,7 @@ async def test_nonrestartable_job_that_just_started_is_not_stopped_to_migrate(
     journal: JobJournal,
 ) -> None:
     await journal.add(STARTING)
-    job = journal.book.get(JOB)
+    job = journal.table.get(JOB)
     assert job is not None
 
     with pytest.raises(JobRefused, match="would lose its work"):
@@ -78,11 +78,11 @@ async def test_nonrestartable_job_that_just_started_is_not_stopped_to_migrate(
 async def test_a_start_of_a_job_that_was_cancelled_meanwhile_is_refused(
     journal: JobJournal,
 ) -> None:
-    job = journal.book.get(JOB)
+    job = journal.table.get(JOB)
     assert job is not None
     await journal.add_made(lambda: [stop_record(job, ORDER, 3.0)])
 
     with pytest.raises(InvalidJobTransition):
         await journal.add(STARTING)
     with pytest.raises(JobRefused, match="there is nothing to stop"):
-        stop_record(journal.book.get(JOB) or job, ORDER, 4.0)
+        stop_record(journal.table.get(JOB) or job, ORDER, 4.0)

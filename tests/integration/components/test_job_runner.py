@@ -122,7 +122,7 @@ async def test_job_cancelled_during_restore_is_not_started(
         await tender(journal, jobs, lay_out).run(GIVEN)
 
     assert jobs.starts == []
-    job = journal.book.get(JOB)
+    job = journal.table.get(JOB)
     assert job is not None
     assert job.result is Result.STOPPED
 
@@ -146,11 +146,11 @@ async def test_cancel_on_a_full_disk_stops_the_job_and_is_persisted_later(
         with trio.fail_after(10):
             await until(lambda: bool(jobs.running()))
             is_done = run.end_unkept(stop_asked(), "No space left on device")
-            told = run.trouble
-            await until(lambda: not jobs.running() and "exit is not persisted yet" in run.trouble)
+            told = run.error
+            await until(lambda: not jobs.running() and "exit is not persisted yet" in run.error)
             is_full = False
 
-    job = journal.book.get(JOB)
+    job = journal.table.get(JOB)
     assert job is not None
     assert is_done
     assert told == "the stop request is not persisted yet: No space left on device"
@@ -178,7 +178,7 @@ async def test_job_is_not_started_if_the_cap_was_lost_during_restore(
         await tender(journal, jobs, lay_out, gate).run(GIVEN)
 
     assert jobs.starts == []
-    job = journal.book.get(JOB)
+    job = journal.table.get(JOB)
     assert job is not None
     assert (job.phase, job.reason) == (Phase.QUEUED, "its power cap is not set")
 
@@ -190,7 +190,7 @@ async def test_start_prevented_by_agent_shutdown_leaves_the_job_queued(
     with trio.fail_after(10):
         await tender(journal, LocalProcesses(journal.folder)).run(None)
 
-    job = journal.book.get(JOB)
+    job = journal.table.get(JOB)
     assert job is not None
     assert (job.phase, job.reason) == (Phase.QUEUED, "the job had not started yet")
 
@@ -199,14 +199,14 @@ async def test_job_handed_to_its_supervisor_counts_as_possibly_started(
     journal: JobJournal, tmp_path: Path
 ) -> None:
     with bench(journal.folder, "none") as made:
-        job = journal.book.get(JOB)
+        job = journal.table.get(JOB)
         assert job is not None
         made.prepare(job)
         made.supervisor_command(job)  # written, and never called
         with trio.fail_after(10):
             await tender(journal, made.adapter).run(None)
 
-    job = journal.book.get(JOB)
+    job = journal.table.get(JOB)
     assert job is not None
     assert job.result is Result.INTERRUPTED
 
@@ -222,7 +222,7 @@ async def test_supervisor_start_timeout_is_retried_without_penalty(
     with bench(journal.folder, "none") as made, trio.fail_after(20):
         await tender(journal, made.adapter).run(GIVEN)
 
-    job = journal.book.get(JOB)
+    job = journal.table.get(JOB)
     assert job is not None
     assert job.phase is Phase.QUEUED
     assert "did not start within 0.2 s" in job.reason
@@ -262,7 +262,7 @@ async def test_exception_in_a_job_runner_ends_neither_agent_nor_runner(
             jobs.runs[JOB].end = "exited"
 
     assert len(jobs.starts) == 1
-    job = journal.book.get(JOB)
+    job = journal.table.get(JOB)
     assert job is not None
     assert job.phase is Phase.ENDED
 
@@ -289,7 +289,7 @@ async def test_a_fault_after_a_job_was_queued_again_does_not_end_it(
             one.wake()
 
     assert len(cleaned) == 2
-    job = journal.book.get(JOB)
+    job = journal.table.get(JOB)
     assert job is not None
     assert job.phase is Phase.QUEUED
 
@@ -305,7 +305,7 @@ async def test_a_job_is_not_forgotten_while_its_run_is_still_cleaned_up(
     async with trio.open_nursery() as nursery:
         nursery.start_soon(run_retention, journal, lambda: 2 * NOW, busy)
         await trio.sleep(0.1)
-        assert journal.book.get(JOB) is not None
+        assert journal.table.get(JOB) is not None
         del busy[JOB]
-        await until(lambda: journal.book.get(JOB) is None)
+        await until(lambda: journal.table.get(JOB) is None)
         nursery.cancel_scope.cancel()

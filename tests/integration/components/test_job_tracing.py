@@ -43,7 +43,7 @@ class Nodes:
 
 
 def standing(own: NodeId, books: Mapping[NodeId, JobTable]) -> OwnershipMonitor:
-    work: Any = SimpleNamespace(book=books[own])
+    work: Any = SimpleNamespace(job_table=books[own])
     nodes: Any = Nodes(own, books)
     return OwnershipMonitor(
         work=work, neighbours=nodes, unix_clock=lambda: NOW, tell=lambda *_: None

@@ -62,7 +62,7 @@ class Ears(list[Effect]):
     def append(self, effect: Effect) -> None:
         super().append(effect)
         if self.powering is not None:
-            self.powering.hear(effect)
+            self.powering.handle_effect(effect)
 
 
 @dataclass
@@ -148,7 +148,7 @@ class Node:
         while True:
             assert self.powering is not None
             self.powering.tick(self.snapshot())
-            state = self.powering.dress(NodeState(agent_version="0"))
+            state = self.powering.with_power_state(NodeState(agent_version="0"))
             if self.host is not None:
                 self.host.publish(encode_node_state(state), None)
             await trio.sleep(0.2)
@@ -206,10 +206,10 @@ class Rack:
     def sign(self, decree: PowerCommand) -> None:
         assert self.first.host is not None
         if not self.cluster.records:
-            assert self.first.host.hear_operator(self.cluster.introduce_operator()) is None
+            assert self.first.host.submit_operator_record(self.cluster.introduce_operator()) is None
         kind, body = encode_power_command(decree)
         record = self.cluster.say(OpaqueCommand(kind=kind, body=body))
-        assert self.first.host.hear_operator(record) is None
+        assert self.first.host.submit_operator_record(record) is None
 
     def genesis(self, shared_watts: int, *nodes: Node) -> GenesisCommand:
         slots = tuple(
@@ -238,7 +238,7 @@ async def test_no_limit_is_written_without_a_budget(rack: Rack) -> None:
         await trio.sleep(0.5)
 
         assert node.powering is not None
-        assert node.powering.means.gate.is_open
+        assert node.powering.deps.gate.is_open
         assert node.device.requested_watts == 700
 
 
@@ -271,7 +271,7 @@ async def test_restarted_node_keeps_its_shares_and_cap(rack: Rack) -> None:
     node.device.enforced_watts = node.device.requested_watts = 700  # a reboot
     async with node.running():
         assert node.powering is not None
-        gate = node.powering.means.gate
+        gate = node.powering.deps.gate
         await until(lambda: gate.is_governed)
         assert not gate.is_open
         await until(lambda: gate.is_open)
@@ -289,7 +289,7 @@ async def test_share_holder_keeps_its_cap_without_its_cluster(rack: Rack) -> Non
     async with node.alone():
         assert node.powering is not None
         powering = node.powering
-        gate = powering.means.gate
+        gate = powering.deps.gate
         await until(lambda: gate.is_governed)
         assert not gate.is_open
         powering.end()  # a host tried to begin, and could not bind
@@ -301,7 +301,7 @@ async def test_share_holder_keeps_its_cap_without_its_cluster(rack: Rack) -> Non
 
         async with node.machine.running() as host:
             powering.begin(host)
-            await until(lambda: powering.governed is not None and powering.host is host)
+            await until(lambda: powering.governor is not None and powering.host is host)
             await until(lambda: power_status_of(powering).detail == "shares of rack:r01")
             assert node.device.enforced_watts == 350
             powering.end()
@@ -328,7 +328,7 @@ async def test_refusing_hardware_keeps_its_shares_and_closes_the_gate(rack: Rack
     async with rack.first.running() as node:
         rack.sign(rack.genesis(150, node))
         assert node.powering is not None
-        means = node.powering.means
+        means = node.powering.deps
         await until(lambda: means.counts["refusals"] > 0, seconds=20)
 
         view = power_status_of(node.powering).view
@@ -360,7 +360,7 @@ async def test_a_node_that_may_not_write_opens_no_ledger_and_shows_its_rack(
         await until(lambda: bool(power_status_of(powering).charters))
 
         assert node.state == state
-        assert powering.means.gate.is_open
+        assert powering.deps.gate.is_open
         assert node.device.requested_watts == 700
         assert not list((node.machine.folder / "power").glob("ledger-*"))
 
@@ -375,7 +375,7 @@ async def test_member_without_a_slot_is_parked_at_its_minimum(rack: Rack) -> Non
 
         assert second.powering is not None
         assert power_status_of(second.powering).view is not None
-        gate = second.powering.means.gate
+        gate = second.powering.deps.gate
         await until(lambda: "has no slot" in gate.reason)
         assert not gate.is_open
 
@@ -389,7 +389,7 @@ async def test_disk_failure_delays_a_transfer_until_it_is_persisted(
         rack.sign(rack.genesis(400, first, second))
         await until(lambda: all(node.state == "enforcing" for node in rack.nodes))
         assert first.powering is not None
-        logs = first.powering.means.logs
+        logs = first.powering.deps.ledger_store
         await until(lambda: not any(logs._queues.values()))
         ledger = logs.folder / "ledger-rack:r01.log"
         aside = ledger.with_name("aside")
@@ -397,7 +397,7 @@ async def test_disk_failure_delays_a_transfer_until_it_is_persisted(
         ledger.mkdir()
 
         second.wished_watts = 650.0
-        await until(lambda: logs.trouble is not None, seconds=20)
+        await until(lambda: logs.error is not None, seconds=20)
         await trio.sleep(1.0)
         during = (first.share_watts, second.share_watts, second.device.enforced_watts)
         known = power_status_of(first.powering)
@@ -408,4 +408,4 @@ async def test_disk_failure_delays_a_transfer_until_it_is_persisted(
         assert during == (200, 200, 400)
         assert known.has_disk_trouble
         assert known.alarms
-        assert logs.trouble is None
+        assert logs.error is None

@@ -57,6 +57,6 @@ async def test_resumed_thermal_limit_never_exceeds_the_power_share(
         await trio.sleep(2.5)  # a cap is divided anew each second
         assert max(device.asked_watts, default=0) <= 350
 
-        limits.follow("gpu", 300)
+        limits.update_target("gpu", 300)
         await until(lambda: device.enforced_watts == 300)
         nursery.cancel_scope.cancel()

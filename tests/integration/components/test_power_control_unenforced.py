@@ -78,7 +78,7 @@ async def test_unusable_ledger_holds_the_node_at_its_minimum(rack: Rack) -> None
     async with node.running():
         await until(lambda: node.state == "unavailable")
         await until(lambda: node.device.enforced_watts == 200)
-        gate = powering_of(node).means.gate
+        gate = powering_of(node).deps.gate
         reason = gate.reason
         node.device.enforced_watts = node.device.requested_watts = 700  # a driver is loaded anew
         await until(lambda: node.device.enforced_watts == 200)
@@ -98,7 +98,7 @@ async def test_possible_share_holder_without_identity_is_held_at_its_minimum(
     async with node.alone():
         await until(lambda: node.device.enforced_watts == 200)
 
-        assert not powering_of(node).means.gate.is_open
+        assert not powering_of(node).deps.gate.is_open
 
 
 async def test_a_member_whose_devices_are_gone_keeps_its_gate_shut_until_they_are_found(
@@ -116,7 +116,7 @@ async def test_a_member_whose_devices_are_gone_keeps_its_gate_shut_until_they_ar
         powering.end()
         host = second.host
         assert host is not None
-        await until(lambda: powering.governed is None)
+        await until(lambda: powering.governor is None)
         second.powering = again = second.make(NodePowerSettings(settle_seconds=SETTLE_SECONDS))
         second.device.enforced_watts = second.device.requested_watts = 700  # a reboot
         second.machine.heard.powering = again  # type: ignore[attr-defined]  # the ears of this test
@@ -124,7 +124,7 @@ async def test_a_member_whose_devices_are_gone_keeps_its_gate_shut_until_they_ar
             again.begin(host)
             nursery.start_soon(again.run)
             await until(lambda: second.state == "static")
-            gate = again.means.gate
+            gate = again.deps.gate
             await until(lambda: "enforces no cap" in gate.reason)
             await until(lambda: slot_of(first, "gpu-02")["state"] == "missing")
             during = (gate.is_open, slot_of(first, "gpu-02")["grade"])
@@ -151,8 +151,8 @@ async def test_observing_node_with_an_account_keeps_its_gate_closed(rack: Rack) 
     )
 
     async with node.running(terms):
-        await until(lambda: "enforces no cap: observe" in powering_of(node).means.gate.reason)
-        state = powering_of(node).dress(NodeState(agent_version="0"))
+        await until(lambda: "enforces no cap: observe" in powering_of(node).deps.gate.reason)
+        state = powering_of(node).with_power_state(NodeState(agent_version="0"))
 
         assert state.is_power_unset
         assert slot_of(node, "gpu-01")["grade"] == "C"
@@ -214,14 +214,14 @@ async def test_a_gpu_that_was_silent_at_the_start_is_found_and_counted(rack: Rac
     node.others["gpu-b"] = other = MemoryDevice(is_lost=True)
 
     async with node.running():
-        gate = powering_of(node).means.gate
+        gate = powering_of(node).deps.gate
         await until(lambda: any("gpu-b" in line for line in node.told))
         await trio.sleep(3 * SETTLE_SECONDS)
         silent = (gate.is_open, slot_of(node, "gpu-01")["grade"])
         other.is_lost = False
         await until(lambda: gate.is_open, seconds=20)
         await until(lambda: slot_of(node, "gpu-01")["grade"] == "B")
-        means = powering_of(node).means
+        means = powering_of(node).deps
         await until(lambda: not any("gpu-b" in line for line in means.alarms), seconds=10)
 
     assert silent == (False, "C")
@@ -292,7 +292,7 @@ async def test_lost_ledger_gives_no_shares_without_a_cluster(rack: Rack) -> None
     async with node.alone():
         await until(lambda: node.device.enforced_watts == 200)
         assert node.powering is not None
-        assert not node.powering.means.gate.is_open
+        assert not node.powering.deps.gate.is_open
 
 
 async def test_message_to_a_stopped_power_session_is_harmless(rack: Rack) -> None:
@@ -302,10 +302,10 @@ async def test_message_to_a_stopped_power_session_is_harmless(rack: Rack) -> Non
         rack.sign(rack.genesis(400, first, second))
         await until(lambda: all(node.state == "enforcing" for node in rack.nodes))
         assert first.powering is not None
-        ended = first.powering.governed
+        ended = first.powering.governor
         assert ended is not None
-        ended.end_life()
-        await until(lambda: first.powering.governed is not ended)  # type: ignore[union-attr]
+        ended.request_restart()
+        await until(lambda: first.powering.governor is not ended)  # type: ignore[union-attr]
 
         first.wished_watts = 650.0  # news for the rack, which are sent twice
         ended.tick(first.snapshot(), [])

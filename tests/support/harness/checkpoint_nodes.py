@@ -73,7 +73,7 @@ class Node:
         self.journal.load()
         means: Any = SimpleNamespace(journal=self.journal)
         self.work = WorkloadManager(means)
-        self.work.begun.set()
+        self.work.started.set()
         self.luggage = CheckpointReceiver(
             work=self.work,
             neighbours=self.wire,
@@ -112,13 +112,13 @@ class Node:
             data_digest=digest,
             waits_since_unix_seconds=self.unix(),
         )
-        return self.journal.book.apply(submitted)
+        return self.journal.table.apply(submitted)
 
     def start(self, job: Job) -> Job:
         starting = Starting(
             job=job.id, epoch=job.epoch, at_unix_seconds=self.unix(), attempt=1, boot_id="b1"
         )
-        return self.journal.book.apply(starting)
+        return self.journal.table.apply(starting)
 
     def folder(self, job: Job) -> Path:
         return self.work.folder_of(job.id)

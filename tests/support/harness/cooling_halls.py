@@ -167,7 +167,7 @@ class CoolingHall:
                     refusals=heat.refusals,
                     why_no_preemption=lambda: acting.rules_line("preemption"),
                 ),
-                gate=power.means.gate,
+                gate=power.deps.gate,
                 room_rules=PreemptionAuthorizer(acting, interval_seconds=5.0, unix_clock=unix),
                 meter=JobMeter(),
                 drain=drained,
@@ -222,7 +222,7 @@ class CoolingHall:
             assert isinstance(life.power.hardware, CapWriter)
             await life.power.hardware.discover()
             nursery.start_soon(life.work.run)
-            await life.work.begun.wait()
+            await life.work.started.wait()
             yield life
             nursery.cancel_scope.cancel()
 
@@ -235,7 +235,7 @@ class CoolingHall:
             snapshot = self.snapshot()
             life.heat.tick(snapshot, self.world.now_seconds)
             life.work.tick(snapshot)
-            looked = life.cooling.next_look
+            looked = life.cooling.next_poll
             self.clock.jump(1.0)
             await looked.wait()
             await self._rest()

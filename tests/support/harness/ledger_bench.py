@@ -151,7 +151,7 @@ class BenchNode:
     def obey(self, log: OperatorsLog, *, count: int | None = None, is_kept: bool = True) -> None:
         """Hear all operators' records, or the first so many; on this node's disk or not."""
         charter = log.charter if count is None else log.first(count)
-        self.take(self.ledger.hear_charter(charter, NOW, is_kept=is_kept))
+        self.take(self.ledger.apply_config(charter, NOW, is_kept=is_kept))
 
     def bound(self, watts: int | None) -> None:
         """The hardware says what may show in the draw."""

@@ -84,7 +84,7 @@ class BenchNode:
         """So many of the operators' records; all of them."""
         self.heard = self.bench.desk.count if count is None else count
         charter = self.bench.desk.charters(self.heard)[CURRENCY]
-        self.take(self.ledger.hear_charter(charter, self.now))
+        self.take(self.ledger.apply_config(charter, self.now))
 
     def bounded(self, watts: int | None) -> None:
         """The hardware may draw so much."""
@@ -123,7 +123,7 @@ class BenchNode:
     @property
     def book(self) -> LedgerState:
         """What is on disk."""
-        return self.ledger.book
+        return self.ledger.state
 
 
 class Bench:

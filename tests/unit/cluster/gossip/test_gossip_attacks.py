@@ -45,7 +45,7 @@ def test_forged_member_record_is_rejected() -> None:
     seen = view_of(fleet, observer).get(victim.node_id)
     assert seen is not None
     assert seen.version == Version(epoch=1, sequence=1)
-    assert observer.told.rejected[DropReason.SIGNATURE] == 1
+    assert observer.effect_log.rejected[DropReason.SIGNATURE] == 1
 
 
 def test_accusation_does_not_raise_the_accused_nodes_version() -> None:
@@ -130,7 +130,7 @@ def test_replayed_datagram_is_dropped_before_signature_check() -> None:
     for data in signed:
         fleet.inject(observer, data)
 
-    assert observer.told.rejected[DropReason.REPLAYED] == len(signed) > 0
+    assert observer.effect_log.rejected[DropReason.REPLAYED] == len(signed) > 0
     assert view_of(fleet, observer).checks_total == before
 
 
@@ -147,7 +147,7 @@ def test_restarted_observer_rejects_replayed_datagrams() -> None:
     fleet.introduce_all()
     fleet.inject(observer, datagram([old], subject.node_id))
 
-    assert observer.told.rejected[DropReason.REPLAYED] == 1
+    assert observer.effect_log.rejected[DropReason.REPLAYED] == 1
     assert view_of(fleet, observer).get(subject.node_id) is None
 
 
@@ -162,10 +162,10 @@ def test_application_message_is_delivered_once_despite_replay() -> None:
     fleet.ask(sender, lambda core, now: core.send_application(observer.node_id, message, now))
     fleet.run_for(0.1)
     recorded = taken[0]
-    first = [one.message for one in observer.told.delivered]
+    first = [one.message for one in observer.effect_log.delivered]
 
     faults.crash(observer, is_host_up=True)
-    observer.told.delivered.clear()
+    observer.effect_log.delivered.clear()
     fleet.start(observer, [sender])
     fleet.introduce_all()
     fleet.inject(observer, recorded, sender.address)
@@ -173,11 +173,11 @@ def test_application_message_is_delivered_once_despite_replay() -> None:
     fleet.inject(observer, recorded, sender.address)
 
     assert first == [message]
-    assert observer.told.delivered == []
-    assert observer.told.rejected[DropReason.UNANCHORED] == 1
+    assert observer.effect_log.delivered == []
+    assert observer.effect_log.rejected[DropReason.UNANCHORED] == 1
     fleet.ask(sender, lambda core, now: core.send_application(observer.node_id, message, now))
     fleet.run_for(0.1)
-    assert [one.message for one in observer.told.delivered] == [message]
+    assert [one.message for one in observer.effect_log.delivered] == [message]
 
 
 def test_equivocating_member_is_quarantined_cluster_wide() -> None:
@@ -203,8 +203,8 @@ def test_equivocating_member_is_quarantined_cluster_wide() -> None:
     fleet.run_for(3.0)
 
     observers = [node for node in fleet.nodes if node is not twin]
-    assert all(len(node.told.equivocated) == 1 for node in observers)
-    assert {len(node.told.equivocated[0].proof) for node in observers} == {2}
+    assert all(len(node.effect_log.equivocated) == 1 for node in observers)
+    assert {len(node.effect_log.equivocated[0].proof) for node in observers} == {2}
     seen = [view_of(fleet, node).get(twin.node_id) for node in observers]
     assert all(one is not None and one.is_quarantined for one in seen)
     assert len({view_of(fleet, node).digest for node in observers}) == 1
@@ -217,7 +217,7 @@ def test_a_record_that_contradicts_its_certificate_is_dropped() -> None:
 
     fleet.inject(observer, datagram([lie], mover.node_id))
 
-    assert observer.told.rejected[DropReason.CONTRADICTS_CERTIFICATE] == 1
+    assert observer.effect_log.rejected[DropReason.CONTRADICTS_CERTIFICATE] == 1
 
 
 def test_removal_reaches_all_nodes_within_a_second() -> None:
@@ -231,7 +231,7 @@ def test_removal_reaches_all_nodes_within_a_second() -> None:
     fleet.obey(fleet.nodes[0], record)
     fleet.run_for(1.0)
     told = [status_of(fleet, node, bad) for node in others]
-    heard = Counter(node.told.rejected[DropReason.EXCLUDED] > 0 for node in others)
+    heard = Counter(node.effect_log.rejected[DropReason.EXCLUDED] > 0 for node in others)
     fleet.run_for(3.0)
 
     assert told == [MemberStatus.REMOVED] * 49
@@ -279,7 +279,7 @@ def test_foreign_datagram_is_dropped_without_signature_check(
 
     fleet.inject(fleet.nodes[0], data)
 
-    assert fleet.nodes[0].told.rejected[reason] == 1
+    assert fleet.nodes[0].effect_log.rejected[reason] == 1
     assert view_of(fleet, fleet.nodes[0]).checks_total == before
 
 
@@ -290,7 +290,7 @@ def test_unsigned_request_is_not_answered() -> None:
 
     fleet.inject(node, datagram([ping], other.node_id))
 
-    assert node.told.rejected[DropReason.NOT_ALLOWED] == 1
+    assert node.effect_log.rejected[DropReason.NOT_ALLOWED] == 1
 
 
 def test_junk_flood_costs_bounded_checks_and_members_stay_alive() -> None:
@@ -306,7 +306,7 @@ def test_junk_flood_costs_bounded_checks_and_members_stay_alive() -> None:
             fleet.run_for(0.1)
 
     assert view_of(fleet, node).checks_total - before <= 20 + 20 * 1.0 + 60
-    assert node.told.rejected[DropReason.BUDGET] > 4900
+    assert node.effect_log.rejected[DropReason.BUDGET] > 4900
     fleet.run_for(2.0)
     assert changes_to(fleet, MemberStatus.FAILED) == []
     assert status_of(fleet, node, other) is MemberStatus.ALIVE

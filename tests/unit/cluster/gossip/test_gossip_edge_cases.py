@@ -71,7 +71,7 @@ def test_two_nodes_with_one_key_back_off_epoch_increases() -> None:
     assert max(original.epoch, twin.epoch) <= 16
     others = [node for node in fleet.nodes if node not in (original, twin)]
     assert {status_of(fleet, node, original) for node in others} == {MemberStatus.DEGRADED}
-    assert any(one.node_id == original.node_id for one in original.told.equivocated)
+    assert any(one.node_id == original.node_id for one in original.effect_log.equivocated)
     given_up = {
         node_id for _, node, node_id in changes_to(fleet, MemberStatus.FAILED) if node in others
     }
@@ -102,7 +102,7 @@ def test_paused_node_announces_itself_immediately_on_resume() -> None:
     sleeper.is_paused = False
     fleet.ask(sleeper, lambda core, now: core.publish_state(b"awake", now))
 
-    assert len(sleeper.told.pauses_seconds) == 1
+    assert len(sleeper.effect_log.pauses_seconds) == 1
     assert fleet.run_for(0.3, until=AllSee(fleet, fleet.nodes))
 
 

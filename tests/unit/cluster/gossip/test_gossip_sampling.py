@@ -140,8 +140,8 @@ def life(epoch: int) -> Version:
 def test_epoch_jumps_past_the_highest_forgotten_incarnation_at_once() -> None:
     rebirth = IncarnationBackoff()
 
-    rebirth.hear(life(4))
-    rebirth.hear(life(3))
+    rebirth.record_version(life(4))
+    rebirth.record_version(life(3))
 
     assert rebirth.take(10.0) == life(4)
     assert rebirth.take(10.0) is None
@@ -153,7 +153,7 @@ def test_repeated_epoch_conflicts_increase_backoff() -> None:
     moments = []
 
     for step in range(1, 12_000):
-        rebirth.hear(life(step))
+        rebirth.record_version(life(step))
         if rebirth.take(step / 10) is not None:
             moments.append(step / 10)
 
@@ -167,10 +167,10 @@ def test_repeated_epoch_conflicts_increase_backoff() -> None:
 def test_epoch_conflict_backoff_resets_after_quiet_period() -> None:
     rebirth = IncarnationBackoff()
     for moment in (0.0, 0.1, 5.0):
-        rebirth.hear(life(1))
+        rebirth.record_version(life(1))
         rebirth.take(moment)
 
-    rebirth.hear(life(9))
+    rebirth.record_version(life(9))
     assert rebirth.due_seconds <= 400.0
     assert rebirth.take(400.0) == life(9)
     assert not rebirth.is_contested(400.0)

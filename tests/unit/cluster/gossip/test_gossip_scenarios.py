@@ -113,7 +113,7 @@ def test_five_second_pause_causes_suspicion_but_no_failure(
     assert AllSee(fleet, fleet.nodes)()
     healthy = {node.node_id for node in fleet.nodes} - {node.node_id for node in paused}
     assert not {node_id for _, _, node_id in changes_to(fleet, MemberStatus.SUSPECT)} & healthy
-    assert all(len(node.told.pauses_seconds) == 1 for node in paused)
+    assert all(len(node.effect_log.pauses_seconds) == 1 for node in paused)
 
 
 def test_mostly_paused_node_is_never_shown_healthy() -> None:
@@ -278,7 +278,7 @@ def test_member_address_change_is_detected_immediately() -> None:
         ),
     } == {"10.9.9.9:7947"}
     assert changes_to(fleet, MemberStatus.FAILED) == []
-    told = [change.reason for _, change in fleet.nodes[0].told.changes]
+    told = [change.reason for _, change in fleet.nodes[0].effect_log.changes]
     assert told[-1] == "moved"
 
 
@@ -290,7 +290,7 @@ def test_leaving_node_is_marked_left_and_exits_once_peers_know() -> None:
     fleet.ask(node, lambda core, now: core.leave(now))
     fleet.run_for(2.5)
 
-    assert [one.informed_count for one in node.told.goodbyes] == [5]
+    assert [one.informed_count for one in node.effect_log.goodbyes] == [5]
     assert node.core is not None
     assert node.core.deadline() is None
     others = [other for other in fleet.nodes if other is not node]

@@ -33,11 +33,11 @@ def test_accepted_record_resent_with_forged_signature_is_ignored(
 
     learned = club.roster.learn([under(signature, real)])
 
-    assert learned.papers == ()
+    assert learned.membership_records == ()
     assert club.roster.marks() == marks
     assert club.roster.log == before
-    assert club.roster.judge_record(under(signature, real)) is not None
-    assert club.roster.judge_record(real) is None
+    assert club.roster.validate_record(under(signature, real)) is not None
+    assert club.roster.validate_record(real) is None
 
 
 def test_forged_signature_does_not_block_the_valid_record() -> None:
@@ -48,8 +48,8 @@ def test_forged_signature_does_not_block_the_valid_record() -> None:
     first = club.roster.learn([under(bytes(64), real)])
     second = club.roster.learn([real])
 
-    assert first.papers == ()
-    assert [encode_membership_record(one) for one in second.papers] == [
+    assert first.membership_records == ()
+    assert [encode_membership_record(one) for one in second.membership_records] == [
         encode_membership_record(real)
     ]
 
@@ -63,7 +63,7 @@ def test_forged_record_verification_is_rate_limited() -> None:
         news = OperatorBroadcast(record=chance.randbytes(80))
         fleet.inject(node, datagram([news], other.node_id))
 
-    assert node.told.rejected[DropReason.BUDGET] == 2000 - 64
+    assert node.effect_log.rejected[DropReason.BUDGET] == 2000 - 64
 
 
 def test_repeated_equivocation_rebroadcasts_only_the_latest_proof() -> None:
@@ -83,5 +83,5 @@ def test_repeated_equivocation_rebroadcasts_only_the_latest_proof() -> None:
     fleet.run_for(1.0)
 
     # With a hundred pairs to repeat, each datagram would be full.
-    assert len(node.told.equivocated) == 100
+    assert len(node.effect_log.equivocated) == 100
     assert max(sizes) < 1000

@@ -14,9 +14,9 @@ def test_partial_queries_match_the_full_view() -> None:
     fleet.run_for(5.0)
     node = fleet.nodes[0]
     whole = view_of(fleet, node)
-    outlook, now = node.gossip.outlook, fleet.local(node)
+    outlook, now = node.gossip.queries, fleet.local(node)
 
-    mates, standing = outlook.mates(now), outlook.standing(now)
+    mates, standing = outlook.rack_peers(now), outlook.standing(now)
 
     assert mates == tuple(one for one in whole.members if one.rack == node.introduction.rack)
     assert MemberStatus.FAILED in {one.status for one in whole.members}

@@ -61,7 +61,7 @@ def test_fake_admissions_are_not_stored(club: Club, liar: NodeKeys) -> None:
 
     for batch in range(30):
         lies = [word(liar, liar, **invented(batch * 100 + number)) for number in range(100)]
-        assert club.roster.learn(lies).papers == ()
+        assert club.roster.learn(lies).membership_records == ()
 
     assert club.roster.marks() == marks
 

@@ -18,11 +18,11 @@ def test_operator_log_sync_runs_periodically() -> None:
 
 def test_node_with_lost_records_syncs_at_once_and_retries() -> None:
     comparing = LogSyncTimer(random.Random(1))
-    comparing.has_lost_papers = True
+    comparing.has_lost_records = True
     comparing.start(0.0)
 
     assert len(turns(comparing, 10)) >= 5
     assert comparing.take_turn(20.0)
-    comparing.hear_answer(0.0)
+    comparing.record_sync(0.0)
     comparing.take_turn(22.0)
     assert comparing.due_seconds >= 22.0 + 10.0

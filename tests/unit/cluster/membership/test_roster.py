@@ -205,7 +205,7 @@ def test_record_from_unknown_operator_is_ignored() -> None:
     club.admit(keys)
     forged = club.say(NodeRevoked(node_id=keys.identity.node_id))  # ada is not introduced
 
-    refused = club.roster.judge_record(forged)
+    refused = club.roster.validate_record(forged)
     club.roster.learn([forged])
 
     assert refused is not None

@@ -24,7 +24,7 @@ def test_batch_admission_matches_sequential_admission() -> None:
         limited[2]: ValidationRule.USES_SPENT
     }
     assert names(club.roster) == ["n1", "n2", "n3", "n5", "n6"]
-    admissions = [one for one in learned.papers if isinstance(one, SignedAdmission)]
+    admissions = [one for one in learned.membership_records if isinstance(one, SignedAdmission)]
     assert [one.record.uses for one in admissions] == [1, 2, 1, 1]
     assert len({one.signature for one in admissions}) == 1
 

@@ -117,7 +117,7 @@ def test_misused_invite_does_not_block_valid_nodes(lab: Lab, roster: Roster) -> 
     elsewhere = make_roster(lab.founder, ())
     elsewhere.found(now_unix_seconds=NOW)
     late = lab.join(lab.used, "gpu-04")
-    told = elsewhere.welcome([chain_of(late)], now_unix_seconds=NOW + 1)[0].papers
+    told = elsewhere.welcome([chain_of(late)], now_unix_seconds=NOW + 1)[0].membership_records
 
     by_the_same = lab.join(lab.used, "gpu-05")
     roster.welcome([chain_of(by_the_same)], now_unix_seconds=NOW + 1)
@@ -151,7 +151,7 @@ def test_conflicting_certificates_are_resolved_by_asking_the_member(lab: Lab) ->
     founder.meet([caller], 0.0, now_unix_seconds=NOW)
     forged = lab.forge(lab.used, serial=1 << 126, begin=NOW + 10)
 
-    founder.hear_papers([encode_membership_record(forged)], None, 1.0)
+    founder.merge_records([encode_membership_record(forged)], None, 1.0)
 
     identities = founder.view(1.0).identities
     assert identities[lab.victim.identity.node_id] == lab.victim.identity

@@ -46,7 +46,7 @@ def test_persisted_state_is_restored(tmp_path: Path) -> None:
     keeping = ClusterStateStore(tmp_path)
     keeping.begin(OWN)
 
-    keeping.keep_papers(papers)
+    keeping.persist_records(papers)
     keeping.keep_heads([head(OTHER, 4), head(OWN, 1)], {OTHER: Address("10.0.0.2:7947")})
     remembered = ClusterStateStore(tmp_path).begin(OWN)
 
@@ -83,7 +83,7 @@ def test_damaged_roster_tail_is_reported_and_the_rest_loaded(tmp_path: Path) -> 
     club.admit(club.newcomer("n2"))
     keeping = ClusterStateStore(tmp_path)
     keeping.begin(OWN)
-    keeping.keep_papers(decode_membership_records(club.roster.give(())))
+    keeping.persist_records(decode_membership_records(club.roster.give(())))
     path = tmp_path / ROSTER_LOG
     path.write_bytes(path.read_bytes()[:-5])
 
@@ -101,7 +101,7 @@ def test_revocation_after_a_corrupt_record_survives_restart(tmp_path: Path) -> N
     before = club.say(NodeRevoked(node_id=OTHER))
     revoked = club.say(NodeRevoked(node_id=thief.identity.node_id))
     club.roster.learn([before, revoked])
-    ClusterStateStore(tmp_path).keep_papers(decode_membership_records(club.roster.give(())))
+    ClusterStateStore(tmp_path).persist_records(decode_membership_records(club.roster.give(())))
     path = tmp_path / OPERATOR_LOG
     damaged = bytearray(path.read_bytes())
     damaged[damaged.index(encode_membership_record(before)) + 50] ^= 0x10
@@ -109,7 +109,7 @@ def test_revocation_after_a_corrupt_record_survives_restart(tmp_path: Path) -> N
 
     ClusterStateStore(
         tmp_path
-    ).read_papers()  # as an agent does whose port is in use: the next one tells
+    ).read_records()  # as an agent does whose port is in use: the next one tells
     remembered = ClusterStateStore(tmp_path).begin(OWN)
     roster = roster_of(club.founder)
     roster.learn(remembered.papers)
@@ -128,7 +128,7 @@ def test_revocation_after_a_corrupt_record_survives_restart(tmp_path: Path) -> N
 
 def test_torn_record_write_is_not_reported_as_data_loss(tmp_path: Path) -> None:
     club = Club()
-    ClusterStateStore(tmp_path).keep_papers([club.introduce_operator()])
+    ClusterStateStore(tmp_path).persist_records([club.introduce_operator()])
     path = tmp_path / OPERATOR_LOG
     path.write_bytes(path.read_bytes()[:-5])
 

@@ -27,7 +27,7 @@ async def test_failure_of_one_file_does_not_rewrite_the_other(
     writing = ClusterStateWriter(keeping, lines.append)
     async with trio.open_nursery() as nursery:
         nursery.start_soon(writing.run)
-        writing.keep_papers(papers())
+        writing.persist_records(papers())
         assert ROSTER_LOG in str(await writing.kept())
         size = (tmp_path / OPERATOR_LOG).stat().st_size
 
@@ -42,7 +42,7 @@ async def test_flush_returns_only_after_records_are_on_disk(tmp_path: Path) -> N
     writing = ClusterStateWriter(ClusterStateStore(tmp_path), lambda _: None)
     async with trio.open_nursery() as nursery:
         nursery.start_soon(writing.run)
-        writing.keep_papers(papers())
+        writing.persist_records(papers())
 
         trouble = await writing.kept()
 
@@ -65,13 +65,13 @@ async def test_writes_are_batched_unless_a_caller_waits(
     async with trio.open_nursery() as nursery:
         nursery.start_soon(writing.run)
 
-        writing.keep_papers(crowd)
+        writing.persist_records(crowd)
         await trio.sleep(GATHER_SECONDS / 8)
         assert not (tmp_path / ROSTER_LOG).exists()
         assert await writing.kept() is None
-        assert len(ClusterStateStore(tmp_path).read_papers()) == len(crowd)
+        assert len(ClusterStateStore(tmp_path).read_records()) == len(crowd)
 
-        writing.keep_papers(crowd[:1])
+        writing.persist_records(crowd[:1])
         await trio.sleep(GATHER_SECONDS / 2)
-        assert len(ClusterStateStore(tmp_path).read_papers()) == len(crowd) + 1
+        assert len(ClusterStateStore(tmp_path).read_records()) == len(crowd) + 1
         nursery.cancel_scope.cancel()

@@ -173,7 +173,7 @@ def test_restarted_signer_helps_lagging_nodes_finish_the_epoch() -> None:
     row = second.ledger.row(second.now)
     assert row is not None
 
-    first.ledger.hear_row(row, first.now)
+    first.ledger.handle_report(row, first.now)
     first.wait(0.0)
     bench.deliver(first)
     bench.settle()
@@ -225,7 +225,7 @@ def test_a_signer_of_a_lower_rank_makes_all_finish_that_rank() -> None:
     row = first.ledger.row(first.now)
     assert row is not None
 
-    second.ledger.hear_row(row, second.now)
+    second.ledger.handle_report(row, second.now)
     second.wait(0.0)
     bench.settle()
 

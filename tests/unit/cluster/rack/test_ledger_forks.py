@@ -38,7 +38,7 @@ class Fork:
 
 
 def hear(node: BenchNode, charter: DomainConfig) -> None:
-    node.take(node.ledger.hear_charter(charter, NOW))
+    node.take(node.ledger.apply_config(charter, NOW))
     node.keep_all()
 
 
@@ -64,7 +64,7 @@ def test_no_account_opens_while_two_genesis_records_conflict() -> None:
 
     hear(node, fork.charter(fork.high, fork.low))
 
-    assert not node.ledger.book.is_open
+    assert not node.ledger.state.is_open
 
 
 def test_budget_that_voids_a_branch_resolves_the_genesis_conflict() -> None:
@@ -77,9 +77,9 @@ def test_budget_that_voids_a_branch_resolves_the_genesis_conflict() -> None:
     for one in (node, other):
         hear(one, charter)
 
-    assert charter.founded.shares[0] == (A, TENTH)
+    assert charter.genesis.shares[0] == (A, TENTH)
     assert not charter.is_contested
-    assert node.ledger.book.own_shares == TENTH
+    assert node.ledger.state.own_shares == TENTH
     assert other.ledger.allowance_watts == 0
 
 
@@ -87,7 +87,7 @@ def test_a_second_genesis_after_the_first_is_ignored() -> None:
     log = founded_log()
     log.sign(genesis({A: TENTH, B: 8 * TENTH, C: TENTH}))
 
-    assert log.charter.founded.shares[0] == (A, 5 * TENTH)
+    assert log.charter.genesis.shares[0] == (A, 5 * TENTH)
     assert not log.charter.is_contested
     assert "a second genesis is ignored" in log.charter.alarms[0]
 
@@ -113,7 +113,7 @@ def test_member_without_a_slot_is_limited_to_the_floor() -> None:
     node.obey(log)
     node.keep_all()
 
-    assert node.ledger.book.is_open
+    assert node.ledger.state.is_open
     assert node.ledger.allowance_watts == 0
     assert not log.charter.has_slot(D)
 

@@ -38,7 +38,7 @@ def row_of(node: BenchNode) -> AccountReport:
 
 def word_of(bench: Bench, node: BenchNode, own_shares: int) -> ClosingMessage:
     """A last word of this node, under its own signature, with whatever it likes to say."""
-    record = bench.desk.charter.closings_of(FIRST_EPOCH)[-1]
+    record = bench.desk.rack_config.closings_of(FIRST_EPOCH)[-1]
     statement = ClosingStatement(
         node_id=node.id,
         epoch=FIRST_EPOCH,
@@ -55,7 +55,7 @@ def word_of(bench: Bench, node: BenchNode, own_shares: int) -> ClosingMessage:
 
 def switch_of(bench: Bench, node: BenchNode, rank: int) -> SwitchMessage:
     """A word of this node that it has ended the first epoch by the record of this rank."""
-    record = bench.desk.charter.closings_of(FIRST_EPOCH)[rank]
+    record = bench.desk.rack_config.closings_of(FIRST_EPOCH)[rank]
     switch = Switch(node_id=node.id, epoch=FIRST_EPOCH, rank=rank, digest=record.digest)
     payload = encode_switch(CURRENCY, switch)
     signature = node.signer.sign(Purpose.POWER_STATEMENT.wrap(payload))
@@ -179,7 +179,7 @@ def test_next_epoch_row_alone_does_not_finish_a_lower_rank() -> None:
         one.said.clear()
     first.hear_decrees()
 
-    first.ledger.hear_row(replace(row_of(hostile), epoch=Epoch(2, 0)), first.now)
+    first.ledger.handle_report(replace(row_of(hostile), epoch=Epoch(2, 0)), first.now)
     first.wait(0.0)
     written = [one.__name__ for one in first.written]
 
@@ -217,7 +217,7 @@ def test_statements_for_unknown_records_use_bounded_memory() -> None:
 
     node.receive(hostile, known)
 
-    assert len(node.ledger._closings._words._statements) <= 16 + 2
+    assert len(node.ledger._epoch_closer._statements._statements) <= 16 + 2
     assert node.view.absent == ()
 
 

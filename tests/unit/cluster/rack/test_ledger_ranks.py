@@ -53,7 +53,7 @@ def test_a_node_that_lost_the_record_of_a_higher_rank_finishes_no_lower_one() ->
     third.keep_all()
     heard = first.ledger.row(first.now)
     assert heard is not None
-    third.ledger.hear_row(heard, third.now)
+    third.ledger.handle_report(heard, third.now)
     for seconds in (0.5, 4.5):
         third.wait(seconds)
         third.keep_all()
@@ -65,7 +65,7 @@ def test_a_node_that_lost_the_record_of_a_higher_rank_finishes_no_lower_one() ->
     third.keep_all()
 
     assert third.book.frozen == Frozen(
-        rank=1, digest=bench.desk.charter.closings_of(FIRST_EPOCH)[1].digest
+        rank=1, digest=bench.desk.rack_config.closings_of(FIRST_EPOCH)[1].digest
     )
     assert third.book.epoch == FIRST_EPOCH
     assert total([first, third, newcomer]) <= SHARES_TOTAL
@@ -99,11 +99,11 @@ def test_nothing_is_signed_before_the_operators_record_is_on_disk() -> None:
     bench = Bench()
     first, _, third = bench.begin()
     bench.desk.retire(FIRST_EPOCH, third.id, None)
-    charter = bench.desk.charter
+    charter = bench.desk.rack_config
 
-    first.take(first.ledger.hear_charter(charter, first.now, is_kept=False))
+    first.take(first.ledger.apply_config(charter, first.now, is_kept=False))
     early = list(first.waiting)
-    first.take(first.ledger.hear_charter(charter, first.now))
+    first.take(first.ledger.apply_config(charter, first.now))
 
     assert early == []
     assert first.written == [Froze]
@@ -189,7 +189,7 @@ def test_record_omitting_a_creditor_raises_alarm_and_is_not_signed() -> None:
     bench.desk._sign(wrong)
     first.hear_decrees()
 
-    word = first.ledger._closings._words.state(wrong)
+    word = first.ledger._epoch_closer._statements.state(wrong)
 
     assert word is None
     assert first.written == []

@@ -179,12 +179,12 @@ def test_snapshot_rollback_is_detected_after_gossip_suspicion() -> None:
     bench = Bench()
     giver, taker, _ = bench.begin()
     set_back(bench, giver, taker)
-    giver.ledger._recollections._began_seconds = None  # as if all had confirmed it long ago
-    giver.ledger._recollections._confirmed = {taker.id: None}
+    giver.ledger._rollback_detector._began_seconds = None  # as if all had confirmed it long ago
+    giver.ledger._rollback_detector._confirmed = {taker.id: None}
     giver.receive(taker, Receipt(epoch=FIRST_EPOCH, sequence=1, row=row_of(taker)))
     before = giver.ledger.allowance_watts
 
-    giver.take(giver.ledger.doubt(giver.now))
+    giver.take(giver.ledger.recheck_rollback(giver.now))
     bench.settle()
 
     assert before == 1000

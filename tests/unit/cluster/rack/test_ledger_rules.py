@@ -59,7 +59,7 @@ def test_genesis_opens_accounts_only_for_listed_nodes() -> None:
     named, stranger = opened(A, log), opened(D, log)
 
     assert named.own_watts == 500
-    assert not stranger.ledger.book.is_open
+    assert not stranger.ledger.state.is_open
     assert stranger.ledger.allowance_watts == 0
 
 
@@ -130,7 +130,7 @@ def test_only_one_transfer_per_peer_is_open_at_a_time() -> None:
     assert giver.give(B, 40)  # nothing is written yet: it goes in the same one
     giver.bound(400)
     giver.keep_all()
-    assert [debt.shares for debt in giver.ledger.book.outbox.values()] == [100_000_000]
+    assert [debt.shares for debt in giver.ledger.state.outbox.values()] == [100_000_000]
     assert not giver.give(B, 100)
 
     giver.hear(B, _receipt(opened(B, founded_log()), 1))
@@ -209,7 +209,7 @@ def test_restarted_sender_resends_grant_once_its_cap_is_confirmed() -> None:
     taker = opened(B, founded_log()).ledger.row(NOW)
     assert taker is not None
     again.take(again.ledger.advance(NOW + 10.0))
-    again.ledger.hear_row(taker, NOW + 10.0)
+    again.ledger.handle_report(taker, NOW + 10.0)
     for later in (NOW + 10.5, NOW + 14.0):
         again.take(again.ledger.advance(later))
     assert all(isinstance(message, RollbackQuery) for _, message in again.drain())
@@ -226,11 +226,11 @@ def test_only_a_receipt_clears_the_outbox() -> None:
     giver.keep_all()
 
     giver.hear(C, _receipt(opened(C, log), 1))
-    assert B in giver.ledger.book.outbox
+    assert B in giver.ledger.state.outbox
     giver.hear(B, _receipt(taker, 1))
     giver.keep_all()
 
-    assert giver.ledger.book.outbox == {}
+    assert giver.ledger.state.outbox == {}
     assert giver.disk[-1] == Settled(to=B, sequence=1)
     assert giver.own_watts == 300
 
@@ -245,7 +245,7 @@ def test_completed_transfer_conserves_watts() -> None:
     deliver([giver, taker])
 
     assert (giver.own_watts, taker.own_watts) == (300, 500)
-    assert giver.ledger.book.outbox == {}
+    assert giver.ledger.state.outbox == {}
 
 
 @pytest.mark.parametrize(
@@ -306,7 +306,7 @@ def test_rollback_reported_by_a_peer_holds_the_node_at_its_floor(way: str) -> No
 
     assert node.ledger.allowance_watts == 0
     assert "either this ledger is an old copy" in node.alarms[0]
-    assert not node.ledger.book.quarantine
+    assert not node.ledger.state.quarantine
     assert not node.give(A, 10)
 
 
@@ -316,7 +316,7 @@ def test_lost_ledger_of_a_share_owner_is_not_reopened() -> None:
     node.obey(founded_log())
     node.keep_all()
 
-    assert node.ledger.book.quarantine
+    assert node.ledger.state.quarantine
     assert node.ledger.allowance_watts == 0
 
 
@@ -346,7 +346,7 @@ def test_a_higher_budget_raises_nothing_before_it_is_on_disk() -> None:
 def test_compliance_is_reported_only_after_the_cap_is_lowered() -> None:
     log = founded_log()
     node = opened(A, log)
-    before = node.ledger.book.complied
+    before = node.ledger.state.complied
     log.sign(budget(600))
     node.obey(log)
     node.keep_all()
@@ -358,7 +358,7 @@ def test_compliance_is_reported_only_after_the_cap_is_lowered() -> None:
     assert isinstance(node.waiting[0].entry, Complied)
     node.keep_all()
 
-    assert node.ledger.book.complied.watts == 600
+    assert node.ledger.state.complied.watts == 600
 
 
 def test_stalled_disk_only_delays_transfers() -> None:

@@ -137,7 +137,7 @@ def test_ownership_token_verifies_only_with_the_source_key() -> None:
     read = read_ownership_token(SIGNED.encoded)
 
     assert read == SIGNED
-    assert read.right == RIGHT
+    assert read.token == RIGHT
     assert read.is_of(GIVER.public_key, verifier)
     assert not read.is_of(other.public_key, verifier)
     forged = sign_ownership_token(RIGHT, other)

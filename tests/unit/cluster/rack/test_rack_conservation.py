@@ -14,7 +14,7 @@ def told(*rounds: tuple[float, list[AccountReport]]) -> list[int]:
     found: list[int] = []
     for now, rows in rounds:
         for one in rows:
-            added.hear(one, now)
+            added.record_report(one, now)
         found.append(added.excess_shares(MEMBERS, FIRST_EPOCH, now) // SHARES_PER_WATT)
     return found
 

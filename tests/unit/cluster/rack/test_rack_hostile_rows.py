@@ -15,7 +15,7 @@ NOW = 100.0
 def market_of(*rows: AccountReport) -> Rebalancer:
     market = Rebalancer()
     for one in rows:
-        market.hear(one, NOW)
+        market.record_report(one, NOW)
     return market
 
 

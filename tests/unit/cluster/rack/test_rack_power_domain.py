@@ -35,17 +35,17 @@ class Bench:
         self.part = PowerDomain(
             CURRENCY, self.node.ledger, effects=self.effects, rng=random.Random(1), now=NOW
         )
-        self.part.hear_charter(self.log.charter, NOW)
+        self.part.apply_config(self.log.charter, NOW)
 
     def hear_row(self, member: BenchNode, now: float) -> None:
         row = member.ledger.row(now)
         assert row is not None
-        self.part.market.hear(row, now)
+        self.part.rebalancer.record_report(row, now)
 
     def cut_to(self, watts: int, now: float) -> int:
         """The cover, long after a budget was heard that no other has confirmed."""
         self.log.sign(budget(watts))
-        self.part.hear_charter(self.log.charter, now)
+        self.part.apply_config(self.log.charter, now)
         self.part.cover(now + 60.0)
         return self.part.cover_watts
 
@@ -69,7 +69,7 @@ def test_only_designated_meter_readers_can_trigger_a_throttle(
         if member != own and member not in silent:
             bench.hear_row(opened(member, bench.log), NOW)
 
-    bench.part.hear_excess(witness, OverloadReport(stamp=1 << 40, cut_ppm=100_000), NOW + 1)
+    bench.part.handle_overload(witness, OverloadReport(stamp=1 << 40, cut_ppm=100_000), NOW + 1)
 
     changes = [one for one in bench.effects if isinstance(one, EmergencyChanged)]
     assert bool(changes) == is_followed
@@ -87,13 +87,13 @@ def test_sole_live_member_trusts_its_meter_while_overdraw_lasts(
 ) -> None:
     bench = Bench(FIRST)
     other = opened(SECOND, bench.log)
-    assert bench.part.charter is not None
+    assert bench.part.config is not None
     cuts = []
     for second in range(1500):
         now = NOW + second
         if is_another_alive:
             bench.hear_row(other, now)
-        bench.part.measured(1.05 * bench.part.charter.budget_watts, 0.0, now)
+        bench.part.measured(1.05 * bench.part.config.budget_watts, 0.0, now)
         bench.part.advance(now)
         cuts.append(bench.part.emergency.view(now).cut_parts_per_million)
 
@@ -113,7 +113,7 @@ def test_share_excess_alarm_lasts_as_long_as_the_excess() -> None:
             stamp=honest.stamp + second + 1,
             shares=SHARES_TOTAL if is_false else honest.shares,
         )
-        bench.part.hear_row(row, NOW + second)
+        bench.part.handle_report(row, NOW + second)
         before = len(bench.effects)
         bench.part.trade(NOW + second, settle_seconds=1.0)
         told.append(any(isinstance(one, PowerAlarm) for one in bench.effects[before:]))
@@ -145,8 +145,8 @@ def test_cover_for_silent_nodes_rises_at_once_and_falls_gradually() -> None:
 )
 def test_budget_cut_has_a_grace_period_before_emergency(ratio, seconds, is_emergency):
     bench = Bench(FIRST)
-    before = bench.part.charter.budget_watts
-    bench.cut_to(bench.part.charter.version.watts // 2, NOW)
+    before = bench.part.config.budget_watts
+    bench.cut_to(bench.part.config.version.watts // 2, NOW)
 
     bench.part.measured(ratio * before, 0.0, NOW + seconds)
 

@@ -36,7 +36,7 @@ SMALLER = BudgetVersion(sequence=2, watts=7_000)
 def market(*rows: AccountReport) -> Rebalancer:
     heard = Rebalancer()
     for one in rows:
-        heard.hear(one, NOW)
+        heard.record_report(one, NOW)
     return heard
 
 
@@ -100,8 +100,8 @@ def test_no_transfer_is_planned_with_a_silent_node() -> None:
 def test_duplicate_row_does_not_refresh_its_age() -> None:
     heard = market(row(2, 1000, 3000, stamp=7))
 
-    assert not heard.hear(row(2, 1000, 3000, stamp=7), NOW + 5)
-    assert not heard.hear(row(2, 9000, 0, stamp=6), NOW + 5)
+    assert not heard.record_report(row(2, 1000, 3000, stamp=7), NOW + 5)
+    assert not heard.record_report(row(2, 9000, 0, stamp=6), NOW + 5)
 
     assert heard.age_seconds(node(2), NOW + 9) == 9.0
     assert heard.silent(nodes(2), NOW + 9) == nodes(2)
@@ -111,7 +111,7 @@ def test_duplicate_row_does_not_refresh_its_age() -> None:
 def test_newer_row_replaces_the_older() -> None:
     heard = market(row(2, 1000, 3000, stamp=7))
 
-    assert heard.hear(row(2, 2000, 3000, stamp=8), NOW + 5)
+    assert heard.record_report(row(2, 2000, 3000, stamp=8), NOW + 5)
 
     assert heard.is_alive(node(2), NOW + 9)
     assert heard.silent(nodes(2), NOW + 9) == (node(1),)
@@ -269,7 +269,7 @@ def test_shortage_lists_every_node_below_its_demand() -> None:
 def test_custom_target_function_changes_the_transfers() -> None:
     curves = {node(1): Curve(knee_ratio=0.25)}
     heard = Rebalancer(partial(throughput_target, curves=curves))
-    heard.hear(row(2, 1500, 4000), NOW)
+    heard.record_report(row(2, 1500, 4000), NOW)
 
     given = heard.gives(row(1, 1500, 4000), nodes(2), BUDGET.watts, NOW, last_in={})
 

@@ -59,7 +59,7 @@ def all_gifts(rows: list[AccountReport], members: list[NodeId]) -> dict[tuple[No
         market = Rebalancer()
         for row in rows:
             if row.node_id != own.node_id:
-                market.hear(row, NOW)
+                market.record_report(row, NOW)
         for gift in market.gives(own, members, BUDGET_WATTS, NOW, last_in={}):
             given[own.node_id, gift.to] = gift.shares
     return given
@@ -80,7 +80,7 @@ def settled(
         epoch=row.epoch,
         shares=shares,
         version=row.version,
-        wants=row.wants,
+        wants=row.demand,
     )
 
 
@@ -152,7 +152,7 @@ def test_confirmed_nodes_cover_the_worst_case_excess(
     for own in known[: confirmed_count + 1]:
         market = Rebalancer()
         for row in known:
-            market.hear(row, NOW)
+            market.record_report(row, NOW)
         covered += market.coverage(own, members, (VERSION, newest), 60.0, NOW + 60, last_in={})
 
     confirmed = sum(row.shares for row in known[: confirmed_count + 1])

@@ -27,7 +27,7 @@ def run(folder: Path, *words: str) -> Result:
 
 def fill(folder: Path) -> Path:
     audit = AuditJournal(folder / "control", lambda: 1_800_000_000.0)
-    ticket = ticket_of(rules().judge(proposal(), 100.0))
+    ticket = ticket_of(rules().evaluate(proposal(), 100.0))
     audit.add(entry_note("paused by alice"))
     audit.add(entry_dry_run(proposal(target="gpu GPU-b"), DryRun(line="would drain")))
     audit.add(entry_before(ticket, by="agent"))

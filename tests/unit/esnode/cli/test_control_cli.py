@@ -58,7 +58,7 @@ async def living(
 
 async def test_control_document_has_modes_budgets_and_decisions(tmp_path: Path) -> None:
     async with living(tmp_path) as (_, acting):
-        await acting.judge(proposal())
+        await acting.authorize(proposal())
         document = (await client_of(acting).get(PATH)).json()
 
     cooling = next(one for one in document["features"] if one["name"] == "cooling")
@@ -105,8 +105,8 @@ async def test_request_for_unknown_controller_or_lease_is_refused(
 
 async def test_control_stats_count_modes_actions_and_skips(tmp_path: Path) -> None:
     async with living(tmp_path, Mode.OBSERVE) as (bench, acting):
-        await acting.judge(proposal())
-        await acting.judge(proposal("reaping"))
+        await acting.authorize(proposal())
+        await acting.authorize(proposal("reaping"))
         stats = count_control(acting.rules, bench.now)
 
     assert (("cooling", "observe"), True) in stats.modes
@@ -151,7 +151,7 @@ def test_undo_needs_one_lease_or_all(tmp_path: Path) -> None:
 def test_why_reads_audit_files_when_the_agent_is_down(tmp_path: Path) -> None:
     async def act() -> None:
         async with living(tmp_path) as (_, acting):
-            await acting.judge(proposal())
+            await acting.authorize(proposal())
             await acting.pause(EVERYTHING, reason="r", by="alice")
 
     trio.run(act)

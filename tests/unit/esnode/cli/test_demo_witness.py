@@ -146,9 +146,9 @@ def test_partly_written_history_line_is_ignored(tmp_path: Path, torn: str, open_
                    open_last=open_last)  # fmt: skip
 
     looking = witness([path], allowed_watts=inlet_watts(300))
-    first = looking.look(20.0)
+    first = looking.poll(20.0)
     history(tmp_path, "a", *events, limit(14.0, "a", 700))
-    second = looking.look(20.0)
+    second = looking.poll(20.0)
 
     assert first.over == 0
     assert second.over == 2  # when it rose, and when the limit before it had settled

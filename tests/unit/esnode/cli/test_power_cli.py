@@ -50,7 +50,7 @@ def test_genesis_is_previewed_then_appended_to_the_log(
     assert "gpu-04: in this rack but assigned no slot" in result.stderr
     records = [type(one.record.statement) for one in agent.log().records]
     assert records == [OperatorAdded, OpaqueCommand]
-    assert charter(agent).founded == founded()
+    assert charter(agent).genesis == founded()
 
 
 def test_a_dry_run_signs_nothing(machine: Machine, agent: PretendedAgent) -> None:

@@ -49,8 +49,8 @@ def agent(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Pretended
     monkeypatch.setenv("ESNODE_CONFIG", str(tmp_path / "empty.toml"))
     monkeypatch.setenv("ESNODE_STATE_DIR", str(tmp_path / "state"))
     judged = rules(Mode.OBSERVE)
-    judged.judge(less_power(493), 100.0)
-    judged.judge(less_power(205), 101.0)
+    judged.evaluate(less_power(493), 100.0)
+    judged.evaluate(less_power(205), 101.0)
     document = describe_control(judged, (), trouble="", now=102.0) | {"gpu_indices": {HOT: 0}}
     jobs = {"schema": "esnode.jobs/1", "jobs": [{"id": JOB, "name": "counter", "phase": "ended"}]}
     answers = {"/v1/control/rules": (200, document), "/v1/jobs": (200, jobs)}

@@ -49,7 +49,7 @@ async def limits(gpu, tmp_path):
     )
     await writer.discover()
     means = SimpleNamespace(gate=SimpleNamespace(is_open=True))
-    power = SimpleNamespace(hardware=writer, governed=None, static_reason="", means=means)
+    power = SimpleNamespace(hardware=writer, governor=None, static_reason="", deps=means)
     power.limits = LimitManager(power)
     return ClaimedLimits(power, ClaimSource.THERMAL, "test")
 

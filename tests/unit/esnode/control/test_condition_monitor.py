@@ -33,8 +33,8 @@ def monitor(clock):
     peers = SimpleNamespace(own=lambda: None, others=list, steady_seconds=float, why_not_now=str)
     return ConditionMonitor(
         neighbours=peers,
-        heat=SimpleNamespace(cares=()),
-        power=SimpleNamespace(governed=None, means=SimpleNamespace(gate=PowerGate())),
+        heat=SimpleNamespace(decisions=()),
+        power=SimpleNamespace(governor=None, deps=SimpleNamespace(gate=PowerGate())),
         work=SimpleNamespace(snapshot=None),
         clock=lambda: clock.now,
     )
@@ -65,7 +65,7 @@ def test_failing_source_keeps_the_conditions_reported_before_it(monitor):
 
 
 def test_closed_gate_is_a_warning_and_a_drain_reason_after_ten_seconds(monitor, clock):
-    gate = monitor.power.means.gate
+    gate = monitor.power.deps.gate
     gate.close("the GPUs ignore their limits", is_governed=True)
     monitor.update([])
     assert (monitor.conditions, monitor.look().closed_gate) == ((), "")

@@ -214,7 +214,7 @@ def test_audit_path_that_is_no_file_gives_one_line_error(tmp_path: Path, kind: s
 
 
 def test_an_action_is_two_lines_with_one_id(tmp_path: Path) -> None:
-    ticket = ticket_of(rules().judge(proposal(), 100.0))
+    ticket = ticket_of(rules().evaluate(proposal(), 100.0))
     audit = journal(tmp_path)
 
     audit.add(entry_before(ticket, by="agent"))

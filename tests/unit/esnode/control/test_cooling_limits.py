@@ -30,7 +30,7 @@ class Bench:
 
     @property
     def gate(self) -> PowerGate:
-        return self.power.means.gate
+        return self.power.deps.gate
 
     async def write(self) -> list[int]:
         """Every limit that was written by now."""
@@ -69,7 +69,7 @@ def kept_watts(bench: Bench) -> int | None:
         left_age_seconds=0.0,
         penalty_seconds=0.0,
     )
-    return bench.limits.dress([kept])[0].ceiling_watts
+    return bench.limits.with_applied_limits([kept])[0].ceiling_watts
 
 
 def found(watts: int) -> MemoryDevice:
@@ -102,7 +102,7 @@ async def test_resumed_thermal_limit_only_lowers(
 
     assert await bench.write() == held
 
-    bench.limits.follow("gpu0", None)  # it is cool again
+    bench.limits.update_target("gpu0", None)  # it is cool again
     assert await bench.write() == back
     await bench.write()
     assert bench.limits.holds == {}
@@ -112,7 +112,7 @@ async def test_restore_begun_before_first_read_ends_at_the_found_limit(
     tmp_path: Path,
 ) -> None:
     bench = await begin(tmp_path, found(350))
-    bench.limits.follow("gpu0", None)
+    bench.limits.update_target("gpu0", None)
     await bench.write()
 
     bench.gate.open()
@@ -129,7 +129,7 @@ async def test_baseboard_limit_is_not_recorded_as_the_original(
 
     await bench.write()
 
-    assert bench.limits.befores == {"gpu0": 700}
+    assert bench.limits.original_watts == {"gpu0": 700}
 
 
 async def test_gpu_with_unknown_enforced_limit_is_skipped_until_readable(
@@ -155,7 +155,7 @@ async def test_refused_raise_is_not_seen_as_external_after_restart(
     await bench.write()
     device.refuses = True
 
-    bench.limits.follow("gpu0", 650)
+    bench.limits.update_target("gpu0", 650)
     await bench.write()
 
     assert kept_watts(bench) == 600

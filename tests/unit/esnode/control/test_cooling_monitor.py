@@ -90,7 +90,7 @@ def test_hot_inlet_air_blocks_new_jobs_until_it_cools(sensors, is_blocked):
     for second in range(30):
         watch.tick(replace(cool, ipmi=ipmi), second)
     assert ["inlet" in reason for reason in watch.refusals().values()] == [True] * is_blocked
-    assert not watch.cares[0].must_drain
+    assert not watch.decisions[0].must_drain
 
     cooled = replace(cool, ipmi=bmc("Inlet Temp|7.1|37 degrees C"))
     for second in range(30, 900):

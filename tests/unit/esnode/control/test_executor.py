@@ -51,12 +51,12 @@ async def until_paused(acting: ActionExecutor, feature: str) -> None:
 
 
 async def test_no_action_runs_during_startup_settling(bench: Bench) -> None:
-    assert why(await bench.make().judge(proposal())) == "settling"
+    assert why(await bench.make().authorize(proposal())) == "settling"
 
 
 async def test_action_is_audited_before_and_after(bench: Bench) -> None:
     async with bench.life() as acting:
-        ticket = ticket_of(await acting.judge(proposal()))
+        ticket = ticket_of(await acting.authorize(proposal()))
         before = bench.entries("before")
         bench.pass_by(2.5)
         await acting.done(
@@ -72,7 +72,7 @@ async def test_action_is_audited_before_and_after(bench: Bench) -> None:
 
 async def test_dry_run_action_is_audited(bench: Bench) -> None:
     async with bench.life(Mode.OBSERVE) as acting:
-        verdict = await acting.judge(proposal())
+        verdict = await acting.authorize(proposal())
 
     assert isinstance(verdict, DryRun)
     assert [one.text("line") for one in bench.entries("would")] == ["would drain: gpu GPU-a"]
@@ -92,7 +92,7 @@ async def test_hung_disk_pauses_actions_without_blocking_shutdown(
         async with bench.life() as acting:
             monkeypatch.setattr(executor, "read_pauses", hang)
             await until_paused(acting, "cooling")
-            verdict = await acting.judge(proposal())
+            verdict = await acting.authorize(proposal())
 
     answers.set()
     assert why(verdict) == "paused"
@@ -119,14 +119,14 @@ async def test_hung_disk_at_startup_is_awaited_and_leases_are_kept(
 async def test_action_is_not_run_if_its_audit_line_cannot_be_written(bench: Bench) -> None:
     soft, hard = resource.getrlimit(resource.RLIMIT_FSIZE)
     async with bench.life() as acting:
-        await acting.judge(proposal(target="gpu GPU-b"))
+        await acting.authorize(proposal(target="gpu GPU-b"))
         size = next(bench.control.glob("audit-*")).stat().st_size
         resource.setrlimit(resource.RLIMIT_FSIZE, (size + 10, hard))
         try:
-            refused = await acting.judge(proposal())
+            refused = await acting.authorize(proposal())
         finally:
             resource.setrlimit(resource.RLIMIT_FSIZE, (soft, hard))
-        again = await acting.judge(proposal())
+        again = await acting.authorize(proposal())
 
     assert why(refused) == "no-audit"
     assert isinstance(again, Execute)
@@ -135,7 +135,7 @@ async def test_action_is_not_run_if_its_audit_line_cannot_be_written(bench: Benc
 async def test_pause_file_stops_all_actions_immediately(bench: Bench) -> None:
     async with bench.life() as acting:
         (bench.control / "PAUSED").touch()
-        verdict = await acting.judge(proposal())
+        verdict = await acting.authorize(proposal())
 
     assert why(verdict) == "paused"
 
@@ -157,9 +157,9 @@ async def test_pause_signal_acts_within_a_second_and_survives_restart(bench: Ben
         os.kill(os.getpid(), signal.SIGUSR2)
         await until_paused(acting, "reaping")
     async with bench.life() as acting:
-        after = await acting.judge(proposal())
+        after = await acting.authorize(proposal())
         await acting.resume(EVERYTHING, by="alice")
-        resumed = await acting.judge(proposal())
+        resumed = await acting.authorize(proposal())
 
     assert why(after) == "paused"
     assert isinstance(resumed, Execute)
@@ -168,7 +168,7 @@ async def test_pause_signal_acts_within_a_second_and_survives_restart(bench: Ben
 async def test_pause_command_records_user_and_reason_in_the_audit(bench: Bench) -> None:
     async with bench.life() as acting:
         trouble = await acting.pause("cooling", reason="maintenance", by="alice")
-        verdict = await acting.judge(proposal())
+        verdict = await acting.authorize(proposal())
 
     assert trouble == ""
     assert isinstance(verdict, Skip)
@@ -180,7 +180,7 @@ async def test_pause_applies_even_if_its_file_cannot_be_written(tmp_path: Path) 
     bench = Bench(tmp_path)
     async with bench.life() as acting:
         (bench.control / "PAUSED").mkdir()  # no file can be opened there
-        await acting.look()
+        await acting.reload_pauses()
         paused = acting.rules.pause_of("cooling")
 
     assert paused is not None
@@ -189,10 +189,11 @@ async def test_pause_applies_even_if_its_file_cannot_be_written(tmp_path: Path) 
 async def test_exhausted_action_budget_alarms_and_survives_restart(bench: Bench) -> None:
     async with bench.life() as acting:
         for number in range(4):
-            await acting.judge(proposal("reaping", target=f"pid {number}"))
+            await acting.authorize(proposal("reaping", target=f"pid {number}"))
         bench.pass_by(11.0)
         words = [
-            await acting.judge(proposal("reaping", target=f"pid {number}")) for number in range(4)
+            await acting.authorize(proposal("reaping", target=f"pid {number}"))
+            for number in range(4)
         ]
     async with bench.life() as acting:
         mode = acting.rules.mode("reaping")
@@ -204,7 +205,7 @@ async def test_exhausted_action_budget_alarms_and_survives_restart(bench: Bench)
 
 async def test_action_interrupted_by_a_crash_is_audited_as_unknown(bench: Bench) -> None:
     async with bench.life() as acting:
-        ticket = ticket_of(await acting.judge(proposal()))
+        ticket = ticket_of(await acting.authorize(proposal()))
     async with bench.life():
         pass
 
@@ -222,9 +223,9 @@ async def test_unreadable_state_file_pauses_actions_until_resumed(
     (bench.control / "memory.json").write_text(content)
 
     async with bench.life() as acting:
-        paused = await acting.judge(proposal())
+        paused = await acting.authorize(proposal())
         await acting.resume(EVERYTHING, by="alice")
-        after = await acting.judge(proposal())
+        after = await acting.authorize(proposal())
 
     assert why(paused) == "paused"
     assert len(bench.alarms) == 1
@@ -238,7 +239,7 @@ async def test_clock_step_or_suspend_blocks_actions_for_a_minute(bench: Bench, c
         bench.unix += 30.0 if clock == "wall" else 0.0
         bench.now += 0.0 if clock == "wall" else 30.0
         await trio.sleep(0.6)
-        verdict = await acting.judge(proposal())
+        verdict = await acting.authorize(proposal())
 
     assert why(verdict) == "settling"
 
@@ -277,7 +278,7 @@ async def test_newer_state_file_is_preserved_and_blocks_actions(bench: Bench) ->
     (bench.control / "memory.json").write_text(newer := '{"schema": "esnode.control_memory/2"}')
     async with bench.life() as acting:
         await acting.resume(EVERYTHING, by="root")
-        verdict = await acting.judge(proposal())
+        verdict = await acting.authorize(proposal())
 
     assert "needs a newer esnode" in verdict.line
     assert (bench.control / "memory.json").read_text() == newer
@@ -289,13 +290,13 @@ async def test_exception_closes_only_the_tickets_of_its_block(bench: Bench) -> N
             nursery.start_soon(authorize_and_fail)
 
     async def authorize_and_fail() -> None:
-        ticket_of(await acting.judge(proposal(target="gpu b")))
+        ticket_of(await acting.authorize(proposal(target="gpu b")))
         raise KeyError("gpu")
 
     async with bench.life() as acting:
-        ticket_of(await acting.judge(proposal(target="gpu a")))
+        ticket_of(await acting.authorize(proposal(target="gpu a")))
         with pytest.raises(ExceptionGroup):
             await fail_after_authorization()
 
-        assert why(await acting.judge(proposal(target="gpu a"))) == "in-progress"
+        assert why(await acting.authorize(proposal(target="gpu a"))) == "in-progress"
     assert [entry.text("result") for entry in bench.entries("after")] == ["unknown"]

@@ -64,7 +64,7 @@ def test_pauses_fallbacks_and_abandoned_targets_survive_restart() -> None:
 
 def test_budgets_and_ownership_expire_during_downtime() -> None:
     held = rules()
-    held.judge(proposal(owner="alice"), 100.0)
+    held.evaluate(proposal(owner="alice"), 100.0)
 
     soon = again(held, now=1000.0, elapsed=60.0)
     late = again(held, now=1000.0, elapsed=3600.0)
@@ -77,13 +77,13 @@ def test_budgets_and_ownership_expire_during_downtime() -> None:
 
 def test_interrupted_action_is_unknown_and_can_be_retried() -> None:
     held = rules()
-    ticket = ticket_of(held.judge(proposal(), 100.0))
+    ticket = ticket_of(held.evaluate(proposal(), 100.0))
 
     after = again(held, now=0.0, elapsed=5.0)
 
     assert after.interrupted == ((ticket.id, "gpu GPU-a"),)
-    assert isinstance(after.judge(proposal(), 59.0), Skip)
-    verdict = after.judge(proposal(), 60.0)
+    assert isinstance(after.evaluate(proposal(), 59.0), Skip)
+    verdict = after.evaluate(proposal(), 60.0)
     assert isinstance(verdict, Execute)
     assert verdict.ticket.id != ticket.id
 

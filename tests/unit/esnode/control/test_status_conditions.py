@@ -37,12 +37,12 @@ def test_heat_is_reported_apart_from_power_capping(margin, reasons, flags, score
     for second in range(5):
         watch.tick(snapshot, second)
 
-    assert [found.flag for found in gpu_conditions(snapshot, watch.cares, {})] == flags
+    assert [found.flag for found in gpu_conditions(snapshot, watch.decisions, {})] == flags
     assert diagnose(RatesState(), snapshot.gpus, Thresholds()).score == score
 
     cooled = machine(gpu(0, temperature_margin_celsius=30.0))
     watch.tick(cooled, 6)
-    assert list(gpu_conditions(cooled, watch.cares, {})) == []
+    assert list(gpu_conditions(cooled, watch.decisions, {})) == []
 
 
 def propose(rules, feature):

@@ -41,7 +41,7 @@ def test_configuration_that_prevents_rebalancing_gives_a_reason(
     powering = make_power_controller(config, Hardware(config, {}), tmp_path, lambda line: None)
 
     assert powering.static_reason == reason
-    assert powering.means.terms.is_observing == (config.power_control != "enforce")
+    assert powering.deps.terms.is_observing == (config.power_control != "enforce")
     assert isinstance(powering.hardware, NoPowerHardware) == (not config.enable_gpu)
     assert list(tmp_path.iterdir()) == []
 
@@ -57,7 +57,7 @@ def test_configured_power_values_reach_the_components(tmp_path: Path) -> None:
 
     powering = make_power_controller(config, Hardware(config, {}), tmp_path, lambda line: None)
 
-    terms = powering.means.terms
+    terms = powering.deps.terms
     assert (terms.settle_seconds, terms.priority, terms.limit_watts) == (3.5, 2, 4000)
     assert not isinstance(powering.hardware, NoPowerHardware)
     assert powering.hardware.devices.chassis.rest_watts == 900
@@ -70,7 +70,7 @@ def test_boot_id_is_kept_when_its_file_becomes_unreadable(
     boot_id.write_text("this-boot\n")
     monkeypatch.setattr(power_factory, "BOOT_ID", boot_id)
     config = Config(enable_gpu=False)
-    means = make_power_controller(config, Hardware(config, {}), tmp_path, lambda line: None).means
+    means = make_power_controller(config, Hardware(config, {}), tmp_path, lambda line: None).deps
 
     before = means.read_boot_id()
     boot_id.unlink()

@@ -80,7 +80,7 @@ def test_the_second_die_of_an_mi250_counts_within_the_first(tmp_path):
     reading = gpus_at(0, {gpu.index: driver.read(gpu) for gpu in gpus})
 
     assert "first die" in GpuLimits(driver).limit_range(gpus[1].uuid).reason
-    states = GpuDeriver().fold(reading, now=0)
+    states = GpuDeriver().derive(reading, now=0)
     assert total_draw_watts(reading, states, now=0) == 180
     snapshot = Snapshot(taken_at_seconds=0, sequence=1, gpus=states)
     assert gpus_without_limit(snapshot) == {states[0].uuid: False}

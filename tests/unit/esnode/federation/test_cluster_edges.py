@@ -90,9 +90,9 @@ async def test_only_addresses_of_the_bound_family_are_advertised() -> None:
     announced = AdvertisedAddress(Address("0.0.0.0:7947"), "gpu-01", find=find)
 
     assert await announced.find(()) == "192.0.2.7:7947"
-    assert announced.trouble is None
+    assert announced.error is None
     assert await announced.find(()) == "192.0.2.7:7947"
-    assert "bind [::] for both families" in str(announced.trouble)
+    assert "bind [::] for both families" in str(announced.error)
 
 
 async def test_ipv6_only_host_advertises_no_unserved_address(
@@ -114,9 +114,9 @@ async def test_temporary_dns_failure_keeps_the_advertised_address() -> None:
     announced = AdvertisedAddress(Address("0.0.0.0:7947"), "gpu-01.example", find=find)
 
     assert await announced.find(()) == "192.0.2.7:7947"
-    assert announced.trouble is None
+    assert announced.error is None
     assert await announced.find(()) == "192.0.2.7:7947"
-    assert "gpu-01.example" in str(announced.trouble)
+    assert "gpu-01.example" in str(announced.error)
 
 
 async def test_advertised_address_is_stable_for_a_multi_address_name() -> None:
@@ -234,7 +234,7 @@ def test_only_operator_relevant_effects_become_events() -> None:
     )
 
     made = [
-        events.hear(effect, named)
+        events.record_effect(effect, named)
         for effect in (
             change,
             Paused(pause_seconds=4.2),
@@ -255,9 +255,9 @@ def test_an_event_names_the_node_that_it_is_about_or_where_it_happened() -> None
     node_id = NodeId(b"n" * 16)
     change = MemberChanged(node_id=node_id, before=None, after=MemberStatus.ALIVE, reason="joined")
 
-    events.hear(change, named)
-    events.hear(Paused(pause_seconds=4.2), named)
-    events.hear(Alarm(line="a fork"), named)
+    events.record_effect(change, named)
+    events.record_effect(Paused(pause_seconds=4.2), named)
+    events.record_effect(Alarm(line="a fork"), named)
     events.add("job", "train", reason="submitted: by ada")
 
     assert [one["node"] for one in events.after(0)] == ["n01", named(node_id), "n01", None, "n01"]

@@ -38,11 +38,11 @@ class AskedHost:
         self.asked: list[str] = []
         self.answer_seconds = 0.0
         self.keys = SimpleNamespace(identity=OWN, authority=SimpleNamespace(name="lab"))
-        self.address, self.disk_trouble, self.last_failure = "10.0.0.1:7947", None, None
+        self.address, self.disk_error, self.last_failure = "10.0.0.1:7947", None, None
         self.losses = ()
         self.peer = SimpleNamespace(
             roster=SimpleNamespace(log=OperatorLog()),
-            comparing=SimpleNamespace(has_lost_papers=False),
+            sync_timer=SimpleNamespace(has_lost_records=False),
         )
 
     @property

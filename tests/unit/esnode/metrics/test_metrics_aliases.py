@@ -168,13 +168,13 @@ def test_a_gpu_that_does_not_answer_has_no_alias_values(samples: dict[Series, fl
 def test_dcgms_last_xid_is_served_of_the_gpu_that_is_lost(*, has_been_read: bool) -> None:
     fold = GpuDeriver()
     if has_been_read:
-        fold.fold(gpus_at(0.0, {0: bare_gpu(0)}), now=0.0)
+        fold.derive(gpus_at(0.0, {0: bare_gpu(0)}), now=0.0)
     found = GpuInventory(driver="nvml", gpus=(gpu_identity(0),), found_count=1)
     lost = Reading(
         gpu=sample(found, 10.0),
         sources=(SourceStatus(collector="gpu", target=gpu_uuid(0), state="failed", reason="lost"),),
     )
-    gpus = fold.fold(lost, now=10.0)
+    gpus = fold.derive(lost, now=10.0)
     xid = EventCount(
         device=gpu_uuid(0), kind="xid", code=79, events_total=1, last_at_unix_seconds=1.0
     )

@@ -309,8 +309,8 @@ async def test_job_directory_is_removed_after_the_job_is_forgotten(
         await trio.sleep(0.1)
         assert node.folder(forgotten).exists()
         ended = {"job": forgotten.id, "epoch": 1, "at_unix_seconds": node.unix()}
-        node.journal.book.apply(Ended(**ended, result=Result.STOPPED, reason="asked"))
-        node.journal.book.apply(JobExpired(**ended))
+        node.journal.table.apply(Ended(**ended, result=Result.STOPPED, reason="asked"))
+        node.journal.table.apply(JobExpired(**ended))
         await until(lambda: not node.folder(forgotten).exists())
 
     assert (node.folder(known) / "work/counter").read_text() == "41"

@@ -58,7 +58,7 @@ async def send(*envelopes, trust="users", seconds=0):
         with trio.fail_after(10):
             return b"".join(await server.answer(PEER, data))
 
-    work = SimpleNamespace(book=JobTable([submitted(user="alice")]), begun=begun)
+    work = SimpleNamespace(job_table=JobTable([submitted(user="alice")]), started=begun)
     peers = SimpleNamespace(own=lambda: OWNER, ask=ask)
     account = LocalAccounts(own_uid=0, name_of={1000: "alice"}.get)
     unused = dict.fromkeys(("placer", "unix_clock", "why_closed", "check_room"))

@@ -45,7 +45,7 @@ async def test_missing_prerequisite_is_checked_again(tmp_path: Path) -> None:
     data = tmp_path / "data"
     job = Job(id=JOB, epoch=1, phase=Phase.QUEUED, spec=SPEC, owner=Owner(uid=0, gid=0))
     work = encode_job(job, NOW, (str(data),))
-    workloads: Any = SimpleNamespace(trouble="", snapshot=object(), book=JobTable())
+    workloads: Any = SimpleNamespace(error="", snapshot=object(), job_table=JobTable())
     placer: Any = SimpleNamespace(node=NodeName)
     judge = JobAdmission(
         work=workloads,
@@ -57,9 +57,9 @@ async def test_missing_prerequisite_is_checked_again(tmp_path: Path) -> None:
         check_room=lambda size_bytes: None,
     )
 
-    await judge.look_for_files(work)
+    await judge.check_files(work)
     assert "does not exist" in judge.why_never(GIVER, work)
     data.mkdir()
-    await judge.look_for_files(work)
+    await judge.check_files(work)
 
     assert judge.why_never(GIVER, work) == ""

@@ -41,7 +41,7 @@ async def test_unknown_job_gets_no_placement_search() -> None:
     job = JobTable([declined()]).get(JOB)
     assert job is not None
 
-    assert await seeker.look(job) == []
+    assert await seeker.rank_nodes(job) == []
 
 
 @dataclass
@@ -94,7 +94,9 @@ class Bench:
         begun = trio.Event()
         begun.set()
         book = JobTable([submitted(spec=self.spec)])
-        work: Any = SimpleNamespace(book=book, snapshot=object(), trouble="", begun=begun, waits={})
+        work: Any = SimpleNamespace(
+            job_table=book, snapshot=object(), error="", started=begun, waits={}
+        )
         work.wake = lambda: None
         neighbours: Any = SimpleNamespace(
             own=lambda: own,
@@ -105,7 +107,7 @@ class Bench:
         )
         placer: Any = SimpleNamespace(machine_with_yields=lambda *_: self.here)
         mover: Any = SimpleNamespace(
-            why_not=lambda job: "", begin=self.begin, is_ready=self.is_ready
+            refusal_reason=lambda job: "", begin=self.begin, is_ready=self.is_ready
         )
         return ClusterScheduler(
             work=work,

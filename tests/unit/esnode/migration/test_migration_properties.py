@@ -44,7 +44,7 @@ def test_every_migration_ends_once_faults_stop(choices: list[int]) -> None:
     for _ in range(12):
         state = _after_a_calm_round(state)
 
-    assert [trip.departure.step for node in state.nodes for trip in node.trips.values()] == []
+    assert [trip.departure.step for node in state.nodes for trip in node.migrations.values()] == []
 
 
 def _after_a_calm_round(state: MigrationModelState) -> MigrationModelState:

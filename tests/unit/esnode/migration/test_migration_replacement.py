@@ -62,8 +62,8 @@ class Pair:
             drain=self._drain,
         )
         self.work = WorkloadManager(means)
-        self.work.trouble = ""
-        self.work.begun.set()
+        self.work.error = ""
+        self.work.started.set()
         self.says: tuple[str, str] | None = ("running", "status 503")
         """The phase of the second copy and why it is silent; None for no answer."""
         self.heirs: dict[str, str] = {}
@@ -99,7 +99,7 @@ class Pair:
         """A first copy that runs here."""
         first = await self.work.submit(SPEC, Owner(uid=0, gid=0))
         starting = Starting(job=first.id, epoch=1, attempt=1, boot_id="b", at_unix_seconds=NOW)
-        await self.work.means.journal.add(starting)
+        await self.work.deps.journal.add(starting)
         first = self.work.find(first.id)
         tender: Any = SimpleNamespace(stage="", job=first, wake=lambda: None, seen=None)
         self.work.tenders[first.id] = tender
@@ -108,7 +108,7 @@ class Pair:
     async def begin(self, *, is_away: bool = True, is_confirmed: bool = True) -> tuple[Job, Job]:
         """A first copy that runs here, and a second that is at the other node, or still here."""
         first = await self.run_first()
-        add, about = self.work.means.journal.add, {"at_unix_seconds": NOW}
+        add, about = self.work.deps.journal.add, {"at_unix_seconds": NOW}
         copy = await self.copies.make(first)
         if not is_away:
             return first, copy
@@ -119,7 +119,7 @@ class Pair:
 
     async def end(self, job: Job, result: Result) -> None:
         ended = Ended(job=job.id, epoch=1, at_unix_seconds=NOW, result=result, reason="")
-        await self.work.means.journal.add(ended)
+        await self.work.deps.journal.add(ended)
 
     def mover(self) -> OutboundManager:
         return OutboundManager(
@@ -186,7 +186,7 @@ async def test_exited_replacement_is_abandoned_and_retry_is_delayed(
 ) -> None:
     pair, cleared = Pair(tmp_path), trio.Event()
     first, copy = await pair.begin()
-    assert f"job {copy.id} is already on n2" in pair.copies.why_not(first)
+    assert f"job {copy.id} is already on n2" in pair.copies.refusal_reason(first)
     pair.says = ("ended", "ended with code 1")
     cleared.set()
     async with trio.open_nursery() as nursery:
@@ -195,7 +195,7 @@ async def test_exited_replacement_is_abandoned_and_retry_is_delayed(
         nursery.cancel_scope.cancel()
 
     assert (pair.stage(), pair.phase(first)) == (ReplacementStage.GIVEN_UP, Phase.RUNNING)
-    assert pair.copies.why_not(first) == ""
+    assert pair.copies.refusal_reason(first) == ""
     assert "ended with code 1" in pair.copies.why_paused(first.id)
 
 
@@ -236,12 +236,12 @@ async def test_replacement_on_a_long_silent_node_is_abandoned(
     async with trio.open_nursery() as nursery:
         nursery.start_soon(pair.replacer.run, cleared)
         await trio.sleep(290)
-        early = pair.copies.why_not(first)
+        early = pair.copies.refusal_reason(first)
         await trio.sleep(20)
         nursery.cancel_scope.cancel()
 
     assert "is already on n2" in early
-    assert pair.copies.why_not(first) == ""
+    assert pair.copies.refusal_reason(first) == ""
     assert (pair.stage(), pair.phase(first)) == (ReplacementStage.GIVEN_UP, Phase.RUNNING)
 
 
@@ -287,7 +287,7 @@ async def test_concurrent_migrations_of_a_server_create_one_replacement(tmp_path
             orders.start_soon(send)
         nursery.cancel_scope.cancel()
 
-    assert [one.replaces for one in pair.work.book].count(first.id) == 1
+    assert [one.replaces for one in pair.work.job_table].count(first.id) == 1
     assert len(refusals) == 1
 
 

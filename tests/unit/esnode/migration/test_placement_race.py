@@ -9,7 +9,7 @@ from tests.support.builders.job_records import JOB, starting, submitted
 
 
 async def test_a_job_that_started_during_the_reservation_keeps_running():
-    work = SimpleNamespace(book=JobTable([submitted(), starting()]))
+    work = SimpleNamespace(job_table=JobTable([submitted(), starting()]))
     source = SimpleNamespace(plan=SimpleNamespace(job=JOB))
     migration = OutboundMigration(SimpleNamespace(work=work), source, cause="placement")
 

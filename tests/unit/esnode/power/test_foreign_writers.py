@@ -23,41 +23,41 @@ def writers(ours: int = 400) -> ExternalWriters:
 def insist(foreign: ExternalWriters, now: float) -> float:
     """Let somebody raise the device and ourselves lower it, until the device is given up."""
     for _ in range(3):
-        (finding,) = foreign.judge(found(700, 700), now)
+        (finding,) = foreign.detect(found(700, 700), now)
         assert isinstance(finding, ExternallyRaised)
         foreign.wrote("a", finding.watts, now)
         now += 3.0
-    foreign.judge(found(700, 700), now)
+    foreign.detect(found(700, 700), now)
     return now
 
 
 def test_own_limit_is_not_reported_as_external() -> None:
     foreign = writers()
 
-    assert foreign.judge(found(400, 400), 10.0) == ()
+    assert foreign.detect(found(400, 400), 10.0) == ()
     assert foreign.ceiling_watts("a") is None
 
 
 def test_never_written_device_is_not_checked() -> None:
-    assert ExternalWriters().judge(found(700, 700), 10.0) == ()
+    assert ExternalWriters().detect(found(700, 700), 10.0) == ()
 
 
 def test_external_change_is_not_checked_before_a_write_settles() -> None:
     foreign = writers()
 
-    assert foreign.judge(found(700, 400), 1.9) == ()
-    assert foreign.judge(found(700, 400), 2.0) != ()
+    assert foreign.detect(found(700, 400), 1.9) == ()
+    assert foreign.detect(found(700, 400), 2.0) != ()
 
 
 def test_unknown_limit_is_not_checked() -> None:
-    assert writers().judge(found(None), 10.0) == ()
+    assert writers().detect(found(None), 10.0) == ()
 
 
 def test_lower_external_limit_is_respected_and_reported_once() -> None:
     foreign = writers()
 
-    first = foreign.judge(found(300, 300), 10.0)
-    second = foreign.judge(found(300, 300), 11.0)
+    first = foreign.detect(found(300, 300), 10.0)
+    second = foreign.detect(found(300, 300), 11.0)
 
     assert first == (
         ExternallyLowered(device="a", ours_watts=400, found_watts=300, is_out_of_band=False),
@@ -72,9 +72,9 @@ def test_lower_external_limit_is_respected_and_reported_once() -> None:
 
 def test_new_lower_external_limit_is_reported_again() -> None:
     foreign = writers()
-    foreign.judge(found(300, 300), 10.0)
+    foreign.detect(found(300, 300), 10.0)
 
-    (finding,) = foreign.judge(found(350, 350), 20.0)
+    (finding,) = foreign.detect(found(350, 350), 20.0)
 
     assert finding.found_watts == 350
     assert foreign.ceiling_watts("a") == 350
@@ -82,33 +82,33 @@ def test_new_lower_external_limit_is_reported_again() -> None:
 
 def test_in_band_ceiling_persists_after_a_lower_own_write() -> None:
     foreign = writers()
-    foreign.judge(found(300, 300), 10.0)
+    foreign.detect(found(300, 300), 10.0)
 
     foreign.wrote("a", 250, 20.0)
-    foreign.judge(found(250, 250), 30.0)
+    foreign.detect(found(250, 250), 30.0)
     foreign.wrote("a", 300, 40.0)
-    foreign.judge(found(300, 300), 5000.0)
+    foreign.detect(found(300, 300), 5000.0)
 
     assert foreign.ceiling_watts("a") == 300
 
 
 def test_ceiling_clears_when_the_external_writer_lifts_it() -> None:
     foreign = writers()
-    foreign.judge(found(300, 400), 10.0)
+    foreign.detect(found(300, 400), 10.0)
 
-    foreign.judge(found(400, 400), 20.0)
+    foreign.detect(found(400, 400), 20.0)
 
     assert foreign.ceiling_watts("a") is None
 
 
 def test_hidden_out_of_band_ceiling_is_probed_again_later() -> None:
     foreign = writers()
-    foreign.judge(found(300, 400), 10.0)
+    foreign.detect(found(300, 400), 10.0)
     foreign.wrote("a", 300, 20.0)
 
-    foreign.judge(found(300, 300), 609.0)
+    foreign.detect(found(300, 300), 609.0)
     before = foreign.ceiling_watts("a")
-    foreign.judge(found(300, 300), 610.0)
+    foreign.detect(found(300, 300), 610.0)
 
     assert before == 300
     assert foreign.ceiling_watts("a") is None
@@ -116,7 +116,7 @@ def test_hidden_out_of_band_ceiling_is_probed_again_later() -> None:
 
 def test_an_operator_can_lift_a_ceiling() -> None:
     foreign = writers()
-    foreign.judge(found(300, 300), 10.0)
+    foreign.detect(found(300, 300), 10.0)
 
     foreign.release("a")
 
@@ -128,7 +128,7 @@ def test_external_raise_is_reverted_three_times_then_given_up() -> None:
     findings = []
 
     for now in (10.0, 20.0, 30.0, 40.0, 50.0):
-        findings.extend(foreign.judge(found(700, 700), now))
+        findings.extend(foreign.detect(found(700, 700), now))
         foreign.wrote("a", 400, now)
 
     assert findings == [
@@ -144,8 +144,8 @@ def test_external_raise_is_reverted_three_times_then_given_up() -> None:
 def test_external_raise_counts_once_until_the_rewrite_settles() -> None:
     foreign = writers()
 
-    first = foreign.judge(found(700, 700), 10.0)
-    again = foreign.judge(found(700, 700), 10.2)
+    first = foreign.detect(found(700, 700), 10.0)
+    again = foreign.detect(found(700, 700), 10.2)
 
     assert len(first) == 1
     assert again == ()
@@ -153,12 +153,12 @@ def test_external_raise_counts_once_until_the_rewrite_settles() -> None:
 
 def test_raise_count_resets_after_ten_quiet_minutes() -> None:
     foreign = writers()
-    foreign.judge(found(700, 700), 10.0)
+    foreign.detect(found(700, 700), 10.0)
     foreign.wrote("a", 400, 10.0)
 
-    foreign.judge(found(400, 400), 600.0)
-    foreign.judge(found(400, 400), 610.0)
-    (finding,) = foreign.judge(found(700, 700), 620.0)
+    foreign.detect(found(400, 400), 600.0)
+    foreign.detect(found(400, 400), 610.0)
+    (finding,) = foreign.detect(found(700, 700), 620.0)
 
     assert isinstance(finding, ExternallyRaised)
     assert finding.attempt_count == 1
@@ -166,11 +166,11 @@ def test_raise_count_resets_after_ten_quiet_minutes() -> None:
 
 def test_raise_count_persists_within_ten_minutes() -> None:
     foreign = writers()
-    foreign.judge(found(700, 700), 10.0)
+    foreign.detect(found(700, 700), 10.0)
     foreign.wrote("a", 400, 10.0)
 
-    foreign.judge(found(400, 400), 609.0)
-    (finding,) = foreign.judge(found(700, 700), 609.5)
+    foreign.detect(found(400, 400), 609.0)
+    (finding,) = foreign.detect(found(700, 700), 609.5)
 
     assert isinstance(finding, ExternallyRaised)
     assert finding.attempt_count == 2
@@ -180,9 +180,9 @@ def test_given_up_device_recovers_after_a_quiet_period() -> None:
     foreign = writers()
     now = insist(foreign, 10.0)
 
-    foreign.judge(found(400, 400), now + 599.0)
+    foreign.detect(found(400, 400), now + 599.0)
     is_still_given_up = foreign.is_given_up("a")
-    foreign.judge(found(400, 400), now + 600.0)
+    foreign.detect(found(400, 400), now + 600.0)
 
     assert is_still_given_up
     assert not foreign.is_given_up("a")
@@ -194,7 +194,7 @@ def test_given_up_device_is_lowered_once_a_minute_while_raised() -> None:
 
     lowered = []
     for second in range(1, 601):
-        for finding in foreign.judge(found(700, 700), now + second):
+        for finding in foreign.detect(found(700, 700), now + second):
             assert isinstance(finding, ExternallyRaised)
             lowered.append(second)
             foreign.wrote("a", 400, now + second)
@@ -209,34 +209,34 @@ def test_higher_limit_after_a_read_gap_is_not_blamed_on_a_writer() -> None:
     foreign = writers()
     for cycle in range(1, 11):
         now = 30.0 * cycle
-        foreign.judge([EnforcedLimit(device="a", enforced_watts=None, requested_watts=None)], now)
+        foreign.detect([EnforcedLimit(device="a", enforced_watts=None, requested_watts=None)], now)
 
-        assert foreign.judge(found(700, 700), now + 5.0) == (
+        assert foreign.detect(found(700, 700), now + 5.0) == (
             LimitReset(device="a", ours_watts=400, found_watts=700),
         )
         foreign.wrote("a", 400, now + 5.0)
 
     assert not foreign.is_given_up("a")
-    (finding,) = foreign.judge(found(700, 700), 400.0)
+    (finding,) = foreign.detect(found(700, 700), 400.0)
     assert isinstance(finding, ExternallyRaised)
 
 
 def test_lower_limit_after_a_read_gap_is_respected() -> None:
     foreign = writers()
-    foreign.judge([EnforcedLimit(device="a", enforced_watts=None, requested_watts=None)], 10.0)
+    foreign.detect([EnforcedLimit(device="a", enforced_watts=None, requested_watts=None)], 10.0)
 
-    (finding,) = foreign.judge(found(300, 300), 20.0)
+    (finding,) = foreign.detect(found(300, 300), 20.0)
 
     assert isinstance(finding, ExternallyLowered)
 
 
 def test_operator_release_overrides_a_lower_external_limit() -> None:
     foreign = writers()
-    foreign.judge(found(300, 300), 10.0)
+    foreign.detect(found(300, 300), 10.0)
 
     foreign.release("a")
 
-    assert foreign.judge(found(300, 300), 20.0) == (
+    assert foreign.detect(found(300, 300), 20.0) == (
         LimitReset(device="a", ours_watts=400, found_watts=300),
     )
     assert foreign.ceiling_watts("a") is None

@@ -69,7 +69,7 @@ class LimitMachine(RuleBasedStateMachine):
         writer = InlineCapWriter(setter, devices, clock=lambda: self.now, tell=lambda notice: None)
         trio.run(writer.discover)
         means = SimpleNamespace(gate=PowerGate())
-        self.power = SimpleNamespace(hardware=writer, governed=None, static_reason="", means=means)
+        self.power = SimpleNamespace(hardware=writer, governor=None, static_reason="", deps=means)
         self.power.limits = LimitManager(self.power)
         self.views = {source: ClaimedLimits(self.power, source, "test") for source in SOURCES}
         self.wanted = {}
@@ -81,11 +81,11 @@ class LimitMachine(RuleBasedStateMachine):
 
     @rule()
     def open_gate(self):
-        self.power.means.gate.open()
+        self.power.deps.gate.open()
 
     @rule(source=sources, watts=limits)
     def claim(self, source, watts):
-        found = trio.run(self.views[source].look, GPU)
+        found = trio.run(self.views[source].poll, GPU)
         self.views[source].hold(GPU, watts, found)
         self.wanted[source] = watts
         self.unsaved.add(source)
@@ -93,7 +93,7 @@ class LimitMachine(RuleBasedStateMachine):
     @rule(source=sources)
     def release(self, source):
         if GPU in self.views[source].holds:
-            self.views[source].follow(GPU, None)
+            self.views[source].update_target(GPU, None)
             self.wanted.pop(source, None)
 
     @rule(source=sources)
@@ -117,7 +117,7 @@ class LimitMachine(RuleBasedStateMachine):
         self.now += 100
         trio.run(self.views[source].write)
         watts = self.views[source].watts(GPU)
-        if watts and self.power.means.gate.is_open and not self.device.refuses:
+        if watts and self.power.deps.gate.is_open and not self.device.refuses:
             assert self.device.enforced_watts <= watts
 
     @rule(is_refusing=st.booleans())
@@ -173,12 +173,12 @@ class LimitMachine(RuleBasedStateMachine):
         if source in self.wanted and len(self.wanted) > 1:
             self.settle()
             writes = len(self.backend.writes)
-            self.power.governed = object()
-            self.views[source].follow(GPU, None)
+            self.power.governor = object()
+            self.views[source].update_target(GPU, None)
             assert trio.run(self.views[source].write)
             assert source not in self.power.hardware.devices.claim_sources
             assert len(self.backend.writes) == writes  # only the governor writes
-            self.power.governed = None
+            self.power.governor = None
             del self.wanted[source]
             self.settle()
 

@@ -78,7 +78,7 @@ async def test_external_writer_notices_are_bounded(tmp_path: Path) -> None:
     for watts in range(690, 690 - RECENT_NOTICES_MAX - 20, -1):
         now[0] += 100.0
         device.enforced_watts = device.requested_watts = watts
-        await hardware.look()
+        await hardware.poll()
 
     assert len(told) == RECENT_NOTICES_MAX + 20
-    assert len(hardware._told) == RECENT_NOTICES_MAX
+    assert len(hardware._recent_notices) == RECENT_NOTICES_MAX

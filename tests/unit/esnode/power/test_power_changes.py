@@ -45,7 +45,7 @@ def known(*slots: InventorySlot, epoch: Epoch | None = FIRST_EPOCH) -> Inventory
 def test_a_budget_shows_each_cap_before_and_after() -> None:
     plan = plan_budget(charter_of(founded()), 12_500, known=known(), machines=MACHINES, settles=())
 
-    assert plan.decree == BudgetSet(currency=RACK, budget_watts=12_500)
+    assert plan.command == BudgetSet(currency=RACK, budget_watts=12_500)
     assert (plan.old_shared_watts, plan.new_shared_watts) == (15_500, 8_000)
     assert [(one.before_watts, one.after_watts) for one in plan.changes] == [(6166, 3666)] * 3
     assert plan.parked == ()
@@ -101,7 +101,7 @@ def test_budget_command_resolves_a_fork_by_naming_other_heads() -> None:
     forked = log.charter()
 
     plan = plan_budget(forked, 15_000, known=known(), machines=MACHINES, settles=(low.hash,))
-    log.say(plan.decree, after=high)
+    log.say(plan.command, after=high)
 
     assert (forked.budget_watts, forked.version.is_unanimous) == (11_000, False)
     assert any("resolves the conflict" in note for note in plan.notes)
@@ -349,7 +349,7 @@ def test_retirement_evidence_must_be_one_line() -> None:
 def test_multi_rack_domain_accepts_nodes_of_each_rack() -> None:
     row = PowerDomainId("row:3")
     charter = charter_of(founded())
-    of_row = replace(charter, founded=replace(charter.founded, currency=row))
+    of_row = replace(charter, founded=replace(charter.genesis, currency=row))
 
     decree = plan_join(
         of_row,
@@ -358,4 +358,4 @@ def test_multi_rack_domain_accepts_nodes_of_each_rack() -> None:
         machines=MACHINES,
     )
 
-    assert decree.currency == row
+    assert decree.domain_id == row

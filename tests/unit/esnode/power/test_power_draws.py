@@ -37,7 +37,7 @@ def test_snapshot_draw_is_used_without_fast_samples() -> None:
     draws.loaded({"gpu0": DeviceLoad(draw_watts=300.0, is_capped=True, age_seconds=1.0)}, 10.5)
 
     assert draws.newest_watts(["gpu0"]) == 300.0
-    assert not draws.has_news()
+    assert not draws.has_changed()
 
 
 def test_stale_fast_samples_fall_back_to_the_snapshot() -> None:
@@ -54,7 +54,7 @@ def test_load_start_and_end_each_signal_one_change() -> None:
     news = []
     for at, watts in ((10.0, 80), (10.2, 600), (10.4, 605), (10.6, 80), (11.2, 80), (11.4, 80)):
         look(draws, watts, at)
-        news.append(draws.has_news())
+        news.append(draws.has_changed())
 
     assert news == [True, True, False, False, True, False]
 
@@ -62,8 +62,8 @@ def test_load_start_and_end_each_signal_one_change() -> None:
 def test_throttled_device_signals_change_at_constant_draw() -> None:
     draws = DrawTracker(2.0)
     look(draws, 400, 10.0)
-    draws.has_news()
+    draws.has_changed()
 
     look(draws, 400, 10.2, is_held_back=True)
 
-    assert draws.has_news()
+    assert draws.has_changed()

@@ -277,7 +277,7 @@ def test_proposal_states_the_source_of_each_floor() -> None:
         (1850, "reported by the node: minimum device limits plus uncapped load"),
     ]
     assert proposal.slots[-1].maximum_watts == 10_200
-    assert proposal.wish.budget_watts == 2 * (2400 + 2400 + 900 + 1130 + 2850 + 1850)
+    assert proposal.spec.budget_watts == 2 * (2400 + 2400 + 900 + 1130 + 2850 + 1850)
 
 
 def test_proposed_file_is_a_valid_genesis_file() -> None:
@@ -286,7 +286,7 @@ def test_proposed_file_is_a_valid_genesis_file() -> None:
     text = write_proposal(proposal)
     planned = plan(text)
 
-    assert read_rack_spec(tomllib.loads(text)) == proposal.wish
+    assert read_rack_spec(tomllib.loads(text)) == proposal.spec
     assert planned.founded.margin_ppm == MARGIN_PPM_DEFAULT
     assert planned.founded.budget_watts == 7100 + 2 * (1000 + 5600)
 

@@ -160,7 +160,7 @@ async def test_a_lost_ledger_of_a_feed_that_the_node_joined_is_noticed(disk: Dis
 async def test_abandoned_write_does_not_reach_the_next_incarnation(disk: Disk) -> None:
     disk.begin()
     await disk.write(Started(incarnation=1), OPENED)
-    late, life_number = disk.logs._write, disk.logs._life_number  # as a thread that hangs has them
+    late, life_number = disk.logs._write, disk.logs._incarnation  # as a thread that hangs has them
 
     again = disk.begin()
     before = disk.path.read_bytes()
@@ -275,7 +275,7 @@ async def test_failed_write_is_retried_and_reported_once(disk: Disk) -> None:
     async with trio.open_nursery() as nursery:
         nursery.start_soon(disk.logs.run, OWN, disk.note)
         disk.logs.keep(RACK, 1, Started(incarnation=1))
-        await until(lambda: disk.logs.trouble is not None)
+        await until(lambda: disk.logs.error is not None)
         disk.logs.keep(RACK, 2, OPENED)
         await trio.sleep(0.7)  # one more try
         assert disk.kept == []
@@ -285,7 +285,7 @@ async def test_failed_write_is_retried_and_reported_once(disk: Disk) -> None:
         nursery.cancel_scope.cancel()
 
     assert len(disk.said) == 1
-    assert disk.logs.trouble is None
+    assert disk.logs.error is None
     assert Disk(disk.folder).begin().books[RACK].own_shares == SHARES_TOTAL
 
 

@@ -115,7 +115,7 @@ FEED = PowerDomainId("feed-a:r01")
 def test_live_rack_node_without_a_slot_is_listed(
     age_seconds: float, grade: str, outside: list[str]
 ) -> None:
-    mates = {**KNOWN.mates, C: mate("gpu-09", age_seconds=age_seconds)}
+    mates = {**KNOWN.peer_reports, C: mate("gpu-09", age_seconds=age_seconds)}
 
     described = currency(replace(KNOWN, mates=mates))
 
@@ -137,7 +137,7 @@ def test_retired_node_that_still_gossips_gives_grade_c() -> None:
 
 
 def test_feed_domain_may_omit_nodes_of_the_rack() -> None:
-    mates = {**KNOWN.mates, C: mate("gpu-09")}
+    mates = {**KNOWN.peer_reports, C: mate("gpu-09")}
     feed = replace(CHARTER, founded=replace(FOUNDED, currency=FEED))
     rows = {(FEED, one): fact for (_, one), fact in KNOWN.rows.items()}
 
@@ -215,7 +215,7 @@ def test_node_reporting_uncapped_draw_is_not_enforced() -> None:
 def test_a_cap_that_cannot_be_read_is_not_claimed_to_be_enforced(
     age_seconds: float, state: str, grade: str
 ) -> None:
-    mates = {**KNOWN.mates, B: mate("gpu-02", cap_watts=None, age_seconds=age_seconds)}
+    mates = {**KNOWN.peer_reports, B: mate("gpu-02", cap_watts=None, age_seconds=age_seconds)}
 
     described = currency(replace(KNOWN, mates=mates))
 

@@ -34,7 +34,7 @@ def test_a_hot_gpu_without_readings_keeps_the_node_drained_until_it_is_replaced(
     monitor = ConditionMonitor(
         neighbours=peers,
         heat=heat,
-        power=SimpleNamespace(governed=None, host=None, means=means),
+        power=SimpleNamespace(governor=None, host=None, deps=means),
         work=SimpleNamespace(snapshot=None),
         clock=float,
     )

@@ -82,7 +82,7 @@ def test_a_step_of_the_wall_clock_is_counted_once() -> None:
     leads = (1000.0, 1000.0002, 997.5, 997.5, 997.5001)
 
     found = [
-        fold.fold(sample(ClockReading(wall_lead_seconds=lead), float(at)), now=float(at))
+        fold.derive(sample(ClockReading(wall_lead_seconds=lead), float(at)), now=float(at))
         for at, lead in enumerate(leads)
     ]
 

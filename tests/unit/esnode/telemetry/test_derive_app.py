@@ -32,7 +32,7 @@ def run(
     price: EnergyPrice = NO_PRICE,
 ) -> AppState:
     for now, reading, joules in rounds:
-        state = fold.fold(reading, node_energy_joules_total=joules, price=price, now=now)
+        state = fold.derive(reading, node_energy_joules_total=joules, price=price, now=now)
     return state
 
 

@@ -44,7 +44,7 @@ class Machine:
             work=sample(WorkReading(cpu_seconds_total=used, groups=groups), self.now, stale=50.0),
             cpu=cpu_at(self.now, 0.0, 0.0, cpus=4),
         )
-        state = self.fold.fold(
+        state = self.fold.derive(
             reading,
             PowerState() if joules is None else power(joules),
             count_max=self.count_max,

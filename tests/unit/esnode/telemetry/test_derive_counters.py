@@ -19,7 +19,7 @@ RANGE = 262_143_328_850
 def energy(*readings: tuple[float, int], span: int | None = RANGE) -> WrappingEnergy:
     counter = WrappingEnergy(ceiling_watts=5000.0)
     for at, microjoules in readings:
-        counter.fold(microjoules, span, at)
+        counter.add(microjoules, span, at)
     return counter
 
 
@@ -134,7 +134,7 @@ def test_integral_matches_the_area_under_samples(
 ) -> None:
     integral = Integral()
 
-    added = [integral.fold(value, at, gap_seconds=30.0) for at, value in samples]
+    added = [integral.add(value, at, gap_seconds=30.0) for at, value in samples]
 
     assert integral.total == total
     assert sum(added) == (total or 0.0)
@@ -144,11 +144,11 @@ def test_a_span_is_new_once_and_stays_until_the_next_sample() -> None:
     tracker = SpanTracker[str]()
     first, second = sample("a", 0.0), sample("b", 5.0)
 
-    assert tracker.fold(first, now=1.0) == (None, True)
-    span, is_new = tracker.fold(second, now=6.0)
+    assert tracker.update(first, now=1.0) == (None, True)
+    span, is_new = tracker.update(second, now=6.0)
     assert span is not None
     assert (span.before, span.after, span.seconds, is_new) == ("a", "b", 5.0, True)
-    assert tracker.fold(second, now=7.0) == (span, False)
+    assert tracker.update(second, now=7.0) == (span, False)
 
 
 @pytest.mark.parametrize(
@@ -161,8 +161,8 @@ def test_a_span_is_new_once_and_stays_until_the_next_sample() -> None:
 )
 def test_unusable_sample_pair_gives_no_span(second: object, now: float) -> None:
     tracker = SpanTracker[object]()
-    tracker.fold(sample("a", 0.0), now=1.0)
+    tracker.update(sample("a", 0.0), now=1.0)
 
-    span, _ = tracker.fold(second, now=now)  # type: ignore[arg-type]
+    span, _ = tracker.update(second, now=now)  # type: ignore[arg-type]
 
     assert span is None

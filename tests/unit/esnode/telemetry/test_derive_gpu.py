@@ -20,7 +20,7 @@ from tests.support.builders.snapshots import gpu_identity, gpu_uuid
 
 
 def only(fold: GpuDeriver, reading: Reading, now: float) -> GpuState:
-    (state,) = fold.fold(reading, now=now)
+    (state,) = fold.derive(reading, now=now)
     return state
 
 
@@ -211,17 +211,17 @@ def test_gpus_are_ordered_by_index_with_unindexed_last() -> None:
     unknown = source("gpu:GPU-unlisted", "pending")
     reading = replace(reading, sources=(unknown, *reading.sources))
 
-    states = GpuDeriver().fold(reading, now=0.0)
+    states = GpuDeriver().derive(reading, now=0.0)
 
     assert [state.index for state in states] == [0, 1, 2, 10, None]
 
 
 def test_a_gpu_keeps_its_place_while_the_list_is_stale() -> None:
     fold = GpuDeriver()
-    fold.fold(gpus_at(0.0, {1: bare_gpu(1), 0: bare_gpu(0)}), now=0.0)
+    fold.derive(gpus_at(0.0, {1: bare_gpu(1), 0: bare_gpu(0)}), now=0.0)
     later = replace(gpus_at(30.0, {1: bare_gpu(1), 0: bare_gpu(0)}), gpu=None)
 
-    assert [state.index for state in fold.fold(later, now=30.0)] == [0, 1]
+    assert [state.index for state in fold.derive(later, now=30.0)] == [0, 1]
 
 
 def test_missing_gpu_is_hidden_and_its_totals_resume_on_return() -> None:
@@ -229,7 +229,7 @@ def test_missing_gpu_is_hidden_and_its_totals_resume_on_return() -> None:
     only(fold, at(0.0, power_average_watts=100.0), 0.0)
     only(fold, at(10.0, power_average_watts=100.0), 10.0)
 
-    assert fold.fold(gpus_at(20.0, {}), now=20.0) == ()
+    assert fold.derive(gpus_at(20.0, {}), now=20.0) == ()
     back = only(fold, at(30.0, power_average_watts=100.0), 30.0)
 
     assert back.energy_joules_total == 1000.0
@@ -261,6 +261,6 @@ TELLING: dict[int, GpuReading] = {
     ],
 )
 def test_the_total_draw_is_of_all_gpus_or_unknown(reading: Reading, expected: float | None) -> None:
-    states = GpuDeriver().fold(reading, now=0.0)
+    states = GpuDeriver().derive(reading, now=0.0)
 
     assert total_draw_watts(reading, states, now=0.0) == expected

@@ -82,7 +82,7 @@ def test_cpu_counters_ignore_small_decreases() -> None:
     held = []
     for at, user in ((0.0, 10.0), (5.0, 9.5), (10.0, 12.0), (15.0, 1.0)):
         reading = Reading(cpu=cpu_at(at, user, 100.0))
-        cpu, _ = fold.fold_cpu(reading, now=at)
+        cpu, _ = fold.derive_cpu(reading, now=at)
         assert cpu is not None
         assert cpu.mode_seconds is not None
         held.append(cpu.mode_seconds[0])
@@ -94,7 +94,7 @@ def test_per_cpu_counters_ignore_small_decreases() -> None:
     fold = HostDeriver()
     held = []
     for at, user in ((0.0, 10.0), (5.0, 9.5), (10.0, 12.0), (15.0, 1.0)):
-        cpu, _ = fold.fold_cpu(Reading(cpu=cpu_at(at, user, 100.0, cpus=2)), now=at)
+        cpu, _ = fold.derive_cpu(Reading(cpu=cpu_at(at, user, 100.0, cpus=2)), now=at)
         assert cpu is not None
         held.append([times[0] for _, times in cpu.cpu_mode_seconds])
 
@@ -103,10 +103,10 @@ def test_per_cpu_counters_ignore_small_decreases() -> None:
 
 def test_cpu_counters_are_kept_across_a_missing_reading() -> None:
     fold = HostDeriver()
-    fold.fold_cpu(Reading(cpu=cpu_at(0.0, 10.0, 100.0)), now=0.0)
-    fold.fold_cpu(Reading(cpu=sample(CpuReading(load1=1.0), 5.0)), now=5.0)
+    fold.derive_cpu(Reading(cpu=cpu_at(0.0, 10.0, 100.0)), now=0.0)
+    fold.derive_cpu(Reading(cpu=sample(CpuReading(load1=1.0), 5.0)), now=5.0)
 
-    cpu, usage = fold.fold_cpu(Reading(cpu=cpu_at(10.0, 9.5, 105.0)), now=10.0)
+    cpu, usage = fold.derive_cpu(Reading(cpu=cpu_at(10.0, 9.5, 105.0)), now=10.0)
 
     assert cpu is not None
     assert cpu.mode_seconds is not None
@@ -119,8 +119,8 @@ def test_the_same_sample_gives_the_same_answer_at_each_tick() -> None:
     first = Reading(cpu=cpu_at(0.0, 0.0, 0.0))
     second = Reading(cpu=cpu_at(5.0, 1.0, 4.0))
 
-    fold.fold_cpu(first, now=1.0)
-    answers = [fold.fold_cpu(second, now=now) for now in (5.0, 6.0, 7.0)]
+    fold.derive_cpu(first, now=1.0)
+    answers = [fold.derive_cpu(second, now=now) for now in (5.0, 6.0, 7.0)]
 
     assert answers[0][1].utilization_ratio == pytest.approx(0.2)
     assert answers[0] == answers[1] == answers[2]
@@ -129,9 +129,9 @@ def test_the_same_sample_gives_the_same_answer_at_each_tick() -> None:
 def test_stale_cpu_sample_gives_no_usage() -> None:
     fold = HostDeriver()
     reading = Reading(cpu=cpu_at(0.0, 1.0, 1.0))
-    fold.fold_cpu(reading, now=0.0)
+    fold.derive_cpu(reading, now=0.0)
 
-    assert fold.fold_cpu(reading, now=18.0)[0] is None
+    assert fold.derive_cpu(reading, now=18.0)[0] is None
 
 
 def test_disk_busy_ratio_and_latency_come_from_counters() -> None:
@@ -257,7 +257,7 @@ def test_rates_are_absent_after_the_first_sample_and_after_a_gap() -> None:
 
     def rates(at: float) -> tuple[object, ...]:
         reading = Reading(disk=sample(DISK, at), network=sample(NETWORK, at))
-        state = fold.fold_rates(reading, now=at)
+        state = fold.derive_rates(reading, now=at)
         return state.disks, state.interfaces
 
     assert rates(0.0) == ((), ())

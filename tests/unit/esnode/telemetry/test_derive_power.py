@@ -147,7 +147,7 @@ def fold_once(
     price: EnergyPrice = NO_PRICE,
     envelope: float | None = None,
 ) -> PowerState:
-    return fold.fold(
+    return fold.derive(
         reading,
         cpu_utilization_ratio=cpu_ratio,
         gpu_watts=gpu_watts,

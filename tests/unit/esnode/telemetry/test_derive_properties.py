@@ -85,12 +85,12 @@ def test_a_counter_that_wraps_is_followed_to_the_microjoule(
 ) -> None:
     energy = WrappingEnergy(ceiling_watts=5000.0)
     at, used = 0.0, 0
-    energy.fold(start, RANGE, at)
+    energy.add(start, RANGE, at)
 
     for seconds, watts in steps:
         at += seconds
         used += int(watts * seconds * 1e6)
-        energy.fold((start + used) % RANGE, RANGE, at)
+        energy.add((start + used) % RANGE, RANGE, at)
 
     assert energy.total_joules == pytest.approx(used / 1e6, rel=1e-9, abs=1e-6)
 
@@ -104,7 +104,7 @@ def test_integral_is_the_sum_of_increments_and_never_decreases(
 
     for seconds, value in steps:
         at += seconds
-        step = integral.fold(value, at, gap_seconds=30.0)
+        step = integral.add(value, at, gap_seconds=30.0)
         assert step >= 0.0
         added += step
 
@@ -123,7 +123,7 @@ def test_integral_of_a_line_is_independent_of_sampling(
         (parts, [(0.0, first), (seconds * share, between), (seconds, second)]),
     ):
         for at, value in samples:
-            integral.fold(value, at, gap_seconds=30.0)
+            integral.add(value, at, gap_seconds=30.0)
 
     assert whole.total == pytest.approx(parts.total, abs=1e-6)
 

@@ -183,7 +183,7 @@ async def test_disk_failure_affects_persistence_but_not_serving(
 
     await run_until(watch, lambda: total(watch) == 1)
 
-    assert watch.trouble
+    assert watch.error
 
 
 async def test_a_log_full_of_garbage_does_not_end_the_reader(tmp_path: Path) -> None:

@@ -39,7 +39,7 @@ def told_at(seconds: float, **fields: Any) -> Reading:
 def fold(*readings: tuple[float, Reading]) -> GpuState:
     folding = GpuDeriver()
     for now, reading in readings:
-        (state,) = folding.fold(reading, now=now)
+        (state,) = folding.derive(reading, now=now)
     return state
 
 

@@ -116,7 +116,7 @@ def begun(bench: Bench) -> Call:
     """A call that its thread has begun and that does not come back."""
     call = bench.worker.begin(lambda: "late", TERMS)
     assert call is not None
-    call.begun_at_seconds = bench.now
+    call.started_at_seconds = bench.now
     return call
 
 
@@ -222,7 +222,7 @@ async def test_a_call_that_hangs_keeps_its_thread_and_the_round_goes_on() -> Non
             await WorkerPool(patience_seconds=0.01).run(calls)
 
         assert [call.is_done for call in calls] == [True, False, True, False, True]
-        assert [call.begun_at_seconds is not None for call in calls] == [True] * 5
+        assert [call.started_at_seconds is not None for call in calls] == [True] * 5
         second.release()
         await until(lambda: calls[3].is_done)
         assert calls[3].value == "late"

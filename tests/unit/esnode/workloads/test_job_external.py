@@ -69,7 +69,7 @@ def test_a_unit_and_a_slurm_job_are_counted_each_with_its_gpus():
         )
 
     slurm, unit = others.now
-    assert (slurm.keeper, slurm.gpus, slurm.energy_joules) == (SLURM, ("GPU-3",), 600.0)
+    assert (slurm.owner, slurm.gpus, slurm.energy_joules) == (SLURM, ("GPU-3",), 600.0)
     assert (unit.pids, unit.gpus) == ((7, 8, 9), ("GPU-1", "GPU-2"))
     assert (unit.power_watts, unit.energy_joules, unit.memory_bytes) == (600.0, 1200.0, 3 << 30)
 
@@ -101,10 +101,10 @@ def test_own_jobs_are_excluded_from_external_workloads():
     others.take(
         snapshot(gpu("GPU-a", 0.0, process(7, OURS), process(8, None), process(9, SLURM))), [job]
     )
-    assert [(one.keeper, one.power_watts) for one in others.now] == [(SLURM, None)]
+    assert [(one.owner, one.power_watts) for one in others.now] == [(SLURM, None)]
 
     others.take(snapshot(gpu("GPU-b", 0.0, process(8, None))), [job])
-    assert [one.keeper.line for one in others.now] == ["python3 (pid 8)"]
+    assert [one.owner.line for one in others.now] == ["python3 (pid 8)"]
 
 
 def test_endpoint_tokens_are_attributed_to_its_declared_owner():

@@ -84,7 +84,7 @@ async def test_unreadable_retention_file_keeps_ended_jobs(tmp_path, monkeypatch,
     with trio.move_on_after(0.2):
         await run_retention(journal, lambda: NOW, {})
 
-    assert journal.book.get(JOB) is not None
+    assert journal.table.get(JOB) is not None
 
 
 async def test_observed_retention_time_survives_restart(tmp_path, monkeypatch):
@@ -99,5 +99,5 @@ async def test_observed_retention_time_survives_restart(tmp_path, monkeypatch):
     with trio.move_on_after(0.5):
         await run_retention(journal, lambda: NOW + 8 * DAY, {})
 
-    assert journal.book.get(JOB) is None
+    assert journal.table.get(JOB) is None
     assert json.loads((journal.folder / NAME).read_text())["total_seconds"] == 8.5 * DAY

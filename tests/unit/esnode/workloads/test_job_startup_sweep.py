@@ -39,7 +39,7 @@ async def test_failed_process_scan_delays_jobs_and_kills_nothing(
 ) -> None:
     monkeypatch.setattr(manager, "READ_AGAIN_SECONDS", 0.01)
     troubles = []
-    adapter = Crowded(lambda: troubles.append(work.trouble))
+    adapter = Crowded(lambda: troubles.append(work.error))
     means: Any = SimpleNamespace(
         journal=JobJournal(tmp_path, trio.current_time),
         adapter=adapter,
@@ -51,8 +51,8 @@ async def test_failed_process_scan_delays_jobs_and_kills_nothing(
     with trio.fail_after(20):
         async with trio.open_nursery() as nursery:
             nursery.start_soon(work.run)
-            await work.begun.wait()
+            await work.started.wait()
             nursery.cancel_scope.cancel()
 
     assert "Too many open files" in troubles[-1]
-    assert work.trouble == ""
+    assert work.error == ""

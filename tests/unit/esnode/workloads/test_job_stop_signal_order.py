@@ -38,7 +38,7 @@ def test_job_is_signalled_before_the_process_scan_and_gets_its_full_grace(
         loop, "signal_each", lambda found, number: done.append((number.name, list(found)))
     )
     one = JobSupervisor(LAUNCH)
-    monkeypatch.setattr(one, "keep", lambda: None)
+    monkeypatch.setattr(one, "persist", lambda: None)
 
     one.end("stopped")
 
