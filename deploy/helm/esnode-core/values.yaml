@@ -19,7 +19,7 @@ cluster:
   operatorSecret: esnode-operator
 
 # Set after each install and upgrade. A first budget waits for the given number of nodes.
-# Example: {r01: {power: 20kW, nodes: 3}}
+# Example: {r01: {power: 20kW, peak: 25kW, nodes: 3}}. A budget without `peak` loses its peak.
 budgets: {}
 
 scheduler:

@@ -25,9 +25,9 @@ CONFIG = {
 }
 
 
-def playbook(folder, inventory, *flags, code=0):
+def playbook(folder, inventory, *flags, code=0, file=ANSIBLE / "site.yml"):
     environment = {**os.environ, "ANSIBLE_HOME": str(folder), "LC_ALL": "C.UTF-8"}
-    command = (sys.executable, "-m", "ansible", "playbook", "-i", inventory, ANSIBLE / "site.yml")
+    command = (sys.executable, "-m", "ansible", "playbook", "-i", inventory, file)
     return run(*command, *flags, code=code, env=environment)
 
 
@@ -64,6 +64,32 @@ def budget(host):
 
 def test_the_playbook_and_the_example_inventory_parse(tmp_path):
     assert "hosts (5)" in playbook(tmp_path, ANSIBLE / "inventory.example.yml", "--list-hosts")
+
+
+@pytest.mark.parametrize(
+    ("peaks", "expected"), [({"r01": "6 kW"}, "5kW,--peak,6 kW,--if"), ({"r02": 9}, "5kW,--if")]
+)
+def test_budget_task_passes_the_peak_of_its_rack(tmp_path, peaks, expected):
+    task = yaml.safe_load((ANSIBLE / "roles/esnode/tasks/budget.yml").read_text())[0]
+    program = f"""IFS=,; echo "$*" > {tmp_path}/arguments; echo '{{"accepted": true}}'"""
+    variables = {
+        "ansible_python_interpreter": sys.executable,
+        "esnode_bin": str(write_program(tmp_path, program, "esnode")),
+        "esnode_host": {"rack": "r01"},
+        "esnode_rack": "r01",
+        "esnode_rack_hosts": ["n1"],
+        "esnode_keys": "",
+        "esnode_operator_host": "localhost",
+        "esnode_is_first_in_rack": True,
+        "esnode_budgets": {"r01": "5kW"},
+        "esnode_peaks": peaks,
+    }
+    play = {"hosts": "localhost", "gather_facts": False, "vars": variables, "tasks": [task]}
+    (tmp_path / "play.yml").write_text(yaml.safe_dump([play]))
+
+    playbook(tmp_path, "localhost,", "--connection=local", file=tmp_path / "play.yml")
+
+    assert expected in (tmp_path / "arguments").read_text()
 
 
 @pytest.mark.slow

@@ -189,6 +189,18 @@ def test_the_pod_monitor_selects_the_pods_and_a_misspelt_value_is_refused():
     assert "racklabel" in run(HELM, "template", "e", CHART, "--set=cluster.racklabel=x", code=1)
 
 
+def test_budget_job_passes_the_peak_of_its_rack():
+    values = "budgets: {a: {power: 4kW, peak: 5kW, nodes: 1}, b: {power: 4kW, nodes: 1}}"
+
+    rendered = yaml.safe_load_all(run(HELM, "template", "e", CHART, "-f", "-", input=values))
+
+    pods = [one["spec"]["template"]["spec"] for one in rendered if one["kind"] == "Job"]
+    assert [pod["containers"][0]["args"][4:8] for pod in pods] == [
+        ["a", "4kW", "--peak", "5kW"],
+        ["b", "4kW", "--min-nodes", "1"],
+    ]
+
+
 @pytest.mark.parametrize(
     ("values", "message"),
     [

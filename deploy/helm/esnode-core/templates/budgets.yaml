@@ -30,6 +30,9 @@ spec:
             - 'umask 077; mkdir -p /tmp/keys; cp /etc/esnode-operator/* /tmp/keys; exec "$@"'
             - sh
           args: [esnode, power, budget, set, {{ lower $rack | quote }}, {{ quote $budget.power }},
+            {{- with $budget.peak }}
+            --peak, {{ quote . }},
+            {{- end }}
             --min-nodes, {{ quote $budget.nodes }}, --if-changed, --yes, --operator-dir, /tmp/keys]
           terminationMessagePolicy: FallbackToLogsOnError
           {{- include "esnode.restricted" $ | nindent 10 }}

@@ -2,6 +2,8 @@
 
 # Power budgets by rack, such as {r01: 20kW}. Budgets of other racks are left unchanged.
 esnode_budgets: {}
+# Peaks of those budgets, such as {r01: 25kW}. A budget without an entry loses its peak.
+esnode_peaks: {}
 # The output of deploy/build.sh: a directory on the control machine, or its URL.
 esnode_source: "{{ playbook_dir }}/../../dist"
 # Required if the source has several versions.

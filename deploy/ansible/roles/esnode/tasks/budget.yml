@@ -1,6 +1,7 @@
 - name: Set the budget
   ansible.builtin.command: >-
     {{ esnode_bin }} power budget set {{ esnode_host.rack | quote }} {{ esnode_budgets[esnode_rack] | quote }}
+    {{ '--peak ' ~ esnode_peaks[esnode_rack] | quote if esnode_rack in esnode_peaks else '' }}
     --if-changed --min-nodes {{ esnode_rack_hosts | length }} --yes --json {{ esnode_keys }}
   delegate_to: "{{ esnode_operator_host }}"
   when: esnode_is_first_in_rack

@@ -6,6 +6,15 @@
     fail_msg: Set esnode_cluster and esnode_rack. esnode_drop_ins may contain control and kubernetes.
     quiet: true
 
+- name: Check that every peak belongs to a budget
+  vars:
+    unknown: "{{ esnode_peaks | list | difference(esnode_budgets | list) }}"
+  ansible.builtin.assert:
+    that: unknown == []
+    fail_msg: "esnode_peaks names {{ unknown | join(', ') }}, but esnode_budgets does not."
+    quiet: true
+  run_once: true
+
 - name: Check that every budget belongs to a rack
   vars:
     racks: "{{ hostvars.values() | selectattr('esnode_rack', 'defined') | map(attribute='esnode_rack') | list }}"
