@@ -36,7 +36,8 @@ def scaled_demand(
 ) -> PowerDemand:
     """Convert the caps that a node needs into shares whose allowance permits those caps.
 
-    The minimum thereby covers a node's lowest draw, or its floor if it has no meter.
+    The minimum thereby covers a node's lowest draw, or its floor if it has no meter. It excludes
+    the repayment of debt, or nodes in debt would take turns to park each other.
     """
 
     def needed(watts: int, slack: int) -> int:
@@ -45,7 +46,7 @@ def scaled_demand(
     return replace(
         wants,
         demand_watts=needed(wants.demand_watts, busy_slack_watts),
-        minimum_watts=needed(wants.minimum_watts, slack_watts),
+        minimum_watts=needed(wants.minimum_watts, max(0, slack_watts)),
         maximum_watts=needed(wants.maximum_watts, busy_slack_watts),
     )
 

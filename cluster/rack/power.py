@@ -326,11 +326,7 @@ class RackPower:
     def _allowance_watts(self) -> int | None:
         """Return this node's part of the continuous budget, at the inlet; None without a peak."""
         domain = self._peak_domain
-        if domain is None:
-            return None
-        return int(
-            domain.allowance_ratio * (self._floor_watts + domain.ceiling_watts(self._demand))
-        )
+        return None if domain is None else domain.allowance_watts(self._floor_watts, self._demand)
 
     def is_witness(self, currency: PowerDomainId, now: float) -> bool:
         """Whether this node should read the rack meter."""

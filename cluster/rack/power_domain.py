@@ -268,6 +268,14 @@ class PowerDomain:
         allowed = self.ledger.allowance_watts
         return max(0, allowed - self.cover_watts - self.throttle_watts(wants))
 
+    def allowance_watts(self, floor_watts: int, wants: PowerDemand) -> int:
+        """Return the node's part of the continuous budget, at the inlet.
+
+        Coverage is subtracted in full, because the node that it covers does not regulate.
+        """
+        above = max(0, self.ledger.allowance_watts - self.throttle_watts(wants))
+        return max(1, int(self.allowance_ratio * (floor_watts + above)) - self.cover_watts)
+
     def throttle_watts(self, wants: PowerDemand) -> int:
         """Return the emergency reduction of the cap."""
         if self.emergency.deadline() is None:

@@ -47,7 +47,7 @@ class TraceRack:
             for signer in signers.values()
         }
         gpus = len(trace.columns) // len(self._columns)
-        operator = SimulatedOperator(
+        self.operator = operator = SimulatedOperator(
             budget_watts,
             {f"u{index:02}": node_id for index, node_id in enumerate(public_keys)},
             floor_watts=round_up(node_watts(gpus, H100.limit_min_watts)),

@@ -159,6 +159,25 @@ def test_peers_make_up_for_a_silent_node_at_its_cap():
     assert demand_score.highest_minute_watts(trace, limits) <= 0.98 * budget
 
 
+def test_peers_make_up_for_a_silent_node_that_missed_a_budget_cut():
+    trace = trace_of(130, *[lambda at, gpu: 700 if at > 30 else 70] * 5)
+    before, budget = budget_for(trace, 700), budget_for(trace, 350)
+    rack = TraceRack(trace, before, peak_watts=int(1.25 * before))
+    silent, *others = rack.nodes.values()
+
+    def cut():
+        rack.operator.set_budget(budget, peak_watts=int(1.25 * budget))
+        for node in others:
+            node.receive_records(rack.operator.count)
+
+    rack.at(20, silent.stop)
+    rack.at(21, cut)
+    rack.play()
+
+    views = [node.power.view(node.now) for node in others]
+    assert sum(view.allowance_watts for view in views) + 1.25 * 0.97 * before / 5 <= 0.971 * budget
+
+
 def test_command_writes_limits_in_the_shape_of_the_trace(tmp_path, capsys):
     trace, file, out = trace_of(15, 680, 70), tmp_path / "demand.csv", tmp_path / "limits.csv"
     write_demand_trace(file, trace, trace.rows)

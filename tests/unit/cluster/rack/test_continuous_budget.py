@@ -4,9 +4,10 @@ import pytest
 
 from cluster.base.errors import Malformed
 from cluster.base.ids import NodeId
-from cluster.rack.continuous_budget import OverloadWindow, allowance_ratio
+from cluster.rack.continuous_budget import OverloadWindow, allowance_ratio, scaled_demand
 from cluster.rack.ledger.commands import BudgetSet, decode_power_command, encode_power_command
 from cluster.rack.regulator import BudgetControl, MeanRegulator
+from cluster.rack.rows import PowerDemand
 from cluster.rack.units import SHARES_TOTAL
 from esnode.power.admin.errors import PowerCommandError
 from esnode.power.admin.inventory import InventoryNode
@@ -60,6 +61,16 @@ def test_allowances_and_other_caps_total_the_budget(regulating, regulated_caps, 
     ratio = allowance_ratio(operator().charter, regulating)
 
     assert ratio * regulated_caps + fixed_watts == pytest.approx(12_000)
+
+
+def test_repaying_debt_does_not_raise_the_minimum_that_parks_other_nodes():
+    wants = PowerDemand(demand_watts=3000, minimum_watts=0, maximum_watts=3000)
+
+    scaled = scaled_demand(
+        wants, floor_watts=2400, slack_watts=-500, busy_slack_watts=-500, ratio=0.75
+    )
+
+    assert 0.75 * (2400 + scaled.minimum_watts) == 2400
 
 
 def test_backstop_tolerates_bursts_but_not_a_lasting_overdraw():
