@@ -35,7 +35,7 @@ def current_guarantee(
     if exceeding:
         return Guarantee.PEAK, (
             f"only the peak is enforced: {', '.join(exceeding)} cannot keep within the continuous "
-            "budget; restart silent agents, stop work or raise the budget"
+            "budget; fix any silent, refusing or older node, stop work or raise the budget"
         )
     if not any(slot.get("budget_control") for slot in slots):
         return Guarantee.PEAK, "only the peak is enforced: no node is regulating its draw"

@@ -230,7 +230,7 @@ def _create(
     notes = [f"the floor of {slot.machine.name} is an estimate: {slot.reason}" for slot in guessed]
     plan = replace(plan, notes=(*plan.notes, *notes, *peak_notes))
     slowdown = genesis_slowdown(session.endpoint, context.machines, plan, peak_watts)
-    echo(preview_genesis(plan, slowdown), err=as_json or not dry_run)
+    echo(preview_genesis(plan, slowdown, peak_watts), err=as_json or not dry_run)
     note(f"note: add switches and other loads with `esnode power slot add {rack} NAME --static W`")
     if dry_run:
         return

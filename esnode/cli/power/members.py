@@ -90,6 +90,12 @@ def join(
         slowdown = change_slowdown(session.endpoint, context.machines, config, plan)
         echo(preview_change(plan, context.names, slowdown), err=as_json or not dry_run)
     echo(preview_join(command, machine.name), err=as_json or not dry_run)
+    support = context.power.get("peak_support", {})
+    if config.peak_watts is not None and support.get(machine.node_id.hex()) is False:
+        note(
+            f"! {machine.name} runs an older esnode agent that ignores the peak and every budget "
+            "set with one; the other nodes will lower their caps to compensate. Upgrade it first"
+        )
     if dry_run:
         return
     confirm(f"Add {machine.name} to slot {slot}?", is_sure=is_sure)

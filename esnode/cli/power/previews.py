@@ -18,9 +18,10 @@ if TYPE_CHECKING:
     from esnode.power.admin.memberships import RetirePlan
 
 _CAPS_LEGEND = "CAP THEN assumes the current shares; nodes keep trading them as load changes."
+_PEAK_LEGEND = "Caps under a peak are upper bounds; each node's meter holds its cap lower."
 
 
-def preview_genesis(plan: "GenesisPlan", slowdown: str = "") -> str:
+def preview_genesis(plan: "GenesisPlan", slowdown: str = "", peak_watts: int | None = None) -> str:
     """Preview the initial cap of each slot and the budget breakdown."""
     genesis = plan.genesis
     rows = [
@@ -45,6 +46,11 @@ def preview_genesis(plan: "GenesisPlan", slowdown: str = "") -> str:
             ("floors", watts_text(plan.floors_watts), "reserved for every slot, occupied or empty"),
             ("margin", watts_text(plan.margin_watts), f"{margin}, reserved for meter error"),
             ("shared", watts_text(plan.shared_watts), "traded between nodes"),
+            *(
+                [("peak", watts_text(peak_watts), "caps rise toward this as meters show room")]
+                if peak_watts
+                else []
+            ),
         ]
     )
     return _page(
@@ -79,7 +85,7 @@ def preview_budget(plan: "BudgetPlan", names: "Mapping[NodeId, str]", slowdown: 
         f"BUDGET of {plan.command.domain_id}",
         _caps_table(plan.changes, plan.parked, names),
         sums,
-        _CAPS_LEGEND,
+        _caps_legend(has_peak=any(peaks)),
         slowdown,
         _notes((*_parked_notes(plan.parked), *plan.notes)),
     )
@@ -90,6 +96,7 @@ def preview_change(plan: "ChangePlan", names: "Mapping[NodeId, str]", slowdown: 
     before, after = (
         {
             "budget": watts_text(plan.budget_watts),
+            **({"peak": watts_text(plan.peak_watts)} if plan.peak_watts else {}),
             "floors": watts_text(layout.charged_watts),
             "margin": percent_text(Fraction(layout.margin_ppm, MILLION)),
             "shared": watts_text(layout.shared_watts(plan.peak_watts or plan.budget_watts)),
@@ -103,10 +110,14 @@ def preview_change(plan: "ChangePlan", names: "Mapping[NodeId, str]", slowdown: 
         f"CHANGE to {plan.change.domain_id}: {change_text(plan.change)}",
         _caps_table(plan.caps, plan.parked, names),
         figures(sums),
-        _CAPS_LEGEND,
+        _caps_legend(has_peak=plan.peak_watts is not None),
         slowdown,
         _notes((*_parked_notes(plan.parked), *plan.notes)),
     )
+
+
+def _caps_legend(*, has_peak: bool) -> str:
+    return f"{_CAPS_LEGEND}\n{_PEAK_LEGEND}" if has_peak else _CAPS_LEGEND
 
 
 def _caps_table(

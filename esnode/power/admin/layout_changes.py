@@ -19,6 +19,7 @@ from esnode.power.admin.budgets import CapChange, cap_changes, parked_slots
 from esnode.power.admin.errors import PowerCommandError, raise_if_any
 from esnode.power.admin.inventory import InventoryDomain, InventoryNode
 from esnode.power.admin.node_lookup import rack_of
+from esnode.power.admin.peaks import check_peak_margin
 from esnode.power.admin.proposal import ROUND_WATTS
 from esnode.power.admin.quantities import watts_text
 
@@ -62,6 +63,8 @@ def plan_change(
         raise PowerCommandError(
             f"a rack has at most {SLOTS_MAX} slots; remove an unused slot first"
         )
+    if charter.peak_watts is not None and change.margin_ppm is not None:
+        check_peak_margin(rack_argument(charter), change.margin_ppm)
     check_room(charter, change)
     shared = after.shared_watts(charter.limit_watts)
     floors = {slot.name: slot.floor_watts for slot in after.slots}
@@ -106,12 +109,15 @@ def check_room(charter: DomainConfig, change: ChangePrepared) -> None:
     after = before.applying(change)
     needed = after.lowest_budget_watts
     if needed > max(charter.budget_watts, before.lowest_budget_watts):
+        peak = ""
+        if charter.peak_watts is not None:  # without the option, the command removes the peak
+            peak = f" --peak {charter.peak_watts if charter.peak_watts > needed else 'WATTS'}"
         raise PowerCommandError(
             f"the budget of {charter.domain_id} has no room for this change "
             f"({change_text(change)}): {watts_text(needed - charter.budget_watts)} missing. "
             f"Floors, static loads and margin would need {watts_text(needed)}; the budget is "
             f"{watts_text(charter.budget_watts)}. Remove a slot or, if the feed allows it, run "
-            f"`esnode power budget set {rack_argument(charter)} {needed}`"
+            f"`esnode power budget set {rack_argument(charter)} {needed}{peak}`"
         )
 
 

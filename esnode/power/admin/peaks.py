@@ -9,6 +9,17 @@ from esnode.power.admin.inventory import InventoryNode
 from esnode.power.admin.quantities import watts_text
 
 _USUAL_RATIO_MAX = 1.5
+_MARGIN_PPM_MIN = 30_000
+"""Covers the debt that a node may run up before it reports that it exceeds its allowance."""
+
+
+def check_peak_margin(rack: str, margin_ppm: int) -> None:
+    """Refuse a margin that cannot absorb the brief overdraws under a peak."""
+    if margin_ppm < _MARGIN_PPM_MIN:
+        raise PowerCommandError(
+            "a budget with a peak needs a margin of at least 3 %, or a minute's mean draw can "
+            f"exceed it. Use `esnode power margin set {rack} 3%`, or a budget without --peak"
+        )
 
 
 def check_peak(
@@ -49,6 +60,10 @@ def check_peak(
             f"cannot verify that {', '.join(unknown)} can hold a peak: run this command on an "
             f"upgraded node of rack {rack}, while all its nodes are reporting"
         )
+    if config is not None:
+        pending = (change.margin_ppm for change in config.layout.pending.values())
+        margins = [config.layout.margin_ppm, *(ppm for ppm in pending if ppm is not None)]
+        check_peak_margin(rack, min(margins))
     notes = [
         f"caps may total {watts_text(peak_watts)}: the breaker and feed must carry that for "
         "seconds, and for as long as too many agents are down"
