@@ -20,6 +20,7 @@ from esnode.cli.shared.text import (
 )
 from esnode.readings.schemas.status import NodeStatus
 
+_HEAT_KINDS = ("overheating", "thermal_slowdown")
 _SOURCE_KINDS = ("failed_source", "stalled_source")
 
 
@@ -210,10 +211,12 @@ def _problem_lines(document: NodeStatus, paint: Any) -> list[str]:
         lines.append(
             paint(f"! {flag['kind']} {whose}: {flag['detail']}".replace(" :", ":"), "yellow")
         )
-    # Degradation flags and failing collectors have more detailed lines of their own.
+    # Degradation flags, overheating GPUs and failing collectors have more detailed lines.
     detailed = {(flag["kind"], flag["subject"]) for flag in document["degradation_flags"]}
     for condition in document.get("conditions", ()):
         kind, text = condition.get("kind"), condition["text"]
+        if kind in _HEAT_KINDS:  # sorted by severity, so these come first
+            detailed.add(("gpu_too_hot", condition["subject"]))
         if (kind, condition.get("subject")) in detailed or kind in _SOURCE_KINDS:
             continue
         lines.append(f"- {text}" if condition["severity"] == "info" else paint(f"! {text}", "red"))

@@ -26,6 +26,7 @@ from esnode.readings.schemas.power import DomainStatus, NodePowerStatus
 
 UNSURE_STATES = ("starting", "unavailable")
 """States in which a node does not know whether its rack has a budget."""
+_NO_BUDGET = "has no power budget, so no rack cap applies."
 EMPTY_WORDS = {"static": "static load", "empty": "empty"}
 
 
@@ -38,17 +39,21 @@ def render(document: NodePowerStatus, look: TableStyle, *, has_gpus: bool = Fals
     if has_gpus:
         blocks += [_devices(document["devices"], look), _settle(document.get("cap") or {})]
     if not document["currencies"] and document["state"] not in UNSURE_STATES:
-        blocks.append(
-            f"rack {cell_text(document['rack'])} has no power budget: nothing is written to the "
-            "hardware.\nCreate one with `esnode power budget set RACK WATTS`."
-        )
+        blocks.append(_no_budget(document["rack"]))
     blocks.append(_alarms(document, look))
     return at_width("\n\n".join(block for block in blocks if block), look.width)
 
 
+def _no_budget(rack: str) -> str:
+    command = "`esnode power budget set RACK WATTS`"
+    if not rack:
+        return f"This node has no power budget.\nCreate or join a cluster, then run {command}."
+    return f"rack {cell_text(rack)} {_NO_BUDGET}\nCreate one with {command}."
+
+
 def _own(document: NodePowerStatus, style: TableStyle) -> str:
     """Render the state of the queried node."""
-    cap = document["cap"]
+    cap: Row = document.get("cap") or {}
     state = str(document["state"])
     gate = document["gate"]
     is_governed = state not in ("ungoverned", "unavailable")
@@ -312,7 +317,7 @@ def render_other_rack(rack: Mapping[str, Any], asked: str, look: TableStyle) -> 
         blocks.append(_alarms({"currencies": power["currencies"]}, look))
         return at_width("\n\n".join(block for block in blocks if block), look.width)
     if power.get("is_governed") is False:
-        return f"rack {name} has no power budget: nothing is written to the hardware."
+        return f"rack {name} {_NO_BUDGET}"
     reason = "query one of its nodes (--agent URL) for its slots"
     if power.get("is_answered") is False:
         reason = "none of its nodes responded"

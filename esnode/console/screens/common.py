@@ -34,9 +34,8 @@ def health(status: NodeStatus) -> Graphic:
 
 def degradation(status: NodeStatus) -> Segment:
     """Show the degradation score, and the conditions that make the node degraded."""
-    problems = [
-        condition for condition in status.get("conditions", ()) if condition["severity"] != "info"
-    ]
+    conditions = status.get("conditions") or ()
+    problems = [condition for condition in conditions if condition["severity"] != "info"]
     kinds = [flag["kind"] for flag in status["degradation_flags"]]
     flags = ", ".join(dict.fromkeys([*(condition["flag"] for condition in problems), *kinds]))
     text = f"score {number(status['degradation_score'])}, {flags or 'no flags'}"

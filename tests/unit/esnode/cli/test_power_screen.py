@@ -349,3 +349,27 @@ def test_wizard_accepts_share_weights() -> None:
     wish = ask("\n\n\n\n\n\n\nn\n2\n0\n1\n\n\n")
 
     assert [slot.weight for slot in wish.slots] == [2, 1]
+
+
+@pytest.mark.parametrize("cap", [{}, {"cap": None}, {"cap": {}}], ids=["absent", "null", "empty"])
+def test_status_without_cap_fields_shows_unknown_values(cap: dict[str, Any]) -> None:
+    partial = {key: value for key, value in document().items() if key != "cap"} | cap
+
+    assert render(partial, WIDE, has_gpus=True).startswith("NODE gpu-01  enforcing   draws - of -")
+
+
+def test_status_without_budget_does_not_deny_a_policy_limit() -> None:
+    limited = power_document()
+    limited["devices"][0]["limited_by"] = "policy"
+
+    shown = render(limited, WIDE, has_gpus=True)
+
+    assert "esnode (policy)" in shown
+    assert "rack r01 has no power budget, so no rack cap applies." in shown
+
+
+def test_status_of_a_standalone_node_suggests_a_cluster() -> None:
+    shown = render(power_document(node="", rack=""), WIDE)
+
+    assert "This node has no power budget.\nCreate or join a cluster" in shown
+    assert "rack -" not in shown
