@@ -41,6 +41,7 @@ from esnode.migration.replacement import READINESS_RPC, Replacer
 from esnode.migration.service import MigrationService, why_closed
 from esnode.power.controller import PowerController
 from esnode.runtime.clock import boottime_seconds, unix_seconds
+from esnode.runtime.state_file import StateFile
 from esnode.workloads.ids import JobId
 from esnode.workloads.local_scheduler import LocalScheduler
 from esnode.workloads.manager import WorkloadManager
@@ -107,6 +108,7 @@ def make_migration_service(
         rules=rules,
         clock=boottime_seconds,
         unix_clock=unix_seconds,
+        history_file=StateFile(state_folder / "evacuations.json", list[float]),
     )
     staying = BlockedJobs(
         work=work,

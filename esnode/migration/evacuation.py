@@ -16,6 +16,7 @@ from cluster.base.ids import NodeId
 from cluster.rack.migration.causes import Cause
 from cluster.rack.migration.effects import MigrationStep
 from cluster.rack.migration.policy import (
+    HOUR_SECONDS,
     BlockedMigration,
     EvictionRequest,
     MigrationCandidate,
@@ -31,6 +32,7 @@ from esnode.migration.outbound import BY, OutboundMigration
 from esnode.migration.outbound_manager import OutboundManager
 from esnode.migration.replicas import original_of
 from esnode.migration.speeds import speed_of, speed_there
+from esnode.runtime.state_file import StateFile
 from esnode.runtime.timer import sleep_aligned
 from esnode.workloads.decisions import JobActionPermit
 from esnode.workloads.dependencies import JobRefused
@@ -78,8 +80,11 @@ class Evacuator:
     unix_clock: Callable[[], float]
     held: tuple[BlockedMigration, ...] = ()
     """Blocked evacuations, with reasons."""
+    history_file: StateFile[list[float]] | None = None
+    """Keeps the start times of the last hour's automatic migrations across restarts."""
     evictions: Evictions = field(init=False)
     """Shared with the scheduler integration and policies."""
+    _restored_unix_seconds: list[float] = field(default_factory=list, init=False)
     _nursery: trio.Nursery | None = field(default=None, init=False)
     outbound = FieldAlias[OutboundManager]("mover")
 
@@ -93,22 +98,39 @@ class Evacuator:
         """Evacuate jobs as needed until cancelled."""
         await self.work.started.wait()
         async with trio.open_nursery() as self._nursery:
+            if self.history_file:
+                stored = await self.history_file.load()
+                self._restored_unix_seconds = [min(at, self.unix_clock()) for at in stored]
+                self._nursery.start_soon(self._persist_history, self.history_file)
             while True:
                 proposals = propose(self.condition(), [self._describe(j) for j in self._jobs()])
                 refused = await self.evictions.request_all(self, proposals)
                 self.held = tuple(request.as_blocked(reason) for request, reason in refused)
                 await sleep_aligned(POLL_SECONDS)
 
+    async def _persist_history(self, file: StateFile[list[float]]) -> None:
+        logged_error = ""
+        while True:
+            if file.error and file.error != logged_error:
+                log.warning("migration_history_unusable", detail=file.error)
+            logged_error, since = file.error, self.unix_clock() - HOUR_SECONDS
+            await file.save([at for at in self._moved_unix_seconds() if at > since])
+            await sleep_aligned(POLL_SECONDS)
+
     def load(self) -> BackendLoad:
         """Count the jobs and migrations."""
-        moved = [
+        return BackendLoad(
+            len(self._jobs()), self.outbound.leaving_count, self._moved_unix_seconds()
+        )
+
+    def _moved_unix_seconds(self) -> list[float]:
+        return self._restored_unix_seconds + [
             move.began_unix_seconds
             for move in (*self.outbound.past, *self.outbound.migrations.values())
             if move.cause in AUTOMATIC_CAUSES
             and not move.departure.may_be_given_up
             and move.departure.outcome in (None, MigrationStep.RELEASED)
         ]
-        return BackendLoad(len(self._jobs()), self.outbound.leaving_count, moved)
 
     def candidate(self, proposal: EvictionRequest) -> MigrationCandidate:
         """Describe the job, with any reason that it cannot move."""
