@@ -23,6 +23,7 @@ WARNING_CODES = (
     "unanswered", "version-skew",
     "certificate-ending", "certificate-ended", "certificate-not-yet",
     "controller-failing", "gpu-excluded", "gpu-fault", "power-gate-closed", "scheduler-unavailable",
+    "power-budget-exceeded", "power-meter-unusable",
 )  # fmt: skip
 """Other hyphenated words are accepted too, because a newer agent may have more codes."""
 
