@@ -283,5 +283,6 @@ def _why_damped(
     within_hour = sum(1 for at in moves_at_seconds if now - at < HOUR_SECONDS)
     most = max(1, int(HOUR_RATIO * jobs_count))
     if within_hour >= most:
-        return f"{within_hour} jobs have left this node within an hour; the limit is {most}"
+        jobs = "1 job has" if within_hour == 1 else f"{within_hour} jobs have"
+        return f"{jobs} left this node within an hour; the limit is {most}"
     return ""

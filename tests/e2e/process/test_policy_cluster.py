@@ -94,7 +94,7 @@ def test_policy_migration_obeys_the_cooldown_and_the_hourly_limit(tmp_path, stac
         wait_for(source, job, "running")
     esnode(source, "apply", write_profile(tmp_path, policy(BUSY, "migrate_pod")), "--cluster", "-y")
     wait_until(lambda: "migrated to" in esnode(source, "audit", "tail"), seconds=90, why="a move")
-    wait_for_status(source, "1 jobs have left this node within an hour")
+    wait_for_status(source, "1 job has left this node within an hour")
     wait_for_status(target, "the cooldown is 900 s")
     (moved,) = [job for job in jobs if state(source, job) != "running"]
     assert state(target, moved) == "running"

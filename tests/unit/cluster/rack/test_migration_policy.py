@@ -103,7 +103,7 @@ def test_unstable_cluster_blocks_migration(condition: dict[str, Any], words: str
     [
         ((NOW - 60.0,), (), "moved 60 s ago"),
         ((NOW - 5000.0, NOW - 6000.0, NOW - 7000.0), (), f"moved {DAY_MAX} times within a day"),
-        ((), (NOW - 100.0,), "1 jobs have left this node within an hour; the limit is 1"),
+        ((), (NOW - 100.0,), "1 job has left this node within an hour; the limit is 1"),
     ],
     ids=["just now", "too often", "node's hour"],
 )

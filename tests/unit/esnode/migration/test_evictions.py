@@ -60,7 +60,7 @@ async def test_concurrent_requests_to_two_back_ends_start_one_migration(autojump
     [
         (NodeConditions(steady_seconds=600.0, mates_moving_count=2), {}, "nodes of the rack"),
         (NodeConditions(steady_seconds=5.0), {}, "membership changed"),
-        (STEADY, {"moved": (-60.0,)}, "within an hour"),
+        (STEADY, {"moved": (-60.0,)}, "1 job has left this node within an hour"),
         (STEADY, {"job_moved": (-700.0,)}, "cooldown"),
         (STEADY, {"job_moved": (-5000.0,) * 3}, "within a day"),
     ],
