@@ -6,6 +6,7 @@ import pytest
 
 from cluster.base.codec import Document, Value, decode_document, encode_document
 from cluster.base.errors import Malformed
+from cluster.base.structs import replace
 from cluster.gossip.effects import MemberStatus
 from cluster.gossip.messages import (
     DigestPage,
@@ -45,6 +46,13 @@ from tests.compat.golden.keys import CLUSTER, FIRST, SIGNER
 from tests.support.harness.gossip_stories import joined
 
 LATER: Document = ("of a later version", (1, b"x"), None)
+
+
+FULL_RACK_STATE = replace(
+    stream_cases.GOVERNED_RACK_STATE,
+    power=replace(stream_cases.GOVERNED_RACK_STATE.power, peak_watts=40_000.0),
+)
+"""Has its last field set, because the encoding omits trailing defaults."""
 
 
 def extended(encoded: bytes) -> bytes:
@@ -157,9 +165,7 @@ def test_single_admission_with_empty_proof_and_extra_fields_is_decoded() -> None
         pytest.param(
             encode_node_state(stream_cases.NODE_STATE), decode_node_state, id="node-state"
         ),
-        pytest.param(
-            encode_rack_state(stream_cases.GOVERNED_RACK_STATE), decode_rack_state, id="rack-state"
-        ),
+        pytest.param(encode_rack_state(FULL_RACK_STATE), decode_rack_state, id="rack-state"),
     ],
 )
 def test_state_with_extra_fields_is_decoded(
