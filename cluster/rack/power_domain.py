@@ -43,7 +43,9 @@ WITNESSES = 2
 PROBE_RATIO = 0.05
 """Probability of attempting a transfer although the hardware last refused a lower cap."""
 GROWING_RATIO = 0.2
-"""Fraction of the settle time during which a reservation may grow; later, a second is faster."""
+"""Fraction of the settle time during which a reservation may grow."""
+_RESTART_RATIO = 2
+"""Another transfer restarts the settle time of those reserved, so it must be this much larger."""
 COVER_WATTS_MIN = 5
 """Minimum decrease in compensation worth a cap write. Increases always apply."""
 PLANNED_CUT_SECONDS = 15.0
@@ -320,17 +322,20 @@ class PowerDomain:
             for to, started_at in self._transfer_started_seconds.items()
             if started_at >= least
         }
-        gifts = self.rebalancer.gives(
+        transfers = self.rebalancer.gives(
             row, state.members, budget, now, last_in=state.last_in, growing=growing
         )
-        if row.is_refusing and not gifts:
+        if row.is_refusing and not transfers:
             ledger.nothing_asked()
-        for gift in gifts:
-            is_begun, effects = ledger.give(gift.to, gift.shares, now)
+        settling = 0 if growing else ledger.view().reserved_shares
+        if sum(one.shares for one in transfers) < _RESTART_RATIO * settling:
+            return
+        for transfer in transfers:
+            is_begun, effects = ledger.give(transfer.to, transfer.shares, now)
             self.take(effects)
             if is_begun:
-                if gift.to not in growing:
-                    self._transfer_started_seconds[gift.to] = now
+                if transfer.to not in growing:
+                    self._transfer_started_seconds[transfer.to] = now
                 self.announce_soon(now)
 
     def find_short(self, now: float) -> None:

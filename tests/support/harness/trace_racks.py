@@ -1,11 +1,14 @@
 """Real agents on 8 simulated H100s each, with default settings, playing a demand trace."""
 
+import os
 import signal
 import subprocess
 import sys
+import tempfile
 import time
 from dataclasses import dataclass
 from itertools import accumulate
+from pathlib import Path
 
 from esnode.drivers.simulated.demand_traces import read_demand_trace
 from esnode.drivers.simulated.machine import LoadSet
@@ -32,6 +35,12 @@ class TraceRack(PowerRack):
             "--enable-ipmi", "false",
         )  # fmt: skip
         self._players = []
+        # A simulated GPU syncs its file on each change, which a disk makes slower than a driver.
+        memory = "/dev/shm" if os.access("/dev/shm", os.W_OK) else None
+        self._machines = Path(stack.enter_context(tempfile.TemporaryDirectory(dir=memory)))
+
+    def machine_path(self, name):
+        return self._machines / f"{name}.json"
 
     def run(self, *words, on=None, **options):
         return super().run(*words, on=on or self.names[0], **options)
