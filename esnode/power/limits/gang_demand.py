@@ -24,6 +24,8 @@ _PROBE_RATIO = 1.7
 _PROBE_SECONDS_MAX = 12.0
 _BUSY_RATIO = 0.6
 """A GPU above this part of the measured demand is in the same phase of the job."""
+_STALL_FACTOR = 2.0
+"""A node that waits for its watts also stalls its peers, so it releases them less readily."""
 _IDLE_RATIO = 0.2
 """A draw in this bottom part of the limit range says nothing about the job's demand."""
 _STARVED_RATIO = 0.3
@@ -52,14 +54,16 @@ class GangDemand:
         return max((watts for _, watts in self._seen), default=None)
 
     def adjust(self, part: NodePart) -> NodePart:
-        """Bound a GPU's forecast by the measured demand, if that is known."""
+        """Bound a GPU's forecast by the measured demand, and count the cost of a stall."""
         known, curve = self._known_watts, part.curve
-        if known is None or curve is None or part.range.kind != "gpu":
+        if not self.gang or curve is None or part.range.kind != "gpu":
             return part
+        is_busy = known is not None and curve.likely_watts >= _BUSY_RATIO * known
+        weighted = [min(1.0, _STALL_FACTOR * one) for one in curve.probabilities]
         return replace(
             part,
-            demand_watts=known if curve.likely_watts >= _BUSY_RATIO * known else curve.likely_watts,
-            curve=DemandCurve.of(curve.limits_watts, curve.probabilities, known),
+            demand_watts=known if is_busy else curve.likely_watts,
+            curve=DemandCurve.of(curve.limits_watts, weighted, known),
         )
 
     def observe(self, loads: Mapping[str, RecentLoad], now: float) -> None:
