@@ -306,6 +306,17 @@ class RackPower:
         self._report_demand(now)
         return self._settle(now)
 
+    def _repeat_refusal(self, now: float) -> None:
+        """Under a peak, keep peers compensating for as long as the cap cannot be lowered.
+
+        The ledger clears its refusal flag as soon as no transfer needs a lower cap.
+        """
+        if not self._actuator.is_refusing or (domain := self._peak_domain) is None:
+            return
+        bound = self._actuator.bound_watts(now)
+        if bound is None or self._actuator.is_lower_wanted(bound):
+            domain.take(domain.ledger.refused(now))
+
     def _check_floor(self, now: float) -> None:
         """Note whether the allowance covers the floor. That matters only without a meter."""
         allowance = self._allowance_watts()
@@ -379,6 +390,7 @@ class RackPower:
 
     def _settle(self, now: float) -> list[Effect]:
         """Update the cap target, then pass the draw bound to each ledger, until stable."""
+        self._repeat_refusal(now)
         for _ in range(ROUNDS_MAX):
             target_watts = self._target_watts(now)
             if target_watts is not None:

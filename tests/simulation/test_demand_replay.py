@@ -8,6 +8,7 @@ from pathlib import Path
 
 import pytest
 
+from esnode.drivers.base import PowerLimitRefused
 from esnode.drivers.simulated.demand_traces import (
     DemandTrace,
     TraceColumn,
@@ -176,6 +177,31 @@ def test_peers_make_up_for_a_silent_node_that_missed_a_budget_cut():
 
     views = [node.power.view(node.now) for node in others]
     assert sum(view.allowance_watts for view in views) + 1.25 * 0.97 * before / 5 <= 0.971 * budget
+
+
+def test_peers_make_up_for_a_node_for_as_long_as_it_refuses_limits():
+    trace = trace_of(170, *[lambda at, gpu: 700 if at > 100 else 70] * 3)
+    budget = budget_for(trace, 380)
+    rack = TraceRack(trace, budget, peak_watts=int(1.25 * budget))
+    stuck, *others = rack.nodes.values()
+    totals = []
+
+    def refuse(device, watts):
+        raise PowerLimitRefused("not supported")
+
+    def fail():
+        stuck.gpus.has_meter, stuck.gpus.set_limit = False, refuse
+
+    def add_up():
+        allowances = sum(node.power.view(node.now).allowance_watts for node in others)
+        totals.append(allowances + node_watts(GPUS, min(stuck.gpus.limits_watts)))
+
+    rack.at(29, fail)
+    for at in range(50, 170):
+        rack.at(at, add_up)
+    rack.play()
+
+    assert max(totals) <= budget
 
 
 def test_command_writes_limits_in_the_shape_of_the_trace(tmp_path, capsys):
