@@ -4,7 +4,9 @@ from dataclasses import field
 
 from cluster.base.structs import dataclass
 from simulations.power.layout_changes import LayoutChanges
+from simulations.power.machine import BASE_WATTS
 from simulations.power.measure import stranded_ratio
+from simulations.power.operator import FLOOR_WATTS
 from simulations.power.site import Site
 
 SECONDS = 200.0
@@ -54,7 +56,7 @@ class PowerChaos:
             self._saturate()
 
     def _saturate(self) -> None:
-        """Load every machine at once, just after most agents or all meters have failed.
+        """Load every machine at once, just after half of the agents or all meters have failed.
 
         An idle rack has the highest caps, so this is the hardest minute for a continuous budget.
         """
@@ -65,8 +67,10 @@ class PowerChaos:
         site.run_for(_IDLE_SECONDS)
         for index, node in enumerate(site.living):
             node.machine.has_meter = not are_meters_lost
-            if index % 3 and not are_meters_lost:
+            if index % 2 and not are_meters_lost:
                 site.crash(node, _SATURATED_SECONDS)
+        for machine in site.machines:  # fans speed up, so each machine draws its whole floor
+            machine.uncapped_watts = FLOOR_WATTS - BASE_WATTS
         self._load(1.0)
         site.run_for(_SATURATED_SECONDS + 1)
 
