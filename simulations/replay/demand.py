@@ -2,6 +2,7 @@
 
 import argparse
 import math
+import os
 from collections.abc import Callable
 from pathlib import Path
 
@@ -26,7 +27,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     option = parser.add_argument
     option("--budget", type=_watts, required=True, metavar="WATTS", help="such as 25000 or 25kW")
     option("--peak", type=_watts, metavar="WATTS", help="make the budget continuous, under a peak")
-    option("--limits", type=Path, metavar="OUT.csv", help="write the limits in force, like FILE")
+    option("--limits", type=_output, metavar="OUT.csv", help="write the limits in force, like FILE")
     option("--seed", type=int, default=1)
 
 
@@ -92,6 +93,13 @@ def _check(trace: DemandTrace, budget_watts: int, peak_watts: int | None) -> Non
         raise BadDocument(f"its {len(trace.nodes)} nodes need a --budget of at least {lowest} W")
     if peak_watts is not None and peak_watts <= budget_watts:
         raise BadDocument(f"--peak must be above the --budget of {budget_watts} W")
+
+
+def _output(text: str) -> Path:
+    path = Path(text)
+    if path.is_dir() or not os.access(path if path.exists() else path.parent, os.W_OK):
+        raise argparse.ArgumentTypeError(f"cannot write {text!r}; name a file in a writable folder")
+    return path
 
 
 def _watts(text: str) -> int:

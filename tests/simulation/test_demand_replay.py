@@ -253,3 +253,10 @@ def test_scores_agree_with_the_independent_scorer(tmp_path):
         assert demand_score.work_percent(trace, rows) == pytest.approx(theirs[name], abs=0.01)
     minute = demand_score.highest_minute_watts(trace, limits) / 25_000
     assert minute == pytest.approx(theirs["highest_minute_ratio"])
+
+
+def test_command_refuses_an_unwritable_output_before_it_runs(tmp_path, capsys):
+    with pytest.raises(SystemExit, match="2"):
+        replay.main(["demand", "any.csv", "--budget", "7kW", "--limits", f"{tmp_path}/no/out.csv"])
+
+    assert "--limits: cannot write" in capsys.readouterr().err
