@@ -186,7 +186,10 @@ def decode_rack_state(data: bytes) -> RackState:
     stranded_watts, grade = fields.scaled(_TENTHS), fields.text()
     jobs = _decode_jobs(fields.count(), fields.next())
     power = replace(
-        state.power, stranded_watts=stranded_watts, grade=grade, peak_watts=fields.scaled(_TENTHS)
+        state.power,
+        stranded_watts=stranded_watts,
+        grade=grade,
+        peak_watts=fields.scaled_or_none(_TENTHS),
     )
     return replace(state, power=power, jobs=jobs)
 

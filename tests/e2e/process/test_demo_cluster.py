@@ -54,7 +54,7 @@ def test_demo_once_shows_a_capped_rack_and_witness_result(tmp_path: Path) -> Non
 
     assert demo.returncode == 0, errors
     assert "RACK:R01  grade A" in output
-    assert " budget    2.60 kW" in output
+    assert " budget 2.60 kW " in " ".join(output.split())
     assert "of 2,600 W" in output
     assert ", 0 over" in output
     assert "; 0 of " in errors.splitlines()[-1]

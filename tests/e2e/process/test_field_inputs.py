@@ -10,7 +10,6 @@ from tests.support.fakes.metrics_servers import answer_with, serve
 from tests.support.harness.agents import running_agent, wait_until
 
 INPUTS = SHARED_FIXTURES.parent / "cases/field"
-pytestmark = pytest.mark.skipif(not INPUTS.is_dir(), reason="the field inputs are not here")
 
 FLAGS = {"sys": "--sysfs-path", "proc": "--procfs-path", "kernel.txt": "--kernel-log-path"}
 EXPECTED = {
@@ -41,6 +40,8 @@ EXPECTED = {
 
 
 def start_agent(stack, folder, case):
+    if not case.is_dir():
+        pytest.skip(f"the field input {case.name} is not beside this checkout")
     flags = [f"{flag}={case / name}" for name, flag in FLAGS.items() if (case / name).exists()]
     environment = {"PATH": f"{case}:{os.environ['PATH']}"}
     flags.append(f"--enable-ipmi={str((case / 'ipmitool').exists()).lower()}")
