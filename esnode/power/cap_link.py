@@ -37,15 +37,20 @@ class CapLink:
     pending: SetCap | None = None
     """The request that the next step writes."""
     _rebalanced_seconds: float = 0.0
-    _reported_revision: int | None = None
-    """The forecast behind the last demand report; None before the first snapshot."""
+    _reported_revision: int = 0
+    """The forecast behind the last demand report."""
     _arranged_revision: int = 0
 
     async def start(self) -> None:
-        """Report the cap that was in force before this run."""
+        """Report the cap that was in force before this run, and the demand.
+
+        A node that traded without a demand would give all its shares away.
+        """
         in_force = self._above_floor(await self.writer.poll())
         self._rebalanced_seconds = self.clock()
         self.execute(self.power.observed(in_force, self.clock()))
+        if self.estimator is not None:
+            self._report_demand(self.estimator)
 
     async def step(self) -> None:
         """Write the pending cap, or else poll the devices."""
@@ -118,7 +123,7 @@ class CapLink:
         drawn = self._above_floor(self.writer.devices.drawn_watts(now))
         self.execute(self.power.observed(in_force, now, begun=started_at, drawn_watts=drawn))
         revision = self.writer.devices.draws.forecast_revision
-        if self.estimator is not None and self._reported_revision not in (None, revision):
+        if self.estimator is not None and self._reported_revision != revision:
             self._report_demand(self.estimator)  # without waiting for the next snapshot
         self.on_poll()
 

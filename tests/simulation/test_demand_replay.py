@@ -176,7 +176,12 @@ def test_peers_make_up_for_a_silent_node_that_missed_a_budget_cut():
     rack.play()
 
     views = [node.power.view(node.now) for node in others]
-    assert sum(view.allowance_watts for view in views) + 1.25 * 0.97 * before / 5 <= 0.971 * budget
+    floor, silent_ratio = (
+        node_watts(GPUS, 200),
+        1 - sum(v.ledgers[0].own_shares for v in views) / 1e9,
+    )
+    silent_cap = floor + silent_ratio * (1.25 * 0.97 * before - 5 * floor)
+    assert sum(view.allowance_watts for view in views) + silent_cap <= 0.971 * budget
 
 
 def test_peers_make_up_for_a_node_for_as_long_as_it_refuses_limits():
@@ -260,3 +265,13 @@ def test_command_refuses_an_unwritable_output_before_it_runs(tmp_path, capsys):
         replay.main(["demand", "any.csv", "--budget", "7kW", "--limits", f"{tmp_path}/no/out.csv"])
 
     assert "--limits: cannot write" in capsys.readouterr().err
+
+
+@pytest.mark.parametrize("seed", range(1, 5))
+def test_starting_agents_keep_their_shares_until_they_know_their_demand(seed):
+    trace = trace_of(3, 70, 70, 70)
+    rack = TraceRack(trace, budget_for(trace, 400), seed=seed)
+
+    rack.play()
+
+    assert activity(rack)[0] == 0
