@@ -83,6 +83,9 @@ class PowerDomain:
         """The allocation per unit of weight of the nodes that are short; None if none is."""
         self.allowance_ratio = 1.0
         """Under a peak: the node's part of the continuous budget, divided by its highest cap."""
+        self._lowest_watts: int | None = None
+        """This node's minimum, while not all minima fit. Whatever it holds beyond that is already
+        being drawn by a parked node."""
         self._started_seconds = now
         self._reported, self._metered = OverloadWindow(), OverloadWindow()
         own = ledger.state
@@ -276,6 +279,8 @@ class PowerDomain:
         Coverage is subtracted in full, because the node that it covers does not regulate.
         """
         above = max(0, self.ledger.allowance_watts - self.throttle_watts(wants))
+        if self._lowest_watts is not None:
+            above = min(above, self._lowest_watts)
         return max(1, int(self.allowance_ratio * (floor_watts + above)) - self.cover_watts)
 
     def throttle_watts(self, wants: PowerDemand) -> int:
@@ -380,10 +385,13 @@ class PowerDomain:
         """Update `allowance_ratio`. Silent, refusing and older nodes count at their caps."""
         config, state, own = self.config, self.ledger.state, self.ledger.row(now)
         if config is None or config.peak_watts is None or own is None:
-            self.allowance_ratio = 1.0
+            self.allowance_ratio, self._lowest_watts = 1.0, None
             return
         rows = self.rebalancer.partners(own, state.members, now)
         regulating = holdings(rows, own.node_id, state.last_in)
+        minima = sum(row.wants.minimum_watts for row in rows.values())
+        is_overcommitted = minima > watts_of(sum(regulating.values()), config.version.watts)
+        self._lowest_watts = own.wants.minimum_watts if is_overcommitted else None
         if now - self._started_seconds < GRACE_SECONDS:  # peers have had no time to report
             regulating = dict.fromkeys(config.holders, 0)
         ratio = allowance_ratio(

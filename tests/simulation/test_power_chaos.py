@@ -80,3 +80,10 @@ def test_chaos_run_detects_each_mutant(mistake: str) -> None:
     kinds = {one.promise for one in outcome.violations}
     assert kinds
     assert kinds <= {"caps", "node", "minted", "lost", "minute"}  # and no error of the code
+
+
+def test_nodes_stay_at_their_lowest_when_silent_nodes_leave_too_little():
+    # In this seed, the allowance of a parked node used to go to a peer that then drew it.
+    outcome = play(RunRequest(scenario="chaos-peak", nodes=5, seed=69, loss_ratio=0.2))
+
+    assert outcome.violations == ()
