@@ -22,7 +22,7 @@ ADVISORY = {
     "aiops": "esnode.aiops.service:AiopsService._announce",
     "meters": "esnode.power.meter_service:MeterService._update",
     "history": "esnode.history.recorder:Recorder.record",
-    "sharing": "esnode.control.priority_throttling:PriorityThrottler.look",
+    "sharing": "esnode.control.priority_throttling:PriorityThrottler.reconcile",
 }
 
 
