@@ -143,7 +143,7 @@ async def test_pause_freezes_thermal_limits(hall, mock_clock):
         hot = hall.on(job)
         hall.cool(hot, 0.3)
         await hall.run_until(lambda: hall.requested_watts(hot) < 700)
-        await life.executor.pause(EVERYTHING, reason="fans", by="root")
+        await life.acting.pause(EVERYTHING, reason="fans", by="root")
         held = hall.requested_watts(hot)
 
         await hall.run(60)
@@ -151,7 +151,7 @@ async def test_pause_freezes_thermal_limits(hall, mock_clock):
         await hall.run(120)
         assert hall.requested_watts(hot) == held
 
-        await life.executor.resume(EVERYTHING, by="root")
+        await life.acting.resume(EVERYTHING, by="root")
         await hall.run_until(lambda: hall.requested_watts(hot) == 700)
 
 
