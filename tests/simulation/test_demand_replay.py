@@ -15,6 +15,10 @@ from esnode.drivers.simulated.demand_traces import (
     read_demand_trace,
     write_demand_trace,
 )
+from esnode.power.limits.forecast import DemandCurve, RecentLoad
+from esnode.power.limits.gang_demand import GangDemand
+from esnode.power.limits.split import NodePart
+from esnode.readings.limits import LimitRange
 from simulations import replay
 from simulations.power.trace_rack import TraceRack, node_watts
 from simulations.replay import demand, demand_score
@@ -275,3 +279,25 @@ def test_starting_agents_keep_their_shares_until_they_know_their_demand(seed):
     rack.play()
 
     assert activity(rack)[0] == 0
+
+
+def test_gang_measurement_replaces_a_probe_that_was_still_throttled():
+    limits = LimitRange(device="gpu", kind="gpu", minimum_watts=200, maximum_watts=700)
+    part = NodePart(
+        range=limits,
+        demand_watts=700,
+        is_settable=True,
+        enforced_watts=360,
+        curve=DemandCurve.saturated(200, 700),
+    )
+    gang = GangDemand("job")
+    # Throttled at 360 W, still throttled during the probe, and then seen unthrottled.
+    readings = [*[(None, 360)] * 5, (None, 612), (480, None)]
+
+    for now, (demand_watts, throttled_at_watts) in enumerate(readings, 1):
+        load = RecentLoad(
+            demand_watts=demand_watts, throttled_at_watts=throttled_at_watts, range=limits
+        )
+        gang.observe({"gpu": load}, now)
+
+    assert gang.adjust(part).demand_watts == 480

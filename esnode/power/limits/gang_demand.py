@@ -48,6 +48,8 @@ class GangDemand:
         self._rose_seconds: float | None = None
         """When a measurement was well above the earlier ones; None once another confirms it."""
         self._highest_watts = 0.0
+        self._is_assumed = False
+        """The last probe was still throttled, so the maximum stands in for a measurement."""
 
     @property
     def _known_watts(self) -> float | None:
@@ -108,10 +110,16 @@ class GangDemand:
             if not (load.demand_watts or is_raised or self._hidden_seconds > _PROBE_SECONDS_MAX):
                 return
             self._rose_seconds = None
-            self._record(load.demand_watts or load.range.maximum_watts, now)
+            self._record(
+                load.demand_watts or load.range.maximum_watts, now, is_assumed=not load.demand_watts
+            )
         self.probe, self._hidden_seconds = None, 0.0
 
-    def _record(self, watts: float, now: float) -> None:
+    def _record(self, watts: float, now: float, *, is_assumed: bool = False) -> None:
+        if self._is_assumed and not is_assumed:
+            self._seen.clear()
+            self._highest_watts = 0.0
+        self._is_assumed = is_assumed
         if watts > _AGREE_RATIO * self._highest_watts:
             self._rose_seconds, self._highest_watts = now, watts
         elif (
