@@ -1,7 +1,8 @@
 """Evaluates detached records against the operator log, independently of their order.
 
 1. The signer is the CA or a registered operator that is not revoked. Revoking a key lifts its
-   limits, because a detached record cannot prove that it preceded the revocation.
+   limits and voids its cancellations, because a detached record cannot prove that it preceded the
+   revocation. The command that revokes a key therefore signs its cancellations again.
 2. A limit is within the key's racks and ends within its lifetime, so an expired key gains nothing
    by backdating.
 3. A `curtail` key cancels its own limits. Other keys cancel any limit within their racks.
@@ -82,7 +83,8 @@ def read_limit_log(
     for key, cancellation in cancellations.items():
         if key in retained and (limit := limits.get(cancellation.limit_hash)):
             written = retained[key].record.written_unix_seconds
-            limits[limit.hash] = replace(limit, cancelled_unix_seconds=written)
+            earliest = min(written, limit.cancelled_unix_seconds or written)
+            limits[limit.hash] = replace(limit, cancelled_unix_seconds=earliest)
     for key in limits.keys() - retained.keys():
         del limits[key]
         line = f"the key has {LIMITS_PER_KEY_MAX} limits that end later; use another key"

@@ -67,6 +67,8 @@ class LimitCancelled:
     """Ends a limit at the time of this record."""
 
     limit_hash: bytes = field(repr=False)
+    planned_end_unix_seconds: int | None = None
+    """The end of the limit's last period, to retain this record after the limit is discarded."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -98,7 +100,10 @@ def limit_id(record_hash: bytes) -> str:
 def encode_limit_command(command: LimitAdded | LimitCancelled) -> OpaqueCommand:
     """Return the statement to sign, or raise `Malformed`."""
     if isinstance(command, LimitCancelled):
-        return OpaqueCommand(kind=_CANCEL, body=encode_document((command.limit_hash,)))
+        end = (
+            () if command.planned_end_unix_seconds is None else (command.planned_end_unix_seconds,)
+        )
+        return OpaqueCommand(kind=_CANCEL, body=encode_document((command.limit_hash, *end)))
     fields = (command.rack_watts, command.periods, command.ramp_seconds, command.reason)
     statement = OpaqueCommand(kind=_LIMIT, body=encode_document(fields))
     decode_limit_command(statement)
@@ -121,34 +126,44 @@ def decode_limit_command(statement: OperatorStatement) -> LimitAdded | LimitCanc
                     ramp_seconds=read_number(ramp, RAMP_SECONDS_MAX),
                     reason=read_printable(reason, NOTE_CHARACTERS_MAX),
                 )
-            case "limit-cancel", (bytes() as limit_hash, *_) if len(limit_hash) == HASH_BYTES:
-                return LimitCancelled(limit_hash=limit_hash)
+            case "limit-cancel", (bytes() as limit_hash, *rest) if len(limit_hash) == HASH_BYTES:
+                end = rest[0] if rest and isinstance(rest[0], int) else None
+                return LimitCancelled(limit_hash=limit_hash, planned_end_unix_seconds=end)
     raise Malformed("not a temporary limit of a format that this version reads")
 
 
 def retain_limit_records(records: Iterable[SignedRecord]) -> tuple[SignedRecord, ...]:
     """Return the valid detached records to keep, without reading a clock.
 
-    Each key keeps the limits that end last, so expired ones are discarded first. A limit keeps its
-    earliest cancellation. A cancellation that overtook its limit waits among the key's newest.
+    Each key keeps the limits that end last. A cancellation counts as the end, so expired and
+    cancelled limits are discarded first. A limit keeps the earliest cancellation of each key, since
+    a key can be revoked. Of the cancellations without a limit, each key keeps those whose limits
+    would end last, because a node that was down may still have them.
     """
-    limits: dict[OperatorId, list[tuple[int, bytes]]] = defaultdict(list)
-    cancellations: list[tuple[int, bytes, bytes]] = []
     by_hash = {signed.hash: signed for signed in records}
+    ends: dict[bytes, int] = {}
+    cancellations: list[tuple[int, bytes, LimitCancelled]] = []
     for key, signed in by_hash.items():
-        command, record = decode_limit_command(signed.record.statement), signed.record
+        command = decode_limit_command(signed.record.statement)
         if isinstance(command, LimitAdded):
-            limits[record.signed_by].append((command.end_unix_seconds, key))
+            ends[key] = command.end_unix_seconds
         else:
-            cancellations.append((record.written_unix_seconds, key, command.limit_hash))
+            cancellations.append((signed.record.written_unix_seconds, key, command))
+    for written, _, command in cancellations:
+        if command.limit_hash in ends:
+            ends[command.limit_hash] = min(ends[command.limit_hash], written)
+    limits: dict[OperatorId, list[tuple[int, bytes]]] = defaultdict(list)
+    for key, end in ends.items():
+        limits[by_hash[key].record.signed_by].append((end, key))
     kept = _highest(limits)
-    earliest: dict[bytes, bytes] = {}
+    earliest: dict[tuple[bytes, OperatorId], bytes] = {}
     waiting: dict[OperatorId, list[tuple[int, bytes]]] = defaultdict(list)
-    for written, key, limit_hash in sorted(cancellations):
-        if limit_hash in kept:
-            earliest.setdefault(limit_hash, key)
+    for written, key, command in sorted(cancellations):
+        signer = by_hash[key].record.signed_by
+        if command.limit_hash in kept:
+            earliest.setdefault((command.limit_hash, signer), key)
         else:
-            waiting[by_hash[key].record.signed_by].append((written, key))
+            waiting[signer].append((command.planned_end_unix_seconds or written, key))
     return tuple(by_hash[key] for key in sorted({*kept, *earliest.values(), *_highest(waiting)}))
 
 

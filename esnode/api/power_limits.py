@@ -4,11 +4,12 @@ import re
 
 import msgspec
 
+from cluster.rack.ledger.domain_config import domain_configs_of
 from esnode.api.responses import error_response, json_response
 from esnode.api.web import App, Request, Response
 from esnode.federation.service import ClusterService
 from esnode.power.curtailment.recorder import LimitRecorder
-from esnode.power.status_limits import describe_limits
+from esnode.power.status_limits import OVER, describe_limits
 from esnode.runtime.clock import unix_seconds
 from esnode.runtime.times import utc_text
 
@@ -18,8 +19,13 @@ def add_limit_routes(app: App, cluster: ClusterService, recorder: LimitRecorder)
 
     @app.get("/v1/power/limits")
     async def limits(request: Request) -> Response:
-        known = cluster.running().peer.roster.limit_log.limits
-        return json_response(describe_limits(known, unix_seconds()))
+        roster = cluster.running().peer.roster
+        document = describe_limits(roster.limit_log.limits, unix_seconds())
+        budgeted = domain_configs_of(roster.log)
+        for limit in document["limits"]:
+            racks = () if limit["state"] in OVER else limit["rack_watts"]
+            limit["unenforced_racks"] = [rack for rack in racks if f"rack:{rack}" not in budgeted]
+        return json_response(document)
 
     @app.get("/v1/power/limits/{limit}")
     async def limit_record(request: Request) -> Response:

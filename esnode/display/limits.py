@@ -16,7 +16,7 @@ def limit_table(limits: Sequence[LimitDocument]) -> str:
     rows = [
         [
             one["id"],
-            one["state"],
+            one["state"] + (" (NOT enforced)" if one.get("unenforced_racks") else ""),
             _racks(list(one["rack_watts"])),
             long_watts(sum(one["rack_watts"].values())),
             utc_text(one["start_unix_seconds"]),

@@ -117,7 +117,14 @@ class OperatorSession:
 
     def submit(self, statement: "OperatorStatement", *, by_authority: bool = False) -> list[str]:
         """Sign a statement as the next log record and submit it."""
-        from esnode.cli.shared.operator_log import fetch_log, next_records, post_records, verify_log
+        from cluster.identity.operator_records import CertificateRevoked
+        from esnode.cli.shared.operator_log import (
+            fetch_log,
+            next_records,
+            post_records,
+            renewed_cancellations,
+            verify_log,
+        )
 
         operator_log = verify_log(fetch_log(self.endpoint), self.folder.authority)
         for fork in operator_log.log.forks:
@@ -134,6 +141,11 @@ class OperatorSession:
             by_authority=by_authority,
             now_unix_seconds=now_unix_seconds(),
         )
+        authority = self.folder.authority_keys
+        if by_authority and authority and isinstance(statement, CertificateRevoked):
+            now = now_unix_seconds()
+            renewed = renewed_cancellations(operator_log, authority, statement.serial, now)
+            records = (*renewed, *records)
         return post_records(self.endpoint, records)
 
 

@@ -221,7 +221,7 @@ def remove_operator(
 ) -> None:
     """Revoke an operator. Requires the authority key; earlier commands stay valid.
 
-    The operator's temporary limits are lifted.
+    The operator's temporary limits are lifted. Limits that the operator cancelled stay cancelled.
 
     \b
     esnode cluster operator remove ada --note "left the company"

@@ -256,6 +256,13 @@ def list_(ctx: click.Context, is_all: bool, as_json: bool) -> None:
         echo(json.dumps(document, indent=2))
     elif document["limits"]:
         echo(limit_table(document["limits"]))
+        for rack in sorted(
+            {r for one in document["limits"] for r in one.get("unenforced_racks", ())}
+        ):
+            note(
+                f"! Limits are NOT enforced in rack {rack}, because it has no power budget. "
+                f"Set one with `esnode power budget set {rack} WATTS`."
+            )
     else:
         echo("No limit is active or coming." + (" --all lists earlier ones." if known else ""))
 
@@ -313,7 +320,10 @@ def cancel(
         return
 
     def sign_all() -> "list[SignedRecord]":
-        commands = (LimitCancelled(limit_hash=one.hash) for one in chosen)
+        commands = (
+            LimitCancelled(limit_hash=one.hash, planned_end_unix_seconds=one.terms.end_unix_seconds)
+            for one in chosen
+        )
         at = now_unix_seconds()
         signed = (limit_records(log, session.folder, one, now_unix_seconds=at) for one in commands)
         return list(dict.fromkeys(record for records in signed for record in records))

@@ -75,7 +75,7 @@ def report(
 ) -> None:
     """Chart the draw against a limit, with time to comply, energy shed and any breach.
 
-    Exits with 1 if a rack did not meet the limit, or has no record of it.
+    Exits with 1 if a rack did not meet the limit, or its record is missing or incomplete.
 
     \b
     esnode power limit report 3f9c01ab
@@ -86,6 +86,7 @@ def report(
     from esnode.client import request_document
     from esnode.display.limit_report import render_limit_report
     from esnode.power.admin.inventory import read_machines
+    from esnode.power.status_limits import OVER
     from esnode.runtime.times import utc_text
 
     endpoint = control_endpoint(ctx, socket_path)
@@ -99,8 +100,11 @@ def report(
         machines = read_machines(cluster)
     path = f"/v1/power/limits/{limit_id}" + ("" if day is None else f"?date={day.date()}")
     names = sorted({node.rack for node in machines}) if limit is None else limit["rack_watts"]
+    # The record of an earlier day says nothing about the present or last occurrence.
+    has_begun = day is None and limit and limit["state"] in ("active", "recovering", *OVER)
+    since = limit["start_unix_seconds"] if limit and has_begun else 0
     with ThreadPoolExecutor(_THREADS) as pool:
-        racks = list(pool.map(lambda rack: _read_rack(endpoint, machines, rack, path), names))
+        racks = list(pool.map(lambda one: _read_rack(endpoint, machines, one, path, since), names))
     records = [rack["record"] for rack in racks if rack["record"]]
     if limit is None:
         if not records:
@@ -139,7 +143,7 @@ def _describe_discarded(records: "Sequence[LimitRecord]") -> "LimitDocument":
 
 
 def _read_rack(
-    endpoint: "AgentEndpoint", machines: "Sequence[InventoryNode]", rack: str, path: str
+    endpoint: "AgentEndpoint", machines: "Sequence[InventoryNode]", rack: str, path: str, since: int
 ) -> "RackLimitReport":
     """Return the fullest record among a few nodes of a rack whose clocks agree with ours."""
     import msgspec
@@ -157,13 +161,16 @@ def _read_rack(
             answer = node_reader(endpoint, endpoint, node)(path, schema="esnode.power_limit/")
             if not asked <= answer["now_unix_seconds"] <= unix_seconds() + _CLOCK_ERROR_SECONDS_MAX:
                 problems.append(f"the clock of {node.name} is wrong")
-            elif answer["record"] is None:
+            elif answer["record"] is None or answer["record"]["start_unix_seconds"] < since:
                 problems.append(f"{node.name} recorded nothing")
             else:
-                records.append((msgspec.convert(answer["record"], Occurrence), node.name))
+                record = msgspec.convert(answer["record"], Occurrence)
+                records.append((record, node.name, answer["now_unix_seconds"]))
         except (AgentRefused, AgentUnreachable, KeyError, TypeError, msgspec.ValidationError):
             problems.append(f"{node.name} did not answer, or is older than 0.3.0")
     if not records:
         return report_rack(rack, None, None, f"no record: {'; '.join(problems) or 'no nodes'}")
-    record, name = max(records, key=lambda one: (one[0].start_unix_seconds, one[0].completeness))
-    return report_rack(rack, record, name)
+    record, name, now = max(
+        records, key=lambda one: (one[0].start_unix_seconds, one[0].completeness)
+    )
+    return report_rack(rack, record, name, now_unix_seconds=now)

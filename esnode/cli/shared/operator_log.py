@@ -13,13 +13,14 @@ from typing import TYPE_CHECKING, Any, NoReturn
 
 from cluster.base.errors import Malformed, PeerFault
 from cluster.base.ids import OperatorId
-from cluster.base.structs import dataclass
+from cluster.base.structs import dataclass, replace
 from cluster.identity.keyring import Ed25519Verifier, read_certificate
 from cluster.identity.limit_log import LimitLog, read_limit_log
 from cluster.identity.limit_records import (
     LIMITS_PER_KEY_MAX,
     LimitAdded,
     LimitCancelled,
+    decode_limit_command,
     encode_limit_command,
 )
 from cluster.identity.operator_log import OperatorLog, read_log
@@ -32,6 +33,7 @@ from cluster.identity.operator_records import (
     read_signed_record,
     sign_record,
 )
+from cluster.identity.permissions import OperatorRole
 from cluster.identity.refusals import ValidationFailure, ValidationRule
 from esnode.client import AgentEndpoint, AgentForbids, AgentRefused, request_document
 
@@ -46,6 +48,10 @@ POST_PATH = "/v1/control/cluster/records"
 
 class CannotSign(PeerFault):
     """The required key is missing or not authorized."""
+
+
+class _KeyExpired(AgentForbids, CannotSign):
+    """The key is outside its validity period."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -187,13 +193,39 @@ def limit_records(
     result = read_limit_log(records, authority, operators, Ed25519Verifier())
     if signed.hash in result.refused:
         _reject(result.refused[signed.hash])
-    for limit in said.limit_log.limits:
+    for limit in said.limit_log.limits if isinstance(command, LimitAdded) else ():
         if limit.hash in result.refused and limit.is_pending(now_unix_seconds):
             raise CannotSign(
                 f"a key keeps {LIMITS_PER_KEY_MAX} limits, and this one would displace {limit.id}, "
                 "which is not over; cancel that limit or use another key"
             )
     return (*before, signed)
+
+
+def renewed_cancellations(
+    log: VerifiedLog, authority: "AuthorityKeys", serial: int, now_unix_seconds: int
+) -> list[SignedRecord]:
+    """Sign an operator's cancellations with the authority key, so that they outlast its removal."""
+    revoked = {
+        operator_id
+        for operator_id, operator in log.log.operators.items()
+        if operator.serial == serial and operator.permissions.role is not OperatorRole.CURTAIL
+    }
+    finished = {
+        limit.hash
+        for limit in log.limit_log.limits
+        if limit.signed_by in revoked
+        or limit.terms.end_unix_seconds + limit.terms.ramp_seconds < now_unix_seconds
+    }
+    signer, renewed = OperatorId.of_public_key(authority.signer.public_key), []
+    for record in (one.record for one in log.limit_log.records if one.record.signed_by in revoked):
+        command = decode_limit_command(record.statement)
+        if isinstance(command, LimitCancelled) and command.limit_hash not in finished:
+            # A second earlier, because agents of 0.3.0 keep only a limit's earliest cancellation.
+            written = record.written_unix_seconds - 1
+            copy = replace(record, signed_by=signer, written_unix_seconds=written)
+            renewed.append(sign_record(copy, authority.signer))
+    return renewed
 
 
 def _check_unrestricted(own: "OperatorKeys") -> None:
@@ -208,7 +240,8 @@ def _check_unrestricted(own: "OperatorKeys") -> None:
 def _reject(refused: ValidationFailure) -> NoReturn:
     if refused.rule is ValidationRule.ROLES:
         raise AgentForbids(refused.line)
-    raise CannotSign(f"members would reject the record: {refused.line}")
+    error = _KeyExpired if refused.rule is ValidationRule.LIFETIME else CannotSign
+    raise error(f"members would reject the record: {refused.line}")
 
 
 def post_records(door: AgentEndpoint, records: Sequence[SignedRecord]) -> list[str]:

@@ -1,5 +1,6 @@
 """The record of one occurrence of a limit in one rack: totals, and a bounded series for a chart."""
 
+from math import inf
 from typing import NamedTuple
 
 import msgspec
@@ -49,6 +50,8 @@ class Occurrence(msgspec.Struct, kw_only=True):
     step_seconds: int = 1
     points: list[Point] = []
     sampled_unix_seconds: float = 0.0
+    unrecorded_seconds: float = 0.0
+    """Gaps between samples, in which neither the draw nor the caps are known."""
 
     @property
     def completeness(self) -> tuple[int, float]:
@@ -62,9 +65,12 @@ class Occurrence(msgspec.Struct, kw_only=True):
             return  # the clock was set back
         self.sampled_unix_seconds = now
         self._plot(Point(int(now), target_watts, draw_watts))
+        is_continuous = now - previous <= _SAMPLE_SECONDS_MAX
+        if not is_continuous:
+            gap = min(now, self.end_unix_seconds) - max(previous, start)
+            self.unrecorded_seconds += max(0.0, gap)
         if not start <= now <= self.end_unix_seconds:
             return
-        is_continuous = now - previous <= _SAMPLE_SECONDS_MAX
         seconds = now - max(previous, start) if is_continuous else 0.0
         after = 0.0 if is_continuous and previous < start and self.is_announced else now - start
         if not cause and self.enforced_after_seconds is None:
@@ -106,9 +112,17 @@ class Occurrence(msgspec.Struct, kw_only=True):
 
 
 def report_rack(
-    rack: str, record: Occurrence | None, node: str | None, problem: str = ""
+    rack: str,
+    record: Occurrence | None,
+    node: str | None,
+    problem: str = "",
+    *,
+    now_unix_seconds: float = inf,
 ) -> RackLimitReport:
-    """Judge a record. The meter decides; where it has gaps, the caps must have been within."""
+    """Judge a record. The meter decides; where it has gaps, the caps must have been within.
+
+    The record must cover the occurrence to its end, or to `now_unix_seconds` if that is earlier.
+    """
     report: RackLimitReport = {
         "rack": rack,
         "is_met": None,
@@ -125,12 +139,14 @@ def report_rack(
         report["mean_watts"] = round(record.joules / seconds)
         if baseline is not None:
             report["shed_joules"] = round(baseline * seconds - record.joules)
-    gap = min(record.sampled_unix_seconds, record.end_unix_seconds) - record.start_unix_seconds
-    gap -= seconds
+    until = min(now_unix_seconds, record.end_unix_seconds)
+    gap = until - record.start_unix_seconds - seconds
+    unrecorded = record.unrecorded_seconds + max(0.0, until - record.sampled_unix_seconds)
+    is_complete = unrecorded <= _SAMPLE_SECONDS_MAX
     is_enforced = record.enforced_after_seconds is not None and not record.unmet_seconds
     if record.breach_seconds or (seconds and record.complied_after_seconds is None):
         report["is_met"] = False
-    elif gap <= _SAMPLE_SECONDS_MAX or is_enforced:
+    elif gap <= _SAMPLE_SECONDS_MAX or (is_enforced and is_complete):
         report["is_met"] = True
     if not is_enforced:
         report["causes"] += [
@@ -140,6 +156,12 @@ def report_rack(
         report["causes"].append(
             "caps were within the limit, so a floor is too low or a load has no slot"
         )
+    if not is_complete:
+        report["causes"].append(
+            f"nothing was recorded for {unrecorded:,.0f} s, when the rack had no power budget or "
+            f"the agent of {node} was not running; the limit may have been exceeded"
+        )
+        gap -= unrecorded
     if gap > _SAMPLE_SECONDS_MAX:
         report["causes"].append(
             f"the draw is unknown for {gap:,.0f} s, when a node or meter did not report; MEAN and "

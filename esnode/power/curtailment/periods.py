@@ -5,7 +5,7 @@ Time zones are resolved here, so agents need no zone database and cannot disagre
 
 from collections.abc import Iterator
 from contextlib import contextmanager
-from datetime import date, datetime, timedelta
+from datetime import date, datetime, time, timedelta, tzinfo
 
 from cluster.identity.limit_records import DAY_SECONDS, Period
 from esnode.inputs.errors import BadValue, shortened
@@ -65,15 +65,19 @@ def plan_periods(
 def _daily_periods(
     begin: ZonedTime, end: ZonedTime | int, first_day: date, now: int
 ) -> tuple[Period, ...]:
-    first_start, first_end = _window(begin, _any_day(end), first_day)
-    if not _SECONDS_MIN <= first_end - first_start < DAY_SECONDS:
+    daily_end, usual_day = _any_day(end), first_day
+    zones = {begin.zone, begin.zone if isinstance(end, int) else end.zone}
+    while any(_changes_near(zone, usual_day) for zone in zones):
+        usual_day += _DAY
+    usual_start, usual_end = _window(begin, daily_end, usual_day)
+    if not _SECONDS_MIN <= usual_end - usual_start < DAY_SECONDS:
         raise _usage(f"a daily limit must last at least {_SECONDS_MIN} s and less than a day")
-    last_end = None
+    last_end, first_end = None, _window(begin, daily_end, first_day, usual_day)[1]
     if isinstance(end, ZonedTime) and end.day is not None:
         last_end = end.on(end.day, strict=False)
     periods: list[Period] = []
     for index in range(_DAYS_MAX):
-        start, stop = _window(begin, _any_day(end), first_day + index * _DAY)
+        start, stop = _window(begin, daily_end, first_day + index * _DAY, usual_day)
         if last_end is not None and last_end != first_end and stop > last_end:
             break
         start = max(start, now)
@@ -103,15 +107,31 @@ def cut_periods(periods: tuple[Period, ...], end_unix_seconds: int) -> tuple[Per
     return tuple(kept)
 
 
-def _window(begin: ZonedTime, end: ZonedTime | int, day: date) -> tuple[int, int]:
-    """Return the start and end of the occurrence that starts on a day."""
+def _window(
+    begin: ZonedTime, end: ZonedTime | int, day: date, usual_day: date | None = None
+) -> tuple[int, int]:
+    """Return the start and end of the occurrence that starts on a day.
+
+    A clock change never moves the end to another day, but may put it before the start. Between two
+    zones, `usual_day` decides on which day the occurrence ends.
+    """
     start = begin.on(day, strict=False)
     if isinstance(end, int):
         return start, start + end
-    end_day = end.day or datetime.fromtimestamp(start, end.zone).date()
-    if end.day is None and end.on(end_day, strict=False) <= start:
-        end_day += _DAY
+    if end.day is not None:
+        end_day = end.day
+    elif end.zone == begin.zone:
+        end_day = day + _DAY * (end.clock <= begin.clock)
+    else:
+        usual_day = usual_day or day
+        usual = datetime.fromtimestamp(begin.on(usual_day, strict=False), end.zone)
+        end_day = day + (usual.date() - usual_day) + _DAY * (end.clock <= usual.time())
     return start, end.on(end_day, strict=False)
+
+
+def _changes_near(zone: tzinfo, day: date) -> bool:
+    midnight = datetime.combine(day, time(), zone)
+    return (midnight - 2 * _DAY).utcoffset() != (midnight + 3 * _DAY).utcoffset()
 
 
 def _any_day(end: ZonedTime | int) -> ZonedTime | int:

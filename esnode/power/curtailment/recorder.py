@@ -87,6 +87,10 @@ class LimitRecorder:
         if self._in_force is None or self._in_force["is_met"] is not False:
             self._met_seconds = deps.clock()
         self._in_force, previous, self._open = None, self._open, self._open if due else {}
+        if config is not None:
+            known = {one.limit.id for one in deps.rack_state.limits}
+            for lifted in (record for record in previous.values() if record.id not in known):
+                lifted.end_unix_seconds = min(lifted.end_unix_seconds, int(now))
         if config is None or not (due or int(now) % _BASELINE_STEP_SECONDS == 0):
             return
         reports, meter = deps.rack_state.peer_reports(deps.clock()), deps.meters.rack

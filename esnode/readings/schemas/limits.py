@@ -1,6 +1,6 @@
 """Temporary power limits: `GET /v1/power/limits`, and their part of the power status."""
 
-from typing import Literal, TypedDict
+from typing import Literal, NotRequired, TypedDict
 
 LimitPhase = Literal["scheduled", "ramping-down", "active", "recovering", "ended", "cancelled"]
 
@@ -17,6 +17,8 @@ class LimitDocument(TypedDict):
     ramp_seconds: int
     reason: str
     operator: str
+    unenforced_racks: NotRequired[list[str]]
+    """Racks in which a limit that is not over has no effect, because they have no budget."""
 
 
 class LimitList(TypedDict):
@@ -59,6 +61,7 @@ class LimitRecord(TypedDict):
     step_seconds: int
     points: list[tuple[int, int, int | None]]
     sampled_unix_seconds: float
+    unrecorded_seconds: NotRequired[float]
 
 
 class RackLimitReport(TypedDict):

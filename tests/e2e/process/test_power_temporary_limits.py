@@ -110,3 +110,27 @@ def test_limit_below_the_floors_applies_and_is_reported_as_unmet(rack):
     assert "floors, static loads and margin allow no less than" in report
     rack.run("cluster", "operator", "remove", "first", "--yes")
     assert "NOT MET" in rack.run("power", "limit", "report", added["id"], code=1)
+
+
+def test_limit_stays_cancelled_without_its_canceller_and_is_unenforced_without_a_budget(tmp_path):
+    with ExitStack() as stack:
+        rack = loaded_rack(PowerRack(tmp_path, stack, ["gpu-01"]))
+        keys = ("--operator-dir", str(rack.folder / "ops"), "--yes")
+        rack.run("cluster", "operator", "add", "ops", "--role=operator", "--to", keys[1])
+        add = ("power", "limit", "add", "r01", "--reduce=10%", "--reason=test", "--yes", "--json")
+        cancelled = json.loads(rack.run(*add, "--from=+1h", "--for=30d"))["limit_id"]
+        rack.run("power", "limit", "cancel", cancelled, *keys)
+        rack.run("cluster", "operator", "remove", "ops", "--yes")
+        assert "No limit is active or coming" in rack.run("power", "limit", "list")
+
+        active = json.loads(rack.run(*add, "--for=1h", "--wait=50s"))["limit_id"]
+        rack.run("power", "budget", "remove", "r01", "--yes")
+        assert "active (NOT enforced)" in rack.run("power", "limit", "list")
+        path = f"/v1/power/limits/{active}"
+
+        def is_stale():
+            answer = rack.agents["gpu-01"].get(path).json()
+            return answer["now_unix_seconds"] > answer["record"]["sampled_unix_seconds"] + 6
+
+        wait_until(is_stale, seconds=60, why="the record has stopped")
+        assert "nothing was recorded for" in rack.run("power", "limit", "report", active, code=1)

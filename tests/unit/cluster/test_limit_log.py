@@ -32,6 +32,7 @@ from cluster.identity.permissions import OperatorRole, Permissions
 from cluster.identity.refusals import ValidationFailure, ValidationRule
 from cluster.node.factory import make_roster
 from cluster.node.state_store import ClusterStateStore
+from esnode.cli.shared.operator_log import VerifiedLog, renewed_cancellations
 from tests.support.builders.identities import DAY, NOW, Lab
 
 NODE = NodeId(bytes(16))
@@ -72,8 +73,10 @@ class Cluster:
         terms = LimitAdded(rack_watts=((rack, 5000),), periods=(Period(start, seconds),))
         return self.sign(keys, encode_limit_command(terms))
 
-    def cancel(self, keys, limit):
-        return self.sign(keys, encode_limit_command(LimitCancelled(limit_hash=limit.hash)))
+    def cancel(self, keys, limit, at=NOW):
+        end = decode_limit_command(limit.record.statement).end_unix_seconds
+        command = LimitCancelled(limit_hash=limit.hash, planned_end_unix_seconds=end)
+        return self.sign(keys, encode_limit_command(command), at=at)
 
     def rule(self, record):
         refused = self.roster.validate_record(record)
@@ -154,6 +157,45 @@ def test_revoking_a_key_lifts_its_limits():
     cluster.roster.learn([cluster.chained(cluster.lab.keys, revocation)])
     assert cluster.roster.limit_log.limits == ()
     assert len(cluster.roster.give_records()) == len(cluster.roster.log.records)
+
+
+@pytest.mark.parametrize("order", [1, -1])
+def test_cancellation_outlasts_the_revocation_of_its_key(order):
+    cluster = Cluster()
+    keys, authority, roster = cluster.key("operator"), cluster.lab.keys, cluster.roster
+    limit = cluster.limit(authority, seconds=30 * DAY)
+    roster.learn([limit, cluster.cancel(keys, limit, at=NOW + 10)])
+    log = VerifiedLog(signed=(), log=roster.log, waiting=0, limit_log=roster.limit_log)
+    renewed = renewed_cancellations(log, authority, keys.operator.serial, NOW + DAY)
+    revocation = cluster.chained(authority, CertificateRevoked(serial=keys.operator.serial))
+    for record in (*renewed, revocation)[::order]:
+        roster.learn([record])
+    assert [one.is_pending(NOW + DAY) for one in roster.limit_log.limits] == [False]
+
+
+def test_later_cancellation_is_stored_beside_one_by_another_key(tmp_path):
+    cluster, store = Cluster(), ClusterStateStore(tmp_path)
+    store.begin(NODE)
+    limit = cluster.limit(cluster.lab.keys)
+    later = cluster.cancel(cluster.lab.keys, limit, at=NOW + 5)
+    store.persist_records([limit, cluster.cancel(cluster.key("operator"), limit), later])
+    assert later in ClusterStateStore(tmp_path).begin(NODE).papers
+
+
+def test_cancelled_limits_neither_block_a_new_limit_nor_return():
+    cluster = Cluster()
+    keys, count = cluster.key("curtail"), LIMITS_PER_KEY_MAX
+    distant = [cluster.limit(keys, start=NOW + 300 * DAY + n) for n in range(count)]
+    cluster.roster.learn([*distant, *(cluster.cancel(keys, limit) for limit in distant)])
+    urgent = cluster.limit(keys, seconds=3600)
+    assert cluster.rule(urgent) is None
+
+    short = [cluster.limit(keys, start=NOW + n) for n in range(2 * count)]
+    cluster.roster.learn([*short, *(cluster.cancel(keys, limit, at=NOW + 1) for limit in short)])
+    cluster.roster.learn(distant)  # from a node that was down
+    limit_log = cluster.roster.limit_log
+    assert [one.hash for one in limit_log.limits if one.is_pending(NOW + 2)] == [urgent.hash]
+    assert len(limit_log.records) <= 3 * count
 
 
 def test_expired_limits_do_not_accumulate_in_memory_on_disk_or_in_a_join(tmp_path):

@@ -222,3 +222,45 @@ def test_long_record_stays_small_and_its_chart_keeps_a_short_breach():
     assert report["shed_joules"] == pytest.approx(400 * 10_000, rel=0.001)
     assert text.count("▒") > 1
     assert "1 s, up to 200 W" in text
+
+
+@pytest.mark.parametrize("missing", [range(20, 60), range(20, 40), range(40)])
+def test_record_with_unsampled_time_is_not_met(missing):
+    record = record_of([], is_announced=True)
+    record.end_unix_seconds = NOW + 60
+    for second in sorted(set(range(60)) - set(missing)):
+        record.add(NOW + second + 0.5, 600, 500, "")
+    report = report_rack("r01", record, "n1", now_unix_seconds=NOW + 100)
+    assert report["is_met"] is None
+    assert [cause[:24] for cause in report["causes"]] == ["nothing was recorded for"]
+
+
+def test_record_of_an_active_limit_is_judged_up_to_the_present():
+    record = record_of([500] * 20, is_announced=True)
+    record.end_unix_seconds = NOW + 3600
+    results = [report_rack("r01", record, "n1", now_unix_seconds=NOW + one) for one in (21, 40)]
+    assert [result["is_met"] for result in results] == [True, None]
+
+
+@pytest.mark.parametrize("now", ["2027-03-10T12:00Z", "2027-03-14T17:30Z", "2027-03-28T12:00Z"])
+@pytest.mark.parametrize(
+    ("start", "until", "seconds_max"),
+    [
+        ("02:00 America/New_York", "03:00", 3600),
+        ("02:30 Europe/Berlin", "03:15", 2700),
+        ("00:00 America/Santiago", "01:00", 3600),
+        ("02:00 Australia/Lord_Howe", "02:30", 1800),
+        ("12:00 Europe/Berlin", "11:30", 24.5 * 3600),
+    ],
+)
+def test_clock_change_does_not_extend_a_daily_limit_to_the_next_day(now, start, until, seconds_max):
+    periods = plan_periods(start, until, None, is_daily=True, now=at(now))
+    autumn_seconds = 3600 * ("Berlin" in start and until == "03:15")  # the hour occurs twice
+    assert max(period.seconds for period in periods) == seconds_max + autumn_seconds
+    assert periods[0].start_unix_seconds < at(now) + 2 * 86_400
+    assert sum(period.days for period in periods) >= 1820
+
+
+def test_daily_limit_between_two_zones_is_skipped_while_its_end_precedes_its_start():
+    periods = plan("05:00Z", "06:30 Europe/Berlin", is_daily=True)
+    assert {period.seconds for period in periods} == {1800}
