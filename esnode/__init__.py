@@ -3,7 +3,7 @@
 from cluster import _compat
 from esnode import _aliases
 
-__version__ = "0.3.0"
+__version__ = "0.4.0"
 
 
 _compat.register(_aliases.MODULES, _aliases.NAMES, _aliases.MEMBERS)

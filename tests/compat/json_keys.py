@@ -42,6 +42,10 @@ COMMANDS = (
     "simulated show", "why counter", "xid 79",
 )  # fmt: skip
 """Read-only commands that build their own document instead of printing a route's."""
+COMMANDS_OF_0_3_0 = (
+    "cluster alerts", "gpus", "jobs", "power capacity", "power limit list",
+    "power limit report {limit}", "report",
+)  # fmt: skip
 
 
 def key_paths(value, prefix="$"):
@@ -75,6 +79,7 @@ class Documents:
             for name in self._rack.names:
                 yield from self._get(name, what)
         else:
+            what = what.format(limit=self._rack.limit)
             words = (f"--state-dir={self._rack.state_dir(ONE)}", *what.split(), "--json")
             done = run_esnode(self._rack.folder, *words, **self._rack.environments[ONE])
             yield json.loads(done.stdout or "null")
@@ -82,10 +87,11 @@ class Documents:
     def _get(self, name, route):
         agent = self._rack.agents[name]
         node = self._rack.agents[THREE].get("/v1/cluster").json()["asked"]["id"]
-        path = route.format(job=self._job, rack="r01", node=node, text=1)
+        path = route.format(job=self._job, rack="r01", node=node, text=1, limit=self._rack.limit)
         query = {
             "/v1/history": "?metric=esnode_gpu_power_limit_watts",
             "/v1/control/jobs/locate": "?job=counter",
+            "/v1/cluster/recovery-plan": f"?nodes={node}",
         }
         for socket in (None, str(agent.state_dir / "agent.sock")):
             with httpx.Client(transport=httpx.HTTPTransport(uds=socket), timeout=30) as client:
@@ -113,7 +119,8 @@ def _generate(scratch, version):
     frozen = read_frozen(version)
     routes = {*frozen["routes tcp"], *frozen["routes socket"]}
     sources = [r for r in routes if r.startswith("GET ") and r[4:] not in NOT_DOCUMENTS]
-    sources += [f"esnode {command}" for command in COMMANDS]
+    commands = COMMANDS if version == "0.2.0" else (*COMMANDS, *COMMANDS_OF_0_3_0)
+    sources += [f"esnode {command}" for command in commands]
     for name in "rab":
         (scratch / name).mkdir()
     release = install(scratch / "r", version)

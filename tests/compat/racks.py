@@ -19,6 +19,9 @@ class UpgradingRack(MovingRack):
     def __init__(self, folder, stack, release):
         self.has_policies = release is None or release.version != "0.1.0"
         """Policies, history and the timeline came with 0.2.0."""
+        self.has_limits = release is None or release.version not in ("0.1.0", "0.2.0")
+        """Temporary limits, usage accounting and job backups came with 0.3.0."""
+        self.limit = None
         super().__init__(folder, stack, (*FLAGS, f"--enable-local-tsdb={self.has_policies}"))
         self.environments = dict.fromkeys(NAMES, release.environment if release else {})
         self.submit_times = {}
@@ -47,6 +50,11 @@ class UpgradingRack(MovingRack):
             self.run("apply", "-y", str(profile), "--cluster")
             for name in NAMES:
                 self.run("apply", "-y", str(profile), on=name)
+        if self.has_limits:
+            self.run(
+                "power", "limit", "add", "r01", "--reduce=1%", "--for=1h", "--reason=x", "--yes"
+            )
+            self.limit = self.agents[ONE].get("/v1/power/limits").json()["limits"][0]["id"]
         finished = self.script(ONE, "echo all done", "succeeded")
         self.script(TWO, "exit 3", "failed")
         running = self.script(THREE, "sleep 3600", "running", "--gpus=2")
@@ -91,6 +99,9 @@ class UpgradingRack(MovingRack):
         if self.has_policies:
             history = json.loads(self.run("policy", "history", "--json", on=name))
             stores["profiles"] = history["revisions"]
+        if self.has_limits:
+            limits = get("/v1/power/limits")["limits"]
+            stores["limits"] = [(limit["id"], limit["state"]) for limit in limits]
         return stores | {
             "node": get("/v1/cluster")["asked"],
             "records": [record["payload"] for record in get("/v1/cluster/operator-log")["records"]],

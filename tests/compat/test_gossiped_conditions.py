@@ -12,7 +12,7 @@ print(first == second, *first.flags)
 """
 
 
-def test_release_ignores_conditions_and_reads_the_flags(each_release):
+def test_release_reads_the_flags_beside_conditions(each_release):
     hot = Condition.of(ConditionKind.OVERHEATING, "GPU 0 is overheating", "GPU-0")
     states = [
         encode_node_state(NodeState(agent_version="0.3.0", flags=(hot.flag,), conditions=found))
@@ -20,4 +20,5 @@ def test_release_ignores_conditions_and_reads_the_flags(each_release):
     ]
     assert states[0] != states[1]
     output = each_release.python("-c", DECODE, *(state.hex() for state in states))
-    assert output.split() == ["True", "overheating"]
+    ignores_conditions = each_release.version in ("0.1.0", "0.2.0")
+    assert output.split() == [str(ignores_conditions), "overheating"]

@@ -25,12 +25,25 @@ def recorded(rack, name):
     return {*samples, *events}
 
 
+def usage(rack, name):
+    """A node's recorded energy, and what a lost record of the temporary limit would reset."""
+    if not rack.has_limits:
+        return 0, None
+    agent = rack.agents[name]
+    rows = agent.get("/v1/report?since=0&by=node").json()["rows"]
+    record = agent.get(f"/v1/power/limits/{rack.limit}").json()["record"]
+    energy = sum(row["energy_kilowatt_hours"] or 0 for row in rows if row["name"] == name)
+    assert record
+    return energy, (record["baseline_watts"], record["enforced_after_seconds"])
+
+
 def upgrade_and_compare(rack, name, release):
     assert release.is_running(rack.agents[name])
     before, history = rack.state(name), recorded(rack, name)
     # Releases before 0.3.0 report a migrated job's arrival as its submit time.
     for job in before["jobs"].keys() & rack.submit_times.keys():
         before["jobs"][job][JOB_FIELDS.index("submitted_at")] = rack.submit_times[job]
+    energy_before, record_before = usage(rack, name)
     audits = {path: path.read_bytes() for path in rack.state_dir(name).glob("*/audit*.jsonl")}
     assert len(audits) == 2  # power and control
 
@@ -43,6 +56,9 @@ def upgrade_and_compare(rack, name, release):
 
     assert not release.is_running(rack.agents[name])
     eventually(is_restored)
+    energy, record = usage(rack, name)
+    assert energy >= energy_before
+    assert record == record_before
     assert all(path.read_bytes().startswith(content) for path, content in audits.items())
     rack.run("audit", "verify", on=name)
 
@@ -69,6 +85,22 @@ def test_a_rolling_upgrade_loses_nothing(tmp_path, each_release):
         assert rack.verdict().over == 0
 
 
+def test_backup_of_0_3_0_resumes_its_job_after_an_upgrade(tmp_path, tmp_path_factory):
+    """The job's node is dead before the upgrade, so it cannot send the backup again."""
+    with ExitStack() as stack:
+        rack = UpgradingRack(tmp_path, stack, install(tmp_path_factory.mktemp("release"), "0.3.0"))
+        rack.form()
+        job = rack.script(THREE, "sleep 3600", "running", "--preemptible")
+        wait_until(lambda: rack.job(THREE, job).get("backup_node"), seconds=60, why="the backup")
+        rack.power_off(THREE)
+        rack.upgrade(ONE)
+        rack.upgrade(TWO)
+
+        eventually(lambda: rack.run("cluster", "recover", THREE, "--powered-off", "--yes"))
+
+        assert rack.wait_for(job, ONE, TWO)
+
+
 WRITE_SCHEDULER_STORES = """
 import pathlib, sys, time, trio
 from esnode.runtime.state_file import StateFile
@@ -87,9 +119,10 @@ trio.run(StateFile(folder / "migrations.json", dict).save, {"7": migration})
 """
 
 
-def test_scheduler_stores_survive_an_upgrade_and_a_rollback(tmp_path, tmp_path_factory):
+@pytest.mark.parametrize("version", ["0.2.0", "0.3.0"])
+def test_scheduler_stores_survive_an_upgrade_and_a_rollback(tmp_path, tmp_path_factory, version):
     """Slurm is unreachable, so the agent knows only what it has stored."""
-    release = install(tmp_path_factory.mktemp("release"), "0.2.0")
+    release = install(tmp_path_factory.mktemp("release"), version)
     (tmp_path / "agent-state").mkdir(mode=0o700)
     release.python("-c", WRITE_SCHEDULER_STORES, str(tmp_path / "agent-state" / "scheduler"))
 
