@@ -9,7 +9,6 @@ import sys
 from collections.abc import Mapping, Sequence
 from functools import partial
 from importlib.machinery import ModuleSpec, PathFinder, SourceFileLoader
-from operator import attrgetter
 from types import FunctionType, ModuleType
 from typing import TYPE_CHECKING, Any, Generic, TypeVar
 
@@ -24,7 +23,10 @@ class FieldAlias(property, Generic[_T]):
     """The standard name of a field that keeps its old name as a keyword or a stored key."""
 
     def __init__(self, field: str) -> None:
-        super().__init__(attrgetter(field), lambda owner, value: setattr(owner, field, value))
+        # Not `attrgetter`: from Python 3.14, `dataclass(slots=True)` reads the getter's code.
+        super().__init__(
+            lambda owner: getattr(owner, field), lambda owner, value: setattr(owner, field, value)
+        )
 
     if TYPE_CHECKING:
 

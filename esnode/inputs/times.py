@@ -1,13 +1,17 @@
 """Parses points in time. A time of day needs a zone, because nodes and people differ in theirs."""
 
+import os
 import re
+import zoneinfo
 from datetime import UTC, date, datetime, time, timedelta, timezone, tzinfo
 from typing import NamedTuple
-from zoneinfo import ZoneInfo, available_timezones
 
 from esnode.inputs.errors import BadValue
 from esnode.inputs.quantities import parse_seconds
 
+_HOST_ZONES = "/usr/share/zoneinfo"
+"""A bundled or conda Python does not search here. The host's zones get updates, so they come
+before those of the `tzdata` package."""
 _TIME = re.compile(
     r"(?:(?P<date>\d{4}-\d\d-\d\d)[T ]\s*)?"
     r"(?P<hour>\d\d?)(?::(?P<minute>\d\d)(?::(?P<second>\d\d)(?:\.\d+)?)?|(?=\s*[ap]m\b))"
@@ -88,7 +92,10 @@ def _parse_zone(text: str) -> tzinfo:
         return timezone(offset if match[1] == "+" else -offset)
     if "/" not in text:
         raise BadValue(f"has an ambiguous or unknown time zone; write {_ZONES}")
-    name = next((name for name in available_timezones() if name.lower() == text.lower()), None)
+    if _HOST_ZONES not in zoneinfo.TZPATH and "PYTHONTZPATH" not in os.environ:
+        zoneinfo.reset_tzpath((_HOST_ZONES, *zoneinfo.TZPATH))
+    names = zoneinfo.available_timezones()
+    name = next((name for name in names if name.lower() == text.lower()), None)
     if name is None:
         raise BadValue(f"has a time zone that this machine does not know; write {_ZONES}")
-    return ZoneInfo(name)
+    return zoneinfo.ZoneInfo(name)

@@ -41,6 +41,10 @@ def cap(host):
     host.wait_for("esnode metrics | grep ^esnode_gpu_power_watts")
     host.run("esnode cluster init lab --name n1; esnode power budget set r01 1.6kW --yes")
     host.run("esnode power gate")
+    host.run(
+        "esnode power limit add r01 --to 1599W --from '17:00 Europe/Berlin' --until 20:00 "
+        "--daily --reason tariff --dry-run"
+    )
 
 
 def test_the_deb_caps_through_the_helper_and_leaves_only_state(host, packages):

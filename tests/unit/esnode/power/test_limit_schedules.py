@@ -1,10 +1,13 @@
 """From a temporary limit's options to its level at each time, and to its report."""
 
 import random
+import zoneinfo
 from datetime import datetime
 from fractions import Fraction
+from pathlib import Path
 
 import pytest
+import tzdata
 
 from cluster.base.ids import NodeId, OperatorId
 from cluster.identity.limit_records import LimitAdded, Period, TemporaryLimit
@@ -264,3 +267,25 @@ def test_clock_change_does_not_extend_a_daily_limit_to_the_next_day(now, start, 
 def test_daily_limit_between_two_zones_is_skipped_while_its_end_precedes_its_start():
     periods = plan("05:00Z", "06:30 Europe/Berlin", is_daily=True)
     assert {period.seconds for period in periods} == {1800}
+
+
+@pytest.mark.parametrize("has_host_zones", [True, False])
+def test_zone_names_work_on_a_python_without_its_own_zones(monkeypatch, tmp_path, has_host_zones):
+    """The bundled Python searches only its own prefix. The host's Berlin here is Tokyo's file."""
+    host = tmp_path / "zoneinfo"
+    if has_host_zones:
+        (host / "Europe").mkdir(parents=True)
+        tokyo = Path(tzdata.__file__).parent / "zoneinfo/Asia/Tokyo"
+        (host / "Europe/Berlin").write_bytes(tokyo.read_bytes())
+    monkeypatch.setattr("esnode.inputs.times._HOST_ZONES", str(host))
+    monkeypatch.delenv("PYTHONTZPATH", raising=False)
+    zoneinfo.reset_tzpath(())
+    zoneinfo.ZoneInfo.clear_cache()
+    try:
+        (period,) = plan("2027-03-21 17:00 Europe/Berlin", duration="1h")
+    finally:
+        zoneinfo.reset_tzpath()
+        zoneinfo.ZoneInfo.clear_cache()
+    assert period.start_unix_seconds == at(
+        "2027-03-21T08:00Z" if has_host_zones else "2027-03-21T16:00Z"
+    )
