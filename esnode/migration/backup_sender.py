@@ -2,6 +2,10 @@
 
 A job does not start until a peer has persisted its spec, or the first search for a peer has failed.
 The spec goes only to a peer that accepts its user. If no peer does, one stores the job's name.
+A peer in another rack is preferred, because a rack's nodes can lose power together.
+
+When a job ends, its closing record is repeated until every holder has confirmed it. A recovery asks
+every member, so the record also goes to one peer that is up, in case the holders are not.
 """
 
 import hashlib
@@ -9,6 +13,7 @@ import math
 from collections.abc import Sequence
 from dataclasses import field
 
+import msgspec
 import trio
 
 from cluster.base.ids import NodeId
@@ -21,6 +26,7 @@ from esnode.workloads.ids import JobId
 from esnode.workloads.job import HELD, Job, Phase
 from esnode.workloads.manager import WorkloadManager
 from esnode.workloads.runnable import named_paths
+from esnode.workloads.runner import TERMINAL_PURPOSES
 
 _POLL_SECONDS = 5.0
 _PEER_SECONDS = 4.0
@@ -32,6 +38,10 @@ _RUNNING_SECONDS = 60.0
 _QUEUED_SECONDS = 600.0
 _PEERS_PER_SEARCH = 8
 _BATCH = 16
+_CLOSING_MAX = 2000
+_RECENT_SECONDS = 60.0
+"""After a restart, jobs that ended this recently are closed again. Holders poll for older ones."""
+_UNSUPPORTED = "its agent needs an upgrade"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -46,6 +56,18 @@ class _Sent:
     """The peers that must be told when the job ends."""
     present: frozenset[NodeId] = frozenset()
     failures: int = 0
+    searches: int = 0
+    due_at: float = 0.0
+
+
+@dataclass(slots=True, kw_only=True)
+class _Closing:
+    """A closing record that is not confirmed yet."""
+
+    record: JobBackup
+    holders: set[NodeId]
+    needs_witness: bool
+    attempts: int = 0
     due_at: float = 0.0
 
 
@@ -56,12 +78,14 @@ class BackupSender:
     work: WorkloadManager
     peers: MigrationPeers
     _sent: dict[JobId, _Sent] = field(default_factory=dict)
+    _closing: dict[JobId, _Closing] = field(default_factory=dict)
     _woken: trio.Event = field(default_factory=trio.Event)
     _finished: trio.Event = field(default_factory=trio.Event)
 
     async def run(self) -> None:
         """Maintain the backups until cancelled."""
         await self.work.started.wait()
+        self._remember_earlier_jobs()
         while True:
             self._woken = trio.Event()
             if not await self._send_batch():
@@ -84,7 +108,7 @@ class BackupSender:
 
     def status(self, job: Job) -> tuple[str, str]:
         """Return the name of the peer that holds a job's spec, or else why no peer does."""
-        if not job.is_held:
+        if not job.is_held or _has_ended(job):
             return "", ""
         if not self.peers.has_others():
             return "", "the node has no peers"
@@ -97,26 +121,82 @@ class BackupSender:
         with trio.move_on_after(_WAIT_SECONDS):
             while self.peers.has_others():
                 job = self.work.job_table.get(job.id) or job
-                if not job.is_held or self._current(job) is not None:
+                if not job.is_held or _has_ended(job) or self._current(job) is not None:
                     return
                 await self._finished.wait()
 
     def _current(self, job: Job) -> _Sent | None:
         sent = self._sent.get(job.id)
-        if sent is None or sent.backup.version[:2] != (job.epoch, job.resumes_count):
+        if sent is None or sent.backup.version[:3] != (job.epoch, job.resumes_count, False):
             return None
         return sent
 
+    def _remember_earlier_jobs(self) -> None:
+        """Prepare to close the backups from before a restart, whose holders are not known."""
+        since = self.work.deps.unix_clock() - _RECENT_SECONDS
+        for job in self.work.job_table.held(*HELD, Phase.ENDED) if self.peers.has_others() else ():
+            if job.is_held or (job.ended_unix_seconds or 0.0) > since:
+                record = JobBackup(
+                    job=job.id, node="", epoch=job.epoch, resumes=job.resumes_count, is_closed=True
+                )
+                self._sent[job.id] = _Sent(backup=record)
+
+    def _due_closings(self, present: frozenset[NodeId]) -> list[_Closing]:
+        """Start closing the jobs that are over, and return the records to send now."""
+        for job_id, sent in list(self._sent.items()):
+            job = self.work.job_table.get(job_id)
+            has_ended = job is not None and _has_ended(job)
+            if job is None or has_ended or job.phase not in (*HELD, Phase.HANDED):
+                del self._sent[job_id]
+                self._closing[job_id] = _Closing(
+                    record=sent.backup.closed(), holders=set(sent.informed), needs_witness=has_ended
+                )
+        members = {peer.node_id for peer in self.peers.others() if not peer.has_left}
+        for closing in self._closing.values():
+            closing.holders &= members
+        pending = [
+            (job, one) for job, one in self._closing.items() if one.holders or one.needs_witness
+        ]
+        self._closing = dict(pending[-_CLOSING_MAX:])
+        return [
+            one
+            for one in self._closing.values()
+            if one.due_at <= trio.current_time()
+            and (present if one.needs_witness else one.holders & present)
+        ][:_BATCH]
+
+    async def _close(self, closing: _Closing, peers: Sequence[PeerNode]) -> None:
+        own, witness = self.peers.own(), peers[closing.attempts % len(peers)].node_id
+        closing.attempts += 1
+        closing.due_at = trio.current_time() + _POLL_SECONDS / 2
+        if own is None:
+            return
+        body = encode_backup(msgspec.structs.replace(closing.record, node=own.node_id.hex()))
+
+        async def send(node: NodeId) -> None:
+            refusal = await self._request(node, body)
+            if refusal in ("", _UNSUPPORTED):
+                closing.holders.discard(node)
+            if node == witness and (
+                not refusal or (refusal == _UNSUPPORTED and len(peers) <= closing.attempts)
+            ):
+                closing.needs_witness = False
+
+        async with trio.open_nursery() as nursery:
+            for node in (peer.node_id for peer in peers):
+                if node in closing.holders or (closing.needs_witness and node == witness):
+                    nursery.start_soon(send, node)
+
     async def _send_batch(self) -> bool:
         """Send the most urgent backups; return whether there were any."""
-        table = self.work.job_table
-        held = table.held(*HELD) if self.peers.has_others() else ()
-        if not held and not self._sent:
+        held = self.work.job_table.held(*HELD) if self.peers.has_others() else ()
+        if not (held or self._sent or self._closing):
             self._finish()
             return False
         peers = self._ranked_peers()
         present = frozenset(peer.node_id for peer in peers)
-        due = [job for job in held if self._is_due(job, present)]
+        remote = frozenset(peer.node_id for peer in peers if self._is_remote(peer))
+        due = [job for job in held if not _has_ended(job) and self._is_due(job, present, remote)]
         due.sort(
             key=lambda job: (
                 self._current(job) is not None,
@@ -124,20 +204,15 @@ class BackupSender:
                 job.id,
             )
         )
-        over = [
-            job_id
-            for job_id in self._sent
-            if (job := table.get(job_id)) is None or job.phase not in (*HELD, Phase.HANDED)
-        ][:_BATCH]
+        over = self._due_closings(present)
         results: dict[JobId, _Sent] = {}
 
         async def back_up(job: Job) -> None:
             results[job.id] = await self._back_up(job, peers)
 
         async with trio.open_nursery() as nursery:
-            for sent in map(self._sent.pop, over):
-                for node in sent.informed & present:  # the other holders poll for the end
-                    nursery.start_soon(self._request, node, encode_backup(sent.backup.closed()))
+            for closing in over:
+                nursery.start_soon(self._close, closing, peers)
             for job in due[:_BATCH]:
                 nursery.start_soon(back_up, job)
         # Released together, so that response times do not reorder the queue.
@@ -152,15 +227,20 @@ class BackupSender:
         finished, self._finished = self._finished, trio.Event()
         finished.set()
 
-    def _is_due(self, job: Job, present: frozenset[NodeId]) -> bool:
+    def _is_due(self, job: Job, present: frozenset[NodeId], remote: frozenset[NodeId]) -> bool:
         sent = self._current(job)
         if sent is None or sent.backup.attempts != job.history.attempts:
             return True
         is_changed = sent.holder not in present if sent.holder else bool(present - sent.present)
-        return is_changed or trio.current_time() >= sent.due_at
+        may_leave_rack = sent.holder not in remote and bool(remote - sent.present)
+        return is_changed or may_leave_rack or trio.current_time() >= sent.due_at
+
+    def _is_remote(self, peer: PeerNode) -> bool:
+        own = self.peers.own()
+        return own is not None and peer.rack != own.rack
 
     def _ranked_peers(self) -> list[PeerNode]:
-        """Rank rack peers first. The order is stable, so a node's backups share few holders."""
+        """Rank other racks first. The order is stable, so a node's backups share few holders."""
         own = self.peers.own()
         if own is None:
             return []
@@ -168,7 +248,7 @@ class BackupSender:
             (peer for peer in self.peers.others() if peer.is_here),
             key=lambda peer: (
                 not peer.is_fine,
-                peer.rack != own.rack,
+                peer.rack == own.rack,
                 hashlib.sha256(own.node_id + peer.node_id).digest(),
             ),
         )
@@ -182,12 +262,21 @@ class BackupSender:
         if job.from_node:
             informed.add(NodeId.parse(job.from_node))
         failures, holder = before.failures if before else 0, None
+        searches = before.searches if before else 0
         if work:
-            candidates = _candidates(job, peers, informed, failures)
+            groups = [
+                _candidates(
+                    job,
+                    [one for one in peers if self._is_remote(one) is is_remote],
+                    informed,
+                    searches,
+                )
+                for is_remote in (True, False)
+            ]
             holder, reason = await self._find_holder(
-                backup, candidates, before.holder if before else None
+                backup, groups, before.holder if before else None
             )
-            if peers and not candidates:
+            if peers and not any(groups):
                 reason = "the job's placement.nodes or placement.racks allows no reachable peer"
         if holder is not None:
             informed.add(holder)
@@ -205,6 +294,7 @@ class BackupSender:
             informed=frozenset(informed),
             present=frozenset(peer.node_id for peer in peers),
             failures=0 if holder else failures + 1,
+            searches=searches + 1,
             due_at=trio.current_time() + interval if peers else math.inf,
         )
 
@@ -232,21 +322,20 @@ class BackupSender:
             return b"", str(error)
 
     async def _find_holder(
-        self, backup: JobBackup, candidates: Sequence[PeerNode], holder: NodeId | None
+        self, backup: JobBackup, groups: Sequence[Sequence[PeerNode]], holder: NodeId | None
     ) -> tuple[NodeId | None, str]:
-        refusals = []
-        with trio.move_on_after(_SEARCH_SECONDS):
-            for peer in sorted(candidates, key=lambda peer: peer.node_id != holder):
-                refusal = ""
-                if peer.node_id != holder:
-                    refusal = await self._request(
-                        peer.node_id, encode_backup(backup, is_probe=True)
-                    )
-                refusal = refusal or await self._request(peer.node_id, encode_backup(backup))
-                if not refusal:
-                    return peer.node_id, ""
-                refusals.append(f"{peer.name}: {refusal}")
-        if not candidates:
+        """Try each group of candidates in turn, with a timeout of its own."""
+        refusals, probe = [], encode_backup(backup, is_probe=True)
+        for candidates in groups:
+            with trio.move_on_after(_SEARCH_SECONDS):
+                for peer in sorted(candidates, key=lambda peer: peer.node_id != holder):
+                    node = peer.node_id
+                    refusal = "" if node == holder else await self._request(node, probe)
+                    refusal = refusal or await self._request(node, encode_backup(backup))
+                    if not refusal:
+                        return node, ""
+                    refusals.append(f"{peer.name}: {refusal}")
+        if not any(groups):
             return None, "no peer that could run the job is reachable"
         return None, f"no peer accepts the job ({refusals[0] if refusals else 'timed out'})"
 
@@ -257,8 +346,14 @@ class BackupSender:
             try:
                 refusal = (await self.peers.ask(node, BACKUP_RPC, body)).decode(errors="replace")
             except PeerRequestFailed as failed:
-                refusal = "its agent needs an upgrade" if failed.is_refused else refusal
+                refusal = _UNSUPPORTED if failed.is_refused else refusal
         return public_refusal(refusal)
+
+
+def _has_ended(job: Job) -> bool:
+    """Return whether the job has ended, or is being stopped for good."""
+    is_final = job.stop is not None and job.stop.purpose in TERMINAL_PURPOSES
+    return job.phase is Phase.ENDED or (job.phase is Phase.STOPPING and is_final)
 
 
 def _has_just_arrived(job: Job) -> bool:
@@ -267,9 +362,9 @@ def _has_just_arrived(job: Job) -> bool:
 
 
 def _candidates(
-    job: Job, peers: Sequence[PeerNode], informed: set[NodeId], failures: int
+    job: Job, peers: Sequence[PeerNode], informed: set[NodeId], searches: int
 ) -> list[PeerNode]:
-    """Return earlier holders, then a few other peers; each failed search moves on to the next."""
+    """Return earlier holders, then a few other peers; each search moves on to the next."""
     spec = job.spec
     assert spec is not None
     allowed = [
@@ -279,6 +374,6 @@ def _candidates(
         and (not spec.racks or peer.rack in spec.racks)
     ]
     others = [peer for peer in allowed if peer.node_id not in informed]
-    first = failures * _PEERS_PER_SEARCH % max(1, len(others))
+    first = searches * _PEERS_PER_SEARCH % max(1, len(others))
     known = [peer for peer in allowed if peer.node_id in informed]
     return known + (others[first:] + others[:first])[:_PEERS_PER_SEARCH]

@@ -28,6 +28,7 @@ from esnode.migration.backups import (
 )
 from esnode.migration.job_wire import JobTooLarge, encode_job
 from esnode.migration.reclaim import OwnershipMonitor, PeerJobRecord
+from esnode.runtime.timer import sleep_aligned
 from esnode.workloads.ids import JobId
 from esnode.workloads.job import HELD, Job, Owner, Phase
 
@@ -35,6 +36,8 @@ log = structlog.get_logger("esnode.jobs")
 
 _FOLDER = "backups"
 _POLL_SECONDS = 30.0
+_APPEARANCE_SECONDS = 2.0
+"""How often to look for owners that have become reachable."""
 _ORPHAN_SECONDS = 7 * 86_400.0
 """How long a backup outlives the removal of its node, or the node's record of the job."""
 _OPEN_PER_NODE_MAX = 5000
@@ -52,6 +55,8 @@ class BackupStore:
     _backups: dict[str, dict[str, JobBackup]] = field(default_factory=dict)
     """By job and node; the job with the oldest change comes first."""
     _orphaned_at: dict[tuple[str, str], float] = field(default_factory=dict)
+    _reconciled: set[str] = field(default_factory=set)
+    """The nodes that have answered since they last became reachable."""
     _writing: trio.Lock = field(default_factory=trio.Lock)
     _nursery: trio.Nursery | None = None
 
@@ -70,11 +75,18 @@ class BackupStore:
             self._backups.setdefault(backup.job, {})[backup.node] = backup
         self.loaded.set()
         async with trio.open_nursery() as self._nursery:
+            due_at = trio.current_time() + _POLL_SECONDS
             while True:
-                await trio.sleep(_POLL_SECONDS)
                 with contextlib.suppress(CredentialsError, OSError):  # retried at the next poll
-                    await self._reconcile()
-                    await self._expire()
+                    await self._reconcile_appeared()
+                    if trio.current_time() >= due_at:
+                        due_at = trio.current_time() + _POLL_SECONDS
+                        orphans, now = await self._reconcile(list(self)), trio.current_time()
+                        self._orphaned_at = {
+                            key: self._orphaned_at.get(key, now) for key in orphans
+                        }
+                        await self._expire()
+                await sleep_aligned(_APPEARANCE_SECONDS)
 
     async def answer(self, sender: NodeId, body: bytes) -> bytes:
         """Persist a peer's backup; return why it is refused, or nothing. Raises `PeerFault`."""
@@ -142,12 +154,23 @@ class BackupStore:
                 await trio.to_thread.run_sync(_write, self._path(backup), encode_backup(backup))
             self._backups[new.job] = self._backups.pop(new.job, {}) | {new.node: backup}
 
-    async def _reconcile(self) -> None:
-        """Close the backups whose end this node missed."""
+    async def _reconcile_appeared(self) -> None:
+        """Ask the owners that were out of reach at once, because they may fail before a poll."""
+        if backups := [backup for backup in self if not backup.is_closed]:
+            present = {peer.node_id.hex() for peer in self.roster() if peer.is_here}
+            self._reconciled &= present
+            appeared = present - self._reconciled
+            if due := [
+                one for one in backups if one.node in appeared and not self._is_reclaimed(one)
+            ]:
+                await self._reconcile(due)
+
+    async def _reconcile(self, held: Sequence[JobBackup]) -> set[tuple[str, str]]:
+        """Close the backups whose end this node missed; return those that no node knows."""
         peers = {peer.node_id.hex(): peer for peer in self.roster()}
         present = [peer for peer in peers.values() if peer.is_here]
         by_node: dict[str, list[JobBackup]] = {}
-        for backup in self:
+        for backup in held:
             if not backup.is_closed:
                 peer = peers.get(backup.node)
                 is_current = peer is not None and peer.is_here and not self._is_reclaimed(backup)
@@ -170,8 +193,8 @@ class BackupStore:
                     await self._put(backup.closed())
                 elif backup.node not in peers or backup.node in answers.keys() - records.keys():
                     orphans.add((backup.job, backup.node))
-        now = trio.current_time()
-        self._orphaned_at = {key: self._orphaned_at.get(key, now) for key in orphans}
+            self._reconciled |= answers.keys() & {node}
+        return orphans
 
     async def _expire(self) -> None:
         now, jobs = trio.current_time(), self.ownership.work.job_table

@@ -62,6 +62,10 @@ class AttemptStatus:
     checkpoint: CheckpointOutcome | None = None
     """Set once the attempt has ended, if a checkpoint was requested."""
     start_error: str = ""
+    is_time_up: bool = False
+    """The supervisor stopped the job at its time limit."""
+    is_out_of_memory: bool = False
+    """The kernel's OOM killer ended one of the job's processes; set once the attempt has ended."""
 
     @property
     def refusal(self) -> str:

@@ -209,6 +209,13 @@ def use_of(paths: Sequence[Path]) -> CgroupUse:
     return CgroupUse(cpu_seconds=cpu_seconds, memory_bytes=memory_bytes)
 
 
+def has_oom_kill(paths: Sequence[Path]) -> bool:
+    """Return whether the OOM killer has ended a process in these cgroups."""
+    files = (f"{path}/{name}" for path in paths for name in ("memory.events", "memory.oom_control"))
+    lines = (line for file in files for line in _read(file).splitlines())
+    return any(line.startswith("oom_kill ") and line != "oom_kill 0" for line in lines)
+
+
 def _read(path: Path | str) -> str:
     try:
         return _content(path).strip()

@@ -27,6 +27,7 @@ WORK = "work"
 PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 RESTART_BACKOFF_SECONDS_MAX = 60.0
 RESTART_RESET_SECONDS = 600.0
+_TIME_LIMIT_MARGIN_SECONDS = 2.0
 PARSE_ERRORS = (ValueError, KeyError, TypeError, AttributeError, ArithmeticError, RecursionError)
 """Errors from parsing a corrupt file; jobs running as the agent's user can write to it."""
 
@@ -61,6 +62,7 @@ class SupervisorState:
     trouble: str = ""
     ended_unix_seconds: float | None = None
     start_error: str = ""
+    is_time_up: bool = False
 
 
 class StateUnreadable(Exception):
@@ -111,7 +113,11 @@ def launch_document(
         "cgroup": {"kind": kind, "paths": list(paths)},
         "cpus": list(given.cpus),
         "nice": 0,
-        "stop": {"signal": spec.stop_signal, "grace_seconds": spec.stop_grace_seconds},
+        "stop": {
+            "signal": spec.stop_signal,
+            "grace_seconds": spec.stop_grace_seconds,
+            "after_seconds": _stop_after_seconds(job, spec),
+        },
         "restart": {
             "policy": spec.restart_policy,
             "backoff_seconds": spec.restart_backoff_seconds,
@@ -121,6 +127,16 @@ def launch_document(
         },
         "logs": {"bytes_max": spec.log_bytes_max, "files": spec.log_files_count},
     }
+
+
+def _stop_after_seconds(job: Job, spec: JobSpec) -> float | None:
+    """Return when the supervisor enforces the time limit: after the agent's drain and save."""
+    if not spec.time_limit_seconds:
+        return None
+    seconds = max(0.0, spec.time_limit_seconds - job.limit_used_seconds)
+    seconds += spec.drain_timeout_seconds if spec.adapter == "engine" else 0.0
+    seconds += spec.checkpoint_timeout_seconds if spec.checkpoint == "app" else 0.0
+    return seconds + _TIME_LIMIT_MARGIN_SECONDS
 
 
 @lru_cache(maxsize=8)
@@ -192,6 +208,7 @@ def _state_of(document: dict[str, Any]) -> SupervisorState:
         exit_signal=end.get("signal"),
         exit_reason=str(end.get("reason", "")),
         start_error=str(end.get("start_error", "")),
+        is_time_up=bool(document.get("is_time_up")),
         output_bytes=document.get("output_bytes_total"),
         output_lost_bytes=document.get("output_lost_bytes_total"),
         is_proved_empty=bool(document["is_proved_empty"]),

@@ -182,6 +182,8 @@ class LocalProcesses:
             exit_signal=state.exit_signal,
             end=state.exit_reason if state.phase == "ended" else "",
             start_error=state.start_error,
+            is_time_up=state.is_time_up,
+            is_out_of_memory=state.phase == "ended" and cgroups.has_oom_kill(paths),
             cpu_seconds=use.cpu_seconds,
             memory_bytes=use.memory_bytes,
             output_bytes=max(state.output_bytes or 0, output_size(folder)),

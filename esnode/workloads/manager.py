@@ -4,8 +4,6 @@ Startup order: replay the journal, kill unowned job processes, adopt running job
 start jobs. Every start is persisted first. Jobs keep running when the agent exits.
 """
 
-import datetime
-import math
 from collections import Counter
 from collections.abc import Callable
 from contextlib import suppress
@@ -34,6 +32,7 @@ from esnode.workloads.runner import JobRunner, RunnerDependencies
 from esnode.workloads.spec import JobSpec
 from esnode.workloads.state import JobTable, encode_stored_spec
 from esnode.workloads.stopping import StopRequest, resume_record, stop_record
+from esnode.workloads.time_limits import time_limit_reason
 from esnode.workloads.usage_store import load_usage, persist_usage
 
 log = structlog.get_logger("esnode.jobs")
@@ -304,7 +303,7 @@ class WorkloadManager:
         for job in self.job_table.held(Phase.RUNNING):
             limit = job.spec.time_limit_seconds if job.spec else 0.0
             if limit and job.run_seconds(now) >= limit:
-                reason = f"time limit of {datetime.timedelta(seconds=math.ceil(limit))} reached"
+                reason = time_limit_reason(limit)
                 with suppress(JobRefused):  # the next pass retries
                     await self.stop(job.id, StopPurpose.END, by="esnode", reason=reason)
 

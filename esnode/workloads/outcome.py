@@ -48,6 +48,7 @@ class AttemptEnd:
     energy_joules: float | None = None
     tokens: float | None = None
     checkpoint: CheckpointOutcome | None = None
+    is_time_up: bool = False
 
 
 def attempt_end_record(job: Job, end: AttemptEnd, *, now_unix_seconds: float) -> AnyRecord:
@@ -94,7 +95,7 @@ def _result(job: Job, end: AttemptEnd) -> Result | None:
         return Result.SUCCEEDED  # even if a stop was requested
     if stop is not None and stop.purpose in (StopPurpose.REQUEUE, StopPurpose.MOVE):
         return None
-    if stop is not None:
+    if stop is not None or end.is_time_up:
         return Result.STOPPED
     if end.is_own:
         return Result.FAILED

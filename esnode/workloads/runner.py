@@ -32,6 +32,7 @@ from esnode.workloads.outcome import (
     attempt_end_record,
 )
 from esnode.workloads.records import AnyRecord, StopPurpose, StopRequested
+from esnode.workloads.time_limits import time_limit_reason
 
 log = structlog.get_logger("esnode.jobs")
 
@@ -206,7 +207,7 @@ class JobRunner:
         status = await self._ask(lambda: self._deps.adapter.look(job))
         self._saw(status)
         if status.is_ended:
-            return await self._proved(_end_of(status))
+            return await self._proved(_end_of(status, job))
         if status.is_supervised:
             unsaved = "" if self._has_saved else "no checkpoint within checkpoint.timeout"
             self.error = status.trouble or self._why_unkept or unsaved
@@ -219,7 +220,7 @@ class JobRunner:
         if left:
             return None
         if status.end:
-            return await self._proved(_end_of(status))
+            return await self._proved(_end_of(status, job))
         if not status.may_have_run:
             return AttemptEnd(reason=NOT_STARTED, is_own=False, has_run=False)
         reason = MACHINE_RESTARTED if is_new_boot else SUPERVISOR_GONE
@@ -320,7 +321,7 @@ class JobRunner:
         return await trio.to_thread.run_sync(verb, abandon_on_cancel=True, limiter=self._limiter)
 
 
-def _end_of(status: AttemptStatus) -> AttemptEnd:
+def _end_of(status: AttemptStatus, job: Job) -> AttemptEnd:
     if status.refusal:
         return AttemptEnd(reason=status.end, is_own=True, is_refused=True)
     if status.exit_signal is not None:
@@ -329,6 +330,13 @@ def _end_of(status: AttemptStatus) -> AttemptEnd:
         reason = f"ended with code {status.exit_code}"
     else:
         reason = status.end or "ended"
+    assert job.spec is not None
+    if status.is_time_up:
+        reason = time_limit_reason(job.spec.time_limit_seconds)
+    elif status.is_out_of_memory and status.exit_code != 0:
+        reason += ": out of memory"
+        if limit := job.spec.memory_bytes:
+            reason += f" under its memory limit of {limit / 2**20:,.0f} MiB; raise --mem"
     was_signalled = status.checkpoint is not None and status.checkpoint.caused_exit
     return AttemptEnd(
         reason=f"{reason} after the checkpoint signal" if was_signalled else reason,
@@ -337,4 +345,5 @@ def _end_of(status: AttemptStatus) -> AttemptEnd:
         is_fenced=status.end == "fenced",
         exit_code=status.exit_code,
         exit_signal=status.exit_signal,
+        is_time_up=status.is_time_up,
     )

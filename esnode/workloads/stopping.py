@@ -44,7 +44,7 @@ def stop_record(job: Job, order: StopRequest, now_unix_seconds: float) -> Ended 
             is_final=order.purpose is StopPurpose.CANCEL,
         )
     if (
-        order.purpose is StopPurpose.MOVE
+        order.purpose in (StopPurpose.MOVE, StopPurpose.REQUEUE)
         and job.stop is not None
         and job.stop.purpose is StopPurpose.END
     ):

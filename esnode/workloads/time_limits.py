@@ -1,11 +1,18 @@
 """The spellings of a job's `time_limit`."""
 
+import datetime
+import math
 import re
 
 from esnode.inputs.errors import BadValue
 from esnode.inputs.quantities import parse_seconds
 
 _SECONDS_MAX = 10 * 365 * 86400
+
+
+def time_limit_reason(limit_seconds: float) -> str:
+    """Return why a job was stopped at its time limit."""
+    return f"time limit of {datetime.timedelta(seconds=math.ceil(limit_seconds))} reached"
 
 
 def parse_time_limit(value: object) -> float:

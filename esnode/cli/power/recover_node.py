@@ -17,6 +17,7 @@ from cluster.rack.migration.commands import TEXT_CHARACTERS_MAX, Reclaim, encode
 from esnode.cli.cluster.admission import OperatorSession, operator_session
 from esnode.cli.cluster.status import seconds_of
 from esnode.cli.power.client import PowerContext, exits_on_rejection, fetch_power_context
+from esnode.cli.power.recover_missing import missing_jobs
 from esnode.cli.power.recovery import PowerRecovery, plan_power_recovery, recover_power
 from esnode.cli.shared.context import EXIT_DEGRADED, EXIT_UNREACHABLE, EXIT_USAGE, fail
 from esnode.cli.shared.interrupts import message_on_interrupt
@@ -139,7 +140,8 @@ def recover(
         )
         for node in dead
     }
-    echo(_preview(known, power, plan["jobs"]), err=as_json or not dry_run)
+    lost = missing_jobs(session, [node.id for node in dead if node.serial], plan["jobs"], len(off))
+    echo(_preview(known, power, plan["jobs"], lost), err=as_json or not dry_run)
     jobs = [job | {"is_recovered": False} for job in plan["jobs"]]
     errors = [step.error for steps in power.values() for step in steps if step.error]
     if not dry_run:
@@ -156,12 +158,18 @@ def recover(
             _remove(session, dead, context)
             _wait_for_jobs(session, jobs, timeout_seconds)
     if as_json:
-        described = [{"id": node.id, "name": node.name} for node in dead]
+        described = [
+            {"id": node.id, "name": node.name, "missing_jobs": lost.get(node.id)} for node in dead
+        ]
         document = {"nodes": described, "jobs": jobs, "power_errors": errors}
         echo(json.dumps({"schema": _SCHEMA, "is_dry_run": dry_run, **document}, indent=2))
     elif not dry_run:
-        echo(_outcome(dead, jobs, errors))
-    if errors or not all(job["to_node"] if dry_run else job["is_recovered"] for job in jobs):
+        echo(_outcome(dead, jobs, errors, lost))
+    if (
+        errors
+        or lost
+        or not all(job["to_node"] if dry_run else job["is_recovered"] for job in jobs)
+    ):
         ctx.exit(EXIT_DEGRADED)
 
 
@@ -302,7 +310,10 @@ def _replacement(context: PowerContext, dead: _Node, text: str | None) -> Invent
 
 
 def _preview(
-    known: Sequence[_Node], power: dict[_Node, list[PowerRecovery]], jobs: Sequence[dict[str, Any]]
+    known: Sequence[_Node],
+    power: dict[_Node, list[PowerRecovery]],
+    jobs: Sequence[dict[str, Any]],
+    lost: dict[str, str],
 ) -> str:
     lines = []
     for node, steps in power.items():
@@ -315,11 +326,14 @@ def _preview(
         lines += [f"  power    {step.line}" for step in steps] or ["  power    nothing to free"]
         member = "remove from the cluster and free the name" if node.serial else "already removed"
         lines.append(f"  member   {member}")
-        lines += [
+        job_lines = [
             f"  job      {_job_label(job)}: {_action(job)}"
             for job in jobs
             if job["from_node"] == node.id
-        ] or ["  jobs     none known"]
+        ]
+        if node.id in lost:
+            job_lines.append(f"  jobs     {lost[node.id]}")
+        lines += job_lines or ["  jobs     none known"]
     return "\n".join(lines)
 
 
@@ -399,9 +413,15 @@ def _wait_for_jobs(session: OperatorSession, jobs: list[dict[str, Any]], seconds
         job["reason"] += "; run the command again"
 
 
-def _outcome(dead: Sequence[_Node], jobs: Sequence[dict[str, Any]], errors: Sequence[str]) -> str:
+def _outcome(
+    dead: Sequence[_Node],
+    jobs: Sequence[dict[str, Any]],
+    errors: Sequence[str],
+    lost: dict[str, str],
+) -> str:
     lines = [f"{node.label} is removed and no longer holds its name" for node in dead]
     lines += [f"power was NOT recovered: {error}" for error in errors]
+    lines += [f"jobs of {node.name}: {lost[node.id]}" for node in dead if node.id in lost]
     for job in jobs:
         if not job["is_recovered"]:
             lines.append(f"job {_job_label(job)} was NOT recovered: {one_line(job['reason'])}")

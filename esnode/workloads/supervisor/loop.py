@@ -68,6 +68,10 @@ class JobSupervisor:
         self.start_error = ""
         self.kill_at: float | None = None
         self.restart_at: float | None = None
+        self.time_up_at: float | None = None
+        """When to stop the job for its time limit, if the agent has not done so."""
+        if (seconds := launch["stop"].get("after_seconds")) is not None:
+            self.time_up_at = monotonic_seconds() + float(seconds)
         self.began = 0.0
         self.restarts = 0
         self.failures = 0
@@ -124,7 +128,7 @@ class JobSupervisor:
 
     def wait_seconds(self) -> float:
         """Return the time until the next timer."""
-        due = [self.fence_at, self.kill_at, self.restart_at, self.persist_at]
+        due = [self.fence_at, self.kill_at, self.restart_at, self.persist_at, self.time_up_at]
         return max(0.0, min(at for at in due if at is not None) - monotonic_seconds())
 
     def handle_signal(self, number: int) -> None:
@@ -146,6 +150,12 @@ class JobSupervisor:
             is_old = now - self.kept_at >= KEEP_OUTPUT_SECONDS
             if is_old and self.state["output_bytes_total"] != self.output.written_total:
                 self.persist()
+        if self.time_up_at is not None and now >= self.time_up_at:
+            self.time_up_at = None
+            has_exited = self.status is not None  # its leftover processes are being stopped
+            if not has_exited or self.wants_restart(os.waitstatus_to_exitcode(self.status or 0)):
+                self.state["is_time_up"] = True
+                self.end("stopped")
         if self.kill_at is not None and now >= self.kill_at:
             self.kill()
         if self.restart_at is not None and now >= self.restart_at:

@@ -117,6 +117,26 @@ def test_concurrent_recoveries_and_the_returning_node_start_one_copy(rack):
     wait_until(lambda: not backups(), seconds=60, why="the spec is dropped")
 
 
+def test_job_whose_backup_died_too_is_reported_as_missing(rack):
+    submit_file(rack, "lost", "idempotent: true\n")
+    job = cluster_jobs(rack)["lost"]["id"]
+    wait_until(lambda: rack.job(THREE, job)["backup_node"], seconds=30, why="the backup")
+    holder = rack.job(THREE, job)["backup_node"]
+    survivor = ONE if holder == TWO else TWO
+    wait_until(
+        lambda: rack.agents[survivor].get("/v1/cluster").json()["cluster"]["jobs"]["running"],
+        seconds=30,
+        why="the job count is gossiped",
+    )
+    rack.power_off(THREE)
+    rack.power_off(holder)
+
+    output = rack.run(*RECOVER, holder, on=survivor, code=1, is_told=True)
+
+    assert f"jobs of {THREE}: 1 of 1 MISSING" in output
+    assert f"jobs of {holder}" not in output
+
+
 @pytest.mark.slow
 def test_two_dead_nodes_are_recovered_together(rack):
     rack.found()

@@ -9,16 +9,19 @@ import trio
 
 from cluster.base.durable import StorageError
 from esnode.power.gate import PowerGate
-from esnode.workloads import local, retention, runner
+from esnode.workloads import cgroups, launch, local, retention, runner
 from esnode.workloads.adapters import AttemptStatus, JobAllocation
+from esnode.workloads.dependencies import JobRefused
 from esnode.workloads.ids import JobId
 from esnode.workloads.job import Job, Phase
 from esnode.workloads.journal import JobJournal
 from esnode.workloads.local import LocalProcesses
 from esnode.workloads.metering import JobUsage
+from esnode.workloads.outcome import attempt_end_record
 from esnode.workloads.records import AnyRecord, ReclaimedByPeer, Result, StopPurpose
 from esnode.workloads.retention import run_retention
 from esnode.workloads.runner import JobRunner, RunnerDependencies
+from esnode.workloads.stopping import StopRequest, stop_record
 from tests.support.builders.job_records import (
     JOB,
     NOW,
@@ -209,6 +212,40 @@ async def test_job_handed_to_its_supervisor_counts_as_possibly_started(
     job = journal.table.get(JOB)
     assert job is not None
     assert job.result is Result.INTERRUPTED
+
+
+async def test_time_limit_stops_a_job_while_no_agent_runs(tmp_path: Path, monkeypatch) -> None:
+    monkeypatch.setattr(launch, "_TIME_LIMIT_MARGIN_SECONDS", 0.0)
+    with bench(tmp_path, "none") as made:
+        job = made.job("sleep", "600", time_limit="1h", idempotent=True)
+        job = replace(job, limit_used_seconds=3599.9)
+        made.adapter.start(job, GIVEN)
+        end = runner._end_of(made.wait_for_end(job), job)
+
+    record = attempt_end_record(job, end, now_unix_seconds=NOW)
+    assert (record.result, record.reason) == (Result.STOPPED, "time limit of 1:00:00 reached")
+
+
+@pytest.mark.parametrize("file", ["memory.events", "memory.oom_control"])
+@pytest.mark.parametrize("kills", [0, 1])
+def test_out_of_memory_kill_names_the_memory_limit(tmp_path: Path, file: str, kills: int) -> None:
+    (tmp_path / file).write_text(f"oom_kill_disable 0\noom_kill {kills}\n")
+    status = AttemptStatus(
+        is_supervised=False, is_running=False, is_ended=True, exit_signal=9, end="exited",
+        is_out_of_memory=cgroups.has_oom_kill([tmp_path]),
+    )  # fmt: skip
+    job = Job(id=JOB, epoch=1, phase=Phase.RUNNING, spec=replace(SPEC, memory_bytes=100 * 2**20))
+
+    suffix = ": out of memory under its memory limit of 100 MiB; raise --mem" * kills
+    assert runner._end_of(status, job).reason == f"ended by signal 9{suffix}"
+
+
+async def test_requeue_does_not_override_a_users_stop(journal: JobJournal) -> None:
+    await journal.add(stop_asked(purpose=StopPurpose.END))
+    request = StopRequest(purpose=StopPurpose.REQUEUE, by="esnode", reason="overheating")
+
+    with pytest.raises(JobRefused, match="is being stopped"):
+        stop_record(journal.table.get(JOB), request, NOW)
 
 
 async def test_supervisor_start_timeout_is_retried_without_penalty(

@@ -9,6 +9,7 @@ import trio
 import trio.testing
 
 from cluster.base.errors import PeerFault
+from cluster.base.ids import NodeId
 from cluster.base.structs import replace
 from cluster.rack.migration.commands import Reclaim, WorkloadCommands
 from esnode.federation.peers import PeerNode, PeerRequestFailed
@@ -18,6 +19,7 @@ from esnode.migration.backups import BACKUP_RPC, encode_backup
 from esnode.migration.listing import _held_job
 from esnode.migration.reclaim import OwnershipMonitor
 from esnode.workloads.job import Phase
+from esnode.workloads.records import StopPurpose, StopRequested
 from esnode.workloads.state import JobTable
 from tests.support.builders.job_backups import HOLDER, JOB, OTHER, OWNER, SPEC, backup, job
 
@@ -99,9 +101,9 @@ class Node:
 
 @asynccontextmanager
 async def cluster(folder):
-    """Yield the job's owner, a peer in its rack and a peer in another rack."""
+    """Yield the job's owner, a peer in another rack and a peer in its own."""
     nodes = {}
-    for node_id, name, rack in ((OWNER, "n1", "r1"), (HOLDER, "n2", "r1"), (OTHER, "n3", "r2")):
+    for node_id, name, rack in ((OWNER, "n1", "r1"), (HOLDER, "n2", "r2"), (OTHER, "n3", "r1")):
         nodes[node_id] = Node(nodes, folder, node_id, name, rack)
     async with trio.open_nursery() as nursery:
         for node in nodes.values():
@@ -116,7 +118,7 @@ def reclaim(to_node):
     return {JOB: Reclaim(job=JOB, epoch=1001, from_node=OWNER, to_node=to_node, evidence="")}
 
 
-async def test_job_waits_until_a_rack_peer_has_persisted_its_spec(tmp_path, autojump_clock):
+async def test_job_waits_until_another_rack_has_persisted_its_spec(tmp_path, autojump_clock):
     async with cluster(tmp_path) as (owner, holder, other):
         owner.put(job())
         assert JOB in owner.sender.why_waiting()
@@ -187,6 +189,77 @@ async def test_backup_is_replaced_when_its_holder_fails(tmp_path, autojump_clock
 
         assert owner.sender.status(job()) == ("n3", "")
         assert other.store.latest(JOB).work
+
+        holder.peer = replace(holder.peer, is_here=True)
+        await trio.sleep(6)
+
+        assert owner.sender.status(job()) == ("n2", ""), "the backup leaves the rack again"
+
+
+async def test_backup_stays_in_the_rack_if_other_racks_refuse_it(tmp_path, autojump_clock):
+    async with cluster(tmp_path) as (owner, holder, _):
+        holder.refusal = "no such user"
+        for number in range(10, 30):
+            node_id = NodeId(bytes([number]) * 16)
+            owner.nodes[node_id] = Node(owner.nodes, tmp_path, node_id, f"n{number}", "r2")
+        owner.put(job())
+
+        await trio.sleep(5.5)
+
+        assert owner.sender.status(job()) == ("n3", "")
+
+
+STOP = StopRequested(
+    job=JOB, epoch=1, at_unix_seconds=0.0, purpose=StopPurpose.END, by="ml", reason=""
+)
+
+
+@pytest.mark.parametrize("end", [{"phase": Phase.ENDED}, {"phase": Phase.STOPPING, "stop": STOP}])
+async def test_end_is_recorded_while_the_holder_is_down_and_repeated_when_it_returns(
+    tmp_path, autojump_clock, end
+):
+    async with cluster(tmp_path) as (owner, holder, other):
+        owner.put(job())
+        await trio.sleep(10)
+        holder.peer = replace(holder.peer, is_here=False)
+        owner.put(job(**end))
+        owner.sender.wake()
+
+        await trio.sleep(1)
+        assert other.store.latest(JOB).is_closed
+        await trio.sleep(5)
+        holder.peer = replace(holder.peer, is_here=True)
+        await trio.sleep(5)
+        assert holder.store.latest(JOB).is_closed
+
+        received = holder.received + other.received
+        await trio.sleep(60)
+        assert holder.received + other.received == received, "confirmed records are not repeated"
+
+
+async def test_holder_asks_an_owner_as_soon_as_it_appears(tmp_path, autojump_clock):
+    async with cluster(tmp_path) as (owner, holder, _):
+        await holder.store.answer(OWNER, encode_backup(backup()))
+        owner.peer = replace(owner.peer, is_here=False)
+        await trio.sleep(5)
+        owner.put(job(phase=Phase.ENDED))
+        owner.peer = replace(owner.peer, is_here=True)
+
+        await trio.sleep(2.1)
+
+        assert holder.store.latest(JOB).is_closed
+
+
+async def test_restarted_owner_closes_the_backup_of_a_job_that_just_ended(tmp_path, autojump_clock):
+    async with cluster(tmp_path) as (owner, holder, _):
+        owner.put(job())
+        await trio.sleep(10.5)
+        owner.put(job(phase=Phase.ENDED))
+
+        with trio.move_on_after(1):
+            await BackupSender(work=owner.work, peers=owner).run()
+
+        assert holder.store.latest(JOB).is_closed
 
 
 @pytest.mark.parametrize("is_holder_up", [True, False])
