@@ -329,6 +329,12 @@ class Config(WorkKeys):
         "Default: 200 W plus 300 W per GPU. A higher metered draw raises this value; a lower one "
         "never reduces it.",
     )
+    power_raise_limits: bool = key(
+        False,
+        BOOLEAN,
+        "Let a rack budget raise a device to its maximum, above the vendor's default and above a "
+        "limit that the site set before the budget.",
+    )
     power_budget_racks: tuple[str, ...] = key(
         (),
         ("RACK[,RACK]", values.list_of(values.parse_rack)),

@@ -84,7 +84,9 @@ def _make_hardware(
     setter = _make_setter(config, hardware, state_folder)
     rest = config.power_rest_watts
     devices = PowerDevices(
-        settle_seconds=config.power_settle, rest_watts=None if rest is None else int(rest)
+        settle_seconds=config.power_settle,
+        rest_watts=None if rest is None else int(rest),
+        may_exceed_originals=config.power_raise_limits,
     )
 
     def report_notice(notice: DeviceNotice) -> None:

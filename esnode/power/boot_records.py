@@ -10,15 +10,22 @@ from esnode.power.gate import FILE as GATE_FILE
 
 _COUNT_FILE = "gpu-count"
 _CAPPED_FILE = "capped"
+_HELD_FILE = "held"
+
+
+def read_gate(folder: Path) -> dict[str, object]:
+    """Return the previous agent's gate file; empty if it is missing or unreadable."""
+    try:
+        gate = json.loads((folder / GATE_FILE).read_bytes())
+    except (OSError, ValueError):
+        return {}
+    return gate if isinstance(gate, dict) else {}
 
 
 def was_capped_this_boot(folder: Path, boot_id: str) -> bool:
     """Whether the previous agent left a confirmed cap, and the machine has not rebooted since."""
-    try:
-        gate = json.loads((folder / GATE_FILE).read_bytes())
-        return bool(gate["boot_id"] == boot_id and gate["is_governed"] and gate["is_open"])
-    except (OSError, ValueError, KeyError, TypeError):
-        return False
+    gate = read_gate(folder)
+    return bool(gate.get("boot_id") == boot_id and gate.get("is_governed") and gate.get("is_open"))
 
 
 def has_budget_limits(folder: Path) -> bool:
@@ -28,11 +35,25 @@ def has_budget_limits(folder: Path) -> bool:
 
 def record_budget_limits(folder: Path, are_set: bool) -> None:
     """Record the answer of `has_budget_limits`. A disk error is reported by the gate's writer."""
+    _mark(folder / _CAPPED_FILE, are_set)
+
+
+def has_held_limits(folder: Path) -> bool:
+    """Whether the devices may still be at their lowest because a required budget was missing."""
+    return os.path.exists(folder / _HELD_FILE)
+
+
+def record_held_limits(folder: Path, are_set: bool) -> None:
+    """Record the answer of `has_held_limits`."""
+    _mark(folder / _HELD_FILE, are_set)
+
+
+def _mark(path: Path, is_set: bool) -> None:
     with contextlib.suppress(OSError):
-        if are_set:
-            (folder / _CAPPED_FILE).touch(mode=0o600)
+        if is_set:
+            path.touch(mode=0o600)
         else:
-            (folder / _CAPPED_FILE).unlink()
+            path.unlink()
 
 
 def check_gpu_count(folder: Path, count: int, has_budget: bool) -> str:

@@ -6,7 +6,7 @@ cap also bounds the transition.
 """
 
 from collections import deque
-from collections.abc import Callable, Collection, Iterator, Sequence
+from collections.abc import Awaitable, Callable, Collection, Iterator, Sequence
 
 import structlog
 import trio
@@ -81,6 +81,8 @@ class CapWriter:
         self.error: str | None = None
         """The current setter error, if any."""
         self.journal_fault: str | None = None
+        self.before_write: Callable[[], Awaitable[None]] | None = None
+        """Persists which limits are this agent's."""
         self.is_any_missing = False
         """A device did not respond to the last discovery, or its range is unknown."""
 
@@ -139,11 +141,7 @@ class CapWriter:
         devices = self.devices
         if devices.in_force_watts is None:
             return False
-        limits = tuple(
-            Limit(device=part.range.device, watts=max(part.range.minimum_watts, watts - 1))
-            for part in devices.parts()
-            if part.is_settable and (watts := part.enforced_watts)
-        )
+        limits = devices.test_reductions()
         await self.write(limits, "testing whether the hardware accepts a lower limit again")
         end = self._clock() + max(APPLY_SECONDS_MIN, devices.settle_seconds)
         while True:
@@ -221,6 +219,8 @@ class CapWriter:
         if not limits:
             return
         self.devices.asked(limits, self._clock())
+        if self.before_write is not None:
+            await self.before_write()
         reply = await self._ask(SetLimits(limits=limits, reason=reason, source=source))
         if isinstance(reply, LimitsSet):
             self.devices.answered(reply.outcomes, self._clock())

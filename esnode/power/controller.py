@@ -3,7 +3,7 @@
 Ledgers are loaded or created before operator commands are applied, and no limit is written before
 the rack has a budget. Without a cluster host, a node that may hold shares enforces the cap from its
 own ledger, or its lowest cap if the ledger or the state directory is unusable. Device discovery
-repeats. When a budget is removed, its ledger stays on disk and devices return to their defaults.
+repeats. When a budget is removed, its ledger stays on disk and the original limits are restored.
 """
 
 from collections.abc import Callable, Iterator, Mapping
@@ -33,6 +33,7 @@ from esnode.power.limit_manager import LimitManager
 from esnode.power.loads import gpus_without_persistence
 from esnode.power.no_budget import NoBudgetHold, hold_lowest
 from esnode.power.offline import OfflineHost, OfflinePeer, open_offline_host
+from esnode.power.original_store import OriginalStore
 from esnode.power.rack_state import floor_of
 from esnode.power.truncation import fit_state
 from esnode.readings.snapshot import Snapshot
@@ -271,6 +272,7 @@ class PowerController:
         if await store.in_thread(was_capped_this_boot, store.folder, boot_id):
             self._capped_boot = boot_id
         async with trio.open_nursery() as nursery:
+            await self._load_originals(nursery)
             nursery.start_soon(deps.audit.run)
             nursery.start_soon(
                 sync_gate_file, deps.gate, store.folder, deps.read_boot_id, self._record_disk_error
@@ -287,6 +289,16 @@ class PowerController:
                     await self._begin_alone()
                 if self.host is host:
                     await self._host_changed.wait()
+
+    async def _load_originals(self, nursery: trio.Nursery) -> None:
+        """Start to track the original limits. The previous agent's gate file is still needed."""
+        if isinstance(self.hardware, NoPowerHardware):
+            return
+        ledgers = self.deps.ledger_store
+        store = await ledgers.in_thread(OriginalStore, ledgers.folder, self.deps.read_boot_id())
+        self.hardware.devices.originals, self.hardware.before_write = store.originals, store.save
+        await store.save()
+        nursery.start_soon(store.run)
 
     def _record_disk_error(self, error: str) -> None:
         self._disk_error = error
@@ -361,6 +373,8 @@ class PowerController:
                 is_silent = self.hardware.devices.in_force_watts is None
                 if self._unsettable or self.hardware.is_any_missing or is_silent:
                     break
+                if self.governor is None:  # which polls by itself
+                    await self.hardware.poll()
             await self._discover()
 
     async def _begin_alone(self) -> None:

@@ -7,6 +7,7 @@ cap are reported as the whole cap.
 """
 
 from collections.abc import Iterable, Mapping
+from typing import TYPE_CHECKING
 
 from cluster.base.structs import dataclass, replace
 from esnode.power.draws import DeviceLoad, DrawTracker
@@ -28,6 +29,9 @@ from esnode.power.limits.uncapped_load import UncappedLoadEstimator
 from esnode.power.uncapped_load import EFFICIENCY, UncappedLoadBound
 from esnode.readings.limits import EnforcedLimit, Limit, LimitOutcome, LimitRange, LimitRefused
 
+if TYPE_CHECKING:
+    from esnode.power.limits.originals import OriginalLimits
+
 _STEP_WATTS_MIN = 25
 """The smallest partial raise that is worth a write."""
 
@@ -47,6 +51,11 @@ class DeviceView:
     refusal: str
     limited_by: str | None = None
     """The source of the claim that determines the limit; None if no claim does."""
+    held_by: str | None = None
+    """``budget``, ``bmc``, ``site``, ``vendor`` or a claim's source; None if unknown."""
+    original_watts: int | None = None
+    lowest_draw_watts: int | None = None
+    """The draw at which the device counts because it cannot reach its lowest limit."""
 
 
 class PowerDevices:
@@ -58,8 +67,12 @@ class PowerDevices:
         settle_seconds: float,
         rest_watts: int | None,
         efficiency: Efficiency = EFFICIENCY,
+        may_exceed_originals: bool = False,
     ) -> None:
         """`rest_watts` is the configured maximum uncapped load, if any."""
+        self.originals: OriginalLimits | None = None
+        """Set once the persisted records are loaded."""
+        self._may_exceed_originals = may_exceed_originals
         self.settle_seconds = settle_seconds
         self.efficiency = efficiency
         self._uncapped_load = UncappedLoadBound(rest_watts, efficiency)
@@ -211,6 +224,9 @@ class PowerDevices:
                 draw_watts=None if (load := self.draws.newest(device)) is None else load.draw_watts,
                 set_by=self._set_by(device),
                 limited_by=self._limited_by(device),
+                held_by=self._held_by(device),
+                original_watts=self.original_watts(device),
+                lowest_draw_watts=self.draws.compliance.lowest_draw_watts(device),
                 is_given_up=self.external_writers.is_given_up(device),
                 is_refusing=self._raises.is_refusing(device),
                 refusal=self._refusals[device].reason if device in self._refusals else "",
@@ -226,13 +242,17 @@ class PowerDevices:
             if was_lowered_unconfirmed(self._limits.get(entry.device), entry):
                 self.lowered_seconds = now
             self._limits[entry.device] = entry
+            if self.originals and entry.enforced_watts is not None:
+                requested = entry.requested_watts or entry.enforced_watts
+                self.originals.seen(self._ranges[entry.device], requested, now)
             self._reductions[entry.device] = [
                 reduction
                 for reduction in self._reductions.get(entry.device, [])
                 if self.pending_lower_watts(entry.device)
                 and reduction[1] < (entry.shows_watts or 0)
             ]
-            self.draws.compliance.limited(entry.device, entry.shows_watts, now)
+            minimum = self._ranges[entry.device].minimum_watts
+            self.draws.compliance.limited(entry.device, entry.shows_watts, now, minimum)
         self.draws.seen(known, now)
         return self.external_writers.detect(known, now)
 
@@ -242,6 +262,8 @@ class PowerDevices:
             self._note_peak(limit.device, limit.watts, now)
             self._note_current(limit.device, now)
             self.external_writers.asked(limit.device, limit.watts)
+            if self.originals:
+                self.originals.asked(limit.device, limit.watts)
 
     def answered(self, outcomes: Iterable[LimitOutcome], now: float) -> None:
         """Record the outcomes of a write."""
@@ -270,6 +292,9 @@ class PowerDevices:
                 if is_raise:
                     self._raises.took(device)
                 requested = outcome.asked_watts
+                if before and before.requested_watts and outcome.enforced_watts != requested:
+                    # The write may have been ignored, and a lower BMC limit would hide that.
+                    self._note_peak(device, before.requested_watts, now)
                 self.external_writers.wrote(device, requested, now)
             self._limits[device] = EnforcedLimit(
                 device=device, enforced_watts=outcome.enforced_watts, requested_watts=requested
@@ -311,25 +336,62 @@ class PowerDevices:
         targets: list[Limit] = []
         raises: list[Limit] = []
         for part, limit in zip(settable, split(cap_watts, parts, chassis), strict=True):
-            shows = self.upper_bound_watts(limit.device)
+            shows, limit = self.upper_bound_watts(limit.device), self._to_write(limit)
             if shows is not None and limit.watts >= shows:
                 if self._raises.is_resting(limit.device, now):
                     continue
                 if self._raises.is_to_try(limit.device, now):  # bypass the deadband
                     limit = replace(limit, watts=min(shows + TRY_WATTS, part.range.maximum_watts))
+                    limit = self._to_write(limit)
             if shows is None:
                 targets.append(self._set_unseen(limit, room + self._peak(limit.device, now)))
             elif limit.watts == self._settling_watts(limit.device, now):
                 continue  # already accepted
             elif limit.watts < shows or (
-                self._settling_watts(limit.device, now) and limit.watts == shows
+                limit.watts == shows
+                and (self._settling_watts(limit.device, now) or self._is_unowned(limit))
             ):
                 targets.append(limit)
-            elif limit.watts == shows and self.external_writers.ours_watts(limit.device) is None:
-                targets.append(limit)  # rewrite a pre-existing limit to take ownership
             elif limit.watts > shows:
                 raises.append(limit)
         return (*targets, *self._fit(raises, room, now), *self._lowered_again(cap_watts))
+
+    def test_reductions(self) -> tuple[Limit, ...]:
+        """Return limits one watt below the lowest of the current, pending and claimed ones."""
+        limits = []
+        for part in self.parts():
+            if part.is_settable and part.enforced_watts:
+                watts = min(part.requested_watts or part.enforced_watts, part.range.maximum_watts)
+                watts = max(part.range.minimum_watts, watts - 1)
+                limits.append(self._to_write(Limit(device=part.range.device, watts=watts)))
+        return tuple(limits)
+
+    def original_watts(self, device: str) -> int | None:
+        """Return the limit that the device would have without this agent; None if unknown."""
+        return self.originals.watts(device) if self.originals else None
+
+    def restored_limits(self) -> tuple[Limit, ...]:
+        """Return the limits that end a node cap: the originals, unless a claim is lower."""
+        limits = []
+        for device, entry in self._ranges.items():
+            original = self.original_watts(device) or entry.default_watts or entry.maximum_watts
+            claims = (claim.watts for claim in self._lasting_claims(device))
+            watts = min(original, entry.maximum_watts, *claims)
+            if self._part(entry).is_settable and watts >= entry.minimum_watts:
+                limits.append(Limit(device=device, watts=watts))
+        return tuple(limits)
+
+    def _is_unowned(self, limit: Limit) -> bool:
+        """Whether another program set this limit, so that it must be rewritten to be watched."""
+        ours = self.external_writers.ours_watts(limit.device)
+        is_writable = limit.watts >= self._ranges[limit.device].minimum_watts
+        return is_writable and (ours is None or ours < limit.watts)
+
+    def _to_write(self, limit: Limit) -> Limit:
+        """Keep a device that cannot draw less than its part at its minimum, to notice a change."""
+        if limit.watts > (self.draws.compliance.lowest_draw_watts(limit.device) or 0):
+            return limit
+        return replace(limit, watts=self._allowed(self._ranges[limit.device]).minimum_watts)
 
     def _probed(self, part: NodePart) -> NodePart:
         if self.probe is None or self.probe[0] != part.range.device:
@@ -371,7 +433,7 @@ class PowerDevices:
         free = tuple(self._part(entry, is_obeyed=True) for entry in self._ranges.values())
         return [
             limit
-            for limit in split(cap_watts, free, self.chassis)
+            for limit in map(self._to_write, split(cap_watts, free, self.chassis))
             if self.external_writers.is_to_lower(limit.device)
             and limit.watts < (self.upper_bound_watts(limit.device) or 0)
         ]
@@ -380,7 +442,10 @@ class PowerDevices:
         """Return limits for claimed devices only, for use without a node cap."""
         targets: list[Limit] = []
         for device in dict.fromkeys(device for _, device in self._claims):
-            limits, claim = self._ranges.get(device), arbitrate(self._claims_on(device))
+            limits, claim = (
+                self._ranges.get(device),
+                arbitrate(self._claims_on(device, is_capped=False)),
+            )
             if limits is None or claim is None:
                 continue
             watts = min(max(claim.watts, limits.minimum_watts), limits.maximum_watts)
@@ -413,8 +478,12 @@ class PowerDevices:
             return NodePart(
                 range=counted, demand_watts=demand, is_settable=False, enforced_watts=found
             )
+        allowed = self._allowed(limits, is_free=is_free)
+        if (lowest := self.draws.compliance.lowest_draw_watts(device)) is not None:
+            highest = max(lowest, allowed.maximum_watts)
+            allowed = replace(allowed, minimum_watts=lowest, maximum_watts=highest)
         return NodePart(
-            range=narrow(limits, arbitrate(self._claims_on(device, is_free=is_free))),
+            range=allowed,
             demand_watts=demand,
             is_settable=True,
             enforced_watts=self.upper_bound_watts(device),
@@ -423,14 +492,30 @@ class PowerDevices:
             requested_watts=self.pending_lower_watts(device),
         )
 
-    def _claims_on(self, device: str, *, is_free: bool = False) -> list[LimitClaim]:
-        """Return claims from this agent, external writers and the device's rejected raises."""
+    def _allowed(self, limits: LimitRange, *, is_free: bool = False) -> LimitRange:
+        """Narrow a range to the lowest claim and the original limit."""
+        claims = self._claims_on(limits.device, is_free=is_free)
+        original = self.original_watts(limits.device)
+        if original is not None and not (is_free or self._may_exceed_originals):
+            claims.append(LimitClaim(source=ClaimSource.OTHER, watts=original))
+        return narrow(limits, arbitrate(claims))
+
+    def _lasting_claims(self, device: str) -> list[LimitClaim]:
+        claims = self._claims_on(device, is_capped=False)
+        return [claim for claim in claims if claim.source is not ClaimSource.DEVICE]
+
+    def _claims_on(
+        self, device: str, *, is_free: bool = False, is_capped: bool = True
+    ) -> list[LimitClaim]:
+        """Return claims from this agent, external writers and the device's rejected raises.
+
+        A BMC enforces its own limit. Only a node cap follows it, to use the watts above elsewhere.
+        """
         ours = () if is_free else self._claims.items()
         claims = [claim for (_, claimed), claim in ours if claimed == device]
-        if (foreign := self._foreign_ceiling_watts(device)) is not None:
-            claims.append(
-                LimitClaim(source=ClaimSource.OTHER, watts=foreign)
-            )  # respect a lower limit
+        foreign = self._foreign_ceiling_watts(device)
+        if foreign and (is_capped or not self.external_writers.is_ceiling_out_of_band(device)):
+            claims.append(LimitClaim(source=ClaimSource.OTHER, watts=foreign))
         shows = self.upper_bound_watts(device)
         if shows is not None and self._raises.is_refusing(device):
             claims.append(LimitClaim(source=ClaimSource.DEVICE, watts=shows + TRY_WATTS))
@@ -496,6 +581,7 @@ class PowerDevices:
         shows = self.upper_bound_watts(device)
         if shows is None:
             shows = self._ranges[device].maximum_watts
+        shows = max(shows, self.draws.compliance.lowest_draw_watts(device) or 0)
         return max([shows, *(watts for until, watts in self._peaks.get(device, []) if until > now)])
 
     def limit_source(self, device: str) -> str:
@@ -511,6 +597,22 @@ class PowerDevices:
         claim, enforced = arbitrate(self._claims_on(device)), self._enforced(device)
         return claim.source.text if claim and enforced and claim.watts <= enforced else None
 
+    def _held_by(self, device: str) -> str | None:
+        limit, limits = self._limits.get(device), self._ranges[device]
+        if limit is None or limit.enforced_watts is None:
+            return None
+        enforced, writers = limit.enforced_watts, self.external_writers
+        is_known = writers.ours_watts(device) is None or writers.ceiling_watts(device) == enforced
+        if enforced < (limit.requested_watts or 0) and is_known:  # else a raise is on its way
+            return "bmc"
+        claim = self.lowest_claim(device)
+        if claim and claim.watts <= enforced:
+            return claim.source.text
+        original = self.original_watts(device) or limits.maximum_watts
+        if enforced != original and not writers.is_given_up(device):
+            return None if self.cap_watts is None else "budget"
+        return "vendor" if enforced == (limits.default_watts or limits.maximum_watts) else "site"
+
     def _set_by(self, device: str) -> str:
         limit, limits = self._limits.get(device), self._ranges[device]
         if limit is None or limit.enforced_watts is None:
@@ -518,6 +620,7 @@ class PowerDevices:
         is_others = self.external_writers.is_given_up(
             device
         ) or self.external_writers.ceiling_watts(device)
+        is_others = is_others or self._held_by(device) == "site"
         if not is_others and self.external_writers.ours_watts(device) in (
             limit.enforced_watts,
             limit.requested_watts,  # still being applied

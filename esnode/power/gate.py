@@ -105,6 +105,7 @@ def gate_document(gate: PowerGate, *, boot_id: str) -> str:
         "is_open": gate.is_open,
         "is_governed": gate.is_governed,
         "reason": gate.reason,
+        "has_originals": True,  # absent after a rollback, which makes original-limits.json stale
     }
     return json.dumps(document) + "\n"
 

@@ -13,7 +13,6 @@ from esnode.power.cap_writer import CapWriter
 from esnode.power.dependencies import MachineHardware, PowerDependencies
 from esnode.power.limits.arbiter import ClaimSource, LimitClaim
 from esnode.power.limits.table import DeviceState, LimitTable
-from esnode.readings.limits import Limit
 
 if TYPE_CHECKING:
     from pathlib import Path
@@ -95,9 +94,11 @@ class LimitManager:
         async with self._lock:
             if self._is_writing(writer):
                 await writer.poll()
+            self._share_originals(writer)
             for gpu in table.gpus if self.is_uncapped else ():
                 if device := self.device(gpu):
                     table.observe(gpu, device)
+            self._share_originals(writer)
             self._submit(writer)
             if self._is_writing(writer):
                 await writer.arrange(reason, source.text)
@@ -114,7 +115,7 @@ class LimitManager:
         return {gpu: outcome for gpu, outcome in outcomes.items() if outcome}
 
     async def restore_defaults(self, reason: str) -> bool:
-        """End the node cap and set default limits; return whether every device accepted that.
+        """End the node cap and set the original limits; return whether every device accepted.
 
         Claims, and lower limits that other programs set, stay in force.
         """
@@ -123,22 +124,28 @@ class LimitManager:
         devices = writer.devices
         async with self._lock:
             await writer.poll()
-            limits = []
-            for view, part in zip(devices.views(), devices.parts(), strict=True):
-                device = view.range.device
-                watts = view.range.default_watts or view.range.maximum_watts
-                if row := self.table.gpus.get(device):
-                    row.found_watts = watts  # the claim found a limit that the budget had set
-                if part.is_settable:
-                    allowed_watts = part.range.maximum_watts  # narrowed by the lowest claim
-                    limits.append(Limit(device=device, watts=min(watts, allowed_watts)))
+            self._share_originals(writer)
+            limits = devices.restored_limits()
             devices.cap_watts = None
-            await writer.write(tuple(limits), reason)
+            await writer.write(limits, reason)
             written = {limit.device for limit in limits}
             for device in written - self.table.gpus.keys():
                 devices.external_writers.forget(device)
         refusals = (v.refusal for v in devices.views() if v.range.device in written)
         return writer.error is None and not any(refusals)
+
+    def _share_originals(self, writer: CapWriter) -> None:
+        """Give the claims the devices' originals: a claim may have found a budget's limit."""
+        if (originals := writer.devices.originals) is None:
+            return
+        for gpu, row in self.table.gpus.items():
+            watts, found = originals.watts(gpu), row.found_watts
+            if watts is None or (found is None and originals.is_assumed(gpu)):
+                continue
+            resumed = [c.resumed_watts for c in row.claims.values() if c.resumed_watts is not None]
+            if found and resumed and originals.is_assumed(gpu) and watts >= min(resumed):
+                originals.correct(gpu, watts := max(watts, found))  # an older agent's claim
+            row.found_watts = watts
 
     def _is_writing(self, writer: CapWriter) -> bool:
         """Whether no governor writes. A node with an unusable ledger has a cap but no governor."""
@@ -154,7 +161,7 @@ class LimitManager:
         for gpu in self.table.gpus:
             if self.is_uncapped and self.table.is_unverified(gpu):
                 continue  # the current limit is unknown, so any write might raise it
-            for bound in self.table.bounds(gpu, has_budget=self.has_budget):
+            for bound in self.table.bounds(gpu, has_budget=not self.is_uncapped):
                 watts = max(bound.watts, lowest.get(gpu, 0))
                 claims.setdefault(bound.source, {})[gpu] = LimitClaim(
                     source=bound.source, watts=watts

@@ -5,7 +5,12 @@ from collections.abc import Callable
 import trio
 
 from cluster.node.host import ClusterHost
-from esnode.power.boot_records import has_budget_limits, record_budget_limits
+from esnode.power.boot_records import (
+    has_budget_limits,
+    has_held_limits,
+    record_budget_limits,
+    record_held_limits,
+)
 from esnode.power.cap_writer import CapWriter
 from esnode.power.dependencies import MachineHardware, NoPowerHardware, PowerDependencies
 from esnode.power.limit_manager import LimitManager
@@ -17,7 +22,7 @@ _NO_BUDGET = (
     "mount it and restart the agent; otherwise run `esnode {command}`"
 )
 _NOT_RESTORED = (
-    "the power budget was removed, but a device has not accepted its default limit; retrying. "
+    "the power budget was removed, but a device has not accepted its original limit; retrying. "
     "See `esnode power status --gpus`"
 )
 HOLD_SECONDS = 1.0
@@ -54,6 +59,9 @@ class NoBudgetHold:
             assert isinstance(writer, CapWriter)
             while not self._is_settable():  # noqa: ASYNC110  # discovery is polled too
                 await trio.sleep(HOLD_SECONDS)
+            store = self._deps.ledger_store
+            with trio.move_on_after(HOLD_SECONDS):
+                await store.in_thread(record_held_limits, store.folder, True)
             if writer.devices.cap_watts is None:
                 self._limits_before_hold = tuple(
                     Limit(device=part.range.device, watts=part.enforced_watts)
@@ -76,11 +84,12 @@ class NoBudgetHold:
         return _NO_BUDGET.format(missing=missing, folder=folder, command=command)
 
     async def lift_removed_budget(self, limits: LimitManager, is_static: bool) -> None:
-        """Restore the default limits once, retrying until that succeeds, and open the gate."""
+        """Restore the original limits once, retrying until that succeeds, and open the gate."""
         deps, store, reason = self._deps, self._deps.ledger_store, "the power budget was removed"
         writer = limits.writer
         self.forget()
         was_capped = await store.in_thread(has_budget_limits, store.folder)
+        was_capped = was_capped or await store.in_thread(has_held_limits, store.folder)
         if writer is None or is_static or not (was_capped or writer.devices.cap_watts):
             deps.gate.open_ungoverned()
             return
@@ -94,16 +103,23 @@ class NoBudgetHold:
         finally:
             self.restore_error = ""
         await store.in_thread(record_budget_limits, store.folder, False)
+        await store.in_thread(record_held_limits, store.folder, False)
         await trio.sleep(deps.terms.settle_seconds)
-        await writer.poll()  # devices apply a limit late, and the next poll is a minute away
+        await writer.poll()  # devices apply a limit late
 
     async def release(self) -> None:
         """Open the gate, after undoing a hold that turned out to be unnecessary."""
-        if self._limits_before_hold and isinstance(self._hardware, CapWriter):
-            self._hardware.devices.cap_watts = None
-            await self._hardware.write(self._limits_before_hold, "no power budget applies")
-            for limit in self._limits_before_hold:
-                self._hardware.devices.external_writers.forget(limit.device)
+        store, writer, limits = self._deps.ledger_store, self._hardware, self._limits_before_hold
+        if isinstance(writer, CapWriter) and not self._deps.terms.static_reason:
+            was_held = await store.in_thread(has_held_limits, store.folder)
+            if was_held and not await store.in_thread(has_budget_limits, store.folder):
+                limits = writer.devices.restored_limits()  # the hold may be an earlier agent's
+            if limits:
+                writer.devices.cap_watts = None
+                await writer.write(limits, "no power budget applies")
+                await store.in_thread(record_held_limits, store.folder, False)
+            for limit in limits:
+                writer.devices.external_writers.forget(limit.device)
         if self.was_held:
             self.forget()
             self._deps.gate.is_governed = False

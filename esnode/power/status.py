@@ -41,6 +41,9 @@ class DeviceFact:
     """The device rejects raises."""
     refusal: str
     limited_by: str | None = None
+    held_by: str | None = None
+    original_watts: int | None = None
+    lowest_draw_watts: int | None = None
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -215,6 +218,9 @@ def describe_devices(known: PowerStatus) -> list[DeviceStatus]:
                 "draw_watts": whole(fact.draw_watts),
                 "set_by": fact.set_by,
                 "limited_by": fact.limited_by,
+                "held_by": fact.held_by,
+                "original_watts": fact.original_watts,
+                "lowest_draw_watts": fact.lowest_draw_watts,
                 "is_given_up": fact.is_given_up,
                 "is_refusing": fact.is_refusing,
                 "refusal": fact.refusal,

@@ -22,6 +22,7 @@ from esnode.power.devices import PowerDevices
 from esnode.power.governor import POLL_SECONDS
 from esnode.power.limits.arbiter import ClaimSource, LimitClaim
 from esnode.power.limits.external_writers import ExternallyLowered, Finding
+from esnode.power.limits.originals import OriginalLimits, OriginalRecord
 from esnode.power.setter import Reply, Request, SetLimits
 from esnode.power.setter.journal import Journal, JournalFailed
 from esnode.power.setter.setter import PowerSetter
@@ -169,15 +170,27 @@ class GpuNode(CappingNode):
     """An agent on a `GpuMachine`, with thermal and policy controllers that act at random."""
 
     machine: GpuMachine
+    _records: Mapping[str, OriginalRecord] = types.MappingProxyType({})
 
     def _make_writer(self) -> VirtualWriter:
-        return VirtualWriter(
+        writer = VirtualWriter(
             GpuDriver(self.machine, self._world, self._chance),
             PowerDevices(settle_seconds=SETTLE_SECONDS, rest_watts=REST_WATTS),
             self._chance,
             lambda: self.now,
             _UnreliableJournal(self._chance),
         )
+        originals = writer.devices.originals = OriginalLimits(self._records)
+
+        async def persist() -> None:
+            self._records = originals.records
+            if any(one.original_watts != GPU_WATTS_MAX for one in self._records.values()):
+                raise RuntimeError(
+                    f"the agent mistook its own limit for the site's: {self._records}"
+                )
+
+        writer.before_write = persist
+        return writer
 
     def _start_controllers(self, link: CapLink) -> None:
         for source in (ClaimSource.THERMAL, ClaimSource.POLICY):

@@ -37,7 +37,7 @@ def run(seed):
     return play(RunRequest(scenario="chaos-gpus", nodes=5, seed=seed, loss_ratio=0.2))
 
 
-@pytest.mark.parametrize("seed", [1, 2, *later(range(3, 10))])
+@pytest.mark.parametrize("seed", [1, 2, *later([*range(3, 10), 910015, 910023, 910036])])
 def test_gpu_limits_never_exceed_the_budget(seed):
     outcome = run(seed)
     assert outcome.violations == ()

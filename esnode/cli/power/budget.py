@@ -249,7 +249,7 @@ def remove(
 ) -> None:
     """Remove the power budget of RACK. Nothing then protects its breaker.
 
-    Devices return to their default power limits, and the gates open. Slots and ledgers are kept,
+    Devices return to their original power limits, and the gates open. Slots and ledgers are kept,
     so `esnode power budget set` restores the budget.
 
     \b

@@ -195,6 +195,9 @@ def _reading(node: _Node, instants: Sequence[int]) -> NodeReading:
     gpus, capped = [], 0
     for gpu in node.gpus:
         highest = gpu["maximum_watts"]
+        if (limit := gpu.get("limit_watts")) and (original := gpu.get("original_watts")):
+            reachable = limit if gpu["held_by"] == "bmc" else max(limit, original)
+            highest = max(gpu["minimum_watts"], min(highest, reachable))  # under any budget
         present = GpuSample(gpu["draw_watts"], gpu.get("limit_watts") or highest)
         samples = resample(node.recording.get(gpu["device"]) or {0: present}, instants)
         capped += sum(sample.is_capped(highest) for sample in samples)

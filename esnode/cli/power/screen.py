@@ -267,7 +267,7 @@ def _reasons(slots: Sequence[Row]) -> list[str]:
 def _set_by(row: Row) -> str:
     if row.get("is_given_up"):
         return "contested"
-    author = cell_text(row.get("set_by"))
+    author = "BMC" if row.get("held_by") == "bmc" else cell_text(row.get("set_by"))
     if author == "esnode" and row.get("limited_by"):
         author += f" ({cell_text(row['limited_by'])})"
     return f"{author}, refusing" if row.get("is_refusing") is True else author

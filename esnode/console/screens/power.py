@@ -232,6 +232,8 @@ def _uncapped(status: Document) -> Iterator[Document]:
 
 def _set_by(device: Row, *, has_budget: bool) -> str | None:
     """Name the source of a device's limit. An older agent reports only that it wrote the limit."""
+    if device.get("held_by") == "bmc":
+        return "BMC"
     if device["set_by"] != "esnode":
         return {"other": "other tool", "default": "default"}.get(device["set_by"])
     return device.get("limited_by", "esnode") or ("node cap" if has_budget else "esnode")

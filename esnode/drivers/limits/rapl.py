@@ -6,7 +6,7 @@
   second) are left alone, since a cap is an average.
 - Without `constraint_0_min_power_uw`, the minimum is `LOWEST_RATIO` of the maximum.
 - `constraint_0_max_power_uw` is the TDP, and firmware often sets a higher limit. The range extends
-  to the highest limit seen.
+  to the highest limit seen, which `memory` keeps across restarts.
 - Writes are read back; an unchanged value counts as rejected. Writing a locked register gives
   "permission denied" even for root.
 
@@ -14,9 +14,11 @@ Source: kernel documentation, power/powercap/powercap; drivers/powercap/intel_ra
 issue 4026 (enable bit that stays set).
 """
 
+import contextlib
 import math
 import re
 from functools import partial
+from pathlib import Path
 
 from esnode.drivers.base import DeviceFault, PowerLimitRefused
 from esnode.drivers.files import (
@@ -57,7 +59,10 @@ class RaplLimits:
         read: ReadFile = read_text,
         write: WriteFile = _write_limit,
         lowest_ratio: float = LOWEST_RATIO,
+        memory: Path | None = None,
     ) -> None:
+        """`memory` is a directory for the highest limit seen per package."""
+        self._memory = memory
         self._base = f"{sysfs}/class/powercap"
         self._read = read
         self._write = write
@@ -103,16 +108,25 @@ class RaplLimits:
         if isinstance(lowest, Unreadable):
             lowest = math.ceil(maximum * self._lowest_ratio)
         found = self._read_watts(device, "constraint_0_power_limit_uw")
-        highest = self._highest_microwatts.get(device, 0)
-        if not isinstance(found, Unreadable):
-            highest = max(highest, min(found, _TDP_RATIO_MAX * maximum))
-            self._highest_microwatts[device] = highest
+        highest = self._highest(device, 0 if isinstance(found, Unreadable) else found, maximum)
         return LimitRange(
             device=device,
             kind="cpu",
             minimum_watts=_to_watts(min(lowest, maximum)),
             maximum_watts=_to_watts(max(maximum, highest)),
         )
+
+    def _highest(self, device: str, found: int, tdp: int) -> int:
+        """Return the highest limit seen, in microwatts. A cap hides it from a restarted agent."""
+        path = None if self._memory is None else self._memory / f"highest-{device}"
+        known = self._highest_microwatts.get(device, 0)
+        with contextlib.suppress(OSError, ValueError):
+            known = known or (int(path.read_bytes()) if path else 0)
+        highest = self._highest_microwatts[device] = min(max(known, found), _TDP_RATIO_MAX * tdp)
+        if path and highest > max(known, tdp):
+            with contextlib.suppress(OSError):
+                path.write_text(f"{highest}\n")
+        return highest
 
     def enforced(self, device: str) -> EnforcedLimit:
         """Return a package's limit. The enforced value is None if the zone is disabled.

@@ -11,6 +11,7 @@ LOST = "lost"
 HANG = "hang"
 REFUSE_LIMIT = "refuse-limit"
 FORGET_LIMIT = "forget-limit"
+HIGH_FLOOR = "high-floor"
 SENSOR_STUCK = "sensor-stuck"
 METER_LOST = "meter-lost"
 XID = "xid"
@@ -19,7 +20,7 @@ ECC_UNCORRECTED = "ecc-uncorrected"
 NVLINK = "nvlink"
 CLEAR = "clear"
 
-STANDING_FAULTS = (LOST, HANG, REFUSE_LIMIT, SENSOR_STUCK, METER_LOST)
+STANDING_FAULTS = (LOST, HANG, REFUSE_LIMIT, SENSOR_STUCK, METER_LOST, HIGH_FLOOR)
 """Faults that last until they are cleared."""
 
 COUNTED_FAULTS = (XID, ECC_CORRECTED, ECC_UNCORRECTED, NVLINK)

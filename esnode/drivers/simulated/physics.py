@@ -17,7 +17,7 @@ import math
 from msgspec import UNSET
 
 from cluster.base.structs import dataclass, replace
-from esnode.drivers.simulated.machine import LOST, Gpu, Machine
+from esnode.drivers.simulated.machine import HIGH_FLOOR, LOST, Gpu, Machine
 from esnode.drivers.simulated.parts import (
     COMPUTE,
     CURVES,
@@ -32,6 +32,9 @@ from esnode.readings.interpolation import interpolate
 
 POWER_AVERAGE_SECONDS = 1.0
 """The lag of the averaged power field (Ampere and later, but for GA100)."""
+
+_HIGH_FLOOR_RATIO = 1.2
+"""The assumed lowest draw of a loaded GPU with `HIGH_FLOOR`, relative to its lowest limit."""
 
 HELD_CELSIUS = 1e-6
 """Tolerance at the slowdown temperature, so that rounding cannot cause oscillation."""
@@ -90,7 +93,8 @@ def _limited_watts(gpu: Gpu, demanded: float) -> float:
         draws = [(point.limit_ratio, point.draw_ratio) for point in gpu.sweep]
         draw_ratio = interpolate(draws, gpu.limit_in_force_watts / model.limit_max_watts)
         demanded = min(demanded, max(variation.idle_watts, draw_ratio * model.limit_max_watts))
-    return min(demanded, float(gpu.limit_in_force_watts))
+    floor = _HIGH_FLOOR_RATIO * model.limit_min_watts if HIGH_FLOOR in gpu.faults else 0.0
+    return min(demanded, max(floor, float(gpu.limit_in_force_watts)))
 
 
 def operate(gpu: Gpu, inlet_celsius: float) -> OperatingPoint:

@@ -38,6 +38,16 @@ STATE_SENTENCES = {
     "closing": "A node is being decommissioned; this allocation is frozen until the new ledger "
     "starts.",
 }
+_HOLDERS = {
+    "bmc": "the BMC or other firmware. A higher budget would not raise the limit",
+    "site": "the site: another program, such as nvidia-smi, set the limit. esnode never exceeds "
+    "it; use that program to change it",
+    "vendor": "the vendor's default. With `power_raise_limits = true`, a budget may exceed it",
+    "thermal": "thermal control; see `esnode control status`",
+    "policy": "a policy; see `esnode policy status`",
+    "job": "its job's own power limit",
+    "calibration": "a running power calibration",
+}
 
 
 def explain(document: Document, text: str) -> list[str]:
@@ -154,7 +164,14 @@ def _explain_hardware(document: Document, name: str) -> list[str]:
             settled += " (based on the settle time, not on measured draw)"
         sentences.append(f"The hardware enforces {watts_text(in_force)}; the cap {settled}.")
     if target_watts is not None and cap.get("reason"):
-        sentences.append(f"Limiting factor: {cap['reason']} ({watts_text(target_watts)}).")
+        holders = {device.get("held_by") or "budget" for device in document.get("devices") or ()}
+        subject = (
+            "Limiting factor"
+            if "budget" in holders or not holders
+            else "No device is limited by the node's cap"
+        )
+        sentences.append(f"{subject}: {cap['reason']} ({watts_text(target_watts)}).")
+    sentences += _explain_devices(document)
     draw = number_of(cap, "draw_watts")
     if draw is not None and in_force:
         source = cap.get("draw_source") or "unknown source"
@@ -180,6 +197,23 @@ def _explain_hardware(document: Document, name: str) -> list[str]:
     if not document["gate"]["is_open"]:
         sentences.append(f"No jobs can start on the node: {document['gate']['reason']}.")
     return sentences
+
+
+def _explain_devices(document: Document) -> list[str]:
+    """Name what holds each device below its maximum, unless that is the budget."""
+    groups: dict[tuple[str, str], list[str]] = {}
+    for device in document.get("devices") or ():
+        watts, holder = integer_of(device, "limit_watts"), _HOLDERS.get(str(device.get("held_by")))
+        facts = []
+        if watts and holder and watts < (integer_of(device, "maximum_watts") or 0):
+            facts.append(f"held at {watts_text(watts)} by {holder}")
+        if lowest := integer_of(device, "lowest_draw_watts"):
+            facts.append(
+                f"cannot reach the lowest limit under load; counted at {watts_text(lowest)}"
+            )
+        for fact in facts:
+            groups.setdefault((str(device["kind"]).upper(), fact), []).append(str(device["index"]))
+    return [f"{kind} {', '.join(indices)}: {fact}." for (kind, fact), indices in groups.items()]
 
 
 def _remote_hint(asked: str) -> list[str]:

@@ -8,6 +8,8 @@
 4. Two such readings in a row raise one alarm, which clears when the device meets that limit.
 5. Devices limit their average draw, not its peaks. Once a limit has settled, a reading is the mean
   over `AVERAGE_SECONDS`; an alarm always needs that mean to be excessive.
+6. Some devices cannot reach their lowest limit. A sustained excess close to that limit raises no
+  alarm. The draw counts as the device's minimum until a minute after it was last excessive.
 """
 
 from collections.abc import Mapping
@@ -21,6 +23,10 @@ WAIT_SECONDS = 2.0
 """Two rounds of readings."""
 ALARM_READINGS = 2
 AVERAGE_SECONDS = 1.0
+_NEAR_MINIMUM_RATIO = 1.4
+_LOWEST_DRAW_SECONDS = 60.0
+_LOWEST_DRAW_HEADROOM_RATIO = 1.02
+"""Keeps sensor noise from raising the figure at every reading."""
 
 
 @dataclass(slots=True, kw_only=True)
@@ -40,6 +46,9 @@ class _DeviceState:
     lowered_seconds: float = -inf
     recent: list[tuple[float, float]] = field(default_factory=list)
     """(time, watts) of the readings within `AVERAGE_SECONDS`."""
+    minimum_watts: int = 0
+    lowest_draw_watts: int | None = None
+    lowest_draw_seconds: float = -inf
 
     def record(self, watts: float, at: float, settle_seconds: float) -> float:
         """Record a reading and return the recent mean."""
@@ -76,9 +85,10 @@ class ComplianceMonitor:
         self._settle_seconds = settle_seconds
         self._watches: dict[str, _DeviceState] = {}
 
-    def limited(self, device: str, watts: int | None, now: float) -> None:
+    def limited(self, device: str, watts: int | None, now: float, minimum_watts: int = 0) -> None:
         """Record the limit that a device reports; None if unknown."""
         watch = self._watches.setdefault(device, _DeviceState())
+        watch.minimum_watts = minimum_watts or watch.minimum_watts
         limit_watts = inf if watts is None else watts
         if watch.limit_watts != limit_watts:
             watch.limited(limit_watts, now)
@@ -92,6 +102,8 @@ class ComplianceMonitor:
                 continue
             mean = watch.record(watts, at, self._settle_seconds)
             since = watch.forbidden_seconds()
+            if at - watch.lowest_draw_seconds > _LOWEST_DRAW_SECONDS:
+                watch.lowest_draw_watts = None
             if since is None or at - since < self._settle_seconds:
                 watch.late_count = 0
                 if watch.alarm_watts is not None and _allows(watch.alarm_watts, watts):
@@ -101,7 +113,11 @@ class ComplianceMonitor:
             is_sustained = watch.late_count >= ALARM_READINGS and not _allows(
                 watch.limit_watts, mean
             )
-            if is_sustained and watch.alarm_watts is None:
+            if is_sustained and mean <= _NEAR_MINIMUM_RATIO * watch.minimum_watts:
+                watch.alarm_watts, watch.lowest_draw_seconds = None, at
+                if mean > (watch.lowest_draw_watts or 0):
+                    watch.lowest_draw_watts = ceil(mean * _LOWEST_DRAW_HEADROOM_RATIO)
+            elif is_sustained and watch.alarm_watts is None:
                 watch.alarm_watts = watch.limit_watts
                 watch.alarm_line = (
                     f"{device}: draws {max(watts, mean):.0f} W, {at - since:.1f} s after its "
@@ -129,6 +145,11 @@ class ComplianceMonitor:
         if now < settled_seconds or not (is_late or now <= settled_seconds + WAIT_SECONDS):
             return None
         return ceil(watch.draw_watts)
+
+    def lowest_draw_watts(self, device: str) -> int | None:
+        """Return the draw of a device that cannot reach its lowest limit, otherwise None."""
+        watch = self._watches.get(device)
+        return None if watch is None else watch.lowest_draw_watts
 
     def is_measured(self, device: str) -> bool:
         """Whether a reading taken since the limit was set confirms compliance."""

@@ -1,6 +1,7 @@
 """The claims of this agent's controllers on GPU power limits, and each GPU's original. No I/O.
 
-1. The first claim on a GPU records the original limit. Later claims share that original.
+1. The first claim on a GPU records the original limit. Later claims share that original, and
+   `esnode.power.limits.originals` corrects it.
 2. The target is the lowest of the claims and the original. A claim counts once its source has
    committed it, which the source does after persisting it.
 3. A released claim ends when the GPU has reached the target, or when a rack budget applies.
@@ -64,7 +65,7 @@ class GpuLimit:
         return min(filter(None, (self.found_watts, self.external_watts)), default=None)
 
     def bound_watts(self, watts: int, is_released: bool, *, has_budget: bool) -> int:
-        """Return the highest limit that a claim allows. A rack budget replaces the original."""
+        """Return the highest limit that a claim allows. A node cap applies the original itself."""
         if has_budget or (original := self.original_watts) is None:
             return watts
         return original if is_released else min(watts, original)
@@ -163,6 +164,8 @@ class LimitTable:
             return ""
         elif device.enforced_watts < min(target.watts, device.ceiling_watts or target.watts):
             return ""  # a rejected raise is retried indefinitely
+        elif device.is_ceiling_out_of_band and device.upper_watts < target.watts:
+            return ""  # the request must not outlast the BMC's limit
         elif device.ceiling_watts is not None and device.ceiling_watts <= target.watts:
             outcome = f"another program set the limit to {device.ceiling_watts} W"
         elif target.source is not source and not row.claims[target.source].is_released:

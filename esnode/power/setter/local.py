@@ -30,7 +30,7 @@ def make_local_setter(config: Config, hardware: Hardware, journal_folder: Path) 
         return PowerSetter((gpus,), Journal(journal_folder))
     scanner = AcceleratorScanner(Path(config.sysfs_path))
     return PowerSetter(
-        (gpus, RaplLimits(config.sysfs_path)),
+        (gpus, RaplLimits(config.sysfs_path, memory=journal_folder)),
         Journal(journal_folder),
         scan_bus=lambda: scanner.unbounded(gpus.seen.values()),
     )

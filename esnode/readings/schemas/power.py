@@ -48,6 +48,12 @@ class DeviceStatus(TypedDict):
     draw_watts: int | None
     set_by: str
     limited_by: str | None
+    held_by: str | None
+    """`budget`, `bmc`, `site`, `vendor`, `thermal`, `policy`, `job` or `calibration`."""
+    original_watts: int | None
+    """The limit that the device would have without esnode."""
+    lowest_draw_watts: int | None
+    """The draw at which the device counts, if it cannot reach its lowest limit."""
     is_given_up: bool
     is_refusing: bool
     refusal: str

@@ -110,3 +110,13 @@ async def test_other_domain_keeps_its_cap(rack):
         await until(lambda: node.state == "enforcing" and node.device.enforced_watts == 500)
         rack.sign(RESTORATION)
         await until(lambda: node.state == "enforcing" and node.device.enforced_watts == 400)
+
+
+async def test_hold_for_a_required_budget_ends_after_a_restart_without_the_setting(rack):
+    settings = NodePowerSettings(settle_seconds=SETTLE_SECONDS, budget_racks=("r01",))
+    rack.first.device.enforced_watts = rack.first.device.requested_watts = 555
+    async with rack.first.running(settings) as node:
+        await until(lambda: node.device.enforced_watts == 200)
+
+    async with node.running():
+        await until(lambda: is_ungoverned(node) and node.device.enforced_watts == 555)

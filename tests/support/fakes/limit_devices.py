@@ -26,6 +26,8 @@ class MemoryDevice:
     is_rangeless: bool = False
     gate: threading.Event | None = None
     """Calls block until it is set."""
+    default_watts: int | None = None
+    bmc_watts: int = 1_000_000
 
 
 @dataclass
@@ -54,13 +56,14 @@ class MemoryDevices:
             kind="gpu",
             minimum_watts=known.minimum_watts,
             maximum_watts=known.maximum_watts,
+            default_watts=known.default_watts,
         )
 
     def enforced(self, device: str) -> EnforcedLimit:
         known = self._reach(device)
         return EnforcedLimit(
             device=device,
-            enforced_watts=known.enforced_watts,
+            enforced_watts=min(known.enforced_watts, known.bmc_watts),
             requested_watts=known.requested_watts,
         )
 

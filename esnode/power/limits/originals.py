@@ -1,0 +1,124 @@
+"""The limit that each device would have without this agent. No I/O.
+
+1. A device's original is the last requested limit that this agent did not write: the vendor's
+  default, or the site's choice. A BMC's limit is not a request, and the hardware enforces it.
+2. A limit is ours from the moment it is requested until shortly after a later one is read back.
+3. The records are persisted before each write, so the same rules apply across restarts and reboots.
+4. An agent that cannot use its state directory holds the minimum without a record. Under a budget,
+  a device that is found at its minimum therefore keeps its recorded original.
+5. If an earlier agent capped the devices without records, their originals are their defaults.
+"""
+
+from collections.abc import Mapping
+from dataclasses import field
+from math import inf
+
+from cluster.base.structs import dataclass
+from esnode.readings.limits import LimitRange
+
+_STALE_READ_SECONDS = 3.0
+"""Concurrent polls can deliver a replaced limit this late."""
+_ROUNDING_WATTS = 1
+_LIMITS_MAX = 8
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class OriginalRecord:
+    """What is persisted for one device."""
+
+    original_watts: int
+    known_watts: tuple[int, ...]
+    """The limits that the device can have unless another program changes it."""
+
+
+@dataclass(slots=True, kw_only=True, eq=False)
+class _Device:
+    original_watts: int
+    known: dict[int, float] = field(default_factory=dict)
+    """Expiry time by limit, oldest first."""
+    seen_watts: int | None = None
+    pending_watts: int | None = None
+    """The last request, until it is read back."""
+    is_assumed: bool = False
+
+
+class OriginalLimits:
+    """Tells this agent's limits from everybody else's."""
+
+    def __init__(
+        self,
+        records: Mapping[str, OriginalRecord],
+        *,
+        was_capped: bool = False,
+        is_untracked: bool = False,
+    ) -> None:
+        """`is_untracked` means that the devices may have limits that `records` do not list."""
+        self._was_capped = was_capped
+        self._is_untracked = is_untracked
+        self._devices = {
+            device: _Device(
+                original_watts=record.original_watts, known=dict.fromkeys(record.known_watts, inf)
+            )
+            for device, record in records.items()
+        }
+
+    @property
+    def is_untracked(self) -> bool:
+        """Whether rule 5 has yet to be applied."""
+        return self._is_untracked and not any(one.seen_watts for one in self._devices.values())
+
+    @property
+    def records(self) -> dict[str, OriginalRecord]:
+        """The state to persist."""
+        return {
+            device: OriginalRecord(original_watts=one.original_watts, known_watts=tuple(one.known))
+            for device, one in self._devices.items()
+        }
+
+    def watts(self, device: str) -> int | None:
+        """Return a device's original limit; None before its limit was first read."""
+        state = self._devices.get(device)
+        return None if state is None else state.original_watts
+
+    def is_assumed(self, device: str) -> bool:
+        """Whether the device had no record, so that an older agent may have set its limit."""
+        return device in self._devices and self._devices[device].is_assumed
+
+    def correct(self, device: str, watts: int) -> None:
+        """Replace an assumed original."""
+        state = self._devices[device]
+        state.original_watts, state.is_assumed = watts, False
+
+    def asked(self, device: str, watts: int) -> None:
+        """Record a limit that is about to be written."""
+        if (state := self._devices.get(device)) is None:
+            return
+        state.pending_watts = watts
+        state.known.pop(watts, None)
+        state.known[watts] = inf
+        if len(state.known) > _LIMITS_MAX:
+            del state.known[next(known for known in state.known if known != state.seen_watts)]
+
+    def seen(self, limits: LimitRange, watts: int, now: float) -> None:
+        """Record a device's requested limit."""
+        state = self._devices.get(limits.device)
+        if state is None:
+            default = limits.default_watts or max(limits.maximum_watts, watts)
+            state = _Device(
+                original_watts=default if self._is_untracked else watts, is_assumed=True
+            )
+            self._devices[limits.device] = state
+            state.known[watts] = inf
+        is_held_lowest = self._was_capped and watts == limits.minimum_watts
+        if state.seen_watts is None and (self._is_untracked or is_held_lowest):
+            state.known[watts] = inf
+        state.known = {known: until for known, until in state.known.items() if now < until}
+        match = min(state.known, key=lambda known: abs(known - watts), default=None)
+        if match is None or abs(match - watts) > _ROUNDING_WATTS:
+            state.original_watts, state.is_assumed = watts, False
+            state.known[match := watts] = inf
+        state.seen_watts = match
+        if state.pending_watts in (None, match) and state.known[match] == inf:
+            state.pending_watts = None
+            for known in state.known.keys() - {match}:
+                state.known[known] = min(state.known[known], now + _STALE_READ_SECONDS)
