@@ -2,7 +2,8 @@
 
 A job does not start until a peer has persisted its spec, or the first search for a peer has failed.
 The spec goes only to a peer that accepts its user. If no peer does, one stores the job's name.
-A peer in another rack is preferred, because a rack's nodes can lose power together.
+A peer in another rack is preferred, because a rack's nodes can lose power together. If only
+the job's own rack accepts the spec, another rack stores the name too.
 
 When a job ends, its closing record is repeated until every holder has confirmed it. A recovery asks
 every member, so the record also goes to one peer that is up, in case the holders are not.
@@ -280,9 +281,12 @@ class BackupSender:
                 reason = "the job's placement.nodes or placement.racks allows no reachable peer"
         if holder is not None:
             informed.add(holder)
-        elif peers:
-            witness = next((peer for peer in peers if peer.node_id in informed), peers[0]).node_id
-            await self._request(witness, encode_backup(backup.public(reason)))
+        remote = [peer.node_id for peer in peers if self._is_remote(peer)]
+        if (peers and holder is None) or (remote and holder not in remote):
+            witnesses = remote or [peer.node_id for peer in peers]
+            witness = next((node for node in witnesses if node in informed), witnesses[0])
+            lost = f"its only backup was on {self.peers.name_of(holder)}" if holder else reason
+            await self._request(witness, encode_backup(backup.public(lost)))
             informed.add(witness)
         interval = _RUNNING_SECONDS if job.is_live else _QUEUED_SECONDS
         if holder is None and work:

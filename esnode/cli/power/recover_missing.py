@@ -1,6 +1,6 @@
 """Compares the jobs that a recovery found with the number that each dead node last reported."""
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from typing import Any
 
 from cluster.rack.migration.commands import read_workload_commands
@@ -9,31 +9,33 @@ from esnode.cli.shared.operator_log import fetch_log, verify_log
 from esnode.cli.shared.options import now_unix_seconds
 
 _CLOCK_ERROR_SECONDS = 5
+_STALE_SECONDS = 10
+_UNKNOWN = (
+    "some may be MISSING: this agent has no job count from the node, and backups on the other "
+    "powered-off nodes are lost. Ask the node's users to check"
+)
 
 
 def missing_jobs(
-    session: OperatorSession,
-    node_ids: Sequence[str],
-    jobs: Sequence[Mapping[str, Any]],
-    off_count: int,
+    session: OperatorSession, node_ids: Sequence[str], plan: Mapping[str, Any], off: Collection[str]
 ) -> dict[str, str]:
-    """Return a warning for each node that may have had more jobs than `jobs` lists, by node ID."""
+    """Return a warning for each node that may have had more jobs than the plan lists, by ID."""
     rows = {row["id"]: row for row in session.status()["nodes"]}
     records = verify_log(fetch_log(session.endpoint), session.folder.authority).log.records
+    off_racks = {member["rack"] for member in plan["members"] if member["id"] in off}
+    racks = {member["rack"] for member in plan["members"] if member["is_responding"]}
+    # Another rack has at least the name of every job, so one rack alone cannot lose a record.
+    has_all_records = len(off) == 1 or (len(off_racks) == 1 and racks - off_racks)
     warnings = {}
     for node_id in node_ids:
-        row = rows.get(node_id, {})
-        if row.get("version") is None:
-            if off_count > 1:
-                warnings[node_id] = (
-                    "some may be MISSING: this agent has no job count from the node, and backups "
-                    "on the other powered-off nodes are lost. Ask the node's users to check"
-                )
+        row = rows.get(node_id)
+        if row is None or not _has_final_state(row):
+            warnings |= {} if has_all_records else {node_id: _UNKNOWN}
             continue
         # An interrupted or concurrent recovery may have reassigned some jobs already.
         since = now_unix_seconds() - (row["last_heard_seconds"] or 0) - _CLOCK_ERROR_SECONDS
         recent = (one for one in records if one.record.written_unix_seconds >= since)
-        found = {job["id"] for job in jobs if job["from_node"] == node_id} | {
+        found = {job["id"] for job in plan["jobs"] if job["from_node"] == node_id} | {
             job
             for job, reclaim in read_workload_commands(recent).reclaimed.items()
             if reclaim.from_node.hex() == node_id
@@ -45,3 +47,10 @@ def missing_jobs(
                 "Submit again any job that had not ended when the node failed"
             )
     return warnings
+
+
+def _has_final_state(row: Mapping[str, Any]) -> bool:
+    """The state of a node in another rack is fetched on demand, so it can be old or absent."""
+    age_seconds = row["memory_used_ratio"]["age_seconds"] or 0
+    is_recent = age_seconds <= (row["last_heard_seconds"] or 0) + _STALE_SECONDS
+    return row["version"] is not None and is_recent

@@ -140,7 +140,7 @@ def recover(
         )
         for node in dead
     }
-    lost = missing_jobs(session, [node.id for node in dead if node.serial], plan["jobs"], len(off))
+    lost = missing_jobs(session, [node.id for node in dead if node.serial], plan, off)
     echo(_preview(known, power, plan["jobs"], lost), err=as_json or not dry_run)
     jobs = [job | {"is_recovered": False} for job in plan["jobs"]]
     errors = [step.error for steps in power.values() for step in steps if step.error]

@@ -201,12 +201,15 @@ async def test_backup_stays_in_the_rack_if_other_racks_refuse_it(tmp_path, autoj
         holder.refusal = "no such user"
         for number in range(10, 30):
             node_id = NodeId(bytes([number]) * 16)
-            owner.nodes[node_id] = Node(owner.nodes, tmp_path, node_id, f"n{number}", "r2")
+            peer = owner.nodes[node_id] = Node(owner.nodes, tmp_path, node_id, f"n{number}", "r2")
+            peer.peer = replace(peer.peer, is_fine=False)
         owner.put(job())
 
         await trio.sleep(5.5)
 
         assert owner.sender.status(job()) == ("n3", "")
+        assert holder.store.latest(JOB).unprotected_reason == "its only backup was on n3"
+        assert b"secret-command" not in holder.received
 
 
 STOP = StopRequested(
