@@ -326,8 +326,20 @@ class Config(WorkKeys):
         None,
         WATTS,
         "Maximum non-GPU draw (fans, CPUs, memory, drives), as load on the power supplies. "
-        "Default: 200 W plus 300 W per GPU. A higher metered draw raises this value; a lower one "
-        "never reduces it.",
+        "Default: 200 W plus 300 W per GPU, plus 0.8 W for each watt of a GPU's maximum above "
+        "700 W. A higher metered draw raises this value; a lower one never reduces it.",
+    )
+    power_supply_efficiency: float = key(
+        0.92,
+        ("RATIO", values.parse_efficiency),
+        "Lowest efficiency of the power supplies or power shelves under load, from 0.5 to 1. Caps "
+        "and budgets are AC watts and include this loss. A lower value needs a higher floor.",
+    )
+    power_meter_dc: bool = key(
+        False,
+        BOOLEAN,
+        "The node's meter measures DC power behind the conversion, as in a tray on a bus bar. Its "
+        "readings are divided by power_supply_efficiency.",
     )
     power_raise_limits: bool = key(
         False,

@@ -194,6 +194,14 @@ def parse_ratio(value: object) -> float:
     return number
 
 
+def parse_efficiency(value: object) -> float:
+    """Parse the efficiency of a power supply."""
+    number = float(quantities.parse_ratio(value))
+    if not 0.5 <= number <= 1:
+        raise BadValue("must lie between 0.5 and 1 (0.96 is 96 %)")
+    return number
+
+
 def parse_count(value: object) -> int:
     """Parse a non-negative integer."""
     count = quantities.parse_count(value)

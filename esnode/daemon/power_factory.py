@@ -22,6 +22,7 @@ from esnode.power.dependencies import (
 from esnode.power.devices import PowerDevices
 from esnode.power.gate import FOLDER, PowerGate
 from esnode.power.ledger_store import LedgerStore
+from esnode.power.limits.supply import Efficiency
 from esnode.power.mounts import ephemeral_reason
 from esnode.power.setter.remote import Setter
 from esnode.runtime.clock import boottime_seconds, unix_seconds
@@ -86,6 +87,7 @@ def _make_hardware(
     devices = PowerDevices(
         settle_seconds=config.power_settle,
         rest_watts=None if rest is None else int(rest),
+        efficiency=Efficiency(points=((0, config.power_supply_efficiency),)),
         may_exceed_originals=config.power_raise_limits,
     )
 

@@ -24,9 +24,14 @@ from esnode.power.limits.split import (
     maximum_watts,
     split,
 )
-from esnode.power.limits.supply import Efficiency
+from esnode.power.limits.supply import Efficiency, round_up
 from esnode.power.limits.uncapped_load import UncappedLoadEstimator
-from esnode.power.uncapped_load import EFFICIENCY, UncappedLoadBound
+from esnode.power.uncapped_load import (
+    EFFICIENCY,
+    MODULE_CPU_WATTS_PER_GPU,
+    UncappedLoadBound,
+    extra_reserve_watts,
+)
 from esnode.readings.limits import EnforcedLimit, Limit, LimitOutcome, LimitRange, LimitRefused
 
 if TYPE_CHECKING:
@@ -52,7 +57,7 @@ class DeviceView:
     limited_by: str | None = None
     """The source of the claim that determines the limit; None if no claim does."""
     held_by: str | None = None
-    """``budget``, ``bmc``, ``site``, ``vendor`` or a claim's source; None if unknown."""
+    """``budget``, ``bmc``, ``module``, ``site``, ``vendor`` or a claim's source, if known."""
     original_watts: int | None = None
     lowest_draw_watts: int | None = None
     """The draw at which the device counts because it cannot reach its lowest limit."""
@@ -85,6 +90,9 @@ class PowerDevices:
         self.draws = DrawTracker(settle_seconds)
         self._refusals: dict[str, LimitRefused] = {}
         self._raises = RejectedRaises()
+        self._modules: dict[str, tuple[str, int | None]] = {}
+        """Each superchip GPU's module, and the module's limit."""
+        self.slot_floor_watts: int | None = None
         self._gpus: Mapping[str, bool] = {}
         self._lost: Mapping[str, str] = {}
         self.unlisted: tuple[str, ...] = ()
@@ -170,7 +178,44 @@ class PowerDevices:
     @property
     def chassis(self) -> Chassis:
         """Maximum uncapped load and power supply efficiency."""
-        return self._uncapped_load.chassis
+        chassis = self._uncapped_load.chassis
+        if (extra := self._extra_reserve_watts()) and not self.needed_floor_watts:
+            scaled = self._uncapped_load.figure_watts + extra + self.rest.surplus_watts
+            chassis = replace(chassis, rest_watts=max(chassis.rest_watts, scaled))
+        if not (modules := self._module_limits()):
+            return chassis
+        outside = [e.maximum_watts for d, e in self._ranges.items() if d not in self._modules]
+        cpu_watts = 0 if self.is_rest_configured else MODULE_CPU_WATTS_PER_GPU * len(self._modules)
+        load_watts = sum(modules.values()) + sum(outside) + chassis.rest_watts - cpu_watts
+        return replace(chassis, load_watts_max=load_watts)
+
+    def _module_limits(self) -> dict[str, int]:
+        """Return each module's limit; empty if any is unknown."""
+        limits: dict[str, int] = {}
+        for module, watts in self._modules.values():
+            if watts is None:
+                return {}
+            limits[module] = max(watts, limits.get(module, 0))
+        return limits
+
+    def _extra_reserve_watts(self) -> int:
+        """Return what the default reserve adds for GPUs above 700 W. Modules have no big fans."""
+        if self.is_rest_configured:
+            return 0
+        gpus = (e for d, e in self._ranges.items() if e.kind == "gpu" and d not in self._modules)
+        return sum(extra_reserve_watts(entry.maximum_watts) for entry in gpus)
+
+    @property
+    def needed_floor_watts(self) -> int | None:
+        """The floor that the scaled reserve needs, if the slot's is lower; otherwise None.
+
+        Such a slot was sized before the reserve was scaled, so it keeps the unscaled reserve.
+        """
+        if self.slot_floor_watts is None or not (extra := self._extra_reserve_watts()):
+            return None
+        load_watts = sum(entry.minimum_watts for entry in self._ranges.values()) + extra
+        needed = round_up(self.efficiency.wall_watts(load_watts + self._uncapped_load.figure_watts))
+        return needed if needed > self.slot_floor_watts else None
 
     @property
     def lowest_watts(self) -> int:
@@ -242,6 +287,8 @@ class PowerDevices:
             if was_lowered_unconfirmed(self._limits.get(entry.device), entry):
                 self.lowered_seconds = now
             self._limits[entry.device] = entry
+            if module := entry.module or self._modules.get(entry.device, ("",))[0]:
+                self._modules[entry.device] = module, entry.module_watts
             if self.originals and entry.enforced_watts is not None:
                 requested = entry.requested_watts or entry.enforced_watts
                 self.originals.seen(self._ranges[entry.device], requested, now)
@@ -328,7 +375,7 @@ class PowerDevices:
         parts, chassis = tuple(map(self._probed, self.parts())), self.chassis
         settable = [part for part in parts if part.is_settable]
         room = (
-            self.efficiency.load_watts(cap_watts)
+            chassis.allowed_load_watts(cap_watts)
             - chassis.rest_watts
             - sum(part.range.maximum_watts for part in parts if not part.is_settable)
             - sum(self._peak(part.range.device, now) for part in settable)
@@ -498,7 +545,13 @@ class PowerDevices:
         original = self.original_watts(limits.device)
         if original is not None and not (is_free or self._may_exceed_originals):
             claims.append(LimitClaim(source=ClaimSource.OTHER, watts=original))
+        if module_watts := self._module_watts(limits.device):  # a higher limit would be wasted
+            watts = max(module_watts, limits.minimum_watts)
+            claims.append(LimitClaim(source=ClaimSource.OTHER, watts=watts))
         return narrow(limits, arbitrate(claims))
+
+    def _module_watts(self, device: str) -> int | None:
+        return self._modules[device][1] if device in self._modules else None
 
     def _lasting_claims(self, device: str) -> list[LimitClaim]:
         claims = self._claims_on(device, is_capped=False)
@@ -608,6 +661,8 @@ class PowerDevices:
         claim = self.lowest_claim(device)
         if claim and claim.watts <= enforced:
             return claim.source.text
+        if (self._module_watts(device) or enforced + 1) <= enforced:
+            return "module"
         original = self.original_watts(device) or limits.maximum_watts
         if enforced != original and not writers.is_given_up(device):
             return None if self.cap_watts is None else "budget"

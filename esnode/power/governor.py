@@ -81,7 +81,7 @@ class PowerGovernor:
         self._own: NodeId = self.identity.node_id
         devices = hardware.devices
         floor = floor_of(means.rack_state.charters.values(), self._own)
-        self._slot_floor = floor
+        self._slot_floor = devices.slot_floor_watts = floor
         self._removed = means.rack_state.removed
         self.floor_watts = devices.lowest_watts if floor is None else floor
         """AC watts. A node without a slot uses its lowest enforceable cap."""

@@ -103,6 +103,8 @@ class PowerStatus:
     lowest_watts: int | None = None
     """Lowest enforceable cap."""
     highest_watts: int | None = None
+    is_calibrated: bool | None = None
+    needed_floor_watts: int | None = None
     """Maximum draw."""
     settle_seconds: float = 0.0
     """As configured."""
@@ -152,6 +154,8 @@ def describe_cap(known: PowerStatus) -> CapStatus:
         "floor_watts": known.floor_watts,
         "lowest_watts": known.lowest_watts,
         "highest_watts": known.highest_watts,
+        "is_calibrated": known.is_calibrated,
+        "needed_floor_watts": known.needed_floor_watts,
         "wanted_watts": None if actuator is None else known.cap_watts(actuator.wanted_watts),
         "in_force_watts": None if actuator is None else known.cap_watts(actuator.in_force_watts),
         "bound_watts": None if actuator is None else known.cap_watts(actuator.bound_watts),

@@ -18,6 +18,19 @@ REST_PER_GPU_WATTS = 300
 """Default allowance per GPU for fans, CPUs, memory and network. A 10.2 kW system with eight 700 W
 GPUs draws 4.6 kW besides them at full fan speed, and half that when idle.
 """
+MODULE_CPU_WATTS_PER_GPU = 150
+"""The part of that allowance which is assumed to be a CPU inside a superchip's module limit."""
+_SCALED_ABOVE_WATTS = 700
+_REST_PER_GPU_WATT = 0.8
+"""Brings a system with eight 1,000 W GPUs and two 350 W CPUs to its rating of 14.3 kW.
+
+Source: NVIDIA's DGX B200 user guide.
+"""
+
+
+def extra_reserve_watts(gpu_maximum_watts: int) -> int:
+    """Return what a large GPU adds to the default allowance."""
+    return round(_REST_PER_GPU_WATT * max(0, gpu_maximum_watts - _SCALED_ABOVE_WATTS))
 
 
 class UncappedLoadBound:
@@ -32,6 +45,11 @@ class UncappedLoadBound:
         """Whether an operator configured the bound."""
         self.rest = _begin_rest(self._figure_watts)
         """The meter-based estimate, which can also fall."""
+
+    @property
+    def figure_watts(self) -> int:
+        """The configured or default bound, whatever the meter shows."""
+        return self._figure_watts
 
     def count_gpus(self, count: int) -> None:
         """Scale the default bound to the number of GPUs."""

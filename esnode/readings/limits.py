@@ -54,6 +54,10 @@ class EnforcedLimit:
     """Current draw; ``None`` if it requires a full reading."""
     is_held_back: bool | None = None
     """Whether the limit is throttling the device; ``None`` if unknown."""
+    module: str = ""
+    """Identifies the superchip that holds this GPU; empty for other devices."""
+    module_watts: int | None = None
+    """The limit on that superchip's GPUs and CPU together; ``None`` if unknown."""
 
     @property
     def shows_watts(self) -> int | None:

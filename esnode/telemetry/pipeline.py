@@ -31,6 +31,8 @@ class PipelineSettings:
     thresholds: Thresholds = field(default_factory=Thresholds)
     price: EnergyPrice = field(default_factory=EnergyPrice)
     envelope_watts: float | None = None
+    meter_efficiency: float = 1.0
+    """Efficiency of the conversion between the inlet and the node's meter."""
     work_count: int = 20
     """Number of top cgroups and processes to report."""
     tags: tuple[tuple[str, str], ...] = ()
@@ -96,6 +98,7 @@ class TelemetryPipeline:
             price=settings.price,
             envelope_watts=settings.envelope_watts,
             now=now,
+            meter_efficiency=settings.meter_efficiency,
         )
         app = self._app.derive(
             reading,

@@ -344,6 +344,7 @@ def settings_of(config: Config) -> PipelineSettings:
             carbon_grams_per_kilowatt_hour=config.carbon_intensity_grams_per_kilowatt_hour,
         ),
         envelope_watts=config.node_power_envelope_watts,
+        meter_efficiency=config.power_supply_efficiency if config.power_meter_dc else 1.0,
         work_count=config.work_count,
         tags=config.tags,
     )

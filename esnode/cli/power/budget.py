@@ -54,6 +54,12 @@ def budget() -> None:
 @click.option("--phases", type=click.Choice(["1", "3"]), help="With --breaker: number of phases.")
 @click.option("--power-factor", metavar="RATIO", help="With --breaker: 0.5 to 1; 1 by default.")
 @click.option(
+    "--breaker-factor",
+    metavar="RATIO",
+    help="With --breaker: the part of the rating allowed continuously, 0.5 to 1. The default is "
+    "the North American 80%.",
+)
+@click.option(
     "--peak",
     metavar="WATTS",
     help="Let caps total this much, and hold the mean draw of every minute within the budget. "
@@ -94,6 +100,7 @@ def set_(
     phases: str | None = None,
     power_factor: str | None = None,
     keep_cut: bool = False,
+    breaker_factor: str | None = None,
     **keys: str | None,
 ) -> None:
     """Set the power budget of RACK to WATTS, e.g. 52000 or 52kW.
@@ -106,8 +113,8 @@ def set_(
     With --peak, WATTS is a continuous rating, as for a breaker. Nodes with a power meter then do
     more work. Without it, any earlier peak is removed.
 
-    With --breaker, --volts and --phases, the budget is 80% of the breaker's rating. The preview
-    shows the arithmetic.
+    With --breaker, --volts and --phases, the budget is 80% of the breaker's rating, or
+    --breaker-factor of it. The preview shows the arithmetic.
 
     RACK is a rack, or the full name of another power domain, e.g. feed-a:r01.
 
@@ -125,7 +132,7 @@ def set_(
     from esnode.power.admin.inventory import find_domain
     from esnode.power.admin.peaks import check_peak
 
-    circuit = _read_circuit(watts, breaker, volts, phases, power_factor)
+    circuit = _read_circuit(watts, breaker, volts, phases, power_factor, breaker_factor)
     requested_watts = circuit.continuous_watts if circuit else watts_option("WATTS", watts or "")
     if requested_watts == WATTS_MAX:
         fail(f"{WATTS_MAX:,} W means no budget; use `esnode power budget remove`", code=EXIT_USAGE)
@@ -310,11 +317,12 @@ def _read_circuit(
     volts: str | None,
     phases: str | None,
     power_factor: str | None,
+    breaker_factor: str | None,
 ) -> "Breaker | None":
     """Parse the breaker options; None if the budget is given in watts."""
     from esnode.power.admin.breakers import read_breaker
 
-    if watts is not None and (amps, volts, phases, power_factor) == (None,) * 4:
+    if watts is not None and (amps, volts, phases, power_factor, breaker_factor) == (None,) * 5:
         return None
     if watts is not None or amps is None or volts is None or phases is None:
         fail(
@@ -322,7 +330,7 @@ def _read_circuit(
             "`--breaker 60A --volts 208 --phases 3`",
             code=EXIT_USAGE,
         )
-    return read_breaker(amps, volts, int(phases), power_factor)
+    return read_breaker(amps, volts, int(phases), power_factor, breaker_factor)
 
 
 def _read_peak(peak: str | None, circuit: "Breaker | None") -> int | None:
@@ -331,6 +339,8 @@ def _read_peak(peak: str | None, circuit: "Breaker | None") -> int | None:
     if peak.lower() == "breaker":
         if circuit is None:
             fail("--peak breaker needs --breaker; otherwise give watts", code=EXIT_USAGE)
+        if circuit.continuous_watts >= circuit.rating_watts:
+            fail("--breaker-factor leaves no room for a peak; omit --peak", code=EXIT_USAGE)
         return circuit.rating_watts
     watts = watts_option("--peak", peak)
     if circuit and watts > circuit.rating_watts:

@@ -44,10 +44,12 @@ class NodeReading:
     capped_ratio: float | None = None
     """The part of the samples in which demand is estimated, because the draw was capped."""
     period_ms: tuple[int, int] | None = None
+    is_calibrated: bool | None = None
 
 
 @dataclass(slots=True, kw_only=True)
 class _Node:
+    is_calibrated: bool | None = None
     machine: InventoryNode
     get: Callable[..., dict[str, Any]]
     cap: dict[str, Any] = field(default_factory=dict)
@@ -103,6 +105,7 @@ def _read_present(node: _Node) -> None:
         power = node.get("/v1/power", schema="esnode.power/")
         with parsing_response(node.machine.name):
             node.cap = {key: power["cap"][key] for key in ("lowest_watts", "highest_watts")}
+            node.is_calibrated = power["cap"].get("is_calibrated")
             gpus = [device for device in power["devices"] if device["kind"] == "gpu"]
             figures = [*node.cap.values(), *(gpu["draw_watts"] for gpu in gpus)]
             figures += [gpu[f"{key}_watts"] for gpu in gpus for key in ("minimum", "maximum")]
@@ -196,7 +199,7 @@ def _reading(node: _Node, instants: Sequence[int]) -> NodeReading:
     for gpu in node.gpus:
         highest = gpu["maximum_watts"]
         if (limit := gpu.get("limit_watts")) and (original := gpu.get("original_watts")):
-            reachable = limit if gpu["held_by"] == "bmc" else max(limit, original)
+            reachable = limit if gpu["held_by"] in ("bmc", "module") else max(limit, original)
             highest = max(gpu["minimum_watts"], min(highest, reachable))  # under any budget
         present = GpuSample(gpu["draw_watts"], gpu.get("limit_watts") or highest)
         samples = resample(node.recording.get(gpu["device"]) or {0: present}, instants)
@@ -217,6 +220,7 @@ def _reading(node: _Node, instants: Sequence[int]) -> NodeReading:
             meter=_meter_line(node),
             **node.cap,
         ),
+        is_calibrated=node.is_calibrated,
         source="history" if times else "present",
         reason="" if times else node.history_error,
         capped_ratio=capped / (len(instants) * len(gpus)) if gpus else None,

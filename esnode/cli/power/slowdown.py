@@ -130,6 +130,11 @@ def _describe(
         lines.append(
             f"Average demand is assumed for {unread} unreadable of {len(slot_node_ids)} nodes."
         )
+    if names := [one.name for one in readings.values() if one.is_calibrated is False]:
+        lines.append(
+            f"! Not calibrated: {sentence_list(names)}. The reserve for fans and CPUs is a default "
+            "that full load can exceed; run `esnode power calibrate` on each kind of node."
+        )
     return "\n".join(lines)
 
 

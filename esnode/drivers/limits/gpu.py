@@ -4,8 +4,7 @@ The enforced limit counts, not the requested one, and ranges are rounded up to w
 dedicated driver instance, since drivers expect one call per device at a time.
 
 Limits have GPU scope (nvmlDeviceSetPowerManagementLimit). The module limit of a Grace superchip is
-not written, as `GpuDriver` has no call for it, but a lower one shows in the enforced limit. The
-Grace CPU counts as uncapped load.
+read, but not written. The Grace CPU counts as uncapped load.
 """
 
 import math

@@ -20,6 +20,8 @@ _ARCHITECTURE_NAMES = {
 
 MODULE_POWER: FieldId = (185, 1)
 """Combined GPU and CPU draw of a superchip."""
+MODULE_LIMIT: FieldId = (190, 1)
+"""The limit on that draw. A GPU's enforced limit does not show it."""
 
 PRE_AMPERE = frozenset({"kepler", "maxwell", "pascal", "volta", "turing"})
 

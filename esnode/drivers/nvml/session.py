@@ -32,8 +32,8 @@ from esnode.drivers.nvml.faults import (
     explain_unavailable,
     raise_if_gone,
 )
-from esnode.drivers.nvml.fields import NvmlFieldReader, UnsupportedFields
-from esnode.drivers.nvml.identity import read_identity
+from esnode.drivers.nvml.fields import NvmlFieldReader, UnsupportedFields, from_milli
+from esnode.drivers.nvml.identity import MODULE_LIMIT, read_identity
 from esnode.drivers.nvml.library import begin_session, end_session, take_replacement
 from esnode.drivers.nvml.processes import ReadName, read_processes
 from esnode.drivers.nvml.slow_fields import SlowFieldCache
@@ -221,12 +221,18 @@ class Session:
         limits = read_limits_in_force(device.identity, fields)
         draw = read_draw_now(device.identity, fields)
         reasons = draw["throttle_reasons"]
+        module, module_milliwatts = "", None
+        if device.identity.is_superchip:
+            module = device.identity.serial or gpu.uuid  # the GPUs of one GB200 share a serial
+            module_milliwatts = fields.take_field_values({"module": MODULE_LIMIT}).get("module")
         return EnforcedLimit(
             device=gpu.uuid,
             enforced_watts=round_up(limits["power_limit_enforced_watts"]),
             requested_watts=round_up(limits["power_limit_requested_watts"]),
             draw_watts=round_up(draw["power_instant_watts"]),
             is_held_back=None if reasons is None else SW_POWER_CAP in reasons,
+            module=module,
+            module_watts=round_up(from_milli(module_milliwatts)) or None,
         )
 
     def set_power_limit(self, gpu: GpuIdentity, watts: int) -> None:

@@ -11,6 +11,7 @@ from esnode.power.admin.errors import PowerCommandError
 from esnode.power.admin.quantities import watts_text
 
 _CONTINUOUS_RATIO = Decimal("0.8")
+"""North American rule for continuous loads on breakers not listed for 100% (NEC 210.20(A))."""
 _LINE_TO_NEUTRAL_VOLTS_MAX = 350
 """The highest common system is 600 V line to line, which is 347 V line to neutral."""
 _REFERENCE = re.compile(r"(?:L-?([LN])|line[- ]to[- ](line|neutral))\Z", re.IGNORECASE)
@@ -26,6 +27,8 @@ class Breaker:
     is_line_to_neutral: bool
     power_factor: Decimal | None
     """None if not given; 1 is then assumed."""
+    continuous_factor: Decimal | None = None
+    """None if not given; the North American 80% rule then applies."""
 
     @property
     def rating_watts(self) -> int:
@@ -35,7 +38,7 @@ class Breaker:
     @property
     def continuous_watts(self) -> int:
         """The power that the breaker may carry continuously, rounded down."""
-        return int(self.rating_watts * _CONTINUOUS_RATIO)
+        return int(self.rating_watts * (self.continuous_factor or _CONTINUOUS_RATIO))
 
     @property
     def _volt_amps(self) -> Decimal:
@@ -52,20 +55,27 @@ class Breaker:
             )
         factor = self.power_factor or "1 (assumed; see --power-factor)"
         volt_amps, rating = f"{int(self._volt_amps):,} VA", watts_text(self.rating_watts)
+        percent = ((self.continuous_factor or _CONTINUOUS_RATIO) * 100).normalize()
+        rule = "" if self.continuous_factor else " (North American rule; see --breaker-factor)"
         lines = [
             f"BREAKER, {'three-phase' if self.phases == 3 else 'single-phase'}",
             "",
             f"circuit     {product} = {volt_amps}",
             f"rating      {volt_amps} x power factor {factor} = {rating}",
-            f"continuous  {rating} x {_CONTINUOUS_RATIO * 100:.0f} % = "
-            f"{watts_text(self.continuous_watts)}",
+            f"continuous  {rating} x {percent:f} % = {watts_text(self.continuous_watts)}{rule}",
         ]
         if self.phases == 3:
             lines += ["", "This assumes balanced phases: esnode limits the total, not each phase."]
         return "\n".join(lines)
 
 
-def read_breaker(amps: str, volts: str, phases: int, power_factor: str | None = None) -> Breaker:
+def read_breaker(
+    amps: str,
+    volts: str,
+    phases: int,
+    power_factor: str | None = None,
+    breaker_factor: str | None = None,
+) -> Breaker:
     """Parse the options that describe a breaker. `volts` may end in LL or LN.
 
     Raises:
@@ -86,6 +96,9 @@ def read_breaker(amps: str, volts: str, phases: int, power_factor: str | None = 
         power_factor=None
         if power_factor is None
         else _read("--power-factor", power_factor, parse_ratio, "0.5", "1"),
+        continuous_factor=None
+        if breaker_factor is None
+        else _read("--breaker-factor", breaker_factor, parse_ratio, "0.5", "1"),
     )
 
 

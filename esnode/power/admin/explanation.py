@@ -40,6 +40,7 @@ STATE_SENTENCES = {
 }
 _HOLDERS = {
     "bmc": "the BMC or other firmware. A higher budget would not raise the limit",
+    "module": "the limit of its superchip module, which the GPUs share with the CPU",
     "site": "the site: another program, such as nvidia-smi, set the limit. esnode never exceeds "
     "it; use that program to change it",
     "vendor": "the vendor's default. With `power_raise_limits = true`, a budget may exceed it",
@@ -186,6 +187,11 @@ def _explain_hardware(document: Document, name: str) -> list[str]:
     ):
         if watts := integer_of(cap, key):
             sentences.append(f"{watts_text(watts)} {words}.")
+    if needed := integer_of(cap, "needed_floor_watts"):
+        sentences.append(
+            "The reserve for fans and CPUs may be too small for GPUs above 700 W. Run `esnode "
+            f"power calibrate`, or raise the slot's floor to {watts_text(needed)}."
+        )
     lowest = integer_of(cap, "lowest_watts")
     if lowest is not None and target_watts is not None and target_watts < lowest:
         sentences.append(

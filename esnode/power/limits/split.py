@@ -24,6 +24,7 @@ eight limits blocks the driver for 160 ms.
 _LEVELS_PER_WATT = 1000
 """Resolution of the water-level search; the remainder is distributed watt by watt."""
 _VALUE_BISECTIONS = 12
+_UNLIMITED_WATTS = 1 << 24
 _FINE_DEADBAND_RATIO = 0.006
 """Applies once any limit must change, so that the GPUs of one job keep equal limits."""
 
@@ -35,6 +36,19 @@ class Chassis:
     rest_watts: int
     """Maximum uncapped load; see `esnode.power.limits.uncapped_load`."""
     efficiency: Efficiency
+    load_watts_max: int | None = None
+    """A bound on the whole load that holds under any device limits, such as module limits give."""
+
+    def inlet_watts(self, load_watts: int) -> int:
+        """Return the maximum inlet draw of components that are limited to this load."""
+        load_watts = min(load_watts, self.load_watts_max or load_watts)
+        return round_up(self.efficiency.wall_watts(load_watts))
+
+    def allowed_load_watts(self, cap_watts: int) -> int:
+        """Return what the limits and the uncapped load may total under a cap."""
+        load_watts = self.efficiency.load_watts(cap_watts)
+        is_always_met = self.load_watts_max is not None and load_watts >= self.load_watts_max
+        return _UNLIMITED_WATTS if is_always_met else load_watts
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -66,19 +80,19 @@ def bound_watts(parts: Sequence[NodePart], chassis: Chassis) -> int | None:
             return None
         else:
             load += part.enforced_watts
-    return round_up(chassis.efficiency.wall_watts(load))
+    return chassis.inlet_watts(load)
 
 
 def floor_watts(parts: Sequence[NodePart], chassis: Chassis) -> int:
     """Return the lowest enforceable cap, with every settable device at its minimum."""
     load = chassis.rest_watts + sum(_lowest(part) for part in parts)
-    return round_up(chassis.efficiency.wall_watts(load))
+    return chassis.inlet_watts(load)
 
 
 def maximum_watts(parts: Sequence[NodePart], chassis: Chassis) -> int:
     """Return the inlet draw with every device at its maximum."""
     load = chassis.rest_watts + sum(part.range.maximum_watts for part in parts)
-    return round_up(chassis.efficiency.wall_watts(load))
+    return chassis.inlet_watts(load)
 
 
 def split(cap_watts: int, parts: Sequence[NodePart], chassis: Chassis) -> tuple[Limit, ...]:
@@ -88,7 +102,7 @@ def split(cap_watts: int, parts: Sequence[NodePart], chassis: Chassis) -> tuple[
     """
     settable = [part for part in parts if part.is_settable]
     static = sum(part.range.maximum_watts for part in parts if not part.is_settable)
-    load = chassis.efficiency.load_watts(cap_watts)
+    load = chassis.allowed_load_watts(cap_watts)
     available = load - chassis.rest_watts - static
     lowest = [_lowest(part) for part in settable]
     weights = [part.weight for part in settable]

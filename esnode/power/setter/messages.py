@@ -176,6 +176,7 @@ def encode_reply(reply: Reply) -> bytes:
                     limit.requested_watts,
                     limit.draw_watts,
                     limit.is_held_back,
+                    *((_cut(limit.module, NAME_MAX), limit.module_watts) if limit.module else ()),
                 )
                 for limit in reply.limits
             )
@@ -206,6 +207,8 @@ def decode_reply(data: bytes) -> Reply:
                 requested_watts=_optional_watts(item, 2),
                 draw_watts=_optional_watts(item, 3) if len(item) > 3 else None,
                 is_held_back=_optional_truth(item, 4),
+                module=_text(item, 5, NAME_MAX) if len(item) > 6 else "",
+                module_watts=_optional_watts(item, 6) if len(item) > 6 else None,
             )
             for item in _items(fields, 0)
         )

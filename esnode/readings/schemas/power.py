@@ -19,6 +19,10 @@ class CapStatus(TypedDict):
     floor_watts: int | None
     lowest_watts: int | None
     highest_watts: int | None
+    is_calibrated: bool | None
+    """Whether `power_rest_watts` is set."""
+    needed_floor_watts: int | None
+    """Set while the slot's floor is too low for the default reserve of GPUs above 700 W."""
     wanted_watts: int | None
     in_force_watts: int | None
     bound_watts: int | None
@@ -49,7 +53,7 @@ class DeviceStatus(TypedDict):
     set_by: str
     limited_by: str | None
     held_by: str | None
-    """`budget`, `bmc`, `site`, `vendor`, `thermal`, `policy`, `job` or `calibration`."""
+    """`budget`, `bmc`, `module`, `site`, `vendor`, `thermal`, `policy`, `job` or `calibration`."""
     original_watts: int | None
     """The limit that the device would have without esnode."""
     lowest_draw_watts: int | None

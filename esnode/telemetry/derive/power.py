@@ -2,7 +2,7 @@
 
 import re
 
-from cluster.base.structs import dataclass
+from cluster.base.structs import dataclass, replace
 from esnode.readings.power import (
     ACPI_METER_CHIPS,
     PROCESSOR_CHIPS,
@@ -64,10 +64,12 @@ class PowerDeriver:
         price: EnergyPrice,
         envelope_watts: float | None,
         now: float,
+        meter_efficiency: float = 1.0,
     ) -> PowerState:
         """Return the state at `now`. `gpu_watts` is the total GPU draw; ``None`` if unknown."""
         zones = self._derive_zones(reading.power, now=now)
         node, rejected = select_meter(reading, now=now, gpu_watts=gpu_watts)
+        node = _at_inlet(node, meter_efficiency)
         if node is None:
             node = model_node_power(
                 reading,
@@ -125,6 +127,13 @@ class PowerDeriver:
             power_watts=energy.power_watts,
             energy_joules_total=energy.total_joules,
         )
+
+
+def _at_inlet(meter: NodePower | None, efficiency: float) -> NodePower | None:
+    """Add the losses in front of a DC meter. An estimate already includes losses."""
+    if meter is None or meter.is_estimated:
+        return meter
+    return replace(meter, power_watts=meter.power_watts / efficiency)
 
 
 def _gap(reading: Reading) -> float:

@@ -40,6 +40,9 @@ def test_breaker_sets_the_continuous_budget_and_a_peak_only_on_request(rack, opt
         ("10kW --power-factor 0.9", "pass either WATTS"),
         ("--breaker 60A --volts 208", "pass either WATTS"),
         ("--breaker 32A --volts 230 --phases 3", "230LN"),
+        ("10kW --breaker-factor 1", "pass either WATTS"),
+        (f"{BREAKER} --breaker-factor 1.25", "from 0.5 to 1"),
+        (f"{BREAKER} --breaker-factor 1 --peak breaker", "no room for a peak"),
         ("10kW --peak breaker", "needs --breaker"),
         (f"{BREAKER} --peak 22kW", "above the breaker's rating"),
     ],
@@ -51,3 +54,12 @@ def test_incomplete_or_conflicting_options_sign_nothing(rack, line, text):
 
     assert (result.exit_code, charter(agent).budget_watts) == (2, 20_000)
     assert text in result.stderr
+
+
+def test_breaker_factor_replaces_the_80_percent_rule(rack):
+    run, agent = rack
+
+    result = run("--breaker 32A --volts 400 --phases 3 --breaker-factor 100%")
+
+    assert charter(agent).budget_watts == 22_170
+    assert "22,170 W x 100 % = 22,170 W\n" in result.stderr

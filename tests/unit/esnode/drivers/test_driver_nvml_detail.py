@@ -322,3 +322,13 @@ def test_the_sram_threshold_flag_is_unknown_on_an_older_driver(library: StandInN
     assert read(NvmlDriver()).is_sram_threshold_exceeded is True
     library.remove_symbols("nvmlDeviceGetSramEccErrorStatus")
     assert read(NvmlDriver()).is_sram_threshold_exceeded is None
+
+
+def test_superchip_reports_its_module_limit(gpu: StandInGpu) -> None:
+    gpu.link_values |= {(185, 1): 500_000, (190, 1): 660_000}
+    driver = NvmlDriver()
+    identity = driver.discover().gpus[0]
+
+    limit = driver.read_power_limit(identity)
+
+    assert (limit.module, limit.module_watts) == (identity.serial or identity.uuid, 660)

@@ -9,7 +9,7 @@ from esnode.readings.power import IpmiReading, PowerReading
 from esnode.readings.sample import Reading
 from esnode.telemetry.collectors.ipmi import IpmiCollector
 from esnode.telemetry.collectors.power import PowerCollector
-from esnode.telemetry.derive.power import PowerDeriver
+from esnode.telemetry.derive.power import EnergyPrice, PowerDeriver
 from tests.support.builders.host_trees import root_of, write_tree
 from tests.support.builders.samples import bare_gpu, cpu_at, sample, zone
 from tests.unit.esnode.telemetry.test_derive_power import METER, dcmi, fold_once
@@ -238,3 +238,17 @@ def test_impossible_meter_reading_is_ignored_with_a_reason(tmp_path):
     state = derive(power=acpi(tmp_path, ("", 65535)))
     assert state.node.power_watts == derive().node.power_watts
     assert "more than a node can draw" in state.absent[0].reason
+
+
+def test_dc_meter_is_converted_to_inlet_watts():
+    reading = Reading(ipmi=sample(bmc("Pwr Consumption|7.1|4800"), 0))
+    state = PowerDeriver().derive(
+        reading,
+        cpu_utilization_ratio=0,
+        gpu_watts=0,
+        price=EnergyPrice(),
+        envelope_watts=None,
+        now=0,
+        meter_efficiency=0.96,
+    )
+    assert state.node.power_watts == pytest.approx(5000)
