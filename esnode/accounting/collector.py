@@ -1,17 +1,19 @@
 """Collects every node's usage, page by page."""
 
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from functools import partial
 
 import msgspec
 import trio
 
+from cluster.base.ids import NodeId
 from esnode.accounting.report import Report, build_report
-from esnode.accounting.usage import UsagePage, UsageQuery
+from esnode.accounting.usage import HOUR_SECONDS, UsagePage, UsageQuery
 from esnode.federation.cluster_peers import ClusterPeers
 from esnode.federation.fanout import AT_ONCE, ask_all, unique_name
 from esnode.federation.peers import PeerNode
 from esnode.runtime.clock import unix_seconds
+from esnode.runtime.times import utc_text
 
 RPC = "usage/1"
 ROWS_MAX = 200_000
@@ -29,10 +31,20 @@ class _NoAnswer(Exception):
 
 
 async def collect_report(
-    peers: ClusterPeers, local_page: Callable[[UsageQuery], Awaitable[UsagePage]], query: UsageQuery
+    peers: ClusterPeers,
+    local_page: Callable[[UsageQuery], Awaitable[UsagePage]],
+    query: UsageQuery,
+    *,
+    removed: Mapping[NodeId, tuple[str, int]] | None = None,
+    roster: Sequence[PeerNode] = (),
 ) -> Report:
-    """Query all nodes. A node that fails on any page is left out entirely, and named."""
-    members = [peer for peer in peers.members() if not peer.is_replaced]
+    """Query all nodes. A node that fails on any page is left out entirely, and named.
+
+    `removed` has the name and removal time of former members, whose usage left with them. `roster`
+    adds the members that gossip does not know.
+    """
+    removed, known = removed or {}, {peer.node_id: peer for peer in (*roster, *peers.members())}
+    members = [peer for peer in known.values() if not (peer.is_replaced or peer.node_id in removed)]
     own, answers, row_count = peers.own(), [], 0
     unreachable: dict[str, str] = {}
     limiter = trio.CapacityLimiter(AT_ONCE)
@@ -77,6 +89,11 @@ async def collect_report(
             for peer in members:
                 name = unique_name(peers, peer, namesakes[peer.name])
                 nursery.start_soon(read_node, name, peer.rack, partial(read_peer, peer))
+    names = [peers.own_name(), *namesakes, *(name for name, _ in removed.values())]
+    for node_id, (name, unix) in removed.items():
+        if unix > query.hours.start * HOUR_SECONDS:
+            label = f"{name} ({node_id.short})" if names.count(name) > 1 else name
+            unreachable[label] = f"removed from the cluster at {utc_text(unix)}"
     if row_count > ROWS_MAX:
         raise ReportTooLarge(
             f"The report has more than {ROWS_MAX:,} rows. Choose a shorter period, or group by "

@@ -33,6 +33,9 @@ _GAP_HOURS_MAX = 500
 """A longer gap is booked into its last hours, to bound the number of rows."""
 _IDLE_DRAW_RATIO = 1.5
 """A gap in which a now idle GPU drew this much more was not idle."""
+_GAP_DRAW_RATIO_MIN = 0.03
+"""A counter that gained less than this part of the present draw during a gap had stalled."""
+_ALIASES_MAX = 200
 _TEXT_CHARACTERS_MAX = 320
 """Fits ``namespace/pod``."""
 _Shares = dict[Consumer, float]
@@ -65,16 +68,21 @@ class GpuMark(msgspec.Struct):
     joules: float | None
     is_counter: bool
     shares: list[tuple[Consumer, float]]
+    correction_joules: float = 0.0
+    """The part of `joules` that is not in the device's counter."""
 
 
 class UsageMeter:
     """Accumulates usage in `pending`. Persisting it together with `marks` makes restarts exact."""
 
     def __init__(self, marks: Mapping[str, GpuMark] | None = None) -> None:
-        self.marks = dict(marks or {})
+        self.marks = {uuid: _uncorrected(mark) for uuid, mark in (marks or {}).items()}
         self.pending: dict[Bucket, Usage] = {}
         self.speeds: dict[Consumer, Speed] = {}
         """Of the running workloads."""
+        self.renamed: dict[tuple[str, str], Consumer] = {}
+        """By kind and ID: consumers whose stored rows belong to a job that a scheduler lists."""
+        self._aliases: dict[tuple[str, str], Consumer] = {}
         self._held_at: dict[str, float] = {}
         self._draw_ratios: dict[Consumer, float] = {}
         self._optimizer_joules: Mapping[tuple[str, str], float] = {}
@@ -84,7 +92,7 @@ class UsageMeter:
     ) -> None:
         """Account the time since each GPU's previous reading."""
         readings = {gpu.uuid: gpu.reading for gpu in snapshot.gpus if gpu.reading}
-        consumers = [(workload, _consumer(workload)) for workload in workloads]
+        consumers = [(workload, self._identify(workload)) for workload in workloads]
         saved_watts = self._estimate(consumers, readings, context)
         for gpu in snapshot.gpus:
             if gpu.reading is None:
@@ -101,8 +109,29 @@ class UsageMeter:
                 self._account(gpu, mark, now, shares, saved_watts, context)
             is_counter = gpu.energy_source == "counter"
             self.marks[gpu.uuid] = GpuMark(
-                now, gpu.energy_joules_total, is_counter, list(shares.items())
+                now,
+                gpu.energy_joules_total,
+                is_counter,
+                list(shares.items()),
+                gpu.energy_correction_joules,
             )
+
+    def _identify(self, workload: Workload) -> Consumer:
+        """Give a job one name, although its processes can precede or outlast its listing."""
+        consumer = _consumer(workload)
+        if workload.tracked is None:
+            return self._aliases.get(consumer[:2], consumer)
+        keys = {consumer[:2], (consumer.kind, workload.tracked.job.cgroup_id)}
+        if any(self._aliases.get(key) != consumer for key in keys):
+            aliases = dict.fromkeys(keys, consumer)
+            self._aliases = dict(list((self._aliases | aliases).items())[-_ALIASES_MAX:])
+            self.renamed |= aliases
+            for bucket in [one for one in self.pending if one.consumer[:2] in keys]:
+                usage = self.pending.pop(bucket)
+                self.pending.setdefault(bucket._replace(consumer=consumer), Usage()).add(usage)
+            for mark in self.marks.values():
+                mark.shares = [(aliases.get(one[:2], one), share) for one, share in mark.shares]
+        return consumer
 
     def _estimate(
         self,
@@ -180,6 +209,16 @@ class UsageMeter:
         return self.pending.get(bucket) or self.pending.setdefault(bucket, Usage())
 
 
+def _uncorrected(mark: GpuMark) -> GpuMark:
+    """Return a stored mark in terms of the device's counter, from which a new agent starts."""
+    joules = (
+        mark.joules - mark.correction_joules
+        if mark.is_counter and mark.joules is not None
+        else None
+    )
+    return GpuMark(mark.at_seconds, joules, mark.is_counter, mark.shares)
+
+
 def _add_energy(usage: Usage, joules: float, seconds: float, *, is_exact: bool) -> None:
     usage.metered_seconds += seconds
     usage.joules += joules
@@ -207,14 +246,15 @@ def _energy(
     assert gpu.reading is not None
     total, is_counter = gpu.energy_joules_total, gpu.energy_source == "counter"
     most = gpu.reading.plausible_watts_max * (seconds + _STALE_SECONDS)
-    if total is not None and mark.joules is not None and is_counter == mark.is_counter:
-        if 0 <= total - mark.joules <= most and (is_counter or not is_gap):
-            return total - mark.joules, is_counter
-        if is_gap and is_counter and total <= most:  # the counter was reset during the gap
+    draw, is_measured = gpu.reading.power_watts, is_counter and mark.is_counter
+    if total is not None and mark.joules is not None and (is_measured or not is_gap):
+        least = _GAP_DRAW_RATIO_MIN * (draw or 0.0) * seconds if is_gap else 0.0
+        if least <= total - mark.joules <= most:
+            return total - mark.joules, is_measured
+        if is_gap and total < mark.joules and total <= most:  # the counter was reset during the gap
             return total, False
     if gpu.reading.is_secondary_die:
         return 0.0, True
-    draw = gpu.reading.power_watts
     return None if is_gap or draw is None else draw * seconds, False
 
 

@@ -1,5 +1,6 @@
 """Feeds the meter, persists its sums, and answers queries for this node."""
 
+import copy
 from collections.abc import Callable
 from functools import partial
 from typing import TypeVar
@@ -10,10 +11,20 @@ import trio
 
 from esnode.accounting.meter import GpuMark, UsageMeter
 from esnode.accounting.sources import UsageSources
-from esnode.accounting.store import StoreError, UsageStore
-from esnode.accounting.usage import Bucket, Consumer, Usage, UsagePage, UsageQuery, UsageRow
+from esnode.accounting.store import DAMAGED, HOURS_MAX, StoreError, UsageLost, UsageStore
+from esnode.accounting.usage import (
+    HOUR_SECONDS,
+    Bucket,
+    Consumer,
+    NodeEnergy,
+    Usage,
+    UsagePage,
+    UsageQuery,
+    UsageRow,
+)
 from esnode.readings.snapshot import Snapshot
 from esnode.runtime.clock import monotonic_seconds, unix_seconds
+from esnode.runtime.times import utc_text
 from esnode.runtime.user_directory import name_of
 
 log = structlog.get_logger("esnode.accounting")
@@ -33,6 +44,8 @@ class _Position(msgspec.Struct):
     boot_id: str
     unix_seconds: float
     marks: dict[str, GpuMark]
+    losses: dict[str, tuple[float, float]] = {}
+    """By reason: the Unix times between which usage was lost."""
 
 
 class UsageRecorder:
@@ -50,7 +63,11 @@ class UsageRecorder:
         self._thread = trio.CapacityLimiter(1)
         self._is_writing = False
         self._names: dict[str, str] = {}
-        self._write_error = self._loss = self._boot_id = ""
+        self._write_error = self._load_error = self._boot_id = ""
+        self._losses: dict[str, tuple[float, float]] = {}
+        self._node_energy: dict[int, NodeEnergy] = {}
+        """Not written yet, by hour."""
+        self._node_joules: float | None = None
 
     async def run(self) -> None:
         """Restore the position, then persist usage until cancelled."""
@@ -73,6 +90,7 @@ class UsageRecorder:
 
     def observe(self, snapshot: Snapshot) -> None:
         """Account a snapshot if it has a new GPU reading."""
+        self._add_node_energy(snapshot)
         readings: list[object] = [gpu.reading for gpu in snapshot.gpus]
         if self._meter is None or list(map(id, readings)) == list(map(id, self._readings)):
             return
@@ -83,8 +101,33 @@ class UsageRecorder:
             self._workloads = keys
             self._changed.set()
         while len(pending := self._meter.pending) > _PENDING_MAX:
-            del pending[next(iter(pending))]
-            self._loss = "some usage was dropped while the disk failed"
+            oldest = next(iter(pending))
+            del pending[oldest]
+            start = oldest.hour * HOUR_SECONDS
+            self._note_loss("the disk failed for too long", start, start + HOUR_SECONDS)
+
+    def _add_node_energy(self, snapshot: Snapshot) -> None:
+        total, node = snapshot.power.node_energy_joules_total, snapshot.power.node
+        before, self._node_joules = self._node_joules, total
+        if node is not None and total is not None and before is not None and total > before:
+            energy = self._node_energy.setdefault(int(unix_seconds() // HOUR_SECONDS), NodeEnergy())
+            energy.joules += total - before
+            energy.estimated_joules += (total - before) * node.is_estimated
+
+    def _note_loss(self, reason: str, since: float, until: float) -> None:
+        """Remember a loss for as long as the lost usage would have been kept."""
+        if until > unix_seconds() - HOURS_MAX * HOUR_SECONDS:
+            known = self._losses.get(reason, (since, until))
+            self._losses[reason] = min(since, known[0]), max(until, known[1])
+
+    def _errors(self, hours: range) -> str:
+        losses = (
+            f"usage {f'from {utc_text(since)} to' if since else 'before'} {utc_text(until)} "
+            f"is lost: {reason}"
+            for reason, (since, until) in self._losses.items()
+            if since < hours.stop * HOUR_SECONDS and until > hours.start * HOUR_SECONDS
+        )
+        return "; ".join(filter(None, (self._write_error, self._load_error, *losses)))
 
     async def page(self, query: UsageQuery) -> UsagePage:
         """Return a page of this node's usage, including what is not written yet."""
@@ -93,15 +136,22 @@ class UsageRecorder:
         async with self._lock:
             try:
                 page = await self._in_thread(partial(self._store.page, query, rates.currency))
+            except UsageLost:
+                page = UsagePage()
             except StoreError as error:
                 page = UsagePage(error=f"cannot read {error}")
+            for hour, energy in self._node_energy.items():
+                if hour in query.hours:
+                    page.node_energy = page.node_energy or NodeEnergy()
+                    page.node_energy.joules += energy.joules
+                    page.node_energy.estimated_joules += energy.estimated_joules
             hours = [bucket.hour for bucket in meter.pending]
             page.rows += self._pending_rows(meter, query, page.last, rates.currency)
         for row in page.rows:
             rates.apply(row.usage)
         page.currency = rates.currency
         page.first_hour = page.first_hour or min(hours, default=None)
-        page.error = page.error or "; ".join(filter(None, (self._write_error, self._loss)))
+        page.error = page.error or self._errors(query.hours)
         return page
 
     def _pending_rows(
@@ -131,15 +181,21 @@ class UsageRecorder:
         ]
 
     async def _load_marks(self) -> dict[str, GpuMark]:
+        if damaged := await self._in_thread(self._store.damaged_unix_seconds):
+            self._note_loss(DAMAGED, 0.0, damaged)  # the last agent may not have persisted this
         try:
             stored = await self._in_thread(self._store.position)
             if stored is None:
                 return {}
             position = msgspec.json.decode(stored, type=_Position)
+        except UsageLost:
+            return {}
         except (StoreError, msgspec.DecodeError) as error:
             log.warning("usage_not_loaded", detail=str(error))
-            self._loss = f"earlier usage may be missing: {error}"
+            self._load_error = f"earlier usage may be missing: {error}"
             return {}
+        for reason, (since, until) in position.losses.items():
+            self._note_loss(reason, since, until)
         if position.boot_id != self._boot_id:  # counters and the monotonic clock began again
             started = max(0.0, monotonic_seconds() - max(0, unix_seconds() - position.unix_seconds))
             return {uuid: GpuMark(started, 0.0, True, []) for uuid in position.marks}
@@ -148,17 +204,33 @@ class UsageRecorder:
     async def _write(self, meter: UsageMeter) -> None:
         await self._look_up_users(meter)
         async with self._lock:
-            if not meter.pending:
+            if not (meter.pending or self._node_energy):
                 return
-            position = msgspec.json.encode(_Position(self._boot_id, unix_seconds(), meter.marks))
             taken: dict[Bucket, Usage] = {}
             for bucket, usage in meter.pending.items():
                 named = bucket._replace(consumer=self._named(bucket.consumer))
                 taken.setdefault(named, Usage()).add(usage)
+            position = _Position(self._boot_id, unix_seconds(), copy.deepcopy(meter.marks))
+            renamed, node_energy = dict(meter.renamed), copy.deepcopy(self._node_energy)
             meter.pending, self._is_writing = {}, True
+
+            async def add() -> None:
+                position.losses = self._losses
+                encoded = msgspec.json.encode(position)
+                await self._in_thread(
+                    partial(
+                        self._store.add, taken, encoded, renamed=renamed, node_energy=node_energy
+                    )
+                )
+
             try:
-                await self._in_thread(partial(self._store.add, taken, position))
+                try:
+                    await add()
+                except UsageLost:
+                    await add()  # starts a new file, with the loss
                 self._write_error = ""
+                meter.renamed = dict(meter.renamed.items() - renamed.items())
+                self._forget_written(node_energy)
             except StoreError as error:
                 for bucket, usage in meter.pending.items():
                     taken.setdefault(bucket, Usage()).add(usage)
@@ -167,6 +239,14 @@ class UsageRecorder:
                     log.warning("usage_not_persisted", detail=str(error))
                 self._write_error = f"new usage is only in memory: cannot write {error}"
             self._is_writing = False
+
+    def _forget_written(self, written: dict[int, NodeEnergy]) -> None:
+        for hour, energy in written.items():
+            left = self._node_energy[hour]
+            left.joules -= energy.joules
+            left.estimated_joules -= energy.estimated_joules
+            if not left.joules:
+                del self._node_energy[hour]
 
     async def _look_up_users(self, meter: UsageMeter) -> None:
         """Telemetry knows only the UID of a process."""
@@ -180,4 +260,10 @@ class UsageRecorder:
         return consumer._replace(user=self._names.get(consumer.user, consumer.user))
 
     async def _in_thread(self, work: Callable[[], _T]) -> _T:
-        return await trio.to_thread.run_sync(work, abandon_on_cancel=True, limiter=self._thread)
+        try:
+            return await trio.to_thread.run_sync(work, abandon_on_cancel=True, limiter=self._thread)
+        except UsageLost as error:
+            log.warning("usage_lost", detail=str(error))
+            self._note_loss(str(error), 0.0, unix_seconds())
+            self._changed.set()
+            raise

@@ -2,7 +2,7 @@
 
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
-from typing import TypedDict
+from typing import NotRequired, TypedDict
 
 from esnode.accounting.usage import (
     HOUR_SECONDS,
@@ -58,6 +58,8 @@ class ReportNode(TypedDict):
     name: str
     recorded_since: str | None
     error: str | None
+    node_kilowatt_hours: NotRequired[float | None]
+    is_node_estimated: NotRequired[bool]
 
 
 class Report(TypedDict):
@@ -108,12 +110,25 @@ def build_report(
         for row in page.rows:
             group = _group(query.by, row.consumer, node, rack)
             entry = sums.get(group[:2]) or sums.setdefault(group[:2], _Sum(group))
-            if group.user and not entry.consumer.user:
+            is_named = group.name != group.id and entry.consumer.name == entry.consumer.id
+            if is_named or (group.user and not entry.consumer.user):
                 entry.consumer = group
             entry.add(row, node, page.currency)
             total.add(row, node, page.currency)
         first = optional_utc_text(page.first_hour and page.first_hour * HOUR_SECONDS)
-        nodes.append(ReportNode(name=node, recorded_since=first, error=page.error or None))
+        energy = None if query.job else page.node_energy
+        nodes.append(
+            ReportNode(
+                name=node,
+                recorded_since=first,
+                error=page.error or None,
+                node_kilowatt_hours=None
+                if energy is None
+                else round(energy.joules / _JOULES_PER_KILOWATT_HOUR, 7),
+                is_node_estimated=energy is not None
+                and energy.estimated_joules > _ESTIMATED_RATIO * energy.joules,
+            )
+        )
     ordered = sorted(sums.values(), key=lambda entry: (-entry.usage.joules, entry.consumer))
     return {
         "schema": _SCHEMA,

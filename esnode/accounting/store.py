@@ -16,6 +16,7 @@ from esnode.accounting.usage import (
     UNOBSERVED,
     Bucket,
     Consumer,
+    NodeEnergy,
     Usage,
     UsagePage,
     UsageQuery,
@@ -24,6 +25,8 @@ from esnode.accounting.usage import (
 from esnode.history.database import transaction
 
 FILE_NAME = "usage.sqlite3"
+_DAMAGED_NAME = f"{FILE_NAME}.damaged"
+DAMAGED = f"{FILE_NAME} was damaged, and was renamed to .damaged"
 FORMAT_VERSION = 1
 HOURS_MAX = 90 * 24
 """Counts recorded hours, so that a wrong clock deletes nothing."""
@@ -48,6 +51,16 @@ INSERT INTO usage (hour, kind, id, name, user, currency, {", ".join(FIELDS)})
 VALUES ({", ".join("?" * (6 + len(FIELDS)))})
 ON CONFLICT ({_KEY}) DO UPDATE SET {", ".join(f"{n} = {n} + excluded.{n}" for n in FIELDS)}
 """
+_NODE_SCHEMA = """
+CREATE TABLE IF NOT EXISTS node_energy (
+    hour INTEGER PRIMARY KEY, joules REAL, estimated_joules REAL
+)
+"""
+"""Agents of 0.3.0 ignore this table, so the format version is unchanged."""
+_ADD_NODE = """
+INSERT INTO node_energy VALUES (?, ?, ?) ON CONFLICT (hour) DO UPDATE SET
+joules = joules + excluded.joules, estimated_joules = estimated_joules + excluded.estimated_joules
+"""
 _IN_CURRENCY = {  # energy that was priced in another currency counts as not priced
     "cost": "cost * (currency = :currency)",
     "unpriced_joules": "CASE currency WHEN :currency THEN unpriced_joules ELSE joules END",
@@ -62,6 +75,10 @@ class StoreError(Exception):
     """The file cannot be read or written. The message says why."""
 
 
+class UsageLost(StoreError):
+    """The stored usage is gone. The next write starts a new file."""
+
+
 class UsageStore:
     """One node's usage file. One thread at a time may call it."""
 
@@ -69,6 +86,14 @@ class UsageStore:
         self._path = folder.absolute() / FILE_NAME
         self._bytes_max = bytes_max
         self._pruned_hour: int | None = None
+        self._has_tables = False
+
+    def damaged_unix_seconds(self) -> float | None:
+        """Return when the file that was set aside was last written; None if there is none."""
+        try:
+            return self._path.with_name(_DAMAGED_NAME).stat().st_mtime
+        except OSError:
+            return None
 
     def position(self) -> bytes | None:
         """Return the position that the last `add` stored."""
@@ -76,8 +101,18 @@ class UsageStore:
             row = db and db.execute("SELECT data FROM position").fetchone()
             return bytes(row[0]) if row else None
 
-    def add(self, usage: Mapping[Bucket, Usage], position: bytes) -> None:
-        """Add usage and replace the position, both or neither, and delete the oldest hours."""
+    def add(
+        self,
+        usage: Mapping[Bucket, Usage],
+        position: bytes,
+        *,
+        renamed: Mapping[tuple[str, str], Consumer] | None = None,
+        node_energy: Mapping[int, NodeEnergy] | None = None,
+    ) -> None:
+        """Add usage and replace the position, both or neither, and delete the oldest hours.
+
+        `renamed` moves the stored rows of a kind and ID to a consumer. `node_energy` is by hour.
+        """
         rows = (
             (bucket.hour, *bucket.consumer, bucket.currency, *msgspec.structs.astuple(amounts))
             for bucket, amounts in usage.items()
@@ -85,7 +120,12 @@ class UsageStore:
         with self._open(create=True) as db:
             assert db is not None
             with transaction(db):
+                for key, consumer in (renamed or {}).items():
+                    _rename(db, key, consumer)
                 db.executemany(_ADD, rows)
+                db.execute(_NODE_SCHEMA)
+                for hour, energy in (node_energy or {}).items():
+                    db.execute(_ADD_NODE, (hour, energy.joules, energy.estimated_joules))
                 db.execute("REPLACE INTO position VALUES (0, ?)", (position,))
                 self._prune(db)
 
@@ -95,7 +135,7 @@ class UsageStore:
         # The plus keeps a page of jobs on the primary key, which is in page order.
         hour = "+hour" if query.by == "job" else "hour"
         sql = f"""
-            SELECT {group}, MAX(name), MAX(user), {_SUMS} FROM usage
+            SELECT {group}, IFNULL(MAX(NULLIF(name, id)), MAX(name)), MAX(user), {_SUMS} FROM usage
             WHERE {hour} >= :start AND {hour} < :stop AND :job IN ('', id, name)
                 {f"AND ({group}) > (:kind, :key)" if query.after else ""}
             GROUP BY 1, 2 ORDER BY 1, 2 LIMIT {PAGE_ROWS}
@@ -111,6 +151,7 @@ class UsageStore:
                 rows=[UsageRow(Consumer(*row[:4]), Usage(*row[4:])) for row in found],
                 last=found[-1][:2] if len(found) == PAGE_ROWS else None,
                 first_hour=db.execute("SELECT MIN(hour) FROM usage").fetchone()[0],
+                node_energy=_node_energy(db, query.hours),
             )
 
     def _prune(self, db: sqlite3.Connection) -> None:
@@ -121,6 +162,10 @@ class UsageStore:
             if expired := db.execute(hours, (HOURS_MAX,)).fetchone():
                 db.execute("DELETE FROM usage WHERE hour <= ?", expired)
             self._pruned_hour = newest
+        db.execute(
+            "DELETE FROM node_energy WHERE hour NOT IN "
+            f"(SELECT hour FROM node_energy ORDER BY hour DESC LIMIT {HOURS_MAX})"
+        )
         while _used_bytes(db) > self._bytes_max:
             if not db.execute(
                 "DELETE FROM usage WHERE hour = (SELECT MIN(hour) FROM usage)"
@@ -131,6 +176,10 @@ class UsageStore:
     def _open(self, *, create: bool = False) -> Iterator[sqlite3.Connection | None]:
         """Yield None if nothing is stored yet. A damaged file is set aside."""
         try:
+            is_empty = not (self._path.exists() and self._path.stat().st_size)
+            if self._has_tables and is_empty and self._path.parent.exists():
+                self._has_tables = False
+                raise UsageLost(f"{FILE_NAME} was deleted or emptied")
             if create and not self._path.exists():
                 self._path.touch(mode=0o600)
             if not self._path.exists():
@@ -144,21 +193,40 @@ class UsageStore:
                 if create and not version:
                     db.executescript(_SCHEMA)
                 db.executescript("PRAGMA temp_store = MEMORY; PRAGMA synchronous = NORMAL")
-                yield db if create or version else None
+                self._has_tables = bool(create or version)
+                yield db if self._has_tables else None
         except OSError as error:
             raise StoreError(f"{FILE_NAME}: {error.strerror}") from None
         except sqlite3.Error as error:
             code = getattr(error, "sqlite_errorcode", 0) & 0xFF
             if code in (sqlite3.SQLITE_CORRUPT, sqlite3.SQLITE_NOTADB) and self._set_aside():
-                raise StoreError(f"{FILE_NAME} was damaged, and was renamed to .damaged") from None
+                self._has_tables = False
+                raise UsageLost(DAMAGED) from None
             raise StoreError(f"{FILE_NAME}: {error}") from None
 
     def _set_aside(self) -> bool:
         try:
-            self._path.replace(self._path.with_name(f"{FILE_NAME}.damaged"))
+            self._path.replace(self._path.with_name(_DAMAGED_NAME))
         except OSError:
             return False
         return True
+
+
+def _rename(db: sqlite3.Connection, key: tuple[str, str], consumer: Consumer) -> None:
+    """Move the rows that were stored before the job's name was known."""
+    where = "FROM usage WHERE kind = ? AND id = ? AND (id != ? OR name = id)"
+    values = (*key, consumer.id)
+    rows = db.execute(f"SELECT hour, currency, {', '.join(FIELDS)} {where}", values).fetchall()
+    db.execute(f"DELETE {where}", values)
+    db.executemany(_ADD, ((hour, *consumer, *rest) for hour, *rest in rows))
+
+
+def _node_energy(db: sqlite3.Connection, hours: range) -> NodeEnergy | None:
+    if not db.execute("SELECT 1 FROM sqlite_master WHERE name = 'node_energy'").fetchone():
+        return None
+    sql = "SELECT SUM(joules), SUM(estimated_joules) FROM node_energy WHERE hour >= ? AND hour < ?"
+    joules, estimated_joules = db.execute(sql, (hours.start, hours.stop)).fetchone()
+    return None if joules is None else NodeEnergy(joules, estimated_joules)
 
 
 def _used_bytes(db: sqlite3.Connection) -> int:

@@ -114,6 +114,14 @@ class UsageRow(msgspec.Struct):
     """The present speed of a running job."""
 
 
+class NodeEnergy(msgspec.Struct):
+    """The energy of a whole node, including its GPUs."""
+
+    joules: float = 0.0
+    estimated_joules: float = 0.0
+    """The part of `joules` that no meter measured."""
+
+
 class UsagePage(msgspec.Struct, kw_only=True):
     """A part of one node's answer. Several rows may belong to one group."""
 
@@ -125,3 +133,5 @@ class UsagePage(msgspec.Struct, kw_only=True):
     """The node's oldest record."""
     error: str = ""
     """Why usage is missing or not persisted."""
+    node_energy: NodeEnergy | None = None
+    """For the whole period, on every page."""

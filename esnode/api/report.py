@@ -36,7 +36,13 @@ class ReportApi:
             raise BadQuery("The start of the period is not before its end.")
         async with self._querying:
             try:
-                report = await collect_report(self._peers, self._page, query)
+                report = await collect_report(
+                    self._peers,
+                    self._page,
+                    query,
+                    removed=self._peers.removed(),
+                    roster=self._peers.roster(),
+                )
             except ReportTooLarge as error:
                 raise BadQuery(str(error)) from None
             body = await trio.to_thread.run_sync(_encode, report, abandon_on_cancel=True)

@@ -74,8 +74,8 @@ def report(
       esnode report --since 7d
       esnode report --by user --since 2026-11-01 --until 2026-12-01 --csv
 
-    Exit codes: 0 complete, 1 a node did not answer or cannot record, 2 usage error, 3 agent
-    unreachable.
+    Exit codes: 0 complete, 1 a node's usage is missing or cannot be recorded, 2 usage error,
+    3 agent unreachable.
     """
     from esnode.client import AgentRefused
 
@@ -175,6 +175,13 @@ def _notes(document: _Row) -> Iterator[str]:
     if total["idle_kilowatt_hours"] and document["by"] in ("node", "rack"):
         idle = _amount(total["idle_gpu_hours"]), _amount(total["idle_kilowatt_hours"])
         yield f"Idle GPUs account for {idle[0]} GPU-hours and {idle[1]} kWh of the total."
+    if energies := [node for node in nodes if node.get("node_kilowatt_hours") is not None]:
+        mark = "~" * any(node["is_node_estimated"] for node in energies)
+        amount = _amount(sum(node["node_kilowatt_hours"] for node in energies))
+        who = "the node" if count == "1/1" else f"{len(energies)}/{count.partition('/')[2]} nodes"
+        yield f"The table covers only GPUs. With CPUs and the rest, {who} drew {mark}{amount} kWh."
+    else:
+        yield "The table covers only GPUs, without CPUs and the rest of each node."
     if (gained := total["gained_ratio"]) is not None:
         yield (
             f"Estimated work under rack budgets: {gained:+.1%} against an equal static cap for "
@@ -202,8 +209,11 @@ def _warnings(document: _Row) -> Iterator[str]:
 def _csv(document: _Row) -> str:
     text = io.StringIO()
     writer = csv.writer(text, lineterminator="\n")
-    writer.writerow(_CSV_COLUMNS)
-    writer.writerows([_cell(row[key]) for key in _CSV_COLUMNS] for row in document["rows"])
+    writer.writerow((*_CSV_COLUMNS, "since", "until"))
+    for row in document["rows"]:
+        named = {**row, "name": row["name"] or _labels(row)[0]}
+        cells = [_cell(named[key]) for key in _CSV_COLUMNS]
+        writer.writerow((*cells, document["since"], document["until"]))
     return text.getvalue()
 
 

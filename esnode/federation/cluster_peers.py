@@ -14,6 +14,7 @@ from cluster.gossip.effects import MemberStatus
 from cluster.gossip.view import MemberView
 from cluster.identity.chains import NodeIdentity
 from cluster.identity.keyring import Ed25519Verifier
+from cluster.identity.operator_records import NameForgotten, NodeRemoved, NodeRevoked
 from cluster.node.host import ClusterHost
 from cluster.node.lifecycle import has_left, is_node
 from cluster.node.member_state import state_of
@@ -102,6 +103,27 @@ class ClusterPeers:
             for node_id, identity in sorted(host.peer.roster.identities().items())
             if node_id != host.keys.identity.node_id
         )
+
+    def removed(self) -> dict[NodeId, tuple[str, int]]:
+        """Return the name and the Unix time of removal of each node that an operator removed."""
+        host = self._host()
+        if host is None:
+            return {}
+        current = {peer.node_id for peer in self.roster() if not peer.is_replaced}
+        current.add(host.keys.identity.node_id)
+        names = {peer.node_id: peer.name for peer in self.members()}
+        names |= {node_id: name for name, node_id in host.peer.roster.log.forgotten}
+        return {
+            command.node_id: (
+                names.get(command.node_id) or self.name_of(command.node_id),
+                signed.record.written_unix_seconds,
+            )
+            for signed in host.peer.roster.log.records
+            if isinstance(
+                command := signed.record.statement, NodeRemoved | NodeRevoked | NameForgotten
+            )
+            and command.node_id not in current
+        }
 
     def has_others(self) -> bool:
         """Return whether the cluster has other members, up or down; True if unknown."""

@@ -144,7 +144,7 @@ GPU = (
         ("gpu_power_limit_default_watts", "gauge", "Power limit after a reset.", gpu(lambda r: r.power_limit_default_watts)),
         ("gpu_power_limit_min_watts", "gauge", "Minimum supported power limit.", gpu(lambda r: r.power_limit_min_watts)),
         ("gpu_power_limit_max_watts", "gauge", "Maximum supported power limit.", gpu(lambda r: r.power_limit_max_watts)),
-        ("gpu_energy_joules_total", "counter", "GPU energy consumption: the device's counter if available, otherwise power integrated since the agent started.", gpu_state(lambda g: g.energy_joules_total)),
+        ("gpu_energy_joules_total", "counter", "GPU energy consumption: the device's counter, corrected by the draw where it is wrong; without a counter, power integrated since the agent started.", gpu_state(lambda g: g.energy_joules_total)),
         ("gpu_pstate", "gauge", "Performance state; 0 is the fastest.", gpu(lambda r: r.performance_state)),
         ("gpu_ecc_enabled", "gauge", "1 when error correction is on.", gpu(lambda r: r.is_ecc_enabled)),
         ("gpu_row_remap_pending", "gauge", "1 when a row remapping waits for a reset.", gpu(lambda r: r.is_remap_pending)),
@@ -159,7 +159,7 @@ GPU = (
         ("gpu_mig_enabled", "gauge", "1 if MIG mode is enabled.", gpu(lambda r: r.is_mig_enabled)),
         ("gpu_processes", "gauge", "Processes with a context on the GPU.", gpu(lambda r: r.process_count)),
     ),
-    *_family(("uuid", "source"), ("gpu_energy_source_info", "info", "Source of the GPU energy metric: counter or integrated.", _energy_source)),
+    *_family(("uuid", "source"), ("gpu_energy_source_info", "info", "Source of the GPU energy metric: counter, or integrated if the counter is missing or wrong.", _energy_source)),
     *_family(("uuid", "scope"), ("gpu_scope_energy_joules_total", "counter", "Hardware energy counter by scope; module covers a superchip's GPU and CPU.", gpu_each(_scope_energy))),
     *_family(
         ("uuid", "clock"),

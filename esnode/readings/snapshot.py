@@ -132,13 +132,21 @@ class GpuState:
     """(reason, seconds active) since the agent started."""
     energy_joules_total: float | None = None
     energy_source: str = ""
-    """``counter`` (the device's own) or ``integrated`` (power over time)."""
+    """``counter`` (the device's own) or ``integrated`` (power over time, also while the device's
+    counter is wrong)."""
     has_new_ecc_errors: bool = False
     detail: GpuDetail | None = None
     """Slowly polled; may be older than `reading`."""
     pcie_transmit_bytes_total: float | None = None
     """Since the agent started, integrated from rates."""
     pcie_receive_bytes_total: float | None = None
+
+    @property
+    def energy_correction_joules(self) -> float:
+        """What the agent has added to the device's counter. A restart discards it."""
+        counter = None if self.reading is None else self.reading.energy_joules_total
+        total = self.energy_joules_total
+        return 0.0 if counter is None or total is None else total - counter
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

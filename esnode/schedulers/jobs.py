@@ -7,6 +7,7 @@ from msgspec import Struct, field
 
 from esnode.readings.gpu import SW_POWER_CAP
 from esnode.readings.snapshot import GpuState, Snapshot
+from esnode.schedulers.gpu_numbering import numberings
 from esnode.schedulers.model import SchedulerJob
 
 ENDED_MAX = 50
@@ -30,6 +31,8 @@ class JobTable(Struct):
 
     running: dict[str, TrackedJob] = field(default_factory=dict)
     ended: list[TrackedJob] = field(default_factory=list)
+    numbering: str = "driver"
+    """The order of the scheduler's GPU numbers that best fitted the jobs' processes."""
 
     def update(self, jobs: Iterable[SchedulerJob], now: float) -> None:
         """Replace the running jobs."""
@@ -43,13 +46,30 @@ class JobTable(Struct):
         self.ended = [*self.ended, *before.values()][-ENDED_MAX:]
 
     def locate(self, snapshot: Snapshot) -> None:
-        """Find each job's GPUs. Telemetry overrides the scheduler, whose numbering may differ."""
-        observed = gpus_by_job(snapshot)
+        """Find the GPUs that each job holds: those that it uses, and the rest of its allocation."""
+        if not self.running:
+            return
+        by_name, orders = gpus_by_job(snapshot), numberings(snapshot.gpus)
+        jobs = [entry.job for entry in self.running.values()]
+        used = {job.id: by_name.get(job.cgroup_id) or by_name.get(job.id, set()) for job in jobs}
+
+        def allocated(job: SchedulerJob, order: str) -> set[str]:
+            return {orders[order][index] for index in job.gpu_indices if index in orders[order]}
+
+        def misfits(order: str) -> int:
+            return sum(len(used[job.id] - allocated(job, order)) for job in jobs)
+
+        best = min(orders, key=lambda order: (misfits(order), order != self.numbering))
+        if self.numbering in orders:
+            self.numbering = best
         for entry in self.running.values():
-            job = entry.job
-            allocated = [gpu.uuid for gpu in snapshot.gpus if gpu.index in job.gpu_indices]
-            found = observed.get(job.cgroup_id) or observed.get(job.id) or allocated
-            entry.gpus = tuple(sorted(found)) or entry.gpus
+            job, own = entry.job, allocated(entry.job, best)
+            # Another job's process on a GPU that it was not given shows that the number is wrong.
+            taken = {gpu for other in jobs for gpu in used[other.id] - allocated(other, best)}
+            unused = sorted(own - used[job.id] - taken)[: max(0, len(own) - len(used[job.id]))]
+            entry.gpus = tuple(sorted((*used[job.id], *unused))) or tuple(
+                gpu for gpu in entry.gpus if gpu not in taken
+            )
 
     def meter(
         self,

@@ -38,6 +38,8 @@ class UsageAccumulator:
 
     gpu_joules: dict[str, float] = field(default_factory=dict)
     """Last counter of each GPU."""
+    device_joules: dict[str, float] = field(default_factory=dict)
+    """Last uncorrected counter of each GPU whose counter works; valid after a restart."""
     joules: float | None = None
     token_counts: dict[str, float] = field(default_factory=dict)
     tokens: float | None = None
@@ -51,6 +53,9 @@ class UsageAccumulator:
             return
         before = self.gpu_joules.get(gpu.uuid)
         self.gpu_joules[gpu.uuid] = joules
+        self.device_joules[gpu.uuid] = joules - gpu.energy_correction_joules
+        if gpu.energy_source == "integrated":
+            del self.device_joules[gpu.uuid]
         if before is not None and joules >= before:
             self.joules = (self.joules or 0.0) + joules - before
 
@@ -90,7 +95,7 @@ class JobMeter:
         return {
             "epoch": job.epoch,
             "attempt": job.attempt,
-            "gpu_joules": dict(run.gpu_joules),  # copied because another thread writes it out
+            "gpu_joules": dict(run.device_joules),  # copied because another thread writes it out
             "joules": run.joules,
             "token_counts": dict(run.token_counts),
             "tokens": run.tokens,
@@ -147,8 +152,10 @@ def _run_of(job: Job, stored: Mapping[str, Any]) -> UsageAccumulator:
     try:
         if (stored["epoch"], stored["attempt"]) != (job.epoch, job.attempt):
             return UsageAccumulator()
+        counters = {str(uuid): float(value) for uuid, value in stored["gpu_joules"].items()}
         return UsageAccumulator(
-            gpu_joules={str(uuid): float(value) for uuid, value in stored["gpu_joules"].items()},
+            gpu_joules=counters,
+            device_joules=dict(counters),
             joules=None if stored["joules"] is None else float(stored["joules"]),
             token_counts={str(key): float(value) for key, value in stored["token_counts"].items()},
             tokens=None if stored["tokens"] is None else float(stored["tokens"]),

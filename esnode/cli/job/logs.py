@@ -41,6 +41,12 @@ def _line_count(ctx: click.Context, option: click.Parameter, text: str | None) -
 )
 @click.option(
     "-n",
+    "count",
+    metavar="N",
+    help="Print the last N lines, like --tail. With a unit, such as 4KiB: like --bytes.",
+)
+@click.option(
+    "-c",
     "--bytes",
     "tail_bytes",
     type=SIZE,
@@ -60,6 +66,7 @@ def logs(
     *,
     is_following: bool,
     tail_lines: int | None = None,
+    count: str | None = None,
 ) -> None:
     """Print the stdout and stderr of JOB, from all attempts on all nodes.
 
@@ -69,6 +76,12 @@ def logs(
 
     Each node keeps `logs.files` files of `logs.size`; older output is deleted.
     """
+    if count is not None and tail_lines is None:
+        option = next(one for one in ctx.command.params if one.name == "count")
+        if count.isdecimal() or count.lower() == "all":
+            tail_lines = _line_count(ctx, option, count)
+        else:
+            tail_bytes = click.types.convert_type(SIZE).convert(count, option, ctx)
     groups = locate_job(ctx, socket_path, job, with_history=True)
     reader = _Reader(groups.id)
     with until_interrupted():

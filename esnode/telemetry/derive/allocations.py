@@ -7,6 +7,7 @@ workloads that share a GPU are listed.
 import re
 from collections.abc import Iterable, Iterator, Mapping
 
+from cluster.base.structs import replace
 from esnode.readings.gpu import GpuIdentity
 from esnode.readings.sample import Reading, Sample
 from esnode.readings.snapshot import GpuJob, GpuJobs, GpuState
@@ -21,6 +22,8 @@ _BY_ADDRESS = re.compile(r"([0-9a-f]{4})[:-]([0-9a-f]{2})[:-]([0-9a-f]{2})[.-]([
 """`0000:c1:00.0` (AMD's device plugin), `0000-3a-00-0-0x0bd5` (Intel DRA)."""
 _BY_INDEX = re.compile(r"(\d{1,4})(?:\.\d{1,3})?")
 """A GPU, or one of its MIG instances, by DCGM's numbers."""
+_INSTANCE = re.compile(r"\d+\.(\d+)|nvidia\d+/gi(\d+)|MIG-GPU-[0-9a-f-]+/(\d+)/(\d+)")
+"""Names with the ID of a MIG GPU instance; the last also has that of a compute instance."""
 _OLD_MIG = re.compile(r"MIG-(GPU-[0-9a-f-]+)/\d+/\d+")
 
 
@@ -66,6 +69,20 @@ def _parents(gpus: tuple[GpuState, ...]) -> dict[str, str]:
     }
 
 
+def _compute_instances(device: str, gpu: GpuState | None) -> list[str]:
+    """Return the UUIDs of the MIG instances that a device name gives by their IDs."""
+    match = _INSTANCE.fullmatch(device.partition("::")[0])
+    if match is None or gpu is None or gpu.detail is None:
+        return []
+    return [
+        compute.uuid
+        for instance in gpu.detail.instances or ()
+        for compute in instance.compute_instances
+        if instance.gpu_instance == int(match[1] or match[2] or match[3])
+        and (match[4] is None or compute.compute_instance == int(match[4]))
+    ]
+
+
 def derive_gpu_jobs(reading: Reading, gpus: tuple[GpuState, ...], *, now: float) -> GpuJobs:
     """Return the workloads on each GPU, ordered by GPU UUID."""
     known = reading.gpu.value.gpus if reading.gpu else ()
@@ -73,14 +90,18 @@ def derive_gpu_jobs(reading: Reading, gpus: tuple[GpuState, ...], *, now: float)
     given: dict[GpuJob, None] = {}
     unplaced: dict[str, None] = {}
     for sample in (reading.kubelet, reading.job_files):
-        for job in _allocated(sample, known, parents, unplaced, now=now):
+        for job in _allocated(sample, known, gpus, parents, unplaced, now=now):
             given[job] = None
     ran = reading.work.value.pods if reading.work else ()
     pods = {uid: (namespace, name) for uid, namespace, name in ran}
     seen = list(_jobs_from_processes(gpus, pods))
     jobs = [job for job in given if not _duplicates_process_job(job, seen)]
     has_pods = {job.uuid for job in jobs if job.kind == "kubernetes"}
-    jobs += [job for job in seen if not (job.kind == "kubernetes" and job.uuid in has_pods)]
+    for job in seen:
+        if not (job.kind == "kubernetes" and job.uuid in has_pods):
+            mapped = (one.mig_uuid for one in given if _duplicates_process_job(one, [job]))
+            instances = dict.fromkeys(filter(None, mapped))
+            jobs += [replace(job, mig_uuid=instance) for instance in instances] or [job]
     return GpuJobs(
         jobs=tuple(sorted(jobs, key=lambda job: (job.uuid, job.kind, job.job_id, job.pod))),
         unplaced=tuple(unplaced),
@@ -90,6 +111,7 @@ def derive_gpu_jobs(reading: Reading, gpus: tuple[GpuState, ...], *, now: float)
 def _allocated(
     sample: Sample[AllocationReading] | None,
     gpus: Iterable[GpuIdentity],
+    states: Iterable[GpuState],
     parents: Mapping[str, str],
     unplaced: dict[str, None],
     *,
@@ -102,7 +124,7 @@ def _allocated(
         if uuid is None:
             unplaced[allocation.device] = None
             continue
-        yield GpuJob(
+        job = GpuJob(
             uuid=uuid,
             kind=allocation.kind,
             job_id=allocation.job,
@@ -114,6 +136,9 @@ def _allocated(
             is_time_sliced="::" in allocation.device or "/vgpu" in allocation.device,
             age_seconds=now - sample.taken_at_seconds,
         )
+        state = next((state for state in states if state.uuid == uuid), None)
+        for instance in _compute_instances(allocation.device, state) or [mig_uuid]:
+            yield replace(job, mig_uuid=instance)
 
 
 def _jobs_from_processes(

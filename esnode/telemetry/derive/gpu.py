@@ -9,6 +9,7 @@ from esnode.readings.sample import Reading, Sample, SourceStatus
 from esnode.readings.snapshot import GpuState
 from esnode.telemetry.derive.counters import Integral
 from esnode.telemetry.derive.gpu_detail import GpuDetailDeriver
+from esnode.telemetry.derive.gpu_energy import CheckedEnergy
 
 ECC_MEMORY_SECONDS = 600.0
 """How long new uncorrected errors keep a GPU flagged: long enough to be seen by an alert rule."""
@@ -24,6 +25,7 @@ class _Device:
     energy: Integral = field(default_factory=Integral)
     energy_source: str = ""
     """Fixed by the first usable reading; switching would make the total jump."""
+    counter: CheckedEnergy | None = None
     last_uncorrected: int | None = None
     uncorrected_at: float | None = None
     detail: GpuDetailDeriver = field(default_factory=GpuDetailDeriver)
@@ -75,7 +77,10 @@ class GpuDeriver:
                 index=None if identity is None else identity.index,
                 last_identity=identity,
             )
-        is_counted = device.energy_source == "counter"
+        joules, source = device.energy.total, device.energy_source
+        if source == "counter" and (counter := device.counter):
+            joules = counter.total_joules if counter.is_known else None
+            source = "counter" if counter.is_trusted else "integrated"
         return GpuState(
             uuid=uuid,
             is_up=True,
@@ -84,8 +89,8 @@ class GpuDeriver:
             detail=detail,
             age_seconds=now - sample.taken_at_seconds,
             throttle_seconds_total=tuple(sorted(device.throttle_seconds.items())),
-            energy_joules_total=value.energy_joules_total if is_counted else device.energy.total,
-            energy_source=device.energy_source,
+            energy_joules_total=joules,
+            energy_source=source,
             pcie_transmit_bytes_total=device.detail.transmit.total,
             pcie_receive_bytes_total=device.detail.receive.total,
             has_new_ecc_errors=(
@@ -118,9 +123,20 @@ def _accumulate(device: _Device, sample: Sample[GpuReading]) -> None:
     )
     if reading.identity.is_superchip and device.energy_source == "counter":
         device.energy_source = ""  # the first query did not detect the superchip
+    if device.counter is not None:
+        device.counter.add(
+            reading.energy_joules_total,
+            reading.power_watts,
+            sample.taken_at_seconds,
+            gap_seconds=sample.stale_after_seconds,
+            highest_watts=reading.plausible_watts_max / 2,
+        )
     if not device.energy_source:
         if reading.energy_joules_total is not None and not reading.identity.is_superchip:
             device.energy_source = "counter"
+            device.counter = CheckedEnergy(
+                reading.energy_joules_total, reading.power_watts, sample.taken_at_seconds
+            )
         elif device.energy.total is not None:
             device.energy_source = "integrated"
     errors = uncorrected_errors(reading)

@@ -135,6 +135,8 @@ def test_job_whose_backup_died_too_is_reported_as_missing(rack):
 
     assert f"jobs of {THREE}: 1 of 1 MISSING" in output
     assert f"jobs of {holder}" not in output
+    report = rack.run("report", on=survivor, code=1, is_told=True)
+    assert f"{THREE} did not answer (removed from the cluster at " in report
 
 
 @pytest.mark.slow

@@ -73,6 +73,17 @@ async def test_node_that_fails_between_pages_is_left_out_and_named(tmp_path):
     assert (report["unreachable"], len(report["rows"])) == ({"n1": "connection refused"}, 1)
 
 
+@pytest.mark.parametrize(("since", "is_named"), [(START, True), (START + 3600, False)])
+async def test_removed_node_is_named_for_periods_before_its_removal(tmp_path, since, is_named):
+    peers, own = UsagePeers({"n1": None}), stored_node(tmp_path / "n0", 1)
+    removed = {peers.members()[0].node_id: ("n1", int(START + 60))}
+    report = await collect_report(
+        peers, own.recorder.page, UsageQuery(since=since), removed=removed
+    )
+    named = {"n1": "removed from the cluster at 2027-01-15T08:01:00Z"}
+    assert report["unreachable"] == (named if is_named else {})
+
+
 async def test_too_many_rows_are_refused(tmp_path, monkeypatch):
     monkeypatch.setattr(collector, "ROWS_MAX", 10)
     with pytest.raises(ReportTooLarge, match="shorter period"):
@@ -115,6 +126,13 @@ def test_csv_has_no_formulas_and_keeps_negative_numbers(served, name):
     (row,) = csv.DictReader(io.StringIO(run("--csv").stdout))
     assert (row["gained_ratio"], row["cost"]) == ("-0.5", "")
     assert {part[0] for key in ("name", "user") for part in row[key].split(";")} <= set("'?a")
+
+
+def test_csv_has_the_period_and_names_the_idle_row(served):
+    report, run = served
+    report["rows"][0] |= {"name": "", "kind": "idle"}
+    (row,) = csv.DictReader(io.StringIO(run("--csv").stdout))
+    assert (row["name"], row["since"], row["until"]) == ("(idle)", report["since"], report["until"])
 
 
 @pytest.mark.parametrize(

@@ -2,14 +2,20 @@
 
 import sqlite3
 from contextlib import closing
+from dataclasses import replace
 
 import pytest
 import trio
 
 from esnode.accounting import recorder, store
+from esnode.accounting.meter import UsageMeter
 from esnode.accounting.store import FILE_NAME, HOURS_MAX, UsageStore
 from esnode.accounting.usage import Bucket, Consumer, Rates, Usage, UsageQuery
-from tests.support.harness.usage import HOUR, START, UsageNode, slurm, stored_node
+from esnode.policy.workloads import Workload
+from esnode.readings.snapshot import NodePower, PowerState
+from esnode.schedulers.jobs import TrackedJob
+from esnode.schedulers.model import SchedulerJob
+from tests.support.harness.usage import GPU, HOUR, START, UsageNode, slurm, stored_node
 
 
 @pytest.fixture
@@ -80,6 +86,79 @@ async def test_damaged_file_is_set_aside_and_recording_continues(node):
     assert "damaged" in (await node.report())["nodes"][0]["error"]
     assert (node.folder / f"{FILE_NAME}.damaged").stat().st_size == 5000
     assert await joules(node) == pytest.approx(50_000, rel=1e-4)
+
+
+@pytest.mark.parametrize("damage", [bytes(4096), b"", None])
+@pytest.mark.parametrize("is_queried", [False, True])
+async def test_file_lost_while_running_is_reported_for_the_periods_it_touches(
+    node, damage, is_queried
+):
+    path = node.folder / FILE_NAME
+    await work(node)
+    async with node.running():
+        if damage is None:
+            path.unlink()
+        else:
+            path.write_bytes(damage)
+        node.run_for(100, 500, *node.jobs)
+        if is_queried:
+            assert "is lost" in (await node.report())["nodes"][0]["error"]
+    (node.folder / f"{FILE_NAME}.damaged").unlink(missing_ok=True)
+    await work(node, 3600)
+    assert "usage before 2027-01-15T08:03:20Z is lost" in (await node.report())["nodes"][0]["error"]
+    assert (await node.report(since=START + 3600))["nodes"][0]["error"] is None
+    assert await joules(node) == pytest.approx(3700 * 500, rel=1e-4)
+
+
+async def test_corrected_counter_adds_nothing_at_a_restart(node):
+    async with node.running() as running:
+        (gpu,) = (snapshot := node.step(1, 500, *node.jobs)).gpus
+        reading = replace(gpu.reading, energy_joules_total=node.counter + 20_000)
+        running.observe(replace(snapshot, gpus=(replace(gpu, reading=reading),)))
+    node.counter += 20_000  # a jump, which the first agent had taken out
+    node.step(100, 500)
+    await work(node)
+    assert await joules(node) == pytest.approx(node.true_joules, rel=1e-4)
+
+
+async def test_counter_that_stalls_while_the_agent_is_down_leaves_energy_unknown(node):
+    await work(node)
+    node.seconds += 3600
+    marks = (await node.recorder._load_marks()).copy()
+    meter, snapshot = UsageMeter(marks), node.step(0, 500, *node.jobs)
+    meter.observe(snapshot, node.workloads(snapshot), node.context())
+    assert {usage.metered_seconds for usage in meter.pending.values()} == {0}
+
+
+@pytest.mark.parametrize(("job_id", "name"), [("127", "0-prepare"), ("123_4", "train")])
+async def test_job_has_one_row_before_during_and_after_its_listing(node, job_id, name):
+    job = SchedulerJob(id=job_id, attempt="0", cgroup_id="127", name=name, user="ana")
+    listed = Workload(
+        kind="slurm", id=job_id, name=job_id, gpus=(GPU,), labels={}, tracked=TrackedJob(job=job)
+    )
+    node.jobs = (slurm("127", user="1001"),)
+    await work(node)
+    async with node.running():
+        node.run_for(100, 500, *node.jobs)
+        node.workloads = lambda snapshot: [listed]
+        node.run_for(100, 500, *node.jobs)
+        del node.workloads
+        node.run_for(100, 500, *node.jobs)
+    (row,) = (await node.report(job=name))["rows"]
+    assert (row["id"], row["user"]) == (job_id, "ana")
+    assert row["energy_kilowatt_hours"] * 3.6e6 == pytest.approx(node.true_joules, rel=1e-4)
+
+
+async def test_whole_node_energy_is_reported_beside_the_gpus(node):
+    meter = NodePower(power_watts=1000, source="dcmi", is_estimated=False, age_seconds=0)
+    for _ in range(2):
+        async with node.running() as running:
+            for joules_total in (0.0, 1.8e6):
+                power = PowerState(node=meter, node_energy_joules_total=joules_total)
+                running.observe(replace(node.step(1, 500), power=power))
+            unwritten = (await node.report())["nodes"]
+    assert unwritten == (await node.report())["nodes"]
+    assert (unwritten[0]["node_kilowatt_hours"], unwritten[0]["is_node_estimated"]) == (1, False)
 
 
 @pytest.mark.parametrize("earlier", [Rates(None, "EUR"), Rates(9.0, "USD")])

@@ -145,3 +145,26 @@ def test_a_mig_instance_is_shown_with_the_gpu_that_it_is_a_part_of() -> None:
 
     assert [(one.uuid, one.mig_uuid, one.pod) for one in found.jobs] == [(f"{UUID}0", "MIG-1", "a")]
     assert found.unplaced == ("MIG-2",)
+
+
+@pytest.mark.parametrize("has_process", [False, True])
+@pytest.mark.parametrize("device", ["0.5", "nvidia7/gi5", f"MIG-{UUID}0/5/0"])
+def test_gpu_instance_id_resolves_to_its_mig_uuid(device: str, has_process: bool) -> None:
+    instances = tuple(
+        GpuInstance(
+            gpu_instance=number,
+            profile="",
+            compute_instances=(
+                ComputeInstance(compute_instance=0, uuid=f"MIG-{number}", profile=""),
+            ),
+        )
+        for number in (1, 5)
+    )
+    state = on_gpu(0, *[ProcessOwner(kind="slurm", name="7001")] * has_process)
+    state = replace(state, detail=GpuDetail(uuid=state.uuid, instances=instances))
+    files = AllocationReading(allocations=(Allocation(device=device, kind="hpc", job="7001"),))
+    reading = replace(pods(), job_files=sample(files, 0.0))
+
+    (job,) = derive_gpu_jobs(reading, (state,), now=0.0).jobs
+
+    assert (job.job_id, job.mig_uuid) == ("7001", "MIG-5")

@@ -1,0 +1,144 @@
+"""Checks a GPU's energy counter against its draw, and uses the draw where the counter is wrong.
+
+1. The total never decreases. It equals the counter until the first correction.
+2. An interval in which the counter falls, or gains more than the GPU can draw, uses the draw.
+3. The counter is distrusted if that recurs, if it stalls, or if its rate is far from the draw. The
+   energy that it missed until then is added over the next readings.
+4. The counter is trusted again once it agrees with the draw.
+"""
+
+import math
+from collections import deque
+from typing import NamedTuple
+
+_STALL_SECONDS = 8.0
+_LAG_SECONDS = 1.5
+"""A counter and a draw that are read together can describe times this far apart."""
+_ERROR_RATIO = 0.1
+"""How far a working counter and a working power sensor may differ."""
+_STEP_SECONDS = 0.9
+"""Readings closer together than this are not independent."""
+_WINDOWS = (2, 4, 8, 16, 24, 32, 64, 128, 256)
+"""In steps. A large error shows in a short window, and a small one only in a long window."""
+_UNSEEN_STEPS = 6
+"""Bursts or pauses that take this many steps in total may all fall between the readings."""
+_NOISE_DEVIATIONS = 4
+_AGREEMENT_STEPS = 16
+_RECURRENCE_READINGS = 3
+
+
+class _Sums(NamedTuple):
+    at_seconds: float
+    counted_joules: float
+    drawn_joules: float
+    variance_sum: float
+    """From successive differences of the draw, so that a change of load adds little."""
+    draw_watts: float
+
+
+class CheckedEnergy:
+    """The energy of one GPU that has a counter."""
+
+    def __init__(self, counter_joules: float, draw_watts: float | None, at_seconds: float) -> None:
+        self.is_trusted = True
+        self.is_known = True
+        self._offset_joules = 0.0
+        self._counter_joules, self._draw_watts = counter_joules, draw_watts
+        self._at_seconds = self._moved_at_seconds = at_seconds
+        self._owed_joules = self._stalled_joules = 0.0
+        self._counted_joules = self._drawn_joules = 0.0
+        self._readings_since_jump = _RECURRENCE_READINGS
+        self._history: deque[_Sums] = deque(maxlen=max(_WINDOWS) + 1)
+
+    @property
+    def total_joules(self) -> float:
+        """The corrected counter."""
+        return self._counter_joules + self._offset_joules
+
+    def add(
+        self,
+        counter_joules: float | None,
+        draw_watts: float | None,
+        at_seconds: float,
+        *,
+        gap_seconds: float,
+        highest_watts: float,
+    ) -> None:
+        """Add a reading. The draw says nothing about an interval longer than `gap_seconds`."""
+        seconds = at_seconds - self._at_seconds
+        if seconds <= 0:
+            return
+        drawn = None
+        if draw_watts and self._draw_watts and seconds <= gap_seconds:
+            drawn = (draw_watts + self._draw_watts) / 2 * seconds
+        counter = self._counter_joules if counter_joules is None else counter_joules
+        counted, still_seconds = counter - self._counter_joules, at_seconds - self._moved_at_seconds
+        self._counter_joules, self._draw_watts, self._at_seconds = counter, draw_watts, at_seconds
+        most = (1 + _ERROR_RATIO) * highest_watts * (still_seconds + _LAG_SECONDS)
+        is_possible, is_stalled = (
+            0 <= counted <= most,
+            not counted and still_seconds >= _STALL_SECONDS,
+        )
+        if counted:
+            self._moved_at_seconds, self._stalled_joules = at_seconds, 0.0
+        self._readings_since_jump += 1
+        if is_possible:
+            gained = counted
+        else:
+            is_reset = drawn is None and counted < 0 and counter <= most
+            gained = counter if is_reset else drawn or 0.0
+            if drawn is not None and self._readings_since_jump <= _RECURRENCE_READINGS:
+                self._distrust(0.0)
+            self._readings_since_jump = 0
+        was_trusted = self.is_trusted
+        if drawn is None or not (is_possible or was_trusted):
+            self._history.clear()
+        elif is_stalled:
+            self._distrust(self._stalled_joules)
+            was_trusted = False
+        else:
+            self._stalled_joules += 0.0 if counted else drawn
+            self._compare(gained, drawn, highest_watts)
+        if not was_trusted:
+            repaid = min(self._owed_joules, highest_watts * min(seconds, gap_seconds))
+            gained, self._owed_joules = (drawn or 0.0) + repaid, self._owed_joules - repaid
+        self._offset_joules += gained - counted
+        has_counted = counter_joules is not None and not is_stalled
+        self.is_known = has_counted if self.is_trusted else bool(draw_watts)
+
+    def _compare(self, counted: float, drawn: float, highest_watts: float) -> None:
+        self._counted_joules += counted
+        self._drawn_joules += drawn
+        history, draw = self._history, self._draw_watts or 0.0
+        if history and self._at_seconds - history[-1].at_seconds < _STEP_SECONDS:
+            return
+        variance = (
+            history[-1].variance_sum + (draw - history[-1].draw_watts) ** 2 / 2 if history else 0.0
+        )
+        now = _Sums(self._at_seconds, self._counted_joules, self._drawn_joules, variance, draw)
+        history.append(now)
+        for steps in (steps for steps in _WINDOWS if steps < len(history)):
+            then = history[-1 - steps]
+            seconds = now.at_seconds - then.at_seconds
+            mean = (now.drawn_joules - then.drawn_joules) / seconds
+            excess = (now.counted_joules - then.counted_joules) / seconds - mean
+            unseen = min(1.0, _UNSEEN_STEPS / steps) * (
+                max(0.0, highest_watts - mean) if excess > 0 else mean
+            )
+            noise = _NOISE_DEVIATIONS * math.sqrt(now.variance_sum - then.variance_sum) / steps
+            if abs(excess) > (_ERROR_RATIO + _LAG_SECONDS / seconds) * mean + unseen + noise:
+                self._distrust(max(0.0, -excess * seconds))
+                return
+            if (
+                not self.is_trusted
+                and steps == _AGREEMENT_STEPS
+                and abs(excess) <= _ERROR_RATIO * mean
+            ):
+                self.is_trusted = True
+                history.clear()
+                return
+
+    def _distrust(self, missed_joules: float) -> None:
+        if self.is_trusted:
+            self.is_trusted, self._owed_joules = False, missed_joules
+        self._history.clear()
