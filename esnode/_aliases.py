@@ -2,6 +2,7 @@
 
 MODULES = {
     "esnode.abilities": "esnode.control.capabilities",
+    "esnode.accounting.speed": "esnode.migration.job_speed",
     "esnode.acting": "esnode.control.guardrails",
     "esnode.acting.forbidden": "esnode.workloads.protected_processes",
     "esnode.acting.keeping": "esnode.control.guardrails.state_store",
@@ -1408,6 +1409,10 @@ NAMES: dict[str, dict[str, str]] = {
         "Process": "ProcessIdentity",
         "State": "SupervisorState",
         "was_told": "was_launched",
+    },
+    "esnode.workloads.learned_curves": {
+        "BUSY_RATIO": "esnode.power.capacity.uncapped_draw:BUSY_RATIO",
+        "SMOOTHING_RATIO": "esnode.power.capacity.uncapped_draw:SMOOTHING_RATIO",
     },
     "esnode.workloads.leftovers": {
         "LOOK_SECONDS": "POLL_SECONDS",

@@ -8,7 +8,6 @@ from typing import TYPE_CHECKING, NamedTuple
 
 import msgspec
 
-from esnode.accounting.speed import Speed, estimate_speed
 from esnode.accounting.usage import (
     HOUR_SECONDS,
     IDLE,
@@ -18,11 +17,12 @@ from esnode.accounting.usage import (
     Rates,
     Usage,
 )
+from esnode.migration.job_speed import Speed, estimate_speed
 from esnode.policy.workloads import SCHEDULED_KINDS, UNMANAGED, Workload
+from esnode.power.capacity.uncapped_draw import uncapped_draw_ratio
 from esnode.readings.gpu import GpuReading
 from esnode.readings.snapshot import GpuState, Snapshot
-from esnode.workloads.learned_curves import uncapped_draw_ratio
-from esnode.workloads.scheduler.curves import PowerCurve, default_curve
+from esnode.workloads.scheduler.curves import PowerCurve, replay_curve
 
 if TYPE_CHECKING:
     from esnode.workloads.job import Job
@@ -146,11 +146,10 @@ class UsageMeter:
             if draw_ratio := uncapped_draw_ratio(own[0], known.get(consumer)) if own else None:
                 self._draw_ratios[consumer] = draw_ratio
             job = workload.job
-            load = job.spec.load if job and job.spec else "mixed"
+            curve = (context.curve_of(job) if job else None) or replay_curve(draw_ratio)
             expected = job and job.spec and job.spec.expected_watts
             if not draw_ratio and expected and own and own[0].power_limit_max_watts:
                 draw_ratio = expected / own[0].power_limit_max_watts
-            curve = (context.curve_of(job) if job else None) or default_curve(load, draw_ratio)
             speed = estimate_speed(
                 own, curve, context.static_position, context.limit_source, context.own_limit
             )

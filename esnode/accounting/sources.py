@@ -14,7 +14,6 @@ from esnode.policy.service import PolicyService
 from esnode.policy.workloads import Workload, list_workloads, scheduled_workloads
 from esnode.power.controller import PowerController
 from esnode.power.dependencies import NoPowerHardware
-from esnode.power.limits.arbiter import ClaimSource
 from esnode.readings.snapshot import Snapshot
 from esnode.runtime.clock import unix_seconds
 from esnode.workloads.job import LIVE
@@ -80,8 +79,8 @@ class UsageSources:
             gap_seconds=max(30.0, 3 * self._config().scrape_interval),
             static_position=self._static[1] if is_busy and self._is_cap_in_force() else None,
             limit_source=self._limit_source,
-            own_limit=self._own_limit,
-            curve_of=self._curves.curve_of,
+            own_limit=self._power.limits.job_limit_watts,
+            curve_of=self._curves.measured_curve_of,
             optimizer_joules=self._policies.saved_joules(),
         )
 
@@ -97,10 +96,6 @@ class UsageSources:
         if isinstance(hardware, NoPowerHardware):
             return "other"
         return hardware.devices.limit_source(uuid)
-
-    def _own_limit(self, uuid: str) -> int | None:
-        claim = self._power.limits.table.claims_of(ClaimSource.JOB).get(uuid)
-        return claim.watts if claim else None
 
     def _static_position(self) -> float | None:
         """Locate the node's floor plus an equal part of the shared watts in its range of caps."""

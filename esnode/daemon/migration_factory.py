@@ -146,6 +146,8 @@ def make_migration_service(
         clock=boottime_seconds,
         held_jobs=recovery.held_jobs,
         curves=placer.curves,
+        uncapped_ratio=power.uncapped_draws.ratio,
+        own_limit=power.limits.job_limit_watts,
     )
     gpus = GpuLister(listing, peers)
     migration = MigrationService(

@@ -12,6 +12,7 @@ from cluster.base.ids import NodeId
 from cluster.base.structs import dataclass, replace
 from esnode.federation.fanout import AT_ONCE, ask_peers
 from esnode.federation.peers import MigrationPeers, PeerNode, PeerRequestFailed
+from esnode.migration.job_speed import estimate_speed
 from esnode.migration.listing_wire import (
     ListedJob,
     decode_job_list,
@@ -21,13 +22,12 @@ from esnode.migration.listing_wire import (
     select,
 )
 from esnode.migration.recovery import HeldBackup
-from esnode.migration.speeds import speed_ratio
 from esnode.readings.totals import sum_if_complete
 from esnode.workloads.ids import JobId
 from esnode.workloads.job import LIVE
 from esnode.workloads.learned_curves import LearnedCurves
 from esnode.workloads.manager import WorkloadManager
-from esnode.workloads.scheduler.curves import default_curve
+from esnode.workloads.scheduler.curves import replay_curve
 
 LISTING = "job-list"
 """The peer RPC kind."""
@@ -74,6 +74,9 @@ class JobLister:
     held_jobs: Callable[[Collection[NodeId]], Awaitable[list[HeldBackup]]] | None = None
     """Returns the backups of the jobs on these nodes and on removed nodes."""
     curves: LearnedCurves = field(default_factory=LearnedCurves)
+    uncapped_ratio: Callable[[str], float | None] = lambda uuid: None
+    own_limit: Callable[[str], int | None] = lambda uuid: None
+    """Returns the limit that a GPU's job asked for."""
     _asking: trio.Lock = field(default_factory=trio.Lock)
     _cache: dict[bool, tuple[float, ClusterJobs]] = field(default_factory=dict)
     """Expiry time and cached result, by `is_all`."""
@@ -110,18 +113,16 @@ class JobLister:
         readings = [gpu.reading for gpu in gpus if gpu.uuid in row.gpu_uuids and gpu.reading]
         if len(readings) < len(row.gpu_uuids):
             return row
-        curve, job = default_curve("mixed"), self.work.job_table.get(JobId(row.job))
-        if job is not None and job.spec is not None:
-            expected, highest = job.spec.expected_watts, readings[0].power_limit_max_watts
-            draw_ratio = expected / highest if expected and highest else None
-            curve = self.curves.curve_of(job) or default_curve(job.spec.load, draw_ratio)
+        job = self.work.job_table.get(JobId(row.job))
+        curve = (job and self.curves.measured_curve_of(job)) or replay_curve(
+            self.uncapped_ratio(row.gpu_uuids[0])
+        )
         watts = sum_if_complete([reading.power_watts for reading in readings])
-        speeds = [speed_ratio(reading, curve) for reading in readings]
-        known = [speed for speed in speeds if speed is not None]
+        speed = estimate_speed(readings, curve, None, lambda uuid: "rack", self.own_limit)
         return replace(
             row,
             power_watts=None if watts is None else round(watts),
-            speed_percent=round(100 * min(known)) if known == speeds else None,
+            speed_percent=None if speed is None else round(100 * speed.ratio),
         )
 
     async def list_jobs(self, *, is_all: bool) -> ClusterJobs:

@@ -25,6 +25,7 @@ from esnode.power.boot_records import (
     was_capped_this_boot,
 )
 from esnode.power.cap_writer import CapWriter
+from esnode.power.capacity.uncapped_draw import UncappedDraws
 from esnode.power.dependencies import MachineHardware, NoPowerHardware, PowerDependencies
 from esnode.power.devices import PowerDevices
 from esnode.power.governor import POWER_CHANNEL, PowerGovernor
@@ -74,6 +75,7 @@ class PowerController:
         self.deps = means
         self.hardware = hardware
         self.limits = LimitManager(self)
+        self.uncapped_draws = UncappedDraws()
         self._unsettable = ""
         """Why no device supports limits; otherwise empty."""
         self.error = ""
@@ -199,6 +201,7 @@ class PowerController:
     def _monitor_devices(self, devices: PowerDevices, snapshot: Snapshot) -> None:
         if self.deps.is_let_go():
             devices.release()
+        self.uncapped_draws.observe(snapshot)
         forget = gpus_without_persistence(snapshot)
         limited = [part.range.device for part in devices.parts()]
         self._forgetting = tuple(

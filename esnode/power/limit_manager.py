@@ -72,6 +72,11 @@ class LimitManager:
             is_ceiling_out_of_band=devices.external_writers.is_ceiling_out_of_band(gpu),
         )
 
+    def job_limit_watts(self, gpu: str) -> int | None:
+        """Return the limit that a GPU's job asked for, if any."""
+        claim = self.table.claims_of(ClaimSource.JOB).get(gpu)
+        return claim.watts if claim else None
+
     def errors(self, source: ClaimSource | None = None) -> list[str]:
         """Name the GPUs that a damaged state file, of one source or any, may have left too low."""
         gpus = ", ".join(self._unknown_originals())

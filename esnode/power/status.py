@@ -43,6 +43,7 @@ class DeviceFact:
     limited_by: str | None = None
     held_by: str | None = None
     original_watts: int | None = None
+    uncapped_ratio: float | None = None
     lowest_draw_watts: int | None = None
 
 
@@ -223,6 +224,9 @@ def describe_devices(known: PowerStatus) -> list[DeviceStatus]:
                 "set_by": fact.set_by,
                 "limited_by": fact.limited_by,
                 "held_by": fact.held_by,
+                "uncapped_draw_watts": whole(
+                    fact.uncapped_ratio and fact.uncapped_ratio * fact.range.maximum_watts
+                ),
                 "original_watts": fact.original_watts,
                 "lowest_draw_watts": fact.lowest_draw_watts,
                 "is_given_up": fact.is_given_up,

@@ -163,6 +163,7 @@ def _device_facts(controller: PowerController) -> tuple[DeviceFact, ...]:
             limited_by=device.limited_by,
             held_by=device.held_by,
             original_watts=device.original_watts,
+            uncapped_ratio=controller.uncapped_draws.ratio(device.range.device),
             lowest_draw_watts=device.lowest_draw_watts,
             is_given_up=device.is_given_up,
             is_refusing=device.is_refusing,

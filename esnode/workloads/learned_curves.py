@@ -4,7 +4,7 @@ import hashlib
 from collections.abc import Iterable
 
 from cluster.base.structs import replace
-from esnode.readings.gpu import SW_POWER_CAP, GpuReading
+from esnode.power.capacity.uncapped_draw import uncapped_draw_ratio
 from esnode.readings.snapshot import Snapshot
 from esnode.workloads.job import Job
 from esnode.workloads.machine import resource_request_of
@@ -12,9 +12,6 @@ from esnode.workloads.scheduler.curves import MeasuredCurve, PowerCurve, default
 from esnode.workloads.scheduler.request import ResourceRequest
 
 CURVES_MAX = 200
-SMOOTHING_RATIO = 0.03
-"""Averages one-second samples over about half a minute."""
-BUSY_RATIO = 0.5
 
 
 class LearnedCurves:
@@ -40,9 +37,13 @@ class LearnedCurves:
             if reading is not None and (ratio := uncapped_draw_ratio(reading, before.get(job.id))):
                 self._draw_ratios[job.id] = ratio
 
+    def measured_curve_of(self, job: Job) -> MeasuredCurve | None:
+        """Return the curve of a job whose throughput was measured."""
+        return self.measured.get(_key(job)) if self.measured else None
+
     def curve_of(self, job: Job) -> PowerCurve | None:
-        """Return the best measured knowledge of a job; None if there is none."""
-        if self.measured and (curve := self.measured.get(_key(job))):
+        """Return the best knowledge of a job, for ranking nodes; None if there is none."""
+        if curve := self.measured_curve_of(job):
             return curve
         ratio = self._draw_ratios.get(job.id)
         return None if ratio is None or job.spec is None else default_curve(job.spec.load, ratio)
@@ -55,15 +56,3 @@ class LearnedCurves:
 def _key(job: Job) -> str:
     identity = (job.owner.uid, job.name, job.spec and job.spec.command)
     return hashlib.sha256(ascii(identity).encode()).hexdigest()[:24]
-
-
-def uncapped_draw_ratio(reading: GpuReading, known: float | None) -> float | None:
-    """Update a workload's uncapped draw, as a part of the maximum limit; None if unknown."""
-    draw, limit = reading.power_watts, reading.power_limit_enforced_watts
-    highest, is_busy = reading.power_limit_max_watts, (reading.utilization_ratio or 0) >= BUSY_RATIO
-    if not (draw and limit and highest and is_busy) or reading.throttle_reasons is None:
-        return known
-    ratio = draw / highest
-    if SW_POWER_CAP in reading.throttle_reasons and limit < highest:
-        return known if known and known >= ratio else None  # the job outgrew the known draw
-    return ratio if known is None else known + SMOOTHING_RATIO * (ratio - known)

@@ -208,7 +208,7 @@ def _reading(node: _Node, instants: Sequence[int]) -> NodeReading:
             GpuDemand(
                 lowest_watts=gpu["minimum_watts"],
                 highest_watts=highest,
-                steps=demand_steps(samples, instants, highest),
+                steps=demand_steps(samples, instants, highest, gpu.get("uncapped_draw_watts")),
             )
         )
     times = [at for samples in node.recording.values() for at in samples]

@@ -38,14 +38,19 @@ class GpuSample(NamedTuple):
         return self.limit_watts < highest_watts and (self.is_throttled or is_at_limit)
 
 
-def estimate_demand(samples: Sequence[GpuSample], highest_watts: float) -> list[float]:
+def estimate_demand(
+    samples: Sequence[GpuSample], highest_watts: float, assumed_watts: float | None = None
+) -> list[float]:
     """Return the demand at each sample.
 
     A capped sample gets the mean demand of the samples with a higher draw, which is the
-    Kaplan-Meier estimate for censored data.
+    Kaplan-Meier estimate for censored data. It starts from `assumed_watts`, if that is known.
     """
     demand = [sample.draw_watts for sample in samples]
-    mean, count = BUSY_RATIO * highest_watts, _ASSUMPTION_WEIGHT
+    mean, count = (
+        min(highest_watts, assumed_watts or BUSY_RATIO * highest_watts),
+        _ASSUMPTION_WEIGHT,
+    )
     for at in sorted(range(len(samples)), key=lambda at: -samples[at].draw_watts):
         if samples[at].is_capped(highest_watts):
             demand[at] = max(mean, demand[at])
@@ -55,10 +60,13 @@ def estimate_demand(samples: Sequence[GpuSample], highest_watts: float) -> list[
 
 
 def demand_steps(
-    samples: Sequence[GpuSample], times_ms: Sequence[int], highest_watts: float
+    samples: Sequence[GpuSample],
+    times_ms: Sequence[int],
+    highest_watts: float,
+    assumed_watts: float | None = None,
 ) -> list[DemandStep]:
     """Turn a GPU's samples, at ascending times, into input for the model."""
-    demand, steps = estimate_demand(samples, highest_watts), []
+    demand, steps = estimate_demand(samples, highest_watts, assumed_watts), []
     for at, (watts, sample) in enumerate(zip(demand, samples, strict=True)):
         earlier = demand[bisect_left(times_ms, times_ms[at] - _MEMORY_MS) : at]
         steps.append(DemandStep(watts, max(earlier, default=watts), sample.job))

@@ -54,6 +54,8 @@ class DeviceStatus(TypedDict):
     limited_by: str | None
     held_by: str | None
     """`budget`, `bmc`, `module`, `site`, `vendor`, `thermal`, `policy`, `job` or `calibration`."""
+    uncapped_draw_watts: int | None
+    """What the present work drew before a limit slowed it, if that was seen."""
     original_watts: int | None
     """The limit that the device would have without esnode."""
     lowest_draw_watts: int | None

@@ -3,6 +3,8 @@
 from functools import lru_cache
 
 from cluster.base.structs import dataclass
+from esnode.power.capacity.demand import BUSY_RATIO
+from esnode.power.capacity.model import SPEED_CURVE
 from esnode.readings.interpolation import interpolate
 
 
@@ -56,6 +58,23 @@ class TrainingCurve:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
+class ReplayCurve:
+    """The curve of `power capacity` and the demand replay, for every speed that users see."""
+
+    knee_ratio: float
+    """Uncapped draw as a fraction of the maximum limit."""
+
+    def work_ratio(self, power_ratio: float) -> float:
+        """Return throughput at this limit, relative to uncapped throughput."""
+        return interpolate(SPEED_CURVE, power_ratio / self.knee_ratio)
+
+
+def replay_curve(draw_ratio: float | None) -> ReplayCurve:
+    """Return the curve of work with this uncapped draw; if it is unknown, that of a busy GPU."""
+    return ReplayCurve(knee_ratio=min(1.0, draw_ratio or BUSY_RATIO))
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
 class MeasuredCurve:
     """One job's throughput at the limits that the power optimizer tried."""
 
@@ -73,7 +92,7 @@ class MeasuredCurve:
         return speed * default.work_ratio(power_ratio) / (default.work_ratio(lowest) or 1.0)
 
 
-PowerCurve = Curve | TrainingCurve | MeasuredCurve
+PowerCurve = Curve | TrainingCurve | ReplayCurve | MeasuredCurve
 
 PEAK_TO_MEAN_DRAW = 1.4
 """A limit clips a job's peaks, so it costs speed well above the mean draw. Fitted as above."""
@@ -86,7 +105,7 @@ CURVES: dict[str, PowerCurve] = {
 
 
 def default_curve(load: str, draw_ratio: float | None = None) -> PowerCurve:
-    """Return a workload type's curve. The uncapped draw, if known, refines that of ``mixed``."""
+    """Return a workload type's curve, for ranking nodes. The uncapped draw refines ``mixed``."""
     if load != "mixed" or draw_ratio is None:
         return CURVES[load]
     draw_ratio = min(1.0, draw_ratio)

@@ -8,7 +8,7 @@ from esnode.accounting.meter import UsageMeter
 from esnode.accounting.usage import Rates, Usage
 from esnode.readings.gpu_detail import ComputeInstance, GpuDetail, GpuInstance
 from esnode.readings.snapshot import GpuJob
-from esnode.workloads.scheduler.curves import default_curve
+from esnode.workloads.scheduler.curves import replay_curve
 from tests.support.harness.usage import GPU, HOUR, UsageNode, pod, slurm
 
 
@@ -122,7 +122,7 @@ def test_cost_uses_the_rate_at_the_time_of_use():
 def test_gain_compares_the_limit_with_the_static_cap(static_watts, sign):
     bench = Bench(static_position=(static_watts - 200) / 500)
     bench.run(100, 400, slurm("1"), limit=400)
-    usage, speed = bench.of("1"), default_curve("mixed").work_ratio
+    usage, speed = bench.of("1"), replay_curve(None).work_ratio
     assert (usage.capped_seconds, usage.work) == pytest.approx((100, 100 * speed(4 / 7)))
     assert usage.static_work == pytest.approx(100 * speed(static_watts / 700))
     assert (usage.gained_work > 0) - (usage.gained_work < 0) == sign
@@ -139,7 +139,7 @@ def test_policy_limit_saves_energy_and_is_no_loss_against_static_caps():
     bench = Bench(static_position=0.9, limit_source=lambda uuid: "policy")
     bench.run(1, 600, slurm("1"))
     bench.run(100, 400, slurm("1"), limit=400)
-    speed = default_curve("mixed", 6 / 7).work_ratio(4 / 7)
+    speed = replay_curve(6 / 7).work_ratio(4 / 7)
     assert bench.of("1").saved_joules == pytest.approx(100 * (600 * speed - 400))
     assert bench.of("1").gained_work == 0
 

@@ -9,6 +9,7 @@ from esnode.control.claimed_limits import ClaimedLimits
 from esnode.drivers.limits.rapl import RaplLimits
 from esnode.power.admin.explanation import explain
 from esnode.power.boot_records import record_budget_limits
+from esnode.power.capacity.uncapped_draw import UncappedDraws
 from esnode.power.devices import PowerDevices
 from esnode.power.draws import DeviceLoad
 from esnode.power.gate import PowerGate, gate_document
@@ -47,6 +48,7 @@ class CappedNode:
         self.power = SimpleNamespace(
             hardware=self.writer,
             governor=None,
+            uncapped_draws=UncappedDraws(),
             static_reason="",
             deps=SimpleNamespace(gate=self.gate),
         )

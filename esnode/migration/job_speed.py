@@ -1,4 +1,4 @@
-"""Estimates a workload's speed from its GPUs' power limits, with the scheduler's curves."""
+"""Estimates a workload's speed from its GPUs' power limits, for `jobs`, `why` and `report`."""
 
 from collections.abc import Callable, Sequence
 from typing import NamedTuple

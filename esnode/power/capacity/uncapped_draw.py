@@ -1,0 +1,41 @@
+"""Remembers what each GPU's work drew before a power limit hid its demand."""
+
+from esnode.readings.gpu import SW_POWER_CAP, GpuReading
+from esnode.readings.snapshot import Snapshot
+
+SMOOTHING_RATIO = 0.03
+"""Averages one-second samples over about half a minute."""
+BUSY_RATIO = 0.5
+
+
+class UncappedDraws:
+    """The uncapped draw of each GPU, until other processes take the GPU over."""
+
+    def __init__(self) -> None:
+        self._known: dict[str, tuple[set[int], float | None]] = {}
+
+    def observe(self, snapshot: Snapshot) -> None:
+        """Process a snapshot."""
+        for gpu in snapshot.gpus:
+            if gpu.reading is not None:
+                pids = {process.pid for process in gpu.reading.processes or ()}
+                earlier, ratio = self._known.get(gpu.uuid, (pids, None))
+                is_same_work = pids == earlier or bool(pids & earlier)
+                ratio = uncapped_draw_ratio(gpu.reading, ratio if is_same_work else None)
+                self._known[gpu.uuid] = pids, ratio
+
+    def ratio(self, uuid: str) -> float | None:
+        """Return the draw as a part of the GPU's maximum limit; None if it was never seen."""
+        return self._known[uuid][1] if uuid in self._known else None
+
+
+def uncapped_draw_ratio(reading: GpuReading, known: float | None) -> float | None:
+    """Update a workload's uncapped draw, as a part of the maximum limit; None if unknown."""
+    draw, limit = reading.power_watts, reading.power_limit_enforced_watts
+    highest, is_busy = reading.power_limit_max_watts, (reading.utilization_ratio or 0) >= BUSY_RATIO
+    if not (draw and limit and highest and is_busy) or reading.throttle_reasons is None:
+        return known
+    ratio = draw / highest
+    if SW_POWER_CAP in reading.throttle_reasons and limit < highest:
+        return known if known and known >= ratio else None  # the job outgrew the known draw
+    return ratio if known is None else known + SMOOTHING_RATIO * (ratio - known)
