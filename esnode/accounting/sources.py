@@ -79,7 +79,7 @@ class UsageSources:
             gap_seconds=max(30.0, 3 * self._config().scrape_interval),
             static_position=self._static[1] if is_busy and self._is_cap_in_force() else None,
             limit_source=self._limit_source,
-            own_limit=self._power.limits.job_limit_watts,
+            own_limit=lambda uuid: self._power.limits.job_limit_watts(uuid),
             curve_of=self._curves.measured_curve_of,
             optimizer_joules=self._policies.saved_joules(),
         )

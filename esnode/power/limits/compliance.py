@@ -9,7 +9,8 @@
 5. Devices limit their average draw, not its peaks. Once a limit has settled, a reading is the mean
   over `AVERAGE_SECONDS`; an alarm always needs that mean to be excessive.
 6. Some devices cannot reach their lowest limit. A sustained excess close to that limit raises no
-  alarm. The draw counts as the device's minimum until a minute after it was last excessive.
+  alarm. The draw counts as the device's minimum until a minute after the load has gone, or
+  the device has met a lower limit.
 """
 
 from collections.abc import Mapping
@@ -102,7 +103,10 @@ class ComplianceMonitor:
                 continue
             mean = watch.record(watts, at, self._settle_seconds)
             since = watch.forbidden_seconds()
-            if at - watch.lowest_draw_seconds > _LOWEST_DRAW_SECONDS:
+            lowest = watch.lowest_draw_watts
+            if lowest and lowest <= watch.limit_watts and _allows(mean, lowest):
+                watch.lowest_draw_seconds = at  # still loaded
+            elif at - watch.lowest_draw_seconds > _LOWEST_DRAW_SECONDS:
                 watch.lowest_draw_watts = None
             if since is None or at - since < self._settle_seconds:
                 watch.late_count = 0

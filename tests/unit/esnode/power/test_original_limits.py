@@ -15,6 +15,7 @@ from esnode.power.draws import DeviceLoad
 from esnode.power.gate import PowerGate, gate_document
 from esnode.power.limit_manager import LimitManager
 from esnode.power.limits.arbiter import ClaimSource
+from esnode.power.limits.compliance import ComplianceMonitor
 from esnode.power.limits.supply import Efficiency
 from esnode.power.original_store import OriginalStore
 from esnode.power.setter import PowerSetter
@@ -286,3 +287,14 @@ async def test_probe_exceeds_neither_a_claim_nor_a_pending_limit(node):
     node.job.hold("gpu", 442, 700)
     await node.job.write()
     assert node.devices.test_reductions()[0].watts <= 442
+
+
+def test_lowest_draw_is_kept_under_load_and_forgotten_when_idle():
+    monitor = ComplianceMonitor(2.0)
+    for second in range(300):
+        limit = 200 if second < 10 else 250
+        monitor.limited("gpu", limit, second, 200)
+        monitor.drew({"gpu": (max(240, limit) if second < 200 else 70, 0.0)}, second)
+        if second == 199:
+            assert monitor.lowest_draw_watts("gpu") == 245
+    assert monitor.lowest_draw_watts("gpu") is None
