@@ -44,7 +44,7 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.currency }} can stay above its continuous budget; only its peak is enforced."
-          runbook: Run `esnode power status` in the rack. Restart silent agents or stop work.
+          runbook: Run `esnode power status` in the rack. Repair the nodes that it names, or stop work.
 
       - alert: EsnodeRackLimitUnmet
         expr: |

@@ -18,6 +18,8 @@ from esnode.control.status_conditions import gpu_names
 from esnode.federation.peers import MigrationPeers
 from esnode.migration.service import MOVING, why_closed
 from esnode.power.controller import PowerController
+from esnode.power.status_rack import describe_domain
+from esnode.power.view import power_status_of
 from esnode.runtime.clock import unix_seconds
 from esnode.workloads.manager import WorkloadManager
 
@@ -32,6 +34,12 @@ _RECOVERY_EVENTS: dict[str, str] = {
     ConditionKind.POWER_BUDGET_EXCEEDED: "The node no longer exceeds its continuous budget",
 }
 """The conditions whose start and end go on the timeline, with the text of the end."""
+_SLOT_FAULTS = {
+    "refusing": "ignores its cap",
+    "missing": "enforces no cap",
+    "silent": "is not reporting",
+    "unread": "cannot read its cap",
+}
 
 
 @dataclass(slots=True, kw_only=True, eq=False)
@@ -138,13 +146,25 @@ class ConditionMonitor:
         if governor is None:
             return
         if governor.power.budget_control(self.power.deps.clock()) is BudgetControl.EXCEEDED:
-            message = (
-                "Cannot keep its part of the continuous budget: restart silent agents or stop work"
-            )
+            message = f"The continuous budget cannot be kept: {self._why_exceeded()}"
             yield Condition.of(ConditionKind.POWER_BUDGET_EXCEEDED, message)
         if governor.meter_problem:
             message = f"The peak is not used: the node meter {governor.meter_problem}"
             yield Condition.of(ConditionKind.POWER_METER_UNUSABLE, message)
+
+    def _why_exceeded(self) -> str:
+        """Name the nodes that peers must count at their full share, or else those that overdraw."""
+        config = self.power.deps.rack_state.rack_config
+        status = power_status_of(self.power)
+        slots = describe_domain(status, config.domain_id)["slots"] if config else []
+        named = [(slot["node"] or slot["slot"], slot) for slot in slots]
+        causes = [
+            f"{name} {_SLOT_FAULTS[slot['state']]}"
+            for name, slot in named
+            if slot["state"] in _SLOT_FAULTS
+        ]
+        exceeding = [n for n, slot in named if slot["budget_control"] == BudgetControl.EXCEEDED]
+        return "; ".join(causes) or f"{', '.join(exceeding) or status.node} cannot draw less"
 
     def power_shortfall(self) -> tuple[int, int] | None:
         """Return the node's demand and cap in watts, if the cap is well below the demand."""

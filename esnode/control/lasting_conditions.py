@@ -1,6 +1,8 @@
 """Conditions that count only once they have lasted: an overloaded rack, and a power brake."""
 
+from collections import deque
 from collections.abc import Callable, Iterator
+from statistics import fmean
 
 from cluster.base.structs import replace
 from cluster.rack.conditions import Condition, ConditionKind
@@ -12,6 +14,8 @@ from esnode.runtime.clock import unix_seconds
 
 _LASTING_SECONDS = 10.0
 """A budget cut takes a few seconds to settle, and a power brake also rides out brief dips."""
+_MEAN_SECONDS = 60.0
+"""Under a peak, the budget bounds the mean draw of this period."""
 
 
 class LastingConditions:
@@ -20,6 +24,9 @@ class LastingConditions:
     def __init__(self, power: PowerController, clock: Callable[[], float]) -> None:
         self._power, self._clock = power, clock
         self._since: dict[str, float] = {}
+        self._draws: deque[tuple[float, float]] = deque()
+        """(time, rack watts) under `_continuous_watts`. Only the first is older than a minute."""
+        self._continuous_watts: int | None = None
 
     def update(self, snapshot: Snapshot) -> list[Condition]:
         """Return the lasting conditions, each dated from its first observation."""
@@ -43,12 +50,19 @@ class LastingConditions:
         bound, limit = "budget", config.budget_watts
         if config.peak_watts:
             bound, limit = "peak", config.peak_watts
+        means = self._means(draw, config.budget_watts if config.peak_watts else None)
+        text, is_ongoing = f"The rack draws {draw:,.0f} W of a {bound} of {limit:,} W", True
         if draw <= limit:
-            return
-        text = f"The rack draws {draw:,.0f} W of a {bound} of {limit:,} W"
+            if means is None or means[0] <= config.budget_watts:
+                return
+            bound, is_ongoing = "budget", means[1] > config.budget_watts
+            text = (
+                f"The rack drew {means[0]:,.0f} W over the last minute, of a budget of "
+                f"{config.budget_watts:,} W"
+            )
         yield Condition.of(ConditionKind.RACK_OVER_BUDGET, text)
         own_draw = deps.demand_estimator.draw.watts
-        if governor is None or own_draw is None or deps.gate.is_open:
+        if governor is None or own_draw is None or deps.gate.is_open or not is_ongoing:
             return
         target = governor.power.view(deps.clock()).actuator.wanted_watts
         if own_draw > (cap := governor.floor_watts + (target or 0)):
@@ -57,6 +71,26 @@ class LastingConditions:
                 f"told to stay under {cap:,} W"
             )
             yield Condition.of(ConditionKind.POWER_CAP_IGNORED, text)
+
+    def _means(self, draw_watts: float, continuous_watts: int | None) -> tuple[float, float] | None:
+        """Return the mean draw of the last minute and of its last seconds, under a peak.
+
+        None until one budget has applied for a minute.
+        """
+        now, draws = self._power.deps.clock(), self._draws
+        if continuous_watts is None or continuous_watts != self._continuous_watts:
+            draws.clear()
+        self._continuous_watts = continuous_watts
+        draws.append((now, draw_watts))
+        while len(draws) > 1 and now - draws[1][0] >= _MEAN_SECONDS:
+            draws.popleft()
+        if now - draws[0][0] < _MEAN_SECONDS:
+            return None
+        minute, recent = (
+            fmean(watts for at, watts in draws if now - at < seconds)
+            for seconds in (_MEAN_SECONDS, _LASTING_SECONDS)
+        )
+        return minute, recent
 
 
 def _power_brake(snapshot: Snapshot) -> Iterator[Condition]:

@@ -10,7 +10,13 @@ from esnode.readings.schemas.cluster import Alert, ClusterStatus, MemberStatus
 _SEVERITIES = ("critical", "warning", "info")
 _LIVE_STATES = ("alive", "degraded", "suspect")
 _K = ConditionKind
-_RACK_KINDS = (_K.POWER_LIMIT, _K.POWER_LIMIT_UNMET, _K.INVITE_EXPIRING, _K.EMERGENCY_THROTTLE)
+_RACK_KINDS = (
+    _K.POWER_LIMIT,
+    _K.POWER_LIMIT_UNMET,
+    _K.INVITE_EXPIRING,
+    _K.EMERGENCY_THROTTLE,
+    _K.POWER_BUDGET_EXCEEDED,
+)
 """Every node of a rack reports these."""
 _COVERED_KINDS = (_K.RACK_OVER_BUDGET, _K.CLUSTER_FAULT)
 """A cluster warning says the same."""
@@ -39,7 +45,10 @@ _NEXT_STEPS = {
         "power it off. Then repair its driver."
     ),
     "emergency-throttle": "Wait: it eases a minute after the rack is back under budget.",
-    "power-budget-exceeded": "Restart the rack's silent agents, or stop work in rack {rack}.",
+    "power-budget-exceeded": (
+        "Repair, drain or power off the named nodes, or raise the budget; `esnode power status "
+        "--rack {rack}` shows each node's state."
+    ),
     "power-limit-unmet": _POWER,
     "power-gate-closed": "Remove this cause; until then no job starts on {node}.",
     "power-meter-unusable": "Run `esnode power meter test` on {node}.",

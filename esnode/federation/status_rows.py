@@ -274,8 +274,9 @@ def rack_state(state: RackState) -> str:
         return "dark" if count_of(state.counts, "failed") else "unknown"
     troubled = ("degraded", "suspect", "failed")
     is_troubled = any(count_of(state.counts, name) for name in troubled)
-    budget, totals = state.power.budget_watts, (state.power_draw_watts, state.power_cap_watts)
-    is_over = budget is not None and any((total.value or 0.0) > budget for total in totals)
+    limit = state.power.peak_watts or state.power.budget_watts
+    totals = state.power_draw_watts, state.power_cap_watts
+    is_over = limit is not None and any((total.value or 0.0) > limit for total in totals)
     return "degraded" if is_troubled or is_over or state.power.grade == "C" else "ok"
 
 

@@ -111,8 +111,11 @@ def _rack_warnings(
     racks: Sequence[RackRow], rows: Sequence[NodeRow], now_unix_seconds: float
 ) -> Iterator[ClusterWarning]:
     ages: dict[tuple[str, str], float] = {}  # of the oldest condition, by rack and kind
+    overloads: dict[str, str] = {}
     for row in rows:
         for condition in row.state.conditions if row.state and row.status in LIVE_STATES else ():
+            if condition.kind == ConditionKind.RACK_OVER_BUDGET:
+                overloads[row.rack] = condition.message
             if condition.since_unix_seconds:
                 key, age = (
                     (row.rack, condition.kind),
@@ -137,6 +140,8 @@ def _rack_warnings(
             yield _warning("rack-over-budget", "critical", rack.rack, text, over_age)
         elif over_age is not None and power.budget_watts is not None:
             text = f"was over its {bound} in the last report of a node or rack meter"
+            if power.peak_watts:  # only the nodes know the mean of the last minute
+                text = overloads[rack.rack].removeprefix("The rack ") or "is over its budget"
             yield _warning("rack-over-budget", "critical", rack.rack, text, over_age)
         caps_watts = rack.state.power_cap_watts.value
         if limit is not None and (caps_watts or 0.0) > limit:
@@ -175,6 +180,7 @@ def _condition_warnings(
     rows: Sequence[NodeRow], now_unix_seconds: float
 ) -> Iterator[ClusterWarning]:
     """Yield one warning per node and kind of condition, with the age of the oldest."""
+    exceeded_racks = set()
     for row in rows:
         if row.state is None or row.status not in LIVE_STATES:
             continue
@@ -192,7 +198,11 @@ def _condition_warnings(
         for group in groups.values():
             starts = [one.since_unix_seconds for one in group if one.since_unix_seconds]
             age = max(0.0, now_unix_seconds - min(starts)) if starts else None
-            yield _group_warning(group, row.name, row.state, age)
+            if group[0].kind != ConditionKind.POWER_BUDGET_EXCEEDED:
+                yield _group_warning(group, row.name, row.state, age)
+            elif row.rack not in exceeded_racks:  # every node names the same cause
+                exceeded_racks.add(row.rack)
+                yield _group_warning(group, row.rack, row.state, age)
 
 
 def _group_warning(

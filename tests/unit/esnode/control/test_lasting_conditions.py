@@ -23,3 +23,39 @@ def test_power_brake_is_reported_only_after_ten_unbroken_seconds():
 
     assert seen[:5] == [[]] * 5
     assert [one.message for one in seen[5]] == ["The power brake slows GPU 3"]
+
+
+def kinds_under_a_peak(draws, *, is_gate_open):
+    """Return the conditions after each second's rack draw, under 15,500 W with a peak of 19 kW."""
+    now, draw = 0, 0
+    actuator = SimpleNamespace(wanted_watts=0)
+    core = SimpleNamespace(is_throttled=False, view=lambda now: SimpleNamespace(actuator=actuator))
+    deps = SimpleNamespace(
+        clock=lambda: now,
+        rack_state=SimpleNamespace(
+            rack_config=SimpleNamespace(budget_watts=15_500, peak_watts=19_000),
+            reported_draw_watts=lambda since: draw,
+        ),
+        meters=SimpleNamespace(rack=None),
+        demand_estimator=SimpleNamespace(draw=SimpleNamespace(watts=8000)),
+        gate=SimpleNamespace(is_open=is_gate_open),
+    )
+    governor = SimpleNamespace(power=core, floor_watts=4600)
+    lasting = LastingConditions(SimpleNamespace(deps=deps, governor=governor), deps.clock)
+    seen = []
+    for now, draw in enumerate(draws):  # noqa: B007
+        seen.append({one.kind for one in lasting.update(snapshot())})
+    return seen
+
+
+def test_minute_above_the_budget_is_an_overload_that_names_only_the_offender():
+    draws = [16_900] * 75 + [14_000] * 60
+    offender = kinds_under_a_peak(draws, is_gate_open=False)
+    assert offender[59] == offender[-1] == set()
+    assert offender[70] == {"rack_over_budget", "power_cap_ignored"}
+    assert offender[85] == {"rack_over_budget"}  # no more jobs need to stop
+    assert kinds_under_a_peak(draws, is_gate_open=True)[70] == {"rack_over_budget"}
+
+
+def test_bursts_within_the_peak_and_the_mean_are_no_overload():
+    assert not any(kinds_under_a_peak(([18_500] * 15 + [14_000] * 45) * 3, is_gate_open=False))

@@ -14,6 +14,7 @@ from esnode.federation.status import (
     describe_one_rack,
     disagreements,
 )
+from esnode.federation.status_rows import rack_state
 from esnode.federation.status_warnings import ClusterFaults
 from esnode.power.status import BudgetConsumers
 from tests.support.builders.cluster_known import (
@@ -375,3 +376,15 @@ def test_lost_records_are_a_warning_until_a_member_answers(has_answer: bool, sta
     assert "records-lost" in codes(document)
     assert "operator.log: 99 bytes were damaged" in texts(document)
     assert document["cluster"]["state"] == state
+
+
+@pytest.mark.parametrize(("caps", "state"), [(18_000, "ok"), (19_500, "degraded")])
+def test_rack_state_compares_caps_with_the_peak(caps, state):
+    rack = RackState(
+        rack=R01,
+        counts=(("alive", 3),),
+        power_draw_watts=Total(value=15_000),
+        power_cap_watts=Total(value=caps),
+        power=RackBudgetSummary(budget_watts=15_500, peak_watts=19_000, grade="A"),
+    )
+    assert rack_state(rack) == state
