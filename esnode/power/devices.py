@@ -339,9 +339,6 @@ class PowerDevices:
                 if is_raise:
                     self._raises.took(device)
                 requested = outcome.asked_watts
-                if before and before.requested_watts and outcome.enforced_watts != requested:
-                    # The write may have been ignored, and a lower BMC limit would hide that.
-                    self._note_peak(device, before.requested_watts, now)
                 self.external_writers.wrote(device, requested, now)
             self._limits[device] = EnforcedLimit(
                 device=device, enforced_watts=outcome.enforced_watts, requested_watts=requested

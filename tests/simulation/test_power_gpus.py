@@ -7,7 +7,7 @@ from esnode.power.cap_writer import CapWriter
 from esnode.power.limits.arbiter import ClaimSource, LimitClaim
 from esnode.power.setter.journal import Journal
 from esnode.power.setter.setter import PowerSetter
-from esnode.readings.limits import EnforcedLimit, LimitRange, LimitRefused
+from esnode.readings.limits import EnforcedLimit, LimitRange, LimitRefused, LimitWritten
 from simulations.power.gpu_machine import REST_WATTS, GpuDriver, GpuMachine
 from simulations.power.operator import FLOOR_WATTS
 from simulations.power.runner import RunRequest, play
@@ -89,3 +89,15 @@ def test_the_probe_of_a_gpu_that_rejects_raises_respects_a_claim():
         )
     tracked.claim(ClaimSource.THERMAL, {"a": LimitClaim(source=ClaimSource.THERMAL, watts=300)})
     assert [limit.watts for limit in tracked.plan(100)] == [300]
+
+
+def test_contested_gpu_under_a_bmc_limit_counts_at_its_request():
+    tracked = devices.PowerDevices(settle_seconds=1, rest_watts=100)
+    tracked.found([LimitRange(device="a", kind="gpu", minimum_watts=200, maximum_watts=1120)])
+    stuck = EnforcedLimit(device="a", enforced_watts=897, requested_watts=1120)
+    ignored = LimitWritten(device="a", asked_watts=787, before_watts=897, enforced_watts=897)
+    for now in range(0, 60, 10):
+        tracked.seen([stuck], now)
+        tracked.answered([ignored], now)
+    (part,) = tracked.parts()
+    assert (part.is_settable, part.range.maximum_watts) == (False, 1120)

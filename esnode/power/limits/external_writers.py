@@ -195,6 +195,8 @@ class ExternalWriters:
             if _is_unattributed(watch, limit.enforced_watts):
                 finding = self._take_back(watch, limit.device, limit.enforced_watts, now)
             elif limit.enforced_watts > watch.ours_watts:
+                # A lower BMC limit can hide the request, and be lifted at any time.
+                watch.raised_watts = max(watch.raised_watts, limit.requested_watts or 0)
                 finding = self._classify_higher(watch, limit.device, limit.enforced_watts, now)
             else:
                 watch.is_out_of_sight = watch.is_released = False
