@@ -132,6 +132,7 @@ def test_a_refusal_names_its_cause_and_a_replaced_gpu_is_forgotten(tmp_path, sta
     )
     saved = StateFile(rack.state_dir(ONE) / "calibration.json", dict[str, int])
     trio.run(saved.save, {machine.gpus[0].uuid: 700, "GPU-replaced": 700})
+    (rack.state_dir(ONE) / "power" / "original-limits.json").unlink()  # it lacks the staged limits
     rack.start(ONE)
 
     wait_until(lambda: "restored: control is paused" in refusal(rack), seconds=60, why="the pause")

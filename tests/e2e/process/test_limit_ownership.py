@@ -93,6 +93,7 @@ def test_damaged_limits_file_is_reported_until_the_limits_are_reset(tmp_path):
         wait_for_limits(agent, 600, 600)
         agent.end(signal.SIGKILL)
     (agent.state_dir / "policy" / "limits.json").write_bytes(bytes(100))
+    (agent.state_dir / "power" / "original-limits.json").write_bytes(bytes(100))
 
     with policy_agent(tmp_path) as agent:
         wait_for_status(agent, '"power_watts":600')
