@@ -34,6 +34,7 @@ from cluster.transport.binding import BindError, open_same_sockets
 from esnode.config import Config
 from esnode.federation.admission import wait_for_admission
 from esnode.federation.events import ClusterEvents
+from esnode.federation.member_versions import MemberVersions
 from esnode.federation.operator_text import record_line
 from esnode.federation.renewal import RENEWAL, CertificateRenewer
 from esnode.federation.reports import own_summary, rack_reports, view_reports
@@ -93,6 +94,7 @@ class ClusterService:
         self._own_state: NodeState | None = None
         """Cached result of `_make_state`."""
         self.renewer = CertificateRenewer(self, node_folder(state_folder))
+        self._versions = MemberVersions(state_folder)
         self.more_answers: dict[str, MemberRpcHandler] = {}
         """Additional RPC handlers by kind. Register them before `run`."""
         self._names: dict[NodeId, str] = {}
@@ -105,6 +107,7 @@ class ClusterService:
         """Participate in the cluster whenever a node identity exists, until cancelled."""
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self.renewer.run)
+            nursery.start_soon(self._versions.run, lambda: self.host)
             while True:
                 self._changed = trio.Event()
                 wait_seconds = await self._take_part()
@@ -391,7 +394,7 @@ class ClusterService:
         """
         host = self.running()
         signed = read_signed_record(payload, signature)
-        check_submission(host, signed, unix_seconds())
+        check_submission(host, signed, unix_seconds(), self._versions)
         refused = host.submit_operator_record(signed)
         if refused is not None:
             raise PeerFault(refused)

@@ -3,22 +3,33 @@
 They cannot be rules of the operator log, which every node must evaluate alike.
 """
 
-from collections.abc import Iterator
-from contextlib import suppress
+from collections.abc import Container
+from pathlib import Path
 
 from cluster.base.errors import Malformed, PeerFault
-from cluster.identity.operator_records import SignedRecord
+from cluster.base.ids import NodeId
+from cluster.identity.operator_records import OpaqueCommand, SignedRecord
 from cluster.identity.validity import Validity, validity_at
 from cluster.node.host import ClusterHost
-from cluster.node.member_state import state_of
-from cluster.rack.wire import decode_rack_state
+from cluster.rack.ledger.commands import KINDS, BudgetSet, decode_power_command
+from cluster.rack.ledger.domain_config import domain_configs_of
+from cluster.rack.units import WATTS_MAX
+from esnode.federation.member_versions import MemberVersion, MemberVersions, Release
 from esnode.runtime.times import utc_text
 
-_VERSIONS_WITHOUT_ROLES = ("0.1.", "0.2.")
+_NAMES_MAX = 4
 
 
-def check_submission(host: ClusterHost, signed: SignedRecord, now_unix_seconds: float) -> None:
-    """Raise `PeerFault` if the key has expired, or if older agents would reject the record."""
+def check_submission(
+    host: ClusterHost,
+    signed: SignedRecord,
+    now_unix_seconds: float,
+    versions: MemberVersions | None = None,
+) -> None:
+    """Raise `PeerFault` if the key has expired, or if a member could not follow the record.
+
+    Without `versions`, only what the host has seen since it started counts.
+    """
     operator = host.peer.roster.log.operators.get(signed.record.signed_by)
     if operator is None:
         return
@@ -28,20 +39,64 @@ def check_submission(host: ClusterHost, signed: SignedRecord, now_unix_seconds: 
             f"{utc_text(operator.window.end_unix_seconds)}; create another with `esnode cluster "
             "operator add`"
         )
-    if operator.permissions.is_restricted and not signed.is_detached:
-        versions = _agent_versions(host)
-        if older := {rack for rack, one in versions if one.startswith(_VERSIONS_WITHOUT_ROLES)}:
+    if signed.is_detached:
+        return
+    members = (versions or MemberVersions(Path())).update(host)
+    if operator.permissions.is_restricted:
+        _check_roles(members)
+    if needed := _needed_by_budget(host, signed):
+        release, holders, effect = needed
+        older = [
+            one for one in members if one.identity.node_id in holders and one.is_older(release)
+        ]
+        if older:
             raise PeerFault(
-                f"rack {', '.join(sorted(older))} has agents older than 0.3.0, which would reject "
-                "this record and all later ones; upgrade them, or sign with an admin key"
+                f"upgrade {_names(older)} first: when last seen, an agent older than "
+                f"{release[0]}.{release[1]}.0 ran there, which {effect}"
             )
 
 
-def _agent_versions(host: ClusterHost) -> Iterator[tuple[str, str]]:
-    for member in host.rack_peers():
-        if member.is_here and (state := state_of(member)) is not None:
-            yield member.rack, state.agent_version
-    for rack, view in host.peer.gossip.queries.racks(host.now).items():
-        if rack != host.keys.identity.rack:
-            with suppress(Malformed):
-                yield from ((rack, one) for one, _ in decode_rack_state(view.payload).versions)
+def _check_roles(members: list[MemberVersion]) -> None:
+    if older := [member for member in members if member.is_older((0, 3))]:
+        down = [member for member in older if not member.is_here]
+        racks = ", ".join(sorted({member.identity.rack for member in older}))
+        absent = f" ({_names(down)}: down)" if down else ""
+        raise PeerFault(
+            f"rack {racks} has agents older than 0.3.0{absent}, which would reject this record "
+            "and all later ones; upgrade them, or sign with an admin key"
+        )
+    if unknown := [member for member in members if not (member.release or member.is_here)]:
+        raise PeerFault(
+            f"this node has never seen the version of {_names(unknown)}, which may be older than "
+            "0.3.0 and would then reject this record and all later ones; start or remove the "
+            "node, use another node, or sign with an admin key"
+        )
+
+
+def _needed_by_budget(
+    host: ClusterHost, signed: SignedRecord
+) -> tuple[Release, Container[NodeId], str] | None:
+    """Return the release that a budget needs, on which nodes, and what an older one would do."""
+    statement = signed.record.statement
+    if not isinstance(statement, OpaqueCommand) or statement.kind not in KINDS:
+        return None
+    try:
+        command = decode_power_command(statement.kind, statement.body)
+    except Malformed:
+        return None
+    config = domain_configs_of(host.peer.roster.log, include_removed=True).get(command.domain_id)
+    if config is None or not isinstance(command, BudgetSet):
+        return None
+    if command.budget_watts == WATTS_MAX:
+        return (0, 3), config.holders, "may stay capped after the budget is removed"
+    if command.peak_watts is not None:
+        return (0, 3), config.holders, "ignores a budget with a peak"
+    if config.changed_layout is not None:
+        return (0, 2), config.holders, "would compute its cap from the original slots and margin"
+    return None
+
+
+def _names(members: list[MemberVersion]) -> str:
+    names = sorted(member.identity.name for member in members)
+    more = f" and {len(names) - _NAMES_MAX} more" if len(names) > _NAMES_MAX else ""
+    return ", ".join(names[:_NAMES_MAX]) + more

@@ -39,3 +39,18 @@ def test_older_agent_is_covered_rejects_restricted_keys_and_keeps_following_the_
             seconds=60,
             why="the older agent applies a record that follows the restricted key's",
         )
+
+        versions = rack.state_dir(NEW) / "member-versions.json"
+        wait_until(
+            lambda: versions.exists() and "[0, 2]" in versions.read_text(),
+            seconds=60,
+            why="the new agent has stored the older one's version",
+        )
+        rack.agents.pop(OLD).end()
+        rack.agents.pop(NEW).end()
+        rack.start(NEW)
+        wait_until(lambda: rack.grade(NEW), seconds=60, why="the new agent is back")
+
+        assert "older than 0.3.0" in rack.run(*raise_budget, code=2, is_told=True)
+        removal = rack.run("power", "budget", "remove", "r01", "--yes", code=2, is_told=True)
+        assert f"upgrade {OLD} first" in removal

@@ -1,0 +1,107 @@
+"""Remembers the agent version of every member, also while it is down and across restarts."""
+
+import re
+from collections.abc import Callable, Mapping
+from contextlib import suppress
+from pathlib import Path
+
+from cluster.base.errors import Malformed
+from cluster.base.structs import dataclass
+from cluster.gossip.effects import MemberStatus
+from cluster.gossip.view import GossipView, MemberView
+from cluster.identity.chains import NodeIdentity
+from cluster.node.host import ClusterHost
+from cluster.node.member_state import state_of
+from cluster.rack.wire import decode_rack_state
+from esnode.runtime.state_file import StateFile
+from esnode.runtime.timer import sleep_aligned
+
+Release = tuple[int, int]
+"""A major and a minor version."""
+
+_POLL_SECONDS = 5.0
+_CURRENT_ENOUGH = (0, 3)
+_RELEASE = re.compile(r"(\d{1,6})\.(\d{1,6})")
+_GONE = (MemberStatus.LEFT, MemberStatus.REMOVED)
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class MemberVersion:
+    """A member and its last known release."""
+
+    identity: NodeIdentity
+    release: Release | None
+    """None if this node has never seen it."""
+    is_here: bool
+
+    def is_older(self, release: Release) -> bool:
+        """Whether the member is known to be older than a release."""
+        return self.release is not None and self.release < release
+
+
+class MemberVersions:
+    """The last known release of each member.
+
+    Other racks gossip only which versions their live nodes run, so each of those nodes counts at
+    the oldest one.
+    """
+
+    def __init__(self, state_folder: Path) -> None:
+        self._file = StateFile(state_folder / "member-versions.json", dict[str, Release])
+        self._releases: dict[str, Release] = {}
+
+    async def run(self, host: Callable[[], ClusterHost | None]) -> None:
+        """Follow the members and persist their versions, until cancelled."""
+        self._releases = await self._file.load() | self._releases
+        while True:
+            await sleep_aligned(_POLL_SECONDS)
+            if running := host():
+                self.update(running)
+                await self._file.save(self._releases)
+
+    def update(self, host: ClusterHost) -> list[MemberVersion]:
+        """Return every other member, including those not heard from since the agent started."""
+        view, identities = host.view().gossip, host.peer.roster.identities()
+        seen = {member.node_id: member for member in view.members}
+        reported = _from_summaries(view, self._releases)
+        for member in view.members:
+            if (state := state_of(member)) and (release := _release(state.agent_version)):
+                reported[member.node_id.hex()] = release
+        known = {node_id.hex() for node_id in identities}
+        self._releases = {
+            key: release for key, release in (self._releases | reported).items() if key in known
+        }
+        return [
+            MemberVersion(
+                identity=identity,
+                release=self._releases.get(node_id.hex()),
+                is_here=node_id in seen and seen[node_id].is_here,
+            )
+            for node_id, identity in identities.items()
+            if node_id != view.node_id and not (node_id in seen and seen[node_id].status in _GONE)
+        ]
+
+
+def _from_summaries(view: GossipView, known: Mapping[str, Release]) -> dict[str, Release]:
+    """Return the oldest release in their summary for the live nodes of the other racks."""
+    live: dict[str, list[MemberView]] = {}
+    for member in view.members:
+        if member.is_here:
+            live.setdefault(member.rack, []).append(member)
+    releases: dict[str, Release] = {}
+    for rack, summary in view.racks.items():
+        with suppress(Malformed):
+            versions = decode_rack_state(summary.payload).versions
+            oldest = min(filter(None, (_release(version) for version, _ in versions)), default=None)
+            members = live.get(rack, [])
+            is_complete = sum(count for _, count in versions) >= len(members)
+            for key in (member.node_id.hex() for member in members):
+                # A summary that omits a node cannot show that this node was upgraded.
+                if oldest and (is_complete or oldest < known.get(key, _CURRENT_ENOUGH)):
+                    releases[key] = oldest
+    return releases
+
+
+def _release(version: str) -> Release | None:
+    match = _RELEASE.match(version)
+    return None if match is None else (int(match[1]), int(match[2]))
