@@ -34,6 +34,9 @@ _WRITE_SECONDS = 60.0
 _CHECK_SECONDS = 5.0
 """Shortest time between writes, which also follow each start or end of a workload."""
 _LAST_WRITE_SECONDS = 0.3
+_START_SECONDS = 3.0
+"""How long a query waits for a starting agent; less than a peer waits for the answer."""
+_STARTING = "the agent is starting, and has yet to count the usage while it was down; try again"
 _PENDING_MAX = 5000
 """Rows kept in memory while the disk fails: three weeks of eight jobs."""
 
@@ -68,14 +71,19 @@ class UsageRecorder:
         self._node_energy: dict[int, NodeEnergy] = {}
         """Not written yet, by hour."""
         self._node_joules: float | None = None
+        self._downtime: trio.Event | None = None
+        """Pending until the time for which the agent was down is accounted."""
 
     async def run(self) -> None:
         """Restore the position, then persist usage until cancelled."""
         if self._meter is None:
             self._boot_id = self._sources.boot_id()
             marks = await self._load_marks()
+            self._downtime = trio.Event() if marks else None
             await self._sources.wait_until_ready()
             self._meter = UsageMeter(marks)
+            if not marks:  # without a stored position, a crash would lose the downtime too
+                self._changed.set()
         try:
             while True:
                 await trio.sleep(_CHECK_SECONDS)
@@ -92,6 +100,9 @@ class UsageRecorder:
         """Account a snapshot if it has a new GPU reading."""
         self._add_node_energy(snapshot)
         readings: list[object] = [gpu.reading for gpu in snapshot.gpus]
+        if self._meter is not None and self._downtime is not None:
+            self._downtime.set()
+            self._downtime = None
         if self._meter is None or list(map(id, readings)) == list(map(id, self._readings)):
             return
         self._readings = readings
@@ -127,10 +138,14 @@ class UsageRecorder:
             for reason, (since, until) in self._losses.items()
             if since < hours.stop * HOUR_SECONDS and until > hours.start * HOUR_SECONDS
         )
-        return "; ".join(filter(None, (self._write_error, self._load_error, *losses)))
+        starting = "" if self._downtime is None else _STARTING
+        return "; ".join(filter(None, (self._write_error, self._load_error, starting, *losses)))
 
     async def page(self, query: UsageQuery) -> UsagePage:
         """Return a page of this node's usage, including what is not written yet."""
+        if self._downtime is not None:
+            with trio.move_on_after(_START_SECONDS):
+                await self._downtime.wait()
         rates, meter = self._sources.rates(), self._meter or UsageMeter()
         await self._look_up_users(meter)
         async with self._lock:

@@ -54,6 +54,37 @@ async def test_total_matches_the_counter_after_a_restart(node, event):
     assert kinds == ({"slurm", "unobserved"} if event == "reboot" else {"slurm"})
 
 
+async def test_first_usage_is_written_within_seconds(node, monkeypatch):
+    monkeypatch.setattr(recorder, "_CHECK_SECONDS", 0.01)
+    monkeypatch.setattr(recorder, "_WRITE_SECONDS", 3600)
+    node.jobs = ()
+    async with node.running():
+        node.run_for(3, 500)
+        with trio.fail_after(60):
+            while UsageStore(node.folder).position() is None:  # noqa: ASYNC110  # a file
+                await trio.sleep(0.01)
+
+
+async def test_report_is_incomplete_until_the_downtime_is_counted(node, monkeypatch):
+    monkeypatch.setattr(recorder, "_START_SECONDS", 0)
+    await work(node)
+    is_waiting = trio.Event()
+
+    async def wait_until_ready():
+        is_waiting.set()
+        await trio.sleep_forever()
+
+    monkeypatch.setattr(node, "wait_until_ready", wait_until_ready)
+    starting = recorder.UsageRecorder(node, UsageStore(node.folder))
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(starting.run)
+        await is_waiting.wait()
+        page = await starting.page(UsageQuery())
+        nursery.cancel_scope.cancel()
+
+    assert "the agent is starting" in page.error
+
+
 async def test_failing_disk_keeps_usage_in_memory_and_writes_it_later(node, monkeypatch):
     monkeypatch.setattr(recorder, "_CHECK_SECONDS", 0.01)
     node.folder /= "unmounted"
