@@ -26,6 +26,7 @@ class ConditionKind(StrEnum):
     OVERHEATING = "overheating"
     THERMAL_SLOWDOWN = "thermal_slowdown"
     POWER_GATE_CLOSED = "power_gate_closed"
+    POWER_QUARANTINED = "power_quarantined"
     POWER_BUDGET_EXCEEDED = "power_budget_exceeded"
     RACK_OVER_BUDGET = "rack_over_budget"
     POWER_CAP_IGNORED = "power_cap_ignored"
@@ -82,6 +83,7 @@ KIND_TRAITS: dict[str, KindTraits] = {
     _K.CLUSTER_FAULT: KindTraits(_CRITICAL, "The node's cluster membership is impaired", True),
     _K.POWER_BUDGET_EXCEEDED: KindTraits(_CRITICAL, "The node exceeds its continuous budget", True),
     _K.POWER_LIMIT_UNMET: KindTraits(_CRITICAL, "The rack does not meet a temporary limit", True),
+    _K.POWER_QUARANTINED: KindTraits(_CRITICAL, "The node's power ledger is quarantined", True),
     _K.OVERHEATING: KindTraits(_WARNING, "A GPU is overheating", True),
     _K.THERMAL_SLOWDOWN: KindTraits(_WARNING, "A GPU is in thermal slowdown", True),
     _K.POWER_GATE_CLOSED: KindTraits(_WARNING, "The node's power cap is not in force", True),

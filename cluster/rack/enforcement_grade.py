@@ -41,6 +41,8 @@ class SlotObservation:
     """The node reports that it cannot read its enforced cap."""
     is_silent: bool = False
     """The node has stopped reporting, even if for less than `SILENT_SECONDS`."""
+    cap_watts: float | None = None
+    """The cap that the node last reported, including the floor."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -63,6 +65,8 @@ class EnforcementStatus:
     """Slots whose cap is no longer readable; graded like `silent`."""
     is_below_floors: bool
     """Whether the budget is less than the sum of the floors."""
+    excess_watts: int = 0
+    """How far the last reported caps are above what the budget lets them total."""
 
 
 def slot_state(fact: SlotObservation) -> SlotState:
@@ -90,11 +94,13 @@ def grade_enforcement(
     outside: Sequence[str] = (),
     is_rack_metered: bool = False,
     is_below_floors: bool = False,
+    limit_watts: int | None = None,
 ) -> EnforcementStatus:
     """Grade a rack. `outside` lists its live machines that have no slot.
 
-    A rack without slots, without a budget or with a budget below its floors is unprotected. Grade A
-    needs a confirmed cap from every enforcing node, and a rack meter or each node's measurement.
+    A rack without slots, without a budget, with a budget below its floors or with caps above
+    `limit_watts` is unprotected. Grade A needs a confirmed cap from every enforcing node, and a
+    rack meter or each node's measurement.
     """
     ordered = sorted(slots, key=lambda fact: fact.slot)
     states = tuple((fact.slot, slot_state(fact)) for fact in ordered)
@@ -107,7 +113,12 @@ def grade_enforcement(
         if fact.is_silent or (fact.row_age_seconds or 0.0) > SILENT_SECONDS
     )
     unread = tuple(fact.slot for fact in enforcing if fact.is_unread)
-    if missing or outside or not states or newest is None or is_below_floors:
+    caps_watts = sum(
+        (slot_state(fact) == "enforcing" and fact.cap_watts) or fact.floor_watts or 0
+        for fact in ordered
+    )
+    excess_watts = 0 if limit_watts is None else max(0, round(caps_watts) - limit_watts)
+    if missing or outside or not states or newest is None or is_below_floors or excess_watts:
         grade = "C"
     elif not (silent or unread) and (is_rack_metered or all(fact.is_metered for fact in enforcing)):
         grade = "A"
@@ -124,4 +135,5 @@ def grade_enforcement(
         silent=silent,
         unread=unread,
         is_below_floors=is_below_floors,
+        excess_watts=excess_watts,
     )

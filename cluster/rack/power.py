@@ -199,6 +199,15 @@ class RackPower:
         return None if domain is None else domain.limits.compliance
 
     @property
+    def quarantined(self) -> list[PowerDomainId]:
+        """The domains in which this node is still a member, but its ledger is quarantined."""
+        return [
+            domain_id
+            for domain_id, domain in self._parts.items()
+            if domain.ledger.state.quarantine and domain_id != self._retired_from
+        ]
+
+    @property
     def is_throttled(self) -> bool:
         """Whether an emergency cut is in force."""
         return any(domain.emergency.deadline() is not None for domain in self._parts.values())

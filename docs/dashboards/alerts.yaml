@@ -162,6 +162,14 @@ groups:
           summary: "{{ $labels.instance }} ignores its power cap while its rack is over budget."
           runbook: Drain the node or power it off, then repair its driver.
 
+      - alert: EsnodePowerQuarantined
+        expr: esnode_node_condition{kind="power_quarantined"} == 1
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} is held at its floor, because its power ledger is lost or outdated."
+          runbook: Run `esnode power reset RACK`.
+
       - alert: EsnodePowerGateClosed
         expr: esnode_node_condition{kind="power_gate_closed"} == 1
         for: 5m

@@ -27,6 +27,8 @@ SHORTFALL_RATIO = 0.03
 """Smaller shortfalls are ignored because demand is an estimate."""
 GATE_SECONDS = 10.0
 """The gate also closes briefly while a new cap settles."""
+_UNINTENDED_CAPS = (ConditionKind.POWER_QUARANTINED, ConditionKind.POWER_GATE_CLOSED)
+"""These hold the GPUs at limits that no operator intended."""
 _RECOVERY_EVENTS: dict[str, str] = {
     ConditionKind.RACK_OVER_BUDGET: "overload ended: reported draw is within the budget or peak",
     ConditionKind.POWER_CAP_IGNORED: "The node no longer exceeds its cap in an overloaded rack",
@@ -73,6 +75,8 @@ class ConditionMonitor:
                 first = since.get(key, new.since_unix_seconds or now)
                 current[key] = replace(new, since_unix_seconds=first)
         finally:
+            if any((kind, "") in current for kind in _UNINTENDED_CAPS):
+                current.pop((ConditionKind.POWER_CAPPED, ""), None)
             self.conditions = tuple(sorted(current.values(), key=_importance))
         self._announce_changes()  # not after a failure, which would look like a recovery
 
@@ -141,10 +145,16 @@ class ConditionMonitor:
         yield from self._budget_conditions()
 
     def _budget_conditions(self) -> Iterator[Condition]:
-        """Yield what keeps the node from holding a continuous budget by its meter."""
+        """Yield what keeps the node from using its part of a budget."""
         governor = self.power.governor
         if governor is None:
             return
+        for domain_id in governor.power.quarantined:
+            message = (
+                "Held at its floor, because its power ledger is quarantined: run `esnode power "
+                f"reset {domain_id.removeprefix('rack:')}`"
+            )
+            yield Condition.of(ConditionKind.POWER_QUARANTINED, message)
         if governor.power.budget_control(self.power.deps.clock()) is BudgetControl.EXCEEDED:
             message = f"The continuous budget cannot be kept: {self._why_exceeded()}"
             yield Condition.of(ConditionKind.POWER_BUDGET_EXCEEDED, message)

@@ -50,6 +50,7 @@ _NEXT_STEPS = {
         "--rack {rack}` shows each node's state."
     ),
     "power-limit-unmet": _POWER,
+    "power-quarantined": "Give the rack new ledgers with `esnode power reset {rack}`.",
     "power-gate-closed": "Remove this cause; until then no job starts on {node}.",
     "power-meter-unusable": "Run `esnode power meter test` on {node}.",
     "power-brake": "Check the power supplies and feeds of {node}.",

@@ -110,6 +110,9 @@ def _describe_power_command(kind: str, body: bytes, call: NodeNameLookup) -> str
             return f"the budget of {domain_id} is {watts:,} W{peak}{settled}"
         case JoinCommand(currency=domain_id, node_id=node_id, slot=slot):
             return f"node {call(node_id)} was assigned to slot {slot} of {domain_id}"
+        case RetireCommand(currency=domain_id, reset_tokens=tuple() as tokens, out=out):
+            gone = f"; powered off: {', '.join(map(call, out))}" if out else ""
+            return f"reset of the ledgers of {domain_id} {'completed' if tokens else 'began'}{gone}"
         case RetireCommand(currency=domain_id, out=out, evidence=evidence):
             gone = ", ".join(call(node_id) for node_id in out)
             return f"{gone} decommissioned from {domain_id} as powered off{_note_suffix(evidence)}"

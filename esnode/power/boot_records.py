@@ -28,6 +28,11 @@ def was_capped_this_boot(folder: Path, boot_id: str) -> bool:
     return bool(gate.get("boot_id") == boot_id and gate.get("is_governed") and gate.get("is_open"))
 
 
+def has_gate_file(folder: Path) -> bool:
+    """Whether the directory has outlasted an earlier agent."""
+    return os.path.exists(folder / GATE_FILE)
+
+
 def has_budget_limits(folder: Path) -> bool:
     """Whether the devices may still have limits that a budget set."""
     return os.path.exists(folder / _CAPPED_FILE)  # Path.exists can raise

@@ -21,6 +21,8 @@ from cluster.rack.units import PowerDomainId
 from esnode.power.audit import sync_gate_file
 from esnode.power.boot_records import (
     check_gpu_count,
+    has_budget_limits,
+    has_gate_file,
     record_budget_limits,
     was_capped_this_boot,
 )
@@ -36,6 +38,7 @@ from esnode.power.no_budget import NoBudgetHold, hold_lowest
 from esnode.power.offline import OfflineHost, OfflinePeer, open_offline_host
 from esnode.power.original_store import OriginalStore
 from esnode.power.rack_state import floor_of
+from esnode.power.reset import ResetTokens
 from esnode.power.truncation import fit_state
 from esnode.readings.snapshot import Snapshot
 
@@ -97,6 +100,8 @@ class PowerController:
         """Warnings for GPUs without persistence mode."""
         self._named: frozenset[PowerDomainId] = frozenset()
         """Domains in which the on-disk operator log gave this node shares at host start."""
+        self._is_folder_intact = False
+        self.reset_tokens = ResetTokens(means.rng)
 
     @property
     def hold_reason(self) -> str:
@@ -152,6 +157,8 @@ class PowerController:
             self._monitor_devices(self.hardware.devices, snapshot)
         if self.governor is not None:
             self.governor.tick(snapshot, rows)
+            if any(map(self.reset_tokens.is_due, self.deps.rack_state.charters.values())):
+                self.governor.request_restart()
         elif not isinstance(self.hardware, NoPowerHardware):
             self.deps.demand_estimator.take(
                 snapshot, self.hardware.devices, is_settled=False, now=now
@@ -274,6 +281,7 @@ class PowerController:
         deps, store, boot_id = self.deps, self.deps.ledger_store, self.deps.read_boot_id()
         if await store.in_thread(was_capped_this_boot, store.folder, boot_id):
             self._capped_boot = boot_id
+        self._is_folder_intact = await store.in_thread(has_gate_file, store.folder)
         async with trio.open_nursery() as nursery:
             await self._load_originals(nursery)
             nursery.start_soon(deps.audit.run)
@@ -418,6 +426,8 @@ class PowerController:
             self._wakeup = trio.Event()
             try:
                 books, is_lost = await self._read_ledgers(host, domain_id)
+                if await self._complete_resets(books):
+                    continue
             except LedgerUnusable as error:
                 await self._wait_unusable(str(error))
                 continue
@@ -454,10 +464,13 @@ class PowerController:
     async def _read_ledgers(
         self, host: ClusterHost | OfflineHost, domain_id: PowerDomainId
     ) -> tuple[Mapping[PowerDomainId, LedgerState], bool]:
-        local_id = host.keys.identity.node_id
-        ledgers = await self.deps.ledger_store.in_thread(
-            self.deps.ledger_store.begin, local_id, domain_id, self._named
-        )
+        store, named = self.deps.ledger_store, self._named
+        if self._is_folder_intact:
+            # A node that only observed, or could set no limit, has yet to create these ledgers.
+            # One that it did create has left a marker.
+            has_governed = await store.in_thread(has_budget_limits, store.folder)
+            named &= {domain_id} if has_governed else set()
+        ledgers = await store.in_thread(store.begin, host.keys.identity.node_id, domain_id, named)
         self.error = ""
         for note in ledgers.notes:
             self.deps.alarm(note)
@@ -468,6 +481,15 @@ class PowerController:
             if state.incarnation
         }
         return initialized, ledgers.is_lost
+
+    async def _complete_resets(self, books: Mapping[PowerDomainId, LedgerState]) -> bool:
+        """Replace the ledgers whose reset is complete, and return whether there were any."""
+        store, tokens = self.deps.ledger_store, self.reset_tokens
+        due = list(filter(tokens.is_due, self.deps.rack_state.charters.values()))
+        for config in due:
+            if state := tokens.redeem(config, books.get(config.domain_id)):
+                await store.in_thread(store.replace, state)
+        return bool(due)
 
     async def _wait_unusable(self, line: str) -> None:
         self.error = line

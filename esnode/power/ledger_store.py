@@ -225,6 +225,14 @@ class LedgerStore:
         file.append([encode_entry(LedgerSnapshot(book=state))])
         self._logs[domain_id] = _Log(file=file, state=state, entries_count=1)
 
+    def replace(self, state: LedgerState) -> None:
+        """Make this the state of a loaded ledger, or raise `LedgerUnusable`. Blocks."""
+        entries: list[LedgerEntry] = [LedgerSnapshot(book=state)]
+        try:
+            self._write(self._incarnation, state.node_id, state.domain_id, entries)
+        except StorageError as error:
+            raise LedgerUnusable(str(error)) from None
+
     def keep(self, currency: PowerDomainId, number: int, entry: LedgerEntry) -> None:
         """Queue an entry for writing, in order."""
         self._queues.setdefault(currency, deque()).append((number, entry))

@@ -132,6 +132,8 @@ class PowerStatus:
     """The rack's temporary limits, as of `unix_seconds`."""
     limit_compliance: LimitCompliance | None = None
     unix_seconds: float = 0.0
+    reset_tokens: Mapping[PowerDomainId, str] = field(repr=False, default_factory=dict)
+    """For each domain whose reset this node is ready for."""
     peer_reports = FieldAlias[Mapping[NodeId, PeerPowerReport]]("mates")
 
     def ledger(self, currency: PowerDomainId) -> LedgerView | None:

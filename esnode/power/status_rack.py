@@ -117,6 +117,7 @@ def describe_domain(known: PowerStatus, currency: PowerDomainId) -> DomainStatus
         "alarms": list(dict.fromkeys(alarms)),
         "slots": slots,
         "pending_changes": pending,
+        "reset_token": known.reset_tokens.get(currency),
         "layout_support": {
             node_id.hex(): report.supports_layout_changes
             for node_id, report in known.peer_reports.items()
@@ -212,6 +213,7 @@ def grade(known: PowerStatus, charter: DomainConfig) -> EnforcementStatus:
         outside=tuple(dict.fromkeys(report.name for report in _outside(known, charter).values())),
         is_rack_metered=_metered_watts(known, charter) is not None,
         is_below_floors=charter.layout.spare_watts(charter.budget_watts) < 0,
+        limit_watts=charter.limit_watts,
     )
 
 
@@ -232,6 +234,9 @@ def grade_reason(graded: EnforcementStatus) -> str:
         )
     if graded.is_below_floors:
         reasons.append("the budget minus its margin is below the sum of the slot floors")
+    elif graded.excess_watts:
+        late = f" (still on an older budget: {', '.join(graded.late)})" if graded.late else ""
+        reasons.append(f"caps total {graded.excess_watts:,} W too much{late}")
     if reasons:
         return f"budget NOT enforced: {'; '.join(reasons)}"
     if graded.late:
@@ -301,6 +306,7 @@ def _fact(status: PowerStatus, config: DomainConfig, slot: Slot) -> SlotObservat
         is_unset=report is not None and (report.is_unset or _is_outdated(config, report)),
         is_unread=report is not None and report.cap_watts is None and _is_fresh(report),
         is_silent=fact is not None and fact.age_seconds > ROW_ALIVE_SECONDS,
+        cap_watts=None if report is None else report.cap_watts,
     )
 
 

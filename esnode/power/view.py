@@ -62,6 +62,7 @@ def power_status_of(powering: PowerController) -> PowerStatus:
         limits=deps.rack_state.limits,
         limit_compliance=None if governor is None else governor.power.limit_compliance,
         unix_seconds=unix_seconds(),
+        reset_tokens=powering.reset_tokens.issue(deps.rack_state.charters, view),
     )
 
 

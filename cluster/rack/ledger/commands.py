@@ -20,7 +20,8 @@ RETIRE = "power-retire"
 PREPARE = "power-prepare"
 FINISH = "power-finish"
 _PEAK = "power-peak"
-KINDS = (GENESIS, BUDGET, JOIN, RETIRE, PREPARE, FINISH, _PEAK)
+_RESET = "power-reset"
+KINDS = (GENESIS, BUDGET, JOIN, RETIRE, PREPARE, FINISH, _PEAK, _RESET)
 MILLION = 1_000_000
 MARGIN_PPM_MAX = 500_000
 SLOTS_MAX = 200
@@ -107,6 +108,9 @@ class RetireCommand:
     """New nodes and their slots."""
     evidence: str = ""
     """How the operator knows that the machines are off."""
+    reset_tokens: tuple[str, ...] | None = None
+    """Set in a reset, which quarantines all ledgers instead of collecting their statements. Empty
+    in its first record; the second has a token from each signer, and opens new ledgers."""
     domain_id = FieldAlias[PowerDomainId]("currency")
 
     @property
@@ -250,7 +254,9 @@ def _check_retired(command: RetireCommand) -> None:
     for node_id in command.out:
         if node_id not in (*command.members, *(item for item, _ in command.added)):
             raise Malformed(f"cannot retire {node_id.short}: it is not a member")
-    if not command.survivors:
+    if command.reset_tokens and len(command.reset_tokens) != len(command.signers):
+        raise Malformed("a reset needs one token from each remaining node")
+    if not (command.survivors if command.reset_tokens is None else command.signers):
         raise Malformed("at least one member must remain to hold the shares")
     named = (*command.members, *(node_id for node_id, _ in command.added))
     if len(set(named)) != len(named):
@@ -285,7 +291,10 @@ def encode_power_command(decree: PowerCommand) -> tuple[str, bytes]:
             return JOIN, encode_document(body)
         case RetireCommand():
             body = (decree.domain_id, decree.epoch, decree.rank, decree.members, decree.out)
-            return RETIRE, encode_document((*body, decree.added, decree.evidence))
+            body = (*body, decree.added, decree.evidence)
+            if decree.reset_tokens is None:
+                return RETIRE, encode_document(body)
+            return _RESET, encode_document((*body, decree.reset_tokens))
         case ChangePrepared():
             body = (
                 decree.domain_id,
@@ -345,6 +354,11 @@ def _decode(kind: str, document: Document) -> PowerCommand:
                 added=tuple(_read_added(item) for item in read_array(added)),
                 evidence=read_printable(evidence, TEXT_CHARACTERS_MAX),
             )
+        case "power-reset", (*fields, tokens):
+            command = _decode(RETIRE, tuple(fields))
+            assert isinstance(command, RetireCommand)
+            texts = (read_printable(item, NAME_CHARACTERS_MAX) for item in read_array(tokens))
+            return replace(command, reset_tokens=tuple(texts))
         case "power-prepare", (str() as name, slots, removed, int() | None as new_margin):
             return ChangePrepared(
                 currency=read_domain_id(name),

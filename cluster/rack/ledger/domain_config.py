@@ -92,6 +92,12 @@ class DomainConfig:
             if slot.node_id is not None and not slot.is_static and slot.node_id not in retired
         )
 
+    @property
+    def last_reset(self) -> RetireCommand | None:
+        """The reset record of the highest epoch."""
+        resets = (record for record in self.retired if record.reset_tokens is not None)
+        return max(resets, key=lambda record: record.epoch, default=None)
+
     def waiting_for(
         self, change_id: str, acknowledged: Mapping[NodeId, Container[str]]
     ) -> tuple[NodeId, ...]:

@@ -373,6 +373,9 @@ class Ledger:
         if not account.pending_state.is_open:
             return
         self._check_genesis(config)
+        reset, epoch = config.last_reset, account.pending_state.epoch
+        if reset and epoch and epoch.number <= reset.epoch.number:
+            account.quarantine("this ledger was ended by `esnode power reset`")
         account.has_slot = config.has_slot(account.state.node_id)
         if config.version.replaces(account.decreed):
             account.decreed = config.version

@@ -425,8 +425,15 @@ def budget_progress(power: dict[str, Any], currency: str, before: int) -> tuple[
         newest = domain["version"]
         if not isinstance(newest, int) or newest <= before:
             return False, "waiting for the local agent to load the budget"
-        slots = [slot for slot in domain["slots"] if isinstance(slot["version"], int)]
-        behind = [slot for slot in slots if slot["is_behind"] or slot["version"] < newest]
+        uncapped = [slot for slot in domain["slots"] if slot["state"] == "missing"]
+        slots = [
+            slot for slot in domain["slots"] if isinstance(slot["version"], int) or slot in uncapped
+        ]
+        behind = [
+            slot
+            for slot in slots
+            if slot in uncapped or slot["is_behind"] or slot["version"] < newest
+        ]
         line = f"{len(slots) - len(behind)} of {len(slots)} nodes enforce the new budget"
         names = ", ".join(str(slot["node"] or slot["slot"]) for slot in behind[:4])
         return not behind, f"{line}; waiting for {names}" if behind else line

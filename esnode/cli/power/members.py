@@ -242,7 +242,7 @@ def retire(
         fail("--slot requires --replace-with", code=EXIT_USAGE)
     session = operator_session(ctx, keys["operator_dir"], keys["cluster_name"], keys["socket_path"])
     context = fetch_power_context(session)
-    machine, rack = _find_retiring_node(context, node)
+    machine, rack = find_retiring_node(context, node)
     config = find_domain_config(currency or rack, context.domain_configs, context.racks)
     newcomer = _newcomer(context, config, machine, replace_with, slot)
     plan = plan_retire(
@@ -292,7 +292,7 @@ def retire_progress(power: dict[str, Any], currency: str, before: int) -> tuple[
     return False, "this node is no longer in the power domain"
 
 
-def _find_retiring_node(context: PowerContext, text: str) -> "tuple[InventoryNode, str]":
+def find_retiring_node(context: PowerContext, text: str) -> "tuple[InventoryNode, str]":
     """Find the node to retire and its rack, even if gossip no longer knows the node."""
     from esnode.power.admin.inventory import InventoryNode
     from esnode.power.admin.node_lookup import find_machine

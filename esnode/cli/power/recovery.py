@@ -48,6 +48,12 @@ def plan_power_recovery(
         PowerCommandError: the replacement cannot take the slot.
     """
     steps = []
+    for domain_id, config in context.removed_configs.items():
+        if node_id in config.holders:
+            note(
+                f"note: the node keeps its shares of {domain_id}, whose budget is removed. Once a "
+                f"budget is set again, run `esnode power retire {node_id.short} --powered-off`"
+            )
     for domain_id, config in context.domain_configs.items():
         slot = next((slot for slot in config.slots if slot.node_id == node_id), None)
         if slot is None and not _is_closing(session, context, config, node_id):
@@ -183,4 +189,6 @@ def _domain_state(
             known = find_domain(read_domains(power), config.domain_id)
             if known is not None and known.epoch is not None:
                 return known
-    raise PowerCommandError(f"no member of {config.domain_id} responds")
+    raise PowerCommandError(
+        f"no member of {config.domain_id} responds; if none will, see `esnode power reset --help`"
+    )

@@ -32,8 +32,8 @@ STATE_SENTENCES = {
     ),
     "refusing": "The hardware rejects a lower cap; the other nodes allow for its current cap.",
     "quarantined": (
-        "The node's ledger conflicts with its peers' records. It is limited to its floor until "
-        "it is retired and rejoins with a new identity."
+        "The node's ledger is lost or outdated. The node is limited to its floor until "
+        "`esnode power reset` gives the rack new ledgers, or the node is retired."
     ),
     "closing": "A node is being decommissioned; this allocation is frozen until the new ledger "
     "starts.",

@@ -151,7 +151,7 @@ def _epoch_of(config: DomainConfig, known: InventoryDomain) -> Epoch:
     if known.epoch is None:
         raise PowerCommandError(
             f"the local agent is not a member of {config.domain_id} and does not know its ledger; "
-            "run the command on a member"
+            "run the command on a member. If none has a ledger, see `esnode power reset --help`"
         )
     members = config.members_of(known.epoch)
     others = {

@@ -117,6 +117,7 @@ class DomainStatus(TypedDict):
     slots: list[SlotStatus]
     pending_changes: list[TableRow]
     layout_support: dict[str, bool]
+    reset_token: NotRequired[str | None]
     headroom: NotRequired[TableRow | None]
     limit: NotRequired[LimitInForce | None]
     limits: NotRequired[list[LimitDocument]]

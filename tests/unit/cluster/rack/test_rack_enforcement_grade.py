@@ -129,3 +129,13 @@ def test_node_without_a_slot_is_listed_and_rack_is_unprotected() -> None:
 
     assert (judged.grade, judged.missing) == ("C", ())
     assert judged.outside == ("gpu-07", "gpu-09")
+
+
+@pytest.mark.parametrize("is_silent", [False, True])
+def test_caps_above_the_budget_give_grade_c(is_silent: bool) -> None:
+    slots = [replace(ENFORCING, cap_watts=2728.0, is_silent=is_silent), SWITCH]
+
+    over = grade_enforcement(slots, BUDGET, limit_watts=3000)
+
+    assert (over.grade, over.excess_watts) == ("C", 128)
+    assert grade_enforcement(slots, BUDGET, limit_watts=3128).grade != "C"

@@ -1,0 +1,69 @@
+"""A node's part in `esnode power reset`, which gives a domain new ledgers. No I/O.
+
+1. The first record quarantines every ledger of the domain, so no old share is used again.
+2. A node reveals a token once its quarantine is durable and its cap has settled at the floor.
+3. The second record lists the token of every member, and divides all shares equally.
+4. A token exists only in memory and opens one ledger. A ledger that is lost or restored later
+   therefore cannot take the same shares again.
+"""
+
+import random
+from collections.abc import Mapping
+
+from cluster.rack.ledger.domain_config import DomainConfig
+from cluster.rack.ledger.state import LedgerState
+from cluster.rack.power_effects import PowerView
+from cluster.rack.units import SHARES_TOTAL, Epoch, PowerDomainId
+
+_INCARNATIONS_PER_EPOCH = 2**16
+"""A new ledger starts above every incarnation that peers remember of a lost one."""
+
+
+class ResetTokens:
+    """Issues this node's tokens, and recognizes them in the operator log."""
+
+    def __init__(self, rng: random.Random) -> None:
+        self._rng = rng
+        self._issued: dict[PowerDomainId, str] = {}
+
+    def issue(
+        self, configs: Mapping[PowerDomainId, DomainConfig], view: PowerView | None
+    ) -> dict[PowerDomainId, str]:
+        """Return a token for each domain whose reset this node is ready for."""
+        tokens = {}
+        for ledger in view.ledgers if view else ():
+            config = configs.get(ledger.domain_id)
+            reset = config and config.last_reset
+            if reset and not reset.reset_tokens and ledger.quarantine and ledger.bound_watts == 0:
+                prefix = f"{reset.epoch.number}-"
+                if not self._issued.get(ledger.domain_id, "").startswith(prefix):
+                    self._issued[ledger.domain_id] = f"{prefix}{self._rng.getrandbits(64):016x}"
+                tokens[ledger.domain_id] = self._issued[ledger.domain_id]
+        return tokens
+
+    def is_due(self, config: DomainConfig) -> bool:
+        """Whether the domain's latest reset lists this node's token."""
+        reset = config.last_reset
+        return reset is not None and self._issued.get(config.domain_id) in (
+            reset.reset_tokens or ()
+        )
+
+    def redeem(self, config: DomainConfig, old: LedgerState | None) -> LedgerState | None:
+        """Use up the token of a due reset, and return the ledger that replaces `old`."""
+        reset = config.last_reset
+        assert reset is not None
+        del self._issued[config.domain_id]
+        if old is None or old.node_id not in reset.signers:
+            return None
+        epoch = Epoch(reset.epoch.number + 1, reset.rank)
+        each, rest = divmod(SHARES_TOTAL, len(reset.signers))
+        return LedgerState(
+            node_id=old.node_id,
+            currency=old.domain_id,
+            incarnation=max(old.incarnation, epoch.number * _INCARNATIONS_PER_EPOCH),
+            epoch=epoch,
+            members=reset.signers,
+            own_shares=each + (rest if old.node_id == reset.signers[0] else 0),
+            version=config.version,
+            founded=config.genesis.digest,
+        )
