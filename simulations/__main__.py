@@ -38,6 +38,7 @@ Run the real cluster code in virtual time with seeded fault injection.
   python -m simulations run pauses --seeds 20 --json
   python -m simulations run power/chaos --seeds 60 --jobs 2
   python -m simulations run migration/storm --seeds 60
+  python -m simulations life --seeds 100 --jobs 2
   python -m simulations replay power-curves sweeps.csv --max-slowdown 10%
 
 For the options of power and migration scenarios, see `run power --help` and `run migration --help`.
@@ -56,6 +57,10 @@ def main(
         from simulations import replay
 
         return replay.main(words[1:])
+    if words[:1] == ["life"]:
+        from simulations.life import __main__ as life
+
+        return life.main(words[1:])
     for word in words[1:] if words[:1] == ["run"] else ():
         prefix, _, name = word.partition("/")
         if prefix in _SIMULATORS and word not in scenarios:
@@ -74,8 +79,11 @@ def _parser() -> argparse.ArgumentParser:
         description=DESCRIPTION,
         formatter_class=argparse.RawDescriptionHelpFormatter,
     )
-    commands = parser.add_subparsers(dest="command", required=True, metavar="list | run | replay")
+    commands = parser.add_subparsers(
+        dest="command", required=True, metavar="list | run | life | replay"
+    )
     commands.add_parser("list", help="list the scenarios")
+    commands.add_parser("life", help="run whole agents through random operations and faults")
     commands.add_parser("replay", help="run the product on recorded data")
     run = commands.add_parser("run", help="run a scenario and print a report")
     run.add_argument("scenario", metavar="SCENARIO", help="a scenario name from `list`")

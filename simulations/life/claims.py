@@ -1,0 +1,112 @@
+"""Checks what a command claims against what really happened."""
+
+from collections.abc import Sequence
+
+from simulations.life.cluster import Cluster, Outcome
+from simulations.life.expectations import Limit
+from simulations.life.hardware import MODEL
+from simulations.life.invariants import limit_watts, wall_watts
+from simulations.life.server import Server
+
+_JOULES_PER_KILOWATT_HOUR = 3.6e6
+_UNREAD_SECONDS = 8.0
+"""How far a node's usage may lag behind its hardware."""
+_BREACH_SECONDS = 8
+_METER_RATIO = 1.03
+
+
+def check_budget_applied(life: Cluster, rack: str, outcome: Outcome) -> None:
+    """If `budget set` ends its wait without a note, the limits fit the new budget."""
+    if outcome.exit_code or outcome.output.splitlines()[-1].startswith("note:"):
+        return
+    holders = [server for server in life.rack(rack) if server.is_powered and life.has_slot(server)]
+    watts = wall_watts(limit_watts(gpu) for server in holders for gpu in server.hardware.gpus)
+    if watts > (allowed := life.expected.budget(rack).caps_watts):
+        life.fail("true-exit", f"budget set succeeds, but {rack} may draw {watts:.0f} W "
+                  f"of {allowed:.0f} W")  # fmt: skip
+
+
+def check_status(life: Cluster, server: Server, outcome: Outcome) -> None:
+    """`power status` is not healthy while it shows caps above the budget."""
+    for domain in outcome.document.get("currencies", ()):
+        caps, allowed = domain["caps_watts"], domain["peak_watts"] or domain["budget_watts"]
+        if caps and caps > allowed and (outcome.exit_code == 0 or domain["grade"] == "A"):
+            life.fail(
+                "true-grade",
+                f"{server.name} shows caps of {caps} W of {allowed} W with grade "
+                f"{domain['grade']} and exit code {outcome.exit_code}",
+            )
+
+
+def check_members_can_follow(life: Cluster, server: Server) -> None:
+    """An agent accepted a restricted key's record, so it knows of no older member."""
+    for other in life.servers.values():
+        informed = min(map(life.expected.informed, (server.name, other.name)))
+        if other is not server and other.old_version and other.version_seconds <= informed:
+            life.fail("older-member", f"{server.name} accepts a record that {other.name} rejects")
+
+
+def check_limit_accepted(life: Cluster, outcome: Outcome) -> None:
+    """A key with few active limits can always add another."""
+    if "limits that end later" in outcome.output:
+        life.fail("limit-accepted", outcome.output.strip().splitlines()[-1])
+
+
+def check_limit_report(life: Cluster, limit: Limit, outcome: Outcome) -> None:
+    """A limit that is reported as met was not exceeded after the reported time to comply."""
+    for rack in outcome.document.get("racks", ()):
+        if not rack["is_met"] or limit.is_mean:
+            continue
+        record = rack["record"]
+        start = limit.signed_seconds + (record["complied_after_seconds"] or 0)
+        over = [
+            watts
+            for at, watts in life.draws[limit.rack]
+            if start <= at < limit.end_seconds and watts > limit.watts * _METER_RATIO
+        ]
+        if len(over) > _BREACH_SECONDS:
+            life.fail(
+                "true-met",
+                f"the limit of {limit.watts} W is reported as met, but {limit.rack} drew up to "
+                f"{max(over):.0f} W for {len(over)} s",
+            )
+
+
+def check_report(life: Cluster, outcome: Outcome) -> None:
+    """A report that exits with 0 has the energy of every server that ever ran."""
+    if outcome.exit_code:
+        return
+    rows = {row["name"]: row["energy_kilowatt_hours"] or 0 for row in outcome.document["rows"]}
+    for name, server in (life.servers | life.destroyed).items():
+        if life.expected.informed(name) < server.joined_seconds:
+            continue  # the others may not know it
+        joules = rows.get(name, 0) * _JOULES_PER_KILOWATT_HOUR
+        true = server.hardware.joules if server.is_powered else server.recorded_joules
+        lag = _UNREAD_SECONDS * MODEL.limit_max_watts * len(server.hardware.gpus)
+        is_omitted = name in life.destroyed and name not in rows
+        if is_omitted or not true - server.unrecorded_joules - lag <= joules <= true * 1.02:
+            life.fail(
+                "true-report",
+                f"a complete report has {joules / 1000:.1f} kJ for {name}, which used "
+                f"{true / 1000:.1f} kJ",
+            )
+
+
+def note_jobs_at_risk(life: Cluster, lost: Sequence[Server]) -> None:
+    """Excuse the jobs that may exist only on these servers. The others had time for a backup."""
+    informed = min(map(life.expected.informed, life.servers))
+    newest = max(server.joined_seconds for server in life.servers.values())
+    safe = {
+        process.name
+        for server in life.servers.values()
+        for process in server.hardware.running
+        if server not in lost or max(process.started_seconds, newest) <= informed
+    }
+    for name, job in life.expected.jobs.items():
+        job.is_excused = job.is_excused or name not in safe
+
+
+def check_recovery(life: Cluster, outcome: Outcome) -> None:
+    """Note a finished recovery. The end of the run checks that its jobs resumed."""
+    if outcome.exit_code == 0:
+        life.unrecovered.clear()

@@ -1,0 +1,238 @@
+"""The servers of one run, and their operator's terminal."""
+
+import json
+import random
+import sys
+from collections import defaultdict
+from collections.abc import Callable
+from dataclasses import dataclass
+from functools import partial
+from math import inf
+from pathlib import Path
+from typing import Any
+
+from click.testing import CliRunner
+
+from cluster.rack.ledger.domain_config import DomainConfig, domain_configs_of
+from cluster.rack.units import PowerDomainId
+from esnode.cli import cli
+from simulations.life import sandbox
+from simulations.life.expectations import Budget, Expectations
+from simulations.life.hardware import Hardware, Process
+from simulations.life.network import PORT, Network
+from simulations.life.server import Server
+
+ADMIN = "admin"
+SPARE = "n4"
+"""The server that may join r01 later."""
+_LAYOUTS = (("r01", "r01"), ("r01", "r01"), ("r01",) * 3, ("r01", "r01", "r02"))
+
+
+class Skip(Exception):
+    """An operation does not apply to the present state, and has changed nothing."""
+
+
+class Violation(Exception):
+    """An invariant does not hold."""
+
+    def __init__(self, invariant: str, detail: str) -> None:
+        super().__init__(f"{invariant}: {detail}")
+        self.invariant = invariant
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Outcome:
+    """What a command did."""
+
+    exit_code: int
+    stdout: str
+    output: str
+
+    @property
+    def document(self) -> dict[str, Any]:
+        """The JSON output; empty if there is none."""
+        return dict(json.loads(self.stdout)) if self.stdout.startswith("{") else {}
+
+
+class Cluster:
+    """A cluster whose size and hardware follow from the seed."""
+
+    def __init__(self, seed: int, folder: Path, trace: Callable[[str], None]) -> None:
+        self.servers: dict[str, Server] = {}
+        """The members, except those that are destroyed."""
+        self.destroyed: dict[str, Server] = {}
+        self.unrecovered: list[str] = []
+        self.expected = Expectations()
+        self.violations: list[Violation] = []
+        self.draws: dict[str, list[tuple[float, float]]] = defaultdict(list)
+        """By rack: the time and the true draw of its powered servers, every second."""
+        self.calm_since_seconds = 0.0
+        """When the last agent or partition came or went."""
+        self.on_join: Callable[[Server], None] = lambda server: None
+        self._folder, self._trace = folder, trace
+        self._signing: Server | None = None
+        self._records: set[bytes] = set()
+        self._configs: dict[PowerDomainId, DomainConfig] = {}
+        self.network = Network(random.Random(f"{seed}/network"))
+        self.loop = sandbox.install(seed, self.servers, partial(self.fail, "no-error"))
+        self._rng = random.Random(f"{seed}/servers")
+        self._racks = self._rng.choice(_LAYOUTS)
+        self._gpus_count = self._rng.choice((1, 1, 2))
+        self._observing_ratio = self._rng.choice((0, 0, 0, 0, 0, 0, 0.5, 1))
+
+    @property
+    def now(self) -> float:
+        """The virtual time in seconds."""
+        return self.loop.now()
+
+    def trace(self, line: str) -> None:
+        """Report an event to `--verbose`."""
+        self._trace(f"{self.now:7.1f}  {line}")
+
+    def fail(self, invariant: str, detail: str) -> None:
+        """Record a violation. The run ends after the present step."""
+        self.violations.append(Violation(invariant, f"at {self.now:.1f} s, {detail}"))
+
+    def form(self) -> None:
+        """Create the cluster."""
+        for number, rack in enumerate(self._racks, 1):
+            self.add(f"n{number}", rack)
+        self.loop.sleep(2)
+
+    def add(self, name: str, rack: str) -> None:
+        """Enrol and start a new server."""
+        hardware = Hardware(name, self._gpus_count, self.loop.now)
+        hardware.site_watts = self._rng.choice((None, None, None, None, None, 450))
+        hardware.reset()
+        server = Server(
+            name=name, rack=rack, host=f"192.0.2.{name[1:]}", folder=self._folder / name,
+            hardware=hardware, loop=self.loop, network=self.network, joined_seconds=self.now,
+            is_observing=self._rng.random() < self._observing_ratio,
+        )  # fmt: skip
+        if self.servers:
+            seeds = " ".join(f"--seed {one.host}:{PORT}" for one in self.servers.values())
+            token = self.run(server, f"cluster invite --rack {rack} {seeds}").stdout
+            self.run(server, f"cluster join --name {name}", stdin=token)
+        else:
+            self.run(server, f"cluster init lab --name {name} --rack {rack}")
+        self.servers[name] = server
+        self.trace(server.describe())
+        self.on_join(server)
+        self.start(server)
+
+    def start(self, server: Server) -> None:
+        """Start an agent, after powering its server on if needed."""
+        self.disturb()
+        server.start()
+
+    def disturb(self, *, seconds: float = 0.0) -> None:
+        """Note that the nodes may be out of touch now, and for this much longer."""
+        self.calm_since_seconds = max(self.calm_since_seconds, self.now + seconds)
+
+    def server(self, name: str) -> Server:
+        """Return a member, or skip the operation."""
+        if name not in self.servers:
+            raise Skip
+        return self.servers[name]
+
+    def running(self, name: str) -> Server:
+        """Return a member whose agent runs, or skip the operation."""
+        if self.server(name).agent is None:
+            raise Skip
+        return self.servers[name]
+
+    def process(self, job: str) -> tuple[Server, Process]:
+        """Return where a job runs, or skip the operation."""
+        for server in self.servers.values():
+            for process in server.hardware.running:
+                if process.name == job:
+                    return server, process
+        raise Skip
+
+    def describe_limits(self) -> str:
+        """Describe the GPUs' limits in one line."""
+        return "  ".join(
+            f"{name} {'/'.join(str(gpu.limit_requested_watts) for gpu in one.hardware.gpus)} W"
+            for name, one in self.servers.items()
+        )
+
+    def rack(self, rack: str) -> list[Server]:
+        """Return a rack's members."""
+        return [server for server in self.servers.values() if server.rack == rack]
+
+    def config(self, rack: str) -> DomainConfig | None:
+        """Return a rack's slots and margin, as the operator signed them."""
+        return self._configs.get(PowerDomainId(f"rack:{rack}"))
+
+    def has_slot(self, server: Server) -> bool:
+        """Whether the operator gave a server a slot."""
+        config = self.config(server.rack)
+        return config is not None and server.node_id in config.holders
+
+    def is_current(self, server: Server) -> bool:
+        """Whether an agent has the whole operator log, so that signing there causes no fork."""
+        member = server.member
+        return member is not None and self._records <= _log_hashes(server)
+
+    def key_folder(self, key: str) -> Path:
+        """Return where an operator key is stored."""
+        return self._folder / (".config/esnode/lab" if key == ADMIN else key)
+
+    def run(self, server: Server, command: str, *, stdin: str = "") -> Outcome:
+        """Run `esnode COMMAND` on a server. The cluster runs while the command waits."""
+        self.trace(f"{server.name}$ esnode {command}")
+        home = str(self._folder)
+        sys.argv = ["esnode", "--state-dir", str(server.folder), *command.split()]
+        result = CliRunner().invoke(
+            cli,
+            sys.argv[1:],
+            input=stdin,
+            env={"HOME": home, "XDG_CONFIG_HOME": None, "ESNODE_CONFIG": f"{home}/esnode.toml"},
+            catch_exceptions=False,
+        )
+        shown = result.stderr if "--json" in command else result.output
+        self.trace(f"exit code {result.exit_code}\n{shown}".rstrip())
+        return Outcome(exit_code=result.exit_code, stdout=result.stdout, output=result.output)
+
+    def sign(self, server: Server, command: str, key: str = ADMIN) -> Outcome:
+        """Run a command that needs an operator key, or skip the operation if it would fork."""
+        if not self.is_current(server) or not self.key_folder(key).exists():
+            raise Skip
+        self._signing = server
+        outcome = self.run(server, f"{command} --operator-dir {self.key_folder(key)}")
+        self.read_log()
+        self._signing = None
+        return outcome
+
+    def read_log(self) -> None:
+        """Note the records that the running command has signed so far."""
+        server = self._signing
+        member = server and server.member
+        if not server or not member or self._records >= _log_hashes(server):
+            return
+        self._records |= _log_hashes(server)
+        self._configs = dict(domain_configs_of(member.peer.roster.log, include_removed=True))
+        for domain_id, config in self._configs.items():
+            rack = domain_id.removeprefix("rack:")
+            watts, last = (
+                inf if config.is_removed else config.budget_watts,
+                self.expected.budget(rack),
+            )
+            if (watts, config.peak_watts) != (last.watts, last.peak_watts):
+                budget = Budget(watts=watts, peak_watts=config.peak_watts, signed_seconds=self.now)
+                self.expected.budgets.setdefault(rack, []).append(budget)
+
+    def wait_for(self, is_done: Callable[[], bool], *, seconds: float) -> bool:
+        """Run until a condition holds, an invariant fails or the time is up."""
+        deadline = self.now + seconds
+        while not is_done() and not self.violations and self.now < deadline:
+            self.loop.sleep(1)
+        return is_done()
+
+
+def _log_hashes(server: Server) -> set[bytes]:
+    member = server.member
+    if member is None:
+        return set()
+    log = member.peer.roster.log
+    return {signed.hash for signed in (*log.records, *log.links)}

@@ -1,0 +1,188 @@
+"""The end of every life: the faults stop, the racks must trade again, and nothing may remain."""
+
+from collections.abc import Callable
+from contextlib import suppress
+from math import inf
+
+import trio
+
+from esnode.drivers.simulated.parts import SUPPLY_EFFICIENCY_RATIO
+from esnode.power.view import rack_power_of
+from simulations.life import operations
+from simulations.life.cluster import ADMIN, Cluster, Skip
+from simulations.life.hardware import MODEL
+from simulations.life.invariants import MARGIN_RATIO
+from simulations.life.server import Server
+
+_CONVERGE_SECONDS = 60.0
+_RELEASE_SECONDS = 120.0
+"""Thermal control and an emergency throttle let go gradually."""
+_TRADED_RATIO = 0.75
+"""The part of the shared watts that a rack's only busy node must get."""
+
+
+def end_life(life: Cluster) -> None:
+    """Take only the steps that the manual asks of an operator, and check their effect."""
+    life.loop.start(lambda: _finish_jobs(life))
+    _end_faults(life)
+    racks = sorted({server.rack for server in life.servers.values()})
+    budgeted = [rack for rack in racks if life.expected.budget(rack).watts < inf]
+    _end_claims(life)
+    for rack in budgeted:
+        _complete_layout(life, rack)
+    _expect(life, "trading", lambda: _why_not_grade_a(life, budgeted), _CONVERGE_SECONDS)
+    busy = [min(life.rack(rack), key=_limits_watts) for rack in budgeted]
+    for server in busy:
+        operations.load(life, server.name, 1.0)
+    _expect(life, "trading", lambda: _why_not_traded(life, busy), _RELEASE_SECONDS)
+    _expect(life, "operator-log", lambda: _why_not_removed(life, budgeted), _CONVERGE_SECONDS)
+    _expect(life, "lost-job", lambda: _why_unfinished(life), 2 * _CONVERGE_SECONDS)
+    _expect(life, "original-limit", lambda: _why_not_original(life), _RELEASE_SECONDS)
+
+
+def _expect(life: Cluster, invariant: str, why_not: Callable[[], str], seconds: float) -> None:
+    if not life.wait_for(lambda: not why_not(), seconds=seconds):
+        life.fail(invariant, f"after the faults have ended, {why_not()}")
+    if life.violations:
+        raise life.violations[0]
+
+
+async def _finish_jobs(life: Cluster) -> None:
+    while True:
+        for name in life.expected.jobs:
+            with suppress(Skip):
+                operations.finish(life, name)
+        await trio.sleep(1)
+
+
+def _current(life: Cluster, rack: str = "") -> Server:
+    """Return a server on which the operator can sign, once all of them have the whole log."""
+    servers = list(life.servers.values())
+
+    def why_not() -> str:
+        return next(
+            (f"{one.name} lacks records" for one in servers if not life.is_current(one)), ""
+        )
+
+    _expect(life, "operator-log", why_not, _CONVERGE_SECONDS)
+    return next(server for server in servers if rack in ("", server.rack))
+
+
+def _end_faults(life: Cluster) -> None:
+    with suppress(Skip):
+        operations.heal(life)
+    for name, server in life.servers.items():
+        with suppress(Skip):
+            operations.up(life, name)
+        if server.is_observing:
+            operations.switch_mode(life, name)
+        if server.old_version:
+            operations.switch_version(life, name)
+        operations.cooling(life, name, 1.0)
+    for _ in range(3):
+        if life.unrecovered:
+            operations.wait(life, 10)
+            rack = life.destroyed[life.unrecovered[0]].rack
+            operations.recover(life, _current(life, rack if life.rack(rack) else "").name)
+
+
+def _end_claims(life: Cluster) -> None:
+    server = _current(life)
+    operations.status(life, server.name)
+    with suppress(Skip):
+        operations.limit_report(life, server.name)
+    operations.report(life, server.name)
+    for name in life.servers:
+        operations.load(life, name, 0.0)
+        with suppress(Skip):
+            operations.delete_policy(life, name)
+
+    def why_not_cancelled() -> str:
+        with suppress(Skip):
+            for _ in life.expected.limits:
+                operations.cancel_limit(life, server.name, ADMIN)
+        active = (one.id for one in life.expected.limits if life.now < one.end_seconds)
+        return next((f"limit {one} cannot be cancelled" for one in active), "")
+
+    _expect(life, "operator-log", why_not_cancelled, _CONVERGE_SECONDS)
+
+
+def _complete_layout(life: Cluster, rack: str) -> None:
+    """Give every server a ledger, and a slot under a budget that has room for it."""
+    for _ in range(3):
+        for lost in life.destroyed.values():  # recovered while the rack had no budget
+            if lost.rack == rack and life.has_slot(lost) and rack not in life.expected.needs_reset:
+                operations.wait(life, 10)
+                if any(map(life.has_slot, life.rack(rack))):
+                    via = next(filter(life.has_slot, life.rack(rack)))
+                    _current(life)
+                    life.sign(via, f"power retire {lost.node_id} --powered-off --yes")
+                else:
+                    life.expected.needs_reset.add(rack)
+        if rack in life.expected.needs_reset:
+            operations.wait(life, 3)
+            operations.reset(life, _current(life, rack).name)
+        config = life.config(rack)
+        outside = [server for server in life.rack(rack) if not life.has_slot(server)]
+        if config and config.layout.pending:
+            life.sign(_current(life, rack), f"power cancel {rack} --yes")
+        for server in outside:
+            operations.wait(life, 3)
+            via = next(filter(life.has_slot, life.rack(rack)), server)
+            _current(life)
+            operations.budget(life, via.name, 0.4, 0, ADMIN, 0)
+            operations.give_slot(life, server.name, via.name)
+
+
+def _why_not_grade_a(life: Cluster, racks: list[str]) -> str:
+    for server in life.servers.values():
+        assert server.agent is not None
+        if server.rack in racks and (grade := rack_power_of(server.agent.power).grade) != "A":
+            return f"{server.name} reports grade {grade}"
+    return ""
+
+
+def _limits_watts(server: Server) -> int:
+    return sum(gpu.limit_in_force_watts for gpu in server.hardware.gpus)
+
+
+def _why_not_traded(life: Cluster, busy: list[Server]) -> str:
+    for server in busy:
+        config, hardware = life.config(server.rack), server.hardware
+        assert config is not None
+        shared = config.budget_watts * (1 - MARGIN_RATIO) - config.layout.charged_watts
+        lowest = MODEL.limit_min_watts * len(hardware.gpus)
+        wanted = sum(map(hardware.original_watts, hardware.gpus)) - lowest
+        due = lowest + _TRADED_RATIO * min(shared * SUPPLY_EFFICIENCY_RATIO, wanted)
+        if _limits_watts(server) < due:
+            return (
+                f"the GPUs of {server.name}, the only busy node of {server.rack}, have "
+                f"{_limits_watts(server)} W instead of at least {due:.0f} W"
+            )
+    return ""
+
+
+def _why_not_removed(life: Cluster, racks: list[str]) -> str:
+    """Try to remove the budgets. An upgrade may take a moment to become known."""
+    for rack in racks:
+        with suppress(Skip):
+            operations.remove_budget(life, _current(life, rack).name)
+    kept = (rack for rack in racks if life.expected.budget(rack).watts < inf)
+    return next((f"the budget of {rack} cannot be removed" for rack in kept), "")
+
+
+def _why_unfinished(life: Cluster) -> str:
+    due = (name for name, job in life.expected.jobs.items() if job.is_due)
+    return next((f"job {name} does not run" for name in due), "")
+
+
+def _why_not_original(life: Cluster) -> str:
+    for server in life.servers.values():
+        for gpu in server.hardware.gpus:
+            original = server.hardware.original_watts(gpu)
+            if {gpu.limit_in_force_watts, gpu.limit_requested_watts} != {original}:
+                return (
+                    f"GPU {gpu.index} of {server.name} stays at {gpu.limit_requested_watts} W "
+                    f"instead of {original} W"
+                )
+    return ""

@@ -1,0 +1,78 @@
+"""What the operator has ordered and what has really happened. No agent contributes to it."""
+
+from dataclasses import dataclass, field
+from math import inf
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Budget:
+    """A rack's budget from one command until the next. Infinite watts mean no budget."""
+
+    watts: float = inf
+    peak_watts: float | None = None
+    signed_seconds: float = -inf
+
+    @property
+    def caps_watts(self) -> float:
+        """What the caps may total, including the margin."""
+        return self.peak_watts or self.watts
+
+
+@dataclass(slots=True, kw_only=True)
+class Limit:
+    """A temporary limit."""
+
+    id: str
+    rack: str
+    key: str
+    watts: int
+    is_mean: bool = False
+    signed_seconds: float
+    end_seconds: float
+
+
+@dataclass(slots=True, kw_only=True)
+class Job:
+    """A submitted job."""
+
+    limit_watts: int | None
+    ended_on: str = ""
+    """The server on which it finished, or on which its user stopped it."""
+    ended_seconds: float = inf
+    is_excused: bool = False
+    """It may have been lost with a server, and need not finish."""
+
+    @property
+    def is_due(self) -> bool:
+        """Whether it has yet to finish."""
+        return not (self.ended_on or self.is_excused)
+
+
+@dataclass(slots=True, kw_only=True)
+class Expectations:
+    """The model that the checks compare the hardware with."""
+
+    budgets: dict[str, list[Budget]] = field(default_factory=dict)
+    """By rack, oldest first."""
+    limits: list[Limit] = field(default_factory=list)
+    jobs: dict[str, Job] = field(default_factory=dict)
+    policies: dict[str, tuple[int, float]] = field(default_factory=dict)
+    """By server: the limit that its policy sets, and when the policy was applied."""
+    needs_reset: set[str] = field(default_factory=set)
+    """The racks in which a ledger was lost, or a reset was interrupted."""
+    informed_seconds: dict[str, float] = field(default_factory=dict)
+    """By server: it must know of everything that happened until then, and have acted on it."""
+
+    def budget(self, rack: str) -> Budget:
+        """Return a rack's latest budget."""
+        return self.budgets_since(rack, inf)[-1]
+
+    def budgets_since(self, rack: str, seconds: float) -> list[Budget]:
+        """Return the budget of that time and all later ones."""
+        budgets = [Budget(), *self.budgets.get(rack, ())]
+        first = max(at for at, one in enumerate(budgets) if one.signed_seconds <= seconds)
+        return budgets[first:]
+
+    def informed(self, name: str) -> float:
+        """Return `informed_seconds` of a server."""
+        return self.informed_seconds.get(name, -inf)

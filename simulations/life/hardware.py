@@ -1,0 +1,244 @@
+"""A simulated GPU machine in memory, and the job processes on it. Both outlive the agent."""
+
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass
+from itertools import count
+from pathlib import Path
+
+from cluster.base.structs import replace
+from esnode.drivers.simulated.changes import INLET_DEFAULT_CELSIUS, apply_event
+from esnode.drivers.simulated.clocks import Clocks, read_host_boot_id
+from esnode.drivers.simulated.machine import (
+    Created,
+    Event,
+    Gpu,
+    Load,
+    LoadSet,
+    Machine,
+    Rebooted,
+)
+from esnode.drivers.simulated.parts import PARTS, canonical_spec
+from esnode.drivers.simulated.physics import advance
+from esnode.drivers.simulated.store import Plan, StoreFailed
+from esnode.workloads.adapters import AdapterFailed, AttemptStatus, JobAllocation
+from esnode.workloads.ids import JobId
+from esnode.workloads.job import Job
+
+MODEL = PARTS["h100"]
+_PIDS = count(5_000_000)
+"""Above the kernel's highest PID, so that no real process can be signalled."""
+
+
+@dataclass(slots=True, kw_only=True)
+class Process:
+    """One attempt of a job, as its supervisor records it."""
+
+    name: str
+    epoch: int
+    attempt: int
+    gpus: tuple[str, ...]
+    pid: int
+    started_seconds: float
+    end: str = ""
+    """``exited``, ``stopped``, ``killed``, or ``lost`` with the machine's power."""
+
+
+class Hardware:
+    """The state that the checks trust."""
+
+    def __init__(self, name: str, gpus_count: int, now: Callable[[], float]) -> None:
+        self.spec = f"h100x{gpus_count}"
+        self.clocks = Clocks()
+        self.now = now
+        created = Created(
+            spec=canonical_spec(self.spec),
+            seed=name,
+            host_boot_id=read_host_boot_id(),
+            inlet_celsius=INLET_DEFAULT_CELSIUS,
+        )
+        self._machine = apply_event(None, created, self.clocks.now_seconds())
+        self.processes: dict[JobId, Process] = {}
+        self.background_ratio = 0.0
+        """The load of work that esnode does not run, on every GPU without a job."""
+        self.site_watts: int | None = None
+        """The limit that the site's boot script gives GPU 0."""
+        self.on_write: Callable[[], None] = lambda: None
+        self.on_start: Callable[[Process], None] = lambda process: None
+        self._earlier_joules = 0.0
+
+    @property
+    def machine(self) -> Machine:
+        """The present state."""
+        self._machine = advance(self._machine, self.clocks.now_seconds())
+        return self._machine
+
+    @property
+    def gpus(self) -> tuple[Gpu, ...]:
+        """The present state of the GPUs."""
+        return self.machine.gpus
+
+    @property
+    def joules(self) -> float:
+        """The GPUs' energy over all boots."""
+        return self._earlier_joules + sum(gpu.energy_joules for gpu in self.gpus)
+
+    @property
+    def running(self) -> list[Process]:
+        """The processes that have not ended."""
+        return [process for process in self.processes.values() if not process.end]
+
+    def original_watts(self, gpu: Gpu) -> int:
+        """Return the limit that a GPU would have without esnode."""
+        return (gpu.index == 0 and self.site_watts) or MODEL.limit_default_watts
+
+    def apply(self, event: Event) -> None:
+        """Change the machine."""
+        self._machine = apply_event(self._machine, event, self.clocks.now_seconds())
+
+    def update_loads(self) -> None:
+        """Load each GPU with its job, or else with the background work."""
+        pids = {uuid: process.pid for process in self.running for uuid in process.gpus}
+        for gpu in self.gpus:
+            load = Load(ratio=self.background_ratio, memory_bytes=0)
+            if gpu.uuid in pids:
+                load = Load(ratio=1.0, owner_pid=pids[gpu.uuid])
+            self.apply(LoadSet(gpu=gpu.uuid, load=load))
+
+    def end(self, process: Process, how: str) -> None:
+        """End a process, unless it has ended."""
+        process.end = process.end or how
+        self.update_loads()
+
+    def reset(self, *, counts_energy: bool = True) -> None:
+        """Lose all work and all limits, then run the site's boot script."""
+        if counts_energy:
+            self._earlier_joules = self.joules
+        self.background_ratio = 0.0
+        for process in self.running:
+            process.end = "lost"
+        self.apply(Rebooted(host_boot_id=read_host_boot_id(), is_host_reboot=False))
+        if self.site_watts:
+            first, *others = self.gpus
+            watts = self.site_watts
+            first = replace(first, limit_requested_watts=watts, limit_in_force_watts=watts)
+            self._machine = replace(self._machine, gpus=(first, *others))
+
+
+class HardwareAccess:
+    """One agent's store of the simulated machine, and its job runtime."""
+
+    repairs = ()
+
+    def __init__(self, hardware: Hardware) -> None:
+        self._hardware = hardware
+        self.clocks = hardware.clocks
+        self.is_killed = False
+        """A killed agent still unwinds its tasks, which must have no effect."""
+
+    def read(self) -> Machine:
+        """Return the present state."""
+        return self._hardware.machine
+
+    read_now = read
+
+    def create(self, spec: str, **_: object) -> Machine:
+        """Return the machine, which exists already."""
+        return self.read()
+
+    def change(self, plan: Plan, *, cause: str) -> Machine:
+        """Apply the planned events."""
+        if self.is_killed:
+            raise StoreFailed("the agent was killed")
+        for event in plan(self.read()):
+            self._hardware.apply(event)
+        self._hardware.on_write()
+        return self.read()
+
+    def prepare(self) -> None:
+        """Do nothing."""
+
+    def start(self, job: Job, given: JobAllocation) -> AttemptStatus:
+        """Start a process."""
+        if self.is_killed or self.why_not_dead(job):
+            raise AdapterFailed("a previous attempt still runs")
+        process = Process(
+            name=job.name, epoch=job.epoch, attempt=job.attempt, gpus=given.gpus, pid=next(_PIDS),
+            started_seconds=self._hardware.now(),
+        )  # fmt: skip
+        self._hardware.on_start(process)
+        self._hardware.processes[job.id] = process
+        self._hardware.update_loads()
+        return self.look(job)
+
+    def look(self, job: Job) -> AttemptStatus:
+        """Return what the job's supervisor has recorded."""
+        process = self._hardware.processes.get(job.id)
+        if process is None or (process.epoch, process.attempt) != (job.epoch, job.attempt):
+            return AttemptStatus(
+                is_supervised=False, is_running=False, is_ended=False, may_have_run=False
+            )
+        end = "" if process.end == "lost" else process.end
+        return AttemptStatus(
+            is_supervised=not process.end,
+            is_running=not process.end,
+            is_ended=bool(end),
+            main_pid=process.pid,
+            pids=() if process.end else (process.pid,),
+            exit_code=0 if end == "exited" else None,
+            exit_signal={"stopped": 15, "killed": 9}.get(end),
+            end=end,
+        )
+
+    def _end(self, job_id: JobId, how: str) -> None:
+        if not self.is_killed and job_id in self._hardware.processes:
+            self._hardware.end(self._hardware.processes[job_id], how)
+
+    def stop(self, job: Job) -> None:
+        """Stop the job, which obeys at once."""
+        self._end(job.id, "stopped")
+
+    def kill(self, job: Job) -> None:
+        """Kill the job."""
+        self._end(job.id, "killed")
+
+    def why_not_dead(self, job: Job) -> str:
+        """Name the job's process, if it runs."""
+        process = self._hardware.processes.get(job.id)
+        return "" if process is None or process.end else f"pid {process.pid}"
+
+    def sweep(self, owned: Mapping[JobId, int]) -> tuple[str, ...]:
+        """Kill the processes of epochs that the node does not own."""
+        stale = [
+            job_id
+            for job_id, process in self._hardware.processes.items()
+            if not process.end and owned.get(job_id) != process.epoch
+        ]
+        for job_id in stale:
+            self._end(job_id, "killed")
+        return tuple(f"killed {job_id}" for job_id in stale)
+
+    def groups_of(self, job: Job) -> tuple[Path, ...]:
+        """Return no cgroups."""
+        return ()
+
+    def group_parents(self) -> tuple[Path, ...]:
+        """Return no cgroups."""
+        return ()
+
+    def why_no_groups(self) -> str:
+        """Return why there are no cgroups."""
+        return "jobs are simulated"
+
+    def checkpoint(self, job: Job) -> None:
+        """Do nothing: the jobs are idempotent and save nothing."""
+
+    def is_saved(self, job: Job) -> bool:
+        """Return True."""
+        return True
+
+    def saved_at_unix_seconds(self, job: Job) -> float | None:
+        """Return None."""
+        return None
+
+    def clean(self, job: Job) -> None:
+        """Do nothing."""

@@ -1,0 +1,193 @@
+"""The invariants that hold at all times, checked after each limit write and every second."""
+
+from collections.abc import Iterable, Iterator
+from functools import partial
+from math import inf
+
+import trio
+
+from esnode.drivers.simulated.machine import Gpu
+from esnode.drivers.simulated.parts import SUPPLY_EFFICIENCY_RATIO
+from esnode.drivers.simulated.physics import chassis_power_watts
+from esnode.power.view import rack_power_of
+from simulations.life.cluster import Cluster
+from simulations.life.hardware import MODEL, Process
+from simulations.life.server import Server
+
+MARGIN_RATIO = 0.03
+SPREAD_SECONDS = 8.0
+"""In a calm cluster, every node has heard of a change and acted on it after this long."""
+_CLAIM_SECONDS = 15.0
+"""An enforcing agent has applied a policy's or a job's limit after this long."""
+_GRADE_SECONDS = 8.0
+"""A grade may lag behind the hardware for this long."""
+_MINUTE_SECONDS = 60
+
+
+def limit_watts(gpu: Gpu) -> int:
+    """Return the highest limit that a GPU enforces or is about to."""
+    return max(gpu.limit_in_force_watts, *(one.watts for one in gpu.limits_pending), 0)
+
+
+def wall_watts(limits: Iterable[int]) -> float:
+    """Return the most that machines can draw under these GPU limits."""
+    return sum(watts + MODEL.chassis_share_watts for watts in limits) / SUPPLY_EFFICIENCY_RATIO
+
+
+class Invariants:
+    """Watches the hardware of one cluster."""
+
+    def __init__(self, cluster: Cluster) -> None:
+        self._cluster = cluster
+        self._expected = cluster.expected
+        self._capped: dict[str, float] = {}
+        """By server: the boot in which its cap became due."""
+        self._due_claims: set[tuple[str, float, float, float]] = set()
+        self._over_since: dict[str, float] = {}
+        self._governed_since: dict[str, tuple[object, float]] = {}
+        cluster.on_join = self._watch
+        cluster.loop.start(self._run)
+
+    def _watch(self, server: Server) -> None:
+        server.hardware.on_write = partial(self._check_write, server)
+        server.hardware.on_start = partial(self._check_start, server)
+
+    async def _run(self) -> None:
+        cluster = self._cluster
+        while True:
+            await trio.sleep(1)
+            powered = [server for server in cluster.servers.values() if server.is_powered]
+            if cluster.network.isolated or not all(server.member for server in powered):
+                cluster.disturb()
+            if cluster.now - cluster.calm_since_seconds >= SPREAD_SECONDS:
+                for server in powered:
+                    self._expected.informed_seconds[server.name] = cluster.now - SPREAD_SECONDS
+            for rack in sorted({server.rack for server in powered}):
+                self._check_minute(rack)
+            for server in powered:
+                self._check_hardware(server)
+                self._check_grade(server)
+
+    def _powered(self, rack: str) -> list[Server]:
+        return [server for server in self._cluster.rack(rack) if server.is_powered]
+
+    def _is_capped(self, server: Server) -> bool:
+        """Whether the gate has opened under a budget in this boot, so the cap must hold."""
+        gate = server.agent and server.agent.power.deps.gate
+        if server.is_observing or not self._cluster.has_slot(server):
+            self._capped.pop(server.name, None)
+        elif gate and gate.is_open and gate.is_governed:
+            self._capped[server.name] = server.booted_seconds
+        elif gate and gate.is_open and self._allowed_watts(server.rack) == inf:
+            self._capped.pop(server.name, None)
+        return self._capped.get(server.name) == server.booted_seconds
+
+    def _informed_seconds(self, rack: str) -> float:
+        return min(self._expected.informed(server.name) for server in self._powered(rack))
+
+    def _allowed_watts(self, rack: str) -> float:
+        """Return the highest bound that a powered server of the rack may still follow."""
+        informed, now = self._informed_seconds(rack), self._cluster.now
+        watts = max(one.caps_watts for one in self._expected.budgets_since(rack, informed))
+        limits = (
+            one.watts
+            for one in self._expected.limits
+            if one.rack == rack and not one.is_mean
+            if one.signed_seconds <= informed and now < one.end_seconds - 1
+        )
+        return watts if watts == inf else min(watts, *limits, inf)
+
+    def _check_write(self, server: Server) -> None:
+        self._cluster.trace(self._cluster.describe_limits())
+        self._check_hardware(server)
+
+    def _check_hardware(self, server: Server) -> None:
+        self._cluster.read_log()
+        self._check_rack(server.rack)
+        for gpu in server.hardware.gpus:
+            for holder, watts in self._claims(server, gpu):
+                if limit_watts(gpu) > watts:
+                    self._cluster.fail(
+                        "claim",
+                        f"GPU {gpu.index} of {server.name} is at {limit_watts(gpu)} W, above the "
+                        f"{watts} W of {holder}",
+                    )
+
+    def _check_rack(self, rack: str) -> None:
+        capped = [server for server in self._powered(rack) if self._is_capped(server)]
+        config = self._cluster.config(rack)
+        if config is None or not capped:
+            return
+        watts = wall_watts(limit_watts(gpu) for server in capped for gpu in server.hardware.gpus)
+        ids = {server.node_id for server in capped}
+        watts += sum(slot.floor_watts for slot in config.slots if slot.node_id not in ids)
+        allowed = self._allowed_watts(rack) * (1 - MARGIN_RATIO)
+        if watts > max(allowed, config.layout.charged_watts):
+            self._cluster.fail("bound", f"{rack} may draw {watts:.0f} W of {allowed:.0f} W")
+
+    def _claims(self, server: Server, gpu: Gpu) -> Iterator[tuple[str, int]]:
+        """Yield the limits that a GPU must not exceed, with their holders."""
+        yield "the site", server.hardware.original_watts(gpu)
+        claims = [
+            (f"job {process.name}", watts, process.started_seconds)
+            for process in server.hardware.running
+            if gpu.uuid in process.gpus and (watts := self._expected.jobs[process.name].limit_watts)
+        ]
+        if policy := self._expected.policies.get(server.name):
+            claims.append(("a policy", *policy))
+        for holder, watts, since_seconds in claims:
+            key = server.name, server.booted_seconds, since_seconds, watts
+            age_seconds = self._cluster.now - max(since_seconds, server.started_seconds)
+            if server.is_observing:
+                self._due_claims.discard(key)
+            elif server.agent and age_seconds >= _CLAIM_SECONDS:
+                self._due_claims.add(key)
+            if key in self._due_claims:
+                yield holder, watts
+
+    def _check_minute(self, rack: str) -> None:
+        """Under a peak, the budget bounds the mean draw of every minute."""
+        servers, now = self._powered(rack), self._cluster.now
+        draws = self._cluster.draws[rack]
+        draws.append((now, sum(chassis_power_watts(one.hardware.machine) for one in servers)))
+        budgets = self._expected.budgets_since(rack, self._informed_seconds(rack))
+        state = budgets if all(map(self._is_capped, servers)) else None
+        if rack not in self._governed_since or self._governed_since[rack][0] != state:
+            self._governed_since[rack] = state, now
+        if state and now - self._governed_since[rack][1] >= _MINUTE_SECONDS:
+            mean = sum(watts for _, watts in draws[-_MINUTE_SECONDS:]) / _MINUTE_SECONDS
+            if mean > (allowed := max(one.watts for one in budgets)):
+                self._cluster.fail(
+                    "bound", f"{rack} drew {mean:.0f} W of {allowed:.0f} W for a minute"
+                )
+
+    def _check_grade(self, server: Server) -> None:
+        """No agent reports grade A for a budget that the limits have exceeded for a while."""
+        cluster, agent = self._cluster, server.agent
+        config = agent and agent.power.deps.rack_state.rack_config
+        holders = [one for one in self._powered(server.rack) if cluster.has_slot(one)]
+        watts = wall_watts(limit_watts(gpu) for one in holders for gpu in one.hardware.gpus)
+        budget = self._expected.budget(server.rack)
+        if not agent or not config or watts <= budget.caps_watts or not cluster.is_current(server):
+            self._over_since.pop(server.name, None)
+            return
+        over_seconds = cluster.now - self._over_since.setdefault(server.name, cluster.now)
+        if over_seconds >= _GRADE_SECONDS and rack_power_of(agent.power).grade == "A":
+            cluster.fail(
+                "true-grade",
+                f"{server.name} reports grade A, but {server.rack} may draw {watts:.0f} W of "
+                f"{budget.caps_watts:.0f} W",
+            )
+
+    def _check_start(self, server: Server, process: Process) -> None:
+        cluster, job = self._cluster, self._expected.jobs[process.name]
+        cluster.trace(f"job {process.name} starts on {server.name}")
+        for other in cluster.servers.values():
+            if any(one.name == process.name for one in other.hardware.running):
+                cluster.fail("one-copy", f"{process.name} runs on {other.name} and {server.name}")
+        if not job.ended_on:
+            return
+        informed = min(map(self._expected.informed, (*cluster.servers, job.ended_on)))
+        if job.ended_on in cluster.servers or job.ended_seconds <= informed:
+            cluster.fail("ended-job", f"{process.name} had ended, and starts on {server.name}")
+        job.ended_on, job.ended_seconds = "", inf  # the end was destroyed with its server

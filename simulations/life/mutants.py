@@ -1,0 +1,108 @@
+"""Faults that were fixed, put back. The invariants must detect every one."""
+
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass
+from typing import Any
+
+import trio
+
+from simulations.life.sandbox import patch
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Mutant:
+    """A former fault, and the function that puts it into this process."""
+
+    summary: str
+    inject: Callable[[], object]
+
+
+def _wrap(target: str, wrapper: Callable[..., object]) -> None:
+    """Route calls through `wrapper`, whose first argument is the original function."""
+    original = patch(target, lambda *given, **named: wrapper(original, *given, **named))
+
+
+def _check_only_live_members() -> None:
+    _wrap(
+        "esnode.federation.member_versions:MemberVersions.update",
+        lambda update, *given: [member for member in update(*given) if member.is_here],
+    )
+
+
+def _grade_without_caps() -> None:
+    _wrap(
+        "esnode.power.status_rack:grade_enforcement",
+        lambda grade, *given, **named: grade(*given, **named | {"limit_watts": None}),
+    )
+
+
+def _judge_until_the_last_sample() -> None:
+    def judge(
+        report: Callable[..., object], rack: str, record: Any, *given: object, **_: object
+    ) -> object:
+        if record is not None:
+            record.unrecorded_seconds = 0.0
+        return report(rack, record, *given, now_unix_seconds=record and record.sampled_unix_seconds)
+
+    _wrap("esnode.power.curtailment.occurrence:report_rack", judge)
+
+
+def _back_up_in_the_same_rack() -> None:
+    def rank(ranked_peers: Callable[..., list[Any]], sender: Any) -> list[object]:
+        return sorted(ranked_peers(sender), key=lambda peer: peer.rack != sender.peers.own().rack)
+
+    patch("esnode.migration.backup_sender:BackupSender._is_remote", lambda *_: False)
+    _wrap("esnode.migration.backup_sender:BackupSender._ranked_peers", rank)
+
+
+def _close_backups_once() -> None:
+    def once(due_closings: Callable[..., object], sender: Any, present: object) -> object:
+        due = due_closings(sender, present)
+        sender._closing.clear()
+        return due
+
+    async def skip(store: object) -> None:
+        await trio.lowlevel.checkpoint()
+
+    _wrap("esnode.migration.backup_sender:BackupSender._due_closings", once)
+    patch("esnode.migration.backup_store:BackupStore._reconcile_appeared", skip)
+
+
+def _returning(target: str, value: object) -> Callable[[], object]:
+    return lambda: patch(target, lambda *_: value)
+
+
+MUTANTS: Mapping[str, Mutant] = {
+    "observer-loses-ledger": Mutant(
+        summary="a node that only observed counts its ledger as lost",
+        inject=_returning("esnode.power.controller:has_gate_file", False),
+    ),
+    "budget-raises-site-limit": Mutant(
+        summary="a budget ignores the limit that the site had set",
+        inject=_returning("esnode.power.devices:PowerDevices.original_watts", None),
+    ),
+    "grade-ignores-caps": Mutant(
+        summary="caps above the budget can be grade A", inject=_grade_without_caps
+    ),
+    "older-member-forgotten": Mutant(
+        summary="an older member that is down blocks no command", inject=_check_only_live_members
+    ),
+    "revocation-revives-limits": Mutant(
+        summary="removing a key revives the limits that it cancelled",
+        inject=_returning("esnode.cli.shared.operator_log:renewed_cancellations", ()),
+    ),
+    "gap-counts-as-met": Mutant(
+        summary="a limit's record that stops early counts as complete",
+        inject=_judge_until_the_last_sample,
+    ),
+    "backup-in-same-rack": Mutant(
+        summary="a job's backup goes to its own rack", inject=_back_up_in_the_same_rack
+    ),
+    "end-announced-once": Mutant(
+        summary="a backup's holder that is down misses the job's end", inject=_close_backups_once
+    ),
+    "usage-loss-forgotten": Mutant(
+        summary="the report is complete after the usage file was damaged",
+        inject=_returning("esnode.accounting.recorder:UsageRecorder._note_loss", None),
+    ),
+}

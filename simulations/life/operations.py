@@ -1,0 +1,466 @@
+"""What can happen to a cluster. To add an operation, write a function with `@operation`.
+
+An operation raises `Skip`, before it changes anything, if it does not apply. It records the
+operator's intent in `life.expected`, and checks what its command claims.
+"""
+
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
+from dataclasses import dataclass
+from math import inf
+from typing import TypeVar
+
+from esnode.client import AgentRefused, request_document, socket_endpoint
+from esnode.drivers.simulated.machine import CoolingSet
+from simulations.life import claims
+from simulations.life.cluster import ADMIN, SPARE, Cluster, Outcome, Skip
+from simulations.life.expectations import Job, Limit
+from simulations.life.hardware import MODEL
+from simulations.life.invariants import MARGIN_RATIO, wall_watts
+from simulations.life.server import Server
+
+_Function = TypeVar("_Function", bound=Callable[..., None])
+_NODES = ("n1", "n2", "n3", SPARE)
+_JOBS = ("a", "b", "c", "d")
+_KEYS = (ADMIN, "ops", "ops")
+_FLOOR_WATTS_PER_GPU = 560
+_HEAL_SECONDS = 6.0
+_POLICY = """
+apiVersion: v1
+kind: EfficiencyProfile
+metadata: {{name: cap, version: "1"}}
+policies:
+  - name: always
+    target: gpu_temp_celsius
+    condition: "> 1"
+    duration: 1s
+    action: {{type: throttle_power, parameters: {{limit_watts: {watts}}}}}
+"""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Operation:
+    """A function of the cluster, and the values that a seed may give its other parameters."""
+
+    run: Callable[..., None]
+    feature: str
+    """Each seed uses only some features, so that those meet often."""
+    weight: float
+    choices: Mapping[str, Sequence[object]]
+
+
+OPERATIONS: dict[str, Operation] = {}
+
+
+def operation(
+    feature: str, weight: float = 1, **choices: Sequence[object]
+) -> Callable[[_Function], _Function]:
+    """Register an operation under its function's name. Every seed uses the feature `base`."""
+
+    def register(run: _Function) -> _Function:
+        name = run.__name__.replace("_", "-")
+        OPERATIONS[name] = Operation(run=run, feature=feature, weight=weight, choices=choices)
+        return run
+
+    return register
+
+
+@operation("base", 0, seconds=(1, 3, 10, 30, 70))
+def wait(life: Cluster, seconds: int) -> None:
+    """Let time pass."""
+    life.wait_for(lambda: False, seconds=seconds)
+
+
+@operation("base", 2, node=_NODES, ratio=(0.0, 0.6, 1.0, 1.0))
+def load(life: Cluster, node: str, ratio: float) -> None:
+    """Run work that ignores the gate on every GPU without a job."""
+    server = life.server(node)
+    if not server.is_powered:
+        raise Skip
+    server.hardware.background_ratio = ratio
+    server.hardware.update_loads()
+
+
+# Budgets
+
+
+def _rack_watts(life: Cluster, rack: str, ratio: float) -> int:
+    """Return a budget that leaves this part of the GPUs' range above the floors."""
+    servers = [*life.rack(rack), *(one for one in life.destroyed.values() if one.rack == rack)]
+    count = sum(len(server.hardware.gpus) for server in servers)
+    floors = count * _FLOOR_WATTS_PER_GPU
+    highest = wall_watts([MODEL.limit_max_watts] * count)
+    return round((floors + ratio * (highest - floors)) / (1 - MARGIN_RATIO))
+
+
+@operation(
+    "base", 3, node=_NODES, ratio=(0.2, 0.4, 0.7, 1.2), peak_ratio=(0, 0, 1.2), key=_KEYS,
+    wait_seconds=(0, 8),
+)  # fmt: skip
+def budget(
+    life: Cluster, node: str, ratio: float, peak_ratio: float, key: str, wait_seconds: int
+) -> None:
+    """Set the budget of a node's rack."""
+    server = life.running(node)
+    watts, before = _rack_watts(life, server.rack, ratio), life.expected.budget(server.rack)
+    peak = f"--peak {round(watts * peak_ratio)}W" if peak_ratio else ""
+    command = f"power budget set {server.rack} {watts}W {peak} --yes --wait {wait_seconds}s"
+    outcome = life.sign(server, command, key)
+    if life.expected.budget(server.rack) != before and key != ADMIN:
+        claims.check_members_can_follow(life, server)
+    if wait_seconds:
+        claims.check_budget_applied(life, server.rack, outcome)
+
+
+@operation("remove", 2, node=_NODES)
+def remove_budget(life: Cluster, node: str) -> None:
+    """Remove the budget of a node's rack."""
+    server = life.running(node)
+    if life.expected.budget(server.rack).watts == inf:
+        raise Skip
+    life.sign(server, f"power budget remove {server.rack} --yes")
+
+
+@operation("base", 1, node=_NODES)
+def status(life: Cluster, node: str) -> None:
+    """Ask whether the budget is enforced."""
+    server = life.running(node)
+    claims.check_status(life, server, life.run(server, "power status --json"))
+
+
+@operation("base", 0.5, node=_NODES)
+def alerts(life: Cluster, node: str) -> None:
+    """List the cluster's alerts, which must not crash in any state."""
+    life.run(life.running(node), "cluster alerts")
+
+
+@operation("join", 2)
+def add_server(life: Cluster) -> None:
+    """Add a server to the cluster, without a slot."""
+    if SPARE in (*life.servers, *life.destroyed) or len(life.servers) > 2:
+        raise Skip
+    life.add(SPARE, "r01")
+
+
+@operation("join", 3, node=_NODES, via=_NODES)
+def give_slot(life: Cluster, node: str, via: str) -> None:
+    """Add a server to its rack's budget."""
+    server = life.running(node)
+    if life.expected.budget(server.rack).watts == inf or life.has_slot(server):
+        raise Skip
+    life.sign(life.running(via), f"power join {node} --slot s-{node} --yes --timeout 15s --wait 0s")
+
+
+@operation("ledgers", 1, node=_NODES)
+def lose_ledger(life: Cluster, node: str) -> None:
+    """Restart an agent without its rack's ledger, which quarantines the node."""
+    server = life.running(node)
+    if not life.has_slot(server) or not server.ledger_path.exists():
+        raise Skip
+    down(life, node, "kill")
+    server.ledger_path.unlink()
+    life.expected.needs_reset.add(server.rack)
+    up(life, node)
+
+
+@operation("ledgers", 1, via=_NODES)
+def reset(life: Cluster, via: str) -> None:
+    """Give a node's rack new ledgers, without the destroyed members."""
+    server = life.running(via)
+    if life.expected.budget(server.rack).watts == inf:
+        raise Skip
+    lost = [one for one in life.destroyed.values() if one.rack == server.rack]
+    off = "".join(f" --powered-off {one.node_id}" for one in lost if life.has_slot(one))
+    outcome = life.sign(server, f"power reset {server.rack} --yes --timeout 15s{off}")
+    if outcome.exit_code == 0:
+        life.expected.needs_reset.discard(server.rack)
+    elif "began" in outcome.output:
+        life.expected.needs_reset.add(server.rack)
+
+
+# Temporary limits
+
+
+def _add_limit(life: Cluster, server: Server, watts: int, key: str, options: str) -> Outcome:
+    command = f"power limit add {server.rack} --to {watts}W --reason test --yes --json --wait 0s"
+    return life.sign(server, f"{command} {options}", key)
+
+
+def _lift(life: Cluster, limits: Sequence[Limit], server: Server, command: str, key: str) -> bool:
+    """Run a command that ends these limits, and return whether it succeeded."""
+    ends, is_lifted = [one.end_seconds for one in limits], False
+    for one in limits:  # the agents act before the command returns
+        one.end_seconds = min(one.end_seconds, life.now)
+    try:
+        is_lifted = life.sign(server, command, key).exit_code == 0
+    finally:
+        for one, end_seconds in zip(limits, ends, strict=True):
+            one.end_seconds = one.end_seconds if is_lifted else end_seconds
+    return is_lifted
+
+
+@operation("limits", 3, node=_NODES, ratio=(0.1, 0.3), seconds=(30, 3600), key=_KEYS)
+def limit(life: Cluster, node: str, ratio: float, seconds: int, key: str) -> None:
+    """Add a temporary limit to a node's rack."""
+    server, now = life.running(node), life.now
+    watts = _rack_watts(life, server.rack, ratio)
+    if life.expected.budget(server.rack).watts <= watts or not life.config(server.rack):
+        raise Skip
+    outcome = _add_limit(life, server, watts, key, f"--for {seconds}s")
+    claims.check_limit_accepted(life, outcome)
+    if limit_id := outcome.document.get("limit_id"):
+        added = Limit(
+            id=limit_id, rack=server.rack, key=key, watts=watts, signed_seconds=life.now,
+            end_seconds=now + seconds,
+        )  # fmt: skip
+        life.expected.limits.append(added)
+
+
+@operation("limits", 2, node=_NODES, key=_KEYS)
+def cancel_limit(life: Cluster, node: str, key: str) -> None:
+    """Cancel the oldest active limit."""
+    active = [one for one in life.expected.limits if life.now < one.end_seconds]
+    if not active:
+        raise Skip
+    _lift(life, active[:1], life.running(node), f"power limit cancel {active[0].id} --yes", key)
+
+
+@operation("limits", 2, node=_NODES)
+def limit_report(life: Cluster, node: str) -> None:
+    """Ask whether the latest limit was met."""
+    if not life.expected.limits:
+        raise Skip
+    last = life.expected.limits[-1]
+    outcome = life.run(life.running(node), f"power limit report {last.id} --json")
+    claims.check_limit_report(life, last, outcome)
+
+
+@operation("limits", 0.02, node=_NODES)
+def churn_limits(life: Cluster, node: str) -> None:
+    """Add and cancel as many future limits as a key may have."""
+    server = life.running(node)
+    if life.expected.budget(server.rack).watts == inf:
+        raise Skip
+    for day in range(1, 65):
+        watts = _rack_watts(life, server.rack, 0.1)
+        added = _add_limit(life, server, watts, ADMIN, f"--from +{day}d --for 1h").document
+        life.sign(server, f"power limit cancel {added.get('limit_id')} --yes")
+
+
+# Keys and versions
+
+
+@operation("keys", 6, node=_NODES)
+def add_key(life: Cluster, node: str) -> None:
+    """Create the restricted key `ops`."""
+    folder = life.key_folder("ops")
+    if folder.exists() or folder.with_suffix(".removed").exists():
+        raise Skip
+    life.sign(life.running(node), f"cluster operator add ops --role operator --to {folder}")
+
+
+@operation("keys", 1, node=_NODES)
+def remove_key(life: Cluster, node: str) -> None:
+    """Revoke `ops`, which lifts its limits."""
+    folder = life.key_folder("ops")
+    if not folder.exists():
+        raise Skip
+    limits = [one for one in life.expected.limits if one.key == "ops"]
+    if _lift(life, limits, life.running(node), "cluster operator remove ops --yes", ADMIN):
+        folder.rename(folder.with_suffix(".removed"))
+
+
+@operation("keys", 1, node=_NODES)
+def switch_version(life: Cluster, node: str) -> None:
+    """Restart an agent so that it reports version 0.2.0, or its own again."""
+    server = life.running(node)
+    server.stop()
+    server.old_version = "" if server.old_version else "0.2.0"
+    server.version_seconds = life.now
+    life.start(server)
+
+
+# Other claims on a GPU's limit
+
+
+@operation("policies", 2, node=_NODES, watts=(300, 550))
+def policy(life: Cluster, node: str, watts: int) -> None:
+    """Apply a policy that limits every GPU of a node."""
+    server = life.running(node)
+    file = server.folder.with_suffix(".yaml")
+    file.write_text(_POLICY.format(watts=watts))
+    life.expected.policies.pop(node, None)
+    if life.run(server, f"policy apply {file} --yes").exit_code == 0:
+        life.expected.policies[node] = watts, life.now
+
+
+@operation("policies", 2, node=_NODES)
+def delete_policy(life: Cluster, node: str) -> None:
+    """Delete a node's policy."""
+    server = life.running(node)
+    if life.expected.policies.pop(node, None) is None:
+        raise Skip
+    life.run(server, "policy delete cap --yes")
+
+
+@operation("heat", 1, node=_NODES, cooling_ratio=(0.25, 0.25, 1.0))
+def cooling(life: Cluster, node: str, cooling_ratio: float) -> None:
+    """Impair or repair the cooling of a node's first GPU."""
+    hardware = life.server(node).hardware
+    hardware.apply(CoolingSet(gpu=hardware.gpus[0].uuid, cooling_ratio=cooling_ratio))
+
+
+@operation("calibration", 1, node=_NODES)
+def calibrate(life: Cluster, node: str) -> None:
+    """Start a calibration and its load, and abandon both."""
+    endpoint = socket_endpoint(life.running(node).folder / "agent.sock")
+    load(life, node, 1.0)
+    with suppress(AgentRefused):
+        order = {"hold_seconds": 2.0, "margin_ratio": 0.05}
+        request_document(endpoint, "/v1/control/calibration/start", schema="esnode.", order=order)
+
+
+@operation("modes", 2, node=_NODES)
+def switch_mode(life: Cluster, node: str) -> None:
+    """Restart an agent in the other of the modes `observe` and `enforce`."""
+    server = life.running(node)
+    server.stop()
+    server.is_observing = not server.is_observing
+    life.start(server)
+
+
+# Jobs
+
+
+@operation("jobs", 5, node=_NODES, job=_JOBS, watts=(0, 350, 600))
+def submit(life: Cluster, node: str, job: str, watts: int) -> None:
+    """Submit an idempotent job on one GPU, perhaps with its own limit."""
+    server = life.running(node)
+    if job in life.expected.jobs:
+        raise Skip
+    life.expected.jobs[job] = expected = Job(limit_watts=watts or None)
+    options = f"--name {job} --gpus 1 --preemptible" + (f" --power-limit {watts}W" if watts else "")
+    expected.is_excused = life.run(server, f"job submit {options} -- true").exit_code != 0
+
+
+@operation("jobs", 3, job=_JOBS)
+def finish(life: Cluster, job: str) -> None:
+    """Let a running job succeed."""
+    server, process = life.process(job)
+    server.hardware.end(process, "exited")
+    expected = life.expected.jobs[job]
+    expected.ended_on, expected.ended_seconds = server.name, life.now
+
+
+@operation("jobs", 2, job=_JOBS, via=_NODES)
+def stop_job(life: Cluster, job: str, via: str) -> None:
+    """Stop a running job."""
+    server, _ = life.process(job)
+    expected = life.expected.jobs[job]
+    if life.run(life.running(via), f"job stop {job}").exit_code == 0:
+        expected.ended_on, expected.ended_seconds = server.name, life.now
+    else:
+        expected.is_excused = True  # the request may still take effect
+
+
+@operation("jobs", 3, job=_JOBS, to=_NODES)
+def migrate(life: Cluster, job: str, to: str) -> None:
+    """Begin to migrate a running job."""
+    server, _ = life.process(job)
+    if life.server(to) is server:
+        raise Skip
+    life.run(life.running(server.name), f"migrate {job} --to {to} --no-wait")
+
+
+@operation("usage", 2, node=_NODES)
+def report(life: Cluster, node: str) -> None:
+    """Ask for the usage report."""
+    claims.check_report(life, life.run(life.running(node), "report --by node --json"))
+
+
+@operation("usage", 1, node=_NODES)
+def damage_usage(life: Cluster, node: str) -> None:
+    """Overwrite the start of a node's usage file."""
+    path = life.server(node).folder / "usage.sqlite3"
+    if not path.exists():
+        raise Skip
+    with path.open("r+b") as file:
+        file.write(bytes(4096))
+
+
+# Faults
+
+
+@operation("restarts", 2, node=_NODES, how=("stop", "kill"))
+def down(life: Cluster, node: str, how: str) -> None:
+    """End an agent with SIGTERM or SIGKILL."""
+    server = life.running(node)
+    life.disturb()
+    (server.stop if how == "stop" else server.kill)()
+
+
+@operation("base", 6, node=_NODES)
+def up(life: Cluster, node: str) -> None:
+    """Start an agent that is down, powering its server on if needed."""
+    if life.server(node).agent is not None:
+        raise Skip
+    life.start(life.server(node))
+
+
+@operation("restarts", 1, node=_NODES, how=("stop", "kill"))
+def restart(life: Cluster, node: str, how: str) -> None:
+    """End an agent and start it at once."""
+    down(life, node, how)
+    up(life, node)
+
+
+@operation("reboots", 1.5, node=_NODES)
+def power_off(life: Cluster, node: str) -> None:
+    """Cut a server's power."""
+    if not life.server(node).is_powered:
+        raise Skip
+    life.disturb()
+    life.server(node).power_off()
+
+
+@operation("partitions", 1.5, node=_NODES)
+def isolate(life: Cluster, node: str) -> None:
+    """Cut a server off from the others."""
+    if life.network.isolated:
+        raise Skip
+    life.network.isolated = {life.server(node).host}
+    life.disturb()
+
+
+@operation("partitions", 1)
+def heal(life: Cluster) -> None:
+    """End the partition."""
+    if not life.network.isolated:
+        raise Skip
+    life.network.isolated = set()
+    life.disturb(seconds=_HEAL_SECONDS)
+
+
+@operation("losses", 1, node=_NODES, extent=("server", "rack"))
+def destroy(life: Cluster, node: str, extent: str) -> None:
+    """Lose a server, or its whole rack, for good. This happens once in a life."""
+    lost = [life.server(node)] if extent == "server" else life.rack(life.server(node).rack)
+    others = [server for server in life.servers.values() if server not in lost]
+    if life.destroyed or not others or not all(map(life.is_current, others)):
+        raise Skip
+    claims.note_jobs_at_risk(life, lost)
+    life.disturb()
+    for server in lost:
+        server.power_off()
+        life.destroyed[server.name] = life.servers.pop(server.name)
+        life.unrecovered.append(server.name)
+
+
+@operation("losses", 1, via=_NODES)
+def recover(life: Cluster, via: str) -> None:
+    """Recover the destroyed servers."""
+    if not life.unrecovered:
+        raise Skip
+    command = f"cluster recover {' '.join(life.unrecovered)} --powered-off --yes --timeout 20s"
+    outcome = life.sign(life.running(via), command)
+    claims.check_recovery(life, outcome)

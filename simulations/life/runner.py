@@ -1,0 +1,172 @@
+"""Runs one life in a child process, and shrinks a failing one."""
+
+import gc
+import os
+import pickle
+import pkgutil
+import shutil
+import signal
+import sys
+import tempfile
+import traceback
+from contextlib import suppress
+from dataclasses import dataclass, replace
+from functools import cache
+from importlib import import_module
+from pathlib import Path
+
+from simulations.driver import describe_exception
+from simulations.life.cluster import Cluster, Skip, Violation
+from simulations.life.ending import end_life
+from simulations.life.invariants import Invariants
+from simulations.life.mutants import MUTANTS
+from simulations.life.operations import OPERATIONS
+from simulations.life.steps import Step, arguments_of, draw_pauses, draw_steps
+
+_MEMORY_FOLDER = "/dev/shm"
+_CPU_SECONDS_PER_SECOND = 1.0
+"""A life that needs this much CPU time for each of its seconds, and its ending, hangs."""
+_ENDING_SECONDS = 120
+_SHRINK_RUNS_MAX = 60
+_PRELOADED = (
+    "esnode.cli.cluster", "esnode.cli.job", "esnode.cli.policy", "esnode.cli.power",
+    "esnode.cli.shared", "esnode.accounting", "esnode.policy", "esnode.power",
+)  # fmt: skip
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Plan:
+    """Everything that determines a life."""
+
+    seed: int
+    seconds: int
+    """How long operations are drawn. The ending follows."""
+    steps: tuple[Step, ...] | None = None
+    """Replaces the drawn operations."""
+    mutant: str | None = None
+    is_verbose: bool = False
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Result:
+    """How a life went."""
+
+    servers: tuple[str, ...] = ()
+    steps: tuple[Step, ...] = ()
+    """Those that applied, up to the violation."""
+    virtual_seconds: float = 0.0
+    invariant: str = ""
+    """The name of the violated invariant; empty if all held."""
+    violation: str = ""
+
+
+def run_life(plan: Plan) -> Result:
+    """Run a life in a child process, because the sandbox cannot be undone."""
+    _preload()
+    parent = _MEMORY_FOLDER if os.access(_MEMORY_FOLDER, os.W_OK) else None
+    folder = Path(tempfile.mkdtemp(prefix="esnode-life-", dir=parent))
+    try:
+        if not (pid := os.fork()):
+            _run_child(plan, folder)
+        _, status = os.waitpid(pid, 0)
+        if status:
+            cause = f"the run hung or crashed (exit status {os.waitstatus_to_exitcode(status)})"
+            return Result(invariant="no-error", violation=f"no-error: {cause}")
+        result: Result = pickle.loads((folder / "result").read_bytes())
+        return result
+    finally:
+        shutil.rmtree(folder)
+
+
+@cache
+def _preload() -> None:
+    """Import once what every child would import."""
+    for name in _PRELOADED:
+        for module in pkgutil.walk_packages(import_module(name).__path__, f"{name}."):
+            import_module(module.name)
+    gc.freeze()
+
+
+def _run_child(plan: Plan, folder: Path) -> None:
+    code = 1
+    try:
+        gc.disable()  # finalizers would run at times that depend on the parent's history
+        cpu_seconds = (plan.seconds + _ENDING_SECONDS) * _CPU_SECONDS_PER_SECOND
+        signal.setitimer(signal.ITIMER_VIRTUAL, cpu_seconds)
+        os.chdir(folder)
+        (folder / "esnode.toml").touch()
+        for name in [name for name in os.environ if name.startswith("ESNODE_")]:
+            del os.environ[name]
+        (folder / "result").write_bytes(pickle.dumps(_live(plan, folder)))
+        code = 0
+    except Exception:
+        traceback.print_exc()
+    finally:
+        os._exit(code)
+
+
+def _live(plan: Plan, folder: Path) -> Result:
+    output = sys.stderr  # a running command replaces it
+
+    def trace(line: str) -> None:
+        if plan.is_verbose:
+            print(line, file=output, flush=True)
+
+    life = Cluster(plan.seed, folder, trace)
+    if plan.mutant:
+        MUTANTS[plan.mutant].inject()
+    Invariants(life)
+    applied: list[Step] = []
+
+    def apply(step: Step) -> None:
+        applied.append(step)
+        life.trace(f"> {' '.join(step)}")
+        try:
+            OPERATIONS[step[0]].run(life, *arguments_of(step))
+        except Skip:
+            applied.pop()
+            raise
+        if life.violations:
+            raise life.violations[0]
+
+    result = Result()
+    try:
+        life.form()
+        result = Result(servers=tuple(server.describe() for server in life.servers.values()))
+        pauses = draw_pauses(plan.seed)
+        for step in draw_steps(plan.seed) if plan.steps is None else plan.steps:
+            with suppress(Skip):
+                apply(step)
+                if plan.steps is None and (pause := next(pauses)):
+                    apply(pause)
+            if plan.steps is None and life.now >= plan.seconds:
+                break
+        life.trace("the faults end")
+        end_life(life)
+    except Violation as violation:
+        result = replace(result, invariant=violation.invariant, violation=str(violation))
+    except Exception as error:
+        trace(traceback.format_exc())
+        cause: BaseException = error
+        while isinstance(cause, BaseExceptionGroup):
+            cause = cause.exceptions[0]
+        text = describe_exception(cause if isinstance(cause, Exception) else error)
+        result = replace(result, invariant="no-error", violation=f"no-error: {text}")
+    return replace(result, steps=tuple(applied), virtual_seconds=life.now)
+
+
+def shrink(plan: Plan, failed: Result) -> Result:
+    """Remove ever smaller runs of steps for as long as the same invariant fails."""
+    size, runs = max(1, len(failed.steps) // 2), 0
+    while size and runs < _SHRINK_RUNS_MAX:
+        at = 0
+        while at < len(failed.steps) and runs < _SHRINK_RUNS_MAX:
+            steps = failed.steps[:at] + failed.steps[at + size :]
+            result = run_life(replace(plan, steps=steps, is_verbose=False))
+            runs += 1
+            if result.invariant == failed.invariant:
+                failed = result
+            else:
+                at += size
+        size //= 2
+    return failed

@@ -1,0 +1,227 @@
+"""Replaces the operating system below the agent and the commands, for the rest of the process.
+
+Everything that is not listed in `install` is the product's own code.
+"""
+
+import hashlib
+import logging
+import random
+from collections.abc import Callable, Mapping
+from concurrent.futures import Future
+from functools import lru_cache, partial
+from pkgutil import resolve_name
+from types import SimpleNamespace
+from typing import Any
+
+import httpx
+import structlog
+import trio
+
+from cluster.gossip.settings import GossipSettings
+from cluster.identity.keyring import Ed25519Signer, Ed25519Verifier
+from cluster.node.host import HostSettings
+from cluster.rack.wire import decode_node_state
+from esnode.api.endpoints import Endpoints
+from esnode.api.web import ASGIApp
+from esnode.client import AgentEndpoint, AgentStopped
+from esnode.control.cooling.policy import ThermalSettings
+from simulations.life import http, network
+from simulations.life.loop import Loop
+from simulations.life.server import CURRENT, Server
+
+START_UNIX_SECONDS = 1_800_003_600.0
+_UPTIME_SECONDS = 1000.0
+_THERMAL = ThermalSettings(
+    reset_seconds=4.0, raise_ratio=0.2, raise_seconds=2.0, penalty_min_seconds=2.0,
+    penalty_max_seconds=8.0, evacuated_seconds=20.0,
+)  # fmt: skip
+_GOSSIP = GossipSettings(probe_interval_seconds=1.0)
+
+
+def patch(target: str, value: object) -> Any:
+    """Replace `module:name` or `module:Class.name`, which must exist. Return the old value."""
+    module, _, path = target.partition(":")
+    owner_name, _, name = path.rpartition(".")
+    owner = resolve_name(f"{module}:{owner_name}")
+    old = getattr(owner, name)
+    setattr(owner, name, value)
+    return old
+
+
+def install(seed: int, servers: Mapping[str, Server], on_error: Callable[[str], None]) -> Loop:
+    """Start virtual time. `on_error` receives each exception that an agent logs."""
+    patch("trio._core._run:_ALLOW_DETERMINISTIC_SCHEDULING", True)
+    patch("trio._core._run:_r", random.Random(f"{seed}/tasks"))
+    loop = Loop()
+    replacements: dict[str, object] = {
+        # Clocks and randomness
+        "time:time": lambda: START_UNIX_SECONDS + loop.now(),
+        "time:monotonic": lambda: _UPTIME_SECONDS + loop.now(),
+        "time:clock_gettime": lambda clock: _UPTIME_SECONDS + loop.now(),
+        "time:sleep": loop.sleep,
+        "random:_urandom": random.Random(f"{seed}/entropy").randbytes,
+        # Threads and the disk
+        "trio.to_thread:run_sync": _run_inline,
+        "esnode.drivers.calls:_start": lambda call: call.run(),
+        "concurrent.futures:ThreadPoolExecutor.submit": _submit_inline,
+        "os:fsync": lambda descriptor: None,
+        # GPUs and job processes
+        "esnode.drivers.simulated.driver:Store": lambda *_, **__: CURRENT.get().access,
+        "esnode.daemon.workload_factory:_adapter": lambda *_: CURRENT.get().access,
+        # The cluster's network
+        "esnode.federation.service:open_same_sockets": _open_cluster_port,
+        "trio.lowlevel:wait_readable": network.Socket.wait_readable,
+        "cluster.transport.tls:_context": lambda *_: SimpleNamespace(),
+        "cluster.transport.stream:StreamServer.run": network.serve,
+        "cluster.transport.stream:StreamClient._ask": _ask_peer,
+        "cluster.transport.resolver:is_own_host": _is_own_host,
+        "cluster.node.host:is_own_host": _is_own_host,
+        # HTTP and the control socket
+        "esnode.api.web:App.__init__": http.init_app,
+        "esnode.api.web:App.add_route": http.add_route,
+        "esnode.api.web:Request.body": http.read_body,
+        "esnode.api.endpoints:Server": _HttpServer,
+        "esnode.api.endpoints:Endpoints.serve_control": _serve_control,
+        "esnode.daemon.node:open_sockets": _open_http_port,
+        "esnode.daemon.node:serve_gate_reason": _do_nothing,
+        "esnode.client:_send": partial(_send, servers),
+        # Less CPU time
+        "esnode.power.governor:POLL_SECONDS": 0.5,
+        "esnode.control.executor:POLL_SECONDS": 1.0,
+        "esnode.federation.service:HostSettings": partial(HostSettings, gossip=_GOSSIP),
+        "esnode.control.cooling.policy:ThermalSettings": lambda: _THERMAL,
+        "cluster.node.member_state:decode_node_state": lru_cache(64)(decode_node_state),
+    }
+    for target, value in replacements.items():
+        patch(target, value)
+    _hash_instead_of_signing()
+    _capture_log(on_error)
+    return loop
+
+
+async def _run_inline(function: Callable[..., Any], *arguments: object, **_: object) -> Any:
+    await trio.lowlevel.checkpoint_if_cancelled()
+    result = function(*arguments)
+    await trio.lowlevel.cancel_shielded_checkpoint()
+    return result
+
+
+async def _do_nothing(*_: object) -> None:
+    pass
+
+
+def _submit_inline(pool: object, function: Callable[..., Any], *arguments: object) -> Future[Any]:
+    future: Future[Any] = Future()
+    future.set_result(function(*arguments))
+    return future
+
+
+def _open_cluster_port(host: str, *_: object) -> tuple[network.Socket, network.Socket]:
+    port = network.Socket(CURRENT.get().server.network, host)
+    return port, port
+
+
+def _is_own_host(host: str) -> bool:
+    return host == CURRENT.get().server.host
+
+
+async def _ask_peer(client: Any, address: Any, request: Any) -> object:
+    port = CURRENT.get().server.network.sockets.get(client._local_address)
+    if port is None:
+        await trio.sleep_forever()
+    assert port is not None
+    return await port.ask(client, address, request)
+
+
+def _open_http_port(address: object) -> list[SimpleNamespace]:
+    host = CURRENT.get().server.host
+    return [SimpleNamespace(getsockname=lambda: (host, 9100))]
+
+
+class _HttpServer:
+    def __init__(self, app: ASGIApp, **_: object) -> None:
+        CURRENT.get().public_app = app
+
+    async def run(self, sockets: object, task_status: trio.TaskStatus[None]) -> None:
+        task_status.started()
+
+    async def close(self, grace_seconds: float) -> None:
+        CURRENT.get().is_serving = False
+
+
+async def _serve_control(
+    endpoints: Endpoints, state: object, ready: trio.Event, task_status: trio.TaskStatus[None]
+) -> None:
+    task_status.started()
+    await ready.wait()
+    CURRENT.get().is_serving = True
+    await endpoints._forwarded.run()
+
+
+def _send(
+    servers: Mapping[str, Server],
+    endpoint: AgentEndpoint,
+    method: str,
+    path: str,
+    *,
+    timeout_seconds: float,
+    headers: object = None,
+    order: Mapping[str, object] | None = None,
+) -> httpx.Response:
+    """Run a command's request in a task of the agent that it names."""
+    socket_path, host = endpoint.socket_path, httpx.URL(endpoint.base_url).host
+    for server in servers.values():
+        is_named = socket_path.parent == server.folder if socket_path else host == server.host
+        if is_named and (agent := server.agent) and agent.is_serving:
+            break
+    else:
+        raise AgentStopped(f"no agent answers at {endpoint.shown}")
+    responses: list[httpx.Response] = []
+    done = trio.Event()
+
+    async def answer() -> None:
+        CURRENT.set(agent)
+        app = agent._endpoints._control_app if socket_path else agent.public_app
+        assert app is not None
+        responses.append(await http.request(app, method, path, order))
+        done.set()
+
+    async def ask() -> None:
+        agent.tasks.start_soon(answer)
+        with trio.move_on_after(timeout_seconds):
+            await done.wait()
+
+    server.loop.call(ask)
+    if not responses:
+        raise httpx.ReadTimeout("timed out")
+    return responses[0]
+
+
+def _hash_instead_of_signing() -> None:
+    """Certificates keep their real signatures."""
+
+    def digest(public_key: bytes, message: bytes) -> bytes:
+        return hashlib.blake2b(message, key=public_key).digest()
+
+    def sign(signer: Ed25519Signer, message: bytes) -> bytes:
+        return digest(signer.public_key, message)
+
+    def verify(verifier: Ed25519Verifier, **signed: bytes) -> bool:
+        is_hashed = signed["signature"] == digest(signed["public_key"], signed["message"])
+        return is_hashed or bool(real_verify(verifier, **signed))
+
+    patch("cluster.identity.keyring:Ed25519Signer.sign", sign)
+    real_verify = patch("cluster.identity.keyring:Ed25519Verifier.verify", verify)
+
+
+def _capture_log(on_error: Callable[[str], None]) -> None:
+    def capture(logger: object, level: str, event: Any) -> Any:
+        agent = CURRENT.get(None)
+        if agent is not None and not agent.access.is_killed and "exception" in event:
+            on_error(f"{agent.server.name} logged {event['event']}: {event['exception']}")
+        raise structlog.DropEvent
+
+    structlog.configure(
+        processors=[structlog.processors.format_exc_info, capture],
+        wrapper_class=structlog.make_filtering_bound_logger(logging.ERROR),
+    )

@@ -1,0 +1,205 @@
+"""One server: its hardware, its state directory, and the agent process that comes and goes."""
+
+import shutil
+from contextvars import ContextVar
+from dataclasses import dataclass, field
+from functools import cached_property
+from pathlib import Path
+from typing import Any
+
+import trio
+
+from cluster.base.files import node_folder
+from cluster.base.ids import NodeId
+from cluster.base.structs import replace
+from cluster.identity.credentials import load_node
+from cluster.node.host import ClusterHost
+from cluster.rack.model import NodeState
+from esnode.config import load
+from esnode.daemon.node import FIRST_TICK_SECONDS, Node
+from esnode.readings.snapshot import Snapshot
+from esnode.runtime.clock import monotonic_seconds
+from esnode.telemetry.scheduler import CollectorScheduler
+from esnode.telemetry.worker import InlineWorkerPool
+from simulations.life.hardware import Hardware, HardwareAccess
+from simulations.life.loop import Loop
+from simulations.life.network import PORT, Network
+
+_REST_WATTS_PER_GPU = 300
+_FIRST_RECORD_SECONDS = 10.0
+_SWITCHED_OFF = (
+    "cpu", "memory", "disk", "network", "numa", "ipmi", "hardware", "rdma", "clock", "system",
+    "units", "work", "gpu_events", "aiops",
+)  # fmt: skip
+_SETTINGS = {f"enable_{name}": "false" for name in _SWITCHED_OFF} | {
+    "listen_address": "127.0.0.1:0",
+    "kubelet_socket": "none",
+    "gpu_detail_interval": "10m",
+    "jobs_from_peers": "all",
+    "checkpoint_free_gib": "0",
+    "enforcement_interval": "2s",
+    "control_settle": "5s",
+}
+
+CURRENT: ContextVar["Agent"] = ContextVar("agent")
+"""The agent process that a task belongs to."""
+
+
+class Agent(Node):
+    """The real agent, without signals."""
+
+    def __init__(self, server: "Server") -> None:
+        CURRENT.set(self)
+        self.server = server
+        self.access = HardwareAccess(server.hardware)
+        self.public_app: Any = None
+        self.is_serving = False
+        self.tasks: trio.Nursery
+        loaded = load(flags=server.settings(), environment={}, file=None)
+        collection = CollectorScheduler(
+            clock=monotonic_seconds, crew=InlineWorkerPool(), before_beat_seconds=FIRST_TICK_SECONDS
+        )
+        super().__init__(loaded, reload=lambda: loaded, environment={}, collection=collection)
+        if server.old_version:
+            self.cluster_service._version = server.old_version
+
+    async def _watch_signals(
+        self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED
+    ) -> None:
+        task_status.started()
+
+    async def terminate(self) -> None:
+        """Handle SIGTERM."""
+        CURRENT.set(self)
+        await self.insights.stop_notices.announce()
+        self.stop()
+
+    def _own_state(self, snapshot: Snapshot) -> NodeState:
+        state, version = super()._own_state(snapshot), self.server.old_version
+        return replace(state, agent_version=version) if version else state
+
+
+@dataclass(kw_only=True, eq=False)
+class Server:
+    """A machine in a rack."""
+
+    name: str
+    rack: str
+    host: str
+    folder: Path
+    hardware: Hardware
+    loop: Loop
+    network: Network
+    is_observing: bool = False
+    old_version: str = ""
+    """The version that the agent reports, if it pretends to be an older one."""
+    is_powered: bool = True
+    agent: Agent | None = None
+    joined_seconds: float
+    version_seconds: float = 0.0
+    booted_seconds: float = 0.0
+    started_seconds: float = 0.0
+    recorded_joules: float = 0.0
+    """The hardware's energy when the agent last had to persist its usage."""
+    unrecorded_joules: float = 0.0
+    """The most energy that power cuts and very short runs may have kept out of the usage report."""
+    _has_recorded: bool = False
+    _exited: trio.Event = field(default_factory=trio.Event)
+
+    @property
+    def member(self) -> ClusterHost | None:
+        """The running agent's cluster membership."""
+        return None if self.agent is None else self.agent.cluster_service.host
+
+    @property
+    def ledger_path(self) -> Path:
+        """The file of the rack's ledger."""
+        return self.folder / "power" / f"ledger-rack:{self.rack}.log"
+
+    @cached_property
+    def node_id(self) -> NodeId:
+        """The ID of the server's key."""
+        return load_node(node_folder(self.folder)).identity.node_id
+
+    def describe(self) -> str:
+        """Describe the server in a few words."""
+        site = self.hardware.site_watts
+        traits = (
+            self.rack,
+            self.hardware.spec,
+            f"site limit {site} W" if site else "",
+            "observing" if self.is_observing else "",
+        )
+        return f"{self.name} ({', '.join(filter(None, traits))})"
+
+    def settings(self) -> dict[str, str]:
+        """Return the agent's configuration."""
+        empty = str(self.folder / "empty")
+        return _SETTINGS | {
+            "state_dir": str(self.folder),
+            "hardware": f"simulated:{self.hardware.spec}",
+            "cluster_bind": f"{self.host}:{PORT}",
+            "control_mode": "observe" if self.is_observing else "enforce",
+            "power_rest_watts": str(_REST_WATTS_PER_GPU * len(self.hardware.gpus)),
+            "procfs_path": empty,
+            "sysfs_path": empty,
+        }
+
+    def start(self) -> None:
+        """Start the agent, and return once it serves."""
+        started, self._exited = trio.Event(), trio.Event()
+
+        async def run() -> None:
+            agent = self.agent = Agent(self)
+            async with trio.open_nursery() as agent.tasks:
+                await agent.tasks.start(agent.run)
+                started.set()
+            self._exited.set()
+
+        if not self.is_powered:
+            self.hardware.reset(counts_energy=False)
+            self.is_powered, self.booted_seconds = True, self.loop.now()
+        self.started_seconds = self.loop.now()
+        if not self._has_recorded:
+            self.unrecorded_joules = self.recorded_joules = self.hardware.joules
+        self.loop.start(run)
+        self.loop.call(started.wait)
+
+    def stop(self) -> None:
+        """Stop the agent as SIGTERM does."""
+        agent = self.agent
+        if agent is not None:
+            agent.tasks.start_soon(agent.terminate)
+            self.loop.call(self._exited.wait)
+            self.agent = None
+            if self._note_recording():
+                self.recorded_joules = self.hardware.joules
+
+    def _note_recording(self) -> bool:
+        """Return whether the agent has run for long enough to persist its usage."""
+        is_recording = self.loop.now() - self.started_seconds > _FIRST_RECORD_SECONDS
+        self._has_recorded = self._has_recorded or is_recording
+        return is_recording
+
+    def kill(self) -> None:
+        """End the agent as SIGKILL does: whatever it does while its tasks unwind is undone."""
+        agent, self.agent = self.agent, None
+        if agent is None:
+            return
+        self._note_recording()
+        disk = self.folder.with_suffix(".killed")
+        shutil.copytree(self.folder, disk, symlinks=True)
+        agent.access.is_killed = True
+        self.network.sockets.pop(self.host, None)
+        agent.tasks.cancel_scope.cancel()
+        self.loop.call(self._exited.wait)
+        shutil.rmtree(self.folder)
+        disk.rename(self.folder)
+
+    def power_off(self) -> None:
+        """Cut the power."""
+        self.kill()
+        self.is_powered = False
+        self.unrecorded_joules += self.hardware.joules - self.recorded_joules
+        self.recorded_joules = self.hardware.joules
+        self.hardware.reset()

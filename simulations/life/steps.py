@@ -1,0 +1,64 @@
+"""Sequences of operations: drawn from a seed, written as text, and read back."""
+
+import random
+from collections.abc import Iterable, Iterator
+
+from simulations.life.operations import OPERATIONS
+
+Step = tuple[str, ...]
+"""An operation's name and its arguments."""
+
+_FEATURE_RATIO = 0.35
+_PAUSES_SECONDS = (0, 0, 0, 1, 1, 3, 3, 10)
+
+
+def draw_steps(seed: int) -> Iterator[Step]:
+    """Yield operations without end, from a random selection of the features."""
+    rng = random.Random(f"{seed}/steps")
+    features = sorted({one.feature for one in OPERATIONS.values()})
+    used = {"base", *(one for one in features if rng.random() < _FEATURE_RATIO)}
+    names = [name for name, one in OPERATIONS.items() if one.feature in used]
+    weights = [OPERATIONS[name].weight for name in names]
+    while True:
+        (name,) = rng.choices(names, weights)
+        yield (name, *(str(rng.choice(values)) for values in OPERATIONS[name].choices.values()))
+
+
+def draw_pauses(seed: int) -> Iterator[Step | None]:
+    """Yield what follows each operation: a wait, or nothing."""
+    rng = random.Random(f"{seed}/pauses")
+    while True:
+        seconds = rng.choice(_PAUSES_SECONDS)
+        yield ("wait", str(seconds)) if seconds else None
+
+
+def arguments_of(step: Step) -> list[object]:
+    """Return a step's arguments, or raise `ValueError`."""
+    name, *words = step
+    if name not in OPERATIONS:
+        raise ValueError(f"unknown operation {name!r}; choose from: {', '.join(OPERATIONS)}")
+    choices = OPERATIONS[name].choices
+    if len(words) != len(choices):
+        raise ValueError(
+            f"{' '.join(step)!r}: expected {' '.join((name, *map(str.upper, choices)))}"
+        )
+    arguments = []
+    for word, (parameter, values) in zip(words, choices.items(), strict=True):
+        known = {str(value): value for value in values}
+        if word not in known:
+            raise ValueError(f"{' '.join(step)!r}: {parameter} must be one of {', '.join(known)}")
+        arguments.append(known[word])
+    return arguments
+
+
+def format_steps(steps: Iterable[Step]) -> str:
+    """Return the text that `parse_steps` reads."""
+    return "; ".join(" ".join(step) for step in steps)
+
+
+def parse_steps(text: str) -> tuple[Step, ...]:
+    """Read steps that are separated by semicolons, or raise `ValueError`."""
+    steps = tuple(tuple(part.split()) for part in text.split(";") if part.strip())
+    for step in steps:
+        arguments_of(step)
+    return steps

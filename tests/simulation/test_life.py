@@ -1,0 +1,176 @@
+"""Whole agents and the real commands in virtual time: `python -m simulations life`."""
+
+import json
+import shlex
+import subprocess
+import sys
+
+import pytest
+
+from simulations.__main__ import main
+from simulations.life.mutants import MUTANTS
+from simulations.life.operations import OPERATIONS
+from tests.support.harness.later import later
+
+# The seed decides which servers there are.
+TWO_NODES, TWO_RACKS, SITE_LIMIT, OBSERVERS = 42, 24, 7, 62
+BUDGET = "budget n1 0.4 0 admin 8"
+
+FAULTS = {
+    "observer-loses-ledger": (OBSERVERS, "budget n1 0.4 0 admin 0; wait 3", "trading"),
+    "budget-raises-site-limit": (SITE_LIMIT, "load n1 1.0; budget n1 1.2 0 admin 8", "claim"),
+    "grade-ignores-caps": (
+        TWO_NODES,
+        "budget n1 1.2 0 admin 8; wait 3; budget n1 0.2 0 admin 0; status n1",
+        "true-grade",
+    ),
+    "older-member-forgotten": (
+        TWO_NODES,
+        "add-key n1; switch-version n2; wait 10; down n2 stop; restart n1 kill; wait 10; "
+        "budget n1 0.4 0 ops 0",
+        "older-member",
+    ),
+    "revocation-revives-limits": (
+        TWO_NODES,
+        f"{BUDGET}; add-key n1; limit n1 0.1 3600 admin; cancel-limit n1 ops; remove-key n1",
+        "trading",
+    ),
+    "gap-counts-as-met": (
+        TWO_NODES,
+        f"{BUDGET}; limit n1 0.1 3600 admin; wait 10; remove-budget n1; load n1 1.0; wait 10; "
+        "wait 3",
+        "true-met",
+    ),
+    "backup-in-same-rack": (
+        TWO_RACKS,
+        "submit n1 a 0; wait 10; wait 3; destroy n1 rack",
+        "lost-job",
+    ),
+    "end-announced-once": (
+        TWO_NODES,
+        "submit n2 a 0; wait 3; down n1 stop; finish a; wait 10; up n1; wait 10; destroy n2 server",
+        "ended-job",
+    ),
+    "usage-loss-forgotten": (
+        TWO_NODES,
+        "load n1 1.0; wait 30; restart n1 stop; wait 3; damage-usage n1; wait 3",
+        "true-report",
+    ),
+}
+
+
+def life(*words):
+    command = [sys.executable, "-m", "simulations", "life", *map(str, words)]
+    return subprocess.run(command, capture_output=True, text=True, check=False)
+
+
+def report(seed, steps, *more):
+    return json.loads(life("--seed", seed, "--steps", steps, "--json", *more).stdout)
+
+
+def transcript(seed, steps):
+    done = life("--seed", seed, "--steps", steps, "--verbose")
+    assert done.returncode == 0, done.stdout
+    return done.stderr
+
+
+@pytest.mark.parametrize("first", [1, *later(range(5, 61, 4))])
+def test_drawn_lives_keep_every_invariant(first):
+    done = life("--seed", first, "--seeds", 4, "--no-shrink")
+
+    assert done.stdout.endswith("4 of 4 seeds are clean\n"), done.stdout
+
+
+def test_same_seed_gives_the_same_commands_and_limits():
+    first, second = (life("--seed", 2, "--seconds", 15, "--verbose").stderr for _ in range(2))
+
+    def events(text):
+        return [line for line in text.splitlines() if "esnode-life-" not in line]
+
+    assert events(first) == events(second) != []
+
+
+def test_every_mutant_has_a_known_failure():
+    assert FAULTS.keys() == MUTANTS.keys()
+
+
+@pytest.mark.parametrize("mutant", FAULTS)
+def test_fixed_fault_stays_fixed(mutant):
+    seed, steps, _ = FAULTS[mutant]
+
+    assert report(seed, steps)["violation"] is None
+
+
+@pytest.mark.parametrize("mutant", FAULTS)
+def test_mutant_is_detected(mutant):
+    seed, steps, invariant = FAULTS[mutant]
+
+    assert report(seed, steps, "--mutant", mutant)["invariant"] == invariant
+
+
+@pytest.mark.slow
+def test_failing_seed_prints_a_shorter_sequence_that_fails_too():
+    done = life("--seed", SITE_LIMIT, "--seconds", 15, "--mutant", "budget-raises-site-limit")
+    repeat = shlex.split(done.stdout.partition("to repeat: python -m simulations life")[2])
+
+    assert done.returncode == life(*repeat).returncode == 1
+    assert repeat[-1].count(";") < 4
+
+
+def test_rack_that_observed_reaches_grade_a_node_by_node():
+    steps = "budget n1 0.4 0 admin 0; switch-mode n1; wait 10; switch-mode n2; wait 10"
+
+    assert "power reset" not in transcript(OBSERVERS, steps)
+
+
+def test_wholly_quarantined_rack_trades_again_after_a_reset():
+    steps = f"{BUDGET}; load n1 1.0; lose-ledger n1; lose-ledger n2; wait 10; alerts n1; reset n1"
+
+    text = transcript(TWO_NODES, f"{steps}; wait 3; lose-ledger n1; wait 10")
+
+    assert "esnode power reset r01`" in text
+    assert "as intended" not in text
+    assert text.count("reset of the ledgers of rack:r01 completed") == 2
+
+
+def test_new_server_takes_over_a_rack_whose_members_are_all_destroyed():
+    steps = f"{BUDGET}; wait 3; destroy n1 rack; add-server"
+
+    assert "n4: takes slot u01" in transcript(TWO_RACKS, steps)
+
+
+def test_older_member_in_another_rack_blocks_a_restricted_key_while_down():
+    steps = (
+        "add-key n1; switch-version n3; wait 10; wait 10; down n3 kill; restart n1 kill; wait 10"
+    )
+
+    assert "older than 0.3.0" in transcript(TWO_RACKS, f"{steps}; budget n1 0.4 0 ops 0")
+
+
+def test_budget_set_does_not_count_an_observing_node_as_enforcing():
+    steps = "budget n1 0.4 0 admin 0; switch-mode n1; wait 10; budget n1 0.2 0 admin 8"
+
+    assert "1 of 3 nodes enforce the new budget" in transcript(OBSERVERS, steps)
+
+
+def test_recovery_without_a_budget_says_how_to_free_the_shares():
+    steps = f"{BUDGET}; remove-budget n1; wait 3; destroy n2 server; wait 10; recover n1; {BUDGET}"
+
+    assert "Once a budget is set again, run `esnode power retire" in transcript(TWO_NODES, steps)
+
+
+@pytest.mark.parametrize(
+    ("words", "message"),
+    [
+        (("--seeds", "0"), "expected an integer >= 1"),
+        (("--steps", "explode n1"), f"choose from: {', '.join(OPERATIONS)}"),
+        (("--steps", "down n1"), "expected down NODE HOW"),
+        (("--steps", "down n1 gently"), "how must be one of stop, kill"),
+    ],
+)
+def test_bad_option_is_a_usage_error(words, message, capsys):
+    with pytest.raises(SystemExit) as stopped:
+        main(["life", *words])
+
+    assert stopped.value.code == 2
+    assert message in capsys.readouterr().err
