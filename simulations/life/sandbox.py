@@ -86,6 +86,7 @@ def install(seed: int, servers: Mapping[str, Server], on_error: Callable[[str], 
         "esnode.daemon.node:serve_gate_reason": _do_nothing,
         "esnode.client:_send": partial(_send, servers),
         # Less CPU time
+        "esnode.telemetry.registry:_with_gpu_detail": lambda planned, *_: tuple(planned),
         "esnode.power.governor:POLL_SECONDS": 0.5,
         "esnode.control.executor:POLL_SECONDS": 1.0,
         "esnode.federation.service:HostSettings": partial(HostSettings, gossip=_GOSSIP),

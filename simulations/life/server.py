@@ -34,7 +34,6 @@ _SWITCHED_OFF = (
 _SETTINGS = {f"enable_{name}": "false" for name in _SWITCHED_OFF} | {
     "listen_address": "127.0.0.1:0",
     "kubelet_socket": "none",
-    "gpu_detail_interval": "10m",
     "jobs_from_peers": "all",
     "checkpoint_free_gib": "0",
     "enforcement_interval": "2s",
