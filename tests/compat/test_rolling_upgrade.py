@@ -6,7 +6,7 @@ import pytest
 
 from tests.compat.racks import JOB_FIELDS, ONE, THREE, TWO, UpgradingRack, eventually
 from tests.compat.release import install
-from tests.support.harness.agents import running_agent, wait_until
+from tests.support.harness.agents import run_esnode, running_agent, wait_until
 from tests.support.harness.power_racks import NAMES
 
 pytestmark = pytest.mark.process
@@ -140,3 +140,33 @@ def test_scheduler_stores_survive_an_upgrade_and_a_rollback(tmp_path, tmp_path_f
         assert (job["name"], job["energy_joules"], job["capped_seconds"]) == ("train", 5e6, 90)
         assert (migration["reason"], migration["detail"]) == ("overheating: GPU 0", "no room")
         assert status["gang"]
+
+
+def test_upgrade_neither_parks_nor_throttles_a_b200_node(tmp_path, tmp_path_factory):
+    """The floor was signed with the smaller reserve of 0.3.0, whose cap is no site limit."""
+    release = install(tmp_path_factory.mktemp("release"), "0.3.0")
+    flags = ("--hardware=simulated:b200x2", "--cluster-bind=127.0.0.1:0")
+
+    def run(*words, **environment):
+        done = run_esnode(tmp_path, *words, f"--state-dir={agent.state_dir}", **environment)
+        assert done.returncode == 0, done.stderr
+
+    def wait_for_limits(is_expected):
+        def holds():
+            power = agent.get("/v1/power").json()
+            limits = [device["limit_watts"] or 0 for device in power["devices"]]
+            is_ready = power["state"] == "enforcing" and power["gate"]["is_open"]
+            return is_ready and all(map(is_expected, limits))
+
+        wait_until(holds, seconds=60, why="the limits")
+
+    with running_agent(tmp_path, *flags, **release.environment) as agent:
+        run("cluster", "init", "lab", "--name=n1", **release.environment)
+        run("power", "budget", "set", "r01", "2200W", "--yes", **release.environment)
+        wait_for_limits(lambda watts: 550 < watts < 600)
+
+    with running_agent(tmp_path, *flags) as agent:
+        wait_for_limits(lambda watts: 550 < watts < 600)
+        assert agent.get("/v1/power").json()["cap"]["needed_floor_watts"] == 2479
+        run("power", "budget", "set", "r01", "4kW", "--yes")
+        wait_for_limits(lambda watts: watts == 1000)
