@@ -87,6 +87,7 @@ class EventWatch:
         self._changed = trio.Event()
         self._persisted = StoredEventState()
         self._is_closed = False
+        self._writer = trio.CapacityLimiter(1)
         self.restored = trio.Event()
         """Set once the persisted events and faults are loaded."""
         self.error = ""
@@ -276,7 +277,14 @@ f"{', '.join(meant[:4])}{' ...' if len(meant) > 4 else ''}")  # fmt: skip
             book=self._tracker.keep(),
         )
         if self._folder is not None and (flights or memory != self._persisted):
-            await trio.to_thread.run_sync(self._write, self._folder, memory, flights)
+            await trio.to_thread.run_sync(
+                self._write,
+                self._folder,
+                memory,
+                flights,
+                abandon_on_cancel=True,
+                limiter=self._writer,
+            )
         self._served = memory
 
     def _write(
