@@ -1,7 +1,7 @@
 """`esnode why`: current decisions from the agent, and past ones from the audit log."""
 
 import json
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from dataclasses import field
 from typing import TYPE_CHECKING, Any
 
@@ -73,6 +73,7 @@ def why(
     """Show how much slower WHAT is, its incidents (newest first) and the decisions about it.
 
     WHAT is an esnode job, Slurm job id or NAMESPACE/POD on any node, or a local GPU, pid or unit.
+    Only a rule's first action is shown with its reasons; give an action's ID to see its own.
 
     \b
       esnode why GPU-1a2b
@@ -121,13 +122,7 @@ def why(
         is_throttled = bool(now.power_cap and now.power_cap.get("throttle_watts"))
         for incident in reversed(now.slowdowns):
             echo(format_incident(_under_throttle(incident) if is_throttled else incident))
-        past = (
-            f"{entry.file}: {format_entry(entry)}"
-            if entry in now.remote_entries
-            else format_entry(entry)
-            for entry in before
-        )
-        for line in (*map(run_line, now.scheduler_runs), *map(_line, now.decisions), *past):
+        for line in (*map(run_line, now.scheduler_runs), *_decision_lines(now, before)):
             echo(fitted(named_gpus(line, now.gpu_indices)))
     is_slowed = now.power_cap or now.slowdowns or any(row["slowdown_ratio"] for row in now.usage)
     if now.is_node:
@@ -269,12 +264,35 @@ def _slowdowns(endpoint: "AgentEndpoint", names: tuple[str, ...]) -> list[dict[s
     ]
 
 
-def _line(entry: dict[str, Any]) -> str:
-    """Format a current decision."""
-    return (
-        f"now  {entry['feature']}: {entry['action']}: {entry['target']}  {verdict_line(entry)}"
-        f"  because {evidence_text(entry)}  by rule {entry['rule']}"
-    )
+def _decision_lines(now: _CurrentDecisions, before: "list[AuditEntry]") -> Iterator[str]:
+    """Format current and past decisions. Each action appears once, and each rule's reasons once."""
+    explained: set[tuple[str, ...]] = set()
+
+    def is_repeat(*key: str) -> bool:
+        is_known = key in explained
+        explained.add(key)
+        return is_known
+
+    for entry in now.decisions:
+        line = (
+            f"now  {entry['feature']}: {entry['action']}: {entry['target']}  {verdict_line(entry)}"
+        )
+        reasons = f"  because {evidence_text(entry)}  by rule {entry['rule']}"
+        yield line if is_repeat("now", entry["feature"], entry["rule"]) else line + reasons
+    ongoing = {
+        (one.get("ticket"), one["target"]) for one in now.decisions if not one.get("is_over")
+    }
+    for past in before:
+        phase, action_id, target = past.text("phase"), past.text("id"), past.text("target")
+        if phase == "before" and (action_id, target) in ongoing and action_id not in now.meanings:
+            continue
+        line = format_entry(past)
+        if phase in ("before", "would") and is_repeat(
+            phase, past.text("feature"), past.text("rule")
+        ):
+            action = f"{past.text('feature')}: {past.text('action')}: {target}"
+            line = one_line("  ".join(filter(None, (past.text("at"), phase, action_id, action))))
+        yield f"{past.file}: {line}" if past in now.remote_entries else line
 
 
 def _with_job(

@@ -28,7 +28,7 @@ BANNERS = {
 MARKS = {"warning": "!", "critical": "✗"}
 """Colour is never the only signal."""
 _STATES = {
-    "ok": "ok alive healthy running enforcing answers normal active succeeded migrated",
+    "ok": "ok alive healthy running enforcing answers normal active succeeded migrated placed",
     "warning": "warning degraded suspect stalled pending firing flapping throttled blocked aborted",
     "critical": "critical failed dark isolated down quarantined lost overloaded",
 }

@@ -29,6 +29,12 @@ _CODES = {
     _K.RATE_LIMITED.value: "controller-observing",
 }
 
+_OVERLOAD_CODES = (
+    "rack-over-budget", "power-cap-ignored", "power-budget-exceeded", "power-limit-unmet",
+    "rack-caps-over-budget",
+)  # fmt: skip
+"""These rank above other alerts of their severity, because a breaker may trip."""
+
 _STATUS = "Run `esnode status` on {node}."
 _POWER = "Run `esnode power status --rack {rack}`."
 _DRAIN = "`esnode cluster drain {node}`"
@@ -176,8 +182,8 @@ def _alert(
     }
 
 
-def _importance(alert: Alert) -> tuple[int, bool, bool, str, float]:
+def _importance(alert: Alert) -> tuple[int, int, bool, str, float]:
     rank = _SEVERITIES.index(alert["severity"]) if alert["severity"] in _SEVERITIES else 1
-    is_overload = alert["code"] in ("rack-over-budget", "power-cap-ignored")
+    overload = (*_OVERLOAD_CODES, alert["code"]).index(alert["code"])
     age = alert["age_seconds"] or 0.0
-    return rank, not is_overload, alert["node"] is not None, alert["code"], -age
+    return rank, overload, alert["node"] is not None, alert["code"], -age

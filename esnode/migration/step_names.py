@@ -14,6 +14,8 @@ _TEXTS = {
 }
 
 
-def step_text(step: str) -> str:
-    """Describe a migration's step or outcome."""
+def step_text(step: str, cause: str = "") -> str:
+    """Describe a migration's step or outcome. A queued job that is sent to a node is placed."""
+    if (step, cause) == ("released", "placement"):
+        return "placed"
     return _TEXTS.get(step, step)

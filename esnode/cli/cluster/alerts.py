@@ -1,7 +1,6 @@
 """`esnode cluster alerts`."""
 
 import json
-import re
 import sys
 import textwrap
 from collections import Counter
@@ -116,8 +115,8 @@ def _render(listed: Sequence[Alert], incomplete: Sequence[str], paint: Painter) 
     for key, (first, *others) in groups.items():
         severity, _, text = key
         advice = first["next_step"]
-        if advice and first["node"] and any(one["node"] != first["node"] for one in others):
-            advice = re.sub(rf"(?<= ){re.escape(first['node'])}(?=[`.,;]| |$)", "NODE", advice)
+        if places_left := [alert_place(one) for one in others if one["next_step"] != advice]:
+            advice = f"{advice} Repeat for {_names(places_left)}."
         step = [f"Next: {cell_text(advice)}"] if advice else []
         wrap = partial(textwrap.wrap, width=room, break_on_hyphens=False)
         top, *rest = [line for part in (text, *step) for line in wrap(part)]

@@ -341,7 +341,7 @@ def _row(migration: dict[str, Any]) -> tuple[str, ...]:
         started_at = datetime.datetime.fromisoformat(migration["began_at"]).timestamp()
         took = max(0.0, unix_seconds() - started_at)
     data = UNKNOWN if migration["checkpoint_bytes"] is None else size(migration["checkpoint_bytes"])
-    step = step_text(migration["outcome"] or migration["step"])
+    step = step_text(migration["outcome"] or migration["step"], migration.get("cause", ""))
     why = (
         migration["reason"]
         + (f"; {migration['detail']}" if migration["detail"] else "")

@@ -116,7 +116,8 @@ def set_(
     With --breaker, --volts and --phases, the budget is 80% of the breaker's rating, or
     --breaker-factor of it. The preview shows the arithmetic.
 
-    RACK is a rack, or the full name of another power domain, e.g. feed-a:r01.
+    RACK is a rack, or the full name of another power domain that `esnode power create` has
+    created, e.g. feed-a:r01.
 
     \b
     esnode power budget set r01 48kW

@@ -116,7 +116,7 @@ def render_capacity(document: Mapping[str, Any]) -> str:
     cells = [
         [
             str(row["nodes"]),
-            f"+{row['added_nodes']}" if row["added_nodes"] else "now",
+            f"+{row['added_nodes']}" if row["added_nodes"] else "none",
             whole_watts(row["gpu_watts"]),
             _percent(row["speed_ratio"]),
             UNKNOWN if row["total_work_nodes"] is None else f"{row['total_work_nodes']:.2f}",
@@ -136,6 +136,7 @@ def render_capacity(document: Mapping[str, Any]) -> str:
             f"CAPACITY of rack {document['rack']} at {document['budget_watts']:,} W{peak}",
             table(head, cells, right=range(6)),
             "SPEED is relative to no caps. TOTAL WORK is nodes x speed.\n"
+            "Each row is a mean over the demand named below, not a present reading.\n"
             "Added nodes are assumed to have the same hardware and load as the existing ones.",
             "\n".join(_demand_lines(document)),
         ]

@@ -137,7 +137,7 @@ def _migrations(view: View) -> Table:
                     "name": row.get("name") or job.get("name") or short_id,
                     "scheduler": is_scheduler,
                     "from_name": node["name"],
-                    "state": step_text(step),
+                    "state": step_text(step, row.get("cause", "")),
                 }
                 rows.append(row | shown)
     rows.sort(key=lambda row: ("began_at" not in row, row.get("began_at") or ""), reverse=True)

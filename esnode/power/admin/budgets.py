@@ -64,6 +64,12 @@ def find_domain_config(
     if config is not None:
         return config
     rack = rack_of(domain_id)
+    if domain_id != f"rack:{rack}":
+        raise PowerCommandError(
+            f"{domain_id} has no budget yet. Only a rack's budget is created by name. For another "
+            f'power domain, write a file with currency = "{domain_id}" and its slots, and run '
+            "`esnode power create --file FILE`"
+        )
     if rack not in racks:
         choices = ", ".join(sorted(racks)) or "none"
         raise PowerCommandError(f"unknown rack {rack}; known racks: {choices}", is_usage=True)

@@ -81,6 +81,20 @@ def test_why_lists_each_action_and_gpu_once(
     ]
 
 
+def test_why_gives_the_reasons_of_a_repeated_rule_once(agent: PretendedAgent, tmp_path: Path):
+    audit = AuditJournal(tmp_path / "state" / "control", lambda: 1_800_000_000.0)
+    for watts in (493, 400, 300):
+        audit.add(entry_dry_run(less_power(watts), DryRun(line="")))
+
+    _, first, *repeats = run("why", "counter").stdout.splitlines()
+
+    assert first.endswith("by rule less-power")
+    assert repeats == [
+        f"2027-01-15T08:00:00Z  would  cooling: lower its power limit to {watts} W: GPU 0"
+        for watts in (400, 300)
+    ]
+
+
 def test_why_prints_json(agent: PretendedAgent, tmp_path: Path) -> None:
     audit = AuditJournal(tmp_path / "state" / "control", lambda: 1_800_000_000.0)
     audit.add(entry_dry_run(less_power(493), DryRun(line="would lower its power limit to 493 W")))

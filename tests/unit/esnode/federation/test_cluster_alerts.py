@@ -9,7 +9,7 @@ from cluster.gossip.effects import MemberStatus
 from cluster.rack.conditions import KIND_TRAITS, Condition, Severity
 from cluster.rack.model import RackBudgetSummary
 from esnode.cli.cluster.alerts import _render
-from esnode.display.alerts import _NEXT_STEPS, list_alerts
+from esnode.display.alerts import _NEXT_STEPS, _alert, _importance, list_alerts
 from esnode.display.cluster_text import plain
 from esnode.federation.status import ReportedNodeState, describe_cluster
 from tests.support.builders.cluster_known import STATE, known, member
@@ -104,12 +104,19 @@ def test_nodes_with_the_same_alert_share_a_line_and_a_next_step():
     assert _render(alerts, [], plain).splitlines() == [
         "SEVERITY  WHERE      AGE  ALERT",
         "warning   n2,n3      60s  The power brake slows a GPU",
-        "                          Next: Check the power supplies and feeds of NODE.",
+        "                          Next: Check the power supplies and feeds of n2. Repeat for n3.",
         "info      rack r01   60s  An emergency throttle lowers the caps after an overload",
         f"{'':26}Next: Wait: it eases a minute after the rack is back under budget.",
         "",
         "1 warning, 1 info",
     ]
+
+
+@pytest.mark.parametrize("code", ["rack-over-budget", "power-budget-exceeded", "power-limit-unmet"])
+def test_overload_ranks_above_a_dead_node_and_a_dark_rack(code):
+    codes = ("gpu-fault", "node-failed", "rack-dark", code)
+    alerts = [_alert("critical", one, None, "r01", "", "", 0.0) for one in codes]
+    assert min(alerts, key=_importance)["code"] == code
 
 
 def test_every_command_in_a_next_step_exists():

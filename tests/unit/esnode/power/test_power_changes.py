@@ -114,6 +114,10 @@ def test_budget_command_resolves_a_fork_by_naming_other_heads() -> None:
         pytest.param("r07", "unknown rack r07; known racks: r01", id="unknown"),
         pytest.param("r01", "rack:r01 has no budget yet", id="not-founded"),
         pytest.param("feed-a:r01", "feed-a:r01 has no budget yet", id="other-currency"),
+        pytest.param(
+            "feed-a:r01", "^(?!.*budget set).*power create --file", id="advice-for-a-feed"
+        ),
+        pytest.param("row:a", 'currency = "row:a"', id="row"),
     ],
 )
 def test_rack_without_budget_gives_an_error(text: str, says: str) -> None:
