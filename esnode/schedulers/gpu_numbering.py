@@ -34,7 +34,8 @@ def _device_count(gpu: GpuState) -> int:
 
 
 def _number(order: dict[str, int], counts: dict[str, int]) -> dict[int, str]:
-    numbers, shift = {}, 0
+    numbers: dict[int, str] = {}
+    shift = 0
     for uuid in sorted(order, key=order.__getitem__):
         count = counts.get(uuid, 1)
         numbers |= {order[uuid] + shift + offset: uuid for offset in range(count)}

@@ -1,6 +1,5 @@
 """The spellings of a job's `time_limit`."""
 
-import datetime
 import math
 import re
 
@@ -12,7 +11,9 @@ _SECONDS_MAX = 10 * 365 * 86400
 
 def time_limit_reason(limit_seconds: float) -> str:
     """Return why a job was stopped at its time limit."""
-    return f"time limit of {datetime.timedelta(seconds=math.ceil(limit_seconds))} reached"
+    days, rest = divmod(math.ceil(limit_seconds), 86400)
+    prefix = f"{days} {'day' if days == 1 else 'days'}, " if days else ""
+    return f"time limit of {prefix}{rest // 3600}:{rest // 60 % 60:02}:{rest % 60:02} reached"
 
 
 def parse_time_limit(value: object) -> float:

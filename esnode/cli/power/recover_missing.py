@@ -26,7 +26,7 @@ def missing_jobs(
     racks = {member["rack"] for member in plan["members"] if member["is_responding"]}
     # Another rack has at least the name of every job, so one rack alone cannot lose a record.
     has_all_records = len(off) == 1 or (len(off_racks) == 1 and racks - off_racks)
-    warnings = {}
+    warnings: dict[str, str] = {}
     for node_id in node_ids:
         row = rows.get(node_id)
         if row is None or not _has_final_state(row):
