@@ -55,6 +55,8 @@ class LimitAdded:
     periods: tuple[Period, ...]
     ramp_seconds: int = 0
     reason: str = ""
+    is_mean: bool = False
+    """Bounds each minute's mean draw instead of the caps. Agents before 0.4.0 bound the caps."""
 
     @property
     def end_unix_seconds(self) -> int:
@@ -104,7 +106,14 @@ def encode_limit_command(command: LimitAdded | LimitCancelled) -> OpaqueCommand:
             () if command.planned_end_unix_seconds is None else (command.planned_end_unix_seconds,)
         )
         return OpaqueCommand(kind=_CANCEL, body=encode_document((command.limit_hash, *end)))
-    fields = (command.rack_watts, command.periods, command.ramp_seconds, command.reason)
+    fields: list[Value] = [
+        command.rack_watts,
+        command.periods,
+        command.ramp_seconds,
+        command.reason,
+    ]
+    if command.is_mean:
+        fields.append(True)
     statement = OpaqueCommand(kind=_LIMIT, body=encode_document(fields))
     decode_limit_command(statement)
     return statement
@@ -115,7 +124,7 @@ def decode_limit_command(statement: OperatorStatement) -> LimitAdded | LimitCanc
     """Decode and validate the statement of a detached record, or raise `Malformed`."""
     if isinstance(statement, OpaqueCommand):
         match statement.kind, decode_document(statement.body):
-            case "limit-add", (tuple() as racks, tuple() as periods, ramp, reason, *_):
+            case "limit-add", (tuple() as racks, tuple() as periods, ramp, reason, *rest):
                 if not (0 < len(racks) <= _RACKS_MAX and 0 < len(periods) <= _PERIODS_MAX):
                     raise Malformed(
                         f"a limit has 1 to {_RACKS_MAX} racks and 1 to {_PERIODS_MAX} periods"
@@ -125,6 +134,7 @@ def decode_limit_command(statement: OperatorStatement) -> LimitAdded | LimitCanc
                     periods=tuple(map(_read_period, periods)),
                     ramp_seconds=read_number(ramp, RAMP_SECONDS_MAX),
                     reason=read_printable(reason, NOTE_CHARACTERS_MAX),
+                    is_mean=bool(rest) and rest[0] is True,
                 )
             case "limit-cancel", (bytes() as limit_hash, *rest) if len(limit_hash) == HASH_BYTES:
                 end = rest[0] if rest and isinstance(rest[0], int) else None

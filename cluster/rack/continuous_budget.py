@@ -11,23 +11,31 @@ from math import ceil
 
 from cluster.base.ids import NodeId
 from cluster.base.structs import replace
+from cluster.rack.ledger.commands import MILLION
 from cluster.rack.ledger.domain_config import DomainConfig
 from cluster.rack.rows import PowerDemand
 from cluster.rack.units import EMERGENCY_RATIO, SHARES_TOTAL, watts_of
 
 _RATIO_MIN = 0.05
+_MARGIN_PPM_MIN = 30_000
 _MEAN_SECONDS = 40.0
 """Long enough that tolerated debt does not trigger the backstop."""
 _MEAN_SECONDS_MIN = 30.0
 
 
-def allowance_ratio(config: DomainConfig, regulating: Mapping[NodeId, int]) -> float:
+def allowance_ratio(
+    config: DomainConfig, regulating: Mapping[NodeId, int], mean_limit_watts: int | None = None
+) -> float:
     """Return allowance divided by highest cap, given the shares of the nodes that regulate."""
+    layout, mean_watts = config.layout, config.budget_watts
+    if mean_limit_watts is not None:  # feedback needs a margin, which a strict budget may lack
+        missing_ppm = max(0, _MARGIN_PPM_MIN - layout.charged_margin_ppm)
+        mean_watts = min(mean_watts, mean_limit_watts * (MILLION - missing_ppm) // MILLION)
     floors = sum(slot.floor_watts for slot in config.slots if slot.node_id in regulating)
     is_complete = all(node_id in regulating for node_id in config.holders)
     shares = SHARES_TOTAL if is_complete else min(SHARES_TOTAL, sum(regulating.values()))
     caps_watts = floors + watts_of(shares, config.version.watts)
-    excess_watts = config.version.watts - config.layout.spare_watts(config.budget_watts)
+    excess_watts = config.version.watts - layout.spare_watts(mean_watts)
     return max(_RATIO_MIN, 1.0 - excess_watts / max(1, caps_watts))
 
 

@@ -7,6 +7,7 @@ current budget version with the lower watts. Watts here are shared watts: above 
   count at the value of their last budget, and the others lower the value of their own shares.
 * At an end, a node reports the higher value first and raises its cap later. If its clock is ahead,
   its peers therefore cover for it in time.
+* A limit on the mean leaves the shares alone. It takes the place of a continuous budget.
 """
 
 from collections import deque
@@ -16,7 +17,7 @@ from typing import NamedTuple
 from cluster.base.ids import NodeId
 from cluster.rack.ledger.domain_config import DomainConfig
 from cluster.rack.ledger.state import LedgerState
-from cluster.rack.limit_schedule import RackLimit, levels
+from cluster.rack.limit_schedule import RackLimit, is_held_as_mean, levels
 from cluster.rack.rebalancing import GRACE_SECONDS, Rebalancer, holdings
 from cluster.rack.rows import AccountReport
 from cluster.rack.units import SHARES_TOTAL
@@ -59,6 +60,8 @@ class LimitEnforcer:
         """Until when each recent level holds, ascending in both time and watts."""
         self.announced_watts: int | None = None
         """The level that this node is going to enforce; None if no limit applies."""
+        self.mean_watts: int | None = None
+        """The rack's lowest limit on the mean draw, floors included; None if none applies."""
         self.compliance: LimitCompliance | None = None
         """None unless a limit is in force, about to be, or has just ended."""
         self.is_covering = False
@@ -72,7 +75,7 @@ class LimitEnforcer:
     @property
     def is_idle(self) -> bool:
         """Whether there is nothing to enforce or to lift."""
-        return not self._limits and not self._recent
+        return not self._limits and not self._recent and self.mean_watts is None
 
     def set_limits(self, limits: Sequence[RackLimit], unix_seconds: float, now: float) -> None:
         """Replace the limits and the reading of the wall clock."""
@@ -90,6 +93,9 @@ class LimitEnforcer:
         required = levels(
             self._limits, config.budget_watts, time + _SKEW_SECONDS, time + cover_lead
         )
+        self.mean_watts = None
+        if is_held_as_mean(self._limits, config.budget_watts, time, time + lead):
+            self.mean_watts, coming, required = min(coming.values(), default=None), {}, {}
         if required != self._required:
             self._required, self._required_seconds = required, now
         self.is_covering = False

@@ -96,6 +96,14 @@ def rack_limits(limits: Iterable[TemporaryLimit], rack: str) -> tuple[RackLimit,
     )
 
 
+def is_held_as_mean(
+    limits: Iterable[RackLimit], budget_watts: int, since: float, until: float
+) -> bool:
+    """Whether no limit on the caps has an effect in a time span. Otherwise all bound the caps."""
+    strict = (one for one in limits if not one.limit.terms.is_mean)
+    return not levels(strict, budget_watts, since, until)
+
+
 def levels(
     limits: Iterable[RackLimit], budget_watts: int, since: float, until: float
 ) -> dict[str, int]:

@@ -179,7 +179,7 @@ class RackPower:
         for domain in self._parts.values():
             if domain.level_watts is not None:
                 caps.append(round(domain.level_watts * weight))
-                if domain is self._peak_domain:
+                if domain is self._regulated_domain:
                     allowance = int(domain.allowance_ratio * (self._floor_watts + caps[-1]))
                     slack = self._regulator.busy_slack_watts(allowance, now)
                     caps.append(max(0, allowance + slack - self._floor_watts))
@@ -187,7 +187,7 @@ class RackPower:
 
     def budget_control(self, now: float) -> BudgetControl:
         """Return what keeps this node within its part of the rack's budget."""
-        if self._peak_domain is None:
+        if self._regulated_domain is None:
             return BudgetControl.CAP
         is_stuck = now - self._floor_covered_seconds > _UNCOVERED_SECONDS_MAX
         return BudgetControl.EXCEEDED if is_stuck else self._regulator.control(now)
@@ -283,9 +283,10 @@ class RackPower:
         domain.limits.set_limits(limits, unix_seconds, now)
         if domain.limits.is_idle:
             return []
-        was_regulated = self._peak_domain is not None
+        before = domain.is_regulated, domain.limits.mean_watts
         domain.enforce_limits(now)
-        if was_regulated != (self._peak_domain is not None):
+        if before != (domain.is_regulated, domain.limits.mean_watts):
+            domain.divide_budget(self.older_peers, now)
             self._report_demand(now)
         return self._settle(now)
 
@@ -312,7 +313,7 @@ class RackPower:
         return self._settle(now)
 
     def _report_demand(self, now: float) -> None:
-        wants, regulated = self._demand, self._peak_domain
+        wants, regulated = self._demand, self._regulated_domain
         reported = wants
         if regulated is not None:
             allowance = self._allowance_watts() or 0
@@ -355,7 +356,7 @@ class RackPower:
 
         The ledger clears its refusal flag as soon as no transfer needs a lower cap.
         """
-        if not self._actuator.is_refusing or (domain := self._peak_domain) is None:
+        if not self._actuator.is_refusing or (domain := self._regulated_domain) is None:
             return
         bound = self._actuator.bound_watts(now)
         if bound is None or self._actuator.is_lower_wanted(bound):
@@ -373,16 +374,14 @@ class RackPower:
         self._floor_covered_seconds = min(now, self._floor_covered_seconds)
 
     @property
-    def _peak_domain(self) -> PowerDomain | None:
-        """The rack's domain, if it has a peak. A temporary limit suspends the peak."""
+    def _regulated_domain(self) -> PowerDomain | None:
+        """The rack's domain, if feedback holds its mean draw."""
         domain = self._parts.get(self._rack_domain_id)
-        if domain is None or domain.limits.enforced_watts is not None:
-            return None
-        return domain if domain.config and domain.config.peak_watts else None
+        return domain if domain is not None and domain.is_regulated else None
 
     def _allowance_watts(self) -> int | None:
         """Return this node's part of the continuous budget, at the inlet; None without a peak."""
-        domain = self._peak_domain
+        domain = self._regulated_domain
         return None if domain is None else domain.allowance_watts(self._floor_watts, self._demand)
 
     def is_witness(self, currency: PowerDomainId, now: float) -> bool:
@@ -469,7 +468,9 @@ class RackPower:
         ]
         if (allowance := self._allowance_watts()) is not None:
             cap = allowance + self._regulator.slack_watts(allowance, now)
-            reason = f"the continuous budget of {self._rack_domain_id}"
+            is_limited = self._parts[self._rack_domain_id].limits.mean_watts is not None
+            bound = "temporary mean limit" if is_limited else "continuous budget"
+            reason = f"the {bound} of {self._rack_domain_id}"
             claims.append((max(0, cap - self._floor_watts), reason))
         if self._retired_from:
             claims.append((0, f"retired from {self._retired_from}"))

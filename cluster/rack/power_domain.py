@@ -195,6 +195,13 @@ class PowerDomain:
             self.announce(now, is_urgent=True)
 
     @property
+    def is_regulated(self) -> bool:
+        """Whether feedback holds a mean: under a peak or a mean limit, but no limit on the caps."""
+        if self.config is None or self.limits.enforced_watts is not None:
+            return False
+        return self.config.peak_watts is not None or self.limits.mean_watts is not None
+
+    @property
     def _shared_watts(self) -> int:
         """The value of all shares on this node."""
         watts, limit_watts = self.ledger.state.version.watts, self.limits.enforced_watts
@@ -426,7 +433,8 @@ class PowerDomain:
     def divide_budget(self, older_peers: Container[NodeId], now: float) -> None:
         """Update `allowance_ratio`. Silent, refusing and older nodes count at their caps."""
         config, state, own = self.config, self.ledger.state, self.ledger.row(now)
-        if config is None or config.peak_watts is None or own is None:
+        mean_watts = self.limits.mean_watts
+        if config is None or (config.peak_watts is None and mean_watts is None) or own is None:
             self.allowance_ratio, self._lowest_watts = 1.0, None
             return
         rows = self.rebalancer.partners(own, state.members, now)
@@ -436,9 +444,8 @@ class PowerDomain:
         self._lowest_watts = own.wants.minimum_watts if is_overcommitted else None
         if now - self._started_seconds < GRACE_SECONDS:  # peers have had no time to report
             regulating = dict.fromkeys(config.holders, 0)
-        ratio = allowance_ratio(
-            config, {node: shares for node, shares in regulating.items() if node not in older_peers}
-        )
+        regulating = {node: held for node, held in regulating.items() if node not in older_peers}
+        ratio = allowance_ratio(config, regulating, mean_watts)
         if not 0 <= ratio - self.allowance_ratio < _RATIO_STEP_MIN:
             self.allowance_ratio = ratio
 

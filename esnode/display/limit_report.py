@@ -20,7 +20,8 @@ def render_limit_report(report: LimitReport, width: int | None) -> str:
     times = records[0] if records else limit
     head = (
         f"LIMIT {limit['id']} ({limit['state']}): {cell_text(limit['reason'])}, by "
-        f"{cell_text(limit['operator'])}\n{long_watts(sum(limit['rack_watts'].values()))} from "
+        f"{cell_text(limit['operator'])}\n{long_watts(sum(limit['rack_watts'].values()))}"
+        f"{' as the mean of each minute,' if limit.get('is_mean') else ''} from "
         f"{utc_text(times['start_unix_seconds'])} until {utc_text(times['end_unix_seconds'])}"
     )
     columns = ["RACK", "RESULT", "LIMIT", "BASELINE", "MEAN", "COMPLIED IN", "SHED", "BREACH"]

@@ -18,7 +18,7 @@ def limit_table(limits: Sequence[LimitDocument]) -> str:
             one["id"],
             one["state"] + (" (NOT enforced)" if one.get("unenforced_racks") else ""),
             _racks(list(one["rack_watts"])),
-            long_watts(sum(one["rack_watts"].values())),
+            long_watts(sum(one["rack_watts"].values())) + (" mean" if one.get("is_mean") else ""),
             utc_text(one["start_unix_seconds"]),
             duration(one["end_unix_seconds"] - one["start_unix_seconds"])
             + (" daily" if one["repeats_until_unix_seconds"] else ""),
@@ -50,5 +50,6 @@ def limit_facts(domain: Mapping[str, Any]) -> list[tuple[str, int, str]]:
             verdict = {True: "met", False: "NOT MET", None: "unconfirmed"}[in_force["is_met"]]
             cause = f" ({in_force['cause']})" if in_force["cause"] else ""
             watts, when = in_force["watts"], f"{verdict}{cause}, {when}"
+        when = f"as the mean of each minute; {when}" if one.get("is_mean") else when
         facts.append((label, watts, cell_text(f"{when}: {one['reason']} [{one['id']}]")))
     return sorted(facts)

@@ -8,6 +8,7 @@ from pathlib import Path
 
 from cluster.base.errors import Malformed, PeerFault
 from cluster.base.ids import NodeId
+from cluster.identity.limit_records import LimitAdded, decode_limit_command
 from cluster.identity.operator_records import OpaqueCommand, SignedRecord
 from cluster.identity.validity import Validity, validity_at
 from cluster.node.host import ClusterHost
@@ -39,9 +40,11 @@ def check_submission(
             f"{utc_text(operator.window.end_unix_seconds)}; create another with `esnode cluster "
             "operator add`"
         )
+    versions = versions or MemberVersions(Path())
     if signed.is_detached:
+        _check_mean_limit(host, signed, versions)
         return
-    members = (versions or MemberVersions(Path())).update(host)
+    members = versions.update(host)
     if operator.permissions.is_restricted:
         _check_roles(members)
     if needed := _needed_by_budget(host, signed):
@@ -54,6 +57,22 @@ def check_submission(
                 f"upgrade {_names(older)} first: when last seen, an agent older than "
                 f"{release[0]}.{release[1]}.0 ran there, which {effect}"
             )
+
+
+def _check_mean_limit(host: ClusterHost, signed: SignedRecord, versions: MemberVersions) -> None:
+    try:
+        command = decode_limit_command(signed.record.statement)
+    except Malformed:
+        return
+    if not isinstance(command, LimitAdded) or not command.is_mean:
+        return
+    racks = dict(command.rack_watts)
+    members = versions.update(host)
+    if older := [one for one in members if one.identity.rack in racks and one.is_older((0, 4))]:
+        raise PeerFault(
+            f"upgrade {_names(older)} first, or leave out --mean: when last seen, an agent older "
+            "than 0.4.0 ran there, which cannot hold a limit as a mean"
+        )
 
 
 def _check_roles(members: list[MemberVersion]) -> None:

@@ -37,6 +37,7 @@ def describe_limit(limit: TemporaryLimit, now: float) -> LimitDocument:
         "ramp_seconds": terms.ramp_seconds,
         "reason": terms.reason,
         "operator": limit.operator_name,
+        "is_mean": terms.is_mean,
     }
 
 
@@ -54,13 +55,19 @@ def limit_in_force(
     domain: DomainStatus,
     compliance: LimitCompliance | None,
     now: float,
+    draw_watts: int | None = None,
 ) -> LimitInForce | None:
-    """Return the lowest limit now. Without `compliance`, only the reported caps can prove it."""
+    """Return the lowest limit now. Without `compliance`, only the reported caps can prove it.
+
+    A limit on the mean is also met if the rack's `draw_watts` is within it.
+    """
     by_id = levels(limits, config.budget_watts, now, now)
     if not by_id:
         return None
     limit_id = min(by_id, key=by_id.__getitem__)
     is_met, cause = judge_limit(by_id[limit_id], config, domain, compliance)
+    if not is_met and any(one.limit.id == limit_id and one.limit.terms.is_mean for one in limits):
+        is_met, cause = judge_mean_limit(by_id[limit_id], domain, draw_watts)
     return {"id": limit_id, "watts": by_id[limit_id], "is_met": is_met, "cause": cause}
 
 
@@ -84,6 +91,19 @@ def judge_limit(
         return False, "caps are still settling"
     more = f" and {len(names) - _NAMES_MAX} more" if len(names) > _NAMES_MAX else ""
     return False, f"not confirmed by {', '.join(names[:_NAMES_MAX])}{more}"
+
+
+def judge_mean_limit(
+    watts: int, domain: DomainStatus, draw_watts: int | None
+) -> tuple[bool | None, str]:
+    """Return whether the rack's draw is held within `watts` (None if unknown), and why not."""
+    if domain["grade"] == "C":
+        return False, domain["grade_reason"]
+    if draw_watts is None:
+        return None, "a node's draw is unknown"
+    if draw_watts <= watts:
+        return True, ""
+    return False, "the rack draws more than the limit; if that lasts, stop jobs or fix node meters"
 
 
 def _unconfirmed(slot: SlotStatus) -> str:

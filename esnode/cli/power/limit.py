@@ -57,6 +57,12 @@ def limit() -> None:
     help="Lower gradually for this long before --from, and recover as slowly.",
 )
 @click.option("--daily", "is_daily", is_flag=True, help="Repeat at the same local time every day.")
+@click.option(
+    "--mean",
+    "is_mean",
+    is_flag=True,
+    help="Limit each minute's metered mean draw instead of the caps, which sheds less work.",
+)
 @click.option("--reason", required=True, metavar="TEXT", help="Shown in status and the timeline.")
 @click.option("--dry-run", is_flag=True, help="Preview only; change nothing.")
 @with_signing_options
@@ -82,6 +88,7 @@ def add(
     is_sure: bool,
     as_json: bool,
     wait: str,
+    is_mean: bool = False,
     **keys: str | None,
 ) -> None:
     """Limit the power of racks for a period.
@@ -94,13 +101,14 @@ def add(
 
     \b
     esnode power limit add r01 --to 12kW --for 2h --reason "feed B repair"
+    esnode power limit add r01 --reduce 15% --mean --for 3h --reason "demand response"
     esnode power limit add --all --reduce 30% --from +15m --for 3h --ramp 5m --reason "grid event"
     esnode power limit add --all --reduce 20% --from "17:00 Europe/Berlin" --until 20:00 \\
       --daily --reason "peak tariff"
     """
     from cluster.base.ids import RackId
     from cluster.identity.limit_records import LimitAdded, limit_id
-    from esnode.cli.power.limit_preview import preview_limit, shortfalls
+    from esnode.cli.power.limit_preview import metered_racks, preview_limit, shortfalls
     from esnode.cli.power.limit_progress import follow_limit
     from esnode.cli.shared.operator_log import limit_records, post_records
     from esnode.power.curtailment.periods import plan_periods
@@ -120,12 +128,14 @@ def add(
             periods=_within_lifetime(session, periods),
             ramp_seconds=ramp_seconds,
             reason=reason,
+            is_mean=is_mean,
         )
 
     now = now_unix_seconds()
     terms = terms_at(now)
     limit_records(context.said, session.folder, terms, now_unix_seconds=now)  # checks the role
-    problems = shortfalls(targets, unlimited, is_total=is_all)
+    regulated = metered_racks(context) if is_mean else ()
+    problems = shortfalls(targets, unlimited, is_total=is_all, regulated=regulated)
     preview = preview_limit(session, context, targets, terms, predicts=dry_run or not is_sure)
     echo("\n".join((preview, *(f"! {line}" for line in problems))), err=as_json or not dry_run)
     if not dry_run:

@@ -1,6 +1,6 @@
 """The preview of `esnode power limit add`."""
 
-from collections.abc import Sequence
+from collections.abc import Container, Sequence
 
 from cluster.identity.limit_records import LimitAdded
 from esnode.cli.cluster.admission import OperatorSession
@@ -10,7 +10,7 @@ from esnode.cli.power.text import figures, sentence_list, whole_watts
 from esnode.cli.shared.text import table
 from esnode.display.text import duration
 from esnode.power.admin.budgets import cap_changes, parked_slots
-from esnode.power.admin.inventory import find_domain, read_domains
+from esnode.power.admin.inventory import InventoryNode, find_domain, read_domains
 from esnode.power.admin.quantities import percent_text, watts_text
 from esnode.power.curtailment.plan import RackTarget
 from esnode.runtime.clock import unix_seconds
@@ -35,8 +35,10 @@ def preview_limit(
     if predicts:
         head += ["WATTS PER GPU", "SLOWDOWN", "PARKED"]
         for row, one in zip(rows, targets, strict=True):
-            row += limit_slowdown(session.endpoint, context.machines, one.config, one.watts)
-            row.append(_parked(session, context, one))
+            row += limit_slowdown(
+                session.endpoint, context.machines, one.config, one.watts, is_mean=terms.is_mean
+            )
+            row.append("none" if terms.is_mean else _parked(session, context, one))
     budget, total = sum(one.config.budget_watts for one in targets), _total(targets)
     draw = None if None in draws else sum(filter(None, draws))
     if len(rows) > 1:
@@ -46,20 +48,46 @@ def preview_limit(
         notes.append("the limit is not below the budget")
     elif draw is not None and draw <= total:
         notes.append("the present draw is already within this limit; the cut is from the budget")
-    if any(one.config.peak_watts for one in targets):
-        notes.append("a limit bounds the caps, so the peak is not used while it applies")
+    racks = {one.rack for one in targets}
+    if not terms.is_mean:
+        if any(one.config.peak_watts for one in targets):
+            notes.append("a limit bounds the caps, so the peak is not used while it applies")
+        if racks <= metered_racks(context):
+            notes.append("caps overstate the draw; --mean holds the metered mean and sheds less")
+    else:
+        notes.append("the limit bounds each minute's mean; the draw can exceed it for seconds")
+        if names := [one.name for one in _unmetered(context) if one.rack in racks]:
+            notes.append(f"without a meter reading, {sentence_list(names)} will bound caps instead")
     blocks = [f"TEMPORARY LIMIT: {terms.reason}", table(head, rows, right=(1, 2, 3, 4))]
     blocks += [_schedule(session, terms), "\n".join(f"note: {line}" for line in notes)]
     return "\n\n".join(filter(None, blocks))
 
 
+def _unmetered(context: PowerContext) -> list[InventoryNode]:
+    return [node for node in context.machines if node.draw_watts is None or node.is_draw_estimated]
+
+
+def metered_racks(context: PowerContext) -> set[str]:
+    """Return the racks in which every node reports a metered draw."""
+    return {node.rack for node in context.machines} - {node.rack for node in _unmetered(context)}
+
+
 def shortfalls(
-    targets: Sequence[RackTarget], unlimited: Sequence[str], *, is_total: bool
+    targets: Sequence[RackTarget],
+    unlimited: Sequence[str],
+    *,
+    is_total: bool,
+    regulated: Container[str] = (),
 ) -> list[str]:
-    """Say why the limit cannot be met, and how far it can go."""
+    """Say why the limit cannot be met, and how far it can go.
+
+    Floors overstate the draw, so only the meters can tell how low `regulated` racks can go.
+    """
     lines = []
     for group in [targets] if is_total else [[one] for one in targets]:
-        reachable = sum(one.reachable_watts for one in group)
+        reachable = sum(
+            one.watts if one.rack in regulated else one.reachable_watts for one in group
+        )
         if reachable > _total(group):
             budget = sum(one.config.budget_watts for one in group)
             lines.append(

@@ -70,7 +70,12 @@ def change_slowdown(
 
 
 def limit_slowdown(
-    socket: AgentEndpoint, machines: Sequence[InventoryNode], config: DomainConfig, watts: int
+    socket: AgentEndpoint,
+    machines: Sequence[InventoryNode],
+    config: DomainConfig,
+    watts: int,
+    *,
+    is_mean: bool = False,
 ) -> list[str]:
     """Return the watts per GPU and the slowdown of the present load under a temporary limit."""
     layout = _occupied(config.layout, config)
@@ -78,6 +83,8 @@ def limit_slowdown(
     if not any(node.gpus for node in present.values()):
         return [UNKNOWN, UNKNOWN]
     limited = _Setting(layout, max(layout.lowest_budget_watts, min(watts, config.budget_watts)))
+    if is_mean:
+        limited = limited._replace(peak_watts=config.peak_watts or config.budget_watts)
     before = _Setting(layout, config.budget_watts, config.peak_watts)
     return _compared(before, limited, present, is_full=False)
 

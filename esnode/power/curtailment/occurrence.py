@@ -1,5 +1,6 @@
 """The record of one occurrence of a limit in one rack: totals, and a bounded series for a chart."""
 
+from collections import deque
 from math import inf
 from typing import NamedTuple
 
@@ -9,6 +10,7 @@ from esnode.readings.schemas.limits import RackLimitReport
 
 _POINTS_MAX = 600
 _CAUSES_MAX = 8
+_MINUTE_SECONDS = 60
 _SAMPLE_SECONDS_MAX = 5.0
 """A longer gap between samples counts as not recorded."""
 
@@ -32,6 +34,8 @@ class Occurrence(msgspec.Struct, kw_only=True):
     limit_watts: int
     is_announced: bool
     """Whether the limit was signed before its start, so that it allows no time to comply."""
+    is_mean: bool = False
+    """Whether the limit bounds each minute's mean draw. Causes are then about the draw."""
     baseline_watts: int | None
     """The mean draw before the caps were lowered."""
     draw_source: str = ""
@@ -58,8 +62,18 @@ class Occurrence(msgspec.Struct, kw_only=True):
         """Orders the records of several nodes, the best last."""
         return round(self.metered_seconds), self.sampled_unix_seconds
 
-    def add(self, now: float, target_watts: int, draw_watts: int | None, cause: str) -> None:
-        """Add a sample. `cause` is empty if the caps are within the limit."""
+    def add(
+        self,
+        now: float,
+        target_watts: int,
+        draw_watts: int | None,
+        cause: str,
+        mean_watts: int | None = None,
+    ) -> None:
+        """Add a sample. `cause` is empty if the caps are within the limit.
+
+        For a limit on the mean, `mean_watts` is judged instead of the draw, once it is known.
+        """
         start, previous = self.start_unix_seconds, self.sampled_unix_seconds
         if now <= previous:
             return  # the clock was set back
@@ -87,12 +101,13 @@ class Occurrence(msgspec.Struct, kw_only=True):
         self.joules += seconds * draw_watts
         if draw_watts <= self.limit_watts and self.complied_after_seconds is None:
             self.complied_after_seconds = round(after, 1)
-        if draw_watts > self.limit_watts and (
-            self.is_announced or self.complied_after_seconds is not None
-        ):
+        judged_watts = mean_watts if self.is_mean else draw_watts
+        if judged_watts is None or judged_watts <= self.limit_watts:
+            return
+        if self.is_announced or self.complied_after_seconds is not None:
             self.breach_seconds += seconds
             self.highest_breach_watts = max(
-                self.highest_breach_watts, draw_watts - self.limit_watts
+                self.highest_breach_watts, judged_watts - self.limit_watts
             )
 
     def prepend(self, points: list[Point]) -> None:
@@ -109,6 +124,28 @@ class Occurrence(msgspec.Struct, kw_only=True):
         if len(points) > _POINTS_MAX:
             self.points, self.step_seconds = [], 2 * step
             self.prepend(points)
+
+
+class MinuteMean:
+    """The mean draw of the last minute of an occurrence, from samples a second apart."""
+
+    def __init__(self) -> None:
+        self._samples: deque[tuple[float, int]] = deque()
+
+    def add(self, record: Occurrence, now: float, draw_watts: int | None) -> int | None:
+        """Return the mean once it covers a minute, or the whole of a shorter occurrence."""
+        is_due = record.is_announced or record.complied_after_seconds is not None
+        if draw_watts is None or not is_due or now < record.start_unix_seconds:
+            return None
+        samples = self._samples
+        samples.append((now, draw_watts))
+        while now - samples[0][0] > _MINUTE_SECONDS:
+            samples.popleft()
+        is_full = now - samples[0][0] >= _MINUTE_SECONDS - _SAMPLE_SECONDS_MAX
+        is_short = record.end_unix_seconds - record.start_unix_seconds < 2 * _MINUTE_SECONDS
+        if is_full or (is_short and record.end_unix_seconds - now <= 2):
+            return sum(watts for _, watts in samples) // len(samples)
+        return None
 
 
 def report_rack(
@@ -148,7 +185,9 @@ def report_rack(
         report["is_met"] = False
     elif gap <= _SAMPLE_SECONDS_MAX or (is_enforced and is_complete):
         report["is_met"] = True
-    if not is_enforced:
+    if record.is_mean:
+        report["causes"] += [] if report["is_met"] else record.causes
+    elif not is_enforced:
         report["causes"] += [
             f"caps were not always confirmed within the limit: {cause}" for cause in record.causes
         ]

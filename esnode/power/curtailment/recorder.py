@@ -17,8 +17,8 @@ from cluster.rack.conditions import Condition, ConditionKind
 from cluster.rack.ledger.domain_config import DomainConfig
 from cluster.rack.limit_schedule import RackLimit, Window, current_window
 from esnode.power.controller import PowerController
-from esnode.power.curtailment.occurrence import Occurrence, Point
-from esnode.power.status_limits import describe_limit, judge_limit
+from esnode.power.curtailment.occurrence import MinuteMean, Occurrence, Point
+from esnode.power.status_limits import describe_limit, judge_limit, judge_mean_limit
 from esnode.power.status_rack import describe_domain, rack_draw
 from esnode.power.view import power_status_of
 from esnode.runtime.clock import unix_seconds
@@ -47,6 +47,7 @@ class LimitRecorder:
         self._folder = power.deps.ledger_store.folder / "limits"
         self._baseline: deque[Point] = deque(maxlen=_BASELINE_SAMPLES)
         self._open: dict[str, Occurrence] = {}
+        self._means: dict[str, MinuteMean] = {}
         self._phases: dict[str, str] = {}
         self._in_force: LimitInForce | None = None
         self._met_seconds = 0.0
@@ -111,10 +112,15 @@ class LimitRecorder:
             record.draw_source = max(record.draw_source, source, key=_SOURCES.index)
             level = one.level_watts(config.budget_watts, now, now)
             _, cause = judge_limit(record.limit_watts, config, domain, status.limit_compliance)
-            record.add(now, config.budget_watts if level is None else level, draw, cause)
+            mean = None
+            if record.is_mean:
+                cause = cause and judge_mean_limit(record.limit_watts, domain, draw)[1]
+                mean = self._means.setdefault(name, MinuteMean()).add(record, now, draw)
+            record.add(now, config.budget_watts if level is None else level, draw, cause, mean)
             current[name] = record
             self._announce(one, record, now)
         self._open = current
+        self._means = {name: mean for name, mean in self._means.items() if name in current}
         self._phases = {key: self._phases[key] for key in (one.limit.id for one, _ in due)}
 
     async def _begin(
@@ -133,6 +139,7 @@ class LimitRecorder:
             end_unix_seconds=window.end,
             limit_watts=min(one.watts, config.budget_watts),
             is_announced=window.start > one.limit.written_unix_seconds,
+            is_mean=one.limit.terms.is_mean,
             baseline_watts=sum(draws) // len(draws) if draws else None,
         )
         since = unix_seconds() - _CONTEXT_SAMPLES * _BASELINE_STEP_SECONDS

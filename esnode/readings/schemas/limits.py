@@ -17,6 +17,8 @@ class LimitDocument(TypedDict):
     ramp_seconds: int
     reason: str
     operator: str
+    is_mean: NotRequired[bool]
+    """Whether the limit bounds each minute's mean draw instead of the caps."""
     unenforced_racks: NotRequired[list[str]]
     """Racks in which a limit that is not over has no effect, because they have no budget."""
 
@@ -48,6 +50,7 @@ class LimitRecord(TypedDict):
     end_unix_seconds: int
     limit_watts: int
     is_announced: bool
+    is_mean: NotRequired[bool]
     baseline_watts: int | None
     draw_source: str
     enforced_after_seconds: float | None
