@@ -38,6 +38,7 @@ nav:
       - Temporary limits: operating/temporary-limits.md
       - Capacity planning: operating/capacity.md
       - Calibration: operating/calibration.md
+      - Estimating a node's draw: operating/node-draw.md
       - Power meters: operating/meters.md
       - Efficiency profiles: operating/policies.md
       - Saving energy: operating/efficiency.md

@@ -72,6 +72,8 @@ def diagnostics(ctx: click.Context, as_json: bool, bundle: str | None = None) ->
         checks = list(check_agent(agent_url := find_agent(ctx)))
     except AgentNotFound as error:
         checks = [Check(subject="agent", state="note", detail=str(error))]
+    if agent_url is not None and checks[0].state == "ok":
+        checks += _check_node_meter(agent_url)
     checks += system_checks(
         procfs=Path(loaded.config.procfs_path),
         sysfs=Path(loaded.config.sysfs_path),
@@ -163,6 +165,25 @@ def check_agent(url: str) -> Iterator[Check]:
             state="broken",
             detail=f"{count} series are left out of /metrics",
             advice="raise metrics_series_max, or reduce the cardinality of this metric",
+        )
+
+
+def _check_node_meter(url: str) -> Iterator[Check]:
+    """Report the meter's timing, which only a running agent has had the time to learn."""
+    from esnode.client import AgentRefused, AgentUnreachable, request_document, url_endpoint
+    from esnode.display.node_meter import describe_peak_gain, describe_timing
+
+    try:
+        power = request_document(url_endpoint(url), "/v1/power", schema="esnode.power/")
+    except (AgentUnreachable, AgentRefused) as error:
+        yield Check(subject="node meter", state="note", detail=f"unknown: {error}")
+        return
+    if meter := power.get("node_meter"):
+        yield Check(
+            subject="node meter",
+            state="missing" if meter["problem"] else "note",
+            detail=describe_timing(meter),
+            advice=describe_peak_gain(meter),
         )
 
 

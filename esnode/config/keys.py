@@ -172,7 +172,12 @@ class Config(WorkKeys):
         "Poll the BMC with ipmitool in the background.",
         is_reloadable=True,
     )
-    ipmi_interval: float = key(30.0, INTERVAL, "BMC polling interval.", is_reloadable=True)
+    ipmi_interval: float = key(
+        30.0,
+        INTERVAL,
+        "BMC polling interval. Under a budget, its total is also read every 2 s.",
+        is_reloadable=True,
+    )
     ipmi_deadline: float = key(
         10.0, INTERVAL, "Timeout after which ipmitool is killed.", is_reloadable=True
     )
@@ -395,6 +400,12 @@ class Config(WorkKeys):
         None,
         PATH,
         "State file of the simulated hardware. Default: simulated-hardware.json in state_dir.",
+    )
+    simulated_sensors: str = key(
+        "ideal",
+        TEXT,
+        "Defects of the simulated power sensors: ideal, realistic, or e.g. "
+        "period=10,mean=10,lag=2,noise=0.17.",
     )
     log_level: str = key(
         "info",

@@ -359,6 +359,7 @@ def _cross_key_errors(config: Config) -> list[str]:
         missing = "tls_key_path" if config.tls_key_path is None else "tls_certificate_path"
         problems.append(f"{missing}: is not set; HTTPS needs a certificate and its key")
     problems += foreign_job_classes(config)
+    problems += _sensor_problems(config.simulated_sensors)
     return problems + _hardware_problems(config.hardware)
 
 
@@ -369,6 +370,19 @@ def _meter_errors(loaded: LoadedConfig) -> list[str]:
 
     _, invalid = parse_meters(loaded.config.drivers)
     return [f"{loaded.file}: {table}" for table in invalid if table.is_fatal]
+
+
+def _sensor_problems(text: str) -> list[str]:
+    if text == "ideal":
+        return []
+    from esnode.drivers.simulated.sensors import parse_sensors
+
+    try:
+        if parse_sensors(text).fans_seconds:
+            raise BadValue("sets fans, which only `python -m simulations` models; remove it")
+    except BadValue as error:
+        return [f"simulated_sensors: {shortened(text)!r} {error}"]
+    return []
 
 
 def _hardware_problems(hardware: str) -> list[str]:

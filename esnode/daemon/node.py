@@ -141,7 +141,7 @@ class Node:
         self._last_read_at = -1.0
         self._stop = trio.Event()
         self._replan = trio.Event()
-        self._asked: tuple[bool, tuple[str, ...]] = (False, ())
+        self._asked: tuple[bool, bool, tuple[str, ...]] = (False, False, ())
         self._quick_until = 0.0
         self.power = make_power_controller(
             loaded.config, self._hardware, self._state_path, partial(self._emit, "power"),
@@ -475,9 +475,9 @@ class Node:
         """Run the collectors, restarting them when the configuration changes."""
         while True:
             replan = self._replan = trio.Event()
-            is_quick, job_urls = self._asked
+            is_quick, is_capping, job_urls = self._asked
             config = with_job_urls(self.config, job_urls)
-            plan = make_plan(config, self._hardware, is_quick=is_quick)
+            plan = make_plan(config, self._hardware, is_quick=is_quick, is_capping=is_capping)
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(self._collection.run, plan)
                 await replan.wait()
@@ -563,9 +563,11 @@ class Node:
     def _adjust_polling(self) -> None:
         """Poll faster while the node has a power budget or jobs, and scrape the jobs' metrics."""
         now = self._clock()
-        if self.power.deps.gate.is_governed or self.work.is_any_held or self._calibrator.is_active:
+        is_capping = self.power.deps.gate.is_governed or self._calibrator.is_active
+        if is_capping or self.work.is_any_held:
             self._quick_until = now + QUICK_SECONDS
-        asked = now < self._quick_until, metrics_urls_of(self.work.job_table.held(*LIVE))
+        urls = metrics_urls_of(self.work.job_table.held(*LIVE))
+        asked = now < self._quick_until, is_capping, urls
         if asked != self._asked:
             self._asked = asked
             self._replan.set()

@@ -260,9 +260,16 @@ def read_power(
                 power_watts=watts,
                 is_average=is_average,
                 chip_driver=chip.driver,
+                interval_seconds=_read_interval(paths, read) if is_average else None,
             )
         )
     return tuple(readings), tuple(absent)
+
+
+def _read_interval(paths: dict[str, str], read: ReadFile) -> float | None:
+    text = read(paths["average_interval"]) if "average_interval" in paths else None
+    milliseconds = parse_count(text) if isinstance(text, str) else None
+    return milliseconds / 1000 if milliseconds and milliseconds <= 600_000 else None
 
 
 def read_power_labels(chip: HwmonChip, read: ReadFile = read_text) -> list[str]:

@@ -24,6 +24,8 @@ DEVICES = ("/dev/ipmi0", "/dev/ipmi/0", "/dev/ipmidev/0")
 
 DCMI_COMMAND = ("dcmi", "power", "reading")
 SENSORS_COMMAND = ("sdr", "elist", "full")
+READING_COMMAND = ("sensor", "reading")
+"""Followed by sensor names."""
 
 MAX_TEMPERATURE_CELSIUS = 1000.0
 MAX_FAN_SPEED_RPM = 1e6
@@ -360,6 +362,17 @@ def parse_sensors(text: str) -> SensorTable | None:
         ),
         unread_sensors=tuple(name for name, row in named if not row.value),
     )
+
+
+def parse_readings(text: str) -> dict[str, float]:
+    """Read the ``NAME | VALUE`` lines of `READING_COMMAND`, omitting implausible power."""
+    lines = (line.rpartition("|") for line in text.splitlines())
+    values = {" ".join(name.split()): parse_value(value.strip()) for name, _, value in lines}
+    return {
+        name: watts
+        for name, watts in values.items()
+        if name and watts is not None and (watts == 0 or find_power_fault(watts) is None)
+    }
 
 
 def _power_sensor(name: str, row: _Row, watts: float) -> PowerSensorReading:

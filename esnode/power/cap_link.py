@@ -84,12 +84,13 @@ class CapLink:
         is_settled = self.actuator.view(now).is_settled
         alarms = self.estimator.take(snapshot, self.writer.devices, is_settled=is_settled, now=now)
         self._report_demand(self.estimator)
-        devices = self.writer.devices
-        draw = self.meter.read(
-            snapshot.power.node, devices.devices_watts, devices.highest_watts, now
+        tracker = self.estimator.tracker
+        self.meter = tracker.meter
+        self.execute(
+            self.power.node_metered(
+                tracker.feedback_watts, now, reserve_watts=tracker.unused_reserve_watts
+            )
         )
-        reserve = self.meter.reserve_watts(draw, devices.devices_watts, devices.chassis)
-        self.execute(self.power.node_metered(draw, now, reserve_watts=reserve))
         return alarms
 
     def _report_demand(self, estimator: NodeDemandEstimator) -> None:

@@ -225,6 +225,14 @@ class PowerController:
             budget_control=governor.power.budget_control(now) if governor else BudgetControl.CAP,
             meters=self.deps.meters.reports,
         )
+        if (draw := self.deps.demand_estimator.draw).age_seconds is not None:
+            state = replace(
+                state,
+                power_draw_watts=draw.watts,
+                power_draw_source=draw.source,
+                is_power_draw_estimated=False,
+                power_draw_age_seconds=draw.age_seconds,
+            )
         if governor is not None:
             in_force = governor.actuator.view(now).in_force_watts
             cap = None if in_force is None else float(governor.floor_watts + in_force)

@@ -12,13 +12,8 @@ from esnode.power.devices import PowerDevices
 from esnode.power.limits.forecast import marginal_value
 from esnode.power.limits.gang_demand import GangDemand
 from esnode.power.limits.split import NodePart, limit_at_value, maximum_watts
-from esnode.power.loads import (
-    NodeDraw,
-    UncappedLoadSampler,
-    device_loads,
-    gpus_without_limit,
-    node_draw,
-)
+from esnode.power.loads import NodeDraw, device_loads, gpus_without_limit
+from esnode.power.node_draw import NodeDrawTracker
 from esnode.readings.snapshot import Snapshot
 
 _LEVEL_SECONDS = 4.0
@@ -37,12 +32,10 @@ class NodeDemandEstimator:
         self._reported = (0, 1.0)
         """The last demand and gain."""
         self._gang = GangDemand()
-        self._sampler = UncappedLoadSampler()
+        self.tracker = NodeDrawTracker()
         self.promised_watts = promised_watts
         """Power reserved for jobs above the devices' minimum limits."""
         self.draw = NodeDraw(watts=None, source="", is_estimated=True)
-        self._kept: tuple[int, float] | None = None
-        """The settled cap and when it was first observed."""
 
     def take(
         self, snapshot: Snapshot, devices: PowerDevices, *, is_settled: bool, now: float
@@ -53,25 +46,13 @@ class NodeDemandEstimator:
         """
         devices.saw_gpus(gpus_without_limit(snapshot))
         lines = devices.loaded(device_loads(snapshot), now)
-        cap_watts = devices.in_force_watts if is_settled and devices.cap_watts else None
-        if cap_watts is None or self._kept is None or self._kept[0] != cap_watts:
-            self._kept = None if cap_watts is None else (cap_watts, now)
-        watts = devices.devices_watts
-        self._sampler.observe(
-            devices.rest,
-            snapshot,
-            watts,
-            kept=self._kept,
-            efficiency=devices.efficiency,
-            now=now,
-        )
+        self.draw = self.tracker.observe(snapshot, devices, is_settled=is_settled, now=now)
         _, gang = self.power_class()
         if gang != self._gang.gang:
             self._gang = GangDemand(gang)
         if gang and devices.cap_watts is not None:
             self._gang.observe(devices.draws.recent_gpu_loads(), now)
         devices.probe = self._gang.probe
-        self.draw = node_draw(snapshot, watts, devices.rest, devices.efficiency)
         return lines
 
     def wants(

@@ -5,6 +5,7 @@ snapshots, which sample meter and devices together.
 """
 
 from collections.abc import Iterable, Mapping, Sequence
+from math import inf
 
 from cluster.base.structs import dataclass
 from esnode.power.limits.compliance import ComplianceMonitor
@@ -23,6 +24,8 @@ SIGNIFICANT_CHANGE_WATTS = 25.0
 """The smallest change in draw that `has_changed` reports."""
 _AT_LIMIT_RATIO = 0.95
 """Without a throttle flag, a draw this close to the limit counts as throttled."""
+_FLICKER_SECONDS, _FLICKER_RATIO = 2.0, 0.99
+"""The flag can flicker: it holds this long while the draw stays this close to the limit."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -51,6 +54,7 @@ class DrawTracker:
         self._now_seconds = 0.0
         self._forecasts: dict[str, DemandForecast] = {}
         self._limits: dict[str, int | None] = {}
+        self._flagged_seconds: dict[str, float] = {}
         self.forecast_revision = 0
         """Increases whenever a device's demand curve changes."""
 
@@ -80,8 +84,12 @@ class DrawTracker:
         if forecast is None or load.draw_watts is None:
             return
         is_throttled = load.is_capped
-        if is_throttled is None:
+        if is_throttled:
+            self._flagged_seconds[device] = now
+        elif is_throttled is None:
             is_throttled = limit is not None and load.draw_watts >= _AT_LIMIT_RATIO * limit
+        elif limit is not None and now - self._flagged_seconds.get(device, -inf) < _FLICKER_SECONDS:
+            is_throttled = load.draw_watts >= _FLICKER_RATIO * limit
         if forecast.observe(load.draw_watts, is_throttled=is_throttled, now=now):
             self.forecast_revision += 1
 

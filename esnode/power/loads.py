@@ -16,7 +16,7 @@ from esnode.readings.snapshot import GpuState, Snapshot
 FRESH_SECONDS = 2.0
 """Maximum age for meter and device readings to count as simultaneous."""
 METER_SECONDS_MAX = 10.0
-"""Older meter readings are stale."""
+"""An older meter reading, by itself, is only an estimate of the present draw."""
 STILL_RATIO = 0.03
 """Maximum relative change between samples for a draw to count as steady."""
 
@@ -28,6 +28,8 @@ class NodeDraw:
     watts: float | None
     source: str
     is_estimated: bool
+    age_seconds: float | None = None
+    """Set if the devices have brought the meter's reading up to date."""
 
 
 def device_loads(snapshot: Snapshot) -> dict[str, DeviceLoad]:

@@ -48,7 +48,9 @@ def _sum(rack_state: RackStateCache, config: DomainConfig, now: float) -> MeterR
         draws.append(
             NodeDraw(
                 watts=report.draw_watts,
-                age_seconds=report.age_seconds,
+                age_seconds=None
+                if report.age_seconds is None
+                else report.age_seconds + report.reading_age_seconds,
                 is_estimated=report.is_draw_estimated,
             )
         )

@@ -1,61 +1,88 @@
-"""Checks the node's meter against its devices' draw before feedback may rely on it. No I/O."""
+"""Checks the node's meter against its devices' draw before anything may rely on it. No I/O."""
 
-from collections import deque
 from math import inf
-from statistics import median
 
+from esnode.power.estimation.estimator import DevicesDraw, DrawEstimate, DrawEstimator
 from esnode.power.limits.split import Chassis
-from esnode.power.loads import METER_SECONDS_MAX
-from esnode.readings.snapshot import NodePower
+from esnode.readings.power import METER_AGE_SECONDS_MAX
+from esnode.readings.snapshot import NodePower, PowerState
 
 _HIGHEST_RATIO = 1.5
 _STUCK_RATIO = 0.1
 """A meter that ignores a change of this part of its reading is stuck."""
-_SKEW_SECONDS = 3.0
-"""GPUs report an average, which trails an instantaneous meter by this long."""
-_OVERHEAD_READINGS = 31
+_FAULT_SECONDS = 3.0
 _DISTRUST_SECONDS = 60.0
 """A faulty meter looks plausible again as soon as the cap is lowered."""
 _RESERVE_RATE = 0.1
 _RESERVE_STEP_RATIO = 0.025
 """Each change of the reserve moves shares, so small ones are ignored."""
+_BELOW_DEVICES = "shows less than the devices alone draw"
 
 
 class NodeMeterCheck:
-    """Yields the metered draw only while the meter is fresh and plausible."""
+    """Yields an estimate of the draw only while the meter is fresh and plausible."""
 
     def __init__(self) -> None:
-        self._devices: deque[tuple[float, float]] = deque()
-        """(time, device draw), as far back as a meter may lag."""
-        self._last: tuple[float, float, float] | None = None
-        """When the reading last changed, its value, and the device draw just after that."""
-        self._overheads: deque[float] = deque(maxlen=_OVERHEAD_READINGS)
+        self.estimator = DrawEstimator()
+        self.source = ""
+        """The meter that the estimator has been fitted to."""
+        self._partial_source = ""
+        """A meter that stayed below the devices, and so covers only part of the node."""
+        self._devices: object = None
         self._plausible_seconds: float | None = None
         self._mean_reserve, self._reserve = 0.0, 0
         self._distrusted = (-inf, "")
         self.problem = ""
         """Completes "the node meter ..."; empty while the meter can be used."""
 
+    def select(self, power: PowerState) -> NodePower | None:
+        """Return the meter to follow. Telemetry rejects a meter that lags a rise; this does not."""
+        lagging, node = power.lagging, power.node
+        has_other = node is not None and not node.is_estimated
+        if lagging is None or (has_other and lagging.source == self._partial_source):
+            return node
+        return lagging
+
     def read(
         self, meter: NodePower | None, devices_watts: float | None, highest_watts: int, now: float
     ) -> float | None:
-        """Return the draw. Between the updates of a slow meter, the devices' draw can raise it."""
-        if meter is None or meter.is_estimated:
+        """Return the estimated draw, given the total draw of devices that never change."""
+        devices = None if devices_watts is None else DevicesDraw(watts=devices_watts)
+        estimate = self.estimate(meter, devices, highest_watts=highest_watts, now=now)
+        return None if estimate is None else estimate.watts
+
+    def estimate(
+        self,
+        meter: NodePower | None,
+        devices: DevicesDraw | None,
+        *,
+        names: object = None,
+        highest_watts: int,
+        now: float,
+    ) -> DrawEstimate | None:
+        """Process one tick's readings. `names` identifies the devices that the total covers."""
+        if meter is not None and meter.is_estimated:
+            meter = None
+        source = self.source if meter is None else meter.source
+        if devices is not None:
+            if (source, names) != (self.source, self._devices):
+                history = self.estimator.history if names == self._devices else None
+                self.estimator, self.source, self._devices = DrawEstimator(history), source, names
+            self.estimator.record_devices(devices, now)
+        if meter is None:
             self.problem = "is missing or does not answer"
-        elif meter.age_seconds > METER_SECONDS_MAX:
-            self.problem = f"has no reading from the last {METER_SECONDS_MAX:.0f} s"
-        elif devices_watts is None:
+        elif meter.age_seconds > METER_AGE_SECONDS_MAX:
+            self.problem = f"has no reading from the last {METER_AGE_SECONDS_MAX:.0f} s"
+        elif devices is None:
             self.problem = "cannot be checked while a device's draw is unknown"
         else:
-            estimate = self._estimate(meter.power_watts, devices_watts, now)
-            fault = self._fault(meter.power_watts, highest_watts, now)
+            fault = self._record(meter, devices.watts, highest_watts, now)
             if not fault:
                 self._plausible_seconds = now
-            elif self._plausible_seconds is None or now - self._plausible_seconds >= _SKEW_SECONDS:
+            elif self._is_lasting(now):
                 self._distrusted = (now + _DISTRUST_SECONDS, fault)
             self.problem = self._distrusted[1] if now < self._distrusted[0] else ""
-            return None if self.problem else estimate
-        return None
+        return None if self.problem else self.estimator.estimate(now)
 
     def reserve_watts(
         self, draw_watts: float | None, devices_watts: float | None, chassis: Chassis
@@ -68,26 +95,24 @@ class NodeMeterCheck:
                 self._reserve = round(self._mean_reserve)
         return self._reserve
 
-    def _estimate(self, watts: float, devices_watts: float, now: float) -> float:
-        self._devices.append((now, devices_watts))
-        while len(self._devices) > 1 and now - self._devices[1][0] > METER_SECONDS_MAX:
-            self._devices.popleft()
-        self._overheads.append(watts - devices_watts)
-        if self._last is None or self._last[1] != watts:
-            self._last = (now, watts, devices_watts)
-            return watts
-        if now - self._last[0] <= _SKEW_SECONDS:
-            self._last = (self._last[0], watts, devices_watts)
-        return max(watts, devices_watts + median(self._overheads))
+    def _is_lasting(self, now: float) -> bool:
+        return self._plausible_seconds is None or now - self._plausible_seconds >= _FAULT_SECONDS
 
-    def _fault(self, watts: float, highest_watts: int, now: float) -> str:
-        assert self._last is not None
-        if watts > _HIGHEST_RATIO * highest_watts:
+    def _record(
+        self, meter: NodePower, devices_watts: float, highest_watts: int, now: float
+    ) -> str:
+        """Record a reading, and return the meter's fault, if any."""
+        estimator = self.estimator
+        if meter.power_watts > _HIGHEST_RATIO * highest_watts:
             return "shows more than the node can draw"
-        if watts < min(value for _, value in self._devices):
-            return "shows less than the devices alone draw"
-        changed_seconds, _, before = self._last
-        moved = min(abs(value - before) for _, value in self._devices)
-        if now - changed_seconds > METER_SECONDS_MAX and moved > _STUCK_RATIO * watts:
+        estimator.record_meter(meter, now)
+        estimate = estimator.estimate(now)
+        if estimate is not None and max(estimate.watts, meter.power_watts) < devices_watts:
+            if estimate.high_watts < devices_watts and self._is_lasting(now):
+                self._partial_source = meter.source
+            return _BELOW_DEVICES
+        if meter.source == self._partial_source and meter.power_watts < devices_watts:
+            return _BELOW_DEVICES
+        if estimator.unanswered_watts(now) > _STUCK_RATIO * meter.power_watts:
             return "does not follow the devices' draw"
         return ""

@@ -22,7 +22,7 @@ from esnode.power.limits.settling import ObservedSettleTime
 from esnode.power.meters.rack_total import RackTotal
 from esnode.readings.limits import LimitRange
 from esnode.readings.meters import MeterStatus, Pue
-from esnode.readings.schemas.power import CapStatus, DeviceStatus
+from esnode.readings.schemas.power import CapStatus, DeviceStatus, NodeMeterStatus
 from esnode.runtime.documents import Document
 
 SCHEMA = "esnode.power/1"
@@ -65,6 +65,8 @@ class PeerPowerReport:
     acknowledged_changes: tuple[str, ...] = ()
     budget_control: BudgetControl | None = None
     """None if the agent is too old to support a peak."""
+    reading_age_seconds: float = 0.0
+    """How old the meter's reading was when the node reported it."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -134,6 +136,7 @@ class PowerStatus:
     unix_seconds: float = 0.0
     reset_tokens: Mapping[PowerDomainId, str] = field(repr=False, default_factory=dict)
     """For each domain whose reset this node is ready for."""
+    node_meter: NodeMeterStatus | None = None
     peer_reports = FieldAlias[Mapping[NodeId, PeerPowerReport]]("mates")
 
     def ledger(self, currency: PowerDomainId) -> LedgerView | None:

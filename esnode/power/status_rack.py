@@ -58,6 +58,7 @@ def describe_power(known: PowerStatus) -> NodePowerStatus:
         "meters": to_builtins(list(known.meters)),
         "rack_meter": to_builtins(known.rack_meter),
         "pue": to_builtins(known.pue),
+        "node_meter": known.node_meter,
         "peak_support": {
             node_id.hex(): report.budget_control is not None
             for node_id, report in known.peer_reports.items()
@@ -128,8 +129,9 @@ def describe_domain(known: PowerStatus, currency: PowerDomainId) -> DomainStatus
     limits, now = known.limits if currency == f"rack:{known.rack}" else (), known.unix_seconds
     described = (describe_limit(one.limit, now) for one in limits)
     document["limits"] = [one for one in described if one["state"] not in OVER]
+    draw_watts, _ = rack_draw(config, known.peer_reports, document["metered_watts"])
     document["limit"] = limit = limit_in_force(
-        limits, config, document, known.limit_compliance, now
+        limits, config, document, known.limit_compliance, now, draw_watts
     )
     if limit is None:
         return document | {"headroom": describe_headroom(document, unclaimed)}

@@ -63,6 +63,9 @@ def power_status_of(powering: PowerController) -> PowerStatus:
         limit_compliance=None if governor is None else governor.power.limit_compliance,
         unix_seconds=unix_seconds(),
         reset_tokens=powering.reset_tokens.issue(deps.rack_state.charters, view),
+        node_meter=deps.demand_estimator.tracker.describe_meter(devices, now)
+        if devices is not None and is_found
+        else None,
     )
 
 

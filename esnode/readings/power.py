@@ -9,6 +9,8 @@ ACPI_METER_CHIPS = frozenset({"power_meter", "acpi_power_meter"})
 """The hwmon drivers of ACPI meters, which can measure a whole node."""
 PROCESSOR_CHIPS = ("amd_hsmp_hwmon", "zenpower", "fam15h_power", "apm_xgene")
 """The hwmon drivers whose power sensors add up to the CPU sockets. They repeat each other."""
+METER_AGE_SECONDS_MAX = 30.0
+"""Power control does not use a node meter that has not answered for this long."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -43,6 +45,8 @@ class PowerSensorReading:
     """The hwmon chip's `name` file, e.g. ``power_meter`` for an ACPI meter."""
     entity: str = dataclasses.field(default="", compare=False)
     """IPMI entity ID, e.g. 7 for the system board and 10 for a power supply."""
+    interval_seconds: float | None = dataclasses.field(default=None, compare=False)
+    """The averaging interval that an ACPI meter declares."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -106,6 +110,8 @@ class IpmiReading:
     """Names of the sensors without a reading."""
     total_sensors: tuple[str, ...] = ()
     """The sensors named by `ipmi_power_sensor`, whose sum is the node's draw."""
+    total_age_seconds: float | None = None
+    """If the total is polled alone: its age when this read began, negative if it came later."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -91,6 +91,8 @@ class NodePower:
     is_estimated: bool
     """Modelled instead of measured."""
     age_seconds: float
+    interval_seconds: float | None = None
+    """The averaging interval that the meter declares, if any."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -110,6 +112,8 @@ class PowerState:
     """``None`` when there is no envelope or no power to compare."""
     absent: tuple[Absence, ...] = ()
     """Meters that were rejected as the source of `node`."""
+    lagging: NodePower | None = None
+    """The best meter, if it was rejected only because it shows less than the GPUs draw now."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

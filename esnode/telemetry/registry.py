@@ -15,6 +15,7 @@ from esnode.drivers.base import GpuDriver
 from esnode.drivers.ipmi import ProcessRunner
 from esnode.readings.app import display_url
 from esnode.runtime.clock import monotonic_seconds
+from esnode.telemetry.collectors import ipmi_total
 from esnode.telemetry.collectors.cgroups import CgroupCollector
 from esnode.telemetry.collectors.clock import ClockCollector
 from esnode.telemetry.collectors.cpu import CpuCollector
@@ -92,9 +93,14 @@ class Hardware:
     def simulated(self) -> "SimulatedGpus":
         """Return the simulated machine, regardless of whether GPU access is enabled."""
         from esnode.drivers.simulated.driver import SimulatedGpus
+        from esnode.drivers.simulated.sensors import parse_sensors
 
         path = simulated_hardware_file(self._config, self._environment)
-        return SimulatedGpus(path, self._config.hardware.removeprefix("simulated:"))
+        return SimulatedGpus(
+            path,
+            self._config.hardware.removeprefix("simulated:"),
+            sensors=parse_sensors(self._config.simulated_sensors),
+        )
 
     def _make(self) -> GpuDriver:
         if self.is_simulated:
@@ -120,8 +126,14 @@ class Hardware:
         self.access.close()
 
 
-def make_plan(config: Config, hardware: Hardware, *, is_quick: bool = False) -> CollectionPlan:
-    """Schedule the enabled collectors. With `is_quick`, power and GPUs are read every second."""
+def make_plan(
+    config: Config, hardware: Hardware, *, is_quick: bool = False, is_capping: bool = False
+) -> CollectionPlan:
+    """Schedule the enabled collectors.
+
+    With `is_quick`, power and GPUs are read every second. With `is_capping`, the BMC's total is
+    also polled between its sensor listings.
+    """
     every = min(config.scrape_interval, QUICK_INTERVAL_SECONDS if is_quick else 3600)
     root = HostRoot(procfs=config.procfs_path, sysfs=config.sysfs_path, rootfs=config.rootfs_path)
     planned: list[ScheduledCollector] = []
@@ -159,13 +171,11 @@ def make_plan(config: Config, hardware: Hardware, *, is_quick: bool = False) -> 
     plan(
         "ipmi",
         config.enable_power and config.enable_ipmi,
-        lambda: IpmiCollector(
-            deadline_seconds=config.ipmi_deadline,
-            run=hardware.programs,
-            power_sensor=config.ipmi_power_sensor,
-        ),
-        interval_seconds=config.ipmi_interval,
-        deadline_seconds=3 * config.ipmi_deadline + KILL_GRACE_SECONDS,
+        lambda: _ipmi_collector(config, hardware, polls_total=is_capping),
+        interval_seconds=min(config.ipmi_interval, ipmi_total.INTERVAL_SECONDS)
+        if is_capping
+        else config.ipmi_interval,
+        deadline_seconds=(4 if is_capping else 3) * config.ipmi_deadline + KILL_GRACE_SECONDS,
         is_slow=True,
     )
     _plan_work(plan, config, root)
@@ -182,6 +192,19 @@ def make_plan(config: Config, hardware: Hardware, *, is_quick: bool = False) -> 
     )
     return CollectionPlan(
         collectors=_with_gpu_detail(planned, config, hardware), disabled=tuple(disabled)
+    )
+
+
+def _ipmi_collector(config: Config, hardware: Hardware, *, polls_total: bool) -> object:
+    listing = IpmiCollector(
+        deadline_seconds=config.ipmi_deadline,
+        run=hardware.programs,
+        power_sensor=config.ipmi_power_sensor,
+    )
+    if not polls_total:
+        return listing
+    return ipmi_total.IpmiTotalCollector(
+        listing, listing_seconds=config.ipmi_interval, clock=monotonic_seconds
     )
 
 

@@ -13,6 +13,7 @@ from dataclasses import field
 from cluster.base.structs import dataclass
 from esnode.drivers.base import DeviceFault, PowerLimitRefused
 from esnode.drivers.limits.base import FoundDevices
+from esnode.drivers.simulated.sensors import GpuSensors
 from esnode.readings.limits import EnforcedLimit, LimitRange
 from simulations.power.machine import FAILURE_RATIO, SETTLE_SECONDS, Machine
 from simulations.power.operator import FLOOR_WATTS
@@ -88,6 +89,9 @@ class GpuDriver:
 
     def __init__(self, machine: GpuMachine, world: World, chance: random.Random) -> None:
         self._machine, self._world, self._chance = machine, world, chance
+        self._sensors = {
+            device: GpuSensors(machine.sensors, machine.sensor_rng) for device in machine.gpus
+        }
 
     def discover(self) -> FoundDevices:
         """List the GPUs."""
@@ -107,12 +111,13 @@ class GpuDriver:
         work = machine.demand_watts * SUPPLY_PERCENT / 100 / GPUS * gpu.load_ratio
         demand = GPU_WATTS_MIN + work if machine.is_gate_open else GPU_WATTS_MIN / 2
         draw = min(demand, gpu.bound_watts, gpu.bmc_watts)
+        sensors = self._sensors[device]
         return EnforcedLimit(
             device=device,
             enforced_watts=min(gpu.reported_watts, gpu.bmc_watts),
             requested_watts=gpu.requested_watts,
-            draw_watts=round(self._sense(gpu, draw)),
-            is_held_back=draw < demand,
+            draw_watts=round(self._sense(gpu, sensors, draw)),
+            is_held_back=sensors.is_throttled(is_throttled=draw < demand),
         )
 
     def set_limit(self, device: str, watts: int) -> None:
@@ -141,13 +146,15 @@ class GpuDriver:
         gpu.settling_watts.remove(watts)
         self._machine.refresh()
 
-    def _sense(self, gpu: Gpu, draw_watts: float) -> float:
+    def _sense(self, gpu: Gpu, sensors: GpuSensors, draw_watts: float) -> float:
         now = self._world.now
         gpu.draws.append((now, draw_watts))
         while len(gpu.draws) > 1 and gpu.draws[1][0] <= now - gpu.lag_seconds:
             gpu.draws.popleft()
         peak = OVERSHOOT_RATIO if self._chance.random() < OVERSHOOT_CHANCE else 1.0
-        return gpu.draws[0][1] * peak * self._chance.gauss(1.0, SENSOR_NOISE_RATIO)
+        is_mean = self._machine.sensors.gpu_mean_seconds  # the mean is the sensor's whole lag
+        watts = sensors.draw_watts(draw_watts, now) if is_mean else gpu.draws[0][1]
+        return watts * peak * self._chance.gauss(1.0, SENSOR_NOISE_RATIO)
 
 
 def _above_floor(gpu_watts: int) -> int:

@@ -3,6 +3,7 @@
 import random
 from collections.abc import Callable
 
+from esnode.drivers.simulated.sensors import IDEAL, Fans, Sensors, SimulatedMeter
 from simulations.world import World
 
 MAXIMUM_WATTS = 4000
@@ -39,6 +40,16 @@ class Machine:
         self.ignores_gate = False
         self.bound_watts = 0
         self.boots = 0
+        self.set_sensors(IDEAL, random.Random(0))
+
+    def set_sensors(self, sensors: Sensors, rng: random.Random) -> None:
+        """Give the machine imperfect sensors, before the run starts."""
+        self.sensors, self.sensor_rng = sensors, rng
+        self._meter, self._fans = SimulatedMeter(sensors, rng), Fans(sensors)
+
+    def read_meter(self) -> float:
+        """Return what the node meter shows. The meter averages the draw that these calls see."""
+        return self._meter.read(self.inlet_watts, self._world.now)
 
     def become(self, maximum_watts: int) -> None:
         """Set the machine's maximum draw before the run starts."""
@@ -60,7 +71,8 @@ class Machine:
     @property
     def inlet_watts(self) -> int:
         """The whole machine's draw. Unlike the other figures, it is not relative to the floor."""
-        return BASE_WATTS + self.draw_watts if self.is_on else 0
+        fan_watts = round(self._fans.draw_watts(self.uncapped_watts, self._world.now))
+        return BASE_WATTS + self.draw_watts - self.uncapped_watts + fan_watts if self.is_on else 0
 
     def set_limit(self, watts: int, done: Callable[[int], None]) -> None:
         """Set the limit. An increase applies immediately, a decrease after a settling time.

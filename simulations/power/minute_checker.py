@@ -40,6 +40,7 @@ class MinuteChecker:
             watts for slot, watts in operator.added_watts.items() if slot not in operator.slots
         )
         for machine in self._machines:
+            machine.read_meter()  # it keeps measuring while its agent is down
             draw += machine.inlet_watts
             node = controlled.get(id(machine))
             floor = None if node is None else FLOOR_WATTS + node.floor_offset_watts

@@ -31,11 +31,15 @@ from cluster.rack.power_effects import (
 )
 from cluster.rack.rows import AccountReport, PowerDemand
 from cluster.rack.units import PowerDomainId
+from esnode.power.estimation.estimator import DevicesDraw
+from esnode.power.node_meter import NodeMeterCheck
+from esnode.readings.snapshot import NodePower
 from simulations.power.disk import Disk, Write
 from simulations.power.machine import BASE_WATTS, Machine
 from simulations.power.operator import CURRENCY, FLOOR_WATTS, SimulatedOperator, floor_offset_watts
 from simulations.world import World
 
+_SUPPLY_RATIO = 0.92
 GOSSIP_SECONDS = 1.0
 FANOUT = 3
 SETTLE_SECONDS = 0.6
@@ -153,6 +157,7 @@ class PowerNode:
         self._incarnation += 1
         self.is_up = True
         self.rows = {}
+        self._meter = NodeMeterCheck()
         self._wake_at = None
         self._rate = 1.0 + self._chance.uniform(-0.01, 0.01)
         self._offset = self._chance.uniform(0.0, 1e5)
@@ -304,10 +309,30 @@ class PowerNode:
 
     def _read_own_meter(self) -> None:
         if self.power is not None and self._desk.has_peak:
-            watts = self.machine.inlet_watts if self.machine.has_meter else None
+            watts = self._estimate_draw()
             self._carry_out(
                 self.power.node_metered(watts, self.now, reserve_watts=FLOOR_WATTS - BASE_WATTS)
             )
+
+    def _estimate_draw(self) -> float | None:
+        """Pass the machine's sensors through the agent's estimator."""
+        machine, meter = self.machine, None
+        if machine.has_meter:
+            meter = NodePower(
+                power_watts=machine.read_meter(),
+                source="simulated",
+                is_estimated=False,
+                age_seconds=0.0,
+            )
+        work_watts = machine.draw_watts - machine.uncapped_watts
+        devices = DevicesDraw(
+            watts=_SUPPLY_RATIO * work_watts,
+            range_watts=(0.0, _SUPPLY_RATIO * machine.maximum_watts),
+        )
+        estimate = self._meter.estimate(
+            meter, devices, highest_watts=FLOOR_WATTS + machine.maximum_watts, now=self.now
+        )
+        return None if estimate is None else estimate.within(FLOOR_WATTS + work_watts).high_watts
 
     def _gossip(self) -> None:
         self._poll_limit()

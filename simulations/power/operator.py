@@ -1,8 +1,10 @@
 """Simulated operator log: genesis, budgets, joins and retirements, with dummy signatures."""
 
+import hashlib
 from collections.abc import Mapping
 
-from cluster.base.ids import ClusterId, NodeId, OperatorId
+from cluster.base.ids import ClusterId, NodeId, OperatorId, RackId
+from cluster.identity.limit_records import LimitAdded, Period, TemporaryLimit
 from cluster.identity.operator_records import OpaqueCommand, OperatorRecord, SignedRecord, log_root
 from cluster.rack.ledger.commands import (
     MILLION,
@@ -17,6 +19,7 @@ from cluster.rack.ledger.commands import (
     encode_power_command,
 )
 from cluster.rack.ledger.domain_config import DomainConfig, read_domain_configs
+from cluster.rack.limit_schedule import RackLimit
 from cluster.rack.units import SHARES_TOTAL, Epoch, PowerDomainId
 
 CLUSTER = ClusterId(bytes(16))
@@ -225,3 +228,23 @@ class SimulatedOperator:
         )
         payload = b"decree %d " % len(self.records) + body
         self.records.append(SignedRecord(record=record, payload=payload, signature=bytes(64)))
+
+
+def rack_limit(
+    watts: int, period: Period, now: float, *, ramp_seconds: int = 0, is_mean: bool = False
+) -> RackLimit:
+    """Return a limit for the simulated rack, signed now."""
+    terms = LimitAdded(
+        rack_watts=((RackId("r00"), watts),),
+        periods=(period,),
+        ramp_seconds=ramp_seconds,
+        is_mean=is_mean,
+    )
+    limit = TemporaryLimit(
+        hash=hashlib.sha256(repr(terms).encode()).digest(),
+        terms=terms,
+        signed_by=OperatorId(bytes(16)),
+        operator_name="utility",
+        written_unix_seconds=int(now),
+    )
+    return RackLimit(limit=limit, watts=watts)

@@ -9,6 +9,7 @@ from cluster.rack.ledger.messages import Grant, decode_message, encode_message
 from cluster.rack.ledger.state import LedgerEntry
 from cluster.rack.power import RackPower
 from cluster.rack.units import Epoch, PowerDomainId
+from esnode.drivers.simulated.sensors import random_sensors
 from simulations.network import Link
 from simulations.power.checker import Checker
 from simulations.power.gpu_machine import GpuMachine
@@ -130,6 +131,8 @@ class Site:
         machine = self._machine_class(self.world, chance, on_change=self._machine_changed)
         machine.become(maximum_watts)
         machine.ignores_gate = self._ignores_gate
+        rng = self.world.chance(f"sensors {index}")
+        machine.set_sensors(random_sensors(rng), rng)
         return machine
 
     def _add(self, signer: Signer, slot: str, machine: Machine) -> PowerNode:

@@ -1,12 +1,12 @@
 """Scenarios for temporary limits, judged by the limits in the simulated hardware."""
 
-from cluster.base.ids import OperatorId, RackId
 from cluster.gossip.settings import GossipSettings
-from cluster.identity.limit_records import LimitAdded, Period, TemporaryLimit
+from cluster.identity.limit_records import Period
 from cluster.rack.limit_schedule import RackLimit
 from simulations.fleet import Fleet
 from simulations.harness import rack_size
 from simulations.power.node import PowerNode
+from simulations.power.operator import rack_limit
 from simulations.power.runs import Played, Run
 from simulations.power.site import Site
 
@@ -23,17 +23,7 @@ _WATCH_SECONDS = 20.0
 
 def _limit(site: Site, dynamic_watts: int, period: Period, ramp_seconds: int = 0) -> RackLimit:
     watts = dynamic_watts + site.operator.floors_watts
-    terms = LimitAdded(
-        rack_watts=((RackId("r00"), watts),), periods=(period,), ramp_seconds=ramp_seconds
-    )
-    limit = TemporaryLimit(
-        hash=bytes(32),
-        terms=terms,
-        signed_by=OperatorId(bytes(16)),
-        operator_name="utility",
-        written_unix_seconds=int(site.world.now),
-    )
-    return RackLimit(limit=limit, watts=watts)
+    return rack_limit(watts, period, site.world.now, ramp_seconds=ramp_seconds)
 
 
 def _load_fully(site: Site) -> None:

@@ -1,18 +1,22 @@
 """A simulated agent on H100s that play a demand trace.
 
-The agent's own estimator, ledger, split and setter run with default settings. They see what real
-sensors show: each GPU's draw and throttle flag, and the node's meter. They never see the demand.
+The agent's own estimator, ledger, split and setter run with default settings. They see what the
+sensors show: each GPU's draw and throttle flag, and the node's meter. They never see the demand,
+and are not told how the sensors err.
 """
 
 import math
+import random
 from collections.abc import Callable, Sequence
 
 from cluster.rack.actuator import SETTLE_SECONDS
 from esnode.drivers.limits.base import FoundDevices
 from esnode.drivers.simulated.parts import H100
+from esnode.drivers.simulated.sensors import IDEAL, Fans, GpuSensors, Sensors, SimulatedMeter
 from esnode.power.cap_link import CapLink
 from esnode.power.demand_estimator import NodeDemandEstimator
 from esnode.power.devices import PowerDevices
+from esnode.power.uncapped_load import EFFICIENCY
 from esnode.readings.gpu import SW_POWER_CAP, GpuIdentity, GpuReading
 from esnode.readings.limits import EnforcedLimit, LimitRange
 from esnode.readings.snapshot import GpuState, NodePower, PowerState, Snapshot
@@ -24,6 +28,7 @@ _METER_SLOPE = 1.25
 _SNAPSHOT_SECONDS = 1.0
 _SNAPSHOT_AGE_SECONDS = 0.5
 """Collection and the tick are not aligned."""
+_METER_SAMPLE_SECONDS = 0.1
 
 
 def inlet_watts(gpu_watts: float, gpus: int) -> float:
@@ -31,12 +36,25 @@ def inlet_watts(gpu_watts: float, gpus: int) -> float:
     return _METER_BASE_WATTS_PER_GPU * gpus + _METER_SLOPE * gpu_watts
 
 
+def lagging_inlet_watts(gpu_watts: float, gpus: int, fans: Fans, now: float) -> float:
+    """Return `inlet_watts` with late fans. They draw what the supplies' losses do not explain."""
+    fan_watts = _METER_SLOPE * gpu_watts - EFFICIENCY.wall_watts(gpu_watts)
+    return inlet_watts(gpu_watts, gpus) + (fans.draw_watts(fan_watts, now) - fan_watts)
+
+
 class TraceGpus:
     """The `LimitDevices` back end of one node. A limit applies after the H100's settle time."""
 
     name = "gpu"
 
-    def __init__(self, world: World, count: int, demand: Callable[[], Sequence[float]]) -> None:
+    def __init__(
+        self,
+        world: World,
+        count: int,
+        demand: Callable[[], Sequence[float]],
+        sensors: Sensors = IDEAL,
+        rng: random.Random | None = None,
+    ) -> None:
         self._world, self._demand = world, demand
         self._index = {f"gpu{index}": index for index in range(count)}
         self._requested = [H100.limit_max_watts] * count
@@ -44,6 +62,22 @@ class TraceGpus:
         """The limits in force."""
         self.writes_total = 0
         self.has_meter = True
+        self.extra_watts = 0.0
+        """Inlet draw beyond the model, such as a load that the reserve does not cover."""
+        rng = rng or world.chance("sensors")
+        self._meter, self._fans = SimulatedMeter(sensors, rng), Fans(sensors)
+        self._sensors = [GpuSensors(sensors, rng) for _ in range(count)]
+        if sensors != IDEAL:
+            self._feed_meter()
+
+    def _inlet_watts(self) -> float:
+        gpu_watts = sum(map(math.ceil, map(min, self._demand(), self.limits_watts)))
+        count, now = len(self._index), self._world.now
+        return lagging_inlet_watts(gpu_watts, count, self._fans, now) + self.extra_watts
+
+    def _feed_meter(self) -> None:
+        self._meter.record(self._inlet_watts(), self._world.now)
+        self._world.after(_METER_SAMPLE_SECONDS, self._feed_meter)
 
     def discover(self) -> FoundDevices:
         """List the GPUs."""
@@ -62,12 +96,13 @@ class TraceGpus:
         """Read a GPU's limits, draw and throttle flag."""
         index = self._index[device]
         demand, limit = self._demand()[index], self.limits_watts[index]
+        sensors = self._sensors[index]
         return EnforcedLimit(
             device=device,
             enforced_watts=limit,
             requested_watts=self._requested[index],
-            draw_watts=math.ceil(min(demand, limit)),
-            is_held_back=demand > limit,
+            draw_watts=math.ceil(sensors.draw_watts(min(demand, limit), self._world.now)),
+            is_held_back=sensors.is_throttled(is_throttled=demand > limit),
         )
 
     def set_limit(self, device: str, watts: int) -> None:
@@ -90,15 +125,15 @@ class TraceGpus:
                         uuid=limit.device, index=at, name=H100.name, vendor="nvidia"
                     ),
                     power_instant_watts=limit.draw_watts,
+                    power_limit_min_watts=H100.limit_min_watts,
+                    power_limit_max_watts=H100.limit_max_watts,
                     throttle_reasons=(SW_POWER_CAP,) if limit.is_held_back else (),
                 ),
             )
             for at, limit in enumerate(readings)
         )
         meter = NodePower(
-            power_watts=inlet_watts(
-                sum(limit.draw_watts or 0 for limit in readings), len(readings)
-            ),
+            power_watts=self._meter.read(self._inlet_watts(), self._world.now),
             source="simulated",
             is_estimated=False,
             age_seconds=_SNAPSHOT_AGE_SECONDS,
@@ -112,6 +147,12 @@ class TraceNode(CappingNode):
 
     _settle_seconds = SETTLE_SECONDS
     gpus: TraceGpus
+
+    @property
+    def draw_watts(self) -> float | None:
+        """The draw that the agent would gossip."""
+        estimator = self._link.estimator
+        return None if estimator is None else estimator.draw.watts
 
     def push_wants(self) -> None:
         """Do nothing: the estimator reports the demand."""
@@ -133,5 +174,6 @@ class TraceNode(CappingNode):
         while True:
             snapshot = self.gpus.snapshot(self.now)
             await virtual_sleep(_SNAPSHOT_AGE_SECONDS)
+            self._apply_limits()
             self.alarms += link.observe(snapshot)
             await virtual_sleep(_SNAPSHOT_SECONDS - _SNAPSHOT_AGE_SECONDS)

@@ -7,17 +7,19 @@ from functools import partial
 
 from cluster.base.ids import NodeId
 from cluster.base.signatures import KeyedHashKeyring
+from cluster.identity.limit_records import DAY_SECONDS, Period
 from cluster.rack.ledger.messages import decode_message, encode_message
 from cluster.rack.power import RackPower
 from esnode.drivers.simulated.demand_traces import DemandTrace
 from esnode.drivers.simulated.parts import H100
+from esnode.drivers.simulated.sensors import IDEAL, Sensors
 from esnode.power.admin.genesis_file import MARGIN_PPM_DEFAULT
 from esnode.power.governor import DECIDE_SECONDS
 from esnode.power.limits.supply import round_up
 from esnode.power.uncapped_load import EFFICIENCY, REST_BASE_WATTS, REST_PER_GPU_WATTS
 from simulations.power.machine import Machine
 from simulations.power.node import Datagram
-from simulations.power.operator import FLOOR_WATTS, SimulatedOperator
+from simulations.power.operator import CURRENCY, FLOOR_WATTS, SimulatedOperator, rack_limit
 from simulations.power.site import LATENCY_SECONDS
 from simulations.power.trace_node import TraceGpus, TraceNode
 from simulations.world import World
@@ -35,7 +37,13 @@ class TraceRack:
     """Plays a trace whose nodes have equally many GPUs."""
 
     def __init__(
-        self, trace: DemandTrace, budget_watts: int, *, peak_watts: int | None = None, seed: int = 1
+        self,
+        trace: DemandTrace,
+        budget_watts: int,
+        *,
+        peak_watts: int | None = None,
+        seed: int = 1,
+        sensors: Sensors = IDEAL,
     ) -> None:
         self.world = World(seed)
         self._trace, self._columns = trace, trace.nodes
@@ -74,7 +82,10 @@ class TraceRack:
                 public_key_of=public_keys.get,
                 make=partial(RackPower, decide_seconds=DECIDE_SECONDS),
             )
-            node.gpus = TraceGpus(self.world, gpus, partial(self._demand, self._columns[name]))
+            demand = partial(self._demand, self._columns[name])
+            node.gpus = TraceGpus(
+                self.world, gpus, demand, sensors, self.world.chance(f"sensors {slot}")
+            )
             node.gang = self._gang(name)
             node.peers = partial(
                 list, [node_id for node_id in public_keys if node_id != node.node_id]
@@ -83,6 +94,15 @@ class TraceRack:
             self.nodes[node.node_id] = node
         for node in self.nodes.values():
             node.start()
+        self.world.after(1.0, self._report_draw)
+
+    def _report_draw(self) -> None:
+        """Give the nodes the sum of their estimated draws, for emergency throttling."""
+        draws = [node.draw_watts for node in self.nodes.values() if node.is_up]
+        for node in self.nodes.values():
+            if node.power is not None and node.power.is_witness(CURRENCY, node.now):
+                self.world.after(1.0, node.read_meter, sum(filter(None, draws)), 1.0)
+        self.world.after(1.0, self._report_draw)
 
     def _demand(self, columns: Sequence[int]) -> list[float]:
         if self.world.now < _START_SECONDS:
@@ -98,6 +118,13 @@ class TraceRack:
             column.job for column in columns if column.node == node and column.job in elsewhere
         )
         return f"{zlib.crc32(jobs.most_common(1)[0][0].encode()):08x}" if jobs else ""
+
+    def add_limit(self, watts: int, *, is_mean: bool) -> None:
+        """Give every node a temporary limit that lasts from now on."""
+        period = Period(int(self.world.now), 30 * DAY_SECONDS)
+        limit = rack_limit(watts, period, self.world.now, is_mean=is_mean)
+        for node in self.nodes.values():
+            node.receive_limits((limit,))
 
     def at(self, elapsed_seconds: float, action: Callable[[], None]) -> None:
         """Schedule an action, relative to the first row of the trace."""

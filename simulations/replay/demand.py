@@ -14,7 +14,8 @@ from esnode.drivers.simulated.demand_traces import (
     write_demand_trace,
 )
 from esnode.drivers.simulated.parts import H100
-from esnode.inputs.errors import BadDocument, BadValue
+from esnode.drivers.simulated.sensors import IDEAL, Sensors, parse_sensors
+from esnode.inputs.errors import BadDocument, BadValue, shortened
 from esnode.inputs.quantities import parse_watts
 from esnode.power.admin.genesis_file import MARGIN_PPM_DEFAULT
 from simulations.driver import Progress
@@ -27,6 +28,14 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     option = parser.add_argument
     option("--budget", type=_watts, required=True, metavar="WATTS", help="such as 25000 or 25kW")
     option("--peak", type=_watts, metavar="WATTS", help="make the budget continuous, under a peak")
+    option(
+        "--meter",
+        type=_sensors,
+        default=IDEAL,
+        metavar="SPEC",
+        help="the sensors' defects, such as realistic or period=10,mean=10,lag=2,noise=0.17",
+    )
+    option("--mean-limit", type=_watts, metavar="WATTS", help="a temporary limit on the mean draw")
     option("--limits", type=_output, metavar="OUT.csv", help="write the limits in force, like FILE")
     option("--seed", type=int, default=1)
 
@@ -37,7 +46,15 @@ def replay(options: argparse.Namespace) -> dict[str, object]:
     if options.limits is not None and options.limits.resolve() == options.file.resolve():
         raise BadDocument("--limits would overwrite this trace; name another file")
     progress = Progress("replay")
-    result, limits = evaluate(trace, options.budget, options.peak, options.seed, progress.show)
+    result, limits = evaluate(
+        trace,
+        options.budget,
+        options.peak,
+        options.seed,
+        progress.show,
+        sensors=getattr(options, "meter", IDEAL),
+        mean_limit_watts=getattr(options, "mean_limit", None),
+    )
     if options.limits is not None:
         try:
             write_demand_trace(options.limits, trace, limits)
@@ -52,12 +69,25 @@ def evaluate(
     peak_watts: int | None = None,
     seed: int = 1,
     progress: Callable[[float], None] = lambda seconds: None,
+    *,
+    sensors: Sensors = IDEAL,
+    mean_limit_watts: int | None = None,
 ) -> tuple[dict[str, object], list[list[int]]]:
-    """Return the scores and the limits in force. Raises `BadDocument` for unusable input."""
+    """Return the scores and the limits in force. Raises `BadDocument` for unusable input.
+
+    Under a mean limit, the baselines and the highest minute refer to that limit.
+    """
     _check(trace, budget_watts, peak_watts)
-    rack = TraceRack(trace, budget_watts, peak_watts=peak_watts, seed=seed)
+    rack = TraceRack(trace, budget_watts, peak_watts=peak_watts, seed=seed, sensors=sensors)
+    allowed_watts = score.pool_watts(trace, peak_watts or budget_watts)
+    held_watts = budget_watts
+    if mean_limit_watts is not None:
+        if mean_limit_watts >= budget_watts:
+            raise BadDocument(f"--mean-limit must be below the --budget of {budget_watts} W")
+        rack.add_limit(mean_limit_watts, is_mean=True)
+        held_watts = mean_limit_watts
     limits = rack.play(progress)
-    minute_watts = score.highest_minute_watts(trace, limits)
+    minute_watts = score.highest_minute_watts(trace, limits, sensors)
     baselines = {
         "static": score.static_limits,
         "clairvoyant": score.clairvoyant_limits,
@@ -66,14 +96,15 @@ def evaluate(
     return {
         "work_percent": score.work_percent(trace, limits),
         **{
-            f"{name}_work_percent": score.work_percent(trace, baseline(trace, budget_watts))
+            f"{name}_work_percent": score.work_percent(trace, baseline(trace, held_watts))
             for name, baseline in baselines.items()
         },
         "budget_watts": budget_watts,
         "peak_watts": peak_watts,
+        "mean_limit_watts": mean_limit_watts,
         "highest_limits_watts": max(map(sum, limits)),
-        "allowed_limits_watts": math.floor(score.pool_watts(trace, peak_watts or budget_watts)),
-        "highest_minute_ratio": None if minute_watts is None else minute_watts / budget_watts,
+        "allowed_limits_watts": math.floor(allowed_watts),
+        "highest_minute_ratio": None if minute_watts is None else minute_watts / held_watts,
         "transfers": sum(node.credited_total for node in rack.nodes.values()),
         "limit_writes": sum(node.gpus.writes_total for node in rack.nodes.values()),
     }, limits
@@ -100,6 +131,13 @@ def _output(text: str) -> Path:
     if path.is_dir() or not os.access(path if path.exists() else path.parent, os.W_OK):
         raise argparse.ArgumentTypeError(f"cannot write {text!r}; name a file in a writable folder")
     return path
+
+
+def _sensors(text: str) -> Sensors:
+    try:
+        return parse_sensors(text)
+    except BadValue as error:
+        raise argparse.ArgumentTypeError(f"{shortened(text)!r} {error}") from None
 
 
 def _watts(text: str) -> int:

@@ -9,11 +9,12 @@ from itertools import accumulate, repeat
 from cluster.rack.ledger.commands import MILLION
 from esnode.drivers.simulated.demand_traces import DemandTrace
 from esnode.drivers.simulated.parts import H100
+from esnode.drivers.simulated.sensors import IDEAL, Fans, Sensors
 from esnode.power.admin.genesis_file import MARGIN_PPM_DEFAULT
 from esnode.power.capacity.model import SPEED_CURVE
 from esnode.power.uncapped_load import EFFICIENCY
 from esnode.readings.interpolation import interpolate
-from simulations.power.trace_node import inlet_watts
+from simulations.power.trace_node import inlet_watts, lagging_inlet_watts
 from simulations.power.trace_rack import node_watts
 
 WARM_UP_SECONDS = 10.0
@@ -78,11 +79,14 @@ def work_percent(trace: DemandTrace, limits: Limits) -> float | None:
     return 100 * done / possible if possible else None
 
 
-def highest_minute_watts(trace: DemandTrace, limits: Limits) -> float | None:
-    """Return the highest mean metered draw of any 60 s; None if the trace is shorter."""
+def highest_minute_watts(
+    trace: DemandTrace, limits: Limits, sensors: Sensors = IDEAL
+) -> float | None:
+    """Return the highest true mean draw of any 60 s; None if the trace is shorter."""
+    fans = Fans(sensors)
     draws = (
-        inlet_watts(sum(map(min, demand, limit)), len(demand))
-        for demand, limit in zip(trace.rows, limits, strict=True)
+        lagging_inlet_watts(sum(map(min, demand, limit)), len(demand), fans, at)
+        for at, demand, limit in zip(trace.seconds, trace.rows, limits, strict=True)
     )
     totals, rows = list(accumulate(draws, initial=0.0)), max(1, round(60 / trace.step_seconds))
     means = ((end - start) / rows for start, end in zip(totals, totals[rows:], strict=False))

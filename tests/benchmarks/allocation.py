@@ -1,7 +1,8 @@
 """`python -m tests.benchmarks.allocation`: work under a budget, against static caps.
 
 Replays every trace of a folder at four budgets, without and with a peak. With `--agents`, real
-agents play the named traces instead, and are compared with the replay.
+agents play the named traces instead, and are compared with the replay. With `--meters`, the replay
+runs behind several meters, and is compared with an ideal one.
 """
 
 import argparse
@@ -12,14 +13,18 @@ from pathlib import Path
 from statistics import fmean
 
 from esnode.drivers.simulated.demand_traces import read_demand_trace
+from esnode.drivers.simulated.sensors import REALISTIC, parse_sensors
 from simulations.driver import run_all
 from simulations.power.runs import PEAK_RATIO
 from simulations.replay import demand, demand_score
+from tests.support.harness.nvml_racks import NvmlRack
 from tests.support.harness.trace_racks import TraceRack
 
 NODE_WATTS = 8914
 BUDGET_RATIOS = (0.6, 0.7, 0.8, 0.9)
 KEYS = ("static_work_percent", "work_percent", "clairvoyant_work_percent")
+METERS = ("mean=5,lag=2", "mean=10,lag=2", "mean=60", "noise=0.17", "realistic")
+METERS_RATIO, CUT_RATIO = 0.7, 0.25
 
 
 def replay(case):
@@ -27,7 +32,8 @@ def replay(case):
     trace = read_demand_trace(file)
     budget = round(ratio * NODE_WATTS * len(trace.nodes))
     strict, peak = (
-        demand.evaluate(trace, budget, one)[0] for one in (None, int(PEAK_RATIO * budget))
+        demand.evaluate(trace, budget, one, sensors=REALISTIC)[0]
+        for one in (None, int(PEAK_RATIO * budget))
     )
     print(f"{file.name} {ratio:.0%}: {strict['work_percent']:.1f}", file=sys.stderr, flush=True)
     works = [strict[key] for key in KEYS]
@@ -60,26 +66,76 @@ def compare_replays(files, jobs):
     )
 
 
+def replay_behind(case):
+    file, meter, mode = case
+    trace = read_demand_trace(file)
+    budget = round(METERS_RATIO * NODE_WATTS * len(trace.nodes))
+    result, _ = demand.evaluate(
+        trace,
+        budget,
+        None if mode == "strict" else int(PEAK_RATIO * budget),
+        sensors=parse_sensors(meter),
+        mean_limit_watts=int((1 - CUT_RATIO) * budget) if mode == "cut" else None,
+    )
+    print(f"{file.name} {meter} {mode}: {result['work_percent']:.1f}", file=sys.stderr, flush=True)
+    return result
+
+
+def compare_meters(files, meters, jobs):
+    cases = [
+        (file, meter, mode)
+        for meter in ("ideal", *meters)
+        for mode in ("strict", "peak")
+        for file in files
+    ]
+    cases += [(file, "realistic", "cut") for file in files]
+    results = dict(zip(cases, run_all(replay_behind, cases, jobs), strict=True))
+    print("| Meter | Strict: mean loss | Worst | Peak: mean loss | Worst | Highest minute |")
+    for meter in meters:
+        cells = []
+        for mode in ("strict", "peak"):
+            losses = [
+                results[file, "ideal", mode]["work_percent"]
+                - results[file, meter, mode]["work_percent"]
+                for file in files
+            ]
+            cells += [f"{fmean(losses):.1f}", f"{max(losses):.1f}"]
+        minute = max(results[file, meter, "peak"]["highest_minute_ratio"] for file in files)
+        print(f"| {meter} | {' | '.join(cells)} | {minute:.1%} |")
+    cuts = [results[file, "realistic", "cut"] for file in files]
+    gains = [one["work_percent"] - one["tuned_static_work_percent"] for one in cuts]
+    print(
+        f"a {CUT_RATIO:.0%} cut of the mean, against tuned static caps: mean {fmean(gains):+.1f}, "
+        f"worst {min(gains):+.1f}; highest minute "
+        f"{max(one['highest_minute_ratio'] for one in cuts):.1%} of the limit"
+    )
+
+
 def compare_agents(file, ratio, *, has_peak, has_faults):
+    """Without faults, use the NVML library. The faults need the simulated machine."""
     with tempfile.TemporaryDirectory() as folder, ExitStack() as stack:
-        rack = TraceRack(Path(folder), stack, file)
+        rack = (TraceRack if has_faults else NvmlRack)(Path(folder), stack, file)
         budget = round(ratio * NODE_WATTS * len(rack.names))
         peak = int(PEAK_RATIO * budget) if has_peak else None
         rack.form()
         rack.set_budget(budget, peak)
-        rack.start_trace()
         if has_faults:
+            rack.start_trace()
             rack.inject_faults()
-        played, verdict = rack.finish_trace(), rack.verdict()
-    replayed, _ = demand.evaluate(rack.trace, budget, peak)
+            played, is_held = rack.finish_trace(), not rack.verdict().over
+        else:
+            played = rack.play()
+            pool = demand_score.pool_watts(rack.trace, peak or budget)
+            is_held = max(map(sum, played.limits)) <= pool and played.states == {"enforcing"}
+    replayed, _ = demand.evaluate(rack.trace, budget, peak, sensors=REALISTIC)
     print(
         f"{file.name}: agents {demand_score.work_percent(rack.trace, played.limits):.1f}, replay "
         f"{replayed['work_percent']:.1f}, static {replayed['static_work_percent']:.1f}; highest "
-        f"minute {played.highest_minute_watts / budget:.1%} of the budget; caps over their bound "
-        f"at {verdict.over} of {verdict.instants} instants",
+        f"minute {played.highest_minute_watts / budget:.1%} of the budget; caps "
+        f"{'within' if is_held else 'NOT within'} their bound",
         flush=True,
     )
-    return not verdict.over and played.highest_minute_watts <= budget
+    return is_held and played.highest_minute_watts <= budget
 
 
 def main():
@@ -89,6 +145,7 @@ def main():
     parser.add_argument("folder", type=Path, help="demand traces, as *.csv or *.csv.gz")
     parser.add_argument("--jobs", type=int, default=1, help="processes for the replays (1)")
     parser.add_argument("--agents", nargs="+", metavar="TRACE", help="play these on real agents")
+    parser.add_argument("--meters", nargs="*", metavar="SPEC", help="compare these, or five usual")
     parser.add_argument("--budget-ratio", type=float, default=0.7, help="for --agents (0.7)")
     parser.add_argument("--peak", action="store_true", help="for --agents: add a peak")
     parser.add_argument("--faults", action="store_true", help="kill an agent and lose a meter")
@@ -96,6 +153,9 @@ def main():
     files = {file.name.partition(".")[0]: file for file in sorted(options.folder.glob("*.csv*"))}
     if not files or set(options.agents or ()) - set(files):
         parser.error(f"{options.folder} has these traces: {', '.join(files) or 'none'}")
+    if options.meters is not None:
+        compare_meters(list(files.values()), options.meters or METERS, options.jobs)
+        return 0
     if not options.agents:
         compare_replays(list(files.values()), options.jobs)
         return 0

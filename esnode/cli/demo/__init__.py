@@ -173,7 +173,7 @@ def running_agent(folder: Path, hardware: str) -> Iterator[str]:
     command = [
         sys.executable, "-m", "esnode", "agent", "--listen-address", "127.0.0.1:0",
         "--state-dir", str(folder), "--hardware", f"simulated:{hardware}",
-        "--scrape-interval", "1s", "--enable-ipmi", "false",
+        "--scrape-interval", "1s", "--enable-ipmi", "false", "--simulated-sensors", "realistic",
     ]  # fmt: skip
     log = folder / "agent.log"
     inherited_env = {

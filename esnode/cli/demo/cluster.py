@@ -89,6 +89,7 @@ class DemoNode:
             sys.executable, "-m", "esnode", "agent", "--listen-address", "127.0.0.1:0",
             "--cluster-bind", "127.0.0.1:0", "--state-dir", str(self.folder),
             "--hardware", f"simulated:{self.hardware}", "--scrape-interval", "1s",
+            "--simulated-sensors", "realistic",
             "--enable-ipmi", "false", "--enable-app", "false",
             "--power-rest-watts", str(self.rest_watts), "--jobs-from-peers", "all",
             "--control-thermal", "enforce", "--control-migration", "enforce",

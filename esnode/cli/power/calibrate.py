@@ -22,6 +22,7 @@ from esnode.cli.shared.options import (
     with_yes,
 )
 from esnode.cli.shared.text import echo, fitted, table
+from esnode.display.node_meter import describe_peak_gain, describe_timing
 from esnode.runtime.clock import monotonic_seconds
 
 if TYPE_CHECKING:
@@ -206,6 +207,8 @@ def _render(result: dict[str, Any], margin_ratio: float) -> Iterator[str]:
         else:
             setting = f"{name} = {form.format(value)}"
             yield f"  {setting:<26}# in {place}; measured {result['measured'][key]:,} {unit}"
+    if meter := result.get("node_meter"):
+        yield f"\nNode meter {describe_timing(meter)};\n{describe_peak_gain(meter)}."
     for gpu in result["gpus"]:
         if gpu["verdict"] in ADVICE:
             yield f"! {gpu['uuid']} {ADVICE[gpu['verdict']]}"

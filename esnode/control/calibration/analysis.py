@@ -13,6 +13,7 @@ from cluster.base.structs import dataclass
 from esnode.power.limits.settling import ERROR_RATIO
 from esnode.power.limits.split import Chassis, NodePart, floor_watts
 from esnode.power.limits.supply import Efficiency
+from esnode.readings.schemas.power import NodeMeterStatus
 
 AVERAGE_SECONDS = 1.0
 """The draw has settled once it is within the limit, and stays there on average for this long."""
@@ -85,6 +86,7 @@ class Result:
     recommended: Parameters
     """The measured figures plus the margin."""
     warnings: list[str]
+    node_meter: NodeMeterStatus | None = None
 
 
 def analyze(

@@ -1,13 +1,16 @@
 """Steps loaded GPUs between their highest allowed and lowest limits, and records their draw."""
 
 from collections.abc import Awaitable, Callable, Iterator, Mapping
+from statistics import fmean
 
 import trio
 
 from esnode.control.calibration import CalibrationError
 from esnode.control.calibration.analysis import Sample, Step, lowest_limits
 from esnode.power.cap_writer import CapWriter
+from esnode.power.node_draw import NodeDrawTracker
 from esnode.readings.limits import EnforcedLimit
+from esnode.readings.schemas.power import NodeMeterStatus
 from esnode.readings.snapshot import Snapshot
 from esnode.readings.thermal_severity import SLOWDOWN_BITS
 
@@ -69,6 +72,25 @@ class Experiment:
             steps.append(await self._hold(is_low=is_low))
             await self._wait_for_load()  # a load that ended would look like an obeyed limit
         return steps
+
+    def allow_for_meter_delay(self, steps: list[Step], tracker: NodeDrawTracker) -> NodeMeterStatus:
+        """Describe the meter. If it is too slow for the steps, use the line fitted to it."""
+        devices, now = self._writer.devices, self._clock()
+        meter = tracker.describe_meter(devices, now)
+        delay = meter["delay_seconds"]
+        if meter["problem"] or delay is None:
+            return meter
+        if 2 * delay + (meter["period_seconds"] or 0.0) <= max(2.0, self._hold_seconds / 2):
+            return meter
+        cpus = [part.range.device for part in self.parts if part.range.kind == "cpu"]
+        for step in steps:
+            draws = [step.steady_watts(gpu) for gpu in self._lowest]
+            step.rest_watts = []
+            if all(draws):
+                limited = sum(map(fmean, draws)) + (devices.draws.total_watts(cpus) or 0.0)
+                watts = sum(tracker.meter.estimator.fit.predict(limited, now))  # errs upwards
+                step.rest_watts.append(devices.efficiency.load_watts(watts) - limited)
+        return meter
 
     async def _wait_for_load(self) -> None:
         self.is_waiting_for_load = True

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING
 import structlog
 import trio
 
-from cluster.base.structs import dataclass
+from cluster.base.structs import dataclass, replace
 from esnode.control.calibration import CalibrationError
 from esnode.control.claimed_limits import ClaimedLimits
 from esnode.control.executor import ActionExecutor
@@ -151,9 +151,12 @@ class Calibrator:
         try:
             await self._save_originals(lowest_limits(experiment.parts))
             steps = await experiment.run()
-            run.result = await trio.to_thread.run_sync(
+            tracker = self._power.deps.demand_estimator.tracker
+            meter = experiment.allow_for_meter_delay(steps, tracker)
+            result = await trio.to_thread.run_sync(
                 analyze, steps, experiment.parts, experiment.efficiency, run.margin_ratio
             )
+            run.result = replace(result, node_meter=meter)
         except CalibrationError as error:
             run.error = str(error)
         except Exception:  # odd readings must not stop the agent while the limits are lowered

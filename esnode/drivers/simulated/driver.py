@@ -1,11 +1,13 @@
 """`GpuDriver` for the simulated machine, with extra methods for jobs to apply load."""
 
+import random
 import time
 from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 
 from msgspec import UNSET
 
+from cluster.base.structs import replace
 from esnode.drivers.base import DeviceFault, DriverUnavailable, PowerLimitRefused
 from esnode.drivers.clocks import ClockLimitRefused
 from esnode.drivers.simulated.changes import XID_FELL_OFF_BUS, as_of, boot_id, check_limit, find_gpu
@@ -32,6 +34,7 @@ from esnode.drivers.simulated.physics import (
     performance_ratio,
 )
 from esnode.drivers.simulated.readout import identify, read_limit, read_out
+from esnode.drivers.simulated.sensors import IDEAL, GpuSensors, Sensors, SimulatedMeter
 from esnode.drivers.simulated.store import NoMachine, Store, StoreFailed
 from esnode.readings.events import RECOVERY_ACTION, XID, GpuEvent
 from esnode.readings.gpu import GpuIdentity, GpuInventory, GpuReading
@@ -115,7 +118,11 @@ class SimulatedGpus:
         clocks: Clocks | None = None,
         process_name: Callable[[int], str | None] = read_process_name,
         sleep: Callable[[float], None] = time.sleep,
+        sensors: Sensors = IDEAL,
     ) -> None:
+        self._sensors, self._rng = sensors, random.Random(str(path))
+        self._meter = SimulatedMeter(sensors, self._rng)
+        self._gpu_sensors: dict[str, GpuSensors] = {}
         self._spec = canonical_spec(spec)
         self._store = Store(path, clocks=clocks)
         self._process_name = process_name
@@ -188,7 +195,18 @@ class SimulatedGpus:
             DriverUnavailable: the machine's file cannot be used.
         """
         state, machine = self._answering(gpu)
-        return read_limit(state, inlet_celsius=machine.inlet_celsius)
+        limit = read_limit(state, inlet_celsius=machine.inlet_celsius)
+        if self._sensors == IDEAL or limit.draw_watts is None:
+            return limit
+        if (sensors := self._gpu_sensors.get(gpu.uuid)) is None:
+            sensors = self._gpu_sensors[gpu.uuid] = GpuSensors(self._sensors, self._rng)
+        return replace(
+            limit,
+            draw_watts=round(
+                sensors.draw_watts(limit.draw_watts, self._store.clocks.now_seconds())
+            ),
+            is_held_back=sensors.is_throttled(is_throttled=bool(limit.is_held_back)),
+        )
 
     def set_power_limit(self, gpu: GpuIdentity, watts: int) -> None:
         """Request a limit, which takes effect after the model's settle time.
@@ -302,7 +320,7 @@ class SimulatedGpus:
         return find_gpu(self._now(), gpu_uuid).xids
 
     def chassis_power_watts(self) -> float:
-        """Return the machine's wall power.
+        """Return what the machine's meter shows. It averages the draw that earlier calls saw.
 
         Raises:
             DriverUnavailable: the machine's file cannot be used.
@@ -310,7 +328,7 @@ class SimulatedGpus:
         machine = self._now()
         if any(METER_LOST in gpu.faults for gpu in machine.gpus):
             raise DriverUnavailable("the chassis meter does not answer (simulated fault)")
-        return chassis_power_watts(machine)
+        return self._meter.read(chassis_power_watts(machine), machine.at_seconds)
 
     def boot_id(self) -> str:
         """Return the simulated machine's boot ID.

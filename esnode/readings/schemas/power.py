@@ -40,6 +40,17 @@ class CapStatus(TypedDict):
     is_refusing: bool
 
 
+class NodeMeterStatus(TypedDict):
+    """What the agent has learned about the meter of the whole node; null until it is known."""
+
+    source: str | None
+    problem: str | None
+    period_seconds: float | None
+    delay_seconds: float | None
+    noise_ratio: float | None
+    unused_reserve_watts: int | None
+
+
 class DeviceStatus(TypedDict):
     """A GPU or CPU package that has a power limit."""
 
@@ -139,4 +150,5 @@ class NodePowerStatus(TypedDict):
     meters: list[TableRow]
     rack_meter: TableRow | None
     pue: TableRow | None
+    node_meter: NotRequired[NodeMeterStatus | None]
     peak_support: NotRequired[dict[str, bool]]

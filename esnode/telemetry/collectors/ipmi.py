@@ -51,7 +51,7 @@ class IpmiCollector:
                 sensor queries fail.
         """
         absent: list[Absence] = []
-        draw, draw_failed = self._ask(DCMI_COMMAND)
+        draw, draw_failed = self.run_command(DCMI_COMMAND)
         dcmi: DcmiPowerReading | None = None
         if draw_failed:
             absent.append(Absence(what="dcmi", reason=draw_failed))
@@ -64,7 +64,7 @@ class IpmiCollector:
         if draw.is_overdue:
             # Skip the sensor query, which is much slower.
             raise CollectFailed(draw_failed)
-        listed, list_failed = self._ask(SENSORS_COMMAND)
+        listed, list_failed = self.run_command(SENSORS_COMMAND)
         # Output truncated by an error or timeout is still usable.
         table = parse_sensors(listed.output)
         if list_failed or table is None:
@@ -85,7 +85,7 @@ class IpmiCollector:
         )
 
     def _ask_supplies(self, absent: list[Absence]) -> tuple[SupplyReading, ...]:
-        outcome, failed = self._ask(SUPPLIES_COMMAND)
+        outcome, failed = self.run_command(SUPPLIES_COMMAND)
         states = list(parse_supply_states(outcome.output))
         absent.extend(state for state in states if isinstance(state, Absence))
         supplies = tuple(state for state in states if isinstance(state, SupplyReading))
@@ -94,7 +94,7 @@ class IpmiCollector:
             absent.append(Absence(what="supplies", reason=reason))
         return supplies
 
-    def _ask(self, question: Sequence[str]) -> tuple[ProcessOutcome, str]:
+    def run_command(self, question: Sequence[str]) -> tuple[ProcessOutcome, str]:
         """Run ipmitool; return its outcome and an error message, empty on success."""
         command_line = f"{self._binary} {' '.join(question)}"
         try:

@@ -5,8 +5,15 @@ Meters are never mixed or averaged, because they disagree (prometheus-community/
 
 from collections.abc import Iterable, Iterator
 
+from cluster.base.structs import replace
 from esnode.readings.host import Absence
-from esnode.readings.power import ACPI_METER_CHIPS, IpmiReading, PowerReading, PowerSensorReading
+from esnode.readings.power import (
+    ACPI_METER_CHIPS,
+    METER_AGE_SECONDS_MAX,
+    IpmiReading,
+    PowerReading,
+    PowerSensorReading,
+)
 from esnode.readings.sample import Reading
 from esnode.readings.snapshot import NodePower
 from esnode.telemetry.derive.sensor_names import (
@@ -54,13 +61,30 @@ def select_meter(
     return None, tuple(rejected.values())
 
 
-def _candidates(reading: Reading, now: float) -> Iterator[Candidate]:
-    """Yield the meters with a fresh reading, in order of preference."""
+def lagging_meter(reading: Reading, selected: NodePower | None, *, now: float) -> NodePower | None:
+    """Return the meter that `select_meter` would have preferred, had the GPUs drawn less."""
+    best, _ = select_meter(reading, now=now, gpu_watts=0.0)
+    return None if best is None or best == selected or best.is_estimated else best
+
+
+def _candidates(reading: Reading, now: float) -> list[Candidate]:
+    """Return the meters in order of preference. A BMC that stopped answering polls comes last."""
+    is_polled = reading.ipmi is not None and reading.ipmi.value.total_age_seconds is not None
+    return sorted(
+        _fresh_meters(reading, now),
+        key=lambda one: (
+            is_polled and isinstance(one, NodePower) and one.age_seconds > METER_AGE_SECONDS_MAX
+        ),
+    )
+
+
+def _fresh_meters(reading: Reading, now: float) -> Iterator[Candidate]:
     if reading.node_meter and (meter := reading.node_meter.fresh(now)):
         yield _draw("meter", meter.power_watts, now - reading.node_meter.taken_at_seconds)
     ipmi = reading.ipmi.fresh(now) if reading.ipmi else None
     ipmi_age = now - reading.ipmi.taken_at_seconds if reading.ipmi else 0.0
     if ipmi is not None:
+        ipmi_age += ipmi.total_age_seconds or 0.0
         if ipmi.total_sensors:
             yield _configured_total(ipmi, ipmi_age)
         if ipmi.dcmi is not None and ipmi.dcmi.is_active and ipmi.dcmi.power_watts > 0:
@@ -158,7 +182,9 @@ def _acpi_meter(power: PowerReading, age: float) -> Iterator[Candidate]:
         totals = [label for label in labels if is_node_total(label)]
     if len(totals) == 1:
         yield from (
-            _draw("hwmon", sensor.power_watts, age) for sensor in meters if sensor.label in totals
+            replace(_draw("hwmon", one.power_watts, age), interval_seconds=one.interval_seconds)
+            for one in meters
+            if one.label in totals
         )
     elif meters:
         reason = "no ACPI power meter covers the node: each names a component or is one of several"

@@ -15,6 +15,7 @@ from esnode.readings.snapshot import NodePower, PowerState, RaplZoneState
 from esnode.telemetry.derive.counters import Integral, WrappingEnergy
 from esnode.telemetry.derive.node_meters import (
     SUPPLY_LOSS_RATIO,
+    lagging_meter,
     select_meter,
     socket_watts,
     supply_watts,
@@ -69,7 +70,8 @@ class PowerDeriver:
         """Return the state at `now`. `gpu_watts` is the total GPU draw; ``None`` if unknown."""
         zones = self._derive_zones(reading.power, now=now)
         node, rejected = select_meter(reading, now=now, gpu_watts=gpu_watts)
-        node = _at_inlet(node, meter_efficiency)
+        lagging = lagging_meter(reading, node, now=now) if rejected else None
+        node, lagging = _at_inlet(node, meter_efficiency), _at_inlet(lagging, meter_efficiency)
         if node is None:
             node = model_node_power(
                 reading,
@@ -98,6 +100,7 @@ class PowerDeriver:
             envelope_watts=envelope_watts,
             is_envelope_exceeded=exceeded,
             absent=rejected,
+            lagging=lagging,
         )
 
     def _charge(self, joules: float, price: EnergyPrice) -> None:

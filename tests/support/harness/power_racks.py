@@ -17,6 +17,7 @@ too much."""
 FLAGS = (
     "--cluster-bind", "127.0.0.1:0", "--hardware", f"simulated:{GPU}x2",
     "--enable-ipmi", "false", "--power-rest-watts", str(REST_WATTS),
+    "--simulated-sensors", "realistic",
 )  # fmt: skip
 MARGIN_RATIO = 0.03
 NAMES = ("gpu-01", "gpu-02", "gpu-03")

@@ -161,6 +161,7 @@ def test_power_is_in_watts_with_the_chip_driver(tmp_path: Path) -> None:
             chip_driver="power_meter",
         ),
     )
+    assert readings[0].interval_seconds == 1
     assert absent == ()
 
 

@@ -1,5 +1,7 @@
 """The check of a node's meter against its devices' draw."""
 
+import random
+
 import pytest
 
 from esnode.power.node_meter import NodeMeterCheck
@@ -26,7 +28,7 @@ def test_plausible_reading_is_used():
     ("watts", "devices_watts", "options", "problem"),
     [
         (5000, 3000, {"is_estimated": True}, "is missing"),
-        (5000, 3000, {"age_seconds": 11}, "no reading"),
+        (5000, 3000, {"age_seconds": 31}, "no reading"),
         (5000, None, {}, "cannot be checked"),
         (2500, 3000, {}, "less than the devices"),
         (0, 600, {}, "less than the devices"),
@@ -40,34 +42,43 @@ def test_unusable_reading_is_unknown(watts, devices_watts, options, problem):
     assert problem in check.problem
 
 
+def fast_meter(check, devices_watts):
+    """Show the check a meter without delay for 20 s, and end at this draw of the devices."""
+    rng = random.Random(1)
+    for now in range(20):
+        watts = devices_watts + (rng.randrange(1500) if now < 19 else 0)
+        read(check, 2600 + 1.2 * watts, watts, now, age_seconds=0)
+
+
 def test_slow_meter_is_corrected_by_the_devices():
     check = NodeMeterCheck()
     for now in range(20):
         read(check, 2500, 800, now)
 
-    assert read(check, 2500, 4800, 20) == 6500
-    assert read(check, 7400, 4800, 25) == 7400
+    assert 6500 <= read(check, 2500, 4800, 20) <= 7500
+    assert read(check, 7400, 4800, 25) == pytest.approx(7400, rel=0.02)
 
 
 def test_averaged_gpu_draw_does_not_discredit_an_instantaneous_meter():
     check = NodeMeterCheck()
     for now in range(20):
-        read(check, 8400, 5500, now)
+        read(check, 8400 + now % 2, 5500, now)
 
     falling = [4200, 2100, 1400, 1100, *[960] * 20]
     readings = [read(check, 3580, watts, 20 + at) for at, watts in enumerate(falling)]
 
     assert None not in readings
-    assert readings[-1] == 3580
+    assert readings[-1] == pytest.approx(3580, rel=0.005)
 
 
 def test_stuck_meter_is_distrusted_for_a_minute():
     check = NodeMeterCheck()
-    for now in range(20):
-        read(check, 5000, 2000, now)
+    fast_meter(check, 2000)
 
     readings = [read(check, 5000, 4000, now) for now in range(20, 36)]
 
-    assert (readings[0], readings[-1]) == (7000, None)
-    assert read(check, 6400, 4000, 90) is None
-    assert read(check, 6410, 4000, 96) == 6410
+    assert readings[0] == pytest.approx(7400, rel=0.03)
+    assert readings[-1] is None
+    assert "does not follow" in check.problem
+    assert [read(check, 7000 + now, 4000, now) for now in range(36, 95)] == [None] * 59
+    assert read(check, 7096, 4000, 96) == pytest.approx(7096, rel=0.005)

@@ -199,15 +199,15 @@ def test_surplus_is_measured_from_when_the_cap_settled() -> None:
     devices.cap_watts = 600
     devices.seen([EnforcedLimit(device="gpu", enforced_watts=500, requested_watts=500)], 0.0)
     wishes = NodeDemandEstimator()
-    over = snapshot(500, 700, meter_age_seconds=0.5)
     surplus: list[int] = []
 
-    for now, is_settled in ((1.0, False), (2.0, True), (3.0, True), (4.0, True)):
-        wishes.take(over, devices, is_settled=is_settled, now=now)
+    for now in range(-10, 5):  # the GPU draws 100 W more than its limit
+        over = snapshot(600, 700 + now % 2 / 10, meter_age_seconds=0.5)
+        wishes.take(over, devices, is_settled=now >= 2, now=float(now))
         surplus.append(devices.rest.surplus_watts)
 
-    assert surplus[:2] == [0, 0]
-    assert surplus[2] > 0
+    assert not any(surplus[:-2])
+    assert surplus[-2] > 0
 
 
 @pytest.mark.parametrize(

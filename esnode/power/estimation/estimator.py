@@ -1,0 +1,201 @@
+"""The estimate of a node's draw: the devices give the fast part, and the meter corrects it.
+
+Each reading counts once, against the devices' draw over the period that it describes.
+"""
+
+from collections import deque
+from collections.abc import Iterable
+from itertools import groupby, pairwise
+
+from cluster.base.structs import dataclass, replace
+from esnode.power.estimation.fit import MeterFit, MeterPoint
+from esnode.power.estimation.history import DrawHistory
+from esnode.power.estimation.noise import MeterNoise
+from esnode.power.estimation.timing import LEAD_SECONDS, MeterTiming
+from esnode.readings.snapshot import NodePower
+
+_HIGH_DEVIATIONS, _LOW_DEVIATIONS = 2.0, 3.0
+_COVERED_RATIO = 0.02
+"""The budget's margin covers this much of the estimate's error."""
+_UNTESTED_RATIO = 0.08
+"""A steady value may be one noisy sample of a slow meter."""
+_FANS_SLOPE = 1.25
+"""Inlet watts per device watt once the fans of an air-cooled node have followed."""
+_POINTS_MAX, _EARLY_POINTS = 150, 12
+_NOISE_CHANGE_RATIO = 1.5
+_STEADY_RATIO = 0.05
+_SKEW_SECONDS = 3.0
+"""The most that the GPUs' readings trail an instantaneous meter."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class DevicesDraw:
+    """The total draw of the devices that report one."""
+
+    watts: float
+    age_seconds: float = 0.0
+    range_watts: tuple[float, float] | None = None
+    """The sums of their lowest and highest limits, which bound the draw before the first sample."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class DrawEstimate:
+    """The node's present draw at the inlet."""
+
+    watts: float
+    high_watts: float
+    """For feedback that must not underestimate."""
+    low_watts: float
+
+    def within(self, bound_watts: float) -> "DrawEstimate":
+        """Apply the bound that a strict budget relies on, unless the meter clearly disproves it."""
+        most = max(bound_watts, self.low_watts)
+        return replace(self, watts=min(self.watts, most), high_watts=min(self.high_watts, most))
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class LoadEvidence:
+    """What the last reading shows about load besides the devices, however the meter lags."""
+
+    low_watts: float
+    """The node drew at least this much, allowing for noise."""
+    likely_watts: float
+    devices_watts: float
+    """The most that the devices drew at any time that the reading may describe."""
+
+
+class DrawEstimator:
+    """Estimates one node's draw from one meter and one set of devices."""
+
+    def __init__(self, history: DrawHistory | None = None) -> None:
+        """Pass the `history` of an earlier estimator of the same devices."""
+        self.history = history or DrawHistory()
+        self.timing = MeterTiming()
+        self._noise = MeterNoise()
+        self.fit = MeterFit(self._noise.ratio)
+        self._points: deque[MeterPoint] = deque(maxlen=_POINTS_MAX)
+        self._devices = DevicesDraw(watts=0.0)
+        self._is_early = True
+        self._declared_seconds = 0.0
+        self.evidence: LoadEvidence | None = None
+        """None before the first reading."""
+        self._pending: deque[tuple[float, float, bool]] = deque()
+        self._changed_watts = (0.0, 0.0)
+        """The devices' draw that the meter's present value was matched with, and implied."""
+
+    def record_devices(self, devices: DevicesDraw, now: float) -> None:
+        """Record the devices' draw. Call this first, about once a second."""
+        self._devices = devices
+        self.history.add(devices.watts, now - devices.age_seconds)
+
+    def record_meter(self, meter: NodePower, now: float) -> None:
+        """Record the meter's latest value, which may repeat an earlier one."""
+        at, watts = now - meter.age_seconds, meter.power_watts
+        self._declared_seconds = meter.interval_seconds or 0.0
+        was_slow = self.timing.is_slow
+        if self.timing.is_new(watts, at):
+            if self.timing.is_slow and not was_slow:
+                self._forget_repeats()
+            is_repeat = self.timing.changed_seconds < at
+            if not is_repeat or self._moved_watts(self._devices.watts) <= _STEADY_RATIO * watts:
+                self._pending.append((watts, at, is_repeat))  # otherwise it is late or stuck
+        # Wait for the devices' next sample, in case the meter is ahead of them.
+        latest = now - self._devices.age_seconds - 0.8 * LEAD_SECONDS
+        while self._pending and (self.fit.last is None or self._pending[0][1] <= latest):
+            self._count(*self._pending.popleft())
+
+    def _moved_watts(self, devices_watts: float) -> float:
+        """Return how far a draw is from any that the meter's present value may describe."""
+        changed, (matched, implied) = self.timing.changed_seconds, self._changed_watts
+        later = (self.history.mean_watts(changed + seconds, 0) for seconds in (0, 2, 5))
+        ahead = (watts for watts in later if abs(watts - implied) < abs(matched - implied))
+        return min(abs(devices_watts - watts) for watts in (matched, *ahead))
+
+    def _count(self, watts: float, at: float, is_repeat: bool) -> None:
+        implied = self.fit.implied_devices(watts, at)
+        matched = self.timing.match(self.history, at, implied)
+        if not is_repeat:
+            self._changed_watts = matched.watts, implied[0] if implied else matched.watts
+        point = MeterPoint(at, watts, matched)
+        if self._points:
+            self._noise.add(*self.fit.unexplained_change(self._points[-1], point))
+        self._points.append(point)
+        change = self._noise.ratio / self.fit.noise_ratio
+        if self._is_early:
+            self._rematch()
+        elif 1 / _NOISE_CHANGE_RATIO < change < _NOISE_CHANGE_RATIO:
+            self.fit.noise_ratio = max(self.fit.noise_ratio, self._noise.ratio)
+            self.fit.add(point)
+        else:
+            self._refit()
+        self._is_early &= len(self._points) < _EARLY_POINTS and self.timing.delay_seconds is None
+        level, error = self.fit.predict(self._points[-1].devices.watts, at)
+        self.evidence = LoadEvidence(
+            low_watts=min(watts, level - _LOW_DEVIATIONS * error),
+            likely_watts=min(watts, level - error),
+            devices_watts=self._most_devices_watts(at),
+        )
+
+    def _refit(self) -> None:
+        """Weigh the readings again with the present noise."""
+        self.fit = MeterFit(self._noise.ratio)
+        for point in self._points:
+            self.fit.add(point)
+
+    def _rematch(self) -> None:
+        """Start over with the first few readings. Timing and noise each sharpen the other."""
+        self.timing.forget_scores()
+        self.fit = MeterFit(self._noise.ratio)
+        for at, watts, _ in self._points:
+            implied = self.fit.implied_devices(watts, at)
+            self.fit.add(MeterPoint(at, watts, self.timing.match(self.history, at, implied)))
+        self._start_over(
+            MeterPoint(at, watts, self.timing.match(self.history, at, None))
+            for at, watts, _ in self._points
+        )
+
+    def _forget_repeats(self) -> None:
+        """Drop the values that were counted again although the meter had not refreshed."""
+        runs = groupby(self._points, key=lambda point: point.meter_watts)
+        self._start_over(next(run) for _, run in runs)
+
+    def _start_over(self, points: Iterable[MeterPoint]) -> None:
+        self._points, self._noise = deque(points, maxlen=_POINTS_MAX), MeterNoise()
+        unfitted = MeterFit(self._noise.ratio)
+        for before, point in pairwise(self._points):
+            self._noise.add(*unfitted.unexplained_change(before, point))
+        self._refit()
+
+    def _most_devices_watts(self, at_seconds: float) -> float:
+        """Return the most that the devices drew while the meter may have measured."""
+        timing, history = self.timing, self.history
+        reach = max(timing.longest_seconds, self._declared_seconds)
+        since = at_seconds - reach - (timing.period_seconds or reach) - _SKEW_SECONDS
+        if since < history.start_seconds and self._devices.range_watts is not None:
+            return max(self._devices.range_watts[1], *history.since(since))
+        return max(history.since(since))
+
+    def unanswered_watts(self, now: float) -> float:
+        """Return how far the devices have moved for longer than the meter takes to show it."""
+        timing = self.timing
+        reach = max(timing.longest_seconds, self._declared_seconds)
+        wait = max(10.0, reach + 2 * (timing.period_seconds or reach) + _SKEW_SECONDS)
+        if now - timing.changed_seconds <= wait:
+            return 0.0
+        return min(map(self._moved_watts, self.history.since(now - wait)))
+
+    def estimate(self, now: float) -> DrawEstimate | None:
+        """Return the present draw; None before the first reading."""
+        if self.fit.last is None:
+            return None
+        devices, matched, slope = self._devices, self.fit.last.devices, self.fit.slope
+        watts, error = self.fit.predict(devices.watts, now)
+        doubt = max(error, _UNTESTED_RATIO * watts) if self.timing.is_period_assumed else error
+        high = watts + max(0.0, _HIGH_DEVIATIONS * doubt - _COVERED_RATIO * watts)
+        high += max(0.0, _FANS_SLOPE - slope) * max(0.0, devices.watts - matched.watts)
+        low = watts - _LOW_DEVIATIONS * error
+        if devices.range_watts is not None:
+            unknown, first = slope * matched.unknown_ratio, self.history.first_watts
+            high += unknown * max(0.0, first - devices.range_watts[0])
+            low -= unknown * max(0.0, devices.range_watts[1] - first)
+        return DrawEstimate(watts=watts, high_watts=high, low_watts=low)

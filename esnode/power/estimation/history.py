@@ -1,0 +1,68 @@
+"""The recent total draw of a node's devices, to compare with a meter over the meter's period."""
+
+from bisect import bisect_right
+
+_KEPT_SECONDS = 720.0
+"""Longer than the slowest meter's period, window and lag together."""
+_SAMPLE_SECONDS_MIN = 0.2
+"""A snapshot can repeat the previous one's readings."""
+_GAP_SECONDS_MAX = 20.0
+"""The draw during a longer gap is unknown."""
+
+
+class DrawHistory:
+    """Samples of the draw, joined by straight lines and continued flat at both ends."""
+
+    def __init__(self) -> None:
+        self._seconds: list[float] = []
+        self._watts: list[float] = []
+        self._joules: list[float] = []
+
+    @property
+    def start_seconds(self) -> float:
+        """The time of the first sample."""
+        return self._seconds[0]
+
+    @property
+    def first_watts(self) -> float:
+        """The first sample, which stands in for the draw before it."""
+        return self._watts[0]
+
+    def add(self, watts: float, at_seconds: float) -> None:
+        """Record a sample."""
+        seconds, joules = self._seconds, 0.0
+        if seconds and at_seconds - seconds[-1] > _GAP_SECONDS_MAX:
+            self._drop(len(seconds))
+        if seconds:
+            elapsed = at_seconds - seconds[-1]
+            if elapsed < _SAMPLE_SECONDS_MIN:
+                return
+            joules = self._joules[-1] + elapsed * (self._watts[-1] + watts) / 2
+        seconds.append(at_seconds)
+        self._watts.append(watts)
+        self._joules.append(joules)
+        self._drop(max(0, bisect_right(seconds, at_seconds - _KEPT_SECONDS) - 1))
+
+    def _drop(self, count: int) -> None:
+        del self._seconds[:count], self._watts[:count], self._joules[:count]
+
+    def at(self, seconds: float) -> tuple[float, float]:
+        """Return the draw at a time, and the energy up to it from an arbitrary origin."""
+        times, draws = self._seconds, self._watts
+        after = bisect_right(times, seconds)
+        before = after - 1 if after else 0
+        elapsed, watts = seconds - times[before], draws[before]
+        if 0 < after < len(times):
+            watts += (draws[after] - watts) * elapsed / (times[after] - times[before])
+        return watts, self._joules[before] + elapsed * (draws[before] + watts) / 2
+
+    def mean_watts(self, end_seconds: float, window_seconds: float) -> float:
+        """Return the mean over a window, or the draw at its end if it has no length."""
+        watts, joules = self.at(end_seconds)
+        if not window_seconds:
+            return watts
+        return (joules - self.at(end_seconds - window_seconds)[1]) / window_seconds
+
+    def since(self, seconds: float) -> list[float]:
+        """Return the samples since a time, and the one before."""
+        return self._watts[max(0, bisect_right(self._seconds, seconds) - 1) :]

@@ -1,0 +1,92 @@
+"""Polls the BMC's total draw alone between its slow sensor listings, for power control."""
+
+from collections.abc import Callable
+from math import inf
+from typing import TypeGuard
+
+from cluster.base.structs import replace
+from esnode.drivers.ipmi import DCMI_COMMAND, READING_COMMAND, parse_dcmi, parse_readings
+from esnode.readings.power import DcmiPowerReading, IpmiReading
+from esnode.telemetry.collectors.base import CollectFailed
+from esnode.telemetry.collectors.ipmi import IpmiCollector
+from esnode.telemetry.derive.sensor_names import classify_supply, is_node_total
+
+INTERVAL_SECONDS = 2.0
+
+
+class IpmiTotalCollector:
+    """Runs one ipmitool at a time, and after each poll leaves the BMC idle for as long again."""
+
+    name = IpmiCollector.name
+
+    def __init__(
+        self, listing: IpmiCollector, *, listing_seconds: float, clock: Callable[[], float]
+    ) -> None:
+        self._listing, self._listing_seconds, self._clock = listing, listing_seconds, clock
+        self._last: IpmiReading | CollectFailed = CollectFailed("the BMC has not been read yet")
+        self._listing_due = self._poll_due = self._total_seconds = -inf
+
+    def read(self) -> IpmiReading:
+        """Return the last listing with the latest total. Raises as `IpmiCollector.read` does."""
+        started = self._clock()
+        if started >= self._listing_due:
+            self._listing_due, self._total_seconds = started + self._listing_seconds, started
+            try:
+                self._last = self._listing.read()
+            except CollectFailed as error:
+                self._last = error
+            self._poll_due = -inf
+        if isinstance(self._last, CollectFailed):
+            raise self._last.with_traceback(None)
+        before = self._clock()
+        if before >= self._poll_due and before - self._total_seconds >= INTERVAL_SECONDS / 2:
+            polled, after = self._poll(self._last), self._clock()
+            self._poll_due = after + (after - before)
+            if polled is not None:
+                self._last, self._total_seconds = polled, (before + after) / 2
+        return replace(self._last, total_age_seconds=started - self._total_seconds)
+
+    def _poll(self, last: IpmiReading) -> IpmiReading | None:
+        """Return the reading with a new total; None if the BMC gave none."""
+        if not last.total_sensors and _is_usable(last.dcmi):
+            outcome, failed = self._listing.run_command(DCMI_COMMAND)
+            dcmi = None if failed else parse_dcmi(outcome.output)
+            return replace(last, dcmi=dcmi) if _is_usable(dcmi) else None
+        names = _total_sensors(last)
+        if not names:
+            return None
+        watts = parse_readings(self._listing.run_command((*READING_COMMAND, *names))[0].output)
+        if not all(name in watts for name in names):
+            return None
+        return replace(
+            last,
+            power_sensors=tuple(
+                replace(sensor, power_watts=watts[sensor.sensor])
+                if sensor.sensor in names
+                else sensor
+                for sensor in last.power_sensors
+            ),
+        )
+
+
+def _is_usable(dcmi: object) -> TypeGuard[DcmiPowerReading]:
+    return isinstance(dcmi, DcmiPowerReading) and dcmi.is_active and dcmi.power_watts > 0
+
+
+def _total_sensors(reading: IpmiReading) -> list[str]:
+    """Return the sensors that the node's draw is taken from, if ipmitool can ask for them."""
+    configured = {name.casefold() for name in reading.total_sensors}
+    sensors = [
+        sensor
+        for sensor in reading.power_sensors
+        if (
+            sensor.sensor.casefold() in configured
+            if configured
+            else is_node_total(sensor.sensor, sensor.entity)
+            or classify_supply(sensor.sensor, sensor.entity) is not None
+        )
+    ]
+    # A repeated name cannot be addressed, and a leading dash would be read as an option.
+    if any(sensor.sensor != sensor.label or sensor.label.startswith("-") for sensor in sensors):
+        return []
+    return [sensor.sensor for sensor in sensors]

@@ -1,0 +1,212 @@
+"""The estimate of a node's draw behind late, averaged and noisy meters."""
+
+import random
+from statistics import fmean
+
+import pytest
+
+from esnode.display.node_meter import describe_peak_gain, describe_timing
+from esnode.drivers.simulated.sensors import SimulatedMeter, parse_sensors
+from esnode.power.demand_estimator import NodeDemandEstimator
+from esnode.power.devices import PowerDevices
+from esnode.readings.gpu import GpuIdentity, GpuReading
+from esnode.readings.limits import EnforcedLimit, LimitRange
+from esnode.readings.snapshot import GpuState, NodePower, PowerState, Snapshot
+
+RESERVE_WATTS = 2600
+IDLE, BUSY = 900, 5500
+METERS = (
+    "ideal",
+    "period=10",
+    "lag=2",
+    "mean=60",
+    "noise=0.17",
+    "realistic",
+    "period=60,mean=60,lag=5",
+    "period=300,mean=300",
+)
+
+
+class Node:
+    """One device that stands for eight H100s, with 1,500 W of other load."""
+
+    def __init__(self, sensors, *, has_unread_cpu=False):
+        self.meter = SimulatedMeter(parse_sensors(sensors), random.Random(1))
+        self.other_watts, self.now, self.meter_ratio = 1500, 0.0, 1.0
+        self._ripple = random.Random(2)
+        self._ranges = [
+            LimitRange(device="gpu", kind="gpu", minimum_watts=1600, maximum_watts=5600)
+        ]
+        if has_unread_cpu:
+            self._ranges.append(
+                LimitRange(device="cpu", kind="cpu", minimum_watts=100, maximum_watts=350)
+            )
+        self.start_agent()
+
+    def start_agent(self):
+        self.devices = PowerDevices(settle_seconds=2.0, rest_watts=RESERVE_WATTS)
+        self.devices.found(self._ranges)
+        self.devices.seen(
+            [EnforcedLimit(device="gpu", enforced_watts=5600, requested_watts=5600)], self.now
+        )
+        self.estimator = NodeDemandEstimator()
+        self.reserves = []
+
+    def run(self, seconds, gpu_watts):
+        """Return the error of the reported draw at each second, relative to the true draw."""
+        errors = []
+        for _ in range(seconds):
+            self.now += 1
+            watts = gpu_watts + self._ripple.uniform(-10, 10)
+            true = (watts + self.other_watts) / 0.92
+            shown = self.meter_ratio * self.meter.read(true, self.now)
+            self.estimator.take(
+                snapshot(watts, shown), self.devices, is_settled=False, now=self.now
+            )
+            self.reserves.append(self.devices.chassis.rest_watts)
+            errors.append(self.estimator.draw.watts / true - 1)
+        return errors
+
+    def run_jobs(self, count):
+        for number in range(count):
+            self.run(30 + 7 * number, BUSY)
+            self.run(20 + 3 * number, IDLE)
+
+    def describe(self):
+        return self.estimator.tracker.describe_meter(self.devices, self.now)
+
+
+def snapshot(gpu_watts, meter_watts):
+    """As telemetry does, replace a meter that shows less than the GPUs by a model."""
+    reading = GpuReading(
+        identity=GpuIdentity(uuid="gpu", index=0, name="H100", vendor="nvidia"),
+        power_instant_watts=gpu_watts,
+        power_limit_min_watts=1600,
+        power_limit_max_watts=5600,
+    )
+    meter = NodePower(power_watts=meter_watts, source="dcmi", is_estimated=False, age_seconds=0)
+    model = NodePower(power_watts=gpu_watts + 500, source="model", is_estimated=True, age_seconds=0)
+    is_below = meter_watts < gpu_watts
+    return Snapshot(
+        taken_at_seconds=0.0,
+        sequence=1,
+        gpus=(GpuState(uuid="gpu", is_up=True, reading=reading, age_seconds=0.0),),
+        power=PowerState(node=model, lagging=meter) if is_below else PowerState(node=meter),
+    )
+
+
+@pytest.mark.parametrize("sensors", METERS)
+def test_pause_between_jobs_does_not_raise_the_reserve(sensors):
+    node = Node(sensors)
+
+    node.run(350, BUSY)
+    node.run_jobs(2)
+
+    assert max(node.reserves) == RESERVE_WATTS
+
+
+@pytest.mark.parametrize("sensors", METERS)
+def test_restart_just_after_a_job_does_not_raise_the_reserve(sensors):
+    node = Node(sensors)
+    node.run(5, BUSY)
+    node.run(1, IDLE)
+
+    node.start_agent()
+    node.run(350, IDLE)
+
+    assert max(node.reserves) == RESERVE_WATTS
+
+
+@pytest.mark.parametrize(
+    ("sensors", "seconds"), [("ideal", 4), ("realistic", 35), ("mean=60", 65), ("noise=0.17", 120)]
+)
+def test_real_excess_raises_the_reserve_to_about_its_size(sensors, seconds):
+    node = Node(sensors)
+    node.run_jobs(3)
+    node.run(100, 3800)
+
+    node.other_watts = 3400
+    node.run(seconds, 3800)
+
+    assert 3000 < node.reserves[-1] < 3400 * 1.12
+
+
+@pytest.mark.parametrize("sensors", ["ideal", "lag=2", "realistic", "mean=60"])
+def test_reported_draw_follows_the_gpus_at_once(sensors):
+    node = Node(sensors)
+    node.run_jobs(3)
+
+    errors = node.run(20, BUSY) + node.run(20, IDLE)
+
+    assert max(map(abs, errors)) < 0.04
+    assert not node.estimator.draw.is_estimated
+
+
+def test_noise_averages_out_and_feedback_errs_upwards():
+    node = Node("noise=0.17")
+    node.run_jobs(2)
+
+    errors = node.run(200, BUSY)
+
+    assert abs(fmean(errors)) < 0.025
+    assert node.estimator.tracker.feedback_watts >= node.estimator.draw.watts
+
+
+def test_repeated_value_counts_once():
+    polled, refreshed = Node("period=20,noise=0.17"), Node("noise=0.17")
+
+    for node in (polled, refreshed):
+        node.run(100, 3000)
+
+    errors = [
+        node.estimator.tracker.meter.estimator.fit.predict(3000, node.now)[1]
+        for node in (polled, refreshed)
+    ]
+    assert errors[0] > 2 * errors[1]
+
+
+@pytest.mark.parametrize(
+    ("sensors", "period", "delay"), [("ideal", 1, 0), ("realistic", 10, 7), ("mean=60", 1, 30)]
+)
+def test_period_and_delay_are_learned(sensors, period, delay):
+    node = Node(sensors)
+
+    node.run_jobs(4)
+
+    meter = node.describe()
+    assert meter["period_seconds"] == period
+    assert meter["delay_seconds"] == pytest.approx(delay, abs=2)
+    assert meter["unused_reserve_watts"] == pytest.approx(1100 / 0.92, rel=0.25)
+    assert f"a new reading every {period} s" in describe_timing(meter)
+    assert describe_peak_gain(meter).startswith("a peak would gain: at full load")
+
+
+def test_delay_is_unknown_under_a_steady_load():
+    node = Node("realistic")
+
+    node.run(120, BUSY)
+
+    assert node.describe()["delay_seconds"] is None
+    assert "unknown" in describe_peak_gain(node.describe())
+
+
+def test_meter_of_part_of_the_node_is_not_used_under_load():
+    node = Node("noise=0.01")
+    node.meter_ratio = 0.5
+
+    node.run_jobs(2)
+    node.run(10, BUSY)
+
+    assert node.estimator.tracker.feedback_watts is None
+    assert "less than the devices" in describe_timing(node.describe())
+    assert "would not gain" in describe_peak_gain(node.describe())
+
+
+def test_cpu_without_a_reading_counts_as_other_load():
+    node = Node("ideal", has_unread_cpu=True)
+    node.other_watts = RESERVE_WATTS + 300  # within the CPU's limit
+
+    node.run_jobs(2)
+
+    assert node.estimator.tracker.feedback_watts is not None
+    assert max(node.reserves) == RESERVE_WATTS
