@@ -29,6 +29,8 @@ def test_older_agent_is_covered_rejects_restricted_keys_and_keeps_following_the_
         rack.run("power", "limit", "add", *limit, *keys)
         wait_until(lambda: is_within(rack, watts), seconds=60, why="the new agent covers")
 
+        mean = rack.run("power", "limit", "add", *limit, "--mean", *keys, code=2, is_told=True)
+        assert f"upgrade {OLD} first, or leave out --mean" in mean
         assert "older than 0.3.0" in rack.run(*raise_budget, code=2, is_told=True)
         state = ("--state-dir", str(rack.state_dir(OLD)))
         old_command = run_esnode(tmp_path, *raise_budget, *state, **release.environment)

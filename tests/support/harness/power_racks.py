@@ -17,7 +17,6 @@ too much."""
 FLAGS = (
     "--cluster-bind", "127.0.0.1:0", "--hardware", f"simulated:{GPU}x2",
     "--enable-ipmi", "false", "--power-rest-watts", str(REST_WATTS),
-    "--simulated-sensors", "realistic",
 )  # fmt: skip
 MARGIN_RATIO = 0.03
 NAMES = ("gpu-01", "gpu-02", "gpu-03")
@@ -49,6 +48,8 @@ class PowerRack:
         """Of the boot's clock: from then on the sum of all caps is to be below the budget."""
 
     def start(self, name: str, **more: object) -> AgentProcess:
+        if "PYTHONPATH" not in more:  # an earlier release does not know this setting
+            more = {"ESNODE_SIMULATED_SENSORS": "realistic"} | more
         more = {"within": self.within.get(name, ())} | more
         agent = self._stack.enter_context(
             running_agent(self.folder, *self.flags_of(name), name=name, **more)

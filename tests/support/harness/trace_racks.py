@@ -32,7 +32,7 @@ class TraceRack(PowerRack):
         super().__init__(folder, stack, names=tuple(self.trace.nodes))
         self._flags = (
             "--cluster-bind", "127.0.0.1:0", "--hardware", "simulated:h100x8",
-            "--enable-ipmi", "false", "--simulated-sensors", "realistic",
+            "--enable-ipmi", "false",
         )  # fmt: skip
         self._players = []
         # A simulated GPU syncs its file on each change, which a disk makes slower than a driver.
