@@ -113,6 +113,10 @@ class Roster:
             if identity.rights.terms.needs_approval
         )
 
+    def name_of(self, node_id: NodeId) -> str | None:
+        """Return the name in a stored certificate of a node, which may be a former member."""
+        return next((one.name for _, one in self._chains.get(node_id, {}).values()), None)
+
     def withdrawals(self) -> Mapping[NodeId, str]:
         """Return excluded nodes and the reasons."""
         return dict(self._out)

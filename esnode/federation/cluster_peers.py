@@ -111,11 +111,12 @@ class ClusterPeers:
             return {}
         current = {peer.node_id for peer in self.roster() if not peer.is_replaced}
         current.add(host.keys.identity.node_id)
-        names = {peer.node_id: peer.name for peer in self.members()}
-        names |= {node_id: name for name, node_id in host.peer.roster.log.forgotten}
+        names = {node_id: name for name, node_id in host.peer.roster.log.forgotten}
         return {
             command.node_id: (
-                names.get(command.node_id) or self.name_of(command.node_id),
+                names.get(command.node_id)
+                or host.peer.roster.name_of(command.node_id)
+                or command.node_id.short,
                 signed.record.written_unix_seconds,
             )
             for signed in host.peer.roster.log.records
