@@ -4,8 +4,6 @@ import dataclasses
 import re
 from collections import Counter
 
-import pytest
-
 from esnode.metrics import ALIASES, GROUPS, METRICS, PROFILES, Metric, served_metrics
 from esnode.metrics.alias_rows import NO_EQUIVALENT_HELP
 from esnode.metrics.aliases import DCGM, ESNODE_CORE, KUBERNETES
@@ -22,11 +20,25 @@ WRONG_UNITS = re.compile(
 """Not base units (prometheus.io, practices/naming)."""
 
 
-def ids(metric: Metric) -> str:
-    return metric.name
+def for_each(metrics):
+    """Make one test of a check for every metric. Thousands of cases would cost more to collect."""
+
+    def decorate(check):
+        def test():
+            for metric in metrics:
+                try:
+                    check(metric)
+                except AssertionError as error:
+                    error.add_note(f"metric: {metric.name}")
+                    raise
+
+        assert metrics
+        return test
+
+    return decorate
 
 
-@pytest.mark.parametrize("metric", METRICS, ids=ids)
+@for_each(METRICS)
 def test_a_canonical_name_follows_prometheus_own_rules(metric: Metric) -> None:
     assert re.fullmatch(r"esnode_[a-z][a-z0-9]*(_[a-z0-9]+)*", metric.name)
     assert not metric.name.endswith(("_count", "_bucket", "_sum", "_created"))
@@ -36,14 +48,14 @@ def test_a_canonical_name_follows_prometheus_own_rules(metric: Metric) -> None:
     assert not re.search(r"_(gauge|counter|histogram|summary)(_|$)", metric.name)
 
 
-@pytest.mark.parametrize("metric", EVERY_SET, ids=ids)
+@for_each(EVERY_SET)
 def test_a_help_text_is_one_whole_sentence(metric: Metric) -> None:
     assert re.match(r"[A-Z0-9]", metric.help)
     assert metric.help.endswith(".")
     assert "\n" not in metric.help
 
 
-@pytest.mark.parametrize("metric", METRICS, ids=ids)
+@for_each(METRICS)
 def test_labels_are_in_snake_case_and_not_reserved(metric: Metric) -> None:
     for label in metric.labels:
         assert re.fullmatch(r"[a-z][a-z0-9]*(_[a-z0-9]+)*", label)
@@ -73,14 +85,14 @@ def test_no_openmetrics_family_covers_the_sample_names_of_another() -> None:
     assert [name for name, count in names.items() if count > 1] == []
 
 
-@pytest.mark.parametrize("metric", METRICS, ids=ids)
+@for_each(METRICS)
 def test_unit_is_the_suffix_of_the_family_name(metric: Metric) -> None:
     unit = unit_of(metric)
 
     assert unit is None or (unit in UNITS and metric.family.endswith(f"_{unit}"))
 
 
-@pytest.mark.parametrize("metric", EVERY_SET, ids=ids)
+@for_each(EVERY_SET)
 def test_every_family_gives_a_sample_of_a_rich_node(metric: Metric) -> None:
     samples = list(metric.read(rich_view()))
 
@@ -91,7 +103,7 @@ def test_every_family_gives_a_sample_of_a_rich_node(metric: Metric) -> None:
         assert all(isinstance(label, str) for label in labels)
 
 
-@pytest.mark.parametrize("metric", EVERY_SET, ids=ids)
+@for_each(EVERY_SET)
 def test_empty_node_serves_no_hardware_samples(metric: Metric) -> None:
     empty = Snapshot(taken_at_seconds=0.0, sequence=0)
     view = dataclasses.replace(
@@ -165,7 +177,7 @@ def test_the_alias_sets_are_served_only_when_asked_for() -> None:
     assert names == {metric.name for metric in (*METRICS, *ESNODE_CORE, *KUBERNETES)}
 
 
-@pytest.mark.parametrize("metric", ESNODE_CORE, ids=ids)
+@for_each(ESNODE_CORE)
 def test_an_alias_names_a_successor_that_exists(metric: Metric) -> None:
     match = re.fullmatch("Alias for esnode-core; use (\\w+)\\.", metric.help)
 
@@ -173,7 +185,7 @@ def test_an_alias_names_a_successor_that_exists(metric: Metric) -> None:
     assert match.group(1) in {metric.name for metric in METRICS} | {"up"}
 
 
-@pytest.mark.parametrize("metric", ALIASES["node"], ids=ids)
+@for_each(ALIASES["node"])
 def test_node_exporter_alias_has_an_existing_successor_or_none(
     metric: Metric,
 ) -> None:

@@ -236,7 +236,8 @@ async def test_one_target_that_hangs_delays_no_other_and_not_the_discovery() -> 
         assert hang.calls == 1
 
 
-async def test_hung_target_is_not_called_again_after_replan_or_rediscovery() -> None:
+async def test_hung_target_is_not_called_again_after_replan_or_rediscovery(monkeypatch) -> None:
+    monkeypatch.setattr("esnode.telemetry.scheduler.LISTING_SECONDS", 0.2)
     collection = real()
     with Hang() as hang:
         fan = Fan("filesystem", {"/dead": hang, "/": lambda: "root"})

@@ -39,8 +39,7 @@ def test_log_rotation_loses_and_repeats_no_output(
 def test_output_rotated_away_unread_is_reported_as_a_gap(tmp_path: Path) -> None:
     turn(tmp_path, "one\n")
     cursor = read_output(tmp_path).cursor
-    (tmp_path / NAME).unlink()
-    (tmp_path / "other").touch()  # the number of the old file may be given again
+    (tmp_path / NAME).rename(tmp_path / "other")  # a freed inode number could be given again
     turn(tmp_path, "three\n")
 
     piece = read_output(tmp_path, cursor)
