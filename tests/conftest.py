@@ -1,8 +1,10 @@
 """Test selection, and fixtures shared by all tiers."""
 
+import gc
 import os
 import signal
 import tarfile
+import zlib
 from pathlib import Path
 
 import pytest
@@ -20,6 +22,12 @@ settings.load_profile("seeded")
 
 def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addoption("--slow", action="store_true", help="also run the long soaks")
+    parser.addoption(
+        "--slow-part",
+        type=int,
+        metavar="N",
+        help=f"also run the slow case of each promise, and part N of {SLOW_PARTS} of the others",
+    )
     parser.addoption(
         "--tier",
         choices=("quick", "e2e", "all"),
@@ -46,12 +54,51 @@ QUICK = (
 )
 
 
-@pytest.hookimpl(tryfirst=True)
-def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
+SLOW_PARTS = 32
+PROMISES = (
+    # Caps never exceed the budget.
+    "test_power_boot_states.py::test_refused_limit_after_a_reboot_lowers_the_grade_until_it_clears",
+    # A job never runs twice.
+    "test_node_recovery.py::test_node_wrongly_declared_off_kills_its_copy_on_contact",
+    # No node speaks for another.
+    "test_scenarios.py::test_large_fleet_has_no_violations_for_any_seed[forger-2]",
+    # Unknown is never zero.
+    "test_power_meters.py::test_a_lost_reader_raises_no_cap_in_a_mixed_version_rack",
+)
+"""Slow cases that every part includes."""
+
+
+def _tier(config: pytest.Config) -> str:
     is_narrowed = config.option.file_or_dir or config.option.keyword or config.option.markexpr
-    tier = config.getoption("--tier") or (
+    return config.getoption("--tier") or (
         "all" if is_narrowed or config.getoption("--slow") else "quick"
     )
+
+
+def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool | None:
+    """Do not import the test files of the other tier."""
+    if not collection_path.name.startswith("test_") or (tier := _tier(config)) == "all":
+        return None
+    is_quick = str(collection_path.relative_to(config.rootpath)).startswith(QUICK)
+    return True if is_quick != (tier == "quick") else None
+
+
+def pytest_collection_finish() -> None:
+    """Keep the garbage collector from scanning every collected test, again and again."""
+    gc.freeze()
+    gc.set_threshold(20_000, 20, 20)
+
+
+def _is_in_part(item: pytest.Item, part: int | None) -> bool:
+    name = item.nodeid.partition("@")[0]
+    if part is None or name.startswith("tests/e2e/deploy/"):  # those build and boot systems
+        return False
+    return name.endswith(PROMISES) or zlib.crc32(name.encode()) % SLOW_PARTS == part % SLOW_PARTS
+
+
+@pytest.hookimpl(tryfirst=True)
+def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
+    tier = _tier(config)
     if tier != "all":
         quick = [item for item in items if item.nodeid.startswith(QUICK)]
         e2e = [item for item in items if not item.nodeid.startswith(QUICK)]
@@ -63,8 +110,9 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
     if config.getoption("--slow"):
         return
     skip = pytest.mark.skip(reason="a long soak: run with --slow")
+    part = config.getoption("--slow-part")
     for item in items:
-        if item.get_closest_marker("slow"):
+        if item.get_closest_marker("slow") and not _is_in_part(item, part):
             item.add_marker(skip)
 
 
