@@ -3,22 +3,20 @@
 They cannot be rules of the operator log, which every node must evaluate alike.
 """
 
-from collections.abc import Container
 from pathlib import Path
 
 from cluster.base.errors import Malformed, PeerFault
-from cluster.base.ids import NodeId
-from cluster.identity.limit_records import LimitAdded, decode_limit_command
 from cluster.identity.operator_records import OpaqueCommand, SignedRecord
 from cluster.identity.validity import Validity, validity_at
 from cluster.node.host import ClusterHost
 from cluster.rack.ledger.commands import KINDS, BudgetSet, decode_power_command
 from cluster.rack.ledger.domain_config import domain_configs_of
 from cluster.rack.units import WATTS_MAX
-from esnode.federation.member_versions import MemberVersion, MemberVersions, Release
+from esnode.federation.member_versions import MemberVersion, MemberVersions
 from esnode.runtime.times import utc_text
 
 _NAMES_MAX = 4
+_ROLES_AND_PEAKS = (0, 3)
 
 
 def check_submission(
@@ -47,36 +45,12 @@ def check_submission(
     members = versions.update(host)
     if operator.permissions.is_restricted:
         _check_roles(members)
-    if needed := _needed_by_budget(host, signed):
-        release, holders, effect = needed
-        older = [
-            one for one in members if one.identity.node_id in holders and one.is_older(release)
-        ]
-        if older:
-            raise PeerFault(
-                f"upgrade {_names(older)} first: when last seen, an agent older than "
-                f"{release[0]}.{release[1]}.0 ran there, which {effect}"
-            )
-
-
-def _check_mean_limit(host: ClusterHost, signed: SignedRecord, versions: MemberVersions) -> None:
-    try:
-        command = decode_limit_command(signed.record.statement)
-    except Malformed:
-        return
-    if not isinstance(command, LimitAdded) or not command.is_mean:
-        return
-    racks = dict(command.rack_watts)
-    members = versions.update(host)
-    if older := [one for one in members if one.identity.rack in racks and one.is_older((0, 4))]:
-        raise PeerFault(
-            f"upgrade {_names(older)} first, or leave out --mean: when last seen, an agent older "
-            "than 0.4.0 ran there, which cannot hold a limit as a mean"
-        )
+    if older := [member for member in members if member.is_older(_ROLES_AND_PEAKS)]:
+        _check_budget(host, signed, older)
 
 
 def _check_roles(members: list[MemberVersion]) -> None:
-    if older := [member for member in members if member.is_older((0, 3))]:
+    if older := [member for member in members if member.is_older(_ROLES_AND_PEAKS)]:
         down = [member for member in older if not member.is_here]
         racks = ", ".join(sorted({member.identity.rack for member in older}))
         absent = f" ({_names(down)}: down)" if down else ""
@@ -92,27 +66,25 @@ def _check_roles(members: list[MemberVersion]) -> None:
         )
 
 
-def _needed_by_budget(
-    host: ClusterHost, signed: SignedRecord
-) -> tuple[Release, Container[NodeId], str] | None:
-    """Return the release that a budget needs, on which nodes, and what an older one would do."""
+def _check_budget(host: ClusterHost, signed: SignedRecord, older: list[MemberVersion]) -> None:
+    """Refuse a peak or a removal for a domain in which one of these members holds a slot."""
     statement = signed.record.statement
     if not isinstance(statement, OpaqueCommand) or statement.kind not in KINDS:
-        return None
+        return
     try:
         command = decode_power_command(statement.kind, statement.body)
     except Malformed:
-        return None
+        return
     config = domain_configs_of(host.peer.roster.log, include_removed=True).get(command.domain_id)
     if config is None or not isinstance(command, BudgetSet):
-        return None
-    if command.budget_watts == WATTS_MAX:
-        return (0, 3), config.holders, "may stay capped after the budget is removed"
-    if command.peak_watts is not None:
-        return (0, 3), config.holders, "ignores a budget with a peak"
-    if config.changed_layout is not None:
-        return (0, 2), config.holders, "would compute its cap from the original slots and margin"
-    return None
+        return
+    holders = [member for member in older if member.identity.node_id in config.holders]
+    if holders and (command.peak_watts or command.budget_watts == WATTS_MAX):
+        effect = "ignores a budget with a peak" if command.peak_watts else "may stay capped"
+        raise PeerFault(
+            f"upgrade {_names(holders)} first: when last seen, an agent older than 0.3.0 ran "
+            f"there, which {effect}"
+        )
 
 
 def _names(members: list[MemberVersion]) -> str:

@@ -44,9 +44,9 @@ def test_older_agent_is_covered_rejects_restricted_keys_and_keeps_following_the_
 
         versions = rack.state_dir(NEW) / "member-versions.json"
         wait_until(
-            lambda: versions.exists() and "[0, 2]" in versions.read_text(),
+            lambda: versions.exists() and "[0, 1]" in versions.read_text(),
             seconds=60,
-            why="the new agent has stored the older one's version",
+            why="the new agent has stored the version that 0.2.0 reports",
         )
         rack.agents.pop(OLD).end()
         rack.agents.pop(NEW).end()
