@@ -80,7 +80,12 @@ class NodeDemandEstimator:
         lowest = sum(limit_at_value(part, marginal_value(0.0)) for part in parts)
         highest = sum(part.range.maximum_watts for part in parts)
         busy = lowest + level * (highest - lowest)
-        value = marginal_value(busy / (highest or 1))
+        # Curves span a device's whole range, also where a claim or the site holds it lower.
+        whole = sum(
+            part.curve.limits_watts[-1] if part.curve else part.range.maximum_watts
+            for part in parts
+        )
+        value = marginal_value(busy / (max(whole, highest) or 1))
         paying = above_floor(limit_at_value(part, value) for part in parts)
         likely = above_floor(map(_likely_watts, parts))
         gain = min(1.0, paying / (above_floor((busy,)) or 1.0))
