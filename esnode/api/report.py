@@ -35,6 +35,7 @@ class ReportApi:
         if query.since >= query.until:
             raise BadQuery("The start of the period is not before its end.")
         async with self._querying:
+            cut_off = self._peers.why_cut_off()
             try:
                 report = await collect_report(
                     self._peers,
@@ -45,6 +46,8 @@ class ReportApi:
                 )
             except ReportTooLarge as error:
                 raise BadQuery(str(error)) from None
+            if cut_off:
+                report["unreachable"]["the other nodes"] = cut_off
             body = await trio.to_thread.run_sync(_encode, report, abandon_on_cancel=True)
         return Response(body, media_type="application/json")
 

@@ -29,7 +29,7 @@ from cluster.rack.wire import decode_rack_state
 from cluster.transport.connection import StreamFailed, StreamRefused
 from cluster.transport.tls import node_id_of
 from esnode.federation.peers import PeerNode, PeerRequestFailed
-from esnode.federation.service import ClusterService, NotInCluster
+from esnode.federation.service import UNAVAILABLE, ClusterService, NotInCluster
 from esnode.runtime.clock import unix_seconds
 
 if TYPE_CHECKING:
@@ -63,6 +63,17 @@ class ClusterPeers:
     def others(self) -> tuple[PeerNode, ...]:
         """Return all known peers that may run jobs, sorted by id."""
         return tuple(peer for peer in self.members() if WORK in self._roles_of(peer.node_id))
+
+    def why_cut_off(self) -> str:
+        """Return why a member of a cluster cannot name its peers; empty for any other node."""
+        cluster = self._cluster
+        if cluster.host or cluster.trouble_code == "withdrawn":
+            return ""
+        if not is_node(self._folder) or has_left(self._folder):
+            return ""
+        if cluster.trouble_code == UNAVAILABLE:
+            return f"the cluster service cannot run: {cluster.error}"
+        return "the cluster service is starting"
 
     def own_name(self) -> str:
         """Return this node's name, or the hostname outside a cluster."""

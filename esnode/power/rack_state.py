@@ -67,6 +67,10 @@ class RackStateCache:
             else:
                 self._departed.discard(member.node_id)
             if member.state == self._states.get(member.node_id):
+                # A steady node repeats its state, which is then as fresh as its last report.
+                if member.state and (last := self._rack_peers.get(member.node_id)):
+                    reported = max(last[2], _reported_seconds(member, now))
+                    self._rack_peers[member.node_id] = (*last[:2], reported)
                 continue
             state = state_of(member)
             if state is None:
