@@ -1,6 +1,7 @@
 """Checks what a command claims against what really happened."""
 
 from collections.abc import Sequence
+from statistics import fmean
 
 from simulations.life.cluster import Cluster, Outcome
 from simulations.life.expectations import Limit
@@ -55,15 +56,13 @@ def check_limit_accepted(life: Cluster, outcome: Outcome) -> None:
 def check_limit_report(life: Cluster, limit: Limit, outcome: Outcome) -> None:
     """A limit that is reported as met was not exceeded after the reported time to comply."""
     for rack in outcome.document.get("racks", ()):
-        if not rack["is_met"] or limit.is_mean:
+        if not rack["is_met"]:
             continue
-        record = rack["record"]
-        start = limit.signed_seconds + (record["complied_after_seconds"] or 0)
-        over = [
-            watts
-            for at, watts in life.draws[limit.rack]
-            if start <= at < limit.end_seconds and watts > limit.watts * _METER_RATIO
-        ]
+        start = limit.signed_seconds + (rack["record"]["complied_after_seconds"] or 0)
+        draws = [watts for at, watts in life.draws[limit.rack] if start <= at < limit.end_seconds]
+        if limit.is_mean:
+            draws = [fmean(draws[end - 60 : end]) for end in range(60, len(draws))]
+        over = [watts for watts in draws if watts > limit.watts * _METER_RATIO]
         if len(over) > _BREACH_SECONDS:
             life.fail(
                 "true-met",

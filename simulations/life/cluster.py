@@ -77,6 +77,7 @@ class Cluster:
         self.loop = sandbox.install(seed, self.servers, partial(self.fail, "no-error"))
         self._rng = random.Random(f"{seed}/servers")
         self._racks = self._rng.choice(_LAYOUTS)
+        self._sensors = random.Random(f"{seed}/sensors").choice(("realistic", "realistic", "ideal"))
         self._gpus_count = self._rng.choice((1, 1, 2))
         self._observing_ratio = self._rng.choice((0, 0, 0, 0, 0, 0, 0.5, 1))
 
@@ -107,6 +108,7 @@ class Cluster:
         server = Server(
             name=name, rack=rack, host=f"192.0.2.{name[1:]}", folder=self._folder / name,
             hardware=hardware, loop=self.loop, network=self.network, joined_seconds=self.now,
+            sensors=self._sensors,
             is_observing=self._rng.random() < self._observing_ratio,
         )  # fmt: skip
         if self.servers:

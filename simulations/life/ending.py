@@ -36,6 +36,8 @@ def end_life(life: Cluster) -> None:
         operations.load(life, server.name, 1.0)
     _expect(life, "trading", lambda: _why_not_traded(life, busy), _RELEASE_SECONDS)
     _expect(life, "operator-log", lambda: _why_not_removed(life, budgeted), _CONVERGE_SECONDS)
+    for server in busy:
+        operations.load(life, server.name, 0.0)
     _expect(life, "lost-job", lambda: _why_unfinished(life), 2 * _CONVERGE_SECONDS)
     _expect(life, "original-limit", lambda: _why_not_original(life), _RELEASE_SECONDS)
 
@@ -83,6 +85,9 @@ def _end_faults(life: Cluster) -> None:
         if life.unrecovered:
             operations.wait(life, 10)
             rack = life.destroyed[life.unrecovered[0]].rack
+            if rack in life.expected.needs_reset and life.rack(rack):
+                with suppress(Skip):
+                    operations.reset(life, _current(life, rack).name)
             operations.recover(life, _current(life, rack if life.rack(rack) else "").name)
 
 

@@ -11,6 +11,7 @@ from esnode.drivers.simulated.parts import SUPPLY_EFFICIENCY_RATIO
 from esnode.drivers.simulated.physics import chassis_power_watts
 from esnode.power.view import rack_power_of
 from simulations.life.cluster import Cluster
+from simulations.life.expectations import Limit
 from simulations.life.hardware import MODEL, Process
 from simulations.life.server import Server
 
@@ -87,15 +88,19 @@ class Invariants:
 
     def _allowed_watts(self, rack: str) -> float:
         """Return the highest bound that a powered server of the rack may still follow."""
-        informed, now = self._informed_seconds(rack), self._cluster.now
+        informed = self._informed_seconds(rack)
         watts = max(one.caps_watts for one in self._expected.budgets_since(rack, informed))
-        limits = (
-            one.watts
-            for one in self._expected.limits
-            if one.rack == rack and not one.is_mean
-            if one.signed_seconds <= informed and now < one.end_seconds - 1
-        )
+        limits = (one.watts for one in self._limits(rack) if not one.is_mean)
         return watts if watts == inf else min(watts, *limits, inf)
+
+    def _limits(self, rack: str) -> list[Limit]:
+        """Return the active limits that every powered server of the rack must know."""
+        informed, now = self._informed_seconds(rack), self._cluster.now
+        return [
+            one
+            for one in self._expected.limits
+            if one.rack == rack and one.signed_seconds <= informed and now < one.end_seconds - 1
+        ]
 
     def _check_write(self, server: Server) -> None:
         self._cluster.trace(self._cluster.describe_limits())
@@ -146,17 +151,21 @@ class Invariants:
                 yield holder, watts
 
     def _check_minute(self, rack: str) -> None:
-        """Under a peak, the budget bounds the mean draw of every minute."""
+        """While all agents run, the budget and mean limits bound the draw of every minute."""
         servers, now = self._powered(rack), self._cluster.now
         draws = self._cluster.draws[rack]
         draws.append((now, sum(chassis_power_watts(one.hardware.machine) for one in servers)))
-        budgets = self._expected.budgets_since(rack, self._informed_seconds(rack))
-        state = budgets if all(map(self._is_capped, servers)) else None
+        informed = self._informed_seconds(rack)
+        allowed = max(one.watts for one in self._expected.budgets_since(rack, informed))
+        limits = (one.watts for one in self._limits(rack) if allowed < inf)
+        allowed = min(allowed, *limits, inf)
+        is_governed = all(map(self._is_capped, servers)) and now - informed < SPREAD_SECONDS + 1
+        state = allowed if is_governed else None
         if rack not in self._governed_since or self._governed_since[rack][0] != state:
             self._governed_since[rack] = state, now
         if state and now - self._governed_since[rack][1] >= _MINUTE_SECONDS:
             mean = sum(watts for _, watts in draws[-_MINUTE_SECONDS:]) / _MINUTE_SECONDS
-            if mean > (allowed := max(one.watts for one in budgets)):
+            if mean > allowed:
                 self._cluster.fail(
                     "bound", f"{rack} drew {mean:.0f} W of {allowed:.0f} W for a minute"
                 )

@@ -19,7 +19,7 @@ class Mutant:
 
 def _wrap(target: str, wrapper: Callable[..., object]) -> None:
     """Route calls through `wrapper`, whose first argument is the original function."""
-    original = patch(target, lambda *given, **named: wrapper(original, *given, **named))
+    original: object = patch(target, lambda *given, **named: wrapper(original, *given, **named))
 
 
 def _check_only_live_members() -> None:

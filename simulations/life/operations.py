@@ -200,20 +200,28 @@ def _lift(life: Cluster, limits: Sequence[Limit], server: Server, command: str, 
 
 
 @operation("limits", 3, node=_NODES, ratio=(0.1, 0.3), seconds=(30, 3600), key=_KEYS)
-def limit(life: Cluster, node: str, ratio: float, seconds: int, key: str) -> None:
+def limit(
+    life: Cluster, node: str, ratio: float, seconds: int, key: str, *, is_mean: bool = False
+) -> None:
     """Add a temporary limit to a node's rack."""
     server, now = life.running(node), life.now
     watts = _rack_watts(life, server.rack, ratio)
     if life.expected.budget(server.rack).watts <= watts or not life.config(server.rack):
         raise Skip
-    outcome = _add_limit(life, server, watts, key, f"--for {seconds}s")
+    outcome = _add_limit(life, server, watts, key, f"--for {seconds}s" + " --mean" * is_mean)
     claims.check_limit_accepted(life, outcome)
     if limit_id := outcome.document.get("limit_id"):
         added = Limit(
             id=limit_id, rack=server.rack, key=key, watts=watts, signed_seconds=life.now,
-            end_seconds=now + seconds,
+            end_seconds=now + seconds, is_mean=is_mean,
         )  # fmt: skip
         life.expected.limits.append(added)
+
+
+@operation("limits", 1, node=_NODES, ratio=(0.1, 0.3), key=_KEYS)
+def mean_limit(life: Cluster, node: str, ratio: float, key: str) -> None:
+    """Limit the mean draw of a node's rack for an hour."""
+    limit(life, node, ratio, 3600, key, is_mean=True)
 
 
 @operation("limits", 2, node=_NODES, key=_KEYS)

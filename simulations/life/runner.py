@@ -109,8 +109,12 @@ def _run_child(plan: Plan, folder: Path) -> None:
 def _live(plan: Plan, folder: Path) -> Result:
     output = sys.stderr  # a running command replaces it
 
-    def trace(line: str) -> None:
-        if plan.is_verbose:
+    heading: list[str] = []  # of a step that may yet be skipped
+
+    def trace(*lines: str) -> None:
+        while plan.is_verbose and heading:
+            print(heading.pop(), file=output)
+        for line in lines if plan.is_verbose else ():
             print(line, file=output, flush=True)
 
     life = Cluster(plan.seed, folder, trace)
@@ -121,12 +125,14 @@ def _live(plan: Plan, folder: Path) -> Result:
 
     def apply(step: Step) -> None:
         applied.append(step)
-        life.trace(f"> {' '.join(step)}")
+        heading[:] = [f"{life.now:7.1f}  > {' '.join(step)}"]
         try:
             OPERATIONS[step[0]].run(life, *arguments_of(step))
         except Skip:
             applied.pop()
+            heading.clear()
             raise
+        trace()
         if life.violations:
             raise life.violations[0]
 

@@ -37,6 +37,7 @@ _SETTINGS = {f"enable_{name}": "false" for name in _SWITCHED_OFF} | {
     "jobs_from_peers": "all",
     "checkpoint_free_gib": "0",
     "enforcement_interval": "2s",
+    "dampening_interval": "2s",
     "control_settle": "5s",
 }
 
@@ -89,6 +90,7 @@ class Server:
     hardware: Hardware
     loop: Loop
     network: Network
+    sensors: str
     is_observing: bool = False
     old_version: str = ""
     """The version that the agent reports, if it pretends to be an older one."""
@@ -126,6 +128,7 @@ class Server:
         traits = (
             self.rack,
             self.hardware.spec,
+            f"{self.sensors} sensors",
             f"site limit {site} W" if site else "",
             "observing" if self.is_observing else "",
         )
@@ -137,6 +140,8 @@ class Server:
         return _SETTINGS | {
             "state_dir": str(self.folder),
             "hardware": f"simulated:{self.hardware.spec}",
+            "simulated_hardware_path": f"/{self.name}",  # never opened; it seeds the sensors
+            "simulated_sensors": self.sensors,
             "cluster_bind": f"{self.host}:{PORT}",
             "control_mode": "observe" if self.is_observing else "enforce",
             "power_rest_watts": str(_REST_WATTS_PER_GPU * len(self.hardware.gpus)),

@@ -159,6 +159,12 @@ def test_recovery_without_a_budget_says_how_to_free_the_shares():
     assert "Once a budget is set again, run `esnode power retire" in transcript(TWO_NODES, steps)
 
 
+def test_steady_node_without_a_slot_still_counts_as_reporting():
+    steps = f"{BUDGET}; add-server; wait 30; give-slot n4 n1"
+
+    assert "is not reporting" not in transcript(TWO_NODES, steps)
+
+
 @pytest.mark.parametrize(
     ("words", "message"),
     [
