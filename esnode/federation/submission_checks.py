@@ -6,6 +6,7 @@ They cannot be rules of the operator log, which every node must evaluate alike.
 from pathlib import Path
 
 from cluster.base.errors import Malformed, PeerFault
+from cluster.identity.limit_records import LimitAdded, decode_limit_command
 from cluster.identity.operator_records import OpaqueCommand, SignedRecord
 from cluster.identity.validity import Validity, validity_at
 from cluster.node.host import ClusterHost
@@ -47,6 +48,22 @@ def check_submission(
         _check_roles(members)
     if older := [member for member in members if member.is_older(_ROLES_AND_PEAKS)]:
         _check_budget(host, signed, older)
+
+
+def _check_mean_limit(host: ClusterHost, signed: SignedRecord, versions: MemberVersions) -> None:
+    try:
+        command = decode_limit_command(signed.record.statement)
+    except Malformed:
+        return
+    if not isinstance(command, LimitAdded) or not command.is_mean:
+        return
+    racks = dict(command.rack_watts)
+    members = versions.update(host)
+    if older := [one for one in members if one.identity.rack in racks and one.is_older((0, 4))]:
+        raise PeerFault(
+            f"upgrade {_names(older)} first, or leave out --mean: when last seen, an agent older "
+            "than 0.4.0 ran there, which cannot hold a limit as a mean"
+        )
 
 
 def _check_roles(members: list[MemberVersion]) -> None:
