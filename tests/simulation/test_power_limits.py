@@ -3,6 +3,7 @@
 import pytest
 
 from cluster.identity.limit_records import Period
+from esnode.drivers.simulated.sensors import IDEAL
 from simulations.power.node import SETTLE_SECONDS
 from simulations.power.runner import RunRequest, play
 from simulations.power.site import Site
@@ -13,8 +14,10 @@ START, END = 40, 60
 
 def limited_site(ratio=0.7, **options):
     site = Site(4, 1, loss_ratio=0.0, **options)
+    for machine in site.machines:  # a node that dies with a noisy meter leaves its share unused
+        machine.set_sensors(IDEAL, machine.sensor_rng)
     _load_fully(site)
-    site.run_for(10.0)
+    site.run_for(25.0)  # under a peak, the nodes first have to learn their meters
     watts = int(ratio * site.dynamic_watts)
     return (
         site,
