@@ -1164,7 +1164,10 @@ NAMES: dict[str, dict[str, str]] = {
         "Rest": "UncappedLoadEstimator",
     },
     "esnode.power.loads": {
-        "Learning": "UncappedLoadSampler",
+        "Learning": "esnode.power._legacy:UncappedLoadSampler",
+        "STILL_RATIO": "esnode.power._legacy:STILL_RATIO",
+        "UncappedLoadSampler": "esnode.power._legacy:UncappedLoadSampler",
+        "held_back_watts": "esnode.power._legacy:held_back_watts",
         "gpus_that_forget": "gpus_without_persistence",
     },
     "esnode.power.mounts": {

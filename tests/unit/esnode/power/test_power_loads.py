@@ -4,6 +4,7 @@ from dataclasses import replace
 
 import pytest
 
+from esnode.power._legacy import UncappedLoadSampler, held_back_watts
 from esnode.power.demand_estimator import NodeDemandEstimator
 from esnode.power.devices import PowerDevices
 from esnode.power.draws import DeviceLoad
@@ -11,10 +12,8 @@ from esnode.power.limits.split import NodePart
 from esnode.power.limits.supply import Efficiency
 from esnode.power.limits.uncapped_load import UncappedLoadEstimator
 from esnode.power.loads import (
-    UncappedLoadSampler,
     device_loads,
     gpus_without_limit,
-    held_back_watts,
     node_draw,
 )
 from esnode.readings.gpu import GpuIdentity, GpuReading
