@@ -108,13 +108,12 @@ def test_mutant_is_detected(mutant):
     assert report(seed, steps, "--mutant", mutant)["invariant"] == invariant
 
 
-@pytest.mark.slow
 def test_failing_seed_prints_a_shorter_sequence_that_fails_too():
-    done = life("--seed", SITE_LIMIT, "--seconds", 15, "--mutant", "budget-raises-site-limit")
+    done = life("--seed", 15, "--seconds", 10, "--mutant", "budget-raises-site-limit")
     repeat = shlex.split(done.stdout.partition("to repeat: python -m simulations life")[2])
 
     assert done.returncode == life(*repeat).returncode == 1
-    assert repeat[-1].count(";") < 4
+    assert repeat[-1].count(";") < 2
 
 
 def test_rack_that_observed_reaches_grade_a_node_by_node():
