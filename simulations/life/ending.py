@@ -103,13 +103,16 @@ def _end_claims(life: Cluster) -> None:
             operations.delete_policy(life, name)
 
     def why_not_cancelled() -> str:
-        with suppress(Skip):
-            for _ in life.expected.limits:
-                operations.cancel_limit(life, server.name, ADMIN)
+        for key in ("ops", ADMIN):
+            with suppress(Skip):
+                for _ in life.expected.limits:
+                    operations.cancel_limit(life, server.name, key)
         active = (one.id for one in life.expected.limits if life.now < one.end_seconds)
         return next((f"limit {one} cannot be cancelled" for one in active), "")
 
     _expect(life, "operator-log", why_not_cancelled, _CONVERGE_SECONDS)
+    with suppress(Skip):
+        operations.remove_key(life, server.name)
 
 
 def _complete_layout(life: Cluster, rack: str) -> None:

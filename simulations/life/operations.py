@@ -267,7 +267,7 @@ def add_key(life: Cluster, node: str) -> None:
     life.sign(life.running(node), f"cluster operator add ops --role operator --to {folder}")
 
 
-@operation("keys", 1, node=_NODES)
+@operation("keys", 0.4, node=_NODES)
 def remove_key(life: Cluster, node: str) -> None:
     """Revoke `ops`, which lifts its limits."""
     folder = life.key_folder("ops")

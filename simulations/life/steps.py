@@ -9,6 +9,9 @@ Step = tuple[str, ...]
 """An operation's name and its arguments."""
 
 _FEATURE_RATIO = 0.35
+_OPENING = ("add-key", "budget")
+"""Most lives try these first, because many other operations need them."""
+_OPENING_RATIO = 0.8
 _PAUSES_SECONDS = (0, 0, 0, 1, 1, 3, 3, 10)
 
 
@@ -19,8 +22,9 @@ def draw_steps(seed: int) -> Iterator[Step]:
     used = {"base", *(one for one in features if rng.random() < _FEATURE_RATIO)}
     names = [name for name, one in OPERATIONS.items() if one.feature in used]
     weights = [OPERATIONS[name].weight for name in names]
+    opening = [name for name in _OPENING if name in names and rng.random() < _OPENING_RATIO]
     while True:
-        (name,) = rng.choices(names, weights)
+        name = opening.pop(0) if opening else rng.choices(names, weights)[0]
         yield (name, *(str(rng.choice(values)) for values in OPERATIONS[name].choices.values()))
 
 
