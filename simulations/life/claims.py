@@ -39,12 +39,14 @@ def check_status(life: Cluster, server: Server, outcome: Outcome) -> None:
             )
 
 
-def check_members_can_follow(life: Cluster, server: Server) -> None:
-    """An agent accepted a restricted key's record, so it knows of no older member."""
-    for other in life.servers.values():
-        informed = min(map(life.expected.informed, (server.name, other.name)))
-        if other is not server and other.old_version and other.version_seconds <= informed:
-            life.fail("older-member", f"{server.name} accepts a record that {other.name} rejects")
+def known_older_members(life: Cluster, server: Server) -> list[str]:
+    """Return the members that a server must know to be too old for a restricted key's record."""
+    return [
+        other.name
+        for other in life.servers.values()
+        if other is not server and other.old_version
+        if other.version_seconds <= min(map(life.expected.informed, (server.name, other.name)))
+    ]
 
 
 def check_limit_accepted(life: Cluster, outcome: Outcome) -> None:

@@ -105,9 +105,10 @@ def budget(
     watts, before = _rack_watts(life, server.rack, ratio), life.expected.budget(server.rack)
     peak = f"--peak {round(watts * peak_ratio)}W" if peak_ratio else ""
     command = f"power budget set {server.rack} {watts}W {peak} --yes --wait {wait_seconds}s"
+    older = claims.known_older_members(life, server)
     outcome = life.sign(server, command, key)
-    if life.expected.budget(server.rack) != before and key != ADMIN:
-        claims.check_members_can_follow(life, server)
+    if older and key != ADMIN and life.expected.budget(server.rack) != before:
+        life.fail("older-member", f"{node} accepts a record that {older[0]} rejects")
     if wait_seconds:
         claims.check_budget_applied(life, server.rack, outcome)
 
