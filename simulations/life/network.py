@@ -88,13 +88,13 @@ class Socket:
 
     async def serve(self, server: StreamServer, task_status: trio.TaskStatus[None]) -> None:
         """Accept peer requests until cancelled."""
-        try:
-            async with trio.open_nursery() as nursery:
-                self._server = server, nursery
+        async with trio.open_nursery() as nursery:
+            self._server = server, nursery
+            try:
                 task_status.started()
                 await trio.sleep_forever()
-        finally:
-            self._server = None
+            finally:
+                self._server = None
 
     async def ask(self, client: StreamClient, address: Address, request: Request) -> RpcResponse:
         """Run a request in a task of the peer. Across a partition it hangs."""
