@@ -22,6 +22,7 @@ _CLAIM_SECONDS = 15.0
 """An enforcing agent has applied a policy's or a job's limit after this long."""
 _GRADE_SECONDS = 8.0
 """A grade may lag behind the hardware for this long."""
+_CUT_SECONDS = 4.0
 _MINUTE_SECONDS = 60
 
 
@@ -43,6 +44,7 @@ class Invariants:
         self._expected = cluster.expected
         self._capped: dict[str, float] = {}
         """By server: the boot in which its cap became due."""
+        self._observed_seconds: dict[str, float] = {}
         self._due_claims: set[tuple[str, float, float, float]] = set()
         self._over_since: dict[str, float] = {}
         self._governed_since: dict[str, tuple[object, float]] = {}
@@ -75,7 +77,13 @@ class Invariants:
     def _is_capped(self, server: Server) -> bool:
         """Whether the gate has opened under a budget in this boot, so the cap must hold."""
         gate = server.agent and server.agent.power.deps.gate
-        if server.is_observing or not self._cluster.has_slot(server):
+        if server.is_observing:
+            self._observed_seconds[server.name] = self._cluster.now
+        # An observer has applied no budget, so it meets a cut as if that had just arrived.
+        is_cutting = (
+            self._cluster.now < self._observed_seconds.get(server.name, -inf) + _CUT_SECONDS
+        )
+        if is_cutting or not self._cluster.has_slot(server):
             self._capped.pop(server.name, None)
         elif gate and gate.is_open and gate.is_governed:
             self._capped[server.name] = server.booted_seconds

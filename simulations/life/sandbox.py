@@ -25,6 +25,7 @@ from esnode.api.endpoints import Endpoints
 from esnode.api.web import ASGIApp
 from esnode.client import AgentEndpoint, AgentStopped
 from esnode.control.cooling.policy import ThermalSettings
+from esnode.runtime.clock import unix_seconds
 from simulations.life import http, network
 from simulations.life.loop import Loop
 from simulations.life.server import CURRENT, Server
@@ -96,6 +97,7 @@ def install(seed: int, servers: Mapping[str, Server], on_error: Callable[[str], 
     for target, value in replacements.items():
         patch(target, value)
     _hash_instead_of_signing()
+    _date_damage_in_virtual_time()
     _capture_log(on_error)
     return loop
 
@@ -196,6 +198,16 @@ def _send(
     if not responses:
         raise httpx.ReadTimeout("timed out")
     return responses[0]
+
+
+def _date_damage_in_virtual_time() -> None:
+    """The usage store reads this time from a file, which the kernel has dated."""
+
+    def damaged_unix_seconds(store: object) -> float | None:
+        return unix_seconds() if by_the_kernel(store) else None
+
+    target = "esnode.accounting.store:UsageStore.damaged_unix_seconds"
+    by_the_kernel = patch(target, damaged_unix_seconds)
 
 
 def _hash_instead_of_signing() -> None:
