@@ -187,10 +187,19 @@ class RackPower:
 
     def budget_control(self, now: float) -> BudgetControl:
         """Return what keeps this node within its part of the rack's budget."""
-        if self._regulated_domain is None:
+        if (domain := self._regulated_domain) is None:
             return BudgetControl.CAP
+        control = self._regulator.control(now)
         is_stuck = now - self._floor_covered_seconds > _UNCOVERED_SECONDS_MAX
-        return BudgetControl.EXCEEDED if is_stuck else self._regulator.control(now)
+        if not is_stuck and control is not BudgetControl.EXCEEDED:
+            return control
+        if domain.limits.mean_watts is not None:  # a missed limit is not a missed budget
+            is_metered = control is not BudgetControl.CAP
+            draw_watts = self._regulator.mean_watts if is_metered else self._floor_watts
+            shared_watts = domain.ledger.allowance_watts
+            if draw_watts <= domain.budget_ratio * (self._floor_watts + shared_watts):
+                return BudgetControl.METER if is_metered else BudgetControl.CAP
+        return BudgetControl.EXCEEDED
 
     @property
     def limit_compliance(self) -> LimitCompliance | None:

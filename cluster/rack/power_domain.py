@@ -87,6 +87,8 @@ class PowerDomain:
         """The allocation per unit of weight of the nodes that are short; None if none is."""
         self.allowance_ratio = 1.0
         """Under a peak: the node's part of the continuous budget, divided by its highest cap."""
+        self.budget_ratio = 1.0
+        """The same ratio without any limit on the mean."""
         self._lowest_watts: int | None = None
         """This node's minimum, while not all minima fit. Whatever it holds beyond that is already
         being drawn by a parked node."""
@@ -446,6 +448,7 @@ class PowerDomain:
             regulating = dict.fromkeys(config.holders, 0)
         regulating = {node: held for node, held in regulating.items() if node not in older_peers}
         ratio = allowance_ratio(config, regulating, mean_watts)
+        self.budget_ratio = ratio if mean_watts is None else allowance_ratio(config, regulating)
         if not 0 <= ratio - self.allowance_ratio < _RATIO_STEP_MIN:
             self.allowance_ratio = ratio
 

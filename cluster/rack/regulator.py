@@ -15,7 +15,7 @@ from math import exp, inf
 
 _READING_SECONDS_MAX = 5.0
 """Readings arrive every second; without them the slack expires."""
-_SLACK_RATIO_MAX = 0.3
+SLACK_RATIO_MAX = 0.3
 """Bounds the overdraw when an idle node becomes busy, however high the peak is."""
 _DEBT_SECONDS = 0.2
 """Debt is measured in seconds of the allowance. This much is tolerated."""
@@ -65,11 +65,16 @@ class MeanRegulator:
         is_exceeded = self._debt_joules > _EXCEEDED_SECONDS * self._allowance_watts
         return BudgetControl.EXCEEDED if is_exceeded else BudgetControl.METER
 
+    @property
+    def mean_watts(self) -> float:
+        """The mean draw of the last seconds."""
+        return self._allowance_watts + self._error_watts
+
     def slack_watts(self, allowance_watts: int, now: float) -> int:
         """Return what may be added to the allowance to give the cap; negative to repay debt."""
         if self.control(now) is BudgetControl.CAP:
             return 0
-        return int(min(self._slack_watts, _SLACK_RATIO_MAX * allowance_watts))
+        return int(min(self._slack_watts, SLACK_RATIO_MAX * allowance_watts))
 
     def busy_slack_watts(self, allowance_watts: int, now: float) -> int:
         """Return the slack to expect under full load."""

@@ -44,7 +44,8 @@ _NEXT_STEPS = {
         "shows each node's draw."
     ),
     "rack-caps-over-budget": _POWER,
-    "rack-unprotected": "Repair each node without a confirmed cap; `esnode power join` adds one.",
+    "rack-unprotected": "Repair each node without a confirmed cap; give a new one a slot with "
+    "`esnode power join`.",
     "rack-dark": "Check the rack's power feed and its switch.",
     "power-cap-ignored": (
         f"Move its jobs with {_DRAIN}, stop those that cannot move with `esnode job stop JOB`, or "
@@ -57,7 +58,7 @@ _NEXT_STEPS = {
     ),
     "power-limit-unmet": _POWER,
     "power-quarantined": "Give the rack new ledgers with `esnode power reset {rack}`.",
-    "power-gate-closed": "Remove this cause; until then no job starts on {node}.",
+    "power-gate-closed": "Fix the cause named above; until then no job starts on {node}.",
     "power-meter-unusable": "Run `esnode power meter test` on {node}.",
     "power-brake": "Check the power supplies and feeds of {node}.",
     "power-shortage": "`esnode power capacity {rack}` shows what a larger budget would gain.",

@@ -37,8 +37,9 @@ def _racks(names: Sequence[str]) -> str:
 def limit_facts(domain: Mapping[str, Any]) -> list[tuple[str, int, str]]:
     """Return a label, watts and a comment for each active or coming limit of a rack."""
     rack, in_force = str(domain["currency"]).removeprefix("rack:"), domain.get("limit") or {}
-    facts = []
-    for one in domain.get("limits") or ():
+    facts, limits = [], domain.get("limits") or ()
+    has_strict = any(one["state"] != "scheduled" and not one.get("is_mean") for one in limits)
+    for one in limits:
         watts, state = one["rack_watts"][rack], one["state"]
         start, end = utc_text(one["start_unix_seconds"]), utc_text(one["end_unix_seconds"])
         label, when = {
@@ -50,6 +51,8 @@ def limit_facts(domain: Mapping[str, Any]) -> list[tuple[str, int, str]]:
             verdict = {True: "met", False: "NOT MET", None: "unconfirmed"}[in_force["is_met"]]
             cause = f" ({in_force['cause']})" if in_force["cause"] else ""
             watts, when = in_force["watts"], f"{verdict}{cause}, {when}"
-        when = f"as the mean of each minute; {when}" if one.get("is_mean") else when
+        if one.get("is_mean"):
+            bound = "the caps, beside a strict limit" if has_strict else "each minute's mean"
+            when = f"bounds {bound}; {when}"
         facts.append((label, watts, cell_text(f"{when}: {one['reason']} [{one['id']}]")))
     return sorted(facts)

@@ -404,6 +404,8 @@ def _state(
     if claimed == "missing":
         return "missing", closed or "the cap is not set and settled yet"
     if fact.row.is_refusing:
+        if fact.row.demand.minimum_watts > watts_of(fact.row.shares, config.version.watts):
+            return "refusing", "the node cannot be capped this low; raise its floor or the budget"
         return "refusing", "the hardware rejects a lower cap"
     if slot.name in graded.unread:
         return "unread", "the cap cannot be read; the node keeps its last cap"

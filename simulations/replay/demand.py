@@ -33,7 +33,8 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         type=_sensors,
         default=IDEAL,
         metavar="SPEC",
-        help="the sensors' defects, such as realistic or period=10,mean=10,lag=2,noise=0.17",
+        help="the sensors' defects, such as realistic or period=10,mean=10,lag=2,noise=0.17; "
+        "also step, gpu-mean, flicker and fans (docs/operating/simulated.md)",
     )
     option("--mean-limit", type=_watts, metavar="WATTS", help="a temporary limit on the mean draw")
     option("--limits", type=_output, metavar="OUT.csv", help="write the limits in force, like FILE")

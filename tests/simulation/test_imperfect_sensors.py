@@ -94,6 +94,19 @@ def test_mean_limit_beside_a_strict_limit_bounds_the_caps(mean_ratio, strict_rat
     assert caps <= pool(0.75)
 
 
+@pytest.mark.parametrize("peak_ratio", [None, 1.25])
+def test_impossible_mean_limit_is_not_reported_as_a_missed_budget(peak_ratio):
+    trace = trace_of(45, 690, 690)
+    budget = budget_for(trace, 450)
+    rack = TraceRack(trace, budget, peak_watts=peak_ratio and int(peak_ratio * budget))
+    rack.at(15, lambda: rack.add_limit(1000, is_mean=True))
+
+    limits = rack.play()
+
+    assert max(limits[-1]) == 200
+    assert {node.power.budget_control(node.now) for node in rack.nodes.values()} == {"meter"}
+
+
 def test_peers_keep_a_mean_limit_for_a_silent_node():
     trace = trace_of(100, 690, 690, 690, 690)
     budget = budget_for(trace, 500)
@@ -119,4 +132,4 @@ def test_command_takes_a_meter(tmp_path, capsys):
         replay.main([*words, "--meter", "noise=17"])
 
     assert works[0] > works[1]
-    assert "--meter: 'noise=17' has noise=17; write 0 to 0.5" in capsys.readouterr().err
+    assert "--meter: 'noise=17' is invalid: noise must be from 0 to 0.5" in capsys.readouterr().err

@@ -1,10 +1,13 @@
 """The preview of `esnode power limit add`."""
 
-from collections.abc import Container, Sequence
+from collections.abc import Container, Iterator, Sequence
+from math import ceil
 
 from cluster.identity.limit_records import LimitAdded
+from cluster.rack.regulator import SLACK_RATIO_MAX
 from esnode.cli.cluster.admission import OperatorSession
 from esnode.cli.power.client import PowerContext, read_rack_power
+from esnode.cli.power.limit_report import fetch_limits
 from esnode.cli.power.slowdown import limit_slowdown
 from esnode.cli.power.text import figures, sentence_list, whole_watts
 from esnode.cli.shared.text import table
@@ -13,6 +16,7 @@ from esnode.power.admin.budgets import cap_changes, parked_slots
 from esnode.power.admin.inventory import InventoryNode, find_domain, read_domains
 from esnode.power.admin.quantities import percent_text, watts_text
 from esnode.power.curtailment.plan import RackTarget
+from esnode.power.status_limits import OVER
 from esnode.runtime.clock import unix_seconds
 from esnode.runtime.times import utc_text
 
@@ -48,16 +52,7 @@ def preview_limit(
         notes.append("the limit is not below the budget")
     elif draw is not None and draw <= total:
         notes.append("the present draw is already within this limit; the cut is from the budget")
-    racks = {one.rack for one in targets}
-    if not terms.is_mean:
-        if any(one.config.peak_watts for one in targets):
-            notes.append("a limit bounds the caps, so the peak is not used while it applies")
-        if racks <= metered_racks(context):
-            notes.append("caps overstate the draw; --mean holds the metered mean and sheds less")
-    else:
-        notes.append("the limit bounds each minute's mean; the draw can exceed it for seconds")
-        if names := [one.name for one in _unmetered(context) if one.rack in racks]:
-            notes.append(f"without a meter reading, {sentence_list(names)} will bound caps instead")
+    notes += _limit_notes(session, context, targets, terms)
     blocks = [f"TEMPORARY LIMIT: {terms.reason}", table(head, rows, right=(1, 2, 3, 4))]
     blocks += [_schedule(session, terms), "\n".join(f"note: {line}" for line in notes)]
     return "\n\n".join(filter(None, blocks))
@@ -81,23 +76,56 @@ def shortfalls(
 ) -> list[str]:
     """Say why the limit cannot be met, and how far it can go.
 
-    Floors overstate the draw, so only the meters can tell how low `regulated` racks can go.
+    Floors overstate the draw, so feedback can take `regulated` racks somewhat below them.
     """
     lines = []
     for group in [targets] if is_total else [[one] for one in targets]:
-        reachable = sum(
-            one.watts if one.rack in regulated else one.reachable_watts for one in group
-        )
+        reachable = sum(_reachable_watts(one, regulated) for one in group)
         if reachable > _total(group):
             budget = sum(one.config.budget_watts for one in group)
             lines.append(
                 f"{'the total' if is_total else group[0].rack} cannot go below "
                 f"{watts_text(reachable)}, a cut of {percent_text(1 - reachable / budget)}: that "
-                "is its floors, static loads and margin. For more, stop jobs or power nodes off"
+                f"is {'the least that feedback can hold under ' if regulated else ''}its floors, "
+                "static loads and margin. For more, stop jobs or power nodes off"
             )
     if unlimited:
         lines.append(f"not limited, for lack of a power budget: {sentence_list(unlimited)}")
     return lines
+
+
+def _reachable_watts(target: RackTarget, regulated: Container[str]) -> int:
+    if target.rack not in regulated:
+        return target.reachable_watts
+    return max(target.watts, ceil(target.config.layout.lowest_budget_watts / (1 + SLACK_RATIO_MAX)))
+
+
+def _limit_notes(
+    session: OperatorSession,
+    context: PowerContext,
+    targets: Sequence[RackTarget],
+    terms: LimitAdded,
+) -> Iterator[str]:
+    """Say what the limit bounds, and how it combines with the racks' other limits."""
+    racks = {one.rack for one in targets}
+    if not terms.is_mean:
+        if any(one.config.peak_watts for one in targets):
+            yield "a limit bounds the caps, so the peak is not used while it applies"
+        if racks <= metered_racks(context):
+            yield "caps overstate the draw; --mean holds the metered mean and sheds less"
+    else:
+        yield "the limit bounds each minute's mean; the draw can exceed it for seconds"
+        if names := [one.name for one in _unmetered(context) if one.rack in racks]:
+            yield f"without a meter reading, {sentence_list(names)} will bound caps instead"
+        if any(one.watts < one.reachable_watts for one in targets):
+            yield "the limit is below the floors, and holds only if the nodes draw less than those"
+    for other in fetch_limits(session.endpoint)["limits"]:
+        is_shared = other["state"] not in OVER and racks & other["rack_watts"].keys()
+        if is_shared and other.get("is_mean", False) != terms.is_mean:
+            yield (
+                f"while limit {other['id']} applies too, the one with --mean also bounds the caps, "
+                "which sheds more than is shown here"
+            )
 
 
 def _total(targets: Sequence[RackTarget]) -> int:

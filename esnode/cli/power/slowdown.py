@@ -84,7 +84,8 @@ def limit_slowdown(
         return [UNKNOWN, UNKNOWN]
     limited = _Setting(layout, max(layout.lowest_budget_watts, min(watts, config.budget_watts)))
     if is_mean:
-        limited = limited._replace(peak_watts=config.peak_watts or config.budget_watts)
+        peak_watts = config.peak_watts or config.budget_watts
+        limited = _Setting(layout, min(watts, config.budget_watts), peak_watts)
     before = _Setting(layout, config.budget_watts, config.peak_watts)
     return _compared(before, limited, present, is_full=False)
 

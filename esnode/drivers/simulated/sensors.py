@@ -62,10 +62,12 @@ def parse_sensors(text: str) -> Sensors:
     for item in items:
         name, _, value = (part.strip() for part in item.partition("="))
         key = name.lower().replace("_", "-")
-        if key not in _FIELDS or not value:
-            raise BadValue(
-                f"has {shortened(item, 30)!r}; write KEY=VALUE with {', '.join(_FIELDS)}"
-            )
+        if key in _PRESETS:
+            raise BadValue(f"must start with the preset {key}, and have no other")
+        if key not in _FIELDS:
+            raise BadValue(f"has the unknown key {shortened(name, 30)!r}; use {', '.join(_FIELDS)}")
+        if not value:
+            raise BadValue(f"gives no value for {key}; write KEY=VALUE")
         if key in seen:
             raise BadValue(f"sets {key} twice; remove one")
         seen.add(key)
@@ -73,9 +75,9 @@ def parse_sensors(text: str) -> Sensors:
         try:
             values[field] = _parse_value(field, value)
         except BadValue as error:
-            raise BadValue(f"has a {key} that {error}") from None
+            raise BadValue(f"is invalid: {key} {error}") from None
         if not 0 <= values[field] <= highest:
-            raise BadValue(f"has {key}={shortened(value, 30)}; write 0 to {highest:g}")
+            raise BadValue(f"is invalid: {key} must be from 0 to {highest:g}")
     return Sensors(**values)
 
 

@@ -1,6 +1,7 @@
 """Validates a rack budget change and previews its effect on node caps."""
 
 from collections.abc import Mapping, Sequence
+from math import ceil
 
 from cluster._compat import FieldAlias
 from cluster.base.ids import NodeId
@@ -240,6 +241,15 @@ def _notes(
             f"{names}: not reporting and may still use the old caps; the other nodes lower theirs "
             "to compensate"
         )
+    lowest = {node.node_id: (node.name, ceil(node.lowest_watts or 0)) for node in machines}
+    for change in changes:
+        name, needed = lowest.get(change.node_id, ("", 0))
+        if needed > change.floor_watts:
+            notes.append(
+                f"{name} cannot be capped below {watts_text(needed)}, more than its slot's floor, "
+                "so a tight budget parks it and is not enforced; run `esnode power slot set "
+                f"{config.domain_id.removeprefix('rack:')} {change.slot} --floor {needed}`"
+            )
     if config.is_removed:
         return notes + _outsider_notes(config, machines)
     untold = [change.slot for change in changes if change.before_watts is None]

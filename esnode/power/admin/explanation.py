@@ -198,7 +198,7 @@ def _explain_hardware(document: Document, name: str) -> list[str]:
             f"The node cannot be capped below {watts_text(lowest)}: its slot's floor is too low, "
             "or it is parked."
         )
-    if cap.get("is_refusing") is True:
+    elif cap.get("is_refusing") is True:
         sentences.append("The hardware rejects a lower cap; see `esnode power status --gpus`.")
     if not document["gate"]["is_open"]:
         sentences.append(f"No jobs can start on the node: {document['gate']['reason']}.")

@@ -71,5 +71,5 @@ def predict_rack(
         return predict(known, part * grown.shared_watts(budget_watts))
     empty = [slot for slot in grown.slots if slot.node_id is None and not slot.is_static]
     floors = sum(slot.floor_watts for slot in (*slots, *empty[:added]))
-    metered_watts = grown.shared_watts(budget_watts) + floors
+    metered_watts = max(0, grown.spare_watts(budget_watts) + floors)
     return predict(known, part * grown.shared_watts(peak_watts), part * metered_watts)

@@ -73,7 +73,7 @@ class LimitRecorder:
         if self._power.deps.clock() - self._met_seconds > _UNMET_SECONDS:
             message = f"The rack does not meet {text}: {limit['cause']}"
             yield Condition.of(ConditionKind.POWER_LIMIT_UNMET, message, limit["id"])
-        yield Condition.of(ConditionKind.POWER_LIMIT, f"The rack is under {text}", limit["id"])
+        yield Condition.of(ConditionKind.POWER_LIMIT, f"The rack has {text} in force", limit["id"])
 
     async def occurrences(self, limit_id: str) -> list[Occurrence]:
         """Return the records of a limit, oldest first."""

@@ -134,3 +134,25 @@ def test_limit_stays_cancelled_without_its_canceller_and_is_unenforced_without_a
 
         wait_until(is_stale, seconds=60, why="the record has stopped")
         assert "nothing was recorded for" in rack.run("power", "limit", "report", active, code=1)
+
+
+def test_mean_limit_is_previewed_met_and_reported(rack):
+    wait_until(lambda: rack.grade(rack.names[0]) == "A", seconds=90, why="every node is metered")
+    add = ("power", "limit", "add", "r01", "--for=1h", "--reason=grid")
+    impossible = rack.run(*add, "--mean", "--to=1kW", "--dry-run", code=1, is_told=True)
+    assert "the least that feedback can hold" in impossible
+    watts = int(0.8 * rack.budget_watts)
+
+    added = rack.run(*add, "--mean", f"--to={watts}", "--yes", "--json", "--wait=55s")
+
+    limit_id = json.loads(added)["limit_id"]
+    assert "kW mean" in rack.run("power", "limit", "list")
+    assert "temporary mean limit" in rack.power(rack.names[1])["cap"]["reason"]
+    assert f"while limit {limit_id} applies too" in rack.run(*add, "--reduce=5%", "--dry-run")
+    wait_until(
+        lambda: (
+            rack.agents["gpu-01"].get(f"/v1/power/limits/{limit_id}").json()["record"] or {}
+        ).get("is_mean"),
+        seconds=60,
+        why="the limit is recorded as a mean",
+    )

@@ -83,6 +83,16 @@ def test_unknown_allocation_is_noted_not_treated_as_zero() -> None:
     assert any("current allocation unknown for u02" in note for note in plan.notes)
 
 
+def test_budget_plan_names_a_floor_that_is_below_the_nodes_lowest_cap() -> None:
+    machines = (machine(1, lowest_watts=900), machine(2, lowest_watts=1750), machine(3))
+
+    plan = plan_budget(charter_of(founded()), 9000, known=known(), machines=machines, settles=())
+
+    (note,) = (note for note in plan.notes if "cannot be capped" in note)
+    assert note.startswith("gpu-02")
+    assert "`esnode power slot set r01 u02 --floor 1750`" in note
+
+
 def test_budget_cut_plan_lists_silent_nodes() -> None:
     machines = (machine(1), machine(2, state="failed"), machine(3))
 
