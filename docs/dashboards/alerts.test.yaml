@@ -144,6 +144,7 @@ tests:
       - {series: 'esnode_node_condition{kind="power_capped",severity="info"}', values: 1x20}
       - {series: 'esnode_node_condition{kind="policy_firing",severity="info"}', values: 1x20}
       - {series: 'esnode_node_condition{kind="power_cap_ignored",severity="critical"}', values: 1x20}
+      - {series: 'esnode_node_condition{kind="power_quarantined",severity="critical"}', values: 1x20}
       - {series: 'esnode_node_condition{kind="power_gate_closed",severity="warning"}', values: 1x20}
       - {series: 'esnode_node_condition{kind="power_brake",severity="warning"}', values: 1x20}
       - {series: 'esnode_node_condition{kind="scheduler_unavailable",severity="warning"}', values: 1x20}
@@ -158,6 +159,7 @@ tests:
         eval_time: 16m
         exp_samples:
           - {value: 1, labels: 'ALERTS{alertstate="firing",alertname="EsnodeNodeIgnoresPowerCap",severity="critical",kind="power_cap_ignored"}'}
+          - {value: 1, labels: 'ALERTS{alertstate="firing",alertname="EsnodePowerQuarantined",severity="critical",kind="power_quarantined"}'}
           - {value: 1, labels: 'ALERTS{alertstate="firing",alertname="EsnodePowerGateClosed",severity="warning",kind="power_gate_closed"}'}
           - {value: 1, labels: 'ALERTS{alertstate="firing",alertname="EsnodePowerBrake",severity="warning",kind="power_brake"}'}
           - {value: 1, labels: 'ALERTS{alertstate="firing",alertname="EsnodeSchedulerUnavailable",severity="warning",kind="scheduler_unavailable"}'}
