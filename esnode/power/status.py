@@ -106,9 +106,9 @@ class PowerStatus:
     lowest_watts: int | None = None
     """Lowest enforceable cap."""
     highest_watts: int | None = None
+    """Maximum draw."""
     is_calibrated: bool | None = None
     needed_floor_watts: int | None = None
-    """Maximum draw."""
     settle_seconds: float = 0.0
     """As configured."""
     settle_seen: ObservedSettleTime | None = None

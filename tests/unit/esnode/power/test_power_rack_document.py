@@ -39,6 +39,8 @@ def test_node_section_reports_whole_node_watts() -> None:
         "floor_watts": 1000,
         "lowest_watts": 950,
         "highest_watts": 5000,
+        "is_calibrated": None,
+        "needed_floor_watts": None,
         "wanted_watts": 4000,
         "in_force_watts": 3995,
         "bound_watts": 3995,
