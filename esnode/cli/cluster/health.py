@@ -25,7 +25,7 @@ WARNING_CODES = (
     "controller-failing", "gpu-excluded", "gpu-fault", "power-gate-closed", "scheduler-unavailable",
     "power-budget-exceeded", "power-limit-unmet", "power-meter-unusable",
     "power-cap-ignored", "power-brake", "invite-expiring", "policy-firing", "cluster-fault",
-    "failed-source", "stalled-source", "gpu-ecc",
+    "failed-source", "stalled-source", "gpu-ecc", "power-quarantined",
 )  # fmt: skip
 """Other hyphenated words are accepted too, because a newer agent may have more codes."""
 
