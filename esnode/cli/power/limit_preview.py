@@ -1,6 +1,6 @@
 """The preview of `esnode power limit add`."""
 
-from collections.abc import Container, Iterator, Sequence
+from collections.abc import Collection, Iterator, Sequence
 from math import ceil
 
 from cluster.identity.limit_records import LimitAdded
@@ -72,7 +72,7 @@ def shortfalls(
     unlimited: Sequence[str],
     *,
     is_total: bool,
-    regulated: Container[str] = (),
+    regulated: Collection[str] = (),
 ) -> list[str]:
     """Say why the limit cannot be met, and how far it can go.
 
@@ -94,7 +94,7 @@ def shortfalls(
     return lines
 
 
-def _reachable_watts(target: RackTarget, regulated: Container[str]) -> int:
+def _reachable_watts(target: RackTarget, regulated: Collection[str]) -> int:
     if target.rack not in regulated:
         return target.reachable_watts
     return max(target.watts, ceil(target.config.layout.lowest_budget_watts / (1 + SLACK_RATIO_MAX)))

@@ -236,6 +236,7 @@ POWER_READING = PowerReading(
             power_watts=450.0,
             is_average=True,
             chip_driver="power_meter",
+            interval_seconds=60.0,
         ),
     ),
     absent=ABSENT,
@@ -243,6 +244,7 @@ POWER_READING = PowerReading(
 
 IPMI = IpmiReading(
     total_sensors=("Sys Power",),
+    total_age_seconds=1.5,
     unread_sensors=("PS3 Input Power",),
     zero_sensors=(
         PowerSensorReading(

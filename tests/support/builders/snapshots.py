@@ -128,7 +128,20 @@ RATES = RatesState(
 
 POWER = PowerState(
     absent=(Absence(what="psu", reason="a power supply has no power reading"),),
-    node=NodePower(power_watts=5200.0, source="dcmi", is_estimated=False, age_seconds=12.5),
+    node=NodePower(
+        power_watts=5200.0,
+        source="dcmi",
+        is_estimated=False,
+        age_seconds=12.5,
+        interval_seconds=5.0,
+    ),
+    lagging=NodePower(
+        power_watts=450.0,
+        source="hwmon",
+        is_estimated=False,
+        age_seconds=1.0,
+        interval_seconds=60.0,
+    ),
     node_energy_joules_total=1_000_000.5,
     zones=tuple(
         RaplZoneState(

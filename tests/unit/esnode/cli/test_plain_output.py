@@ -19,7 +19,9 @@ def test_recover_says_when_a_job_is_only_queued():
     job = {"id": "0" * 26, "name": "a", "user": "ada", "to_name": "n2", "resumes_from": "start"}
     job |= {"is_recovered": True, "is_queued": True, "wait_reason": "needs 2 GPUs"}
 
-    assert _outcome([], [job], []).endswith("on n2 and is queued, not running yet: needs 2 GPUs")
+    outcome = _outcome([], [job], [], {})
+
+    assert outcome.endswith("on n2 and is queued, not running yet: needs 2 GPUs")
 
 
 def test_logs_name_the_nodes_whose_output_is_missing():

@@ -139,6 +139,8 @@ def test_rich_node_fixture_sets_every_field() -> None:
         "sources.stalled_since_seconds",
         "ipmi.sensors.temperature_celsius", "ipmi.sensors.fan_speed_rpm",
         "ipmi.power_sensors.chip_driver", "gpus.reason", "gpus.last_identity",
+        "ipmi.power_sensors.interval_seconds", "ipmi.zero_sensors.interval_seconds",
+        "power_reading.sensors.interval_seconds",
         "gpu_inventory.parts.parts", "power_reading.sensors.entity",
         "hardware.memory_errors.place", "hardware.memory_errors.label",
     }  # fmt: skip
