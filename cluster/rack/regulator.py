@@ -28,8 +28,6 @@ _RESPONSE_SECONDS = 2.5
 """Time for a new cap to show in the meter."""
 _ROOM_RATIO_MIN = 0.012
 """Less unused allowance is not worth a write."""
-_TRIM_SECONDS, _TRIM_RATIO_MIN = 8.0, 0.005
-"""Once the cap has not changed for this long, a smaller raise is."""
 _RAISE_GAIN = 0.7
 """Below 1, because fans and supplies add to every watt that a GPU draws."""
 
@@ -107,6 +105,5 @@ class MeanRegulator:
                 self._changed_seconds = self._lowered_seconds = now
         elif now - self._changed_seconds >= _RESPONSE_SECONDS:
             room_watts = -max(self._error_watts, error) - repay_watts
-            is_steady = now - self._changed_seconds >= _TRIM_SECONDS
-            if room_watts > (_TRIM_RATIO_MIN if is_steady else _ROOM_RATIO_MIN) * allowance_watts:
+            if room_watts > _ROOM_RATIO_MIN * allowance_watts:
                 self._slack_watts, self._changed_seconds = slack + _RAISE_GAIN * room_watts, now
