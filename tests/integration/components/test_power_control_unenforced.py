@@ -109,7 +109,7 @@ async def test_a_member_whose_devices_are_gone_keeps_its_gate_shut_until_they_ar
         first, second = rack.nodes
         rack.sign(rack.genesis(400, first, second))
         await until(lambda: all(node.state == "enforcing" for node in rack.nodes))
-        await until(lambda: slot_of(first, "gpu-02").get("grade") == "B")
+        await until(lambda: slot_of(first, "gpu-02").get("grade") == "A")
         powering = powering_of(second)
         second.device.is_lost = True
         hardware = powering.hardware
@@ -131,7 +131,7 @@ async def test_a_member_whose_devices_are_gone_keeps_its_gate_shut_until_they_ar
 
             second.device.is_lost = False
             await until(lambda: second.state == "enforcing", seconds=20)
-            await until(lambda: slot_of(first, "gpu-02")["grade"] == "B")
+            await until(lambda: slot_of(first, "gpu-02")["grade"] == "A")
             await until(lambda: gate.is_open)
             after = second.device.enforced_watts
             again.end()
@@ -166,7 +166,7 @@ async def test_externally_raised_gpu_is_unprotected_and_lowered_repeatedly(
     monkeypatch.setattr(foreign_module, "LOWER_GIVEN_UP_SECONDS", 0.5)
     async with rack.first.running() as node:
         rack.sign(rack.genesis(150, node))
-        await until(lambda: slot_of(node, "gpu-01").get("grade") == "B")
+        await until(lambda: slot_of(node, "gpu-01").get("grade") == "A")
         held = node.device.enforced_watts
 
         async def raise_it() -> None:
@@ -188,7 +188,7 @@ async def test_a_gpu_that_forgets_its_limit_without_its_agent_makes_the_rack_unp
 ) -> None:
     async with rack.first.running() as node:
         rack.sign(rack.genesis(150, node))
-        await until(lambda: slot_of(node, "gpu-01").get("grade") == "B")
+        await until(lambda: slot_of(node, "gpu-01").get("grade") == "A")
         plain = node.snapshot
 
         def forgetting() -> Snapshot:
@@ -201,7 +201,7 @@ async def test_a_gpu_that_forgets_its_limit_without_its_agent_makes_the_rack_unp
         await until(lambda: slot_of(node, "gpu-01")["grade"] == "C")
         why = str(slot_of(node, "gpu-01")["why"])
         monkeypatch.setattr(node, "snapshot", plain)
-        await until(lambda: slot_of(node, "gpu-01")["grade"] == "B")
+        await until(lambda: slot_of(node, "gpu-01")["grade"] == "A")
 
     assert "persistence mode is off" in why
     assert "nvidia-smi -pm 1" in why
