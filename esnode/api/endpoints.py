@@ -29,7 +29,7 @@ from esnode.api.guardrails import add_guardrail_controls, add_guardrail_views
 from esnode.api.listener import ListenError
 from esnode.api.metrics import with_metrics
 from esnode.api.migrations import add_migration_controls, add_migration_views
-from esnode.api.node import make_app
+from esnode.api.node import add_status_routes, make_app
 from esnode.api.peer_reads import READ, add_peer_reads, answer_read
 from esnode.api.policy import add_policy_controls, add_policy_views
 from esnode.api.responses import error_response
@@ -96,6 +96,8 @@ class Endpoints:
         add_migration_views(app, self.migration, self.work)
         add_migration_controls(app, self.migration, self.work)
         add_gpu_controls(app, self.releasing)
+        add_status_routes(app, self.snapshots, self.power)
+        add_event_views(app, self.events)
         add_event_controls(app, self.events)
         add_forwarding_routes(app, self.migration, self.executor.folder)
         add_peer_reads(app, self.migration.peers)
@@ -170,7 +172,7 @@ class Endpoints:
             nursery.start_soon(report_started)
             sock = await _control_socket(state, attempted)
         server = Server(
-            self._control_app,
+            with_metrics(self.snapshots, self._control_app),
             places=CONTROL_CONNECTIONS_MAX,
             is_allowed=is_allowed,
             caller_of=caller_of,

@@ -83,6 +83,14 @@ def make_app(
     async def index(request: Request) -> Response:
         return Response(INDEX, media_type="text/plain")
 
+    add_status_routes(app, board, power)
+    _explain_problems(app)
+    return app
+
+
+def add_status_routes(app: App, board: SnapshotCache, power: PowerController | None) -> None:
+    """Add the status document, its stream and the health checks."""
+
     @app.get("/status")
     @app.get("/v1/status")
     async def status(request: Request) -> Response:
@@ -97,8 +105,6 @@ def make_app(
         return event_stream(stream(board, last_event_id))
 
     _add_health(app, board, power)
-    _explain_problems(app)
-    return app
 
 
 def _add_health(app: App, snapshots: SnapshotCache, power: PowerController | None) -> None:
