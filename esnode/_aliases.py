@@ -542,7 +542,9 @@ NAMES: dict[str, dict[str, str]] = {
         "offer_names": "attach_completers",
     },
     "esnode.cli.shared.context": {
-        "NoAgentThere": "AgentNotFound",
+        "AgentNotFound": "esnode.connection:AgentNotFound",
+        "NoAgentThere": "esnode.connection:AgentNotFound",
+        "agent_folder": "esnode.config.load:agent_folder",
         "config_of_asker": "client_config",
         "options_again": "agent_options",
     },

@@ -70,6 +70,8 @@ class AgentEndpoint:
     """Set to reach another node through this agent: builds the forwarded request."""
     relay: Callable[[dict[str, Any]], dict[str, Any]] | None = None
     """Set to run `request_document` elsewhere: takes its arguments and returns its result."""
+    relay_stream: Callable[[dict[str, Any]], Iterator[dict[str, Any]]] | None = None
+    """The same for `follow`."""
 
     @property
     def shown(self) -> str:
@@ -98,28 +100,35 @@ class ServerSentEvent:
     data: str
 
 
-def fetch(base_url: str, path: str, **headers: str) -> httpx.Response:
-    """Send a GET request.
+def fetch(base_url: str | AgentEndpoint, path: str, **headers: str) -> httpx.Response:
+    """Send a GET request to a URL or an endpoint.
 
     Raises:
         AgentUnreachable: the connection failed or timed out.
         AgentRefused: the status is not 200.
     """
-    endpoint = url_endpoint(base_url)
+    endpoint = _as_endpoint(base_url)
+    if endpoint.relay is not None:
+        result = endpoint.relay({"call": "text", "path": path, "headers": headers})
+        return httpx.Response(200, text=result["text"])
     with _one_line_errors(endpoint, TIMEOUT_SECONDS):
         response = _send(endpoint, "GET", path, headers=headers, timeout_seconds=TIMEOUT_SECONDS)
     _check_response(endpoint, path, response)
     return response
 
 
-def fetch_status(base_url: str) -> NodeStatus:
+def fetch_status(base_url: str | AgentEndpoint) -> NodeStatus:
     """Fetch the node's status document.
 
     Raises:
         AgentUnreachable, AgentRefused: as `fetch`, or the server is not an agent.
     """
-    response = fetch(base_url, "/status")
-    return cast("NodeStatus", _read_document(url_endpoint(base_url), response, "esnode.status/"))
+    document = request_document(_as_endpoint(base_url), "/status", schema="esnode.status/")
+    return cast("NodeStatus", document)
+
+
+def _as_endpoint(target: str | AgentEndpoint) -> AgentEndpoint:
+    return url_endpoint(target) if isinstance(target, str) else target
 
 
 def request_document(
@@ -160,6 +169,10 @@ def follow(door: AgentEndpoint, path: str, *, last_event_id: str = "") -> Iterat
     Raises:
         AgentUnreachable, AgentRefused: as `ask`, or the stream stalled.
     """
+    if door.relay_stream is not None:
+        for fields in door.relay_stream({"path": path, "last_event_id": last_event_id}):
+            yield ServerSentEvent(event_id=fields["event_id"], data=fields["data"])
+        return
     headers = {"Accept": "text/event-stream"}
     if last_event_id:
         headers["Last-Event-ID"] = last_event_id

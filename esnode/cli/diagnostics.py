@@ -15,7 +15,6 @@ from esnode.cli.checks import Check, system_checks
 from esnode.cli.shared.context import (
     EXIT_DEGRADED,
     EXIT_USAGE,
-    AgentNotFound,
     client_config,
     config_or_exit,
     fail,
@@ -25,6 +24,7 @@ from esnode.cli.shared.context import (
 )
 from esnode.cli.shared.text import echo, echo_colored, fitted, one_line, table
 from esnode.config import Config, ConfigError, state_directory
+from esnode.connection import AgentNotFound
 from esnode.readings.sample import Reading
 from esnode.runtime.clock import monotonic_seconds, unix_seconds
 from esnode.telemetry.scheduler import CollectorScheduler

@@ -407,6 +407,13 @@ class Config(WorkKeys):
         "Defects of the simulated power sensors: ideal, realistic, or e.g. "
         "period=10,mean=10,lag=2,noise=0.17.",
     )
+    socket: str | None = key(
+        None,
+        ("FILE|URL", values.parse_optional_text),
+        "The agent that commands use: a control socket, ssh://[USER@]HOST[:PORT][/SOCKET] or "
+        "kubernetes://NAMESPACE[/NODE]. Default: the agent on this machine. Agents ignore it.",
+        is_reloadable=True,
+    )
     log_level: str = key(
         "info",
         ("LEVEL", values.one_of("trace", "debug", "info", "warn", "warning", "error")),

@@ -415,6 +415,20 @@ def state_directory(config: Config, environment: Mapping[str, str]) -> Path:
     return Path(state_home).expanduser() / "esnode"
 
 
+def agent_folder(loaded: LoadedConfig, environment: Mapping[str, str] = os.environ) -> Path:
+    """Return the local agent's state directory. A user who has none gets the system service's."""
+    own, system = state_directory(loaded.config, environment), Path("/var/lib/esnode")
+    has_own = loaded.config.state_dir is not None or os.path.exists(own)
+    return system if not has_own and os.path.exists(system / "agent.sock") else own
+
+
+def selected_socket(loaded: LoadedConfig) -> str | None:
+    """Return the `socket` setting, unless a source of higher precedence sets `state_dir`."""
+    rank = ("default", "file", "environment", "flag").index
+    is_overridden = rank(loaded.origins["state_dir"].source) > rank(loaded.origins["socket"].source)
+    return None if is_overridden else loaded.config.socket
+
+
 def simulated_hardware_file(config: Config, environment: Mapping[str, str]) -> Path:
     """Return the path of the simulated hardware's state file."""
     if config.simulated_hardware_path is not None:

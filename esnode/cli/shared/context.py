@@ -5,7 +5,7 @@ import shlex
 import sys
 from collections.abc import Callable
 from pathlib import Path
-from typing import Any, NoReturn, TypeVar
+from typing import TYPE_CHECKING, Any, NoReturn, TypeVar, cast
 
 import click
 
@@ -17,8 +17,10 @@ from esnode.config.load import (
     find_file,
     load,
     simulated_hardware_file,
-    state_directory,
 )
+
+if TYPE_CHECKING:
+    from esnode.connection.locator import AgentLocator
 
 EXIT_DEGRADED = 1
 EXIT_USAGE = 2
@@ -27,6 +29,7 @@ EXIT_NOT_ALLOWED = 4
 EXIT_ISOLATED = 5
 
 _ERRORS_REPORTED = "esnode.config-told"
+_LOCATOR = "esnode.locator"
 
 F = TypeVar("F", bound=Callable[..., Any])
 
@@ -117,8 +120,9 @@ def fail(*lines: str, code: int) -> NoReturn:
 
 def agent_options(ctx: click.Context) -> str:
     """Return the shell-quoted options that a suggested command needs to reach the same agent."""
-    folder = flags_given(ctx).get("state_dir")
-    return "" if folder is None else f" --state-dir {shlex.quote(folder)}"
+    flags = flags_given(ctx)
+    names = (name for name in ("state_dir", "socket") if name in flags)
+    return "".join(f" {KEYS[name].flag} {shlex.quote(flags[name])}" for name in names)
 
 
 def simulated_hardware_path(ctx: click.Context) -> Path:
@@ -126,19 +130,31 @@ def simulated_hardware_path(ctx: click.Context) -> Path:
     return simulated_hardware_file(config_or_exit(ctx).config, os.environ)
 
 
-class AgentNotFound(Exception):
-    """No reachable agent uses the given state directory."""
+def agent_locator(ctx: click.Context, *, reconnect: bool = False) -> "AgentLocator":
+    """Return the command's locator. Its connection ends with the command."""
+    from esnode.connection.locator import AgentLocator
+
+    root = ctx.find_root()
+    if _LOCATOR not in root.meta:
+        root.meta[_LOCATOR] = AgentLocator(
+            lambda: client_config(ctx),
+            os.environ,
+            agent_url=(root.obj or {}).get("agent_url"),
+            reconnect=reconnect,
+        )
+        root.call_on_close(root.meta[_LOCATOR].close)
+    return cast("AgentLocator", root.meta[_LOCATOR])
 
 
-def agent_folder(loaded: LoadedConfig) -> Path:
-    """Return the local agent's state directory. A user who has none gets the system service's."""
-    own, system = state_directory(loaded.config, os.environ), Path("/var/lib/esnode")
-    has_own = loaded.config.state_dir is not None or os.path.exists(own)
-    return system if not has_own and os.path.exists(system / "agent.sock") else own
+def socket_option(ctx: click.Context) -> str | None:
+    """Return the value of `--socket`, whether it came before or after the command."""
+    return flags_given(ctx).get("socket")
 
 
 def agent_url(ctx: click.Context, *, known: str | None = None) -> str:
     """Return the result of `find_agent`, or exit if there is no agent."""
+    from esnode.connection import AgentNotFound
+
     try:
         return find_agent(ctx, known=known)
     except AgentNotFound as error:
@@ -153,38 +169,7 @@ def find_agent(ctx: click.Context, *, known: str | None = None) -> str:
     Raises:
         AgentNotFound: no agent has announced an address in the given state directory.
     """
-    root_options: dict[str, Any] = ctx.find_root().obj or {}
-    named = root_options.get("agent_url") or os.environ.get("ESNODE_AGENT")
-    if named:
-        text = str(named)
-        return text.rstrip("/") if "://" in text else f"http://{text}".rstrip("/")
-    loaded = client_config(ctx)
-    config = loaded.config
-    if loaded.origins["state_dir"].source != "default" or config.listen_address.port == 0:
-        from esnode.runtime.state_dir import announced_address, has_agent
-
-        announced = announced_address(agent_folder(loaded))
-        if announced is not None:
-            return announced
-        if known is not None:
-            return known
-        if loaded.origins["state_dir"].source == "flag":
-            folder = state_directory(config, os.environ)
-            if has_agent(folder):
-                raise AgentNotFound(
-                    f"the agent in {folder} has not written its address: it is still starting, or "
-                    "the disk is full; pass --agent URL"
-                )
-            raise AgentNotFound(
-                f"no agent runs in {folder}; start one with `esnode agent --state-dir {folder}`, "
-                "or name another with --agent URL"
-            )
-    host, port = config.listen_address
-    if host in ("0.0.0.0", "::"):
-        host = "127.0.0.1" if host == "0.0.0.0" else "::1"
-    shown = f"[{host}]" if ":" in host else host
-    scheme = "https" if config.tls_certificate_path else "http"
-    return f"{scheme}://{shown}:{port}"
+    return agent_locator(ctx).url(known=known)
 
 
 def wants_color(ctx: click.Context) -> bool:

@@ -20,15 +20,15 @@ from esnode.cli.shared.context import (
     EXIT_NOT_ALLOWED,
     EXIT_UNREACHABLE,
     EXIT_USAGE,
-    agent_folder,
-    agent_options,
-    agent_url,
+    agent_locator,
     client_config,
     config_or_exit,
     fail,
+    remember_options,
+    socket_option,
 )
 from esnode.cli.shared.text import echo
-from esnode.config.load import state_directory
+from esnode.config.load import agent_folder, state_directory
 from esnode.runtime.clock import unix_seconds
 
 if TYPE_CHECKING:
@@ -61,8 +61,15 @@ def with_socket(command: Command) -> Command:
         "--socket",
         "socket_path",
         metavar="FILE",
-        help="Control socket, or kubernetes://NAMESPACE[/NODE]; default: STATE_DIR/agent.sock.",
+        callback=_remember_socket,
+        help="Control socket, ssh://[USER@]HOST or kubernetes://NAMESPACE[/NODE]; default: "
+        "STATE_DIR/agent.sock.",
     )(command)
+
+
+def _remember_socket(ctx: click.Context, param: click.Parameter, value: str | None) -> str | None:
+    remember_options(ctx.find_root(), {"socket": value})
+    return value
 
 
 def with_yes(command: Command) -> Command:
@@ -139,30 +146,25 @@ random_bytes = secrets.token_bytes
 
 def query_endpoint(ctx: click.Context, *, known: "AgentEndpoint | None" = None) -> "AgentEndpoint":
     """Return the endpoint for read-only requests; `known` is the previous one."""
-    from esnode.client import url_endpoint
+    from esnode.connection import AgentNotFound, InvalidTarget
 
-    return url_endpoint(agent_url(ctx, known=None if known is None else known.base_url))
+    url = None if known is None else known.base_url
+    try:
+        return agent_locator(ctx).query(socket_option(ctx), known=url)
+    except InvalidTarget as error:
+        fail(str(error), code=EXIT_USAGE)
+    except AgentNotFound as error:
+        fail(str(error), code=EXIT_UNREACHABLE)
 
 
 def control_endpoint(ctx: click.Context, socket_path: str | None = None) -> "AgentEndpoint":
-    """Return the local agent's control socket."""
-    from esnode.api.control_socket import NAME as SOCKET
-    from esnode.client import socket_endpoint
+    """Return the endpoint for control requests."""
+    from esnode.connection import InvalidTarget
 
-    root_options: dict[str, Any] = ctx.find_root().obj or {}
-    if root_options.get("agent_url"):
-        fail(
-            "--agent is for read-only HTTP queries; this command needs the control socket: "
-            "select it with --state-dir or --socket",
-            code=EXIT_USAGE,
-        )
-    if socket_path is not None and socket_path.startswith("kubernetes://"):
-        from esnode.cli.shared.kubectl import kubectl_endpoint
-
-        return kubectl_endpoint(ctx, socket_path)
-    if socket_path is not None:
-        return socket_endpoint(Path(socket_path))
-    return socket_endpoint(folder_of_agent(ctx) / SOCKET, options=agent_options(ctx))
+    try:
+        return agent_locator(ctx).control(socket_path or socket_option(ctx))
+    except InvalidTarget as error:
+        fail(str(error), code=EXIT_USAGE)
 
 
 def folder_of_agent(ctx: click.Context) -> Path:

@@ -1,33 +1,22 @@
-"""`esnode cluster kubernetes relay`: the pod's end of `--socket kubernetes://NAMESPACE`."""
+"""`esnode cluster kubernetes relay`: the node's end of a remote `--socket`."""
 
-import json
 import sys
 
 import click
 
-from esnode.cli.shared.options import control_endpoint
-from esnode.cli.shared.text import echo
-from esnode.client import AgentRefused, AgentUnreachable, request_document
+from esnode.cli.shared.context import agent_locator
+from esnode.connection.relay_server import serve
 
 
 @click.command()
 @click.pass_context
 def relay(ctx: click.Context) -> None:
-    """Pass an operator's requests to the agent in this pod.
+    """Pass an operator's requests to the agent on this node.
 
-    `--socket kubernetes://NAMESPACE` runs this command with `kubectl exec`. Each input line is a
-    request as JSON, and each output line is its result. Keys never pass through it.
+    `--socket kubernetes://NAMESPACE` and `--socket ssh://HOST` run this command on the node. Each
+    input line is a request as JSON, and each output line is a result. Keys never pass through it.
 
     \b
     esnode cluster kubernetes relay
     """
-    endpoint = control_endpoint(ctx)
-    for line in sys.stdin:
-        result: dict[str, object]
-        try:
-            result = {"document": request_document(endpoint, **json.loads(line))}
-        except (AgentRefused, AgentUnreachable) as error:
-            result = {"error": type(error).__name__, "line": str(error), "fields": vars(error)}
-        except (ValueError, TypeError) as error:
-            result = {"error": "AgentRefused", "line": f"invalid request: {error}", "fields": {}}
-        echo(json.dumps(result))
+    serve(sys.stdin.buffer, sys.stdout.buffer, agent_locator(ctx).local_control)

@@ -1,0 +1,131 @@
+"""Byte streams to a relay: the pipes of `ssh` or `kubectl`, or a socket from the parent process."""
+
+import os
+import signal
+import socket
+import subprocess
+import sys
+import tempfile
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+from functools import partial
+from typing import IO, Protocol
+
+from esnode.connection.errors import ConnectionFailed
+
+RELAY_COMMAND = ("esnode", "cluster", "kubernetes", "relay")
+"""Runs on the node. Constant, so no text from the user reaches a remote shell."""
+SHARED_VARIABLE = "_ESNODE_RELAY_FD"
+"""Names the file descriptor on which the console shares its connection with a command."""
+_EXIT_SECONDS = 1.0
+_STDERR_BYTES_MAX = 8192
+
+
+class Channel(Protocol):
+    """A two-way stream. Its user closes `source` and `sink`."""
+
+    source: IO[bytes]
+    sink: IO[bytes]
+
+    def show_progress(self) -> None:
+        """Called repeatedly while connecting takes long."""
+
+    def close(self) -> Exception:
+        """End the stream, and return the error to raise if the relay never started."""
+
+    def last_error(self) -> str:
+        """Return the reason why the stream ended, if known."""
+
+
+class ProcessChannel:
+    """A program that runs the relay on another machine."""
+
+    def __init__(
+        self,
+        command: Sequence[str],
+        explain: Callable[[int | None, list[str]], Exception],
+        *,
+        may_prompt: bool,
+    ) -> None:
+        """`explain` gets the exit status (None after a timeout) and the lines of standard error."""
+        self._explain = explain
+        self._lines: list[str] = []
+        self._shown_bytes = 0
+        self._may_prompt = may_prompt
+        # Not a pipe: a background ControlMaster would keep it open.
+        self._stderr = tempfile.TemporaryFile()  # noqa: SIM115
+        # Ctrl-C must leave the connection open, because a command may have requests to cancel.
+        ignore_interrupt = partial(signal.signal, signal.SIGINT, signal.SIG_IGN)
+        try:
+            self._process = subprocess.Popen(
+                command,
+                stdin=subprocess.PIPE,
+                stdout=subprocess.PIPE,
+                stderr=self._stderr,
+                start_new_session=not may_prompt,
+                preexec_fn=ignore_interrupt if may_prompt else None,
+            )
+        except OSError as error:
+            self._stderr.close()
+            raise ConnectionFailed(
+                f"cannot run {command[0]}: {error.strerror}; install it, or add it to PATH"
+            ) from None
+        assert self._process.stdout is not None
+        assert self._process.stdin is not None
+        self.source, self.sink = self._process.stdout, self._process.stdin
+
+    def show_progress(self) -> None:
+        """Copy standard error to a terminal: a second factor prints its instructions there."""
+        if self._may_prompt and sys.stderr is not None and sys.stderr.isatty():
+            data = os.pread(self._stderr.fileno(), _STDERR_BYTES_MAX, self._shown_bytes)
+            self._shown_bytes += len(data)
+            sys.stderr.writelines(f"{line}\n" for line in _printable_lines(data))
+
+    def close(self) -> Exception:
+        """Wait briefly for the program to exit, then end it."""
+        status = self._wait()
+        if status is None:
+            self._process.terminate()  # lets ssh restore the terminal after a password prompt
+            if self._wait() is None:
+                self._process.kill()
+                self._process.wait()
+        with self._stderr as file:
+            start = max(0, os.fstat(file.fileno()).st_size - _STDERR_BYTES_MAX)
+            self._lines = _printable_lines(os.pread(file.fileno(), _STDERR_BYTES_MAX, start))
+        return self._explain(status, self._lines)
+
+    def last_error(self) -> str:
+        """Return the program's last message, if it failed."""
+        return self._lines[-1] if self._lines and self._process.returncode > 0 else ""
+
+    def _wait(self) -> int | None:
+        with suppress(subprocess.TimeoutExpired):
+            return self._process.wait(_EXIT_SECONDS)
+        return None
+
+
+class SharedChannel:
+    """A socket on which the parent process serves the relay protocol."""
+
+    def __init__(self, descriptor: int) -> None:
+        self._socket = socket.socket(fileno=descriptor)
+        self.source: IO[bytes] = self._socket.makefile("rb")
+        self.sink: IO[bytes] = self._socket.makefile("wb")
+
+    def show_progress(self) -> None:
+        """Do nothing: the parent is already connected."""
+
+    def close(self) -> Exception:
+        """Close the socket."""
+        with self._socket, suppress(OSError):
+            self._socket.shutdown(socket.SHUT_RDWR)
+        return ConnectionFailed("the console closed its connection")
+
+    def last_error(self) -> str:
+        """Return nothing: the parent reports its own errors."""
+        return ""
+
+
+def _printable_lines(data: bytes) -> list[str]:
+    lines = (line.strip() for line in data.decode(errors="replace").splitlines())
+    return ["".join(c if c.isprintable() else " " for c in line) for line in lines if line]

@@ -1,0 +1,74 @@
+"""`kubernetes://NAMESPACE[/NODE]`: reaches an agent's control socket through `kubectl exec`."""
+
+import subprocess
+from contextlib import ExitStack
+from functools import partial
+
+from esnode.client import AgentStopped, AgentUnreachable
+from esnode.connection.channel import RELAY_COMMAND, ProcessChannel
+from esnode.connection.errors import ConnectionFailed, InvalidTarget
+from esnode.connection.relay_client import Relay
+
+_KUBECTL_SECONDS = 30
+_PODS_TRIED_MAX = 3
+_PROBE = {"path": "/v1/power", "schema": "esnode.power/", "timeout_seconds": 5.0}
+
+
+def connect(url: str, *, reconnect: bool = False) -> Relay:
+    """Connect to the first agent pod that responds."""
+    namespace, _, node = url.partition("://")[2].partition("/")
+    if not namespace:
+        raise InvalidTarget("--socket needs a namespace, e.g. kubernetes://esnode")
+    failure = _no_pod(namespace, node)
+    for pod in _agent_pods(namespace, node)[:_PODS_TRIED_MAX]:
+        open_channel = partial(_open_channel, namespace, node, pod)
+        try:
+            with ExitStack() as stack:
+                relay = Relay(
+                    open_channel, url, reconnect=reconnect, login_seconds=_KUBECTL_SECONDS
+                )
+                stack.callback(relay.close)
+                relay.request(_PROBE)
+                stack.pop_all()
+                return relay
+        except AgentUnreachable as error:
+            failure = str(error)  # the pod of a dead node still looks ready for a while
+    raise AgentStopped(failure)
+
+
+def _open_channel(namespace: str, node: str, pod: str, is_first: bool) -> ProcessChannel:
+    if not is_first and pod not in (pods := _agent_pods(namespace, node)):
+        if not pods:
+            raise ConnectionFailed(_no_pod(namespace, node))
+        pod = pods[0]  # an upgrade replaces the pods
+
+    def explain(status: int | None, lines: list[str]) -> Exception:
+        cause = lines[-1] if lines else "no answer"
+        return ConnectionFailed(f"kubectl exec into {namespace}/{pod} failed: {cause}")
+
+    command = ["kubectl", "exec", "--stdin", f"--namespace={namespace}", "--container=agent"]
+    return ProcessChannel([*command, pod, "--", *RELAY_COMMAND], explain, may_prompt=is_first)
+
+
+def _no_pod(namespace: str, node: str) -> str:
+    where = f" on node {node}" if node else ""
+    return f"no esnode agent pod is running in namespace {namespace}{where}"
+
+
+def _agent_pods(namespace: str, node: str) -> list[str]:
+    """Return the running agent pods, ready ones first."""
+    fields = "status.phase=Running" + (f",spec.nodeName={node.lower()}" if node else "")
+    columns = "NAME:.metadata.name,READY:.status.containerStatuses[0].ready"
+    command = ["kubectl", "get", "pods", f"--namespace={namespace}", f"--field-selector={fields}"]
+    command += ["--selector=app.kubernetes.io/name=esnode", f"--output=custom-columns={columns}"]
+    try:
+        done = subprocess.run(
+            command, capture_output=True, text=True, timeout=_KUBECTL_SECONDS, check=False
+        )
+    except (OSError, subprocess.TimeoutExpired) as error:
+        raise AgentStopped(f"cannot run kubectl: {error}") from None
+    if done.returncode:
+        cause = done.stderr.strip().rpartition("\n")[2]
+        raise AgentStopped(f"kubectl cannot list the agent pods: {cause}")
+    rows = [line.split() for line in done.stdout.splitlines()[1:]]
+    return [row[0] for row in sorted(rows, key=lambda row: row[-1] != "true")]

@@ -1,0 +1,191 @@
+"""Selects the agent from options, environment variables and settings."""
+
+import os
+import shlex
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import closing, contextmanager
+from functools import cache
+from pathlib import Path
+
+from esnode.client import AgentEndpoint, socket_endpoint, url_endpoint
+from esnode.config.load import (
+    ConfigError,
+    LoadedConfig,
+    agent_folder,
+    find_file,
+    load,
+    selected_socket,
+    state_directory,
+)
+from esnode.config.sockets import is_remote_socket
+from esnode.connection.errors import AgentNotFound, InvalidTarget
+
+
+@contextmanager
+def open_endpoint(
+    socket: str | os.PathLike[str] | None = None,
+    *,
+    agent_url: str | None = None,
+    state_dir: str | os.PathLike[str] | None = None,
+    config_file: str | os.PathLike[str] | None = None,
+    environment: Mapping[str, str] | None = None,
+    read_only: bool = False,
+    reconnect: bool = False,
+) -> Iterator[AgentEndpoint]:
+    """Find the agent as the `esnode` command does, and keep one connection to it.
+
+    Without arguments, `ESNODE_*` variables and `esnode.toml` select the agent. The endpoint may be
+    shared between threads.
+
+    Args:
+        socket: as `--socket`: a path, `ssh://[USER@]HOST[:PORT][/SOCKET]` or
+            `kubernetes://NAMESPACE[/NODE]`.
+        agent_url: as `--agent`. Needs `read_only`.
+        state_dir: as `--state-dir`.
+        config_file: as `--config`.
+        environment: the variables to read settings from; default: `os.environ`.
+        read_only: use the agent's HTTP port, which needs no permission, unless a socket is set.
+        reconnect: after a lost connection, let the next request connect again, without prompts.
+
+    Raises:
+        InvalidTarget: an argument or a setting is invalid.
+        AgentForbids: the SSH login was refused.
+        AgentUnreachable: no agent was found (`AgentNotFound`), or `ssh` or `kubectl` failed
+            (`ConnectionFailed`).
+    """
+    variables = os.environ if environment is None else environment
+
+    @cache
+    def load_config() -> LoadedConfig:
+        flags = {} if state_dir is None else {"state_dir": os.fspath(state_dir)}
+        try:
+            named = None if config_file is None else os.fspath(config_file)
+            file = find_file(named, variables, Path.cwd())
+            return load(flags=flags, environment=variables, file=file)
+        except ConfigError as error:
+            if error.rest is None:
+                raise InvalidTarget(str(error)) from None
+            return error.rest  # a running agent rejects the file on reload, and stays reachable
+
+    locator = AgentLocator(load_config, variables, agent_url=agent_url, reconnect=reconnect)
+    target = None if socket is None else os.fspath(socket)
+    with closing(locator):
+        yield locator.query(target) if read_only else locator.control(target)
+
+
+class AgentLocator:
+    """Returns endpoints of the selected agent. They share one `ssh` or `kubectl` process.
+
+    The `socket` argument of each method is the value of `--socket`, which overrides the setting.
+    """
+
+    def __init__(
+        self,
+        load_config: Callable[[], LoadedConfig],
+        environment: Mapping[str, str],
+        *,
+        agent_url: str | None = None,
+        reconnect: bool = False,
+    ) -> None:
+        self._load_config = load_config
+        self._environment = environment
+        self._agent_url = agent_url
+        self._reconnect = reconnect
+        self._remote: dict[str, AgentEndpoint] = {}
+        self._closers: list[Callable[[], None]] = []
+
+    def close(self) -> None:
+        """End the connections."""
+        self._remote.clear()
+        while self._closers:
+            self._closers.pop()()
+
+    def control_socket(self, socket: str | None = None) -> str | None:
+        """Return the socket that the option or the setting names for control requests."""
+        if self._agent_url:
+            return None
+        return selected_socket(self._load_config()) if socket is None else socket
+
+    def query_socket(self, socket: str | None = None) -> str | None:
+        """Return the socket for reads. `ESNODE_AGENT` overrides the setting, but not the option."""
+        if socket is None and self._environment.get("ESNODE_AGENT"):
+            return None
+        return self.control_socket(socket)
+
+    def control(self, socket: str | None = None) -> AgentEndpoint:
+        """Return the endpoint for control requests."""
+        if self._agent_url:
+            raise InvalidTarget(
+                "--agent is for read-only HTTP queries; this command needs the control socket: "
+                "select it with --state-dir or --socket, e.g. --socket ssh://HOST"
+            )
+        target = self.control_socket(socket)
+        return self.local_control() if target is None else self._connect(target)
+
+    def local_control(self, path: str | None = None) -> AgentEndpoint:
+        """Return a control socket on this machine, even if the setting names a remote one."""
+        if path is not None:
+            return socket_endpoint(Path(path))
+        loaded = self._load_config()
+        if (setting := selected_socket(loaded)) and not is_remote_socket(setting):
+            return socket_endpoint(Path(setting))
+        is_flag = loaded.origins["state_dir"].source == "flag"
+        options = f" --state-dir {shlex.quote(str(loaded.config.state_dir))}" if is_flag else ""
+        return socket_endpoint(self._folder(loaded) / "agent.sock", options=options)
+
+    def query(self, socket: str | None = None, *, known: str | None = None) -> AgentEndpoint:
+        """Return the endpoint for reads: the selected socket, else the address from `url`."""
+        target = self.query_socket(socket)
+        return url_endpoint(self.url(known=known)) if target is None else self._connect(target)
+
+    def url(self, *, known: str | None = None) -> str:
+        """Return `--agent`, `ESNODE_AGENT`, or the local agent's announced or configured address.
+
+        `known` is the previous URL, used while an agent with a dynamic port restarts.
+        """
+        if named := self._agent_url or self._environment.get("ESNODE_AGENT"):
+            return (named if "://" in named else f"http://{named}").rstrip("/")
+        loaded = self._load_config()
+        config = loaded.config
+        if loaded.origins["state_dir"].source != "default" or config.listen_address.port == 0:
+            from esnode.runtime.state_dir import announced_address
+
+            if url := announced_address(self._folder(loaded)) or known:
+                return url
+            if loaded.origins["state_dir"].source == "flag":
+                raise _not_announced(state_directory(config, self._environment))
+        host, port = config.listen_address
+        host = {"0.0.0.0": "127.0.0.1", "::": "::1"}.get(host, host)
+        scheme = "https" if config.tls_certificate_path else "http"
+        return f"{scheme}://[{host}]:{port}" if ":" in host else f"{scheme}://{host}:{port}"
+
+    def _folder(self, loaded: LoadedConfig) -> Path:
+        try:
+            return agent_folder(loaded, self._environment)
+        except RuntimeError:
+            raise InvalidTarget("this user has no home directory; pass --state-dir") from None
+
+    def _connect(self, target: str) -> AgentEndpoint:
+        if not is_remote_socket(target):
+            return socket_endpoint(Path(target))
+        if target not in self._remote:
+            from esnode.connection.remote import connect
+
+            relay = connect(target, reconnect=self._reconnect)
+            self._closers.append(relay.close)
+            self._remote[target] = relay.endpoint(target)
+        return self._remote[target]
+
+
+def _not_announced(folder: Path) -> AgentNotFound:
+    from esnode.runtime.state_dir import has_agent
+
+    if has_agent(folder):
+        return AgentNotFound(
+            f"the agent in {folder} has not written its address: it is still starting, or "
+            "the disk is full; pass --agent URL"
+        )
+    return AgentNotFound(
+        f"no agent runs in {folder}; start one with `esnode agent --state-dir {folder}`, "
+        "or name another with --agent URL"
+    )

@@ -1,0 +1,241 @@
+"""Sends requests to a relay on a node. `relay_server` describes the protocol."""
+
+import itertools
+import json
+import threading
+from collections.abc import Callable, Iterator
+from contextlib import suppress
+from queue import Empty, SimpleQueue
+from typing import Any
+
+from esnode.client import (
+    TIMEOUT_SECONDS,
+    AgentEndpoint,
+    AgentForbids,
+    AgentRefused,
+    AgentStopped,
+    AgentUnreachable,
+)
+from esnode.connection.channel import Channel
+from esnode.connection.errors import ConnectionFailed
+from esnode.connection.relay_server import PROTOCOL
+from esnode.runtime.clock import monotonic_seconds
+
+LOGIN_SECONDS = 120
+"""Time to type a password. Source: sshd_config(5), the default of LoginGraceTime."""
+TRANSIT_SECONDS = 30.0
+"""Allowed for the network, on top of a request's own timeout."""
+PING_SECONDS = 10.0
+"""A stream that is idle for this long checks the connection."""
+RECONNECT_SECONDS = 2.0
+"""The minimum pause after a failed attempt to reconnect."""
+
+_Message = dict[str, Any]
+_ERRORS = {
+    kind.__name__: kind
+    for kind in (AgentForbids, AgentRefused, AgentStopped, AgentUnreachable, ConnectionFailed)
+}
+
+
+class Relay:
+    """One connection that carries the requests of all threads."""
+
+    def __init__(
+        self,
+        open_channel: Callable[[bool], Channel],
+        name: str,
+        *,
+        socket_path: str | None = None,
+        reconnect: bool = False,
+        login_seconds: int = LOGIN_SECONDS,
+    ) -> None:
+        """Connect. `open_channel` is told whether it may prompt; `name` appears in errors."""
+        self._open_channel, self._name, self._socket_path = open_channel, name, socket_path
+        self._reconnect = reconnect
+        self._lock = threading.Lock()
+        self._retry_at, self._retry_error = 0.0, ""
+        self._session = _Session(open_channel(True), name)
+        self._session.greet(socket_path, login_seconds)
+
+    def endpoint(self, url: str) -> AgentEndpoint:
+        """Return an endpoint whose requests use this connection."""
+        return AgentEndpoint(base_url=url, relay=self.request, relay_stream=self.stream)
+
+    def request(self, arguments: _Message) -> _Message:
+        """Return the document of one request, or raise its error."""
+        return self._connected().request(arguments)
+
+    def stream(self, arguments: _Message) -> Iterator[_Message]:
+        """Yield the events of a `follow` request."""
+        return self._connected().stream(arguments)
+
+    def close(self) -> None:
+        """End the connection and its process."""
+        self._reconnect = False
+        self._session.close()
+
+    def _connected(self) -> "_Session":
+        with self._lock:
+            if self._reconnect and self._session.is_ended:
+                if monotonic_seconds() < self._retry_at:
+                    raise ConnectionFailed(self._retry_error)
+                self._session.close()
+                try:
+                    self._session = _Session(self._open_channel(False), self._name)
+                    self._session.greet(self._socket_path, int(TRANSIT_SECONDS))
+                except (AgentRefused, AgentUnreachable) as error:
+                    self._retry_at = monotonic_seconds() + RECONNECT_SECONDS
+                    self._retry_error = f"cannot reconnect: {error}"
+                    raise ConnectionFailed(self._retry_error) from None
+            return self._session
+
+
+class _Session:
+    """Matches replies to requests on one channel. Threads do the I/O, so waits can time out."""
+
+    def __init__(self, channel: Channel, name: str) -> None:
+        self._channel, self._name = channel, name
+        self._outbox: SimpleQueue[_Message | None] = SimpleQueue()
+        self._greeting: SimpleQueue[_Message | None] = SimpleQueue()
+        self._inboxes = {0: self._greeting}
+        """By request ID, oldest first. None is queued when the connection ends."""
+        self._numbers = itertools.count(1)
+        self._lock, self._closing_lock = threading.Lock(), threading.Lock()
+        self._start_error: Exception | None = None
+        self._is_legacy = False
+        self.is_ended = False
+        self._threads = [threading.Thread(target=f, daemon=True) for f in (self._read, self._write)]
+        for thread in self._threads:
+            thread.start()
+
+    def greet(self, socket_path: str | None, seconds: int) -> None:
+        self._outbox.put({"hello": PROTOCOL, "socket": socket_path})
+        reply = None
+        try:
+            for _ in range(seconds):
+                with suppress(Empty):
+                    reply = self._greeting.get(timeout=1.0)
+                    break
+                self._channel.show_progress()
+        except BaseException:
+            self.close()
+            raise
+        if reply is None:
+            raise self.close()
+        self._is_legacy = "hello" not in reply
+        if self._is_legacy and socket_path is not None:
+            self.close()
+            raise self._too_old("a socket path in the URL")
+
+    def request(self, arguments: _Message) -> _Message:
+        _, inbox = self._send(arguments)
+        seconds = arguments.get("timeout_seconds", TIMEOUT_SECONDS) + TRANSIT_SECONDS
+        later = "" if arguments.get("order") is None else "; the request may still take effect"
+        try:
+            return dict(self._checked(inbox.get(timeout=seconds), later)["document"])
+        except Empty:
+            raise self._lost(f"no reply within {seconds:g} s", later) from None
+
+    def stream(self, arguments: _Message) -> Iterator[_Message]:
+        number, inbox = self._send({"call": "follow", **arguments})
+        try:
+            while True:
+                try:
+                    reply = self._checked(inbox.get(timeout=PING_SECONDS))
+                except Empty:
+                    self.request({"call": "ping"})
+                    continue
+                if "event" not in reply:
+                    return
+                yield reply["event"]
+        finally:
+            with self._lock:
+                if self._inboxes.pop(number, None):
+                    self._outbox.put({"cancel": number})
+
+    def close(self) -> Exception:
+        self._end()
+        with self._closing_lock:
+            if self._start_error is None:
+                self._start_error = self._channel.close()
+                for thread in self._threads:
+                    thread.join(1.0)
+            return self._start_error
+
+    def _end(self) -> None:
+        with self._lock:
+            self.is_ended = True
+            self._outbox.put(None)  # the end of its input ends the relay
+            while self._inboxes:
+                self._inboxes.popitem()[1].put(None)
+
+    def _send(self, arguments: _Message) -> "tuple[int, SimpleQueue[_Message | None]]":
+        if self._is_legacy and "call" in arguments:
+            raise self._too_old("this command")
+        inbox: SimpleQueue[_Message | None] = SimpleQueue()
+        with self._lock:
+            if not self.is_ended:
+                self._inboxes[number := next(self._numbers)] = inbox
+                self._outbox.put(arguments if self._is_legacy else {"id": number, **arguments})
+                return number, inbox
+        raise self._lost()
+
+    def _checked(self, reply: _Message | None, later: str = "") -> _Message:
+        if reply is None:
+            raise self._lost(later=later)
+        if "error" not in reply:
+            return reply
+        kind, line = _ERRORS.get(reply["error"], AgentRefused), reply["line"]
+        fields = {key: reply["fields"][key] for key in ("status", "code") if key in reply["fields"]}
+        if not fields.get("code") and kind is not ConnectionFailed:
+            line = f"{self._name}: {line}"  # its paths and advice refer to the node
+        raise kind(line, **fields)
+
+    def _lost(self, cause: str = "", later: str = "") -> ConnectionFailed:
+        self.close()
+        cause = cause or self._channel.last_error().rstrip(".")
+        detail = f" ({cause})" if cause else ""
+        return ConnectionFailed(f"lost the connection to {self._name}{detail}{later}")
+
+    def _too_old(self, purpose: str) -> AgentRefused:
+        return AgentRefused(f"esnode on {self._name} is too old for {purpose}; upgrade it")
+
+    def _write(self) -> None:
+        with suppress(OSError), self._channel.sink as sink:
+            while (message := self._outbox.get()) is not None:
+                sink.write(json.dumps(message).encode() + b"\n")
+                sink.flush()
+
+    def _read(self) -> None:
+        try:
+            with suppress(OSError), self._channel.source as source:
+                for line in source:
+                    if (reply := _parse_reply(line)) is not None:
+                        self._deliver(reply)
+        finally:
+            self._end()
+
+    def _deliver(self, reply: _Message) -> None:
+        with self._lock:
+            number = reply.get("id", next(iter(self._inboxes), -1))
+            if (inbox := self._inboxes.get(number)) is not None:
+                if "event" not in reply:
+                    del self._inboxes[number]
+                inbox.put(reply)
+
+
+def _parse_reply(line: bytes) -> _Message | None:
+    """Return None for other output, such as the banner of a login shell."""
+    try:
+        reply: _Message = json.loads(line[max(0, line.find(b'{"')) :])
+    except (ValueError, RecursionError):
+        return None
+    match reply:
+        case (
+            {"hello": int()}
+            | {"document": dict()}
+            | {"event": dict()}
+            | {"error": str(), "line": str(), "fields": dict()}
+        ) if isinstance(reply.get("id", 0), int):
+            return reply
+    return None
