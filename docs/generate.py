@@ -127,7 +127,8 @@ CLI_HEAD = """\
 
 `esnode help COMMAND` prints the same text. Every command also accepts `--config FILE`,
 `--agent URL`, `--no-color` and each [setting](configuration.md) as a flag. `-o json` is the same as
-`--json`, which prints a [JSON document](json.md).
+`--json`, which prints a [JSON document](json.md), and `-o wide` is `--wide`.
+[Older commands](#older-commands) are listed at the end.
 
 ## Exit codes
 
@@ -139,6 +140,12 @@ CLI_HEAD = """\
 | 3 | The agent, or a job's node, is unreachable |
 | 4 | Permission denied |
 | 5 | The node is isolated from the rest of the cluster |
+"""
+
+REPLACED_HEAD = """\
+## Older commands
+
+These commands work as before, and `--help` describes their options.
 """
 
 HTTP_HEAD = """\
@@ -490,13 +497,22 @@ def describe_command(path: str, command: click.Command) -> Iterator[str]:
 def render_cli() -> str:
     """Render `cli.md`."""
     parts, first_names = [CLI_HEAD.rstrip()], dict[click.Command, str]()
+    replaced = {
+        f"{path} {name}": replacement
+        for path, group in (("esnode", cli), *commands(cli))
+        for name, replacement in getattr(group, "replaced", {}).items()
+    }
     for path, command in commands(cli):
+        if any(f"{path} ".startswith(f"{old} ") for old in replaced):
+            continue
         parts.append(f"{'##' if path.count(' ') == 1 else '###'} {path}")
         first = first_names.setdefault(command, path)
         if first == path:
             parts += describe_command(path, command)
         else:
             parts.append(f"The same as [`{first}`](#{first.replace(' ', '-')}).")
+    rows = [[f"`{old}`", f"`{new}`"] for old, new in replaced.items()]
+    parts += [REPLACED_HEAD.rstrip(), "\n".join(table(["Command", "Use instead"], rows))]
     return "\n\n".join(parts) + "\n"
 
 

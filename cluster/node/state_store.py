@@ -43,7 +43,7 @@ _ADVICE = {
 _TO_CHECK = {
     OPERATOR_LOG: "if no member is reachable, check `esnode cluster log` for missing commands, "
     "especially `revoke`, and repeat them",
-    ROSTER_LOG: "if no member is reachable, check `esnode cluster members` for missing nodes",
+    ROSTER_LOG: "if no member is reachable, check `esnode nodes` for missing nodes",
     _LIMITS_LOG: "if no member is reachable, check `esnode power limit list` for missing limits",
 }
 """Remedies for a partly corrupt file."""

@@ -11,6 +11,7 @@ import click
 
 from esnode import __version__
 from esnode.cli.shared.context import EXIT_DEGRADED, add_config_options, remember_options
+from esnode.cli.shared.groups import SHOWS_ALL
 from esnode.cli.shared.lazy import LazyCommands
 from esnode.cli.shared.text import echo
 from esnode.runtime.optional_imports import block_optional_imports
@@ -22,6 +23,7 @@ COMMANDS = {
     "console": "esnode.cli.console:console",
     "cli": "esnode.cli.console:console",
     "nodes": "esnode.cli.listings:nodes",
+    "racks": "esnode.cli.listings:racks",
     "gpus": "esnode.cli.listings:gpus",
     "jobs": "esnode.cli.listings:jobs",
     "top": "esnode.cli.listings:top",
@@ -67,13 +69,14 @@ SUMMARIES = {
     "status": "Show the health and telemetry of this node.",
     "console": "Open the dashboard of this node and its cluster.",
     "cli": "Alias for console.",
-    "nodes": "List the nodes of the cluster.",
+    "nodes": "List the nodes of the cluster, or show one.",
+    "racks": "List the racks, with draw and budget, or show one.",
     "gpus": "List the GPUs of all nodes, with draw, cap and job.",
     "jobs": "List the jobs of all nodes, with watts and speed.",
     "top": "Watch the jobs and GPUs of all nodes.",
     "logs": "Print a job's output, from any node.",
     "node": "Inspect this machine, even while its agent is down.",
-    "events": "List or follow GPU and kernel error events.",
+    "events": "Inspect and resolve this node's GPU and kernel faults.",
     "history": "Chart or export the recent values of a metric.",
     "aiops": "Explain GPU slowdowns and show failure risk.",
     "xid": "Explain an NVIDIA Xid error code.",
@@ -95,7 +98,7 @@ SUMMARIES = {
     "plan": "Preview what an efficiency profile would do.",
     "apply": "Apply an efficiency profile to this node or the cluster.",
     "enforce": "Alias for apply.",
-    "policy": "Inspect and manage efficiency profiles.",
+    "policy": "Preview, apply and inspect efficiency profiles.",
     "efficiency": "Show energy, tokens per joule and savings per job.",
     "report": "Show GPU-hours, energy, cost and slowdown across the cluster.",
     "release": "Close all GPUs so that the driver can be unloaded.",
@@ -107,9 +110,30 @@ SUMMARIES = {
     "help": "Show the help of a command.",
 }
 
+_TASKS = {
+    "Try a cluster on simulated GPUs.": ("demo",),
+    "Run and configure this node's agent.": ("agent", "config"),
+    "Check this node.": ("status", "diagnostics"),
+    "List the whole cluster.": ("nodes", "racks", "gpus", "jobs"),
+    "Watch it all in a dashboard.": ("console",),
+    "Alerts and events; join, drain, recover nodes.": ("cluster",),
+    "Set rack budgets and temporary limits.": ("power",),
+    "Submit, stop and migrate jobs; read their logs.": ("job",),
+    "Explain a slow job; total the usage and energy.": ("why", "report"),
+    "Save energy; inspect or pause automatic actions.": ("policy", "control"),
+}
+"""The main help, which must fit 80 x 24."""
+
+_HELP_FOOTER = """
+Help:
+  esnode COMMAND --help     Options and examples, e.g. `esnode agent --help`.
+  esnode help --all         Every command, global options and exit codes.
+  esnode --version          The version.
+"""
+
 SECTIONS = {
     "Get started": ("demo", "agent", "console", "diagnostics"),
-    "See the cluster": ("nodes", "gpus", "jobs", "top", "logs", "report"),
+    "See the cluster": ("nodes", "racks", "gpus", "jobs", "report"),
     "Monitor a node": (
         "status",
         "node",
@@ -121,10 +145,24 @@ SECTIONS = {
         "profiles",
     ),
     "Manage the cluster": ("cluster", "power"),
-    "Run jobs": ("job", "migrate", "migrations", "scheduler"),
-    "Save energy with policies": ("plan", "apply", "policy", "efficiency"),
+    "Run jobs": ("job", "migrations", "scheduler"),
+    "Save energy with policies": ("policy", "efficiency"),
     "Review automatic actions": ("control", "why", "audit"),
-    "Configure and maintain": ("config", "enable-metric-set", "disable-metric-set", "release"),
+    "Configure and maintain": ("config", "release"),
+}
+"""The sections of `esnode help --all`."""
+
+_REPLACED = {
+    "daemon": "esnode agent",
+    "cli": "esnode console",
+    "top": "esnode jobs --watch",
+    "logs": "esnode job logs",
+    "migrate": "esnode job migrate",
+    "plan": "esnode policy plan",
+    "apply": "esnode policy apply",
+    "enforce": "esnode policy apply",
+    "enable-metric-set": "esnode config set enable_NAME=true",
+    "disable-metric-set": "esnode config set enable_NAME=false",
 }
 
 HINTS = {
@@ -133,7 +171,7 @@ HINTS = {
 }
 
 GUIDE = """\
-esnode {version}: telemetry of this machine, its GPUs and its power.
+esnode {version}: telemetry, power budgets and job scheduling for GPU nodes.
 
   esnode agent                run the agent: metrics on http://0.0.0.0:9100/metrics
   esnode status               show the health of this node
@@ -145,7 +183,7 @@ esnode {version}: telemetry of this machine, its GPUs and its power.
   esnode power                manage rack power budgets
   esnode job                  submit and operate jobs
 
-`esnode --help` lists all commands, `esnode COMMAND --help` explains one.
+`esnode --help` lists the commands, `esnode COMMAND --help` explains one.
 """
 
 
@@ -154,6 +192,19 @@ _DEFAULT_COMMAND = "default_command"
 
 class RootGroup(LazyCommands):
     """The root command group."""
+
+    def format_help(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
+        """Write one screen with a line per task; `help --all` writes the full help."""
+        if ctx.meta.get(SHOWS_ALL):
+            super().format_help(ctx, formatter)
+            return
+        self.format_usage(ctx, formatter)
+        formatter.write_paragraph()
+        with formatter.indentation():
+            formatter.write_text((self.help or "").partition("\n")[0])
+        with formatter.section("Commands, by task"):
+            formatter.write_dl([(", ".join(names), task) for task, names in _TASKS.items()])
+        formatter.write(_HELP_FOOTER)
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
         """Accept global options before or after the command name."""
@@ -207,6 +258,7 @@ def _options_of(command: click.Command | None) -> dict[str, bool]:
     summaries=SUMMARIES,
     unlisted=("daemon",),
     sections=SECTIONS,
+    replaced=_REPLACED,
     hints=HINTS,
     context_settings={"help_option_names": ["-h", "--help"]},
 )

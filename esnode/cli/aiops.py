@@ -12,6 +12,7 @@ from esnode.cli.shared.groups import CommandGroup
 from esnode.cli.shared.options import exits_on_error, note, parsing_response, query_endpoint
 from esnode.cli.shared.since import with_since
 from esnode.cli.shared.text import UNKNOWN, duration, echo, fitted, number, sanitize_document, table
+from esnode.display.events import cause_text
 from esnode.runtime.times import utc_text
 from esnode.workloads.references import refers_to
 
@@ -116,7 +117,8 @@ def format_incident(incident: Mapping[str, Any]) -> str:
     ]
     for index, cause in enumerate(incident["causes"], 1):
         lines.append(
-            f"  {index}. {cause['cause']} ({cause['confidence']:.2f}): {cause['evidence']}"
+            f"  {index}. {cause_text(cause['cause'])} ({cause['confidence']:.2f}): "
+            f"{cause['evidence']}"
         )
         lines.append(f"     Next: {cause['next_step']}")
     return fitted("\n".join(lines), indent=5)

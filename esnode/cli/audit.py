@@ -46,7 +46,9 @@ def audit() -> None:
     "-n", "count", type=click.IntRange(0), default=20, show_default=True, help="Number of entries."
 )
 @with_since
-@click.option("--follow", "is_following", is_flag=True, help="Print new entries as they arrive.")
+@click.option(
+    "--follow", "-f", "is_following", is_flag=True, help="Print new entries as they arrive."
+)
 @click.option("--about", "what", metavar="WHAT", help="A job, GPU, pid, unit, feature or id.")
 @click.option("--json", "as_json", is_flag=True, help="One JSON entry per line.")
 @click.pass_context

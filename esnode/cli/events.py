@@ -46,7 +46,9 @@ Event = Mapping[str, Any]
 @click.group(cls=CommandGroup, invoke_without_command=True)
 @click.option("--gpu", metavar="GPU", help="Filter by GPU: index, UUID or UUID prefix.")
 @with_since
-@click.option("--follow", "is_following", is_flag=True, help="Print new events as they arrive.")
+@click.option(
+    "--follow", "-f", "is_following", is_flag=True, help="Print new events as they arrive."
+)
 @click.option("--json", "as_json", is_flag=True, help="As JSON (esnode.events/1); with --follow "
               "one event a line.")  # fmt: skip
 @click.pass_context

@@ -1,24 +1,37 @@
-"""`esnode nodes`, `jobs`, `gpus` and `top`: the whole cluster, or this node if it is in none."""
+"""`esnode nodes`, `racks`, `jobs`, `gpus` and `top`: the whole cluster, or a standalone node."""
 
 import json
+import os
+import pwd
 import sys
 import time
+from collections.abc import Callable, Sequence
+from functools import partial
 from typing import TYPE_CHECKING, Any, cast
 
 import click
 
 from esnode.cli.cluster import status as cluster_status
+from esnode.cli.job.client import fetch_jobs
 from esnode.cli.job.cluster_jobs import PATH as JOBS_PATH
 from esnode.cli.job.cluster_jobs import SCHEMA as JOBS_SCHEMA
 from esnode.cli.job.cluster_jobs import job_table
-from esnode.cli.shared.context import EXIT_DEGRADED
+from esnode.cli.job.views import LocalJobsScreen
+from esnode.cli.shared.context import EXIT_DEGRADED, EXIT_USAGE, fail
 from esnode.cli.shared.interrupts import until_interrupted
-from esnode.cli.shared.options import exits_on_error, note, parsing_response, query_endpoint
+from esnode.cli.shared.options import (
+    control_endpoint,
+    exits_on_error,
+    note,
+    parsing_response,
+    query_endpoint,
+)
 from esnode.cli.shared.text import echo, one_line, terminal_width
+from esnode.cli.shared.watch import refresh
 from esnode.display import fields
 from esnode.display.filter import parse_filter, parse_order
 from esnode.display.gpus import CLUSTER_GPU_COLUMNS, missing_gpus
-from esnode.display.jobs import missing_jobs
+from esnode.display.jobs import job_state, missing_jobs
 from esnode.display.table import TableStyle, lay_out, with_left_out
 
 if TYPE_CHECKING:
@@ -28,57 +41,155 @@ if TYPE_CHECKING:
 _TIMEOUT_SECONDS = 35.0
 """The agent waits 15 s for its peers, and another request may be ahead of this one."""
 _REFRESH_SECONDS = 2.0
+_NO_OPEN_JOBS = "queued or running jobs (--all includes finished jobs)"
+_STATE_SYNONYMS = {"pending": "queued", "pd": "queued", "r": "running", "completed": "succeeded"}
+"""Slurm's names."""
 _STANDALONE_COLUMNS = (
     fields.text("NODE", "name"),
     fields.text("STATE", "state"),
     fields.numeric("GPUS", "gpu_count"),
     fields.watts("DRAW", "draw_watts"),
 )
+_with_watch = click.option("--watch", "-w", "is_watching", is_flag=True, help="Refresh every 2 s.")
 
 
 @click.command()
+@click.argument("node", required=False)
+@click.option("--rack", metavar="RACK", help="Only the nodes of this rack.")
+@_with_watch
 @click.option("--json", "as_json", is_flag=True, help="As JSON (esnode.cluster_status/1).")
 @cluster_status.with_table_options
 @click.pass_context
 @exits_on_error
-def nodes(ctx: click.Context, /, as_json: bool, **table_options: Any) -> None:
-    """List the nodes of the cluster, like `cluster status --nodes`.
+def nodes(
+    ctx: click.Context,
+    /,
+    as_json: bool,
+    *,
+    node: str | None = None,
+    rack: str | None = None,
+    is_watching: bool = False,
+    **table_options: Any,
+) -> None:
+    """List the nodes of the cluster, or show NODE in full.
 
-    Outside a cluster, lists this node; its JSON is then that of `esnode status`.
+    `-o wide` adds addresses and IDs. Outside a cluster, lists this node; its JSON is then that of
+    `esnode status`.
 
     \b
     esnode nodes
+    esnode nodes gpu-05
     esnode nodes --filter 'state!=alive' --sort -draw
     """
+    from cluster.base.ids import parse_rack
     from esnode.client import AgentRefused, request_document
 
+    if rack is not None:
+        if node is not None or table_options["expression"] is not None:
+            raise click.UsageError("--rack cannot be combined with NODE or --filter")
+        table_options["expression"] = f"rack={parse_rack(rack)}"
     endpoint = query_endpoint(ctx)
     try:
         request_document(endpoint, "/v1/cluster", schema=cluster_status.SCHEMA)
     except AgentRefused as error:
-        if error.code != "no-cluster":
+        if error.code != "no-cluster" or node is not None or rack is not None:
             raise
     else:
-        ctx.invoke(cluster_status.status, part="nodes", as_json=as_json, **table_options)
+        _cluster_table(ctx, "nodes", is_watching, node=node, as_json=as_json, **table_options)
         return
-    document = request_document(endpoint, "/status", schema="esnode.status/")
-    with parsing_response(endpoint.shown):
+
+    def render(document: dict[str, Any]) -> tuple[str, list[str]]:
         row = {
             "name": document["hostname"],
             "state": "standalone",
             "gpu_count": len(document["gpus"]),
             "draw_watts": document["node_power_watts"],
         }
-    style = TableStyle(has_header=not table_options["no_header"])
-    echo(json.dumps(document) if as_json else lay_out([row], _STANDALONE_COLUMNS, style).text)
+        style = TableStyle(has_header=not table_options["no_header"])
+        return lay_out([row], _STANDALONE_COLUMNS, style).text, []
+
+    read = partial(request_document, endpoint, "/status", schema="esnode.status/")
+    _print(endpoint, read, render, as_json=as_json, is_watching=is_watching, indent=None)
+
+
+@click.command()
+@click.argument("rack", required=False)
+@_with_watch
+@click.option(
+    "--json",
+    "as_json",
+    is_flag=True,
+    help="As JSON (esnode.cluster_status/1; with RACK, esnode.rack_status/1).",
+)
+@cluster_status.with_table_options
+@click.pass_context
+def racks(ctx: click.Context, /, rack: str | None, is_watching: bool, **options: Any) -> None:
+    """List the racks with their draw and budget, or show RACK and its nodes.
+
+    \b
+    esnode racks
+    esnode racks --sort -draw
+    esnode racks r02
+
+    Exit code 1: the cluster is degraded, or RACK is not ok.
+    """
+    from esnode.cli.cluster import members
+
+    if rack is None:
+        _cluster_table(ctx, "racks", is_watching, **options)
+    elif is_watching:
+        raise click.UsageError("--watch takes no RACK; use `esnode nodes --rack RACK --watch`")
+    else:
+        ctx.invoke(members.rack, rack_id=rack, **options)
+
+
+def _cluster_table(ctx: click.Context, part: str, is_watching: bool, **options: Any) -> None:
+    watch = f"{_REFRESH_SECONDS}s" if is_watching else None
+    ctx.invoke(cluster_status.status, part=part, watch=watch, **options)
 
 
 @click.command()
 @click.option("--all", "-a", "is_all", is_flag=True, help="Include finished jobs.")
-@click.option("--json", "as_json", is_flag=True, help="As JSON (esnode.cluster_jobs/1).")
+@click.option("--user", "-u", "users", multiple=True, metavar="USER,...", help="Only these users.")
+@click.option("--me", "is_own", is_flag=True, help="Only your own jobs.")
+@click.option("--node", metavar="NODE", help="Only the jobs of this node.")
+@click.option(
+    "--state",
+    "-t",
+    "states",
+    multiple=True,
+    metavar="STATE,...",
+    help="Only these states, e.g. queued, running or failed; finished jobs are included.",
+)
+@click.option(
+    "--local",
+    "is_local",
+    is_flag=True,
+    help="Ask only this node, and add CPU, memory, energy, tokens and other GPU workloads.",
+)
+@click.option("--wide", "is_wide", is_flag=True, help="Show all columns, and reasons in full.")
+@_with_watch
+@click.option(
+    "--json",
+    "as_json",
+    is_flag=True,
+    help="As JSON (esnode.cluster_jobs/1; with --local, esnode.jobs/1).",
+)
 @click.pass_context
 @exits_on_error
-def jobs(ctx: click.Context, *, is_all: bool, as_json: bool) -> None:
+def jobs(
+    ctx: click.Context,
+    *,
+    is_all: bool,
+    as_json: bool,
+    users: tuple[str, ...] = (),
+    is_own: bool = False,
+    node: str | None = None,
+    states: tuple[str, ...] = (),
+    is_local: bool = False,
+    is_wide: bool = False,
+    is_watching: bool = False,
+) -> None:
     """List the jobs of all nodes, with their watts and speed.
 
     WATTS is the draw of the job's GPUs. SPEED is estimated from their power limits; 100% is the
@@ -86,36 +197,98 @@ def jobs(ctx: click.Context, *, is_all: bool, as_json: bool) -> None:
 
     \b
     esnode jobs
+    esnode jobs -u ada --watch
     esnode jobs --all --json
     """
-    endpoint = query_endpoint(ctx)
-    document = _fetch_jobs(endpoint, is_all=is_all)
-    with parsing_response(endpoint.shown):
-        screen, notes = job_table(document["jobs"]), _job_notes(document)
-    none = "no jobs" if is_all else "no queued or running jobs (--all includes finished jobs)"
-    echo(json.dumps(document, indent=2) if as_json else screen or none)
-    for line in notes:
-        note(line)
-    if document.get("warning") or any(node["trouble"] for node in document["nodes"]):
+    if is_local and node is not None:
+        raise click.UsageError("pass either --local or --node")
+    wanted_users = _words(users) | ({_own_name()} if is_own else set())
+    wanted_states = {_STATE_SYNONYMS.get(word.lower(), word.lower()) for word in _words(states)}
+    is_all = is_all or bool(wanted_states)
+    endpoint = control_endpoint(ctx) if is_local else query_endpoint(ctx)
+    local_screen = LocalJobsScreen()
+    absent_states: list[str] = []
+
+    def read() -> dict[str, Any]:
+        document = fetch_jobs(endpoint) if is_local else _fetch_jobs(endpoint, is_all=is_all)
+        with parsing_response(endpoint.shown):
+            if node is not None:
+                document = _of_node(document, node)
+            present = {job_state(job) for job in document["jobs"]}
+            absent_states[:] = [] if present & wanted_states else sorted(present)
+            document["jobs"] = [
+                job
+                for job in document["jobs"]
+                if (not wanted_users or job["user"] in wanted_users)
+                and (not wanted_states or job_state(job) in wanted_states)
+            ]
+        return document
+
+    def render(document: dict[str, Any]) -> tuple[str, list[str]]:
+        notes = [] if is_local else _job_notes(document)
+        if wanted_states and absent_states:
+            return one_line(f"no matching jobs; the states are: {', '.join(absent_states)}"), notes
+        if is_local:
+            return local_screen.render(document, is_all=is_all), notes
+        kind = "matching " if wanted_users or wanted_states or node else ""
+        none = f"no {kind}jobs" if is_all else f"no {kind}{_NO_OPEN_JOBS}"
+        return job_table(document["jobs"], is_wide=is_wide) or none, notes
+
+    shown = _print(endpoint, read, render, as_json=as_json, is_watching=is_watching)
+    if shown.get("warning") or any(row["trouble"] for row in shown.get("nodes", ())):
         ctx.exit(EXIT_DEGRADED)
 
 
+def _words(options: Sequence[str]) -> set[str]:
+    return {word.strip() for text in options for word in text.split(",")} - {""}
+
+
+def _own_name() -> str:
+    try:
+        return pwd.getpwuid(os.getuid()).pw_name
+    except KeyError:
+        return str(os.getuid())
+
+
+def _of_node(document: dict[str, Any], node: str) -> dict[str, Any]:
+    """Reduce a job list to one node; exit if there is no such node."""
+    reports = [row for row in document["nodes"] if row["name"] == node]
+    if not reports:
+        fail(f"no node {node!r}; `esnode nodes` lists them", code=EXIT_USAGE)
+    rows = [job for job in document["jobs"] if job.get("node_name", node) == node]
+    return document | {"jobs": rows, "nodes": reports}
+
+
 @click.command()
-@click.option("--node", metavar="NODE", help="Only the GPUs of this node.")
-@click.option("--sort", metavar="COLUMN", help="Sort by COLUMN; -COLUMN for descending.")
+@click.argument("nodes", nargs=-1, metavar="[NODE]...")
+@click.option("--node", metavar="NODE", help="The same as the argument.")
+@click.option(
+    "--sort", "--sort-by", metavar="COLUMN", help="Sort by COLUMN; -COLUMN for descending."
+)
 @click.option("--filter", "expression", metavar="EXPR", help="Filter rows, e.g. 'state=idle'.")
+@click.option("--wide", "is_wide", is_flag=True, help="Show all columns, and each GPU's UUID.")
+@_with_watch
 @click.option("--json", "as_json", is_flag=True, help="As JSON (esnode.cluster_gpus/1).")
 @click.pass_context
 @exits_on_error
 def gpus(
-    ctx: click.Context, node: str | None, sort: str | None, expression: str | None, as_json: bool
+    ctx: click.Context,
+    node: str | None,
+    sort: str | None,
+    expression: str | None,
+    as_json: bool,
+    *,
+    nodes: tuple[str, ...] = (),
+    is_wide: bool = False,
+    is_watching: bool = False,
 ) -> None:
-    """List the GPUs of all nodes, with draw, cap, utilization, temperature and job.
+    """List the GPUs of all nodes, or of each NODE, with draw, cap, load, temperature and job.
 
     Exits with 1 if a node did not answer.
 
     \b
     esnode gpus
+    esnode gpus gpu-05 --watch
     esnode gpus --filter 'state=capped' --sort -temp
     """
     from esnode.cli.cluster.screen import StatusOptions, selected_rows
@@ -125,24 +298,60 @@ def gpus(
             condition=parse_filter(expression, CLUSTER_GPU_COLUMNS) if expression else None,
             order=parse_order(sort, CLUSTER_GPU_COLUMNS) if sort else None,
         )
+    names = nodes if node is None else (node, *nodes)
     endpoint = query_endpoint(ctx)
-    document = _fetch_gpus(endpoint)
+
+    def read() -> dict[str, Any]:
+        document = _fetch_gpus(endpoint)
+        with parsing_response(endpoint.shown):
+            if names:
+                document["gpus"] = [row for row in document["gpus"] if row["node_name"] in names]
+                document["unreachable"] = {
+                    name: reason
+                    for name, reason in document["unreachable"].items()
+                    if name in names
+                }
+            document["gpus"] = selected_rows(document["gpus"], options)
+        return document
+
+    def render(document: dict[str, Any]) -> tuple[str, list[str]]:
+        none = "no GPUs"
+        if names:
+            none += f" on a node named {' or '.join(map(repr, names))}"
+            none += "; `esnode nodes` lists the nodes"
+        return _gpu_table(document, is_wide=is_wide) or none, _gpu_notes(document)
+
+    shown = _print(endpoint, read, render, as_json=as_json, is_watching=is_watching)
+    if shown and _gpu_notes(shown):
+        ctx.exit(EXIT_DEGRADED)
+
+
+def _print(
+    endpoint: "AgentEndpoint",
+    read: Callable[[], dict[str, Any]],
+    render: Callable[[dict[str, Any]], tuple[str, list[str]]],
+    *,
+    as_json: bool,
+    is_watching: bool,
+    indent: int | None = 2,
+) -> dict[str, Any]:
+    """Print a listing and its notes. Return its document, which is empty after watching."""
+
+    def screen(document: dict[str, Any], width: int | None) -> str:
+        with parsing_response(endpoint.shown):
+            text, notes = render(document)
+        return json.dumps(document) if as_json else "\n".join((*notes, text))
+
+    if is_watching:
+        refresh(read, screen, _REFRESH_SECONDS, as_json=as_json)
+        return {}
+    document = read()
     with parsing_response(endpoint.shown):
-        if node is not None:
-            document["gpus"] = [row for row in document["gpus"] if row["node_name"] == node]
-            document["unreachable"] = {
-                n: r for n, r in document["unreachable"].items() if n == node
-            }
-        document["gpus"] = selected_rows(document["gpus"], options)
-        screen, notes = _gpu_table(document), _gpu_notes(document)
-    none = (
-        f"no GPUs on a node named {node!r}; `esnode nodes` lists the nodes" if node else "no GPUs"
-    )
-    echo(json.dumps(document, indent=2) if as_json else screen or none)
+        text, notes = render(document)
+    echo(json.dumps(document, indent=indent) if as_json else text)
     for line in notes:
         note(line)
-    if notes:
-        ctx.exit(EXIT_DEGRADED)
+    return document
 
 
 @click.command()
@@ -207,8 +416,12 @@ def _gpu_notes(document: dict[str, Any]) -> list[str]:
     return [one_line(line) for line in missing_gpus(cast("ClusterGpus", document))]
 
 
-def _gpu_table(document: dict[str, Any]) -> str:
+def _gpu_table(document: dict[str, Any], *, is_wide: bool = False) -> str:
     if not document["gpus"]:
         return ""
+    if is_wide:
+        *columns, job = CLUSTER_GPU_COLUMNS
+        wide = (*columns, fields.text("UUID", "uuid"), job)
+        return lay_out(document["gpus"], wide, TableStyle()).text
     style = TableStyle(width=terminal_width())
     return with_left_out(lay_out(document["gpus"], CLUSTER_GPU_COLUMNS, style), style)

@@ -6,6 +6,25 @@ from typing import Any
 from esnode.display.cluster_text import cell_text
 from esnode.display.text import UNKNOWN
 
+_CAUSES = {
+    "ThermalThrottling": "thermal throttling",
+    "PowerThrottling": "power throttling",
+    "NetworkLatency": "network latency",
+    "KubernetesEvents": "Kubernetes events",
+    "GpuFault": "GPU fault",
+    "CpuPressure": "CPU pressure",
+    "DiskPressure": "disk pressure",
+    "MemoryPressure": "memory pressure",
+    "Preemption": "preemption",
+    "Migration": "migration",
+    "Unknown": "unknown cause",
+}
+
+
+def cause_text(cause: object) -> str:
+    """Return the plain name of a slowdown's `cause` label."""
+    return _CAUSES.get(str(cause), cell_text(cause))
+
 
 def what_and_why(event: Mapping[str, Any]) -> tuple[str, str]:
     """Return an event's headline and its detail."""
@@ -18,5 +37,7 @@ def what_and_why(event: Mapping[str, Any]) -> tuple[str, str]:
     before, after = event.get("before"), event.get("after")
     if after is None:
         return kind, why
+    if kind == "rca":
+        return f"slowdown: {cause_text(after)}", why
     change = cell_text(after) if before is None else f"{cell_text(before)} -> {cell_text(after)}"
     return change if kind in ("member", "self") else f"{kind} {change}", why

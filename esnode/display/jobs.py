@@ -77,4 +77,4 @@ def missing_jobs(nodes: Sequence[Row]) -> Iterator[str]:
         elif node["trouble"]:
             yield f"jobs of {name} are not listed: {node['trouble']}"
         elif more := node["more_count"]:
-            yield f"{node['name']} has {more} more: run `esnode job list` on that node"
+            yield f"{node['name']} has {more} more: run `esnode jobs --local` on that node"

@@ -149,7 +149,7 @@ class _ProfileBuilder:
                 path,
                 "is not supported, and ignoring it could widen the policy. Restrict a profile with "
                 "`selectors` and `duration`, disable a policy by removing it, and preview with "
-                "`esnode plan`",
+                "`esnode policy plan`",
             )
         self._warnings.append((path, "unknown field, ignored"))
         return False

@@ -42,7 +42,7 @@ SUMMARIES = {
     "members": "List the members with their addresses (alias: ls).",
     "rack": "Show one rack and its nodes.",
     "jobs": "List the jobs of all nodes.",
-    "events": "List or follow cluster events.",
+    "events": "Show what happened, on all nodes.",
     "leave": "Leave the cluster gracefully.",
     "renew": "Renew this node's certificate, keeping its key.",
     "issuer": "Delegate certificate renewal to selected members.",
@@ -54,8 +54,23 @@ SUMMARIES = {
     "forget": "Free the name of a machine that was reimaged.",
     "revoke": "Revoke a node's key or a single certificate.",
     "operator": "List, add and remove operators.",
-    "log": "Show the log of signed operator commands.",
+    "log": "Check the signed operator log for forks and gaps.",
     "show-certificate": "Show a node, operator or authority certificate.",
+}
+
+_SECTIONS = {
+    "Inspect": ("status", "alerts", "events"),
+    "Add nodes": ("init", "invite", "join", "approve", "auto-join", "kubernetes"),
+    "Take nodes out": ("drain", "undrain", "leave", "recover"),
+    "Keys and certificates": ("operator", "revoke", "renew", "issuer", "show-certificate", "log"),
+}
+
+_REPLACED = {
+    "members": "esnode nodes",
+    "rack": "esnode racks RACK",
+    "jobs": "esnode jobs",
+    "remove": "esnode cluster recover",
+    "forget": "esnode cluster recover",
 }
 
 
@@ -63,6 +78,9 @@ SUMMARIES = {
     cls=LazyCommands,
     places=COMMANDS,
     summaries=SUMMARIES,
+    sections=_SECTIONS,
+    advanced=("auto-join", "issuer", "show-certificate", "log"),
+    replaced=_REPLACED,
     aliases={"ls": "members", "list": "members"},
 )
 def cluster() -> None:

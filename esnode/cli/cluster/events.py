@@ -3,7 +3,7 @@
 import json
 import re
 import time
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any
 from urllib.parse import urlencode
 
@@ -26,21 +26,26 @@ TIMELINE_SECONDS = 30.0
 SCHEMA = "esnode.cluster_events/"
 RECONNECT_SECONDS = (0.5, 1.0, 2.0, 5.0)
 """Reconnect delays; the last one repeats."""
+_SLOWDOWN = "slowdown"
+"""The plain name of the event type `rca`."""
 
 
 @click.command()
-@click.option("--follow", is_flag=True, help="Print new events as they arrive.")
+@click.option(
+    "--follow", "-f", "--watch", "-w", is_flag=True, help="Print new events as they arrive."
+)
 @click.option(
     "--since",
     metavar="TIME|ID",
-    help="Only events newer than an age (1h), a UTC time (2026-11-30T12:00) or an event id (41).",
+    help="Only events newer than an age (1h), a UTC time (2026-11-30T12:00, yesterday) or an "
+    "event id (41).",
 )
 @click.option("--json", "as_json", is_flag=True, help="As JSON (esnode.cluster_events/1); with "
               "--follow one event a line.")  # fmt: skip
 @click.option("--node", metavar="NODE", help="Only events about this node.")
 @click.option("--job", metavar="JOB", help="Only events about this job, by name or id.")
 @click.option("--type", "types", multiple=True, metavar="TYPE,...",
-              help="Only these types, e.g. member, operator, job, migration, power.")  # fmt: skip
+              help="Only these types, e.g. member, operator, job, gpu, control.")  # fmt: skip
 @click.option("--steps", "with_steps", is_flag=True, help="Show every step of a migration.")
 @click.pass_context
 @exits_on_error
@@ -54,7 +59,7 @@ def events(
     types: tuple[str, ...] = (),
     with_steps: bool = False,
 ) -> None:
-    """List or follow cluster events.
+    """Show what happened: membership, operator commands, jobs, faults and automatic actions.
 
     With --since TIME, --node or --job, the stored events of all nodes are merged; the exit code is
     1 if a node did not answer. Otherwise, and with --follow, the events are those that this agent
@@ -114,16 +119,21 @@ def events(
         if as_json or shown["events"] or not absent:
             _list(endpoint, shown, after, start, rows, as_json=as_json)
         if absent:
-            note(f"no events of type {', '.join(absent)}; there are: {', '.join(sorted(present))}")
+            note(f"no events of type {_names(absent)}; there are: {_names(present)}")
         _report_missing(ctx, document, node)
+
+
+def _names(types: Iterable[str]) -> str:
+    return ", ".join(sorted(_SLOWDOWN if name == "rca" else name for name in types))
 
 
 def _parse_types(options: Sequence[str]) -> set[str]:
     """Return the event types that the `--type` options name."""
     types = {name.strip().lower() for text in options for name in text.split(",")} - {""}
+    types = {"rca" if name == _SLOWDOWN else name for name in types}
     if unknown := sorted(types.difference(EVENT_TYPES)):
         raise click.BadParameter(
-            f"unknown event type {', '.join(unknown)}; the types are: {', '.join(EVENT_TYPES)}",
+            f"unknown event type {', '.join(unknown)}; the types are: {_names(EVENT_TYPES)}",
             param_hint="'--type'",
         )
     return types
@@ -199,7 +209,7 @@ def _report_missing(ctx: click.Context, document: Mapping[str, Any], node: str |
     """Name the nodes whose events are incomplete."""
     unreachable = document.get("unreachable", {})
     if node and not document["events"] and node not in (*document["nodes"], *unreachable):
-        fail(f"unknown node {node!r}; `esnode cluster ls` lists the nodes", code=EXIT_USAGE)
+        fail(f"unknown node {node!r}; `esnode nodes` lists the nodes", code=EXIT_USAGE)
     if truncated := document.get("truncated"):
         note(f"warning: older events of {', '.join(truncated)} are omitted; use --node or --job")
     for name, reason in unreachable.items():

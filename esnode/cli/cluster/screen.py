@@ -94,7 +94,7 @@ def summary(document: ClusterStatus, look: TableStyle) -> str:
     asked = document.get("asked") or {}
     time = cell_text(document.get("generated_at"))[11:]
     parts = [
-        f"{head}  {_view(cluster)}",
+        f"{head}{_view(cluster)}",
         f"as seen by {cell_text(asked.get('name'))}  {time}".rstrip(),
     ]
     plain_length = len(parts[0]) - (len(look.paint(state, state)) - len(state)) + len(parts[1]) + 3
@@ -111,11 +111,10 @@ def summary(document: ClusterStatus, look: TableStyle) -> str:
 
 
 def _view(cluster: ClusterSummary) -> str:
-    digest = cell_text(find(cluster, "view", "digest"))[:8]
     agreeing, asked = find(cluster, "view", "agreeing"), find(cluster, "view", "asked")
     if figure(asked) is None or figure(agreeing) is None:
-        return f"member-list hash {digest}"
-    return f"member-list hash {digest}, agreed by {count(agreeing)} of {count(asked)}"
+        return ""
+    return f"  {count(agreeing)}/{count(asked)} nodes see the same members"
 
 
 def _nodes(cluster: ClusterSummary) -> str:

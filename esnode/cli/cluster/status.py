@@ -3,7 +3,6 @@
 import dataclasses
 import json
 import sys
-import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from typing import TYPE_CHECKING, Any, TypeVar, cast
@@ -15,14 +14,14 @@ from esnode.cli.cluster.node import render_node
 from esnode.cli.cluster.screen import StatusOptions, render, selected_rows
 from esnode.cli.shared.context import EXIT_USAGE, fail, wants_color
 from esnode.cli.shared.node_lookup import find_node
-from esnode.cli.shared.options import exits_on_error, note, parsing_response, query_endpoint
+from esnode.cli.shared.options import exits_on_error, parsing_response, query_endpoint
 from esnode.cli.shared.text import echo, echo_colored, terminal_width
+from esnode.cli.shared.watch import refresh
 from esnode.display.cluster_text import Units, colored, plain
 from esnode.display.filter import BadExpression, find_column, parse_filter, parse_order
 from esnode.display.table import TableStyle
 from esnode.inputs.errors import BadValue
 from esnode.inputs.quantities import parse_seconds
-from esnode.runtime.clock import monotonic_seconds
 
 if TYPE_CHECKING:
     from esnode.client import AgentEndpoint
@@ -49,12 +48,15 @@ def with_table_options(command: Command) -> Command:
             click.option("--wide", "is_wide", is_flag=True, help="Show all columns."),
             click.option("--columns", metavar="A,B", help="Show these columns, in this order."),
             click.option(
-                "--sort", metavar="COLUMN", help="Sort by COLUMN; -COLUMN for descending."
+                "--sort",
+                "--sort-by",
+                metavar="COLUMN",
+                help="Sort by COLUMN; -COLUMN for descending.",
             ),
             click.option(
                 "--filter", "expression", metavar="EXPR", help="Filter rows, e.g. 'state!=alive'."
             ),
-            click.option("--no-header", is_flag=True, help="Omit the header line."),
+            click.option("--no-header", "--no-headers", is_flag=True, help="Omit the header line."),
             click.option(
                 "--units",
                 type=click.Choice([unit.value for unit in Units]),
@@ -69,7 +71,7 @@ def with_table_options(command: Command) -> Command:
 
 @click.command()
 @click.option("--json", "as_json", is_flag=True, help="As JSON (esnode.cluster_status/1).")
-@click.option("--watch", is_flag=False, flag_value="2s", metavar="[TIME]",
+@click.option("--watch", "-w", is_flag=False, flag_value="2s", metavar="[TIME]",
               help="Refresh every TIME (default 2s).")  # fmt: skip
 @click.option("--view", type=click.Choice(["local", "all"]), default="local",
               help="all: query every member and compare their views.")  # fmt: skip
@@ -103,8 +105,6 @@ def status(
     \b
     esnode cluster status
     esnode cluster status --watch
-    esnode cluster status --nodes --filter 'rack=r01 and state!=alive' --sort -draw
-    esnode cluster status --node gpu-05
     esnode cluster status --json --fail-on failed,overcap
     esnode cluster status --view all
 
@@ -127,7 +127,7 @@ def status(
 
     if watch is not None:
         interval = max(WATCH_SECONDS_MIN, seconds_of("--watch", watch))
-        _watch(read, show, interval, as_json=as_json)
+        refresh(read, show, interval, as_json=as_json)
         return
     document = read()
     if as_json:
@@ -216,53 +216,3 @@ def _read(
         rows = selected_rows(document[name], options)
         _ = document["racks"], [row["state"] for row in (*rows, *document["nodes"])]
         return document | {name: rows}
-
-
-def _watch(
-    read: Callable[[], dict[str, Any]],
-    show: Callable[[dict[str, Any], int | None], str],
-    interval_seconds: float,
-    *,
-    as_json: bool,
-) -> None:
-    """Refresh until Ctrl-C. Retries an unreachable agent, but exits on an error response."""
-    from esnode.cli.live import Screen
-    from esnode.client import AgentUnreachable
-
-    is_terminal = sys.stdout.isatty() and not as_json
-    screen = Screen(is_colored=False)
-    next_at = monotonic_seconds()
-    sequence = 0
-    last = ""
-    try:
-        while True:
-            sequence += 1
-            try:
-                document = read()
-            except AgentUnreachable as error:
-                if sequence == 1:
-                    raise
-                _report_unreachable(screen, str(error), last, sequence, is_terminal, as_json)
-            else:
-                document = {**document, "seq": sequence} if as_json else document
-                last = show(document, terminal_width())
-                if is_terminal:
-                    screen.draw("esnode cluster status   Ctrl-C to exit", last)
-                else:
-                    echo_colored(last if as_json else f"{last}\n")
-            next_at = max(next_at + interval_seconds, monotonic_seconds())
-            time.sleep(max(0.0, next_at - monotonic_seconds()))
-    except KeyboardInterrupt:
-        if is_terminal:
-            echo()
-
-
-def _report_unreachable(
-    screen: Any, line: str, last: str, sequence: int, is_terminal: bool, as_json: bool
-) -> None:
-    if as_json:
-        echo(json.dumps({"schema": "esnode.error/1", "seq": sequence, "error": line}))
-    elif is_terminal:
-        screen.draw(f"AGENT UNREACHABLE, showing stale data: {line}", last)
-    else:
-        note(f"esnode: {line}")

@@ -89,7 +89,7 @@ def run_tour(folder: Path, *, keep_running: bool) -> None:
             if keep_running:
                 echo("\nThe cluster runs until Ctrl-C. In another terminal, try:")
                 echo(f"  export ESNODE_STATE_DIR={shlex.quote(str(state_dir))}")
-                echo("  esnode cluster status\n  esnode power status\n  esnode cluster jobs")
+                echo("  esnode cluster status\n  esnode power status\n  esnode jobs")
                 echo("  esnode policy status\n  esnode efficiency")
                 signal.pause()
             else:

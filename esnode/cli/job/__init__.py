@@ -40,8 +40,21 @@ SUMMARIES = {
     "reclaim": "Recover a job from a node that is powered off.",
 }
 
+_REPLACED = {
+    "list": "esnode jobs",
+    "top": "esnode jobs --local --watch",
+    "status": "esnode job show",
+    "reclaim": "esnode cluster recover",
+}
 
-@click.group(cls=LazyCommands, places=COMMANDS, summaries=SUMMARIES)
+
+@click.group(
+    cls=LazyCommands,
+    places=COMMANDS,
+    summaries=SUMMARIES,
+    advanced=("output", "where"),
+    replaced=_REPLACED,
+)
 def job() -> None:
     """Submit and operate jobs.
 
@@ -59,7 +72,7 @@ def job() -> None:
       esnode job lint ticker.yaml --explain       validate it and show the defaults
       esnode job submit ticker.yaml
       esnode job submit --gpus 1 -- python train.py
-      esnode job list
+      esnode jobs
       esnode job logs ticker --follow
       esnode job stop ticker
 

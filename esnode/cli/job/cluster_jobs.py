@@ -52,7 +52,7 @@ def jobs(ctx: click.Context, *, is_all: bool, as_json: bool) -> None:
             note(line)
 
 
-def job_table(found: list[dict[str, Any]]) -> str:
+def job_table(found: list[dict[str, Any]], *, is_wide: bool = False) -> str:
     """Render the job table; empty if there are no jobs."""
     if not found:
         return ""
@@ -61,7 +61,7 @@ def job_table(found: list[dict[str, Any]]) -> str:
         del columns[NODE_COLUMN]
     if all(job.get("scheduler") == "kubernetes" for job in found):  # a pod's id has its name
         columns = [column for column in columns if column.name != "NAME"]
-    if width is not None:
+    if width is not None and not is_wide:
         style = TableStyle(width=width)
         shown = columns if any(job["why"] for job in found) else columns[:-1]
         return with_left_out(lay_out(found, shown, style), style)

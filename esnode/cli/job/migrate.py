@@ -72,8 +72,8 @@ def migrate(
     --to takes a Slurm node name, and a dry run exits 1 if the job cannot migrate.
 
     \b
-      esnode migrate ticker --dry-run
-      esnode migrate ticker --to n2
+      esnode job migrate ticker --dry-run
+      esnode job migrate ticker --to n2
 
     Exit codes: 0 migrated (or --no-wait), 1 not migrated or the job failed to write a checkpoint,
     2 usage, 3 agent unreachable, 4 not allowed. A dry run exits 0 even if no node qualifies.
@@ -98,7 +98,7 @@ def migrate(
         document = send(schema=OPTIONS_SCHEMA)
         echo(json.dumps(document) if as_json else options_text(document))
         return
-    again = f"esnode migrate {job_id}" + (f" --to {shlex.quote(to)}" if to else "")
+    again = f"esnode job migrate {job_id}" + (f" --to {shlex.quote(to)}" if to else "")
     with explain_if_migrated(endpoint, job_id, again, to=to):
         document = send(schema=MOVES_SCHEMA)
     migration = document["migrations"][0]

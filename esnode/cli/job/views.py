@@ -70,7 +70,7 @@ _OTHER_COLUMNS = (
 def list_jobs(ctx: click.Context, socket_path: str | None, *, is_all: bool, as_json: bool) -> None:
     """List the queued and running jobs of this node.
 
-    `esnode cluster jobs` lists the jobs of all nodes.
+    `esnode jobs` lists the jobs of all nodes.
 
     \b
       esnode job list --all
@@ -81,20 +81,48 @@ def list_jobs(ctx: click.Context, socket_path: str | None, *, is_all: bool, as_j
         return
     if document["trouble"]:
         echo(f"esnode: jobs cannot start: {document['trouble']}", err=True)
+    echo(_list_table(document, is_all=is_all))
+    left = [job for job in document["jobs"] if job["phase"] == "gone"]
+    if left and not is_all and sys.stdout.isatty() and any(map(_is_open, document["jobs"])):
+        are = "1 more has" if len(left) == 1 else f"{len(left)} more have"
+        note(f"{are} migrated to other nodes: `esnode jobs`")
+
+
+def _list_table(document: dict[str, Any], *, is_all: bool) -> str:
     jobs = [job for job in document["jobs"] if is_all or _is_open(job)]
     if not jobs:
         others = len(document["jobs"])
-        hint = f"; {others} finished or migrated (--all)" if others else ""
-        echo(f"no jobs{hint}")
-        return
-    width = None if not sys.stdout.isatty() else shutil.get_terminal_size().columns
+        return f"no jobs; {others} finished or migrated (--all)" if others else "no jobs"
     text = table(HEADER, [job_row(job, job_reason(job)) for job in jobs], right=RIGHT)
-    for line in text.split("\n"):
-        echo(line if width is None else cut(line, width))
-    left = [job for job in document["jobs"] if job["phase"] == "gone"]
-    if left and not is_all and width is not None:
-        are = "1 more has" if len(left) == 1 else f"{len(left)} more have"
-        note(f"{are} migrated to other nodes: `esnode cluster jobs`")
+    if not sys.stdout.isatty():
+        return text
+    return "\n".join(cut(line, shutil.get_terminal_size().columns) for line in text.split("\n"))
+
+
+class LocalJobsScreen:
+    """Renders this node's jobs. CPU use is the mean since the previous screen."""
+
+    def __init__(self) -> None:
+        self._cpu_samples: dict[str, tuple[float, float]] = {}
+
+    def render(self, document: dict[str, Any], *, is_all: bool) -> str:
+        """Render the job list, followed by the resource use."""
+        trouble = document["trouble"] and one_line(f"! jobs cannot start: {document['trouble']}")
+        blocks = (trouble, _list_table(document, is_all=is_all), self.usage(document))
+        return "\n\n".join(filter(None, blocks))
+
+    def usage(self, document: dict[str, Any], *, if_idle: str = "") -> str:
+        """Render the resource use of running jobs, and of GPU workloads that are not jobs."""
+        now, before = unix_seconds(), self._cpu_samples
+        jobs = [job for job in document["jobs"] if job["state"] in LIVE_STATES]
+        rows = [job | {"cpu_ratio": _cpu_ratio(job, before.get(job["id"]), now)} for job in jobs]
+        self._cpu_samples = {
+            job["id"]: (job["cpu_seconds"], now) for job in jobs if job["cpu_seconds"] is not None
+        }
+        blocks = [lay_out(rows, _TOP_COLUMNS, TableStyle()).text if rows else if_idle]
+        if others := document.get("others"):
+            blocks.append(lay_out(others, _OTHER_COLUMNS, TableStyle()).text)
+        return "\n\n".join(filter(None, blocks))
 
 
 @click.command()
@@ -160,18 +188,9 @@ def top(ctx: click.Context, socket_path: str | None, *, once: bool) -> None:
 
 
 def _top(endpoint: "AgentEndpoint", *, is_live: bool) -> None:
-    before: dict[str, tuple[float, float]] = {}
+    screen = LocalJobsScreen()
     while True:
-        now = unix_seconds()
-        document = fetch_jobs(endpoint)
-        jobs = [job for job in document["jobs"] if job["state"] in LIVE_STATES]
-        rows = [job | {"cpu_ratio": _cpu_ratio(job, before.get(job["id"]), now)} for job in jobs]
-        before = {
-            job["id"]: (job["cpu_seconds"], now) for job in jobs if job["cpu_seconds"] is not None
-        }
-        text = lay_out(rows, _TOP_COLUMNS, TableStyle()).text if rows else "no running jobs"
-        if others := document.get("others"):  # GPU workloads that esnode does not manage
-            text += "\n\n" + lay_out(others, _OTHER_COLUMNS, TableStyle()).text
+        text = screen.usage(fetch_jobs(endpoint), if_idle="no running jobs")
         if not is_live:
             echo(text)
             return

@@ -30,7 +30,7 @@ def policy() -> None:
 
     \b
       esnode policy lint thermal.yaml
-      esnode apply thermal.yaml
+      esnode policy apply thermal.yaml
       esnode policy status
       esnode control pause policy            stop acting; limits stay as they are
     """

@@ -42,8 +42,8 @@ def plan(
     Changes nothing, and exits with 0 even if there are violations.
 
     \b
-      esnode plan thermal.yaml
-      esnode plan thermal.yaml --since 24h
+      esnode policy plan thermal.yaml
+      esnode policy plan thermal.yaml --since 24h
     """
     text, profile = profile_or_exit(file, named_file)
     endpoint = control_endpoint(ctx, socket_path)
@@ -68,8 +68,8 @@ def apply(scope: Scope, file: str | None, named_file: str | None, **options: boo
     than alerts need enforcement_mode = "enforce" on the node.
 
     \b
-      esnode apply thermal.yaml
-      esnode apply thermal.yaml --cluster -y
+      esnode policy apply thermal.yaml
+      esnode policy apply thermal.yaml --cluster -y
       esnode enforce -f thermal.yaml         the spelling of esnode-core
     """
     _apply(scope, profile_or_exit(file, named_file)[0], **options)

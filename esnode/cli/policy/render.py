@@ -86,7 +86,7 @@ def status_sections(status: Json) -> Iterator[str]:
          str(len({row["gpu"] for row in status["rules"] if row["profile"] == item["name"]}))]
         for item in status["profiles"]
     ]  # fmt: skip
-    none = "No profile is in force. Add one with `esnode apply FILE`."
+    none = "No profile is in force. Add one with `esnode policy apply FILE`."
     yield _table("PROFILE VERSION SOURCE REVISION GPUS", profiles, 3, 4) or none
     rules = []
     shared = ("profile", "policy", "condition", "state", "detail")

@@ -25,10 +25,10 @@ COMMANDS = {
 }
 
 SUMMARIES = {
-    "status": "Show budget, caps, draw and slots of this agent's rack.",
+    "status": "Show budget, caps, draw and slots of a rack.",
     "create": "Create a rack budget with custom slots, floors and shares.",
     "genesis": "Alias for create.",
-    "budget": "Create or change the power budget of a rack.",
+    "budget": "Create, change or remove the power budget of a rack.",
     "limit": "Lower rack budgets for a while: a grid event, a tariff, a UPS on battery.",
     "join": "Add a node to its rack's budget, creating the slot if needed.",
     "retire": "Decommission a powered-off node and redistribute its power.",
@@ -44,8 +44,27 @@ SUMMARIES = {
     "calibrate": "Measure this node's floor, settle time and non-GPU draw.",
 }
 
+_SECTIONS = {
+    "Inspect": ("status", "explain", "capacity"),
+    "Set the power": ("budget", "limit", "create", "reconcile"),
+    "Change the rack": ("join", "slot", "margin", "reset"),
+    "On each node": ("gate", "calibrate", "meter"),
+}
 
-@click.group(cls=LazyCommands, places=COMMANDS, summaries=SUMMARIES)
+_REPLACED = {
+    "genesis": "esnode power create",
+    "retire": "esnode cluster recover",
+}
+
+
+@click.group(
+    cls=LazyCommands,
+    places=COMMANDS,
+    summaries=SUMMARIES,
+    sections=_SECTIONS,
+    advanced=("create", "reconcile"),
+    replaced=_REPLACED,
+)
 def power() -> None:
     """Manage rack power budgets.
 
@@ -59,7 +78,7 @@ def power() -> None:
     When the rack changes:
       esnode power join gpu-17 --slot u17
       esnode power slot add r01 switch --static 400W
-      esnode power retire gpu-07 --powered-off --replace-with gpu-17
+      esnode cluster recover gpu-07 --powered-off --replace-with gpu-17
     At each start of a machine, before any work:
       esnode power gate
 

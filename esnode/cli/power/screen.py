@@ -70,7 +70,9 @@ def _own(document: NodePowerStatus, style: TableStyle) -> str:
         )
         reason = f" ({cell_text(cap['reason'])})" if cap.get("reason") else ""
         bound = "at most " if cap.get("draw_source") == "bound" else ""
-        parts.append(f"draws {bound}{draw} of {in_force}{reason}")
+        is_uncapped = in_force == UNKNOWN and state != "enforcing"
+        against = ", no confirmed cap" if is_uncapped else f" of {in_force}"
+        parts.append(f"draws {bound}{draw}{against}{reason}")
         parts.append(
             "jobs may start"
             if gate["is_open"]
@@ -94,24 +96,15 @@ def _summary(domain: DomainStatus, style: TableStyle, meter: Mapping[str, Any] |
     """Render the budget and totals of a power domain."""
     grade = str(domain["grade"])
     shown = style.paint(f"grade {grade}", GRADE_WORDS.get(grade, "warning"))
-    epoch = domain.get("epoch")
-    when = f"ledger version {epoch[0]}.{epoch[1]}" if epoch else "not a member"
     budget, draw = figure(domain["budget_watts"]), figure(domain["draw_watts"])
     slots = domain["slots"]
     telling = [slot for slot in slots if slot["state"] not in ("empty", "off", "static")]
     is_part = (figure(domain.get("draw_known_count")) or 0) < len(telling)
     margin = figure(domain.get("margin_ratio"))
     words = UNKNOWN if margin is None else f"{percent(margin)} %"
-    agreed = (
-        ""
-        if domain.get("is_unanimous") is not False
-        else "; CONTESTED: the log forked, the lowest budget applies"
-    )
-    head = (
-        f"{cell_text(domain['currency']).upper()}  {shown}: "
-        f"{cell_text(domain.get('grade_reason'))}   "
-        f"{when}"
-    )
+    is_contested = domain.get("is_unanimous") is False
+    kind, _, domain_name = cell_text(domain["currency"]).partition(":")
+    head = f"{kind.upper()} {domain_name}  {shown}: {cell_text(domain.get('grade_reason'))}"
     # While a rack meter has no reading, the loads that only it sees are unknown.
     limit = domain.get("limit")
     bound, name = (budget, "budget") if limit is None else (limit["watts"], "limit")
@@ -123,7 +116,9 @@ def _summary(domain: DomainStatus, style: TableStyle, meter: Mapping[str, Any] |
         (
             "budget",
             long_watts(budget, style.units),
-            f"from operator log record {count(domain.get('version'))}{agreed}",
+            "CONTESTED: operators set different budgets, the lowest applies"
+            if is_contested
+            else "",
         ),
         *(
             [("peak", long_watts(peak, style.units), cell_text(domain.get("guarantee_reason")))]

@@ -29,10 +29,11 @@ BAD_STATES = ("parked", "quarantined", "unavailable")
 
 
 @click.command()
-@click.option("--rack", metavar="RACK", help="Show another rack.")
+@click.argument("rack_id", metavar="[RACK]", required=False)
+@click.option("--rack", metavar="RACK", help="The same as the argument.")
 @click.option("--gpus", "has_gpus", is_flag=True, help="Also show this node's devices.")
 @click.option("--json", "as_json", is_flag=True, help="As JSON (esnode.power/1).")
-@click.option("--watch", is_flag=False, flag_value="2s", metavar="[TIME]",
+@click.option("--watch", "-w", is_flag=False, flag_value="2s", metavar="[TIME]",
               help="Refresh every TIME (default 2s).")  # fmt: skip
 @click.option("--units", type=click.Choice([unit.value for unit in Units]),
               default=Units.AUTO.value, help="Unit of power values.")  # fmt: skip
@@ -45,23 +46,26 @@ def status(
     as_json: bool,
     watch: str | None,
     units: str,
+    rack_id: str | None = None,
 ) -> None:
-    """Show the budget, caps, draw and slots of this agent's rack.
+    """Show the budget, caps, draw and slots of RACK; the default is this agent's rack.
 
     Watts are whole-node inlet power. `-` means unknown, `~` a partial sum. Grades: A enforced and
     metered, B enforced and modelled, C not enforced (the affected slots are listed).
 
     \b
     esnode power status
-    esnode power status --watch
+    esnode power status r02 --watch
     esnode power status --gpus --agent http://gpu-07:9100
 
     Exit codes: 0 grade A or B, or no budget at all; 1 grade C, an alarm, or this node is parked or
     cannot set its cap; 3 agent not reachable.
     """
+    if rack and rack_id and rack != rack_id:
+        raise click.UsageError("pass either RACK or --rack")
     paint = colored if wants_color(ctx) else plain
     endpoint = query_endpoint(ctx)
-    read = partial(_read_rack, endpoint, rack)
+    read = partial(_read_rack, endpoint, rack or rack_id or None)
 
     def show(document: dict[str, Any]) -> str:
         style = TableStyle(width=terminal_width(), units=Units(units), paint=paint)

@@ -1,11 +1,14 @@
 """Conventions of every command group: `help`, aliases, and suggestions for typos."""
 
 from collections.abc import Mapping
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import click
 
 from esnode.cli.shared.text import echo
+
+if TYPE_CHECKING:
+    from click.shell_completion import CompletionItem
 
 SAFE_TO_SUGGEST = frozenset({
     "audit", "budget", "cluster", "completion", "config", "control", "demo", "diagnostics",
@@ -14,9 +17,11 @@ SAFE_TO_SUGGEST = frozenset({
     "rack", "show", "show-certificate", "simulated", "slot", "status", "tail", "top", "verify",
     "version", "where", "why", "xid",
     "diff", "efficiency", "policy", "schema",
-    "agent", "capacity", "init", "invite", "submit", "gpus", "nodes",
+    "agent", "capacity", "init", "invite", "submit", "gpus", "nodes", "racks",
 })  # fmt: skip
 """Commands that cannot disrupt running work. A new command is not suggested until listed here."""
+SHOWS_ALL = "esnode.help_all"
+"""Key in the click context's `meta`: whether the help lists every command."""
 _WORDS = "esnode.words"
 
 
@@ -36,12 +41,15 @@ class CommandGroup(click.Group):
         *arguments: Any,
         aliases: Mapping[str, str] | None = None,
         hints: Mapping[str, str] | None = None,
+        replaced: Mapping[str, str] | None = None,
         **options: Any,
     ) -> None:
         super().__init__(*arguments, **options)
         _accept_short_help(self)
         self._aliases = {"ls": "list", **(aliases or {})}
         self._hints = hints or {}
+        self.replaced = replaced or {}
+        """Commands that still work but are no longer advertised, each with its replacement."""
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
         """Remember the whole command line for `invoke`."""
@@ -67,6 +75,11 @@ class CommandGroup(click.Group):
             _accept_short_help(command)
         return command
 
+    def shell_complete(self, ctx: click.Context, incomplete: str) -> list["CompletionItem"]:
+        """Offer no replaced command."""
+        items = super().shell_complete(ctx, incomplete)
+        return [item for item in items if item.value not in self.replaced]
+
     def _load(self, ctx: click.Context, name: str) -> click.Command | None:
         return self.commands.get(name)
 
@@ -84,7 +97,8 @@ class CommandGroup(click.Group):
             return command
         import difflib
 
-        near = difflib.get_close_matches(name, self.list_commands(ctx), n=1)
+        current = [known for known in self.list_commands(ctx) if known not in self.replaced]
+        near = difflib.get_close_matches(name, current, n=1)
         hint = f"`{ctx.command_path} --help` lists the commands"
         if near and near[0] in SAFE_TO_SUGGEST:
             hint = f"did you mean {near[0]}?"
@@ -93,13 +107,18 @@ class CommandGroup(click.Group):
 
 @click.command("help")
 @click.argument("names", nargs=-1, metavar="[COMMAND]...")
+@click.option(
+    "--all", "-a", "is_all", is_flag=True, help="Also list rarely used and older commands."
+)
 @click.pass_context
-def help_command(ctx: click.Context, names: tuple[str, ...]) -> None:
+def help_command(ctx: click.Context, names: tuple[str, ...], is_all: bool = False) -> None:
     """Show the help of a command.
 
     \b
       esnode help job submit
+      esnode help --all cluster
     """
+    ctx.meta[SHOWS_ALL] = is_all
     target = ctx.parent or ctx
     for name in names:
         if not isinstance(target.command, CommandGroup):

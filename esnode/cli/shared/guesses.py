@@ -4,8 +4,8 @@ from collections.abc import Sequence
 
 import click
 
-_LISTINGS = "`esnode nodes`, `esnode gpus` or `esnode jobs`"
-_DESCRIBE = "`esnode cluster status --node NODE` or `esnode job show JOB`"
+_LISTINGS = "`esnode nodes`, `esnode racks`, `esnode gpus` or `esnode jobs`"
+_DESCRIBE = "`esnode nodes NODE` or `esnode job show JOB`"
 _DRAIN = "`esnode cluster drain NODE`, which also migrates its jobs"
 _UNDRAIN = "`esnode cluster undrain NODE`"
 _CREATE = "`esnode power budget set`, or `esnode power create` for custom slots"
@@ -13,34 +13,52 @@ _ADVICE = {
     "": {
         "get": _LISTINGS,
         "list": _LISTINGS,
-        "describe": _DESCRIBE,
+        **dict.fromkeys(("describe", "scontrol", "show"), _DESCRIBE),
+        "sstat": "`esnode job show JOB`",
+        "cluster-info": "`esnode cluster status`",
+        "rack": "`esnode racks`",
+        "gpu": "`esnode gpus`",
+        "budget": "`esnode power budget set` or `esnode power status`",
         **dict.fromkeys(("queue", "squeue", "ps", "pods"), "`esnode jobs`"),
         "alerts": "`esnode cluster alerts`",
         **dict.fromkeys(("sacct", "sreport"), "`esnode report`"),
         "sinfo": "`esnode nodes`",
-        **dict.fromkeys(("submit", "sbatch", "run"), "`esnode job submit`"),
-        **dict.fromkeys(("cancel", "scancel", "kill"), "`esnode job cancel JOB`"),
+        **dict.fromkeys(("submit", "sbatch", "srun", "run"), "`esnode job submit`"),
+        **dict.fromkeys(("cancel", "scancel", "kill", "delete"), "`esnode job cancel JOB`"),
         **dict.fromkeys(("drain", "cordon"), _DRAIN),
         **dict.fromkeys(("undrain", "uncordon"), _UNDRAIN),
     },
-    "node": {**dict.fromkeys(("list", "ls"), "`esnode nodes`"), "describe": _DESCRIBE},
+    "node": {
+        **dict.fromkeys(("list", "ls"), "`esnode nodes`"),
+        **dict.fromkeys(("describe", "show"), _DESCRIBE),
+        **dict.fromkeys(("drain", "cordon"), _DRAIN),
+    },
+    "top": {"nodes": "`esnode nodes --watch`", "pods": "`esnode jobs --watch`"},
+    "jobs": {
+        "-A": "`esnode jobs`, which lists the jobs of all nodes and users",
+        **dict.fromkeys(("-j", "--job", "--name"), "`esnode job show JOB`"),
+        "--nodelist": "`--node NODE`",
+    },
+    "report": dict.fromkeys(("-u", "--user"), "`--by user`"),
     "status": {
         "--cluster": "`esnode cluster status`",
-        "--node": "`esnode cluster status --node NODE`",
+        "--node": "`esnode nodes NODE`",
     },
     "events": {"--cluster": "`esnode cluster events`"},
-    "apply": {"--dry-run": "`esnode plan FILE`"},
-    "policy apply": {"--dry-run": "`esnode plan FILE`"},
+    "apply": {"--dry-run": "`esnode policy plan FILE`"},
+    "policy apply": {"--dry-run": "`esnode policy plan FILE`"},
     "cluster": {
         "nodes": "`esnode nodes`",
         "gpus": "`esnode gpus`",
-        "top": "`esnode top`",
+        "racks": "`esnode racks`",
+        "top": "`esnode gpus --watch`",
         "health": "`esnode cluster status`",
         "cordon": _DRAIN,
         "uncordon": _UNDRAIN,
     },
     "job": {
-        "describe": "`esnode job show JOB`",
+        **dict.fromkeys(("describe", "get"), "`esnode job show JOB`"),
+        "requeue": "`esnode job stop JOB --requeue`",
         **dict.fromkeys(
             ("kill", "delete", "rm"),
             "`esnode job cancel JOB`, or `esnode job stop JOB` to resume later",
@@ -48,7 +66,12 @@ _ADVICE = {
     },
     "job submit": dict.fromkeys(("--gres", "--gpus-per-node"), "`--gpus N`"),
     "job list": dict.fromkeys(("-A", "--cluster", "wide"), "`esnode jobs`"),
-    "power": {"top": "`esnode power status --watch` or `esnode top`"},
+    "power": {
+        "top": "`esnode power status --watch`",
+        **dict.fromkeys(("get", "show"), "`esnode power status`"),
+        **dict.fromkeys(("list", "ls"), "`esnode racks`"),
+        **dict.fromkeys(("set", "cap"), "`esnode power budget set` or `esnode power limit add`"),
+    },
     "power budget": {
         **dict.fromkeys(("get", "show", "list"), "`esnode power status`"),
         "create": _CREATE,

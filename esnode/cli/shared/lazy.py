@@ -6,12 +6,15 @@ from typing import Any
 
 import click
 
-from esnode.cli.shared.groups import CommandGroup
+from esnode.cli.shared.groups import SHOWS_ALL, CommandGroup
 from esnode.cli.shared.params import add_output_option, fold_name_parameters
 
 
 class LazyCommands(CommandGroup):
-    """A group whose `places` map command names to ``module:attribute``."""
+    """A group whose `places` map command names to ``module:attribute``.
+
+    Only `help --all` lists the `advanced` and the `replaced` commands.
+    """
 
     def __init__(
         self,
@@ -20,6 +23,7 @@ class LazyCommands(CommandGroup):
         summaries: Mapping[str, str],
         unlisted: tuple[str, ...] = (),
         sections: Mapping[str, tuple[str, ...]] | None = None,
+        advanced: tuple[str, ...] = (),
         **options: Any,
     ) -> None:
         super().__init__(*arguments, **options)
@@ -27,9 +31,10 @@ class LazyCommands(CommandGroup):
         self._summaries = summaries
         self._unlisted = unlisted
         self._sections = sections or {}
+        self._advanced = advanced
 
     def list_commands(self, ctx: click.Context) -> list[str]:
-        """Return the visible commands in declaration order."""
+        """Return the commands in declaration order."""
         return [name for name in self._places if name not in self._unlisted]
 
     def _load(self, ctx: click.Context, name: str) -> click.Command | None:
@@ -48,10 +53,21 @@ class LazyCommands(CommandGroup):
 
     def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
         """List the commands without importing them."""
-        names = self.list_commands(ctx)
+        is_all = ctx.meta.get(SHOWS_ALL)
+        omitted = (*self.replaced, *(() if is_all else self._advanced))
+        names = [name for name in self.list_commands(ctx) if name not in omitted]
         width = max(map(len, names), default=0)
         rest = [name for name in names if not any(name in part for part in self._sections.values())]
         rest_title = "Other commands" if self._sections else "Commands"
         for title, part in (*self._sections.items(), (rest_title, rest)):
-            with formatter.section(title):
-                formatter.write_dl([(name.ljust(width), self._summaries[name]) for name in part])
+            if rows := [
+                (name.ljust(width), self._summaries[name]) for name in part if name in names
+            ]:
+                with formatter.section(title):
+                    formatter.write_dl(rows)
+        if is_all and self.replaced:
+            with formatter.section("Older commands, which still work"):
+                formatter.write_dl([(old, f"Use `{new}`.") for old, new in self.replaced.items()])
+        elif omitted:
+            formatter.write_paragraph()
+            formatter.write_text(f"`{ctx.command_path} help --all` lists every command.")

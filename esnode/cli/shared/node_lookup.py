@@ -41,7 +41,7 @@ def find_node(
 
 def _unknown(text: str, hint: str, *, is_short: bool) -> NoReturn:
     of_id = f" (an id prefix needs at least {PREFIX_DIGITS_MIN} digits)" if is_short else ""
-    lists = hint or "`esnode cluster members` lists them"
+    lists = hint or "`esnode nodes` lists them"
     fail(f"no node {cell_text(text)!r}{of_id}; {lists}", code=EXIT_USAGE)
 
 

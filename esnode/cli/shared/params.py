@@ -40,13 +40,20 @@ def folded(ctx: click.Context, param: click.Parameter, value: Any) -> Any:
 
 
 def add_output_option(command: click.Command) -> None:
-    """Add `-o json` to a command and its subcommands, wherever `--json` exists. Idempotent."""
+    """Add `-o json` to a command and its subcommands, wherever `--json` exists. Idempotent.
+
+    A command with `--wide` also gets `-o wide`.
+    """
     flag = next((param for param in command.params if "--json" in param.opts), None)
     if flag is not None and flag.callback is not _wants_json:
         flag.callback = _wants_json
+        formats = ["text", "json"]
+        if wide := next((param for param in command.params if "--wide" in param.opts), None):
+            wide.callback = lambda ctx, _, has_flag: has_flag or ctx.meta.get(_OUTPUT) == "wide"
+            formats.append("wide")
         option = click.Option(
             ["-o", "--output"],
-            type=click.Choice(["text", "json"], case_sensitive=False),
+            type=click.Choice(formats, case_sensitive=False),
             is_eager=True,  # must be stored before the callback of --json runs
             expose_value=False,
             callback=lambda ctx, _, value: ctx.meta.update({_OUTPUT: value} if value else {}),
@@ -60,8 +67,8 @@ def add_output_option(command: click.Command) -> None:
 
 def _wants_json(ctx: click.Context, param: click.Parameter, has_flag: bool) -> bool:
     output = ctx.meta.get(_OUTPUT)
-    if has_flag and output == "text":
-        raise click.UsageError("pass either --json or --output text", ctx)
+    if has_flag and output not in (None, "json"):
+        raise click.UsageError(f"pass either --json or --output {output}", ctx)
     return has_flag or output == "json"
 
 

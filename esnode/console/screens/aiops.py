@@ -10,6 +10,7 @@ from esnode.console.theme import GREEN, LEVELS, level_of
 from esnode.display import fields
 from esnode.display.cluster_text import cell_text
 from esnode.display.columns import ALWAYS, Row
+from esnode.display.events import cause_text
 from esnode.display.text import UNKNOWN
 from esnode.readings.schemas.status import NodeStatus
 
@@ -45,7 +46,7 @@ _INCIDENTS = (
     fields.age("AGE", lambda row: row["timestamp_ms"] / 1000),
     fields.text("GPUS", lambda row: ",".join(map(cell_text, row["gpu_indices"])), keeps=5),
     fields.text("STATE", lambda row: "ended" if row["ended_ms"] else "open", keeps=2),
-    fields.text("CAUSE", "root_cause", keeps=ALWAYS),
+    fields.text("CAUSE", lambda row: cause_text(row["root_cause"]), keeps=ALWAYS),
     replace(fields.ratio("CONFIDENCE", "confidence"), write=lambda row, _: _confidence(row)),
     fields.prose("DETAIL", "details"),
     fields.text("JOBS", lambda row: ", ".join(row["jobs"]), is_wide=True),

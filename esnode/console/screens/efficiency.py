@@ -79,6 +79,6 @@ def _policies(view: View) -> Table:
         rules,
         level=_rule_level,
         caption=f"mode: {policy['mode']}" if policy else "",
-        empty=view.why_missing(query) or "No policy applies. Add one with `esnode apply`.",
+        empty=view.why_missing(query) or "No policy applies. Add one with `esnode policy apply`.",
         notes=few(policy.get("errors", [])) + few([policy["blocked"]] if rules else [], "info"),
     )

@@ -64,7 +64,7 @@ def test_another_node_blames_a_slow_job_on_the_rack_budget(rack):
     rack.run("power", "budget", "set", "r01", str(2 * rack.floor_watts + 250), "--yes")
     wait_until_persisted(second, "aiops.json", "PowerThrottling")
     why = " ".join(esnode(first, "why", "work").split())
-    assert "1. PowerThrottling (1.00)" in why
+    assert "1. power throttling (1.00)" in why
     assert "by the rack's power budget" in why
     labels = '{cause="PowerThrottling",confidence="1.0"}'
     metric = "esnode_rca_detections_total"

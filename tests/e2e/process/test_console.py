@@ -245,7 +245,7 @@ def test_history_an_incident_and_risk_are_shown(loaded_node):
     run("simulated fault 1 ecc uncorrected 2")
     terminal.sees("GPU 1: ")
     terminal.press("t")
-    terminal.sees("all nodes", "rca")
+    terminal.sees("all nodes", "slowdown: ")
 
 
 def test_watching_the_overview_names_problems_that_do_not_fit(tmp_path):

@@ -53,7 +53,7 @@ def test_demo_once_shows_a_capped_rack_and_witness_result(tmp_path: Path) -> Non
     output, errors = demo.communicate(timeout=120)
 
     assert demo.returncode == 0, errors
-    assert "RACK:R01  grade A" in output
+    assert "RACK r01  grade A" in output
     assert " budget 2.60 kW " in " ".join(output.split())
     assert "of 2,600 W" in output
     assert ", 0 over" in output

@@ -175,6 +175,7 @@ def test_logs_follow_a_job_across_nodes_and_an_unreachable_owner_is_named(rack):
     assert followed == rack.run("job", "logs", "train")
     assert rack.run("logs", "train", "-n", "2").splitlines() == followed.splitlines()[-2:]
     assert rack.run("logs", "train", "-n", "2B") == followed[-2:]
+    assert rack.run("logs", "train", "--bytes", "2") == followed[-2:]
     assert (
         rack.run("job", "logs", "train", "--tail", "3").splitlines() == followed.splitlines()[-3:]
     )

@@ -81,11 +81,18 @@ def test_every_command_help_has_an_example(path: tuple[str, ...]) -> None:
 
 
 def test_every_command_is_listed_with_one_line() -> None:
-    result = run("--help")
+    result = run("help", "--all")
 
     assert set(SUMMARIES) == set(COMMANDS)
     for name in COMMANDS:
-        assert (f"\n  {name} " in result.output) == (name != "daemon")
+        assert f"\n  {name} " in result.output
+
+
+def test_main_help_fits_one_screen() -> None:
+    lines = run("--help").output.splitlines()
+
+    assert len(lines) < 24
+    assert max(map(len, lines)) <= 80
 
 
 def test_the_old_name_of_the_agent_command_still_works() -> None:

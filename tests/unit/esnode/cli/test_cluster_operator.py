@@ -144,7 +144,7 @@ def test_removing_a_live_node_warns_first(machine: Machine, agent: PretendedAgen
         ),
         pytest.param(("revoke", "aaaaaa"), (OLD, NEW, "ambiguous"), id="prefix"),
         pytest.param(("revoke", "bbbbb"), ("an id prefix needs at least 6 digits",), id="short"),
-        pytest.param(("remove", "gpu-77"), ("no node 'gpu-77'; `esnode cluster members`",), id="?"),
+        pytest.param(("remove", "gpu-77"), ("no node 'gpu-77'; `esnode nodes`",), id="?"),
         pytest.param(("forget", "gpu-77"), ("no node is called gpu-77",), id="forget-nobody"),
         pytest.param(("forget", "gpu-01"), ("gpu-01 is alive, and no other node",), id="forget-it"),
         pytest.param(("revoke", "gpu-09", "--certificate", "1"), ("pass either NODE",), id="both"),

@@ -113,7 +113,7 @@ def test_summary_shows_health_view_and_counts() -> None:
     text = summary(small_cluster(), TableStyle())
 
     assert text.splitlines() == [
-        "CLUSTER prod-a (7c1e0000)  degraded  member-list hash 4182ab90, agreed by 11 of 12   "
+        "CLUSTER prod-a (7c1e0000)  degraded  11/12 nodes see the same members   "
         "as seen by n03  12:04:31Z",
         " nodes  3: 1 alive, 1 suspect, 1 failed             versions 0.4.0 ×11, 0.3.9 ×1",  # noqa: RUF001  # as people write it
         " power  38.2 kW  racks with a budget (1/2): 12.9 kW of 14.0 kW (92 %)  caps 42.0 kW  "
@@ -162,7 +162,7 @@ def test_summary_omits_unknown_figures() -> None:
     }
 
     assert summary(document, TableStyle()).splitlines() == [
-        "CLUSTER prod-a (7c1e0000)  healthy  member-list hash -   as seen by n03  12:04:31Z",
+        "CLUSTER prod-a (7c1e0000)  healthy   as seen by n03  12:04:31Z",
         " nodes  1: 1 alive",
         " power  -",
         " gpus   -",

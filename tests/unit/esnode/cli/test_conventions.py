@@ -75,8 +75,8 @@ def test_short_help_survives_a_first_use_without_the_root_context():
     assert CliRunner().invoke(root, ["group", "leaf", "-h"]).exit_code == 0
 
 
-def test_top_level_help_is_grouped_by_task():
-    output = run("help").output
+def test_full_help_is_grouped_by_task():
+    output = run("help --all").output
     for title, names in SECTIONS.items():
         assert f"\n{title}:\n  {names[0]} " in output
 

@@ -108,7 +108,7 @@ def test_submit_wait_follows_a_job_to_other_nodes(
     ("order", "hint"),
     [
         pytest.param(
-            "migrate counter --to n1", f": run `esnode migrate {JOB} --to n1` there", id="on"
+            "migrate counter --to n1", f": run `esnode job migrate {JOB} --to n1` there", id="on"
         ),
         pytest.param("migrate counter --to n3", "", id="already-there"),
         pytest.param("job stop counter", f": run `esnode job stop {JOB}` there", id="stop"),

@@ -34,8 +34,8 @@ def test_power_status_matches_expected_screen() -> None:
     assert render(document(), WIDE) == (
         "NODE gpu-01  enforcing   draws 3.00 kW of 5.99 kW (shares of rack:r01)   jobs may start\n"
         "\n"
-        "RACK:R01  grade A: enforced and metered   ledger version 1.0\n"
-        " budget    20.0 kW         from operator log record 2\n"
+        "RACK r01  grade A: enforced and metered\n"
+        " budget    20.0 kW\n"
         " shared    15.5 kW         after 0 % margin and 4.50 kW of floors\n"
         " caps      20.0 kW         in force, static loads included\n"
         " draw      9.00 kW (45 %)  3/3 nodes reporting\n"
@@ -104,7 +104,7 @@ def test_status_shows_faults_and_alarms_as_text() -> None:
     assert "grade C: unprotected: nothing is known to hold u03" in shown
     assert " no cap    u03, a slot for gpu-09" in shown
     assert "in progress; waiting for acknowledgement from gpu-02" in shown
-    assert "CONTESTED: the log forked" in shown
+    assert "CONTESTED: operators set different budgets" in shown
     assert "silent, behind" in shown
     assert "a3a3a3a3" in shown  # no name is known, so the id
     assert "! rack:r01: operator record 3: a second genesis is ignored" in shown

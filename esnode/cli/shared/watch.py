@@ -1,0 +1,64 @@
+"""The loop behind `--watch`."""
+
+import json
+import sys
+import time
+from collections.abc import Callable
+from typing import Any
+
+import click
+
+from esnode.cli.shared.options import note
+from esnode.cli.shared.text import echo, echo_colored, terminal_width
+from esnode.runtime.clock import monotonic_seconds
+
+
+def refresh(
+    read: Callable[[], dict[str, Any]],
+    show: Callable[[dict[str, Any], int | None], str],
+    interval_seconds: float,
+    *,
+    as_json: bool,
+) -> None:
+    """Refresh until Ctrl-C. Retries an unreachable agent, but exits on an error response."""
+    from esnode.cli.live import Screen
+    from esnode.client import AgentUnreachable
+
+    is_terminal = sys.stdout.isatty() and not as_json
+    command = click.get_current_context().command_path
+    screen = Screen(is_colored=False)
+    next_at = monotonic_seconds()
+    sequence = 0
+    last = ""
+    try:
+        while True:
+            sequence += 1
+            try:
+                document = read()
+            except AgentUnreachable as error:
+                if sequence == 1:
+                    raise
+                _report_unreachable(screen, str(error), last, sequence, is_terminal, as_json)
+            else:
+                document = {**document, "seq": sequence} if as_json else document
+                last = show(document, terminal_width())
+                if is_terminal:
+                    screen.draw(f"{command}   Ctrl-C to exit", last)
+                else:
+                    echo_colored(last if as_json else f"{last}\n")
+            next_at = max(next_at + interval_seconds, monotonic_seconds())
+            time.sleep(max(0.0, next_at - monotonic_seconds()))
+    except KeyboardInterrupt:
+        if is_terminal:
+            echo()
+
+
+def _report_unreachable(
+    screen: Any, line: str, last: str, sequence: int, is_terminal: bool, as_json: bool
+) -> None:
+    if as_json:
+        echo(json.dumps({"schema": "esnode.error/1", "seq": sequence, "error": line}))
+    elif is_terminal:
+        screen.draw(f"AGENT UNREACHABLE, showing stale data: {line}", last)
+    else:
+        note(f"esnode: {line}")
