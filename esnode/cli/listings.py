@@ -27,7 +27,7 @@ from esnode.cli.shared.options import (
     query_endpoint,
 )
 from esnode.cli.shared.text import echo, one_line, terminal_width
-from esnode.cli.shared.watch import refresh
+from esnode.cli.watch import refresh
 from esnode.display import fields
 from esnode.display.filter import parse_filter, parse_order
 from esnode.display.gpus import CLUSTER_GPU_COLUMNS, missing_gpus

@@ -16,7 +16,7 @@ from esnode.cli.shared.context import EXIT_USAGE, fail, wants_color
 from esnode.cli.shared.node_lookup import find_node
 from esnode.cli.shared.options import exits_on_error, parsing_response, query_endpoint
 from esnode.cli.shared.text import echo, echo_colored, terminal_width
-from esnode.cli.shared.watch import refresh
+from esnode.cli.watch import refresh
 from esnode.display.cluster_text import Units, colored, plain
 from esnode.display.filter import BadExpression, find_column, parse_filter, parse_order
 from esnode.display.table import TableStyle

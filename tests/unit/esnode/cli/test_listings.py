@@ -8,8 +8,8 @@ import pytest
 from click.testing import CliRunner
 
 from esnode.aiops.model import Cause
-from esnode.cli import cli
-from esnode.cli.shared import since, watch
+from esnode.cli import cli, watch
+from esnode.cli.shared import since
 from esnode.display.events import cause_text, what_and_why
 from tests.support.builders.cluster_documents import node, status_document
 from tests.support.fakes.agent_api import pretended_agent
