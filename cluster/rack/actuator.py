@@ -86,7 +86,7 @@ class Actuator:
         self._writing_watts: int | None = None
         self._past: list[tuple[float, int]] = [(now + settle_seconds, maximum_watts)]
         """(settle deadline, watts) of earlier caps. Only a poll after the deadline clears one."""
-        self._looked_seconds = now - POLL_AGE_SECONDS_MAX
+        self._polled_seconds = now - POLL_AGE_SECONDS_MAX
         """Start time of the last successful poll."""
         self._confirmed_watts: int | None = None
         """The last requested cap whose read-back did not exceed it."""
@@ -98,12 +98,12 @@ class Actuator:
         self._drawn_watts: int | None = None
         """A draw above the cap, measured after the cap was set."""
         self._drawn_since_seconds: float | None = None
-        self._is_disobeyed = False
+        self._is_cap_ignored = False
 
     @property
     def is_refusing(self) -> bool:
         """Whether the hardware rejects a lower cap or keeps drawing more."""
-        return self._takes_no_cap or self._is_disobeyed
+        return self._takes_no_cap or self._is_cap_ignored
 
     @property
     def needs_probe(self) -> bool:
@@ -184,7 +184,7 @@ class Actuator:
         """
         self._drawn_watts = drawn_watts
         if self._writing_watts is not None:
-            self._vouch(in_force_watts, self._writing_watts, now if begun is None else begun)
+            self._extend_bound(in_force_watts, self._writing_watts, now if begun is None else begun)
             return self.advance(now)
         self._note(in_force_watts, None, begun=now if begun is None else begun, now=now)
         return self.advance(now)
@@ -192,20 +192,20 @@ class Actuator:
     def advance(self, now: float) -> list[Effect]:
         """Issue any due write and update the job start gate."""
         self._advanced_seconds = now
-        self._past = [entry for entry in self._past if entry[0] > self._looked_seconds]
+        self._past = [entry for entry in self._past if entry[0] > self._polled_seconds]
         effects: list[Effect] = []
         if self._should_write(now):
             assert self._target_watts is not None
             self._writing_watts = self._target_watts
             self._due_seconds = None
             effects.append(WriteCap(watts=self._target_watts))
-        return effects + self._watch_draw(now) + self._move_gate(now)
+        return effects + self._watch_draw(now) + self._update_gate(now)
 
     def deadline(self) -> float | None:
         """Return when `advance` or a poll is next due."""
         times = [until for until, _ in self._past]
         if self._in_force_watts is not None:
-            times.append(self._looked_seconds + POLL_AGE_SECONDS_MAX)
+            times.append(self._polled_seconds + POLL_AGE_SECONDS_MAX)
         times = [at for at in times if at > self._advanced_seconds]
         if self._due_seconds is not None and self._writing_watts is None:
             times.append(self._due_seconds)  # a retry
@@ -219,14 +219,14 @@ class Actuator:
             bound_watts=self.bound_watts(now),
             is_gate_open=self._is_gate_open,
             is_refusing=self.is_refusing,
-            is_settled=all(until <= self._looked_seconds for until, _ in self._past),
+            is_settled=all(until <= self._polled_seconds for until, _ in self._past),
         )
 
     def bound_watts(self, now: float) -> int | None:
         """Return the highest cap that may still affect the draw, or None if unknown."""
         if self._in_force_watts is None or not self._is_seen(now):
             return None
-        showing = [watts for until, watts in self._past if until > self._looked_seconds]
+        showing = [watts for until, watts in self._past if until > self._polled_seconds]
         other_bounds = [self._writing_watts, self._drawn_watts]
         return max(
             [
@@ -250,9 +250,9 @@ class Actuator:
 
     def _is_seen(self, now: float) -> bool:
         """Whether the last poll is still valid."""
-        return now - self._looked_seconds <= POLL_AGE_SECONDS_MAX
+        return now - self._polled_seconds <= POLL_AGE_SECONDS_MAX
 
-    def _vouch(self, seen_watts: int | None, writing_watts: int, started_at: float) -> None:
+    def _extend_bound(self, seen_watts: int | None, writing_watts: int, started_at: float) -> None:
         """Keep the bound valid during a write, which can outlast a poll's validity.
 
         Only polls within the existing bound count. The write's read-back sets the enforced cap.
@@ -261,7 +261,7 @@ class Actuator:
         if seen_watts is None or known is None or not self._is_seen(started_at):
             return
         if seen_watts <= max(known, writing_watts):
-            self._looked_seconds = max(self._looked_seconds, started_at)
+            self._polled_seconds = max(self._polled_seconds, started_at)
 
     def _note(
         self,
@@ -293,7 +293,7 @@ class Actuator:
             if watts is not None and watts > in_force_watts
         ]
         self._in_force_watts = in_force_watts
-        self._looked_seconds = max(self._looked_seconds, begun)
+        self._polled_seconds = max(self._polled_seconds, begun)
 
     def _should_write(self, now: float) -> bool:
         target_watts = self._target_watts
@@ -313,16 +313,16 @@ class Actuator:
         """Detect a draw that stays above the cap."""
         drawn, target_watts = self._drawn_watts, self._target_watts
         if drawn is None or target_watts is None or drawn <= target_watts:
-            self._drawn_since_seconds, self._is_disobeyed = None, False
+            self._drawn_since_seconds, self._is_cap_ignored = None, False
             return []
         if self._drawn_since_seconds is None:
             self._drawn_since_seconds = now
-        if self._is_disobeyed or now - self._drawn_since_seconds < NONCOMPLIANCE_SECONDS:
+        if self._is_cap_ignored or now - self._drawn_since_seconds < NONCOMPLIANCE_SECONDS:
             return []
-        self._is_disobeyed = True
+        self._is_cap_ignored = True
         return [HardwareRefused(wanted_watts=target_watts, in_force_watts=drawn)]
 
-    def _move_gate(self, now: float) -> list[Effect]:
+    def _update_gate(self, now: float) -> list[Effect]:
         bound, target_watts = self.bound_watts(now), self._target_watts
         if target_watts is None:
             return []
@@ -330,22 +330,22 @@ class Actuator:
         if not self._is_gate_open and is_low:
             self._is_gate_open = True
             return [GateOpened()]
-        reason = self._why_shut(bound)
+        reason = self._gate_closed_reason(bound)
         if is_low or not self._is_gate_open or not reason:
             return []
         self._is_gate_open = False
         return [GateClosed(reason=reason)]
 
-    def _why_shut(self, bound: int | None) -> str:
+    def _gate_closed_reason(self, bound: int | None) -> str:
         """Return the reason to block job starts while the bound exceeds the target, if any."""
         if bound is None:
             return "the enforced power cap cannot be read"
         if self._takes_no_cap:
             return "the hardware rejects a lower power cap"
-        if self._is_disobeyed:
+        if self._is_cap_ignored:
             return "the hardware draws more than the power cap it reports"
         in_force, confirmed = self._in_force_watts, self._confirmed_watts
-        late = [watts for until, watts in self._past if until > self._looked_seconds]
+        late = [watts for until, watts in self._past if until > self._polled_seconds]
         known = None if confirmed is None else max([confirmed, *late])  # own increases may lag
         if in_force is not None and known is not None and in_force > known:
             return "the power cap that was set is no longer in effect"

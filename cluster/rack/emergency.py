@@ -110,7 +110,7 @@ class EmergencyThrottle:
         self._own_id = own_id
         self._stamp = first_stamp
         self._rng = rng
-        self._words: dict[NodeId, _Report] = {}
+        self._reports: dict[NodeId, _Report] = {}
         self._cut_parts = 0
         self._raised_at: float | None = None
         self._release_at: float | None = None
@@ -196,14 +196,16 @@ class EmergencyThrottle:
         message = EmergencyMessage(
             witness=self._own_id, stamp=self._stamp, cut_parts_per_million=cut_parts
         )
-        followed = self._follow(message, reason, now, is_only_reader=is_only_reader)
+        followed = self._apply_report(message, reason, now, is_only_reader=is_only_reader)
         return [BroadcastEmergency(message=message), *followed]
 
     def receive(self, message: EmergencyMessage, now: float) -> list[Effect]:
         """Handle another witness's report, ignoring stale and duplicate messages."""
         if message.witness == self._own_id:
             return []
-        return self._follow(message, f"{message.witness.short} measured the rack over budget", now)
+        return self._apply_report(
+            message, f"{message.witness.short} measured the rack over budget", now
+        )
 
     def advance(self, now: float) -> list[Effect]:
         """Release one step of the cut if due."""
@@ -214,7 +216,7 @@ class EmergencyThrottle:
             return []
         self._cut_parts, self._released_at, self._release_at = self._released_cut(), now, None
         if self._cut_parts:
-            self._release_at = now + self._between(RELEASE_SECONDS_MIN, RELEASE_SECONDS_MAX)
+            self._release_at = now + self._uniform(RELEASE_SECONDS_MIN, RELEASE_SECONDS_MAX)
         return [self._changed("no further overload was measured")]
 
     def deadline(self) -> float | None:
@@ -240,14 +242,14 @@ class EmergencyThrottle:
             witnesses=tuple(sorted(self._recent(now))),
         )
 
-    def _follow(
+    def _apply_report(
         self, message: EmergencyMessage, reason: str, now: float, *, is_only_reader: bool = False
     ) -> list[Effect]:
-        previous = self._words.get(message.witness)
+        previous = self._reports.get(message.witness)
         cut_parts = min(MILLION, message.cut_parts_per_million)
         if cut_parts <= 0 or (previous is not None and previous.stamp >= message.stamp):
             return []
-        self._words[message.witness] = _Report(
+        self._reports[message.witness] = _Report(
             stamp=message.stamp, cut_parts=cut_parts, received_at=now
         )
         is_believed, disputed = self._should_honour(
@@ -255,8 +257,8 @@ class EmergencyThrottle:
         )
         if not is_believed:
             return disputed
-        self._release_at = now + self._between(HOLD_SECONDS_MIN, HOLD_SECONDS_MAX)
-        agreed = self._agreed(now)
+        self._release_at = now + self._uniform(HOLD_SECONDS_MIN, HOLD_SECONDS_MAX)
+        agreed = self._corroborated_cut(now)
         if agreed <= self._cut_parts:
             return []
         self._cut_parts, self._raised_at = agreed, now
@@ -290,7 +292,7 @@ class EmergencyThrottle:
         )
         return False, [UnconfirmedOverload(line=line)]
 
-    def _agreed(self, now: float) -> int:
+    def _corroborated_cut(self, now: float) -> int:
         """Return the largest cut requested by two witnesses, or by one within its limit."""
         cuts = sorted((report.cut_parts for report in self._recent(now).values()), reverse=True)
         second = cuts[1] if len(cuts) > 1 else 0
@@ -299,11 +301,11 @@ class EmergencyThrottle:
     def _recent(self, now: float) -> dict[NodeId, _Report]:
         return {
             witness: report
-            for witness, report in self._words.items()
+            for witness, report in self._reports.items()
             if now - report.received_at <= WITNESS_SECONDS
         }
 
-    def _between(self, least: float, most: float) -> float:
+    def _uniform(self, least: float, most: float) -> float:
         return least + (most - least) * self._rng.random()
 
     def _changed(self, reason: str) -> CutChanged:

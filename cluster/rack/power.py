@@ -67,8 +67,8 @@ class RackPower:
         self._verifier = verifier
         self._public_key_of = public_key_of
         self._rng = rng
-        self._books = dict(books)
-        self._parts: dict[PowerDomainId, PowerDomain] = {}
+        self._stored_ledgers = dict(books)
+        self._domains: dict[PowerDomainId, PowerDomain] = {}
         self._demand = NO_DEMAND
         self._constraint: Constraint | None = None
         self._is_parked = False
@@ -82,7 +82,7 @@ class RackPower:
         self._reported_demand_watts = 0
         """The demand in the last urgent announcement."""
         self._effects: list[Effect] = []
-        self._patience_seconds = decide_seconds
+        self._decide_delay_seconds = decide_seconds
         self._regulator = MeanRegulator()
         self._floor_watts = 0
         self._floor_covered_seconds = inf
@@ -94,7 +94,7 @@ class RackPower:
     def start(self, now: float) -> list[Effect]:
         """Start a new incarnation of each persisted ledger."""
         self._tick_seconds = now + TICK_SECONDS * self._rng.random()
-        for domain_id in sorted(self._books):
+        for domain_id in sorted(self._stored_ledgers):
             self._begin(domain_id, now)
         return self._settle(now)
 
@@ -102,7 +102,7 @@ class RackPower:
         self, sender: NodeId, currency: PowerDomainId, message: Message, now: float
     ) -> list[Effect]:
         """Handle a message from an authenticated sender."""
-        domain = self._parts.get(currency)
+        domain = self._domains.get(currency)
         if domain is None:
             return []
         row = row_of(message)
@@ -124,7 +124,7 @@ class RackPower:
 
     def advance(self, now: float) -> list[Effect]:
         """Run due timers."""
-        for domain in self._parts.values():
+        for domain in self._domains.values():
             was_asking = domain.ledger.is_asking
             domain.advance(now)
             if was_asking:
@@ -136,30 +136,31 @@ class RackPower:
             self._tick_seconds = now + TICK_SECONDS
             if self._decide_seconds is None:  # otherwise rebalancing is already scheduled
                 self._trade(now)
-            for domain in self._parts.values():
+            for domain in self._domains.values():
                 domain.cover(now)
                 domain.divide_budget(self.older_peers, now)
             self._check_floor(now)
-        self._take_hardware(self._actuator.advance(now))
+        self._queue_hardware_effects(self._actuator.advance(now))
         return self._settle(now)
 
     def deadline(self) -> float | None:
         """Return when `advance` is next due."""
         deadlines = [self._tick_seconds, self._decide_seconds, self._actuator.deadline()]
-        for domain in self._parts.values():
+        for domain in self._domains.values():
             deadlines += domain.deadlines()
         return min((at for at in deadlines if at is not None), default=None)
 
     def view(self, now: float) -> PowerView:
         """Return a snapshot of the node's power state."""
         return PowerView(
-            ledgers=tuple(domain.ledger.view() for domain in self._parts.values()),
+            ledgers=tuple(domain.ledger.view() for domain in self._domains.values()),
             actuator=self._actuator.view(now),
             wants=self._demand,
             reason=self._reason,
-            cover_watts=max((domain.cover_watts for domain in self._parts.values()), default=0),
+            cover_watts=max((domain.cover_watts for domain in self._domains.values()), default=0),
             throttle_watts=max(
-                (domain.throttle_watts(self._demand) for domain in self._parts.values()), default=0
+                (domain.throttle_watts(self._demand) for domain in self._domains.values()),
+                default=0,
             ),
             is_short=self.is_short,
             is_parked=self._is_outside,
@@ -170,13 +171,13 @@ class RackPower:
     @property
     def is_short(self) -> bool:
         """Whether any node in the rack has unmet demand."""
-        return any(domain.is_short for domain in self._parts.values())
+        return any(domain.is_short for domain in self._domains.values())
 
     def fair_watts(self, now: float) -> float | None:
         """Return the cap that a fully busy node would get here; None if no node is short."""
         weight = replace(self._demand, gain_ratio=1.0).weight
         caps = []
-        for domain in self._parts.values():
+        for domain in self._domains.values():
             if domain.level_watts is not None:
                 caps.append(round(domain.level_watts * weight))
                 if domain is self._regulated_domain:
@@ -204,7 +205,7 @@ class RackPower:
     @property
     def limit_compliance(self) -> LimitCompliance | None:
         """What is known about the rack's caps under a temporary limit; None without one."""
-        domain = self._parts.get(self._rack_domain_id)
+        domain = self._domains.get(self._rack_domain_id)
         return None if domain is None else domain.limits.compliance
 
     @property
@@ -212,37 +213,37 @@ class RackPower:
         """The domains in which this node is still a member, but its ledger is quarantined."""
         return [
             domain_id
-            for domain_id, domain in self._parts.items()
+            for domain_id, domain in self._domains.items()
             if domain.ledger.state.quarantine and domain_id != self._retired_from
         ]
 
     @property
     def is_throttled(self) -> bool:
         """Whether an emergency cut is in force."""
-        return any(domain.emergency.deadline() is not None for domain in self._parts.values())
+        return any(domain.emergency.deadline() is not None for domain in self._domains.values())
 
     @property
     def acknowledged(self) -> tuple[str, ...]:
         """IDs of the pending layout changes for which this node has lowered its cap."""
         return tuple(
             acknowledgement
-            for domain in self._parts.values()
+            for domain in self._domains.values()
             for acknowledgement in domain.ledger.acknowledged
         )
 
     def row_of(self, currency: PowerDomainId, node_id: NodeId) -> AccountReport | None:
         """Return a member's latest account report, regardless of age."""
-        domain = self._parts.get(currency)
+        domain = self._domains.get(currency)
         return None if domain is None else domain.rebalancer.row(node_id)
 
     def row_age_seconds(self, currency: PowerDomainId, node_id: NodeId, now: float) -> float | None:
         """Return the age of a member's latest report, or None without one."""
-        domain = self._parts.get(currency)
+        domain = self._domains.get(currency)
         return None if domain is None else domain.rebalancer.age_seconds(node_id, now)
 
     def rows(self, now: float) -> tuple[tuple[PowerDomainId, AccountReport], ...]:
         """Return the local account reports for gossip."""
-        rows = ((domain_id, domain.ledger.row(now)) for domain_id, domain in self._parts.items())
+        rows = ((domain_id, domain.ledger.row(now)) for domain_id, domain in self._domains.items())
         return tuple((domain_id, row) for domain_id, row in rows if row is not None)
 
     def handle_reports(
@@ -251,7 +252,7 @@ class RackPower:
         """Handle gossiped account reports, which the caller must have authenticated."""
         updated: dict[PowerDomainId, PowerDomain] = {}
         for domain_id, row in rows:
-            domain = self._parts.get(domain_id)
+            domain = self._domains.get(domain_id)
             if domain is not None and row.node_id != self._own and domain.handle_report(row, now):
                 domain.ledger.handle_report(row, now)
                 updated[domain_id] = domain
@@ -266,27 +267,27 @@ class RackPower:
         was_outside = self._is_outside
         self._is_parked = self._rack_domain_id in charters
         for domain_id, config in charters.items():
-            if domain_id not in self._parts:
-                if not _concerns(config, self._own):
+            if domain_id not in self._domains:
+                if not _includes_node(config, self._own):
                     continue
                 self._begin(domain_id, now)
             if any(self._own in retirement.out for retirement in config.retired):
                 self._retired_from = domain_id
-            self._parts[domain_id].apply_config(config, now, is_kept=are_kept)
-            self._parts[domain_id].divide_budget(self.older_peers, now)
+            self._domains[domain_id].apply_config(config, now, is_kept=are_kept)
+            self._domains[domain_id].divide_budget(self.older_peers, now)
             if domain_id == self._rack_domain_id:
                 floors = (slot.floor_watts for slot in config.slots if slot.node_id == self._own)
                 self._floor_watts = next(floors, 0)
         is_changed = was_outside != self._is_outside and (was_outside or self._retired_from)
         if is_changed and self._actuator.view(now).is_gate_open:
-            self._take_hardware([hardware.GateOpened()])  # closes it for a retired node
+            self._queue_hardware_effects([hardware.GateOpened()])  # closes it for a retired node
         return self._settle(now)
 
     def apply_limits(
         self, limits: Sequence[RackLimit], unix_seconds: float, now: float
     ) -> list[Effect]:
         """Apply the rack's temporary limits. Call after `apply_configs`, and every second."""
-        domain = self._parts.get(self._rack_domain_id)
+        domain = self._domains.get(self._rack_domain_id)
         if domain is None:
             return []
         domain.limits.set_limits(limits, unix_seconds, now)
@@ -301,7 +302,7 @@ class RackPower:
 
     def kept(self, currency: PowerDomainId, number: int, now: float) -> list[Effect]:
         """Confirm that a ledger entry is durable."""
-        domain = self._parts[currency]
+        domain = self._domains[currency]
         entry, effects = domain.ledger.kept(number, now)
         self._effects.append(EntryPersisted(currency=currency, entry=entry))
         domain.take(effects)
@@ -311,7 +312,7 @@ class RackPower:
 
     def recheck_rollback(self, now: float) -> list[Effect]:
         """Restart rollback checks after gossip detects a possible restore of memory and disk."""
-        for domain in self._parts.values():
+        for domain in self._domains.values():
             domain.take(domain.ledger.recheck_rollback(now))
         return self._settle(now)
 
@@ -336,7 +337,7 @@ class RackPower:
         step = abs(reported.demand_watts - self._reported_demand_watts)
         is_urgent = step > deadband_watts(reported) or reported.weight != self._reported.weight
         self._reported = reported
-        for domain in self._parts.values():
+        for domain in self._domains.values():
             domain.ledger.want(reported if domain is regulated else wants)
             if is_urgent:
                 domain.announce(now, is_urgent=True)
@@ -385,7 +386,7 @@ class RackPower:
     @property
     def _regulated_domain(self) -> PowerDomain | None:
         """The rack's domain, if feedback holds its mean draw."""
-        domain = self._parts.get(self._rack_domain_id)
+        domain = self._domains.get(self._rack_domain_id)
         return domain if domain is not None and domain.is_regulated else None
 
     def _allowance_watts(self) -> int | None:
@@ -395,21 +396,21 @@ class RackPower:
 
     def is_witness(self, currency: PowerDomainId, now: float) -> bool:
         """Whether this node should read the rack meter."""
-        domain = self._parts.get(currency)
+        domain = self._domains.get(currency)
         return domain is not None and domain.is_witness(now)
 
     def measured(
         self, currency: PowerDomainId, watts: float | None, age_seconds: float, now: float
     ) -> list[Effect]:
         """Handle a reading of total rack draw, including floors; None if unavailable."""
-        domain = self._parts.get(currency)
+        domain = self._domains.get(currency)
         if domain is not None:
             domain.measured(watts, age_seconds, now)
         return self._settle(now)
 
     def metered(self, draw: MeteredDraw | None, now: float) -> list[Effect]:
         """Handle the result of the rack's independent meters; None if there are none."""
-        domain = self._parts.get(self._rack_domain_id)
+        domain = self._domains.get(self._rack_domain_id)
         if domain is not None:
             domain.metered(draw, now)
         return self._settle(now)
@@ -424,7 +425,7 @@ class RackPower:
     ) -> list[Effect]:
         """Handle a finished `SetCap` and its read-back; see `Actuator.written`."""
         effects = self._actuator.written(in_force_watts, now, taken_seconds=taken_seconds)
-        self._take_hardware(effects)
+        self._queue_hardware_effects(effects)
         self._is_refused = self._is_refused or self._actuator.is_refusing
         return self._settle(now)
 
@@ -437,7 +438,7 @@ class RackPower:
         drawn_watts: int | None = None,
     ) -> list[Effect]:
         """Handle a poll of the enforced cap; see `Actuator.observed`."""
-        self._take_hardware(
+        self._queue_hardware_effects(
             self._actuator.observed(in_force_watts, now, begun=begun, drawn_watts=drawn_watts)
         )
         return self._settle(now)
@@ -445,7 +446,7 @@ class RackPower:
     def _settle(self, now: float) -> list[Effect]:
         """Update the cap target, then pass the draw bound to each ledger, until stable."""
         if self._was_refusing and not self._actuator.is_refusing:
-            for domain in self._parts.values():  # the hardware has recovered
+            for domain in self._domains.values():  # the hardware has recovered
                 domain.ledger.nothing_asked()
                 domain.announce_soon(now)
         self._was_refusing = self._actuator.is_refusing
@@ -453,17 +454,17 @@ class RackPower:
         for _ in range(ROUNDS_MAX):
             target_watts = self._target_watts(now)
             if target_watts is not None:
-                self._take_hardware(self._actuator.want(target_watts, now))
+                self._queue_hardware_effects(self._actuator.want(target_watts, now))
             bound = self._actuator.bound_watts(now)
             is_refused, self._is_refused = self._is_refused, False
             is_moved = is_refused
-            for domain in self._parts.values():
+            for domain in self._domains.values():
                 if is_refused:
                     domain.take(domain.ledger.refused(now))
                 is_moved = domain.take(domain.ledger.bounded(bound, now)) or is_moved
             if not is_moved:
                 break
-        for domain in self._parts.values():
+        for domain in self._domains.values():
             domain.announce_limit(now)
         effects = list(self._effects)
         self._effects.clear()
@@ -473,11 +474,11 @@ class RackPower:
         """Return the target cap, or None if there is none. It never rises in a rollback check."""
         claims = [
             (domain.ceiling_watts(self._demand), domain.cap_reason)
-            for domain in self._parts.values()
+            for domain in self._domains.values()
         ]
         if (allowance := self._allowance_watts()) is not None:
             cap = allowance + self._regulator.slack_watts(allowance, now)
-            is_limited = self._parts[self._rack_domain_id].limits.mean_watts is not None
+            is_limited = self._domains[self._rack_domain_id].limits.mean_watts is not None
             bound = "temporary mean limit" if is_limited else "continuous budget"
             reason = f"the {bound} of {self._rack_domain_id}"
             claims.append((max(0, cap - self._floor_watts), reason))
@@ -487,7 +488,7 @@ class RackPower:
             claims.append((0, f"not a member of {self._rack_domain_id}"))
         if self._constraint is not None:
             claims.append((self._constraint.watts, self._constraint.reason))
-        if any(domain.ledger.is_asking for domain in self._parts.values()):
+        if any(domain.ledger.is_asking for domain in self._domains.values()):
             view = self._actuator.view(now)
             if view.in_force_watts is None:
                 return None
@@ -503,10 +504,10 @@ class RackPower:
     @property
     def _is_outside(self) -> bool:
         """Whether the rack has a budget that does not include this node, or no longer does."""
-        is_unlisted = self._is_parked and self._rack_domain_id not in self._parts
+        is_unlisted = self._is_parked and self._rack_domain_id not in self._domains
         return is_unlisted or self._retired_from is not None
 
-    def _take_hardware(self, effects: Iterable[hardware.Effect]) -> None:
+    def _queue_hardware_effects(self, effects: Iterable[hardware.Effect]) -> None:
         for effect in effects:
             match effect:
                 case hardware.WriteCap(watts=watts):
@@ -528,7 +529,9 @@ class RackPower:
                     self._effects.append(effect)
 
     def _begin(self, domain_id: PowerDomainId, now: float) -> None:
-        state = self._books.get(domain_id, LedgerState(node_id=self._own, currency=domain_id))
+        state = self._stored_ledgers.get(
+            domain_id, LedgerState(node_id=self._own, currency=domain_id)
+        )
         ledger = self._open_ledger(state)
         ledger.want(self._demand)
         domain = PowerDomain(
@@ -539,7 +542,7 @@ class RackPower:
             now=now,
             settle_seconds=self._actuator.settle_seconds,
         )
-        self._parts[domain_id] = domain
+        self._domains[domain_id] = domain
         domain.take(ledger.start(now))
 
     def _open_ledger(self, state: LedgerState) -> Ledger:
@@ -554,14 +557,14 @@ class RackPower:
 
     def _decide_soon(self, now: float) -> None:
         if self._decide_seconds is None:
-            self._decide_seconds = now + self._patience_seconds
+            self._decide_seconds = now + self._decide_delay_seconds
 
     def _trade(self, now: float) -> None:
-        for domain in self._parts.values():
+        for domain in self._domains.values():
             domain.trade(now, settle_seconds=self._actuator.settle_seconds)
 
 
-def _concerns(config: DomainConfig, local_id: NodeId) -> bool:
+def _includes_node(config: DomainConfig, local_id: NodeId) -> bool:
     """Whether the node holds or may receive shares in this domain."""
     named = [node_id for node_id, _ in config.genesis.shares]
     named += [join.node_id for join in config.joined]

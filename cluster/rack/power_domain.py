@@ -130,7 +130,7 @@ class PowerDomain:
                     self._effects.append(PowerAlarm(line=line))
         return is_any
 
-    def _take_emergency(self, effects: Iterable[EmergencyEffect]) -> None:
+    def _queue_emergency_effects(self, effects: Iterable[EmergencyEffect]) -> None:
         for effect in effects:
             match effect:
                 case BroadcastEmergency(message=message):
@@ -160,7 +160,7 @@ class PowerDomain:
         due = self.ledger.deadline()
         if due is not None and now >= due:
             self.take(self.ledger.advance(now))
-        self._take_emergency(self.emergency.advance(now))
+        self._queue_emergency_effects(self.emergency.advance(now))
 
     def deadlines(self) -> tuple[float | None, ...]:
         """Return the deadlines of all timers."""
@@ -243,7 +243,7 @@ class PowerDomain:
             message = EmergencyMessage(
                 witness=witness, stamp=excess.stamp, cut_parts_per_million=excess.cut_ppm
             )
-            self._take_emergency(self.emergency.receive(message, now))
+            self._queue_emergency_effects(self.emergency.receive(message, now))
 
     def is_witness(self, now: float) -> bool:
         """Whether this node should read the rack meter."""
@@ -268,7 +268,7 @@ class PowerDomain:
         if config is None or watts is None or self._is_planned_excess(config, watts, now):
             return
         watts, limit_watts = self._reported.compare(config, watts, now)
-        self._take_emergency(
+        self._queue_emergency_effects(
             self.emergency.measured(
                 watts,
                 age_seconds,
@@ -299,13 +299,13 @@ class PowerDomain:
         if effects and not self.is_witness(now):
             effects = [entry for entry in effects if not isinstance(entry, BroadcastEmergency)]
         self._metered_cut = [entry for entry in effects if isinstance(entry, BroadcastEmergency)]
-        self._take_emergency(effects)
+        self._queue_emergency_effects(effects)
 
     def repeat_metered_cut(self, now: float) -> None:
         """Tell a restarted member about the cut before its rollback check lets it raise its cap."""
         if self._metered_cut:
             self.announce(now)  # the member accepts a cut only from a witness known to be live
-            self._take_emergency(self._metered_cut)
+            self._queue_emergency_effects(self._metered_cut)
 
     def ceiling_watts(self, wants: PowerDemand) -> int:
         """Return the highest cap above the floor that this domain allows."""
@@ -350,7 +350,7 @@ class PowerDomain:
         ledger, state = self.ledger, self.ledger.state
         row = ledger.row(now)
         if row is not None:
-            self._add_up(row, now)
+            self._check_conservation(row, now)
         if row is None or not ledger.may_trade:
             return
         budget = self._shared_watts
@@ -400,7 +400,7 @@ class PowerDomain:
             )
             self.is_short = bool(short)
 
-    def _add_up(self, row: AccountReport, now: float) -> None:
+    def _check_conservation(self, row: AccountReport, now: float) -> None:
         """Alert while reported balances exceed the total shares."""
         self._conservation.record_report(row, now)
         excess = self._conservation.excess_shares(self.ledger.state.members, row.epoch, now)

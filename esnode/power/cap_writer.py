@@ -76,7 +76,7 @@ class CapWriter:
         self._clock = clock
         self._notify = tell
         self._recent_notices: deque[str] = deque(maxlen=RECENT_NOTICES_MAX)
-        self._given_up: dict[str, str] = {}
+        self._contested: dict[str, str] = {}
         """The latest `LimitContested` message per device."""
         self.error: str | None = None
         """The current setter error, if any."""
@@ -91,7 +91,7 @@ class CapWriter:
         """Current setter and device problems."""
         given_up = (
             line
-            for device, line in self._given_up.items()
+            for device, line in self._contested.items()
             if self.devices.external_writers.is_given_up(device)
         )
         problems = [line for line in (self.error, self._journal_line) if line]
@@ -190,7 +190,7 @@ class CapWriter:
         # devices, and a lower BMC limit hides a write that was ignored.
         await self.poll()
         end = self._clock() + max(APPLY_SECONDS_MIN, self.devices.settle_seconds)
-        while not (self._is_obeyed(cap_watts) or is_overtaken() or self._clock() >= end):
+        while not (self._is_enforced(cap_watts) or is_overtaken() or self._clock() >= end):
             await self._sleep(POLL_SECONDS)
             started_at = self._clock()
             seen(await self.poll(), started_at)
@@ -207,7 +207,7 @@ class CapWriter:
             return reply
         return ClockLimitResult(error=self.error or "unexpected reply from the power setter")
 
-    def _is_obeyed(self, cap_watts: int) -> bool:
+    def _is_enforced(self, cap_watts: int) -> bool:
         in_force = self.devices.in_force_watts
         return in_force is not None and in_force <= cap_watts
 
@@ -254,7 +254,7 @@ class CapWriter:
     def _handle_finding(self, finding: Finding) -> None:
         line = f"{finding.device}: {finding.reason}"
         if isinstance(finding, LimitContested):
-            self._given_up[finding.device] = line
+            self._contested[finding.device] = line
         if line not in self._recent_notices:
             self._recent_notices.append(line)
             self._notify(DeviceNotice(line=line, is_alarm=isinstance(finding, LimitContested)))

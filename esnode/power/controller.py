@@ -96,7 +96,7 @@ class PowerController:
         self._host_changed = trio.Event()
         self._governor_scope = trio.CancelScope()
         self._wakeup = trio.Event()
-        self._forgetting: tuple[str, ...] = ()
+        self._persistence_warnings: tuple[str, ...] = ()
         """Warnings for GPUs without persistence mode."""
         self._named: frozenset[PowerDomainId] = frozenset()
         """Domains in which the on-disk operator log gave this node shares at host start."""
@@ -119,7 +119,7 @@ class PowerController:
         self._governor_scope.cancel()  # stop the offline governor
         self.deps.rack_state.forget()
         self.deps.rack_state.read_charters(host, rack_domain(host))
-        self._named = self._named_to(host)
+        self._named = self._founded_domains(host)
         self._host_changed.set()
 
     def end(self, trouble: str = "") -> None:
@@ -203,7 +203,7 @@ class PowerController:
         if self.governor is not None:
             for line in self.hardware.devices.unbounded:
                 yield f"{line}; the node's draw is unbounded, so job starts are blocked"
-            yield from self._forgetting
+            yield from self._persistence_warnings
 
     def _monitor_devices(self, devices: PowerDevices, snapshot: Snapshot) -> None:
         if self.deps.is_let_go():
@@ -211,7 +211,7 @@ class PowerController:
         self.uncapped_draws.observe(snapshot)
         forget = gpus_without_persistence(snapshot)
         limited = [part.range.device for part in devices.parts()]
-        self._forgetting = tuple(
+        self._persistence_warnings = tuple(
             PERSISTENCE_OFF.format(gpu=gpu) for gpu in limited if gpu in forget
         )
 
@@ -259,7 +259,7 @@ class PowerController:
             return self.static_reason or GPUS_RELEASED
         if devices.is_held_above:
             return HELD_ABOVE
-        faults = (*devices.unbounded, *self._forgetting, self.error, self.hold_reason)
+        faults = (*devices.unbounded, *self._persistence_warnings, self.error, self.hold_reason)
         return next(filter(None, faults), "") or self._why_unconfirmed(devices)
 
     def _why_unconfirmed(self, devices: PowerDevices) -> str:
@@ -303,9 +303,9 @@ class PowerController:
                 host = self.host
                 if host is not None:
                     with trio.CancelScope() as self._governor_scope:
-                        await self._take_part(host)
+                        await self._run_governors(host)
                 else:
-                    await self._begin_alone()
+                    await self._start_offline()
                 if self.host is host:
                     await self._host_changed.wait()
 
@@ -396,7 +396,7 @@ class PowerController:
                     await self.hardware.poll()
             await self._discover()
 
-    async def _begin_alone(self) -> None:
+    async def _start_offline(self) -> None:
         """Without a host, enforce the cap from the local ledger if it may hold shares."""
         deps = self.deps
         holds_any = await deps.ledger_store.in_thread(deps.ledger_store.holds_any)
@@ -424,9 +424,9 @@ class PowerController:
                     unreadable if holds_any else self._hold.why_budget_required(None)
                 )
             else:
-                await self._take_part(self._removed_host or alone)
+                await self._run_governors(self._removed_host or alone)
 
-    async def _take_part(self, host: ClusterHost | OfflineHost) -> None:
+    async def _run_governors(self, host: ClusterHost | OfflineHost) -> None:
         deps, domain_id = self.deps, rack_domain(host)
         if self.static_reason or isinstance(self.hardware, NoPowerHardware):
             await self._run_static(host, domain_id)
@@ -562,7 +562,7 @@ class PowerController:
             if until():
                 return
 
-    def _named_to(self, host: ClusterHost) -> frozenset[PowerDomainId]:
+    def _founded_domains(self, host: ClusterHost) -> frozenset[PowerDomainId]:
         """Return the domains whose genesis gave this node shares."""
         local_id = host.keys.identity.node_id
         return frozenset(

@@ -73,27 +73,27 @@ class PowerGovernor:
         *,
         may_found: bool,
     ) -> None:
-        self._deps = means
+        deps = self._deps = means
         self._hardware = hardware
         self._host = host
         self._domain_id = currency
         self.identity = host.keys.identity
-        self._own: NodeId = self.identity.node_id
+        self._node_id: NodeId = self.identity.node_id
         devices = hardware.devices
-        floor = floor_of(means.rack_state.charters.values(), self._own)
+        floor = floor_of(deps.rack_state.charters.values(), self._node_id)
         self._slot_floor = devices.slot_floor_watts = floor
-        self._removed = means.rack_state.removed
+        self._removed = deps.rack_state.removed
         self.floor_watts = devices.lowest_watts if floor is None else floor
         """AC watts. A node without a slot uses its lowest enforceable cap."""
         self._inbox: deque[Deliver] = deque(maxlen=INBOX_MAX)
-        self._wakeup = trio.Event()
+        self._input_arrived = trio.Event()
         self._is_log_new = True
-        self._wake = trio.Event()
-        self._has_order = trio.Event()
+        self._deadline_changed = trio.Event()
+        self._cap_requested = trio.Event()
         self._scope = trio.CancelScope()
         self._nursery: trio.Nursery | None = None
-        self._boot_id = means.read_boot_id()
-        now = means.clock()
+        self._boot_id = deps.read_boot_id()
+        now = deps.clock()
         self.actuator = Actuator(
             maximum_watts=max(0, round(MAXIMUM_FACTOR * devices.highest_watts) - self.floor_watts),
             is_gate_open=False,
@@ -101,7 +101,7 @@ class PowerGovernor:
             settle_seconds=devices.settle_seconds,
         )
         self.power = RackPower(
-            own=self._own,
+            own=self._node_id,
             rack_currency=currency,
             books=books,
             may_found=may_found,
@@ -109,7 +109,7 @@ class PowerGovernor:
             signer=host.keys.signer,
             verifier=CachingVerifier(Ed25519Verifier()),
             public_key_of=self._public_key_of,
-            rng=random.Random(means.rng.getrandbits(64)),
+            rng=random.Random(deps.rng.getrandbits(64)),
             decide_seconds=DECIDE_SECONDS,
         )
         self._link = CapLink(
@@ -117,10 +117,10 @@ class PowerGovernor:
             power=self.power,
             actuator=self.actuator,
             floor_watts=self.floor_watts,
-            clock=means.clock,
-            execute=self._do,
-            has_rebooted=self._has_restarted,
-            estimator=means.demand_estimator,
+            clock=deps.clock,
+            execute=self._execute_all,
+            has_rebooted=self._has_rebooted,
+            estimator=deps.demand_estimator,
             on_write=self._audit_write,
         )
 
@@ -137,50 +137,50 @@ class PowerGovernor:
             async with trio.open_nursery() as nursery:
                 self._nursery = nursery
                 try:
-                    nursery.start_soon(deps.ledger_store.run, self._own, self._on_persisted)
-                    self._do(self.power.start(now))
-                    await self._begin_cap()
+                    nursery.start_soon(deps.ledger_store.run, self._node_id, self._on_persisted)
+                    self._execute_all(self.power.start(now))
+                    await self._start_cap()
                     nursery.start_soon(self._enforce_cap)
                     nursery.start_soon(self._timer_loop)
-                    await self._listen()
+                    await self._input_loop()
                 finally:
                     self._nursery = None  # late callers must not start tasks
 
-    async def _begin_cap(self) -> None:
+    async def _start_cap(self) -> None:
         """Give the core the enforced cap and the configured node limit."""
         await self._link.start()
         terms, now = self._deps.terms, self._deps.clock()
         if terms.limit_watts is not None:
             watts = max(0, terms.limit_watts - self.floor_watts)
             limit = Constraint(watts=watts, reason="power_limit_watts of this node")
-            self._do(self.power.constrain(limit, now))
+            self._execute_all(self.power.constrain(limit, now))
 
     def request_restart(self) -> None:
         """Stop this governor so that the controller starts a new one."""
         self._scope.cancel()
 
     def _on_persisted(self, domain_id: PowerDomainId, number: int) -> None:
-        self._do(self.power.kept(domain_id, number, self._deps.clock()))
+        self._execute_all(self.power.kept(domain_id, number, self._deps.clock()))
 
     async def _timer_loop(self) -> None:
         """Advance the core at each of its deadlines."""
         while True:
-            self._wake = trio.Event()
+            self._deadline_changed = trio.Event()
             due = self.power.deadline()
             now = self._deps.clock()
             if due is None or due > now:
                 with trio.move_on_after(float("inf") if due is None else due - now):
-                    await self._wake.wait()
+                    await self._deadline_changed.wait()
                 continue
-            self._do(self.power.advance(now))
+            self._execute_all(self.power.advance(now))
             await trio.sleep(STEP_SECONDS_MIN)
 
     async def _enforce_cap(self) -> None:
         """Write requested caps and poll the hardware in between."""
         while True:
             with trio.move_on_after(POLL_SECONDS):
-                await self._has_order.wait()
-            self._has_order = trio.Event()
+                await self._cap_requested.wait()
+            self._cap_requested = trio.Event()
             await self._link.step()
 
     def _audit_write(self, request: SetCap, before: int | None, after: int | None) -> None:
@@ -193,7 +193,7 @@ class PowerGovernor:
             in_force_watts=after,
         )
 
-    def _has_restarted(self) -> bool:
+    def _has_rebooted(self) -> bool:
         """Stop the governor and return True if the machine's boot ID changed."""
         if self._deps.read_boot_id() == self._boot_id:
             return False
@@ -205,7 +205,7 @@ class PowerGovernor:
     def handle_message(self, delivered: Deliver) -> None:
         """Queue a power message from a peer."""
         self._inbox.append(delivered)
-        self._wakeup.set()
+        self._input_arrived.set()
 
     def handle_newer_incarnation(self) -> None:
         """Handle a newer incarnation of this node in gossip: a clone or a state rollback."""
@@ -213,40 +213,40 @@ class PowerGovernor:
             "peers have seen a newer incarnation of this node: its disk or memory was rolled "
             "back, or another machine is using its key; checking the ledger against peer records"
         )
-        self._do(self.power.recheck_rollback(self._deps.clock()))
+        self._execute_all(self.power.recheck_rollback(self._deps.clock()))
 
     def handle_operator_log_change(self) -> None:
         """Schedule a reread of the operator log."""
         self._is_log_new = True
-        self._wakeup.set()
+        self._input_arrived.set()
 
-    async def _listen(self) -> None:
+    async def _input_loop(self) -> None:
         while True:
             if self._is_log_new:
                 self._is_log_new = False
-                self._obey(are_kept=False)
+                self._apply_operator_log(are_kept=False)
                 if self._nursery is not None:
                     self._nursery.start_soon(self._apply_persisted_records)
             while self._inbox:
                 self._receive(self._inbox.popleft())
-            await self._wakeup.wait()
-            self._wakeup = trio.Event()
+            await self._input_arrived.wait()
+            self._input_arrived = trio.Event()
 
-    def _obey(self, *, are_kept: bool) -> None:
+    def _apply_operator_log(self, *, are_kept: bool) -> None:
         rack_state = self._deps.rack_state
         rack_state.read_charters(self._host, self._domain_id)
-        floor = floor_of(rack_state.charters.values(), self._own)
+        floor = floor_of(rack_state.charters.values(), self._node_id)
         if floor != self._slot_floor or rack_state.removed != self._removed:
             self._scope.cancel()  # restart with the new floor and the right ledgers
             return
         now = self._deps.clock()
-        self._do(self.power.apply_configs(rack_state.charters, now, are_kept=are_kept))
+        self._execute_all(self.power.apply_configs(rack_state.charters, now, are_kept=are_kept))
         self._apply_limits()
 
     def _apply_limits(self) -> None:
         time = unix_seconds()
         limits = [one for one in self._deps.rack_state.limits if not one.is_over(time)]
-        self._do(self.power.apply_limits(limits, time, self._deps.clock()))
+        self._execute_all(self.power.apply_limits(limits, time, self._deps.clock()))
 
     async def _apply_persisted_records(self) -> None:
         """Allow signing once the operator records are durable. Budgets apply without waiting."""
@@ -255,7 +255,7 @@ class PowerGovernor:
             await trio.sleep(REBALANCE_SECONDS)  # write failed; budgets still apply
             self.handle_operator_log_change()
             return
-        self._obey(are_kept=True)  # before any other task can run
+        self._apply_operator_log(are_kept=True)  # before any other task can run
 
     def _receive(self, delivered: Deliver) -> None:
         try:
@@ -267,7 +267,7 @@ class PowerGovernor:
         with self._guarded(delivered.sender.short):
             if row is not None and row.node_id == delivered.sender:
                 self._deps.rack_state.handle_report(domain_id, row, now)
-            self._do(self.power.receive(delivered.sender, domain_id, message, now))
+            self._execute_all(self.power.receive(delivered.sender, domain_id, message, now))
 
     @contextmanager
     def _guarded(self, sender: str) -> Iterator[None]:
@@ -290,13 +290,15 @@ class PowerGovernor:
             deps.alarm(line, is_standing=True)
         for domain_id, row in rows:
             with self._guarded(row.node_id.short):
-                self._do(self.power.handle_reports([(domain_id, row)], now))
+                self._execute_all(self.power.handle_reports([(domain_id, row)], now))
         self._apply_limits()
-        reading = rack_reading(deps.rack_state, self._domain_id, self._own, now)
+        reading = rack_reading(deps.rack_state, self._domain_id, self._node_id, now)
         if reading is not None:
-            self._do(self.power.measured(self._domain_id, reading.watts, reading.age_seconds, now))
+            self._execute_all(
+                self.power.measured(self._domain_id, reading.watts, reading.age_seconds, now)
+            )
         total = deps.meters.rack
-        self._do(self.power.metered(total.draw() if total else None, now))
+        self._execute_all(self.power.metered(total.draw() if total else None, now))
 
     @property
     def meter_problem(self) -> str:
@@ -304,12 +306,12 @@ class PowerGovernor:
         config = self._deps.rack_state.charters.get(self._domain_id)
         return self._link.meter.problem if config and config.peak_watts else ""
 
-    def _do(self, effects: list[Effect]) -> None:
+    def _execute_all(self, effects: list[Effect]) -> None:
         for effect in effects:
-            self._carry_out(effect)
-        self._wake.set()
+            self._execute(effect)
+        self._deadline_changed.set()
 
-    def _carry_out(self, effect: Effect) -> None:
+    def _execute(self, effect: Effect) -> None:
         deps = self._deps
         match effect:
             case PersistEntry(currency=domain_id, number=number, entry=entry):
@@ -318,7 +320,7 @@ class PowerGovernor:
                 self._send(effect)
             case SetCap():
                 self._link.pending = effect
-                self._has_order.set()
+                self._cap_requested.set()
             case PowerAlarm(line=line) if self._is_config_alarm(line):
                 deps.alarm(line, is_standing=True)  # the domain's status lists it while it applies
             case EmergencyChanged(reason=reason):
@@ -368,31 +370,32 @@ class PowerGovernor:
 
 
 def report_effect(effect: Effect, means: PowerDependencies) -> None:
-    """Report one effect."""
+    """Count, audit and log an effect that needs no other action."""
+    deps = means
     match effect:
         case EntryPersisted(currency=domain_id, entry=entry):
-            means.counts[type(entry).__name__] += 1
+            deps.counts[type(entry).__name__] += 1
             if (described := describe_entry(entry)) is not None:
                 kind, fields = described
-                means.audit.add(kind, currency=domain_id, **fields)
+                deps.audit.add(kind, currency=domain_id, **fields)
         case EmergencyChanged(currency=domain_id, cut_ppm=cut_ppm, reason=reason):
-            means.counts["emergencies"] += 1
+            deps.counts["emergencies"] += 1
             log.warning("power_emergency", currency=domain_id, cut_ppm=cut_ppm, detail=reason)
-            means.audit.add("emergency", currency=domain_id, cut_ppm=cut_ppm, reason=reason)
-            means.tell(
+            deps.audit.add("emergency", currency=domain_id, cut_ppm=cut_ppm, reason=reason)
+            deps.tell(
                 f"{domain_id}: emergency power throttle is now {cut_ppm / 10_000:.1f}%: {reason}"
             )
         case PowerAlarm(line=line):
-            means.alarm(line)
+            deps.alarm(line)
         case GateOpened():
-            means.gate.open(is_governed=True)
-            means.audit.add("gate", is_open=True)
+            deps.gate.open(is_governed=True)
+            deps.audit.add("gate", is_open=True)
         case GateClosed(reason=reason):
-            means.gate.close(reason, is_governed=True)
-            means.audit.add("gate", is_open=False, reason=reason)
+            deps.gate.close(reason, is_governed=True)
+            deps.audit.add("gate", is_open=False, reason=reason)
         case HardwareRefused(wanted_watts=target_watts, in_force_watts=in_force):
-            means.counts["refusals"] += 1
-            means.audit.add("refused", wanted_watts=target_watts, in_force_watts=in_force)
+            deps.counts["refusals"] += 1
+            deps.audit.add("refused", wanted_watts=target_watts, in_force_watts=in_force)
             log.warning("power_refused", wanted_watts=target_watts, in_force_watts=in_force)
         case _:
             pass

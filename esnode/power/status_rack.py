@@ -153,7 +153,7 @@ def rack_draw(
     }
     unread = [slot for slot in config.slots if slot.node_id not in draws]
     if len(unread) == len(config.slots) or any(
-        slot.node_id is not None and not (slot.is_static or _is_out(config, slot))
+        slot.node_id is not None and not (slot.is_static or _is_retired(config, slot))
         for slot in unread
     ):
         return None, ""
@@ -197,7 +197,7 @@ def _is_outdated(config: DomainConfig, report: PeerPowerReport) -> bool:
 
 def slots_of(charter: DomainConfig) -> BudgetConsumers:
     """Return the budget's consumers, whether or not they are reporting."""
-    holders = (slot.node_id for slot in charter.slots if not _is_out(charter, slot))
+    holders = (slot.node_id for slot in charter.slots if not _is_retired(charter, slot))
     return BudgetConsumers(
         holders=frozenset(node_id for node_id in holders if node_id is not None),
         unmetered_watts=sum(
@@ -278,7 +278,7 @@ def _outside(status: PowerStatus, config: DomainConfig) -> dict[NodeId, PeerPowe
     """Return this rack's reporting nodes that have no slot, including retired ones."""
     if config.domain_id != f"rack:{status.rack}":
         return {}
-    standing = {slot.node_id: not _is_out(config, slot) for slot in config.slots}
+    standing = {slot.node_id: not _is_retired(config, slot) for slot in config.slots}
     return {
         node_id: report
         for node_id, report in status.peer_reports.items()
@@ -299,7 +299,7 @@ def _fact(status: PowerStatus, config: DomainConfig, slot: Slot) -> SlotObservat
         floor_watts=slot.floor_watts,
         is_static=slot.is_static,
         # Retired and empty slots are attested by a signed operator record.
-        is_proven_off=not slot.is_static and (slot.node_id is None or _is_out(config, slot)),
+        is_proven_off=not slot.is_static and (slot.node_id is None or _is_retired(config, slot)),
         complied=complied,
         row_age_seconds=None if fact is None else fact.age_seconds,
         is_metered=report is not None
@@ -437,7 +437,7 @@ def _is_fresh(report: PeerPowerReport) -> bool:
     return (report.age_seconds or 0.0) <= FRESH_SECONDS
 
 
-def _is_out(config: DomainConfig, slot: Slot) -> bool:
+def _is_retired(config: DomainConfig, slot: Slot) -> bool:
     """Whether the slot's node was retired and not replaced."""
     return any(slot.node_id in record.out for record in config.retired)
 

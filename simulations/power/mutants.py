@@ -32,9 +32,9 @@ class EagerLedger(Ledger):
 class HastyLedger(Ledger):
     """Sends a grant before the debit is on disk."""
 
-    def _go_on(self, now: float) -> list[Effect]:
+    def _run_enabled_steps(self, now: float) -> list[Effect]:
         effects: list[Effect] = []
-        for effect in super()._go_on(now):
+        for effect in super()._run_enabled_steps(now):
             if isinstance(effect, AppendEntry) and isinstance(effect.entry, Debited):
                 effects.append(self._grant(effect.entry, now))
             effects.append(effect)
@@ -53,7 +53,7 @@ class RefundingLedger(Ledger):
 
     _sent_seconds: dict[tuple[NodeId, int], float]
 
-    def _go_on(self, now: float) -> list[Effect]:
+    def _run_enabled_steps(self, now: float) -> list[Effect]:
         account = self._account
         if not hasattr(self, "_sent_seconds"):
             self._sent_seconds = {}
@@ -70,16 +70,16 @@ class RefundingLedger(Ledger):
                     LedgerSnapshot(book=replace(account.pending_state, own_shares=own, outbox=left))
                 )
                 break
-        return super()._go_on(now)
+        return super()._run_enabled_steps(now)
 
 
 class EarlyAckLedger(Ledger):
     """Acknowledges a layout change on receipt, before the cap is lowered."""
 
-    def _go_on(self, now: float) -> list[Effect]:
+    def _run_enabled_steps(self, now: float) -> list[Effect]:
         if self._config is not None:
             self.acknowledged = tuple(self._config.layout.pending)
-        return super()._go_on(now)
+        return super()._run_enabled_steps(now)
 
 
 class EagerPower(RackPower):

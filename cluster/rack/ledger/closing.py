@@ -154,16 +154,16 @@ class EpochCloser:
         state = self._account.state
         if state.epoch is None or epoch >= state.epoch:
             return
-        if now < self._helped_seconds.get(node_id, now) or node_id in self._gone_from(epoch):
+        if now < self._helped_seconds.get(node_id, now) or node_id in self._retired_nodes(epoch):
             return
         self._helped_seconds[node_id] = now + RESTATE_SECONDS
-        for words in self._statements.of(epoch):
-            self._account.send((node_id,), words)
+        for statements in self._statements.of(epoch):
+            self._account.send((node_id,), statements)
         if self._last is not None and self._last.statement.epoch == epoch:
             switch = self._statements.switch(self._last.statement)
             self._account.send((node_id,), SwitchMessage(signed=switch))
 
-    def _gone_from(self, epoch: Epoch) -> tuple[NodeId, ...]:
+    def _retired_nodes(self, epoch: Epoch) -> tuple[NodeId, ...]:
         ended = self._last
         return tuple(
             gone
@@ -176,14 +176,14 @@ class EpochCloser:
     def handle_statement(self, signed: SignedClosingStatement) -> None:
         """Handle a closing statement, relaying it if new."""
         if self._statements.add_statement(signed):
-            self._pass_on(ClosingMessage(signed=signed))
+            self._relay(ClosingMessage(signed=signed))
 
     def handle_switch(self, signed: SignedSwitch) -> None:
         """Handle an epoch switch notice, relaying it if new."""
         if self._statements.add_switch(signed):
-            self._pass_on(SwitchMessage(signed=signed))
+            self._relay(SwitchMessage(signed=signed))
 
-    def _pass_on(self, message: ClosingMessage | SwitchMessage) -> None:
+    def _relay(self, message: ClosingMessage | SwitchMessage) -> None:
         if not self._records:
             return
         others = [
@@ -209,7 +209,7 @@ class EpochCloser:
             return
         finished = self._finished_by_others()
         if finished is not None:
-            self._restate(finished, restate_seconds, now)
+            self._send_statement(finished, restate_seconds, now)
             self._finish(finished)
         elif self._may_sign(record):
             self._state(record, restate_seconds, now)
@@ -273,9 +273,9 @@ class EpochCloser:
             elif account.is_idle and self._is_persisted:
                 account.persist(Froze(frozen=frozen))
         elif account.state.frozen == frozen:
-            self._restate(record, restate_seconds, now)
+            self._send_statement(record, restate_seconds, now)
 
-    def _restate(self, record: RetireCommand, due_seconds: float | None, now: float) -> None:
+    def _send_statement(self, record: RetireCommand, due_seconds: float | None, now: float) -> None:
         """Send the closing statement, and resend it when `due_seconds` is reached.
 
         The account never changes after its first freeze, so statements for lower ranks can be
@@ -285,7 +285,7 @@ class EpochCloser:
         if account.state.frozen is None or account.state.node_id not in record.signers:
             return
         if record.digest not in self._stated:
-            if not self._make_word(record):
+            if not self._sign_statement(record):
                 return
             due_seconds = now
         self._restate_seconds = now if due_seconds is None else due_seconds
@@ -295,7 +295,7 @@ class EpochCloser:
             others = (node_id for node_id in record.signers if node_id != account.state.node_id)
             account.send(others, ClosingMessage(signed=statement))
 
-    def _make_word(self, record: RetireCommand) -> bool:
+    def _sign_statement(self, record: RetireCommand) -> bool:
         """Sign the closing statement. A different one under the local key proves a rollback."""
         account = self._account
         statement = self._statements.state(record)

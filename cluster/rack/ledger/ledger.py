@@ -166,16 +166,16 @@ class Ledger:
                 self._epoch_closer.handle_switch(switched)
             case _:
                 pass
-        return self._go_on(now)
+        return self._run_enabled_steps(now)
 
     def advance(self, now: float) -> list[Effect]:
         """Run due timers."""
-        return self._go_on(now)
+        return self._run_enabled_steps(now)
 
     def deadline(self) -> float | None:
         """Return when `advance` is next due, or None if idle."""
         resend = self._transfers.deadline if self._is_known_low else None
-        closing = None if self._is_doubtful else self._epoch_closer.deadline
+        closing = None if self._is_unverified else self._epoch_closer.deadline
         deadlines = (resend, closing, self._rollback_detector.deadline)
         return min((at for at in deadlines if at is not None), default=None)
 
@@ -237,12 +237,12 @@ class Ledger:
         The allowance falls immediately. The caller must lower the cap and then call `bounded`.
         """
         is_begun = self.may_trade and self._transfers.give(to, shares)
-        return is_begun, self._go_on(now)
+        return is_begun, self._run_enabled_steps(now)
 
     def withdraw(self, now: float) -> list[Effect]:
         """Cancel reservations that are no longer wanted. Nothing has been debited or sent yet."""
         self._account.reserved.clear()
-        return self._go_on(now)
+        return self._run_enabled_steps(now)
 
     def bounded(self, bound_watts: int | None, now: float) -> list[Effect]:
         """Update the highest cap above the floor that may affect the draw (None if unknown).
@@ -252,7 +252,7 @@ class Ledger:
         if bound_watts == self._bound_watts:
             return []
         self._bound_watts = bound_watts
-        return self._go_on(now)
+        return self._run_enabled_steps(now)
 
     def limit(self, watts: int | None, announced_watts: int | None, now: float) -> list[Effect]:
         """Value all shares at no more than `watts`, or lift that with None.
@@ -264,7 +264,7 @@ class Ledger:
         self._confirmed_limit_watts = (
             None if watts is None or confirmed is None else max(watts, confirmed)
         )
-        return self._go_on(now)
+        return self._run_enabled_steps(now)
 
     @property
     def reported_version(self) -> BudgetVersion:
@@ -278,7 +278,7 @@ class Ledger:
     def refused(self, now: float) -> list[Effect]:
         """Cancel reservations because the cap could not be lowered."""
         self._transfers.abort()
-        return self._go_on(now)
+        return self._run_enabled_steps(now)
 
     def nothing_asked(self) -> None:
         """Clear the refusal flag when no decrease is needed, so peers do not starve this node."""
@@ -296,7 +296,7 @@ class Ledger:
         """Restart the rollback check, because memory and disk may both have been restored."""
         if self._account.state.is_open:
             self._rollback_detector.restart(now)
-        return self._go_on(now)
+        return self._run_enabled_steps(now)
 
     def apply_config(
         self, charter: DomainConfig, now: float, *, is_kept: bool = True
@@ -307,8 +307,8 @@ class Ledger:
         after a crash the node would not know what it had signed.
         """
         self._config, self._is_config_persisted = charter, is_kept
-        self._obey()
-        return self._go_on(now)
+        self._apply_membership_and_budget()
+        return self._run_enabled_steps(now)
 
     def kept(self, number: int, now: float) -> tuple[LedgerEntry, list[Effect]]:
         """Confirm that an entry is durable; return it and the resulting effects."""
@@ -319,26 +319,26 @@ class Ledger:
                 self._transfers.forget()
                 self._rollback_detector.switched(now)
                 self._epoch_closer.kept_switch()
-                self._obey()
+                self._apply_membership_and_budget()
             case Opened():
                 self._rollback_detector.opened(now)
-                self._obey()
+                self._apply_membership_and_budget()
             case MemberAdded():
-                self._obey()
+                self._apply_membership_and_budget()
             case _:
                 pass
-        return entry, self._go_on(now)
+        return entry, self._run_enabled_steps(now)
 
     @property
-    def _is_doubtful(self) -> bool:
+    def _is_unverified(self) -> bool:
         """Whether the ledger may be rolled back, so no closing statement may be signed."""
         return self._rollback_detector.is_asking or bool(self._account.held)
 
-    def _go_on(self, now: float) -> list[Effect]:
+    def _run_enabled_steps(self, now: float) -> list[Effect]:
         """Perform every enabled step. The order matters for safety."""
         account = self._account
         self._rollback_detector.advance(partial(self._row, now), now)
-        if not self._is_doubtful:
+        if not self._is_unverified:
             self._epoch_closer.advance(now)
         is_low = self._bound_watts is not None and self._bound_watts <= account.allowance_watts
         if is_low and account.state.is_open:
@@ -363,7 +363,7 @@ class Ledger:
         if is_persisted and state.version.watts <= config.version.watts:
             self.acknowledged = tuple(config.layout.pending)
 
-    def _obey(self) -> None:
+    def _apply_membership_and_budget(self) -> None:
         """Apply configured membership, budget and retirements."""
         config, account = self._config, self._account
         if config is None:

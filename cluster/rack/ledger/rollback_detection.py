@@ -191,7 +191,7 @@ class RollbackDetector:
             self._claim(
                 witness, f"incarnation {recalled.known_incarnation} (local: {recalled.incarnation})"
             )
-        elif self._has_forgotten_its_word(recalled):
+        elif self._has_lost_history(recalled):
             number = recalled.epoch.number
             self._claim(witness, f"this node's consent to epoch {number} (not recorded locally)")
         elif recalled.epoch != state.epoch or account.is_deaf:
@@ -203,7 +203,7 @@ class RollbackDetector:
         else:
             self.check_credit(witness, recalled.sequence)
 
-    def _has_forgotten_its_word(self, recalled: RollbackResponse) -> bool:
+    def _has_lost_history(self, recalled: RollbackResponse) -> bool:
         """Whether a peer's later epoch implies that local history was lost.
 
         Closing needs every survivor's statement. A frozen node one epoch behind is merely late,

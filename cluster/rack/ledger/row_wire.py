@@ -65,7 +65,7 @@ def decode_row(document: Document) -> AccountReport:
                 wants=_wants(wants),
                 is_refusing=is_refusing,
                 is_frozen=is_frozen,
-                promises=tuple(_promise(item) for item in promises[:PROMISES_MAX]),
+                promises=tuple(_read_pending_transfer(item) for item in promises[:PROMISES_MAX]),
                 credits=tuple(_credit(item) for item in credits[:CREDITS_MAX]),
             )
         case _:
@@ -87,7 +87,7 @@ def _wants(document: Document) -> PowerDemand:
             raise Malformed("invalid demand in power account report")
 
 
-def _promise(value: Value) -> PendingTransfer:
+def _read_pending_transfer(value: Value) -> PendingTransfer:
     match value:
         case (bytes() as to, sequence, shares):
             return PendingTransfer(

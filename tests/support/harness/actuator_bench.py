@@ -27,7 +27,7 @@ def settled(watts: int, *, now: float = 10.0) -> Actuator:
 def look(actuator: Actuator, watts: int | None, until: float) -> list[Effect]:
     """Look at the hardware as often as an agent does, from the last look until then."""
     effects: list[Effect] = []
-    at = actuator._looked_seconds
+    at = actuator._polled_seconds
     while at < until:
         at = min(until, at + 0.2)
         effects += actuator.observed(watts, at)
