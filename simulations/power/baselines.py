@@ -30,7 +30,7 @@ class FormulaPower(RackPower):
         self._goal_watts: int | None = None
 
     def _trade(self, now: float) -> None:
-        for domain in self._parts.values():
+        for domain in self._domains.values():
             rows = rows_of(domain, now)
             state = domain.ledger.state
             if self._own not in rows or len(rows) < len(state.members):
@@ -94,7 +94,7 @@ class LeasePower(RackPower):
 
     def _settle(self, now: float) -> list[Effect]:
         self._now = now
-        domain = next(iter(self._parts.values()), None)
+        domain = next(iter(self._domains.values()), None)
         if self._is_first and domain is not None and domain.ledger.state.own_shares:
             self._is_first = False  # a rack begins with equal caps, and a lease for them
             state = domain.ledger.state
@@ -109,7 +109,7 @@ class LeasePower(RackPower):
         for due, leader, cap in [report for report in self._reports if report[0] <= now]:
             self._reports.remove((due, leader, cap))
             self._report(leader, cap, now)
-        for domain_id, domain in self._parts.items():
+        for domain_id, domain in self._domains.items():
             members = domain.ledger.state.members
             live = [
                 node_id
@@ -179,7 +179,7 @@ class LeasePower(RackPower):
                 assigned, since = self._assigned[leader]
                 self._assigned[leader] = min(assigned, cap), since
             return
-        for domain_id, domain in self._parts.items():
+        for domain_id, domain in self._domains.items():
             row = domain.ledger.row(now)
             if row is not None:
                 record = LeaseKept(row=row, cap_watts=cap)

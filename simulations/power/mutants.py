@@ -116,7 +116,7 @@ class _TrustingPower(RackPower):
 
     def _begin(self, domain_id: PowerDomainId, now: float) -> None:
         super()._begin(domain_id, now)
-        self._parts[domain_id]._started_seconds = inf  # the grace after a start never ends
+        self._domains[domain_id]._started_seconds = inf  # the grace after a start never ends
 
 
 class _MeterlessPower(RackPower):
@@ -150,7 +150,7 @@ class LazyPower(RackPower):
         return super().kept(currency, number, now)
 
     def _in_flight(self, domain_id: PowerDomainId) -> LedgerEntry | None:
-        waiting = self._parts[domain_id].ledger._account._in_flight
+        waiting = self._domains[domain_id].ledger._account._in_flight
         return waiting[0].entry if waiting else None
 
     def _settle(self, now: float) -> list[PowerEffect]:

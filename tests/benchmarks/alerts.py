@@ -61,7 +61,7 @@ def compare_idle(baseline):
         racks[0].checkout = baseline
         for rack in racks:
             rack.form()
-            rack.found()
+            rack.create_budget()
 
         def totals():
             return [sum(cpu_seconds(one.pid) for one in rack.agents.values()) for rack in racks]

@@ -32,7 +32,7 @@ def main() -> int:
     with tempfile.TemporaryDirectory() as folder, ExitStack() as stack:
         rack = SoakRack(Path(folder), stack, options.nodes, has_disks=False)
         rack.form()
-        rack.found()
+        rack.create_budget()
         shifts = Shifts(rack, random.Random(options.seed))
         time.sleep(STARTED_SECONDS)
         for _ in range(options.moves):
@@ -43,7 +43,7 @@ def main() -> int:
                 took.append(seconds)
                 sys.stdout.write(f"{', '.join(shifts.done[-1].names)}: {seconds:.2f} s\n")
                 sys.stdout.flush()
-        verdict = rack.verdict()
+        verdict = rack.check_budget()
     sys.stdout.write(
         f"from a move of work to 90 % of the watts: {percentiles(took)}; {verdict.over} of "
         f"{verdict.instants} instants over the budget\n"

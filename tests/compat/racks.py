@@ -42,7 +42,7 @@ class UpgradingRack(MovingRack):
     def populate(self):
         """Use every feature that stores data; return the IDs of the jobs."""
         self.form()
-        self.found()
+        self.create_budget()
         for name in NAMES:
             self.run("control", "pause", "sharing", "--reason", "upgrade", on=name)
         if self.has_policies:

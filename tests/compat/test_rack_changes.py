@@ -15,7 +15,7 @@ def test_an_old_agent_blocks_changes_in_its_own_rack_only(tmp_path, release):
     with ExitStack() as stack:
         rack = PowerRack(tmp_path, stack, names=("gpu-01", "gpu-02"))
         rack.form()
-        rack.found()
+        rack.create_budget()
 
         def restart(is_old):
             rack.agents["gpu-02"].end(signal.SIGTERM)
@@ -38,7 +38,7 @@ def test_an_old_agent_blocks_changes_in_its_own_rack_only(tmp_path, release):
         restart(is_old=True)
         count = len(records("gpu-01"))
         for name in rack.names:
-            assert "Upgrade gpu-02" in rack.run(*add, on=name, code=1, is_told=True)
+            assert "Upgrade gpu-02" in rack.run(*add, on=name, code=1, with_stderr=True)
         assert len(records("gpu-01")) == count
 
         restart(is_old=False)
@@ -51,4 +51,4 @@ def test_an_old_agent_blocks_changes_in_its_own_rack_only(tmp_path, release):
 
         restart(is_old=True)
         assert "upgrade gpu-02" in rack.run("power", "status", code=1)
-        assert rack.verdict().over == 0
+        assert rack.check_budget().over == 0

@@ -82,7 +82,7 @@ def test_a_rolling_upgrade_loses_nothing(tmp_path, each_release):
         assert [epoch for epoch, _ in rack.judge()] == [1, 2, 3, 4]
         steps = [line.split()[1] for line in rack.output.read_text().splitlines()]
         assert steps.count("1") == 1, "the counter restarted from the beginning"
-        assert rack.verdict().over == 0
+        assert rack.check_budget().over == 0
 
 
 def test_backup_of_0_3_0_resumes_its_job_after_an_upgrade(tmp_path, tmp_path_factory):

@@ -25,7 +25,7 @@ from tests.compat.golden.stream_cases import stream_cases
 from tests.fuzz.mutation import Mutator
 from tests.fuzz.outcome import GROWTH_BYTES_MAX, WARM_UP, Outcome, Progress, resident_bytes
 from tests.support.builders.identities import DAY, R01, Lab
-from tests.support.builders.rosters import Club
+from tests.support.builders.rosters import RosterBuilder
 
 Step = Callable[[], str]
 """One thing handed in, and what came of it."""
@@ -77,12 +77,12 @@ def papers(seed: int) -> Step:
     """Certificates, admissions and operators' records, spoiled, into a roster of a member."""
     chance = random.Random(f"papers {seed}")
     spoil = Mutator(chance)
-    club = Club(seed)
+    club = RosterBuilder(seed)
     for number in range(3):
         club.admit(club.newcomer(f"m{number}"))
     operators = club.introduce_operator()
     club.roster.learn([operators, club.say(NodeRevoked(node_id=NodeId(bytes(16)), note="gone"))])
-    other = Club(seed + 1)
+    other = RosterBuilder(seed + 1)
     other.admit(other.newcomer("stranger"))
     foreign = [*other.roster.give(()), encode_membership_record(other.introduce_operator())]
     good = [*club.roster.give(()), *foreign]

@@ -10,7 +10,7 @@ import pytest
 from simulations.__main__ import main
 from simulations.life.mutants import MUTANTS
 from simulations.life.operations import OPERATIONS
-from tests.support.harness.later import later
+from tests.support.harness.slow_cases import slow_cases
 
 # The seed decides which servers there are.
 TWO_NODES, TWO_RACKS, SITE_LIMIT, OBSERVERS = 42, 24, 7, 62
@@ -74,7 +74,7 @@ def transcript(seed, steps):
     return done.stderr
 
 
-@pytest.mark.parametrize("first", [1, *later(range(5, 61, 4))])
+@pytest.mark.parametrize("first", [1, *slow_cases(range(5, 61, 4))])
 def test_drawn_lives_keep_every_invariant(first):
     done = life("--seed", first, "--seeds", 4, "--no-shrink")
 

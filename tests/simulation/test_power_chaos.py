@@ -8,7 +8,7 @@ import pytest
 
 from simulations.power.mutants import MUTANTS
 from simulations.power.runner import RunRequest, play
-from tests.support.harness.later import later
+from tests.support.harness.slow_cases import slow_cases
 
 NODES = 16
 UNSERVED_RATIO_MAX = 0.07
@@ -16,7 +16,7 @@ UNSERVED_RATIO_MAX = 0.07
 SEEDS_MAX = 8
 
 
-@pytest.mark.parametrize("seed", [*range(1, 4), *later((*range(4, 20), 32))])
+@pytest.mark.parametrize("seed", [*range(1, 4), *slow_cases((*range(4, 20), 32))])
 def test_caps_never_exceed_the_budget_under_chaos(seed: int) -> None:
     outcome = play(RunRequest(scenario="chaos", nodes=NODES, seed=seed, loss_ratio=0.2))
 
@@ -26,7 +26,7 @@ def test_caps_never_exceed_the_budget_under_chaos(seed: int) -> None:
     assert outcome.figures["unserved_ratio"] <= UNSERVED_RATIO_MAX  # type: ignore[operator]  # never None
 
 
-@pytest.mark.parametrize("seed", [1, *later(range(2, 10))])
+@pytest.mark.parametrize("seed", [1, *slow_cases(range(2, 10))])
 def test_three_overlapping_node_failures_resolve_to_one_epoch(seed: int) -> None:
     outcome = play(RunRequest(scenario="overlap", nodes=NODES, seed=seed, loss_ratio=0.2))
 
@@ -35,7 +35,7 @@ def test_three_overlapping_node_failures_resolve_to_one_epoch(seed: int) -> None
     assert outcome.figures["quarantined_total"] == 0
 
 
-@pytest.mark.parametrize("seed", [1, *later((3, 4))])
+@pytest.mark.parametrize("seed", [1, *slow_cases((3, 4))])
 def test_disk_rollbacks_and_a_lying_node_never_break_the_budget(seed: int) -> None:
     outcome = play(RunRequest(scenario="set-back", nodes=NODES, seed=seed, loss_ratio=0.2))
 
@@ -45,7 +45,7 @@ def test_disk_rollbacks_and_a_lying_node_never_break_the_budget(seed: int) -> No
     assert outcome.figures["held_by_a_lie_total"] == 0
 
 
-@pytest.mark.parametrize("seed", [1, 2, *later(range(3, 12))])
+@pytest.mark.parametrize("seed", [1, 2, *slow_cases(range(3, 12))])
 def test_continuous_budget_holds_through_crashes_and_lost_meters(seed):
     outcome = play(RunRequest(scenario="chaos-peak", nodes=6, seed=seed, loss_ratio=0.2))
 
@@ -67,7 +67,7 @@ SLOWLY_CAUGHT = ("refund-on-time-out", "send-before-persist")
 
 @pytest.mark.parametrize(
     "mistake",
-    [*(one for one in MUTANTS if one not in SLOWLY_CAUGHT), *later(SLOWLY_CAUGHT)],
+    [*(one for one in MUTANTS if one not in SLOWLY_CAUGHT), *slow_cases(SLOWLY_CAUGHT)],
 )
 def test_chaos_run_detects_each_mutant(mistake: str) -> None:
     for seed in range(1, SEEDS_MAX + 1):

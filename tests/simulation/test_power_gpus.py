@@ -13,7 +13,7 @@ from simulations.power.operator import FLOOR_WATTS
 from simulations.power.runner import RunRequest, play
 from simulations.power.site import Site
 from simulations.world import World
-from tests.support.harness.later import later
+from tests.support.harness.slow_cases import slow_cases
 
 BUGS = {
     "raises do not wait for settling": (
@@ -37,14 +37,14 @@ def run(seed):
     return play(RunRequest(scenario="chaos-gpus", nodes=5, seed=seed, loss_ratio=0.2))
 
 
-@pytest.mark.parametrize("seed", [1, 2, *later([*range(3, 10), 910015, 910023, 910036])])
+@pytest.mark.parametrize("seed", [1, 2, *slow_cases([*range(3, 10), 910015, 910023, 910036])])
 def test_gpu_limits_never_exceed_the_budget(seed):
     outcome = run(seed)
     assert outcome.violations == ()
     assert outcome.figures["transfers_total"] > 0
 
 
-@pytest.mark.parametrize("bug", later(BUGS))
+@pytest.mark.parametrize("bug", slow_cases(BUGS))
 def test_gpu_chaos_run_detects_each_mutant(bug, monkeypatch):
     *patch, message = BUGS[bug]
     monkeypatch.setattr(*patch)

@@ -7,7 +7,7 @@ import pytest
 
 from esnode.control.cooling.policy import ThermalSettings
 from esnode.drivers.simulated.machine import FaultInjected
-from tests.support.harness.thermal_halls import Hall, weather
+from tests.support.harness.thermal_bench import ThermalBench, weather
 
 HELD_SECONDS_MAX = 20.0
 """How long in a row a GPU's own protection may have to help. A heat sink has a time constant of 20
@@ -32,10 +32,10 @@ GREEDY = replace(HASTY, raise_ratio=0.2, raise_seconds=10.0)
 """And what was taken is given back as fast as it was taken."""
 
 
-def problems(hall: Hall, hours: float) -> list[str]:
+def problems(bench: ThermalBench, hours: float) -> list[str]:
     """What a person at the rack would complain of."""
     found = []
-    for uuid, seen in hall.seen.items():
+    for uuid, seen in bench.seen.items():
         if seen.held_seconds_max > HELD_SECONDS_MAX:
             found.append(f"{uuid}: at slowdown for {seen.held_seconds_max:.0f} s")
         if seen.most_changes_in_an_hour() > CHANGES_PER_HOUR_MAX:
@@ -47,8 +47,8 @@ def problems(hall: Hall, hours: float) -> list[str]:
     return found
 
 
-def ceilings(hall: Hall) -> list[int | None]:
-    return [care.ceiling_watts for care in hall.latest.values()]
+def ceilings(bench: ThermalBench) -> list[int | None]:
+    return [care.ceiling_watts for care in bench.latest.values()]
 
 
 @pytest.mark.parametrize(
@@ -66,25 +66,25 @@ def ceilings(hall: Hall) -> list[int | None]:
 def test_gpus_survive_a_heat_event_and_return_to_full_power(
     seed: int, spec: str, look_seconds: float
 ) -> None:
-    hall = Hall(spec, seed=str(seed), look_seconds=look_seconds)
+    bench = ThermalBench(spec, seed=str(seed), look_seconds=look_seconds)
 
-    weather(hall, random.Random(seed), hours=4)
-    hall.run(CALM_SECONDS)
+    weather(bench, random.Random(seed), hours=4)
+    bench.run(CALM_SECONDS)
 
-    assert problems(hall, hours=4) == []
-    assert any(seen.changes for seen in hall.seen.values()), "the weather was never bad"
-    assert set(ceilings(hall)) == {None}
+    assert problems(bench, hours=4) == []
+    assert any(seen.changes for seen in bench.seen.values()), "the weather was never bad"
+    assert set(ceilings(bench)) == {None}
 
 
 def test_lasting_heat_wave_settles_at_a_steady_limit() -> None:
-    hall = Hall("h100x1")
-    hall.load(1.0)
-    hall.heat(50.0)
-    hall.run(1800.0)
-    (seen,) = hall.seen.values()
-    settled_at = hall.now
+    bench = ThermalBench("h100x1")
+    bench.load(1.0)
+    bench.heat(50.0)
+    bench.run(1800.0)
+    (seen,) = bench.seen.values()
+    settled_at = bench.now
 
-    hall.run(2 * 3600.0)
+    bench.run(2 * 3600.0)
 
     assert seen.turns(since_seconds=settled_at) <= 1
     assert seen.held_seconds_max <= HELD_SECONDS_MAX
@@ -93,28 +93,28 @@ def test_lasting_heat_wave_settles_at_a_steady_limit() -> None:
 
 @pytest.mark.parametrize("cooling_ratio", [0.3, 0.5, 0.7])
 def test_a_weak_fan_lowers_its_own_gpu_alone(cooling_ratio: float) -> None:
-    hall = Hall("h100x2", look_seconds=5.0)
-    hall.load(1.0)
-    hall.run(600.0)
+    bench = ThermalBench("h100x2", look_seconds=5.0)
+    bench.load(1.0)
+    bench.run(600.0)
 
-    hall.cool(0, cooling_ratio)
-    hall.run(6 * 3600.0)
+    bench.cool(0, cooling_ratio)
+    bench.run(6 * 3600.0)
 
-    broken, sound = hall.seen.values()
+    broken, sound = bench.seen.values()
     assert broken.changes
     assert not sound.changes
-    assert problems(hall, hours=6) == []
+    assert problems(bench, hours=6) == []
 
 
 def test_stopped_fan_drains_the_gpu_and_stops_its_work() -> None:
-    hall = Hall("h100x2")
-    hall.load(1.0)
-    hall.run(600.0)
+    bench = ThermalBench("h100x2")
+    bench.load(1.0)
+    bench.run(600.0)
 
-    hall.cool(0, 0.1)
-    hall.run(3600.0)
+    bench.cool(0, 0.1)
+    bench.run(3600.0)
 
-    broken, sound = hall.seen.values()
+    broken, sound = bench.seen.values()
     assert broken.drained
     assert broken.stopped
     assert broken.held_seconds_max <= 60.0
@@ -123,15 +123,15 @@ def test_stopped_fan_drains_the_gpu_and_stops_its_work() -> None:
 
 
 def test_bursty_load_on_a_weak_fan_causes_few_limit_reversals() -> None:
-    hall = Hall("h100x1", look_seconds=2.0)
-    hall.cool(0, 0.5)
+    bench = ThermalBench("h100x1", look_seconds=2.0)
+    bench.cool(0, 0.5)
     for _ in range(18):
-        hall.load(1.0)
-        hall.run(600.0)
-        hall.load(0.0)
-        hall.run(600.0)
+        bench.load(1.0)
+        bench.run(600.0)
+        bench.load(0.0)
+        bench.run(600.0)
 
-    (seen,) = hall.seen.values()
+    (seen,) = bench.seen.values()
     early, late = seen.turns(0.0, 7200.0), seen.turns(14_400.0, 21_600.0)
     assert seen.changes
     assert late <= early
@@ -139,17 +139,17 @@ def test_bursty_load_on_a_weak_fan_causes_few_limit_reversals() -> None:
 
 
 def test_stuck_sensor_is_compensated_by_hardware_throttle_flags() -> None:
-    hall = Hall("h100x1")
-    hall.load(0.1)
-    hall.run(300.0)
-    hall.happen(FaultInjected(gpu=hall.machine.gpus[0].uuid, kind="sensor-stuck"))
+    bench = ThermalBench("h100x1")
+    bench.load(0.1)
+    bench.run(300.0)
+    bench.happen(FaultInjected(gpu=bench.machine.gpus[0].uuid, kind="sensor-stuck"))
 
-    hall.load(1.0)
-    hall.heat(50.0)
-    hall.run(4 * 3600.0)
+    bench.load(1.0)
+    bench.heat(50.0)
+    bench.run(4 * 3600.0)
 
-    (seen,) = hall.seen.values()
-    (care,) = hall.latest.values()
+    (seen,) = bench.seen.values()
+    (care,) = bench.latest.values()
     assert care.ceiling_watts is not None
     assert seen.held_seconds_max <= HELD_SECONDS_MAX
     assert seen.held_seconds_total <= 300.0
@@ -158,49 +158,49 @@ def test_stuck_sensor_is_compensated_by_hardware_throttle_flags() -> None:
 
 @pytest.mark.parametrize("loss", ["blind", "silent"])
 def test_lost_sensor_holds_the_current_limit(loss: str) -> None:
-    hall = Hall("h100x1")
-    hall.load(1.0)
-    hall.heat(50.0)
-    hall.run(900.0)
-    (uuid,) = hall.seen
-    (held,) = ceilings(hall)
+    bench = ThermalBench("h100x1")
+    bench.load(1.0)
+    bench.heat(50.0)
+    bench.run(900.0)
+    (uuid,) = bench.seen
+    (held,) = ceilings(bench)
     assert held is not None
 
-    getattr(hall, loss).add(uuid)
-    hall.heat(30.0)
-    hall.run(4 * 3600.0)
+    getattr(bench, loss).add(uuid)
+    bench.heat(30.0)
+    bench.run(4 * 3600.0)
 
-    assert ceilings(hall) == [held]
-    assert hall.latest[uuid].word == "unknown"
-    assert not hall.latest[uuid].is_taking_work
+    assert ceilings(bench) == [held]
+    assert bench.latest[uuid].word == "unknown"
+    assert not bench.latest[uuid].is_taking_work
 
-    getattr(hall, loss).clear()
-    hall.run(CALM_SECONDS)
+    getattr(bench, loss).clear()
+    bench.run(CALM_SECONDS)
 
-    assert ceilings(hall) == [None]
-    assert hall.latest[uuid].is_taking_work
+    assert ceilings(bench) == [None]
+    assert bench.latest[uuid].is_taking_work
 
 
 def test_thermal_checks_fail_without_thermal_control() -> None:
-    hall = Hall("h100x1", is_enforcing=False)
-    hall.load(1.0)
-    hall.heat(50.0)
+    bench = ThermalBench("h100x1", is_enforcing=False)
+    bench.load(1.0)
+    bench.heat(50.0)
 
-    hall.run(1800.0)
+    bench.run(1800.0)
 
-    assert problems(hall, hours=0.5)
+    assert problems(bench, hours=0.5)
 
 
 def shifting_work_in_hot_air(settings: ThermalSettings | None) -> list[str]:
     """Two hours of five minutes' work and five minutes' rest, and what there is to complain of."""
-    hall = Hall("h100x1", settings=settings, look_seconds=2.0)
-    hall.heat(46.0)
+    bench = ThermalBench("h100x1", settings=settings, look_seconds=2.0)
+    bench.heat(46.0)
     for _ in range(12):
-        hall.load(1.0)
-        hall.run(300.0)
-        hall.load(0.3)
-        hall.run(300.0)
-    return problems(hall, hours=2)
+        bench.load(1.0)
+        bench.run(300.0)
+        bench.load(0.3)
+        bench.run(300.0)
+    return problems(bench, hours=2)
 
 
 def test_varying_load_in_hot_air_stays_within_thermal_bounds() -> None:

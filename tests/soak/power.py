@@ -97,7 +97,7 @@ def run(options: argparse.Namespace, folder: Path) -> Report:
     with ExitStack() as stack:
         rack = SoakRack(folder, stack, options.nodes, has_disks=has_disks)
         rack.form()
-        rack.found()
+        rack.create_budget()
         tell(f"{options.nodes} agents hold {rack.budget_watts:,} W; faults: {', '.join(kinds)}")
         faults = Faults(rack, random.Random(rng.getrandbits(64)), kinds)
         shifts = Shifts(rack, random.Random(rng.getrandbits(64)))
@@ -115,7 +115,7 @@ def _soak(
 ) -> None:
     began = boottime_seconds()
     ends = began + seconds
-    witness, told = rack.witness(), began
+    witness, told = rack.budget_checker(), began
     is_set_back = not has_backup
     while (now := boottime_seconds()) < ends:
         shifts.play(now)
@@ -146,7 +146,7 @@ def _report(
     ends: float,
     said: tuple[dict[str, str], list[str], dict[str, str]],
 ) -> Report:
-    verdict = rack.verdict()
+    verdict = rack.check_budget()
     quiet: list[float] = []
     every: list[float] = []
     for shift, until in zip(

@@ -144,7 +144,7 @@ def test_a_budget_cut_takes_watts_from_the_low_priority_job_even_with_slurm_down
     priorities = "--scheduler-priorities=partition:urgent=0,partition:batch=3"
     rack = SlurmRack(slurm, tmp_path, stack, priorities)
     rack.form()
-    rack.found(shared_ratio=1.0)
+    rack.create_budget(shared_ratio=1.0)
     low = slurm.submit("--gres=gpu:2", "--nodelist=s1", "--job-name=a|b\n\x1b[2J")
     high = slurm.submit("--gres=gpu:2", "--nodes=2", "--partition=urgent")
     for name, job in zip(NAMES, (low, high, high), strict=True):
@@ -207,7 +207,7 @@ def test_capping_continues_while_slurm_hangs_or_refuses(slurm, tmp_path, stack, 
     write_program(tmp_path, scontrol, "scontrol")
     rack = SlurmRack(slurm, tmp_path, stack, f"--slurm-bin-path={tmp_path}", names=NAMES[:1])
     rack.form()
-    rack.found()
+    rack.create_budget()
     agent, before = rack.agents[ONE], rack.cap(ONE)
     job = slurm.submit(*MOVABLE, script=TRAINING)
     overheat(agent)
@@ -253,10 +253,10 @@ def test_an_operator_migrates_and_drains_from_another_node(slurm, tmp_path, stac
     stays = slurm.submit("--nodelist=s3")
     wait_for_job(rack.agents[ONE], job)
     (tmp_path / ".config").rename(tmp_path / "keys")
-    assert "operator key" in rack.run("migrate", job, on=TWO, code=4, is_told=True)
+    assert "operator key" in rack.run("migrate", job, on=TWO, code=4, with_stderr=True)
     (tmp_path / "keys").rename(tmp_path / ".config")
     assert "can migrate" in rack.run("migrate", job, "--dry-run", on=TWO)
-    assert "tried s9" in rack.run("migrate", job, "--to=s9", on=TWO, code=1, is_told=True)
+    assert "tried s9" in rack.run("migrate", job, "--to=s9", on=TWO, code=1, with_stderr=True)
 
     assert "restarted on s3" in rack.run("migrate", job, "--to=s3", on=TWO)
 
@@ -266,7 +266,7 @@ def test_an_operator_migrates_and_drains_from_another_node(slurm, tmp_path, stac
     assert f"Slurm job {job} would move" in plan
     assert f"Slurm job {stays} blocks the drain" in plan
     progress = rack.run(
-        "cluster", "drain", THREE, "--reason=PSU", "--wait=15s", code=1, is_told=True
+        "cluster", "drain", THREE, "--reason=PSU", "--wait=15s", code=1, with_stderr=True
     )
     assert f"Job {stays} not migrated" in progress
     assert slurm.node("s3", "Reason").endswith("PSU")
@@ -342,7 +342,7 @@ def test_a_lasting_shortage_moves_a_job_to_a_rack_with_power(slurm, tmp_path, st
     rack = SlurmRack(slurm, tmp_path, stack, "--scheduler-shortage-duration=3s", names=NAMES[:2])
     rack.form()
     slurm.submit(*MOVABLE, "--exclude=s2", script=TRAINING)  # before a budget raises s1's weight
-    rack.found(shared_ratio=0.2)
+    rack.create_budget(shared_ratio=0.2)
     rack.load(ONE, 1.0)
     wait_for_text(rack.agents[ONE], "no other rack has spare power")
     for node in ("s1", "s2"):
@@ -362,7 +362,7 @@ def test_a_lasting_shortage_moves_a_job_to_a_rack_with_power(slurm, tmp_path, st
 def test_a_closed_power_gate_drains_the_node(slurm, tmp_path, stack):
     rack = SlurmRack(slurm, tmp_path, stack, names=NAMES[:1])
     rack.form()
-    rack.found(shared_ratio=0.2)
+    rack.create_budget(shared_ratio=0.2)
     rack.agents[ONE].end(signal.SIGKILL)
     rack.run("simulated", "reboot")
     rack.run("simulated", "fault", "all", "refuse-limit")

@@ -55,7 +55,7 @@ def scores(agent):
 def test_another_node_blames_a_slow_job_on_the_rack_budget(rack):
     first, second = rack.agents.values()
     assert "enable_local_tsdb" in first.get("/tsdb/export").text
-    rack.found(1.1)
+    rack.create_budget(shared_ratio=1.1)
     wait_for(second, submit(second, "sleep 600", "devices: {gpu: 2}\n"), "running", seconds=60)
     wait_for_limits(second, 700, 700)
     time.sleep(BASELINE_SECONDS)

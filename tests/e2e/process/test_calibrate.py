@@ -84,7 +84,7 @@ def test_standalone_node_calibrates_and_restores_its_limits(tmp_path, stack, mod
 def test_a_rack_member_must_be_drained_and_stays_within_the_budget(tmp_path, stack):
     rack = PowerRack(tmp_path, stack, NAMES[:2])
     rack.form()
-    rack.found()
+    rack.create_budget()
     rack.load(NAMES[1], 1.0)
     wait_until(lambda: "is not drained" in refusal(rack), seconds=60, why="the refusal")
     rack.run("cluster", "drain", ONE, "--reason", "calibration")
@@ -92,7 +92,7 @@ def test_a_rack_member_must_be_drained_and_stays_within_the_budget(tmp_path, sta
     check_result(calibrate(rack, stack), PARTS["h100"], 2)
 
     assert is_load_gone(rack)
-    assert not rack.verdict().over
+    assert not rack.check_budget().over
     assert "is in use" in refusal(rack)  # the simulated load outlasts its command
 
 

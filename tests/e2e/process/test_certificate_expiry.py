@@ -35,14 +35,14 @@ def test_expired_node_keeps_its_cap_and_gets_no_jobs(tmp_path):
         (tmp_path / "old").write_text(format_token(token))
         rack.run("cluster", "join", "--name=gpu-03", f"--token-file={tmp_path}/old", on="gpu-03")
         rack.names += ("gpu-03",)
-        rack.found()
+        rack.create_budget()
         job = rack.submit("gpu-01")
         status = rack.agents["gpu-01"]
         wait_until(
             lambda: "certificate-ended" in status.get("/v1/cluster").text, seconds=90, why="expiry"
         )
 
-        refusal = rack.run("migrate", "counter", "--to", "gpu-03", code=1, is_told=True)
+        refusal = rack.run("migrate", "counter", "--to", "gpu-03", code=1, with_stderr=True)
 
         assert "certificate has expired" in " ".join(refusal.split())
         assert rack.running_at(job) == ["gpu-01"]

@@ -43,7 +43,7 @@ def test_jobs_of_all_nodes_are_listed_once_each_where_they_are(tmp_path: Path) -
         rack.agents[THREE].process.send_signal(signal.SIGSTOP)
         stack.callback(rack.agents[THREE].process.send_signal, signal.SIGCONT)
         time.sleep(1.0)  # until nobody is shown what was told before
-        told = rack.run("cluster", "jobs", is_told=True)
+        told = rack.run("cluster", "jobs", with_stderr=True)
 
         assert moved[-8:] in told
         rows = {words[0]: words[1:4] for words in map(str.split, told.splitlines())}

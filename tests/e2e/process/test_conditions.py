@@ -16,7 +16,7 @@ def test_node_that_ignores_its_limits_is_named_in_every_view(tmp_path):
     with ExitStack() as stack:
         rack = PowerRack(tmp_path, stack, (ONE, TWO))
         rack.form()
-        rack.found(0.3)
+        rack.create_budget(shared_ratio=0.3)
         for fault in ("refuse-limit", "forget-limit"):
             rack.run("simulated", "fault", "all", fault, on=TWO)
 

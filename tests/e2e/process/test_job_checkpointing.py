@@ -179,10 +179,10 @@ def test_logs_follow_a_job_across_nodes_and_an_unreachable_owner_is_named(rack):
     assert (
         rack.run("job", "logs", "train", "--tail", "3").splitlines() == followed.splitlines()[-3:]
     )
-    assert "was cancelled" in rack.run("job", "resume", "train", code=1, is_told=True)
+    assert "was cancelled" in rack.run("job", "resume", "train", code=1, with_stderr=True)
     rack.agents[TWO].end(signal.SIGKILL)
     for verb in ("show", "stop"):
-        error = rack.run("job", verb, "train", on=THREE, code=3, is_told=True)
+        error = rack.run("job", verb, "train", on=THREE, code=3, with_stderr=True)
         assert f"The job is on {TWO}, which is unreachable" in error
 
 
@@ -196,7 +196,7 @@ def test_a_node_that_trusts_no_peer_requires_the_operator_key(tmp_path):
         keys = (tmp_path / ".config/esnode/lab").rename(tmp_path / "keys")
 
         for verb in ("show", "logs", "cancel"):
-            error = rack.run("job", verb, "counter", on=TWO, code=4, is_told=True)
+            error = rack.run("job", verb, "counter", on=TWO, code=4, with_stderr=True)
             assert 'jobs_from_peers = "none"' in error
         assert rack.running_at(job) == [ONE]
 

@@ -123,7 +123,7 @@ def test_a_job_is_not_sent_where_its_files_are_not(rack: MovingRack, tmp_path: P
         why="it is back",
     )
 
-    told = rack.run("migrate", "counter", "--to", TWO, code=1, is_told=True)
+    told = rack.run("migrate", "counter", "--to", TWO, code=1, with_stderr=True)
 
     assert f"{here} does not exist on the destination" in told
     assert rack.running_at(job) == [ONE]
@@ -182,7 +182,7 @@ def test_job_of_a_powered_off_node_is_reclaimed_only_by_an_operator(
         lambda: "no answer" in rack.run("job", "where", "counter"), seconds=30, why="it is silent"
     )
 
-    refused = rack.run("job", "reclaim", "counter", "--yes", code=2, is_told=True)
+    refused = rack.run("job", "reclaim", "counter", "--yes", code=2, with_stderr=True)
     rack.run("job", "reclaim", "counter", "--yes", "--powered-off", TWO, "--evidence", "outlet 7")
 
     assert "may still be running the job" in refused

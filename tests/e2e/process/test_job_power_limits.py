@@ -69,7 +69,7 @@ def test_freed_watts_go_to_the_rack_peer(tmp_path):
     with ExitStack() as stack:
         rack = PowerRack(tmp_path, stack, (own, peer), ("--jobs-to-peers=false",))
         rack.form()
-        rack.found(shared_ratio=0.6)
+        rack.create_budget(shared_ratio=0.6)
         agent = rack.agents[own]
         job = submit(agent, "frugal", "250W", gpus=2)
         wait_for_show(agent, "frugal", "own power limit 250 W per GPU")
@@ -90,4 +90,4 @@ def test_freed_watts_go_to_the_rack_peer(tmp_path):
             seconds=90,
             why="an equal split",
         )
-        assert rack.verdict().over == 0
+        assert rack.check_budget().over == 0

@@ -36,7 +36,7 @@ def submit_counter(rack, node):
 
 def submit_file(rack, name, fields):
     (rack.folder / "job.yaml").write_text(f"name: {name}\ncommand: [sleep, '600']\n{fields}")
-    return rack.run("job", "submit", "job.yaml", on=THREE, is_told=True)
+    return rack.run("job", "submit", "job.yaml", on=THREE, with_stderr=True)
 
 
 def cluster_jobs(rack):
@@ -44,7 +44,7 @@ def cluster_jobs(rack):
 
 
 def test_reimaged_node_is_replaced_and_its_jobs_resume(rack):
-    rack.found()
+    rack.create_budget()
     job = submit_counter(rack, ONE)
     submitted_at = rack.job(ONE, job)["submitted_at"]
     wait_until(lambda: rack.job(ONE, job)["energy_joules"], seconds=30, why="energy is metered")
@@ -55,7 +55,7 @@ def test_reimaged_node_is_replaced_and_its_jobs_resume(rack):
     assert "unprotected" in submit_file(rack, "pinned", "placement: {pinned: true}\n")
     wait_until(lambda: rack.job(THREE, job)["backup_node"], seconds=30, why="the backup")
     old_id = cluster_jobs(rack)["counter"]["node"]
-    assert "is responding" in rack.run(*RECOVER, code=1, is_told=True)
+    assert "is responding" in rack.run(*RECOVER, code=1, with_stderr=True)
 
     rack.power_off(THREE)
     shutil.rmtree(rack.state_dir(THREE))
@@ -65,10 +65,10 @@ def test_reimaged_node_is_replaced_and_its_jobs_resume(rack):
     assert f"esnode cluster recover {THREE} --powered-off" in joined
     held = {name: job["state"] for name, job in cluster_jobs(rack).items()}
     assert held == {"counter": "held", "once": "held", "pinned": "held"}
-    assert "cluster recover" in rack.run("job", "show", "once", code=3, is_told=True)
-    assert "job counter" in rack.run("cluster", "remove", old_id, code=2, is_told=True)
+    assert "cluster recover" in rack.run("job", "show", "once", code=3, with_stderr=True)
+    assert "job counter" in rack.run("cluster", "remove", old_id, code=2, with_stderr=True)
 
-    output = rack.run(*RECOVER, on=THREE, code=1, is_told=True)
+    output = rack.run(*RECOVER, on=THREE, code=1, with_stderr=True)
 
     assert f"{old_id[:8]} is the old {THREE}" in output
     assert "was NOT recovered: the job is pinned to its node" in output
@@ -80,8 +80,8 @@ def test_reimaged_node_is_replaced_and_its_jobs_resume(rack):
     rack.wait_for_runs(3)
     wait_until(lambda: rack.grade(THREE) in ("A", "B"), seconds=60, why="the new node is capped")
     assert json.loads(rack.run("job", "show", "once", "--json"))["result"] == "interrupted"
-    assert "did not answer" not in rack.run("cluster", "events", "--since", "1h", is_told=True)
-    assert "not listed" not in rack.run("cluster", "jobs", is_told=True)
+    assert "did not answer" not in rack.run("cluster", "events", "--since", "1h", with_stderr=True)
+    assert "not listed" not in rack.run("cluster", "jobs", with_stderr=True)
     again = json.loads(rack.run(*RECOVER, "--json", code=1))
     assert [job["name"] for job in again["jobs"]] == ["pinned"]
     assert len(rack.judge()) == 3
@@ -131,25 +131,25 @@ def test_job_whose_backup_died_too_is_reported_as_missing(rack):
     rack.power_off(THREE)
     rack.power_off(holder)
 
-    output = rack.run(*RECOVER, holder, on=survivor, code=1, is_told=True)
+    output = rack.run(*RECOVER, holder, on=survivor, code=1, with_stderr=True)
 
     assert f"jobs of {THREE}: 1 of 1 MISSING" in output
     assert f"jobs of {holder}" not in output
-    report = rack.run("report", on=survivor, code=1, is_told=True)
+    report = rack.run("report", on=survivor, code=1, with_stderr=True)
     assert f"{THREE} did not answer (removed from the cluster at " in report
 
 
 @pytest.mark.slow
 def test_two_dead_nodes_are_recovered_together(rack):
-    rack.found()
+    rack.create_budget()
     job = submit_counter(rack, ONE)
     rack.run("migrate", "counter", "--to", THREE)
     rack.wait_for_runs(2)
     rack.power_off(THREE)
     rack.power_off(TWO)
 
-    assert f"{TWO} (" in rack.run(*RECOVER, code=1, is_told=True)
-    assert "stays reserved" in rack.run(*RECOVER, TWO, is_told=True)
+    assert f"{TWO} (" in rack.run(*RECOVER, code=1, with_stderr=True)
+    assert "stays reserved" in rack.run(*RECOVER, TWO, with_stderr=True)
 
     assert rack.wait_for(job, ONE) == ONE
 

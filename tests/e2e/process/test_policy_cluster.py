@@ -77,7 +77,7 @@ def test_a_profile_reaches_late_joiners_beside_a_released_agent(tmp_path, stack,
 def test_freed_watts_go_to_the_rack_and_a_release_stays_within_the_share(tmp_path, stack):
     rack = PowerRack(tmp_path, stack, NAMES[:2], FLAGS)
     rack.form()
-    rack.found(0.4)
+    rack.create_budget(shared_ratio=0.4)
     first, second = rack.agents.values()
     for name in rack.names:
         rack.load(name, 1)
@@ -86,7 +86,7 @@ def test_freed_watts_go_to_the_rack_and_a_release_stays_within_the_share(tmp_pat
     wait_for_limits(first, 200, 200)
     esnode(first, "policy", "delete", "test", "-y")
     wait_until(lambda: min(limits(first)) > 350, seconds=90, why="the rack share")
-    assert not rack.verdict().over
+    assert not rack.check_budget().over
 
 
 def test_policy_migration_obeys_the_cooldown_and_the_hourly_limit(tmp_path, stack):

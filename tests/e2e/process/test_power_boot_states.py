@@ -34,7 +34,7 @@ def rack(tmp_path: Path) -> Iterator[PowerRack]:
     with ExitStack() as stack:
         rack = PowerRack(tmp_path, stack, (PEER, NODE), ("--scrape-interval=1s",), is_apart=True)
         rack.form()
-        rack.found()
+        rack.create_budget()
         heads = rack.state_dir(NODE) / "heads"
         wait_until(heads.exists, seconds=30, why="the peer's address is stored")
         rack.agents.pop(NODE).end(signal.SIGKILL)
@@ -61,7 +61,7 @@ def is_lowest(rack: PowerRack) -> bool:
 def wait_within_budget(rack: PowerRack) -> None:
     def is_within() -> bool:
         rack.since_seconds = boottime_seconds() - 1
-        verdict = rack.witness().conclude()
+        verdict = rack.budget_checker().conclude()
         return verdict.instants > 0 and verdict.over == 0
 
     wait_until(is_within, seconds=30, why="the hardware's limits fit the budget")
@@ -70,7 +70,7 @@ def wait_within_budget(rack: PowerRack) -> None:
 def assert_fails_closed(rack: PowerRack, reason: str) -> None:
     wait_until(lambda: reason in rack.power(NODE)["gate"]["reason"], seconds=30, why=reason)
     wait_within_budget(rack)
-    assert reason in rack.run("power", "gate", "--timeout=5s", on=NODE, code=1, is_told=True)
+    assert reason in rack.run("power", "gate", "--timeout=5s", on=NODE, code=1, with_stderr=True)
 
 
 def wait_reported(rack: PowerRack, reason: str) -> None:
@@ -190,7 +190,7 @@ def test_absent_helper_closes_the_gate_and_tells_peers(rack: PowerRack) -> None:
 
     wait_reported(rack, "cannot connect to the power helper")
     assert "power helper" in rack.run(
-        "power", "gate", "--timeout=1s", on=NODE, code=1, is_told=True
+        "power", "gate", "--timeout=1s", on=NODE, code=1, with_stderr=True
     )
 
 

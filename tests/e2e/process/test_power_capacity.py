@@ -34,7 +34,7 @@ def rack(tmp_path_factory):
     with ExitStack() as stack:
         rack = Rack(tmp_path_factory.mktemp("capacity"), stack, flags=flags)
         rack.form()
-        rack.found(0.2)
+        rack.create_budget(shared_ratio=0.2)
         rack.start(OTHER)
         for name in rack.agents:
             stack.callback(end_all, rack.state_dir(name))
@@ -83,7 +83,7 @@ def test_capacity_text_names_its_sources(rack):
 
 
 def test_capacity_without_a_budget_needs_one_and_assumes_full_load_if_idle(rack):
-    assert "pass --budget" in rack.run("power", "capacity", "r02", code=2, is_told=True)
+    assert "pass --budget" in rack.run("power", "capacity", "r02", code=2, with_stderr=True)
     document = rack.capacity("r02", "--budget=3kW")
     assert document["is_full_load_assumed"]
     assert [row["nodes"] for row in document["rows"]] == [1, 2, 3]
@@ -104,7 +104,7 @@ def test_capacity_over_tcp_assumes_average_demand_for_other_nodes(rack):
     ],
 )
 def test_capacity_refuses_bad_arguments(rack, words, error):
-    assert error in rack.run("power", "capacity", words, code=2, is_told=True)
+    assert error in rack.run("power", "capacity", words, code=2, with_stderr=True)
 
 
 @pytest.mark.parametrize(

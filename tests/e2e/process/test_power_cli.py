@@ -37,7 +37,7 @@ def test_an_operator_runs_a_rack_from_the_command_line(rack: PowerRack) -> None:
     assert [slot["node"] for slot in proposed["slots"]] == list(NAMES)
     assert "no power budget" in rack.run("power", "status")
 
-    rack.found()
+    rack.create_budget()
     for name in NAMES:
         assert rack.run("power", "gate", "--timeout", "20s", on=name) == "open: enforcing\n"
     rack.run("power", "genesis", "--file", str(rack.folder / "rack.toml"), "--yes", code=1)
@@ -66,7 +66,7 @@ def test_node_with_cap_unset_by_a_torn_file_is_reported_faulty(tmp_path: Path) -
     with ExitStack() as stack:
         rack = PowerRack(tmp_path, stack, names=NAMES[:1])
         rack.form()
-        rack.found()
+        rack.create_budget()
         rack.run("power", "gate", "--timeout", "20s")
         rack.agents[NAMES[0]].end(signal.SIGKILL)
         torn = rack.state_dir(NAMES[0]) / "roster.log"
@@ -79,7 +79,7 @@ def test_node_with_cap_unset_by_a_torn_file_is_reported_faulty(tmp_path: Path) -
         )
 
         power = rack.run("power", "status", code=1)
-        cluster = rack.run("cluster", "status", code=1, is_told=True)
+        cluster = rack.run("cluster", "status", code=1, with_stderr=True)
 
     assert "unavailable" in power
     assert "its cap is not set" in power

@@ -34,7 +34,7 @@ def rack(tmp_path: Path) -> Iterator[PowerRack]:
 def found(rack: PowerRack) -> int:
     """The rack under its budget, everybody with the same cap; how high that is."""
     rack.form()
-    rack.found()
+    rack.create_budget()
     return rack.cap(WORKER)
 
 
@@ -90,7 +90,7 @@ def test_torn_ledger_tail_is_truncated_and_reported_without_loss(rack: PowerRack
         why="the restarted node has as much as the other idle node",
     )
     assert rack.grade(OTHER) in ("A", "B")
-    assert rack.verdict().over == 0
+    assert rack.check_budget().over == 0
 
 
 def test_rolled_back_ledger_is_quarantined_and_its_cap_never_rises(
@@ -122,7 +122,7 @@ def test_rolled_back_ledger_is_quarantined_and_its_cap_never_rises(
     assert "quarantined" in said
     assert "old copy" in said
     assert rack.cap(OTHER) == rack.floor_watts
-    assert rack.verdict().over == 0
+    assert rack.check_budget().over == 0
 
 
 def test_paused_node_keeps_its_cap_and_rebalances_after_resume(
@@ -133,7 +133,7 @@ def test_paused_node_keeps_its_cap_and_rebalances_after_resume(
     rack.load(WORKER, 1.0)
     wait_until(lambda: rack.cap(WORKER) > even + 100, seconds=25, why="the others trade")
     reached = rack.cap(WORKER)
-    silent = rack.verdict()
+    silent = rack.check_budget()
 
     rack.agents[FIRST].process.send_signal(signal.SIGCONT)
     wait_until(
@@ -141,7 +141,7 @@ def test_paused_node_keeps_its_cap_and_rebalances_after_resume(
     )
 
     assert silent.over == 0
-    assert rack.verdict().over == 0
+    assert rack.check_budget().over == 0
     assert state(rack, FIRST) == "enforcing"
 
 
@@ -165,7 +165,7 @@ def test_agent_survives_a_full_disk_and_catches_up_afterwards(
     rack.load(WORKER, 1.0)
     time.sleep(FOLLOWED_SECONDS)
     told = [line["detail"] for line in agent.events("power_alarm") if FULL in str(line["detail"])]
-    full = rack.verdict()
+    full = rack.check_budget()
 
     disks.free(inside)
     wait_until(
@@ -178,7 +178,7 @@ def test_agent_survives_a_full_disk_and_catches_up_afterwards(
     assert told
     assert len(told) == len(set(map(str, told)))
     assert full.over == 0
-    assert rack.verdict().over == 0
+    assert rack.check_budget().over == 0
     assert "Traceback" not in agent.log_path.read_text()
 
 

@@ -13,7 +13,7 @@ pytestmark = pytest.mark.process
 
 
 def order(rack, line, code=0):
-    return rack.run(*line.split(), "--yes", code=code, is_told=True)
+    return rack.run(*line.split(), "--yes", code=code, with_stderr=True)
 
 
 def currency(rack):
@@ -60,7 +60,7 @@ def test_a_loaded_rack_grows_and_shrinks_within_its_budget(tmp_path):
         order(rack, "power budget set r01 6kW")
 
         order(rack, "power join gpu-04 --slot u04")
-        assert rack.verdict().over == 0
+        assert rack.check_budget().over == 0
         rack.names, rack.since_seconds = (*NAMES, "gpu-04"), boottime_seconds()
         rack.load("gpu-04", 1.0)
         wait_until(lambda: rack.cap("gpu-04") > 1300, seconds=60, why="gpu-04 receives shares")
@@ -69,7 +69,7 @@ def test_a_loaded_rack_grows_and_shrinks_within_its_budget(tmp_path):
         order(rack, "power slot add r01 switch --static 400W")
         assert sum(map(rack.cap, rack.names)) + 400 <= rack.allowed_watts
         assert rack.grade(NAMES[0]) in ("A", "B")
-        assert rack.verdict().over == 0
+        assert rack.check_budget().over == 0
         for name in rack.names:
             assert "emergency" not in kinds(rack.audit(name))
 

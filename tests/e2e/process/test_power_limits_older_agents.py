@@ -29,9 +29,9 @@ def test_older_agent_is_covered_rejects_restricted_keys_and_keeps_following_the_
         rack.run("power", "limit", "add", *limit, *keys)
         wait_until(lambda: is_within(rack, watts), seconds=60, why="the new agent covers")
 
-        mean = rack.run("power", "limit", "add", *limit, "--mean", *keys, code=2, is_told=True)
+        mean = rack.run("power", "limit", "add", *limit, "--mean", *keys, code=2, with_stderr=True)
         assert f"upgrade {OLD} first, or leave out --mean" in mean
-        assert "older than 0.3.0" in rack.run(*raise_budget, code=2, is_told=True)
+        assert "older than 0.3.0" in rack.run(*raise_budget, code=2, with_stderr=True)
         state = ("--state-dir", str(rack.state_dir(OLD)))
         old_command = run_esnode(tmp_path, *raise_budget, *state, **release.environment)
         assert "certificate kind is unknown" in old_command.stderr
@@ -53,6 +53,6 @@ def test_older_agent_is_covered_rejects_restricted_keys_and_keeps_following_the_
         rack.start(NEW)
         wait_until(lambda: rack.grade(NEW), seconds=60, why="the new agent is back")
 
-        assert "older than 0.3.0" in rack.run(*raise_budget, code=2, is_told=True)
-        removal = rack.run("power", "budget", "remove", "r01", "--yes", code=2, is_told=True)
+        assert "older than 0.3.0" in rack.run(*raise_budget, code=2, with_stderr=True)
+        removal = rack.run("power", "budget", "remove", "r01", "--yes", code=2, with_stderr=True)
         assert f"upgrade {OLD} first" in removal

@@ -36,7 +36,7 @@ class MeteredRack(PowerRack):
         self.form()
         for name in NAMES:
             self.load(name, 1.0)
-        self.found(0.7)
+        self.create_budget(shared_ratio=0.7)
         slots = self.power(NAMES[0])["currencies"][0]["slots"]
         self.by_id = [slot["node"] for slot in sorted(slots, key=lambda slot: slot["node_id"])]
         done = threading.Event()
@@ -115,7 +115,7 @@ def test_an_undeclared_load_lowers_the_caps_until_it_goes(rack, recovered):
     rack.undeclared_watts = 0
     until(lambda: sum(map(rack.throttle, NAMES)) <= (1 - recovered) * cut, "the cut ends", 300)
     until(lambda: rack.caps() > lowered + recovered * cut - 50, "the caps recover")
-    assert rack.verdict().over == 0
+    assert rack.check_budget().over == 0
 
 
 def test_killing_a_pdu_or_its_only_reader_is_survived_and_shown(rack):

@@ -33,7 +33,7 @@ def test_peak_survives_a_lost_meter_and_a_kill_and_can_be_removed(tmp_path):
         rack = PowerRack(tmp_path, stack, flags=("--power-rest-watts", "900"))
         rack.form()
         words = ("power", "budget", "set", "r01")
-        refused = rack.run(*words, "5.6kW", "--peak", "5kW", "--yes", code=2, is_told=True)
+        refused = rack.run(*words, "5.6kW", "--peak", "5kW", "--yes", code=2, with_stderr=True)
         assert "must be above the budget" in refused
         rack.run(*words, "5.6kW", "--peak", "7kW", "--min-nodes", "3", "--yes")
         wait_until(lambda: controls(rack) == ["meter"] * 3, seconds=60, why="meters regulate")
@@ -72,10 +72,10 @@ def test_peak_survives_a_lost_meter_and_a_kill_and_can_be_removed(tmp_path):
             seconds=60,
             why="the others make up for the silent node's cap",
         )
-        assert rack.verdict().over == 0
+        assert rack.check_budget().over == 0
 
         rack.start(NAMES[2])
-        assert "removes the peak of 7,000 W" in rack.run(*words, "5.6kW", "--yes", is_told=True)
+        assert "removes the peak of 7,000 W" in rack.run(*words, "5.6kW", "--yes", with_stderr=True)
         wait_until(
             lambda: (domain(rack)["caps_watts"] or 1e9) <= 5600 * 0.97,
             seconds=60,
@@ -113,7 +113,7 @@ def test_agents_beat_static_caps_through_a_kill_and_a_lost_meter(tmp_path, peak_
         rack.inject_faults()
         played = rack.finish_trace()
 
-        assert rack.verdict().over == 0
+        assert rack.check_budget().over == 0
     static = demand_score.static_limits(rack.trace, 24_960)
     assert played.highest_minute_watts <= 24_960
     work = demand_score.work_percent(rack.trace, played.limits)

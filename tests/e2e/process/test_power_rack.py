@@ -26,7 +26,7 @@ def test_a_rack_keeps_its_budget_while_work_moves_and_agents_die(rack: PowerRack
     assert before["state"] == "ungoverned"
     assert before["gate"]["is_open"]
 
-    rack.found()
+    rack.create_budget()
     assert all_of(lambda name: rack.power(name)["state"] == "enforcing")
     assert all_of(lambda name: rack.power(name)["gate"]["is_open"])
     even = rack.cap("gpu-01")
@@ -37,7 +37,7 @@ def test_a_rack_keeps_its_budget_while_work_moves_and_agents_die(rack: PowerRack
         seconds=20,
         why="the watts of idle nodes come to the one that works",
     )
-    assert rack.verdict().over == 0
+    assert rack.check_budget().over == 0
 
     killed = rack.agents.pop("gpu-03")
     killed.end(signal.SIGKILL)
@@ -50,7 +50,7 @@ def test_a_rack_keeps_its_budget_while_work_moves_and_agents_die(rack: PowerRack
     )
     stranded = rack.power("gpu-02")["currencies"][0]["stranded_watts"]
     assert stranded > 0
-    assert rack.verdict().over == 0
+    assert rack.check_budget().over == 0
 
     rack.load("gpu-03", 0.0)
     rack.start("gpu-03")
@@ -59,7 +59,7 @@ def test_a_rack_keeps_its_budget_while_work_moves_and_agents_die(rack: PowerRack
         seconds=30,
         why="what the killed node held is traded again",
     )
-    assert rack.verdict().over == 0
+    assert rack.check_budget().over == 0
     assert {"cap", "given", "gate"} <= kinds(rack.audit("gpu-03"))
     assert {"taken", "complied", "opened"} <= kinds(rack.audit("gpu-02"))
     page = rack.agents["gpu-02"].get("/metrics").text
@@ -76,7 +76,7 @@ def test_rack_obeys_a_budget_cut_and_a_rebooted_node_waits_for_its_cap(
     rack: PowerRack,
 ) -> None:
     rack.form()
-    rack.found(shared_ratio=0.8)
+    rack.create_budget(shared_ratio=0.8)
     for name in NAMES:
         rack.load(name, 1.0)
     before = {}
@@ -95,7 +95,7 @@ def test_rack_obeys_a_budget_cut_and_a_rebooted_node_waits_for_its_cap(
         why="everybody obeys the cut",
     )
     rack.budget_watts, rack.since_seconds = lower, boottime_seconds()
-    assert rack.verdict().over == 0
+    assert rack.check_budget().over == 0
     assert all_of(lambda name: rack.cap(name) < before[name])
 
     rack.run("simulated", "reboot", on="gpu-03")

@@ -14,7 +14,7 @@ DEFAULT_WATTS = 700
 
 
 def run(rack, line, **options):
-    return rack.run(*line.split(), "--yes", is_told=True, **options)
+    return rack.run(*line.split(), "--yes", with_stderr=True, **options)
 
 
 def is_ungoverned(rack, name):
@@ -30,7 +30,7 @@ def test_removed_budget_lifts_caps_and_a_new_budget_resumes_the_ledgers(tmp_path
         rack.form()
         for name in NAMES:
             rack.load(name, 1.0)
-        rack.found()
+        rack.create_budget()
         rack.agents.pop(NAMES[2]).end(signal.SIGKILL)
 
         assert "the budget of rack:r01 was removed" in run(rack, "power budget remove r01")
@@ -58,7 +58,7 @@ def test_removed_budget_lifts_caps_and_a_new_budget_resumes_the_ledgers(tmp_path
             seconds=60,
             why="no share was lost",
         )
-        assert rack.verdict().over == 0
+        assert rack.check_budget().over == 0
         assert not any("emergency" in kinds(rack.audit(name)) for name in NAMES)
 
 
@@ -66,7 +66,7 @@ def test_layout_changes_work_from_a_node_of_another_rack(tmp_path):
     with ExitStack() as stack:
         rack = PowerRack(tmp_path, stack, names=NAMES[:1])
         rack.form()
-        rack.found()
+        rack.create_budget()
         token = tmp_path / "token"
         token.write_text(rack.run("cluster", "invite", "--rack", "r02"))
         rack.start("far")
@@ -86,4 +86,4 @@ def test_layout_changes_work_from_a_node_of_another_rack(tmp_path):
 
         expected = rack.floor_watts + 100, 0.05, []
         wait_until(lambda: layout() == expected, seconds=30, why="both changes are committed")
-        assert rack.verdict().over == 0
+        assert rack.check_budget().over == 0

@@ -22,7 +22,7 @@ def rack(tmp_path):
 def test_curtail_key_limits_the_rack_through_a_restart_until_cancelled(rack):
     keys = ("--operator-dir", str(rack.folder / "ups"), "--yes")
     rack.run("cluster", "operator", "add", "ups", "--role=curtail", "--rack=R01", "--to", keys[1])
-    refusal = rack.run("power", "budget", "set", "r01", "90kW", *keys, code=4, is_told=True)
+    refusal = rack.run("power", "budget", "set", "r01", "90kW", *keys, code=4, with_stderr=True)
     assert "may only add temporary limits" in refusal
     assert len(refusal.splitlines()) <= 2, "no preview precedes the refusal"
     tariff = ("--reduce=5%", "--from=+2h", "--for=1h", "--daily", "--reason=tariff", "--yes")
@@ -34,20 +34,20 @@ def test_curtail_key_limits_the_rack_through_a_restart_until_cancelled(rack):
     limit_id = json.loads(rack.run("power", "limit", "add", *cut, *keys))["limit_id"]
 
     wait_until(lambda: is_within(rack, watts), seconds=30, why="the limit is in force")
-    checker = rack.witness()
+    checker = rack.budget_checker()
 
     def is_met_everywhere():
         limits = (rack.power(name)["currencies"][0]["limit"] for name in rack.names)
         return all(limit and limit["is_met"] for limit in limits)
 
     wait_until(is_met_everywhere, seconds=60, why="every node sees the limit as met")
-    status = rack.run("power", "status", on="gpu-02", is_told=True)
+    status = rack.run("power", "status", on="gpu-02", with_stderr=True)
     assert f"on battery [{limit_id}]" in status
     assert f"tariff [{other}]" in status
     metrics = rack.agents["gpu-03"].get("/metrics").text
     assert f'esnode_rack_power_limit_watts{{currency="rack:r01"}} {watts}' in metrics
     assert "cannot cancel" in rack.run(
-        "power", "limit", "cancel", other, *keys, code=4, is_told=True
+        "power", "limit", "cancel", other, *keys, code=4, with_stderr=True
     )
 
     for name in rack.names:
@@ -90,7 +90,7 @@ def test_peers_cover_for_a_node_that_missed_an_announced_limit(rack):
 def test_limit_below_the_floors_applies_and_is_reported_as_unmet(rack):
     limit = ("r01", "--reduce=90%", "--for=1h", "--reason=fire", "--yes")
 
-    told = rack.run("power", "limit", "add", *limit, code=1, is_told=True)
+    told = rack.run("power", "limit", "add", *limit, code=1, with_stderr=True)
 
     assert "r01 cannot go below" in told
     floors = len(rack.names) * rack.floor_watts
@@ -139,7 +139,7 @@ def test_limit_stays_cancelled_without_its_canceller_and_is_unenforced_without_a
 def test_mean_limit_is_previewed_met_and_reported(rack):
     wait_until(lambda: rack.grade(rack.names[0]) == "A", seconds=90, why="every node is metered")
     add = ("power", "limit", "add", "r01", "--for=1h", "--reason=grid")
-    impossible = rack.run(*add, "--mean", "--to=1kW", "--dry-run", code=1, is_told=True)
+    impossible = rack.run(*add, "--mean", "--to=1kW", "--dry-run", code=1, with_stderr=True)
     assert "the least that feedback can hold" in impossible
     watts = int(0.8 * rack.budget_watts)
 

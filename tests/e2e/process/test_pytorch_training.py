@@ -72,7 +72,7 @@ def uninterrupted_result(rack, steps):
 
 
 def test_interrupted_training_ends_with_the_weights_of_an_uninterrupted_run(rack):
-    rack.found(shared_ratio=0.5)
+    rack.create_budget(shared_ratio=0.5)
     # The last attempt gets a finite number of steps, so the test holds at any machine speed.
     script = rack.folder / "run.sh"
     script.write_text("python train.py --steps $(cat steps)\nexit $?\n")
@@ -119,7 +119,7 @@ def test_interrupted_training_ends_with_the_weights_of_an_uninterrupted_run(rack
     of_four = BudgetChecker(
         machines, allowed_watts=rack.allowed_watts, since_seconds=joined_seconds
     )
-    for verdict in (rack.verdict(), of_four.conclude()):
+    for verdict in (rack.check_budget(), of_four.conclude()):
         assert verdict.instants > 0
         assert verdict.over == 0, verdict
 

@@ -30,7 +30,7 @@ def test_offender_is_named_everywhere_and_its_job_moves_to_an_obedient_node(tmp_
     with ExitStack() as stack:
         rack = MovingRack(tmp_path, stack, ("--control-overdraw=enforce", "--control-settle=1s"))
         rack.form()
-        rack.found(0.1)
+        rack.create_budget(shared_ratio=0.1)
         rack.run("control", "pause", "overdraw", on=OFFENDER)
         rack.run("cluster", "drain", OBEDIENT, "--yes")
         rack.run("cluster", "drain", "gpu-02", "--yes")

@@ -7,9 +7,9 @@ from pathlib import Path
 import pytest
 
 from tests.support.harness.agents import wait_until
-from tests.support.harness.later import later
 from tests.support.harness.netns import missing
 from tests.support.harness.serving_pairs import ServingPair
+from tests.support.harness.slow_cases import slow_cases
 
 pytestmark = [pytest.mark.process, pytest.mark.skipif(bool(missing()), reason=missing() or "-")]
 
@@ -66,7 +66,7 @@ def test_original_server_stays_if_its_replacement_fails(pair: ServingPair) -> No
     pair.judge()
 
 
-@pytest.mark.parametrize("records", [TELLING, *later([(*GIVER, *TAKER)])], ids=("some", "all"))
+@pytest.mark.parametrize("records", [TELLING, *slow_cases([(*GIVER, *TAKER)])], ids=("some", "all"))
 def test_killing_either_agent_at_any_record_leaves_a_server_that_answers(
     pair: ServingPair, records: Sequence[tuple[str, str]]
 ) -> None:

@@ -28,7 +28,7 @@ def test_migrated_job_has_one_row_and_a_slowdown_after_a_crash(tmp_path):
     with ExitStack() as stack:
         rack = MovingRack(tmp_path, stack, ("--energy-price-per-kilowatt-hour=0.2",))
         rack.form()
-        rack.found(0.05)
+        rack.create_budget(shared_ratio=0.05)
         job = rack.submit(ONE, f"placement: {{nodes: [{ONE}, {TWO}]}}\n")
         source = rack.wait_for(job, ONE, TWO)
         destination = ONE if source == TWO else TWO
@@ -46,7 +46,7 @@ def test_migrated_job_has_one_row_and_a_slowdown_after_a_crash(tmp_path):
         )
         rack.agents[destination].end(signal.SIGKILL)
         rows_before, counters_before = stored_joules(file)
-        before = rack.run("report", on=THREE, code=1, is_told=True)
+        before = rack.run("report", on=THREE, code=1, with_stderr=True)
         assert f"{destination} did not answer" in before
         rack.start(destination)
         wait_until(

@@ -129,7 +129,7 @@ def test_a_drain_predicts_and_reports_lost_progress(tmp_path, stack):
     rack.wait_for_runs(1)
 
     assert "progress is lost" in rack.run("cluster", "drain", TWO, "--dry-run")
-    last_line = rack.run("cluster", "drain", TWO, is_told=True).splitlines()[-1]
+    last_line = rack.run("cluster", "drain", TWO, with_stderr=True).splitlines()[-1]
     assert job[-8:] in last_line
     assert "lost" in last_line
 
@@ -153,7 +153,7 @@ def test_heat_overrides_the_cooldown_and_the_evacuated_gpu_gets_no_jobs(tmp_path
 
     pinned = "placement: {pinned: true}\n"
     assert wait_running(rack.submit(TWO, pinned), TWO) != hot
-    assert "is unschedulable" in rack.run("migrate", job, "--to", TWO, code=1, is_told=True)
+    assert "is unschedulable" in rack.run("migrate", job, "--to", TWO, code=1, with_stderr=True)
     queued = rack.submit(TWO, pinned)
     wait_until(
         lambda: "is unschedulable" in str(rack.job(TWO, queued)["waits"]), seconds=30, why="no GPU"

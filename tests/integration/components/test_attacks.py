@@ -23,8 +23,13 @@ from cluster.node.factory import chain_of
 from cluster.node.host import ClusterHost
 from cluster.node.state_store import OPERATOR_LOG
 from cluster.transport.binding import BindError, open_both_sockets
-from tests.support.harness.hosts import Cluster, Machine, sees, unix_seconds, until
-from tests.support.harness.thieves import Thief, in_the_name_of, rejected, until_rejected
+from tests.support.harness.hosts import Cluster, HostState, sees, unix_seconds, until
+from tests.support.harness.rogue_senders import (
+    RogueSender,
+    in_the_name_of,
+    rejected,
+    until_rejected,
+)
 
 MAX = Version(epoch=2**64 - 1, sequence=2**64 - 1)
 NOBODY_GONE = (MemberStatus.FAILED, MemberStatus.LEFT, MemberStatus.REMOVED)
@@ -35,7 +40,7 @@ class Ring:
     """Nodes that see each other; the last one is the thief's, if there is one."""
 
     cluster: Cluster
-    machines: list[Machine]
+    machines: list[HostState]
     hosts: list[ClusterHost]
 
     def version_of(self, seen_by: int, subject: int) -> Version:
@@ -83,7 +88,7 @@ async def test_message_forged_for_another_node_is_rejected(tmp_path: Path) -> No
         target, victim = nodes.hosts[0], nodes.hosts[1]
         victim_id = victim.keys.identity.node_id
         before = nodes.version_of(0, 1)
-        with Thief(nodes.machines[3].keys) as thief:
+        with RogueSender(nodes.machines[3].keys) as thief:
             ping = Ping(nonce=1, target=target.keys.identity.node_id, view_digest=0)
             record = thief.member_record(MAX, of=victim.keys)
             left = in_the_name_of(thief.statement(StatementKind.LEFT, MAX, ()), victim_id)
@@ -107,7 +112,7 @@ async def test_only_a_node_itself_can_raise_its_version(tmp_path: Path) -> None:
     async with ring(tmp_path, 4) as nodes:
         victim = nodes.hosts[1]
         before = victim.view().gossip.version
-        with Thief(nodes.machines[3].keys) as thief:
+        with RogueSender(nodes.machines[3].keys) as thief:
             for number, kind in enumerate((StatementKind.SUSPECT, StatementKind.FAILED)):
                 lie = thief.claim(kind, victim, MAX, 10_000 + number)
                 thief.send(thief.datagram(lie), *nodes.hosts[:3])
@@ -124,7 +129,7 @@ async def test_replayed_datagram_costs_no_signature_check(tmp_path: Path) -> Non
         machine = nodes.cluster.enrol("n9", seeds=(target.address,))
         async with machine.running():
             await until(lambda: sees(target) == {"n9": "alive"})
-        with Thief(machine.keys) as thief:
+        with RogueSender(machine.keys) as thief:
             ping = Ping(nonce=1, target=target.keys.identity.node_id, view_digest=0)
             once = thief.datagram(ping, version=Version(epoch=1, sequence=50_000))
             thief.send(once, target)
@@ -138,7 +143,7 @@ async def test_replayed_datagram_costs_no_signature_check(tmp_path: Path) -> Non
         assert target.view().gossip.checks_total == checks
 
 
-def is_in_life(observer: ClusterHost, subject: Machine, epoch: int) -> bool:
+def is_in_life(observer: ClusterHost, subject: HostState, epoch: int) -> bool:
     seen = observer.view().gossip.get(subject.keys.identity.node_id)
     return seen is not None and seen.is_here and seen.version.epoch == epoch
 
@@ -156,7 +161,7 @@ async def test_restarted_node_rejects_replayed_datagrams(tmp_path: Path) -> None
 
     first.heard.clear()
     async with first.running(gossip=quick) as observer:
-        with Thief(second.keys) as thief:
+        with RogueSender(second.keys) as thief:
             old = thief.member_record(Version(epoch=1, sequence=1))
             thief.send(thief.datagram(old), observer)
             ping = Ping(nonce=7, target=observer.keys.identity.node_id, view_digest=0)
@@ -221,7 +226,7 @@ async def test_expired_invite_is_rejected(tmp_path: Path) -> None:
 
         caller = Caller(chain=chain_of(keys), address=None)
         _, refused = target.peer.meet([caller], target.now, now_unix_seconds=unix_seconds())
-        with Thief(keys) as thief:
+        with RogueSender(keys) as thief:
             thief.send(thief.datagram(thief.member_record(Version(epoch=1, sequence=1))), target)
             await until_rejected(nodes.machines[0], DropReason.UNKNOWN)
 
@@ -238,7 +243,7 @@ async def test_revoked_key_is_rejected_by_all_nodes(tmp_path: Path) -> None:
         ):
             assert target.submit_operator_record(record) is None
         await until(lambda: all(sees(one)["n3"] == "removed" for one in nodes.hosts[:3]))
-        with Thief(nodes.machines[3].keys) as thief:
+        with RogueSender(nodes.machines[3].keys) as thief:
             checks = target.view().gossip.checks_total
             for number in range(5):
                 version = Version(epoch=9, sequence=1 + number)
@@ -254,7 +259,7 @@ async def test_revoked_key_is_rejected_by_all_nodes(tmp_path: Path) -> None:
 async def test_a_certificate_for_another_rack_is_good_for_that_rack_only(tmp_path: Path) -> None:
     async with ring(tmp_path, 3, last_rack="r02") as nodes:
         target, mover = nodes.hosts[0], nodes.hosts[2]
-        with Thief(nodes.machines[2].keys) as thief:
+        with RogueSender(nodes.machines[2].keys) as thief:
             version = Version(epoch=5, sequence=1)
             thief.send(thief.datagram(thief.member_record(version, rack="r01")), target)
             thief.send(
@@ -275,7 +280,7 @@ async def test_a_certificate_for_another_rack_is_good_for_that_rack_only(tmp_pat
 async def test_node_accusing_all_peers_marks_none_failed(tmp_path: Path) -> None:
     async with ring(tmp_path, 6) as nodes:
         honest = nodes.hosts[:5]
-        with Thief(nodes.machines[5].keys) as thief:
+        with RogueSender(nodes.machines[5].keys) as thief:
             for turn in range(14):  # longer than doubt lasts that three confirm
                 for number, victim in enumerate(honest):
                     current = victim.view().gossip.version
@@ -291,7 +296,7 @@ async def test_node_accusing_all_peers_marks_none_failed(tmp_path: Path) -> None
 
 async def test_equivocation_is_reported_to_all_nodes(tmp_path: Path) -> None:
     async with ring(tmp_path, 4) as nodes:
-        with Thief(nodes.machines[3].keys) as thief:
+        with RogueSender(nodes.machines[3].keys) as thief:
             version = Version(epoch=1, sequence=500)
             for number, host in enumerate(nodes.hosts[:2]):
                 place = (Address(f"127.0.0.1:{number + 1}"),)
@@ -319,7 +324,7 @@ async def test_junk_flood_costs_few_signature_checks_and_loses_no_member(tmp_pat
     async with ring(tmp_path, 4) as nodes:
         target, other = nodes.hosts[0], nodes.hosts[1]
         chance = random.Random(5)
-        with Thief(nodes.machines[3].keys) as thief:
+        with RogueSender(nodes.machines[3].keys) as thief:
             began = target.now
             for number in range(4000):
                 version = Version(epoch=9, sequence=number + 1)
@@ -346,7 +351,7 @@ async def test_forged_operator_records_are_rate_limited_and_not_persisted(
         log = machine.folder / OPERATOR_LOG
         await until(lambda: log.exists() and log.stat().st_size > 0)
         size, chance = log.stat().st_size, random.Random(5)
-        with Thief(nodes.machines[2].keys) as thief:
+        with RogueSender(nodes.machines[2].keys) as thief:
             began = target.now
             for number in range(1500):
                 false = SignedRecord(

@@ -23,7 +23,7 @@ from cluster.transport.connection import StreamRefused
 from cluster.transport.stream import StreamClient
 from cluster.transport.stream_frames import Hello
 from cluster.transport.tls import client_context
-from tests.support.harness.hosts import Cluster, Machine, boottime_seconds, until
+from tests.support.harness.hosts import Cluster, HostState, boottime_seconds, until
 
 
 def slowly() -> float:
@@ -31,7 +31,7 @@ def slowly() -> float:
     return boottime_seconds() / 10
 
 
-async def ask_for_all(machine: Machine, address: Address) -> tuple[MembershipRecord, ...]:
+async def ask_for_all(machine: HostState, address: Address) -> tuple[MembershipRecord, ...]:
     """As a newcomer that has nothing but its own certificates."""
     chain = chain_of(machine.keys)
 
@@ -65,7 +65,7 @@ async def test_batched_nodes_learn_each_other_in_the_first_response(tmp_path: Pa
     answers: dict[str, set[Chain]] = {}
     signatures: dict[str, set[bytes]] = {}
 
-    async def ask(machine: Machine, founder: ClusterHost) -> None:
+    async def ask(machine: HostState, founder: ClusterHost) -> None:
         papers = await ask_for_all(machine, founder.address)
         name = machine.keys.identity.name
         answers[name] = {one for one in papers if isinstance(one, Chain)}

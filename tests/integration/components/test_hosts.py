@@ -13,7 +13,7 @@ from cluster.gossip.settings import GossipSettings
 from cluster.identity.operator_records import NodeRevoked, OpaqueCommand
 from cluster.membership.peer import Alarm
 from cluster.node.host import ClusterHost
-from tests.support.harness.hosts import Cluster, Machine, sees, until
+from tests.support.harness.hosts import Cluster, HostState, sees, until
 
 
 async def test_nodes_that_were_invited_see_each_other(tmp_path: Path) -> None:
@@ -77,7 +77,7 @@ async def test_node_leaves_and_rejoins_with_the_same_identity(tmp_path: Path) ->
             await until(lambda: sees(founder) == {"n2": "alive"})
 
 
-def remembers(machine: Machine, address: Address) -> bool:
+def remembers(machine: HostState, address: Address) -> bool:
     heads = machine.folder / "heads"
     return heads.exists() and address.encode() in heads.read_bytes()
 

@@ -9,22 +9,22 @@ from trio.testing import MockClock, wait_all_tasks_blocked
 from esnode.workloads.gpu_contexts import GpuContexts
 from esnode.workloads.job import Phase
 from esnode.workloads.records import StopPurpose
-from tests.support.harness.cooling_halls import MOVABLE, OWNER, CoolingHall
+from tests.support.harness.cooling_bench import MOVABLE, OWNER, CoolingBench
 
 PID = 4242
 
 
 async def test_driver_reports_which_gpu_still_lists_a_process(tmp_path: Path):
-    hall = CoolingHall(tmp_path, MockClock())
-    contexts = GpuContexts(lambda: hall.driver)
-    hall.driver.set_load(hall.gpus[1], 1.0, owner_pid=PID)
+    bench = CoolingBench(tmp_path, MockClock())
+    contexts = GpuContexts(lambda: bench.driver)
+    bench.driver.set_load(bench.gpus[1], 1.0, owner_pid=PID)
 
-    assert await contexts.why_left(hall.gpus, [PID, 7]) == (
+    assert await contexts.why_left(bench.gpus, [PID, 7]) == (
         "GPU 1 still lists pid 4242, which has ended: if that lasts, reset the GPU"
     )
-    assert await contexts.why_left(hall.gpus[:1], [PID]) == ""
-    assert await contexts.why_left(hall.gpus, [7]) == ""
-    assert await contexts.why_left(hall.gpus, []) == ""
+    assert await contexts.why_left(bench.gpus[:1], [PID]) == ""
+    assert await contexts.why_left(bench.gpus, [7]) == ""
+    assert await contexts.why_left(bench.gpus, []) == ""
 
 
 async def test_hung_driver_check_is_inconclusive_and_holds_one_thread(mock_clock: MockClock):
@@ -56,7 +56,7 @@ async def test_hung_driver_check_is_inconclusive_and_holds_one_thread(mock_clock
 
 
 async def test_job_is_not_ended_until_its_gpu_contexts_close(tmp_path: Path, mock_clock: MockClock):
-    hall = CoolingHall(tmp_path, mock_clock)
+    bench = CoolingBench(tmp_path, mock_clock)
     listed = {PID}
     asked = []
 
@@ -65,12 +65,12 @@ async def test_job_is_not_ended_until_its_gpu_contexts_close(tmp_path: Path, moc
         await trio.lowlevel.checkpoint()
         return f"GPU 0 still lists pid {PID}" if listed & set(pids) else ""
 
-    async with hall.life() as life:
+    async with bench.life() as life:
         life.work.deps.why_left_on_gpus = why_left
-        job = await hall.submit()
+        job = await bench.submit()
         gpus = life.work.find(job).gpus
         await life.work.stop(job, StopPurpose.CANCEL, by="alice", reason="enough")
-        await hall.run(10)
+        await bench.run(10)
 
         assert life.work.find(job).phase is Phase.STOPPING
         assert (
@@ -80,12 +80,12 @@ async def test_job_is_not_ended_until_its_gpu_contexts_close(tmp_path: Path, moc
         assert set(asked) == {(gpus, (PID,))}
 
         listed.clear()
-        await hall.run_until(lambda: life.work.find(job).phase is Phase.ENDED, 10)
+        await bench.run_until(lambda: life.work.find(job).phase is Phase.ENDED, 10)
 
 
 async def test_request_during_journal_load_is_accepted(tmp_path: Path, mock_clock: MockClock):
-    hall = CoolingHall(tmp_path, mock_clock)
-    work = hall._make().work
+    bench = CoolingBench(tmp_path, mock_clock)
+    work = bench._make().work
     taken = []
 
     async def submit():

@@ -38,7 +38,7 @@ from esnode.readings.snapshot import GpuState, NodePower, PowerState, Snapshot
 from tests.support.fakes.limit_devices import MemoryDevice, MemoryDevices
 from tests.support.harness.hosts import (
     Cluster,
-    Machine,
+    HostState,
     boottime_seconds,
     sees,
     unix_seconds,
@@ -52,7 +52,7 @@ FLOOR_WATTS = 300
 """The rest, and one GPU at its lowest."""
 
 
-class Ears(list[Effect]):
+class PowerEffectRouter(list[Effect]):
     """Tells rack power what a host's peer brings."""
 
     def __init__(self) -> None:
@@ -70,7 +70,7 @@ class Node:
     """One machine with one GPU, and what its work would draw."""
 
     name: str
-    machine: Machine
+    machine: HostState
     device: MemoryDevice = field(default_factory=MemoryDevice)
     others: dict[str, MemoryDevice] = field(default_factory=dict)
     """GPUs beside the first, which have no work."""
@@ -155,7 +155,7 @@ class Node:
 
     @asynccontextmanager
     async def running(self, terms: NodePowerSettings | None = None) -> AsyncIterator["Node"]:
-        ears = Ears()
+        ears = PowerEffectRouter()
         self.machine.heard = ears
         self.powering = self.make(terms or NodePowerSettings(settle_seconds=SETTLE_SECONDS))
         ears.powering = self.powering

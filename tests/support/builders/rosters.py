@@ -49,7 +49,7 @@ def names(roster: Roster) -> list[str]:
     return sorted(identity.name for identity in roster.identities().values())
 
 
-class Club:
+class RosterBuilder:
     """A founder and whoever it lets in."""
 
     def __init__(self, seed: int = 1) -> None:

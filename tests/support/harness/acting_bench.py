@@ -1,4 +1,4 @@
-"""One node's rules with real files, and clocks that a test sets by hand."""
+"""One node's guardrails with real files and manually advanced clocks."""
 
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager

@@ -1,4 +1,4 @@
-"""Actuators for tests: new ones, settled ones, and looks as often as an agent takes them."""
+"""New and settled actuators, polled at the agent's rate."""
 
 from cluster.rack.actuator import Actuator, Effect, WriteCap
 

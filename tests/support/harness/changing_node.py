@@ -1,4 +1,4 @@
-"""A node on which everything changes, read by the real collectors and folded by the real agent.
+"""A node whose readings all change, read by the real collectors and telemetry pipeline.
 
 Host trees are files, GPUs are the stand-in NVML. Three readings, ten seconds apart, with figures
 that are easy to work out: what follows from them is written down by the tests that serve it.

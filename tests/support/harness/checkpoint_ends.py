@@ -1,4 +1,4 @@
-"""Both ends of a transfer as real nodes of a cluster, and ways between them that break."""
+"""Sender and receiver of a checkpoint transfer as real nodes, with faulty links."""
 
 import random
 from collections.abc import AsyncIterator, Awaitable, Callable
@@ -17,7 +17,7 @@ from esnode.migration.checkpoints.requests import CHECKPOINT_RPC
 from esnode.migration.checkpoints.staging import StagingLimits
 from esnode.migration.checkpoints.transport import TransferFailed, TransferRefused
 from tests.support.builders.checkpoint_trees import MIB, ROOMY, Bench, offered
-from tests.support.harness.hosts import Cluster, Machine, sees, until
+from tests.support.harness.hosts import Cluster, HostState, sees, until
 
 Ask = Callable[[Address, str, bytes], Awaitable[tuple[bytes, ...]]]
 
@@ -52,7 +52,7 @@ class Ends:
     bench: Bench
     giver: ClusterHost
     taker: ClusterHost
-    taker_machine: Machine
+    taker_machine: HostState
 
     def carrier(self, address: Address | None = None) -> StreamCarrier:
         return StreamCarrier(self.taker.ask, lambda: address or self.giver.address)

@@ -1,4 +1,4 @@
-"""Two nodes between which a job's luggage travels: all real but the network and the other jobs."""
+"""Two nodes that transfer a checkpoint; only the network and the other jobs are fakes."""
 
 import random
 from collections.abc import AsyncIterator

@@ -1,4 +1,4 @@
-"""Machines on which somebody types `esnode cluster ...` or `power ...`, with their folders."""
+"""Runs `esnode cluster` and `esnode power` in process, with a home and a state folder."""
 
 from pathlib import Path
 

@@ -1,4 +1,4 @@
-"""Benches of the back ends that read files, alone and beside NVIDIA's; see `gpu_benches`."""
+"""Benches for the sysfs GPU drivers, alone and beside NVML; see `gpu_benches`."""
 
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -20,7 +20,7 @@ from tests.support.harness.gpu_bench import GpuBench
 CARDS = 3
 
 
-class Hall:
+class FakeCards:
     """Cards of one vendor in a folder, and their time."""
 
     def __init__(self, folder: Path, *, is_amd: bool) -> None:
@@ -84,42 +84,42 @@ class Hall:
                 write_client(self._folder, 100 + number, number, cycles=total // 4, total=total)
 
 
-def bench_of(hall: Hall) -> GpuBench:
+def bench_of(cards: FakeCards) -> GpuBench:
     return GpuBench(
-        driver=hall.driver,
-        lose=hall.lose,
-        hang=hall.hang,
-        resume=hall.resume,
-        pass_seconds=hall.pass_seconds,
+        driver=cards.driver,
+        lose=cards.lose,
+        hang=cards.hang,
+        resume=cards.resume,
+        pass_seconds=cards.pass_seconds,
     )
 
 
 @contextmanager
 def amd_bench(folder: Path) -> Iterator[GpuBench]:
     """Instincts under amdgpu."""
-    yield bench_of(Hall(folder, is_amd=True))
+    yield bench_of(FakeCards(folder, is_amd=True))
 
 
 @contextmanager
 def intel_bench(folder: Path) -> Iterator[GpuBench]:
     """Data Center GPUs under xe."""
-    yield bench_of(Hall(folder, is_amd=False))
+    yield bench_of(FakeCards(folder, is_amd=False))
 
 
 @contextmanager
 def several(folder: Path, nvidia: GpuBench) -> Iterator[GpuBench]:
     """A machine with cards of all three."""
-    halls = [Hall(folder / "amd", is_amd=True), Hall(folder / "intel", is_amd=False)]
+    halls = [FakeCards(folder / "amd", is_amd=True), FakeCards(folder / "intel", is_amd=False)]
 
     def whose(uuid: str) -> GpuBench:
-        return next((bench_of(hall) for hall in halls if hall.has(uuid)), nvidia)
+        return next((bench_of(cards) for cards in halls if cards.has(uuid)), nvidia)
 
     def pass_seconds(seconds: float) -> None:
         for one in (nvidia, *map(bench_of, halls)):
             one.pass_seconds(seconds)
 
     yield GpuBench(
-        driver=CompositeGpuDriver((nvidia.driver, *(hall.driver for hall in halls))),
+        driver=CompositeGpuDriver((nvidia.driver, *(cards.driver for cards in halls))),
         lose=lambda uuid: whose(uuid).lose(uuid),
         hang=lambda uuid: whose(uuid).hang(uuid),
         resume=lambda uuid: whose(uuid).resume(uuid),

@@ -1,4 +1,4 @@
-"""Beginnings that stories of the gossip share, and one whole story to be run in its own process."""
+"""Shared set-up for gossip scenarios, and one scenario that runs in its own process."""
 
 import sys
 

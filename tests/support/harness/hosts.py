@@ -72,7 +72,7 @@ class Cluster:
         seeds: tuple[Address, ...] = (),
         may_found: bool = False,
         needs_approval: bool = False,
-    ) -> "Machine":
+    ) -> "HostState":
         wish = InviteOptions(
             rack=RackId(rack),
             ttl_seconds=3600,
@@ -96,7 +96,7 @@ class Cluster:
         folder = self.folder / name
         folder.mkdir()
         save_node(node_folder(folder), keys)
-        return Machine(keys=keys, folder=folder)
+        return HostState(keys=keys, folder=folder)
 
     def introduce_operator(self) -> SignedRecord:
         added = OperatorAdded(certificate_der=self.operator.certificate.der)
@@ -123,7 +123,7 @@ class Cluster:
 
 
 @dataclass
-class Machine:
+class HostState:
     """One machine's disk and key."""
 
     keys: NodeKeys

@@ -1,4 +1,4 @@
-"""Agents that run jobs, and what tests want to know of them."""
+"""Starts agents that run jobs, and reads their job state."""
 
 import json
 import signal

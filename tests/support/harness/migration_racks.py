@@ -1,4 +1,4 @@
-"""Racks of real agents that hand each other jobs, and a job that tells where it is."""
+"""Racks of real agents that migrate jobs, and a job that reports its node."""
 
 import json
 import signal

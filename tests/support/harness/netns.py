@@ -1,4 +1,4 @@
-"""Machines of their own on one computer: network namespaces on a bridge, and agents in them.
+"""Agents in network namespaces joined by a bridge.
 
 Each place has an address of its own, and its own rules of what it does not hear. An agent in it is
 asked over its control socket, which needs no network. Needs root, `ip` and `nft`; `missing()` says
@@ -193,7 +193,7 @@ class Network:
 
 
 @dataclass
-class Machine:
+class HostState:
     """A computer in a place, with a disk, on which an agent may run."""
 
     name: str
@@ -293,7 +293,7 @@ class Machine:
         return done.stdout
 
 
-def wait_for(machine: Machine, **expected: str) -> None:
+def wait_for(machine: HostState, **expected: str) -> None:
     """Until an agent sees these members so; further ones may be anything.
 
     `here` is alive or, for one that was lately in doubt, degraded.
@@ -321,14 +321,14 @@ class Fleet:
         self.stack = stack
         self.network = Network(stack)
         self.cluster = Cluster(folder)
-        self.machines: list[Machine] = []
+        self.machines: list[HostState] = []
 
-    def add(self, name: str, *, place: Place | None = None, **more: Any) -> Machine:
+    def add(self, name: str, *, place: Place | None = None, **more: Any) -> HostState:
         """One more node, enrolled and not running."""
         place = place or self.network.place()
         first = self.machines[0].place.seed if self.machines else None
         self.cluster.enrol(name, seeds=(first,) if first else (), may_found=first is None)
-        machine = Machine(name=name, place=place, folder=self.folder, **more)
+        machine = HostState(name=name, place=place, folder=self.folder, **more)
         self.stack.callback(machine.kill)
         self.machines.append(machine)
         return machine

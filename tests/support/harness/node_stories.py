@@ -1,4 +1,4 @@
-"""Random stories of a node: what its meters truly did, and what the agent gets to read of it.
+"""Random sensor histories of a node: the true values, and the agent's readings.
 
 A story is a list of steps. In each, time passes, hardware works, and some sources are read while
 others stall, fail, restart or step back. `Story` keeps the truth beside the readings.

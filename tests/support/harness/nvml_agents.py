@@ -1,4 +1,4 @@
-"""Real agents over the NVML library of the tests, and what they say of their GPUs."""
+"""Real agents on the stand-in NVML library, and their GPU status."""
 
 from collections.abc import Iterator
 from contextlib import contextmanager

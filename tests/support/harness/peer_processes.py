@@ -1,4 +1,4 @@
-"""Programs of others that tests run beside an agent: Prometheus and node_exporter, on loopback."""
+"""Prometheus and node_exporter on loopback, to run beside an agent."""
 
 import itertools
 import json

@@ -1,4 +1,4 @@
-"""The cluster's part of agents, running in this process."""
+"""Agents' cluster services, running in this process."""
 
 import os
 import secrets

@@ -1,4 +1,4 @@
-"""A small cluster that runs on virtual time: jobs come, are placed, driven out, and end.
+"""A small cluster in virtual time, in which jobs arrive, start, are preempted and end.
 
 The rules under test decide; this only carries out. What it checks at every step trusts none of
 them: no GPU has two jobs, and no job that is no more important drives another out.

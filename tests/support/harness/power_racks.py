@@ -1,4 +1,4 @@
-"""Racks of real agents under a budget, and a witness whom nobody of them can mislead."""
+"""Racks of real agents under a budget, checked from the simulated hardware's files."""
 
 import json
 import time
@@ -12,8 +12,7 @@ from tests.support.harness.agents import AgentProcess, run_esnode, running_agent
 
 GPU = "h100"
 REST_WATTS = 600
-"""All that such a machine draws beside its two GPUs: a figure that is too high would hide what is
-too much."""
+"""The node's draw without its two GPUs. A higher figure would hide a budget violation."""
 FLAGS = (
     "--cluster-bind", "127.0.0.1:0", "--hardware", f"simulated:{GPU}x2",
     "--enable-ipmi", "false", "--power-rest-watts", str(REST_WATTS),
@@ -40,12 +39,12 @@ class PowerRack:
         self._is_apart = is_apart
         self._stack = stack
         self.within: dict[str, tuple[str, ...]] = {}
-        """What agents of these names are started among, e.g. mounts of their own."""
+        """Command prefix per agent, e.g. to give it a private mount namespace."""
         self.agents: dict[str, AgentProcess] = {}
         self.floor_watts = 0
         self.budget_watts = 0
         self.since_seconds = 0.0
-        """Of the boot's clock: from then on the sum of all caps is to be below the budget."""
+        """Boot-clock time from which the caps must total less than the budget."""
 
     def start(self, name: str, **more: object) -> AgentProcess:
         if "PYTHONPATH" not in more:  # an earlier release does not know this setting
@@ -64,32 +63,32 @@ class PowerRack:
         return self.folder / f"{name}-state"
 
     def machine_path(self, name: str) -> Path:
-        """The file that is its machine; apart, where its state may be lost or stand still."""
+        """The simulated hardware's file; with `is_apart`, it survives a lost state directory."""
         apart = self.folder / f"{name}-machine.json"
         return apart if self._is_apart else self.state_dir(name) / "simulated-hardware.json"
 
     def ledger_path(self, name: str) -> Path:
         return self.state_dir(name) / "power" / "ledger-rack:r01.log"
 
-    def run(self, *words: str, on: str = NAMES[0], code: int = 0, is_told: bool = False) -> str:
-        """One command at a node; what it printed, and with `is_told` also what it complained of."""
-        among: tuple[str, ...] = ()
+    def run(self, *words: str, on: str = NAMES[0], code: int = 0, with_stderr: bool = False) -> str:
+        """Run an esnode command on a node, assert its exit code, and return its output."""
+        prefix: tuple[str, ...] = ()
         if on in self.within and on in self.agents:
-            among = ("nsenter", f"--mount=/proc/{self.agents[on].pid}/ns/mnt")
+            prefix = ("nsenter", f"--mount=/proc/{self.agents[on].pid}/ns/mnt")
         done = run_esnode(
             self.folder,
             *words,
             "--state-dir",
             str(self.state_dir(on)),
             timeout_seconds=60,
-            within=among,
+            within=prefix,
             ESNODE_SIMULATED_HARDWARE_PATH=str(self.machine_path(on)),
         )
         assert done.returncode == code, (words, done.stdout, done.stderr)
-        return done.stdout + done.stderr if is_told else done.stdout
+        return done.stdout + done.stderr if with_stderr else done.stdout
 
     def form(self) -> None:
-        """Members that see each other."""
+        """Start the agents, form a cluster, and wait until every node lists all members."""
         first, *others = self.names
         self.start(first)
         self.run("cluster", "init", "lab", "--name", first)
@@ -101,17 +100,17 @@ class PowerRack:
         wait_until(
             lambda: all(self._members(name) == len(self.names) for name in self.names),
             seconds=60,
-            why="everybody sees everybody",
+            why="every node lists all members",
         )
 
     def _members(self, name: str) -> int:
         answer = self.agents[name].get("/v1/cluster")
         nodes: Any = answer.json().get("nodes", [])
-        # On a busy machine one may have been in doubt lately: then it shows for a while.
+        # On a busy machine, a recently suspected node shows as degraded for a while.
         return sum(node["state"] in ("alive", "degraded") for node in nodes)
 
-    def found(self, shared_ratio: float = 0.5) -> None:
-        """Sign a budget that leaves this part of what all could draw above their floors."""
+    def create_budget(self, shared_ratio: float = 0.5) -> None:
+        """Set a budget of the floors plus this fraction of the maximum draw above them."""
         cap: Any = self.power(self.names[0])["cap"]
         self.floor_watts = cap["lowest_watts"] + 20
         dynamic = shared_ratio * (cap["highest_watts"] - self.floor_watts)
@@ -128,7 +127,7 @@ class PowerRack:
         wait_until(
             lambda: all(self.grade(name) in ("A", "B") for name in self.agents),
             seconds=30,
-            why="the rack is protected",
+            why="the budget is enforced",
         )
         self.since_seconds = boottime_seconds()
 
@@ -149,24 +148,24 @@ class PowerRack:
         return self.budget_watts * (1 - MARGIN_RATIO)
 
     def load(self, name: str, ratio: float) -> None:
-        """Let its GPUs work; work that runs already does not ask the gate."""
+        """Set the load of the node's GPUs directly, bypassing the job gate."""
         path = str(self.machine_path(name))
         done = run_esnode(self.folder, "simulated", "load", "all", str(ratio), "--path", path)
         assert done.returncode == 0, done.stderr
 
-    def witness(self) -> BudgetChecker:
-        """Somebody who believes the machines' files alone."""
+    def budget_checker(self) -> BudgetChecker:
+        """Return a checker that reads caps from the simulated hardware's files."""
         return BudgetChecker(
             [self.machine_path(name) for name in self.names],
             allowed_watts=self.allowed_watts,
             since_seconds=self.since_seconds,
         )
 
-    def verdict(self) -> BudgetCheckResult:
-        """Every instant since the rack was protected."""
-        verdict = self.witness().conclude()
-        assert verdict.instants > 0
-        return verdict
+    def check_budget(self) -> BudgetCheckResult:
+        """Check the sum of the caps at every instant since the budget took effect."""
+        result = self.budget_checker().conclude()
+        assert result.instants > 0
+        return result
 
     def audit(self, name: str) -> list[dict[str, Any]]:
         path = self.state_dir(name) / "power" / "audit.jsonl"

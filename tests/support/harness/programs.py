@@ -1,4 +1,4 @@
-"""Real programs that stand for those of the host: shell scripts in a test's own folder."""
+"""Shell scripts in a test's folder that stand in for the host's programs."""
 
 import time
 from pathlib import Path

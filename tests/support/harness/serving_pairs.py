@@ -1,4 +1,4 @@
-"""Two machines on a network of their own, a model server's stand-in on them, and who asks it."""
+"""Two hosts on a private network, with a stand-in model server and its clients."""
 
 import subprocess
 import sys
@@ -10,7 +10,7 @@ from typing import Any
 from tests.support.harness.agents import NotInTime, wait_until
 from tests.support.harness.job_agents import end_all
 from tests.support.harness.migration_racks import FAULTY
-from tests.support.harness.netns import Fleet, Machine
+from tests.support.harness.netns import Fleet, NamespaceHost
 from tests.support.programs.faulty_agent import arm
 
 PORT = 8000
@@ -61,7 +61,7 @@ class ServingPair:
     def __init__(self, folder: Path, stack: ExitStack) -> None:
         self.folder, self._stack = folder, stack
         fleet = Fleet(folder, stack)
-        self.machines: dict[str, Machine] = {}
+        self.machines: dict[str, NamespaceHost] = {}
         for name in ("n1", "n2"):
             # A place that is kept for a giver that died is free again after two minutes.
             flags = ("--jobs-from-peers", "all", "--hardware", "simulated:h100x8")
@@ -128,7 +128,7 @@ class ServingPair:
         """Order it; what the agent says."""
         return self.machines[giver].post(f"/v1/jobs/{job}/move", {"to": taker}).json()
 
-    def migrate_until_death(self, job: str, giver: str, taker: str, victim: Machine) -> None:
+    def migrate_until_death(self, job: str, giver: str, taker: str, victim: NamespaceHost) -> None:
         """Order it until an agent dies of it: one that is just back is refused first."""
         dead = victim.process.process
         told: object = ""

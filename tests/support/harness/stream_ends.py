@@ -1,4 +1,4 @@
-"""Both ends of streams over real sockets, with real certificates, and a peer without manners."""
+"""Both ends of a TLS stream over real sockets, and a peer that violates the protocol."""
 
 import socket
 import ssl

@@ -5,17 +5,17 @@ from tests.support.harness.power_racks import PowerRack, boottime_seconds
 
 def loaded_rack(rack: PowerRack, shared_ratio: float = 0.9) -> PowerRack:
     rack.form()
-    rack.found(shared_ratio)
+    rack.create_budget(shared_ratio)
     for name in rack.names:
         rack.load(name, 1.0)
     return rack
 
 
 def is_within(rack: PowerRack, watts: float) -> bool:
-    """Whether the hardware's limits fit `watts` now. `rack.witness()` then checks from here on."""
+    """Whether the hardware limits fit `watts` now. Later budget checks start at this instant."""
     rack.budget_watts, before = watts, rack.budget_watts
     rack.since_seconds = boottime_seconds()
-    verdict = rack.witness().conclude()
+    verdict = rack.budget_checker().conclude()
     is_within = verdict.instants > 0 and verdict.over == 0
     if not is_within:
         rack.budget_watts = before

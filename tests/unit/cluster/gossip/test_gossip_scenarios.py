@@ -12,10 +12,10 @@ from simulations.fleet import Fleet
 from simulations.observations import AllSee, changes_to, sees_all, status_of, view_of
 from tests.architecture.source_files import ROOT
 from tests.support.harness.gossip_stories import joined, run_eventful
-from tests.support.harness.later import later
+from tests.support.harness.slow_cases import slow_cases
 
 SOON = range(1, 3)
-LATER = later(range(3, 21))
+LATER = slow_cases(range(3, 21))
 
 
 @pytest.mark.parametrize("seed", [*SOON, *LATER])

@@ -11,7 +11,7 @@ from cluster.identity.operator_records import NodeRevoked, SignedRecord
 from cluster.membership.records import encode_membership_record
 from simulations import faults
 from simulations.forgery import datagram, member_record
-from tests.support.builders.rosters import Club
+from tests.support.builders.rosters import RosterBuilder
 from tests.support.harness.gossip_stories import joined
 
 GONE = NodeRevoked(node_id=NodeId(bytes(16)), note="gone")
@@ -27,7 +27,7 @@ def under(signature: bytes, real: SignedRecord) -> SignedRecord:
 def test_accepted_record_resent_with_forged_signature_is_ignored(
     signature: bytes,
 ) -> None:
-    club = Club()
+    club = RosterBuilder()
     club.roster.learn([club.introduce_operator(), real := club.say(GONE)])
     before, marks = club.roster.log, club.roster.marks()
 
@@ -41,7 +41,7 @@ def test_accepted_record_resent_with_forged_signature_is_ignored(
 
 
 def test_forged_signature_does_not_block_the_valid_record() -> None:
-    club = Club()
+    club = RosterBuilder()
     club.roster.learn([club.introduce_operator()])
     real = club.say(GONE)
 

@@ -20,7 +20,7 @@ from cluster.node.factory import chain_of, make_chain_validator
 from tests.support.builders.identities import NOW, Lab, with_altered_signature
 from tests.support.builders.identity_cases import BAD_CHAINS, BAD_PATHS, GOOD, ChainCase
 from tests.support.builders.identity_chains import planned
-from tests.support.builders.rosters import Club, welcome
+from tests.support.builders.rosters import RosterBuilder, welcome
 
 VERIFIER = Ed25519Verifier()
 
@@ -150,7 +150,7 @@ def test_issuer_cache_is_bounded() -> None:
 
 
 def test_revoked_invite_is_rejected_despite_cache() -> None:
-    club = Club()
+    club = RosterBuilder()
     invite = club.lab.invite()
     first, late = club.lab.join(invite, "n2"), club.lab.join(invite, "n3")
     club.admit(first)
@@ -165,7 +165,7 @@ def test_revoked_invite_is_rejected_despite_cache() -> None:
 
 
 def test_expired_invite_is_rejected_despite_cache() -> None:
-    club = Club()
+    club = RosterBuilder()
     invite = club.lab.invite()
     first, late = club.lab.join(invite, "n2"), club.lab.join(invite, "n3")
     club.admit(first)

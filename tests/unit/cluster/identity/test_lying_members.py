@@ -11,7 +11,7 @@ from cluster.identity.operator_records import NodeRevoked
 from cluster.membership import admission_store
 from cluster.node.factory import chain_of
 from tests.support.builders.identities import NOW, R01, R02
-from tests.support.builders.rosters import Club, roster_of, tell
+from tests.support.builders.rosters import RosterBuilder, roster_of, tell
 
 
 def word(liar: NodeKeys, about: NodeKeys, **changes: object) -> SignedAdmission:
@@ -31,12 +31,12 @@ def word(liar: NodeKeys, about: NodeKeys, **changes: object) -> SignedAdmission:
 
 
 @pytest.fixture
-def club() -> Club:
-    return Club()
+def club() -> RosterBuilder:
+    return RosterBuilder()
 
 
 @pytest.fixture
-def liar(club: Club) -> NodeKeys:
+def liar(club: RosterBuilder) -> NodeKeys:
     keys = club.newcomer("liar")
     club.admit(keys)
     return keys
@@ -46,7 +46,7 @@ def invented(number: int) -> dict[str, object]:
     return {"node_id": NodeId(number.to_bytes(16)), "name": NodeName(f"x{number}")}
 
 
-def test_fake_admissions_do_not_consume_invite_uses(club: Club, liar: NodeKeys) -> None:
+def test_fake_admissions_do_not_consume_invite_uses(club: RosterBuilder, liar: NodeKeys) -> None:
     honest = club.newcomer("n2", uses=2)
     club.admit(honest, now=NOW + 60)
 
@@ -56,7 +56,7 @@ def test_fake_admissions_do_not_consume_invite_uses(club: Club, liar: NodeKeys) 
     assert club.roster.standing_alarms() == ()
 
 
-def test_fake_admissions_are_not_stored(club: Club, liar: NodeKeys) -> None:
+def test_fake_admissions_are_not_stored(club: RosterBuilder, liar: NodeKeys) -> None:
     marks = club.roster.marks()
 
     for batch in range(30):
@@ -66,7 +66,7 @@ def test_fake_admissions_are_not_stored(club: Club, liar: NodeKeys) -> None:
     assert club.roster.marks() == marks
 
 
-def test_admissions_per_member_and_node_are_bounded(club: Club, liar: NodeKeys) -> None:
+def test_admissions_per_member_and_node_are_bounded(club: RosterBuilder, liar: NodeKeys) -> None:
     honest = club.newcomer("n2")
     club.admit(honest)
     before = len(club.roster.marks())
@@ -77,7 +77,9 @@ def test_admissions_per_member_and_node_are_bounded(club: Club, liar: NodeKeys) 
     assert len(club.roster.marks()) == before + admission_store.SAME_MAX
 
 
-def test_pending_admission_flood_does_not_block_a_valid_node(club: Club, liar: NodeKeys) -> None:
+def test_pending_admission_flood_does_not_block_a_valid_node(
+    club: RosterBuilder, liar: NodeKeys
+) -> None:
     other = roster_of(liar)
     other.learn([word(liar, liar, **invented(number)) for number in range(3000)])
 
@@ -91,7 +93,7 @@ def test_pending_admission_flood_does_not_block_a_valid_node(club: Club, liar: N
     [pytest.param("n9", R01, id="another-name"), pytest.param("n2", R02, id="another-rack")],
 )
 def test_member_cannot_change_another_members_name_or_rack(
-    club: Club, liar: NodeKeys, name: str, rack: RackId
+    club: RosterBuilder, liar: NodeKeys, name: str, rack: RackId
 ) -> None:
     honest = club.newcomer("n2")
     club.admit(honest)
@@ -106,7 +108,7 @@ def test_member_cannot_change_another_members_name_or_rack(
     assert (held.name, held.rack) == ("n2", R01)
 
 
-def test_certificates_of_one_node_by_one_invite_are_bounded(club: Club) -> None:
+def test_certificates_of_one_node_by_one_invite_are_bounded(club: RosterBuilder) -> None:
     invite = club.lab.invite()
     keys = club.lab.join(invite, "n2")
     club.admit(keys)
@@ -127,10 +129,10 @@ def test_certificates_of_one_node_by_one_invite_are_bounded(club: Club) -> None:
     assert held.serial == fresh.identity.serial
 
 
-def test_batch_and_incremental_log_import_agree(club: Club) -> None:
+def test_batch_and_incremental_log_import_agree(club: RosterBuilder) -> None:
     records = [club.introduce_operator()]
     records += [club.say(NodeRevoked(node_id=NodeId(bytes([n]) * 16))) for n in range(1, 30)]
-    slow = Club().roster
+    slow = RosterBuilder().roster
 
     learned = club.roster.learn(reversed(records))
     for record in records:

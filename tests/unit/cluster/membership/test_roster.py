@@ -18,11 +18,11 @@ from cluster.identity.operator_records import (
 from cluster.identity.refusals import ValidationRule
 from cluster.membership.records import Chain, decode_membership_records, encode_wanted, read_wanted
 from tests.support.builders.identities import DAY, HOUR, NOW
-from tests.support.builders.rosters import Club, names, roster_of, tell, welcome
+from tests.support.builders.rosters import RosterBuilder, names, roster_of, tell, welcome
 
 
 def test_only_the_founder_can_admit_itself() -> None:
-    club = Club()
+    club = RosterBuilder()
     other = roster_of(club.newcomer("n2"))
 
     other.found(now_unix_seconds=NOW)
@@ -32,7 +32,7 @@ def test_only_the_founder_can_admit_itself() -> None:
 
 
 def test_joining_node_is_countersigned_and_learns_of_its_admission() -> None:
-    club = Club()
+    club = RosterBuilder()
     keys = club.newcomer("n2")
     mine = roster_of(keys)
 
@@ -46,7 +46,7 @@ def test_joining_node_is_countersigned_and_learns_of_its_admission() -> None:
 
 
 def test_rejoin_creates_no_second_admission() -> None:
-    club = Club()
+    club = RosterBuilder()
     keys = club.newcomer("n2", uses=1)
     club.admit(keys)
     before = club.roster.marks()
@@ -57,7 +57,7 @@ def test_rejoin_creates_no_second_admission() -> None:
 
 
 def test_third_member_learns_a_new_node_with_its_admission_chain() -> None:
-    club = Club()
+    club = RosterBuilder()
     second, third = club.newcomer("n2"), club.newcomer("n3")
     club.admit(second)
     admitting = roster_of(second)
@@ -72,7 +72,7 @@ def test_third_member_learns_a_new_node_with_its_admission_chain() -> None:
 
 
 def test_roster_is_independent_of_record_order() -> None:
-    club = Club()
+    club = RosterBuilder()
     for name in ("n2", "n3"):
         club.admit(club.newcomer(name))
     papers = decode_membership_records(club.roster.give(()))
@@ -96,7 +96,7 @@ def test_roster_is_independent_of_record_order() -> None:
 def test_node_not_allowed_by_its_invite_is_not_admitted(
     wish: dict[str, object], later_seconds: int, rule: ValidationRule
 ) -> None:
-    club = Club()
+    club = RosterBuilder()
     keys = club.newcomer("n2", **wish)
 
     _, refused = welcome(club.roster, keys, NOW + later_seconds)
@@ -107,7 +107,7 @@ def test_node_not_allowed_by_its_invite_is_not_admitted(
 
 
 def test_invite_admits_only_up_to_its_use_limit() -> None:
-    club = Club()
+    club = RosterBuilder()
     invite = club.lab.invite(uses=2)
     members = [club.lab.join(invite, f"n{number}") for number in range(2, 5)]
 
@@ -119,7 +119,7 @@ def test_invite_admits_only_up_to_its_use_limit() -> None:
 
 
 def test_operator_approval_admits_a_pending_node() -> None:
-    club = Club()
+    club = RosterBuilder()
     keys = club.newcomer("n2", needs_approval=True)
     welcome(club.roster, keys)
     club.roster.learn([club.introduce_operator()])
@@ -135,7 +135,7 @@ def test_operator_approval_admits_a_pending_node() -> None:
 
 @pytest.mark.parametrize("kind", ["revoked", "removed", "certificate"])
 def test_removed_node_is_excluded_with_a_reason(kind: str) -> None:
-    club = Club()
+    club = RosterBuilder()
     keys = club.newcomer("n2")
     club.admit(keys)
     mine = roster_of(keys)
@@ -163,7 +163,7 @@ def test_a_removed_node_returns_with_a_new_certificate_and_a_revoked_one_does_no
     from cluster.identity.enrolment import renew
 
     for statement, returns in ((NodeRemoved, True), (NodeRevoked, False)):
-        club = Club()
+        club = RosterBuilder()
         keys = club.newcomer("n2")
         club.admit(keys)
         club.roster.learn([club.introduce_operator()])
@@ -188,7 +188,7 @@ def test_a_removed_node_returns_with_a_new_certificate_and_a_revoked_one_does_no
 
 
 def test_a_node_may_be_revoked_before_anybody_has_seen_its_certificate() -> None:
-    club = Club()
+    club = RosterBuilder()
     keys = club.newcomer("n2")
     club.roster.learn([club.introduce_operator()])
 
@@ -200,7 +200,7 @@ def test_a_node_may_be_revoked_before_anybody_has_seen_its_certificate() -> None
 
 
 def test_record_from_unknown_operator_is_ignored() -> None:
-    club = Club()
+    club = RosterBuilder()
     keys = club.newcomer("n2")
     club.admit(keys)
     forged = club.say(NodeRevoked(node_id=keys.identity.node_id))  # ada is not introduced
@@ -215,7 +215,7 @@ def test_record_from_unknown_operator_is_ignored() -> None:
 
 def test_new_node_reads_the_log_past_a_void_revocation() -> None:
     """The log goes on behind it, for those who were there and for who comes later."""
-    club = Club()
+    club = RosterBuilder()
     bob = add_operator(
         club.lab.keys,
         parse_node_name("bob"),
@@ -247,7 +247,7 @@ def test_new_node_reads_the_log_past_a_void_revocation() -> None:
 def test_renewed_certificate_replaces_the_previous_one() -> None:
     from cluster.identity.enrolment import renew
 
-    club = Club()
+    club = RosterBuilder()
     keys = club.newcomer("n2")
     club.admit(keys)
     renewed = renew(
@@ -262,7 +262,7 @@ def test_renewed_certificate_replaces_the_previous_one() -> None:
 
 
 def test_duplicate_node_name_is_reported_until_an_operator_resolves_it() -> None:
-    club = Club()
+    club = RosterBuilder()
     first, second = club.newcomer("n2"), club.newcomer("n2")
     club.admit(first, NOW)
     club.admit(second, NOW + 1)
@@ -277,7 +277,7 @@ def test_duplicate_node_name_is_reported_until_an_operator_resolves_it() -> None
 
 
 def test_malformed_records_are_skipped_and_the_rest_imported() -> None:
-    club = Club()
+    club = RosterBuilder()
     keys = club.newcomer("n2")
     club.admit(keys)
     parts = (b"junk", b"", *club.roster.give(()), b"\x93\x01\xa5chain\xc4\x01x")
@@ -291,7 +291,7 @@ def test_malformed_records_are_skipped_and_the_rest_imported() -> None:
 
 
 def test_chain_of_another_cluster_is_rejected() -> None:
-    club, other = Club(seed=1), Club(seed=2)
+    club, other = RosterBuilder(seed=1), RosterBuilder(seed=2)
     stranger = other.newcomer("n2")
 
     _, refused = welcome(club.roster, stranger)
@@ -301,7 +301,7 @@ def test_chain_of_another_cluster_is_rejected() -> None:
 
 
 def test_sync_responder_requests_the_records_it_lacks() -> None:
-    club = Club()
+    club = RosterBuilder()
     members = [club.newcomer(f"n{number}") for number in range(2, 90)]
     for keys in members:
         club.admit(keys)
@@ -317,7 +317,7 @@ def test_sync_responder_requests_the_records_it_lacks() -> None:
 
 
 def test_invite_overuse_during_partition_is_revoked_after_merge() -> None:
-    club = Club()
+    club = RosterBuilder()
     second = club.newcomer("n2")
     club.admit(second)
     other_side = roster_of(second)

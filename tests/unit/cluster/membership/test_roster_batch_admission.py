@@ -9,11 +9,11 @@ from cluster.identity.refusals import ValidationRule
 from cluster.membership.records import Chain, decode_membership_records
 from cluster.node.factory import chain_of
 from tests.support.builders.identities import NOW
-from tests.support.builders.rosters import Club, names, roster_of
+from tests.support.builders.rosters import RosterBuilder, names, roster_of
 
 
 def test_batch_admission_matches_sequential_admission() -> None:
-    club = Club()
+    club = RosterBuilder()
     invite = club.lab.invite(uses=2)
     limited = [chain_of(club.lab.join(invite, f"n{number}")) for number in range(2, 5)]
     others = [chain_of(club.newcomer(f"n{number}")) for number in range(5, 7)]
@@ -30,7 +30,7 @@ def test_batch_admission_matches_sequential_admission() -> None:
 
 
 def test_key_with_two_names_in_one_batch_keeps_the_first() -> None:
-    club = Club()
+    club = RosterBuilder()
     invite = club.lab.invite()
 
     def same_key(count: int) -> bytes:
@@ -49,7 +49,7 @@ def test_key_with_two_names_in_one_batch_keeps_the_first() -> None:
 
 
 def test_batch_signature_is_invalid_for_other_admissions() -> None:
-    club = Club()
+    club = RosterBuilder()
     newcomers = [club.newcomer(f"n{number}") for number in range(2, 6)]
     club.roster.welcome(map(chain_of, newcomers), now_unix_seconds=NOW)
     papers = decode_membership_records(club.roster.give(()))

@@ -19,7 +19,7 @@ from cluster.node.state_store import (
     ClusterStateStore,
     delete_cluster_state,
 )
-from tests.support.builders.rosters import Club, roster_of
+from tests.support.builders.rosters import RosterBuilder, roster_of
 
 OWN = NodeId(b"o" * 16)
 OTHER = NodeId(b"x" * 16)
@@ -38,7 +38,7 @@ def test_each_restart_increments_the_epoch(tmp_path: Path) -> None:
 
 
 def test_persisted_state_is_restored(tmp_path: Path) -> None:
-    club = Club()
+    club = RosterBuilder()
     club.admit(club.newcomer("n2"))
     club.roster.learn([club.introduce_operator()])
     club.roster.learn([club.say(NodeRevoked(node_id=OTHER))])
@@ -79,7 +79,7 @@ def test_lost_epoch_is_recovered_from_high_water_marks(tmp_path: Path) -> None:
 
 
 def test_damaged_roster_tail_is_reported_and_the_rest_loaded(tmp_path: Path) -> None:
-    club = Club()
+    club = RosterBuilder()
     club.admit(club.newcomer("n2"))
     keeping = ClusterStateStore(tmp_path)
     keeping.begin(OWN)
@@ -94,7 +94,7 @@ def test_damaged_roster_tail_is_reported_and_the_rest_loaded(tmp_path: Path) -> 
 
 
 def test_revocation_after_a_corrupt_record_survives_restart(tmp_path: Path) -> None:
-    club = Club()
+    club = RosterBuilder()
     thief = club.newcomer("n2")
     club.admit(thief)
     club.roster.learn([club.introduce_operator()])
@@ -127,7 +127,7 @@ def test_revocation_after_a_corrupt_record_survives_restart(tmp_path: Path) -> N
 
 
 def test_torn_record_write_is_not_reported_as_data_loss(tmp_path: Path) -> None:
-    club = Club()
+    club = RosterBuilder()
     ClusterStateStore(tmp_path).persist_records([club.introduce_operator()])
     path = tmp_path / OPERATOR_LOG
     path.write_bytes(path.read_bytes()[:-5])

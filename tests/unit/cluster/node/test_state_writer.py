@@ -9,11 +9,11 @@ from cluster.base.ids import NodeId
 from cluster.membership.records import Chain, MembershipRecord, decode_membership_records
 from cluster.node.state_store import OPERATOR_LOG, ROSTER_LOG, ClusterStateStore
 from cluster.node.state_writer import GATHER_SECONDS, MASS_JOIN_COUNT, ClusterStateWriter
-from tests.support.builders.rosters import Club
+from tests.support.builders.rosters import RosterBuilder
 
 
 def papers() -> tuple[MembershipRecord, ...]:
-    club = Club()
+    club = RosterBuilder()
     club.roster.learn([club.introduce_operator()])
     return decode_membership_records(club.roster.give(()))
 
@@ -55,7 +55,7 @@ async def test_flush_returns_only_after_records_are_on_disk(tmp_path: Path) -> N
 async def test_writes_are_batched_unless_a_caller_waits(
     tmp_path: Path,
 ) -> None:
-    club = Club()
+    club = RosterBuilder()
     for number in range(MASS_JOIN_COUNT):
         club.admit(club.newcomer(f"gpu-{number}"))
     crowd = [

@@ -21,7 +21,7 @@ class Rack:
         self.period = period
         self.draws = [FLOORS + SHARED] * 60
 
-    def run(self, seconds, load, **result):
+    def run(self, *, seconds, load_watts, **result):
         """Return the cut in watts at each second."""
         cuts = []
         for _ in range(seconds):
@@ -35,7 +35,7 @@ class Rack:
                 node.advance(now)
             parts = sum(node.view(now).cut_parts_per_million for node in self.nodes)
             cuts.append(round(parts / 2 / MILLION * SHARED))
-            self.draws.append(FLOORS + SHARED - cuts[-1] + load)
+            self.draws.append(FLOORS + SHARED - cuts[-1] + load_watts)
         return cuts
 
 
@@ -43,26 +43,26 @@ class Rack:
 def test_sustained_overload_is_throttled_once_and_released_as_it_ends(period):
     rack = Rack(period)
 
-    assert set(rack.run(1000, 2250)) == {0, 2300}
-    assert 1000 <= min(rack.run(1000, 1250)) < 1500
+    assert set(rack.run(seconds=1000, load_watts=2250)) == {0, 2300}
+    assert 1000 <= min(rack.run(seconds=1000, load_watts=1250)) < 1500
     assert max(rack.draws[100:]) < BUDGET
-    assert rack.run(240 if period < 30 else 600, 0)[-1] == 0
+    assert rack.run(seconds=240 if period < 30 else 600, load_watts=0)[-1] == 0
 
 
 def test_a_lost_meter_holds_the_cut_until_it_is_disabled():
     rack = Rack()
 
-    assert set(rack.run(100, 0, watts=None, is_lost=True)) == {0}
-    rack.run(20, 2250)
-    assert set(rack.run(1000, 0, watts=None, is_lost=True)) == {2300}
-    assert set(rack.run(1000, 0, watts=4000, is_lost=True)) == {2300}
-    assert rack.run(240, 0, watts=None)[-1] == 0
+    assert set(rack.run(seconds=100, load_watts=0, watts=None, is_lost=True)) == {0}
+    rack.run(seconds=20, load_watts=2250)
+    assert set(rack.run(seconds=1000, load_watts=0, watts=None, is_lost=True)) == {2300}
+    assert set(rack.run(seconds=1000, load_watts=0, watts=4000, is_lost=True)) == {2300}
+    assert rack.run(seconds=240, load_watts=0, watts=None)[-1] == 0
 
 
 def test_one_feed_alone_over_the_budget_lowers_the_caps():
-    assert Rack().run(1, 0, watts=10_950, is_lost=True) == [1150]
+    assert Rack().run(seconds=1, load_watts=0, watts=10_950, is_lost=True) == [1150]
 
 
 def test_one_reader_cuts_at_most_half():
-    assert max(Rack().run(100, 9000)) == SHARED / 2
-    assert max(Rack().run(100, 9000, is_corroborated=True)) == SHARED
+    assert max(Rack().run(seconds=100, load_watts=9000)) == SHARED / 2
+    assert max(Rack().run(seconds=100, load_watts=9000, is_corroborated=True)) == SHARED

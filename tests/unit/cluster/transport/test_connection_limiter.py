@@ -24,12 +24,12 @@ def is_ours(host: str) -> bool:
     return host.startswith("10.0.0.")
 
 
-class Hall:
+class LimiterBench:
     """A doorstep with few places, and callers who stay for half a minute if they may."""
 
     def __init__(self, nursery: trio.Nursery, limits: PeerConnectionLimits = SMALL) -> None:
         self.nursery = nursery
-        self.doorstep = ConnectionLimiter(limits, is_at_member=is_ours)
+        self.limiter = ConnectionLimiter(limits, is_at_member=is_ours)
         self.gone: list[str] = []
         self.refused: list[str] = []
 
@@ -40,26 +40,26 @@ class Hall:
 
     async def knock(self, name: str, host: str) -> None:
         """Somebody connects, and says nothing."""
-        if not self.doorstep.admits(host):
+        if not self.limiter.admits(host):
             self.refused.append(name)
             return
         self.nursery.start_soon(self._stand, name, host)
         await wait_all_tasks_blocked()
 
     async def _call(self, name: str, node_id: NodeId, busy: float) -> None:
-        with self.doorstep.know(node_id) as may_stay:
+        with self.limiter.know(node_id) as may_stay:
             if not may_stay:
                 self.refused.append(name)
                 return
             if busy:
                 await trio.sleep(busy)
-            with self.doorstep.idle(node_id, 30.0):
+            with self.limiter.idle(node_id, 30.0):
                 await trio.sleep_forever()
         self.gone.append(name)
 
     async def _stand(self, name: str, host: str) -> None:
         try:
-            with self.doorstep.stand(host, 30.0):
+            with self.limiter.stand(host, 30.0):
                 await trio.sleep_forever()
         except trio.TooSlowError:
             self.gone.append(name)
@@ -69,25 +69,25 @@ async def test_per_node_limit_evicts_the_longest_idle_connection(
     autojump_clock: MockClock,
 ) -> None:
     async with trio.open_nursery() as nursery:
-        hall = Hall(nursery)
-        await hall.come("other", OTHER)
-        await hall.come("busy", ONE, busy=5.0)
+        bench = LimiterBench(nursery)
+        await bench.come("other", OTHER)
+        await bench.come("busy", ONE, busy=5.0)
         for number in range(4):
-            await hall.come(str(number), ONE)
+            await bench.come(str(number), ONE)
 
-        assert (hall.gone, hall.refused) == (["0", "1"], [])
+        assert (bench.gone, bench.refused) == (["0", "1"], [])
         nursery.cancel_scope.cancel()
 
 
 async def test_node_with_all_connections_busy_is_refused_another(autojump_clock: MockClock) -> None:
     async with trio.open_nursery() as nursery:
-        hall = Hall(nursery)
+        bench = LimiterBench(nursery)
         for name in "xyz":
-            await hall.come(name, ONE, busy=5.0)
-        await hall.come("late", ONE)
-        await hall.come("other", OTHER)
+            await bench.come(name, ONE, busy=5.0)
+        await bench.come("late", ONE)
+        await bench.come("other", OTHER)
 
-        assert (hall.gone, hall.refused) == ([], ["late"])
+        assert (bench.gone, bench.refused) == ([], ["late"])
         nursery.cancel_scope.cancel()
 
 
@@ -95,14 +95,14 @@ async def test_idle_member_connection_is_evicted_first(
     autojump_clock: MockClock,
 ) -> None:
     async with trio.open_nursery() as nursery:
-        hall = Hall(nursery)
+        bench = LimiterBench(nursery)
         for name, node_id in (("a", ONE), ("b", ONE), ("c", OTHER), ("d", OTHER)):
-            await hall.come(name, node_id)
-        await hall.come("early", THIRD)
+            await bench.come(name, node_id)
+        await bench.come("early", THIRD)
         await trio.sleep(1.0)
-        await hall.come("late", THIRD)
+        await bench.come("late", THIRD)
 
-        assert (hall.gone, hall.refused) == (["a"], ["early"])
+        assert (bench.gone, bench.refused) == (["a"], ["early"])
         nursery.cancel_scope.cancel()
 
 
@@ -110,18 +110,18 @@ async def test_unknown_peers_cannot_evict_member_connections(
     autojump_clock: MockClock,
 ) -> None:
     async with trio.open_nursery() as nursery:
-        hall = Hall(nursery)
+        bench = LimiterBench(nursery)
         for name, node_id in (("a", ONE), ("b", ONE), ("c", OTHER), ("d", OTHER)):
-            await hall.come(name, node_id)
-        await hall.knock("member", "10.0.0.1")
+            await bench.come(name, node_id)
+        await bench.knock("member", "10.0.0.1")
         for number in range(20):
             await trio.sleep(1.0)
-            await hall.knock(f"stranger {number}", f"192.0.2.{number}")
+            await bench.knock(f"stranger {number}", f"192.0.2.{number}")
 
-        assert len(hall.gone) == 16
-        assert all(name.startswith("stranger") for name in hall.gone)
-        await hall.knock("another member", "10.0.0.2")
-        assert hall.refused == []
+        assert len(bench.gone) == 16
+        assert all(name.startswith("stranger") for name in bench.gone)
+        await bench.knock("another member", "10.0.0.2")
+        assert bench.refused == []
         nursery.cancel_scope.cancel()
 
 
@@ -129,16 +129,16 @@ async def test_one_network_filling_the_queue_does_not_block_others(
     autojump_clock: MockClock,
 ) -> None:
     async with trio.open_nursery() as nursery:
-        hall = Hall(nursery)
+        bench = LimiterBench(nursery)
         for name in "abcde":
-            await hall.knock(name, "192.0.2.1")
-        assert (hall.gone, hall.refused) == ([], ["e"])
+            await bench.knock(name, "192.0.2.1")
+        assert (bench.gone, bench.refused) == ([], ["e"])
 
-        await hall.knock("elsewhere", "192.0.2.2")
-        await hall.knock("elsewhere too", "192.0.2.2")
-        await hall.knock("more from there", "192.0.2.2")
+        await bench.knock("elsewhere", "192.0.2.2")
+        await bench.knock("elsewhere too", "192.0.2.2")
+        await bench.knock("more from there", "192.0.2.2")
 
-        assert (hall.gone, hall.refused) == (["a", "b"], ["e", "more from there"])
+        assert (bench.gone, bench.refused) == (["a", "b"], ["e", "more from there"])
         nursery.cancel_scope.cancel()
 
 
@@ -155,7 +155,7 @@ async def test_handshakes_are_rate_limited(
     host_of: Callable[[int], str], let_in: int, autojump_clock: MockClock
 ) -> None:
     await trio.sleep(60.0)
-    doorstep = ConnectionLimiter(
+    limiter = ConnectionLimiter(
         PeerConnectionLimits(
             per_network=HandshakeRate(burst_count=5.0, per_second=2.0),
             all_strangers=HandshakeRate(burst_count=8.0, per_second=2.0),
@@ -163,18 +163,18 @@ async def test_handshakes_are_rate_limited(
         is_at_member=is_ours,
     )
 
-    at_once = sum(doorstep.admits(host_of(number)) for number in range(1, 21))
+    at_once = sum(limiter.admits(host_of(number)) for number in range(1, 21))
     await trio.sleep(1.0)
-    later = sum(doorstep.admits(host_of(number)) for number in range(1, 21))
+    later = sum(limiter.admits(host_of(number)) for number in range(1, 21))
 
     assert at_once == let_in
     assert later == (20 if let_in == 20 else 2)
 
 
 async def test_hundreds_may_join_at_once_behind_one_address(autojump_clock: MockClock) -> None:
-    doorstep = ConnectionLimiter()
+    limiter = ConnectionLimiter()
 
-    assert sum(doorstep.admits("127.0.0.1") for _ in range(1000)) >= 400
+    assert sum(limiter.admits("127.0.0.1") for _ in range(1000)) >= 400
 
 
 async def test_member_address_cache_is_refreshed(autojump_clock: MockClock) -> None:

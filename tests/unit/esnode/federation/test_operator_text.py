@@ -17,11 +17,11 @@ from cluster.rack.units import FIRST_EPOCH
 from esnode.federation.operator_text import record_line
 from tests.support.builders.identities import NOW
 from tests.support.builders.power_documents import RACK, Log, founded, node_id
-from tests.support.builders.rosters import Club
+from tests.support.builders.rosters import RosterBuilder
 
 
 def test_a_new_operator_is_called_by_name() -> None:
-    club = Club()
+    club = RosterBuilder()
 
     line = record_line(club.introduce_operator())
 
@@ -30,7 +30,7 @@ def test_a_new_operator_is_called_by_name() -> None:
 
 
 def test_a_certificate_that_cannot_be_read_has_no_name() -> None:
-    authority = Club().lab.keys
+    authority = RosterBuilder().lab.keys
     cluster_id = authority.authority.cluster_id
     record = OperatorRecord(
         cluster_id=cluster_id,

@@ -1,10 +1,10 @@
-"""Cases that only the long run plays: `python -m pytest --slow`."""
+"""Marks parameters that run only with `python -m pytest --slow`."""
 
 from collections.abc import Iterable
 
 import pytest
 
 
-def later(cases: Iterable[object]) -> list[object]:
+def slow_cases(cases: Iterable[object]) -> list[object]:
     """For `pytest.mark.parametrize`, behind those that every run plays."""
     return [pytest.param(one, marks=pytest.mark.slow) for one in cases]

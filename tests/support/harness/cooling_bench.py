@@ -75,7 +75,7 @@ class Life:
 
 
 @dataclass
-class CoolingHall:
+class CoolingBench:
     """The machine, its disk, and the lives of agents on it."""
 
     folder: Path

@@ -1,4 +1,4 @@
-"""Somebody on the network with a socket, and at most the key of one member."""
+"""Sends arbitrary datagrams, signed with at most one member's key."""
 
 import socket
 from collections.abc import Sequence
@@ -25,10 +25,10 @@ from cluster.gossip.wire import encode_message, join_messages
 from cluster.identity.enrolment import NodeKeys
 from cluster.node.host import ClusterHost
 from cluster.transport.addresses import read_socket_address, to_socket_address
-from tests.support.harness.hosts import Machine
+from tests.support.harness.hosts import HostState
 
 
-class Thief(AbstractContextManager["Thief"]):
+class RogueSender(AbstractContextManager["RogueSender"]):
     """Sends what it likes from a port of its own, under the key that it has."""
 
     def __init__(self, keys: NodeKeys) -> None:
@@ -115,12 +115,12 @@ def in_the_name_of(real: Statement, node_id: NodeId) -> Statement:
     )
 
 
-def rejected(machine: Machine, reason: DropReason) -> int:
+def rejected(machine: HostState, reason: DropReason) -> int:
     """How often a node has dropped something for this reason."""
     return sum(isinstance(one, Rejected) and one.reason is reason for one in machine.heard)
 
 
-async def until_rejected(machine: Machine, reason: DropReason, count: int = 1) -> None:
+async def until_rejected(machine: HostState, reason: DropReason, count: int = 1) -> None:
     with trio.fail_after(5.0):
         while rejected(machine, reason) < count:  # noqa: ASYNC110  # nobody is told of it
             await trio.sleep(0.01)

@@ -1,4 +1,4 @@
-"""A machine in a hall: simulated GPUs, thermal care over them, and what a seed does to both.
+"""Simulated GPUs under the thermal policy, with seeded disturbances.
 
 The physics are the simulated machine's own. What is measured is what a person at the rack would
 see: how long a GPU was held back by its own protection, how often its limit was changed and turned
@@ -67,7 +67,7 @@ class Seen:
             self.words.append((now, word))
 
 
-class Hall:
+class ThermalBench:
     """The machine, its care, and the arbiter reduced to thermal care's own claim."""
 
     def __init__(
@@ -162,24 +162,24 @@ class Hall:
             seen.changes.append((self.now, watts))
 
 
-def weather(hall: Hall, rng: random.Random, *, hours: float) -> None:
+def weather(bench: ThermalBench, rng: random.Random, *, hours: float) -> None:
     """Hours of heat waves, dying fans and load steps, as the seed will have them; then calm."""
-    until = hall.now + hours * 3600.0
-    hall.load(1.0)
-    hall.heat(rng.uniform(46.0, 52.0))
-    hall.run(rng.uniform(300.0, 900.0))
-    while hall.now < until:
+    until = bench.now + hours * 3600.0
+    bench.load(1.0)
+    bench.heat(rng.uniform(46.0, 52.0))
+    bench.run(rng.uniform(300.0, 900.0))
+    while bench.now < until:
         match rng.choice(("wave", "fan", "load", "load", "calm")):
             case "wave":
-                hall.heat(rng.uniform(38.0, 52.0))
+                bench.heat(rng.uniform(38.0, 52.0))
             case "fan":
-                hall.cool(rng.randrange(len(hall.machine.gpus)), rng.uniform(0.45, 1.0))
+                bench.cool(rng.randrange(len(bench.machine.gpus)), rng.uniform(0.45, 1.0))
             case "load":
-                hall.load(rng.choice((0.2, 0.6, 1.0)), rng.choice(("compute", "mixed", "decode")))
+                bench.load(rng.choice((0.2, 0.6, 1.0)), rng.choice(("compute", "mixed", "decode")))
             case _:
-                hall.heat(30.0)
-        hall.run(rng.uniform(60.0, 900.0))
-    hall.heat(30.0)
-    for index in range(len(hall.machine.gpus)):
-        hall.cool(index, 1.0)
-    hall.load(1.0)
+                bench.heat(30.0)
+        bench.run(rng.uniform(60.0, 900.0))
+    bench.heat(30.0)
+    for index in range(len(bench.machine.gpus)):
+        bench.cool(index, 1.0)
+    bench.load(1.0)
