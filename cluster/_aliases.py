@@ -57,6 +57,8 @@ MODULES = {
     "cluster.ports": "cluster.transport.binding",
     "cluster.rack.activation": "cluster.rack.enforcement_grade",
     "cluster.rack.adding": "cluster.rack.conservation",
+    "cluster.rack.demand": "cluster.rack._legacy.demand",
+    "cluster.rack.throughput": "cluster.rack._legacy.throughput",
     "cluster.rack.ledger.book": "cluster.rack.ledger.state",
     "cluster.rack.ledger.book_wire": "cluster.rack.ledger.state_wire",
     "cluster.rack.ledger.charter": "cluster.rack.ledger.domain_config",
@@ -376,7 +378,7 @@ NAMES: dict[str, dict[str, str]] = {
     "cluster.rack.conservation": {
         "Sum": "ConservationMonitor",
     },
-    "cluster.rack.demand": {
+    "cluster.rack._legacy.demand": {
         "Demand": "DemandTracker",
         "Estimate": "DemandEstimate",
         "Load": "PowerSample",

@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from cluster.rack.demand import (
+from cluster.rack._legacy.demand import (
     FOLLOW_SECONDS,
     HOLD_SECONDS,
     DemandEstimate,

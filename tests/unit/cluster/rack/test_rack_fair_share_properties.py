@@ -8,10 +8,10 @@ from hypothesis import given
 from hypothesis import strategies as some
 
 from cluster.base.ids import NodeId
+from cluster.rack._legacy.throughput import Curve, throughput_target
 from cluster.rack.fair_share import ShareClaim, parked, split, target, water_fill
 from cluster.rack.rebalancing import pair
 from cluster.rack.rows import PowerDemand
-from cluster.rack.throughput import Curve, throughput_target
 from cluster.rack.units import SHARES_TOTAL, shares_of
 from tests.support.builders.rack_rows import node
 

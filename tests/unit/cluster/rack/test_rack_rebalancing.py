@@ -7,6 +7,7 @@ from functools import partial
 import pytest
 
 from cluster.base.ids import NodeId
+from cluster.rack._legacy.throughput import Curve, throughput_target
 from cluster.rack.rebalancing import (
     GRACE_SECONDS,
     ROW_ALIVE_SECONDS,
@@ -16,7 +17,6 @@ from cluster.rack.rebalancing import (
     deadband_watts,
 )
 from cluster.rack.rows import AccountReport
-from cluster.rack.throughput import Curve, throughput_target
 from cluster.rack.units import BudgetVersion, Epoch
 from tests.support.builders.rack_rows import (
     BUDGET,

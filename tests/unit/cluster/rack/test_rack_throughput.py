@@ -2,8 +2,8 @@
 
 import pytest
 
+from cluster.rack._legacy.throughput import Curve, throughput_target
 from cluster.rack.rows import PowerDemand
-from cluster.rack.throughput import Curve, throughput_target
 from tests.support.builders.rack_rows import BUDGET, SHARES_PER_WATT, node, wants
 
 ROOT = Curve(exponent=0.5)
