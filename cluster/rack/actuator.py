@@ -133,7 +133,7 @@ class Actuator:
         Settling counts from `taken_seconds`, when the hardware accepted the cap, unless compliance
         took longer than one settle time; then it counts from now.
         """
-        requested_watts = self._writing_watts
+        requested_watts, before_watts = self._writing_watts, self._in_force_watts
         self._writing_watts = None
         if (
             requested_watts is not None
@@ -151,10 +151,11 @@ class Actuator:
             and in_force_watts <= target_watts
         ):
             self._failures_count = 0
-            self._takes_no_cap = False
             is_short_of_asked = (
                 requested_watts is not None and requested_watts - in_force_watts >= RAISE_WATTS_MIN
             )
+            if not is_short_of_asked or in_force_watts != before_watts:
+                self._takes_no_cap = False  # an ignored increase proves no recovery
             self._wait(now, is_failed=is_short_of_asked)
         elif requested_watts is not None and self.is_lower_wanted(requested_watts):
             self._wait(now, is_failed=False)  # superseded before it could take effect

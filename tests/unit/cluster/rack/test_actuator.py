@@ -239,6 +239,21 @@ def test_successful_write_clears_refusing_state() -> None:
     assert actuator.bound_watts(13.2) == 500
 
 
+def test_ignored_increase_does_not_end_a_refusal() -> None:
+    actuator = settled(900)
+    actuator.want(500, 10.0)
+    for _ in range(TRIES_MAX):
+        actuator.written(900, 10.0)
+
+    assert writes(actuator.want(1500, 11.0)) == [1500]
+    actuator.written(900, 11.1)
+    assert actuator.is_refusing
+
+    assert writes(look(actuator, 900, 20.0)) == [1500]
+    actuator.written(1500, 20.1)
+    assert not actuator.is_refusing
+
+
 def test_new_decrease_skips_pending_retry_delay() -> None:
     actuator = settled(900)
     actuator.want(500, 10.0)
