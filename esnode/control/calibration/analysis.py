@@ -95,10 +95,10 @@ def analyze(
     """Return the result for the devices in `parts`."""
     gpus = [_analyze_gpu(steps, gpu, watts) for gpu, watts in lowest_limits(parts).items()]
     rests = [(step.is_low, fmean(step.rest_watts)) for step in steps if step.rest_watts]
-    has_full_load = any(not is_low for is_low, _ in rests)
-    rest = max(watts for _, watts in rests) if has_full_load else None
-    if rest is not None and rest <= 0:
-        rest = None
+    under_load = [watts for is_low, watts in rests if not is_low]
+    highest = max(watts for _, watts in rests) if under_load else 0.0
+    meter_problem = _meter_problem(highest, under_load)
+    rest = None if meter_problem else highest
     settle = _worst([gpu.settle_seconds for gpu in gpus])
     excess = sum(max(0, (gpu.low_draw_watts or 0) - gpu.lowest_limit_watts) for gpu in gpus)
 
@@ -120,7 +120,7 @@ def analyze(
         recommended=scaled(1.0 + margin_ratio),
         warnings=[
             *_heat_warnings(steps),
-            *_meter_warnings(rest, [watts for is_low, watts in rests if not is_low]),
+            *([meter_problem] if meter_problem else _fan_warnings(under_load)),
         ],
     )
 
@@ -183,19 +183,24 @@ def _heat_warnings(steps: Sequence[Step]) -> Iterator[str]:
         )
 
 
-def _meter_warnings(rest_watts: float | None, under_load: Sequence[float]) -> Iterator[str]:
-    if rest_watts is None:
-        yield (
+def _meter_problem(rest_watts: float, under_load: Sequence[float]) -> str:
+    """Return why the meter's readings give no non-GPU draw; empty if they do."""
+    if rest_watts <= 0:
+        return (
             "Non-GPU draw is unknown: there was no usable reading of the whole node's power. "
             "Enable IPMI or configure a node meter; a slow meter needs a longer --hold. "
             "Under a budget, the node's cap must also be steady."
         )
-    elif rest_watts > max(under_load) * (1.0 + REST_SPREAD_RATIO):
-        yield (
+    if rest_watts > max(under_load) * (1.0 + REST_SPREAD_RATIO):
+        return (
             "The node meter lags behind the GPUs or is stuck, so floor and power_rest_watts are "
-            "unreliable. Use a longer --hold."
+            "unknown. Use a longer --hold."
         )
-    elif len(under_load) > 1 and under_load[-1] > under_load[-2] * (1.0 + ERROR_RATIO):
+    return ""
+
+
+def _fan_warnings(under_load: Sequence[float]) -> Iterator[str]:
+    if len(under_load) > 1 and under_load[-1] > under_load[-2] * (1.0 + ERROR_RATIO):
         yield (
             "Non-GPU draw was still rising, so floor and power_rest_watts may be too low. "
             "Use a longer --hold, so that the fans reach their final speed."

@@ -27,14 +27,23 @@ def stack():
         yield stack
 
 
-def calibrate(rack, stack):
+def calibrate(rack, stack, hold="20s"):
     state = f"--state-dir={rack.state_dir(ONE)}"
     load = shlex.join(esnode_command(state, "simulated", "load", "all", "1"))
     script = f"sleep 600 & echo $! > load.pid; {load}; wait"
     wait_until(lambda: "pass --yes" in refusal(rack), seconds=60, why="the node is ready")
     process = subprocess.Popen(
         esnode_command(
-            state, "power", "calibrate", "--yes", "--json", "--hold=4s", "--", "sh", "-c", script
+            state,
+            "power",
+            "calibrate",
+            "--yes",
+            "--json",
+            f"--hold={hold}",
+            "--",
+            "sh",
+            "-c",
+            script,
         ),
         cwd=rack.folder,
         env=clean_environment(rack.folder),
@@ -62,7 +71,7 @@ def is_load_gone(rack):
 
 
 def check_result(process, part, count):
-    result = json.loads(process.communicate(timeout=240)[0])
+    result = json.loads(process.communicate(timeout=480)[0])
     assert process.returncode == 0, result
     rest = count * part.chassis_share_watts
     floor = (count * part.limit_min_watts + rest) / SUPPLY_EFFICIENCY_RATIO
@@ -105,7 +114,7 @@ def test_an_interruption_stops_the_load_and_restores_the_limits(tmp_path, stack,
     Store(rack.machine_path(ONE)).change(
         lambda machine: [LimitSet(gpu=machine.gpus[0].uuid, watts=450)], cause="administrator"
     )
-    process = calibrate(rack, stack)
+    process = calibrate(rack, stack, hold="4s")
     wait_until(lambda: limits(rack) == {200}, seconds=60, why="the first low step")
 
     if how == "kill the agent":

@@ -162,6 +162,11 @@ def test_steps_that_are_too_short_are_reported(parameters, warning):
     assert warning in Machine(**parameters).calibrate().warnings[0]
 
 
+def test_a_lagging_meter_gives_no_figures():
+    result = Machine(meter_lag=7).calibrate()
+    assert result.measured.rest_watts is result.recommended.floor_watts is None
+
+
 @pytest.mark.parametrize("seconds", [-1, 55])
 def test_a_load_that_ends_does_not_pass_for_an_obeyed_limit(seconds):
     with pytest.raises(CalibrationError, match="heavier load"):
