@@ -7,10 +7,10 @@ from pathlib import Path
 
 from cluster.base.errors import Malformed, PeerFault
 from cluster.identity.limit_records import LimitAdded, decode_limit_command
-from cluster.identity.operator_records import OpaqueCommand, SignedRecord
+from cluster.identity.operator_records import SignedRecord
 from cluster.identity.validity import Validity, validity_at
 from cluster.node.host import ClusterHost
-from cluster.rack.ledger.commands import KINDS, BudgetSet, decode_power_command
+from cluster.rack.ledger.commands import BudgetSet, power_command_of
 from cluster.rack.ledger.domain_config import domain_configs_of
 from cluster.rack.units import WATTS_MAX
 from esnode.federation.member_versions import MemberVersion, MemberVersions
@@ -85,12 +85,7 @@ def _check_roles(members: list[MemberVersion]) -> None:
 
 def _check_budget(host: ClusterHost, signed: SignedRecord, older: list[MemberVersion]) -> None:
     """Refuse a peak or a removal for a domain in which one of these members holds a slot."""
-    statement = signed.record.statement
-    if not isinstance(statement, OpaqueCommand) or statement.kind not in KINDS:
-        return
-    try:
-        command = decode_power_command(statement.kind, statement.body)
-    except Malformed:
+    if (command := power_command_of(signed)) is None:
         return
     config = domain_configs_of(host.peer.roster.log, include_removed=True).get(command.domain_id)
     if config is None or not isinstance(command, BudgetSet):

@@ -11,6 +11,7 @@ from cluster.base.errors import Malformed
 from cluster.base.fields import read_array, read_printable
 from cluster.base.ids import NodeId
 from cluster.base.structs import dataclass, replace
+from cluster.identity.operator_records import OpaqueCommand, SignedRecord
 from cluster.rack.units import SHARES_TOTAL, WATTS_MAX, Epoch, PowerDomainId
 
 GENESIS = "power-genesis"
@@ -318,6 +319,20 @@ def decode_power_command(kind: str, body: bytes) -> PowerCommand:
     command = _decode(kind, decode_document(body))
     check_power_command(command)
     return command
+
+
+def power_command_of(signed: SignedRecord) -> PowerCommand | None:
+    """Return a record's power command; None for other records and malformed commands.
+
+    Every node skips a malformed command, and its submission already reported the error.
+    """
+    statement = signed.record.statement
+    if not isinstance(statement, OpaqueCommand) or statement.kind not in KINDS:
+        return None
+    try:
+        return decode_power_command(statement.kind, statement.body)
+    except Malformed:
+        return None
 
 
 def _decode(kind: str, document: Document) -> PowerCommand:

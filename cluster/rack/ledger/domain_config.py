@@ -20,14 +20,12 @@ from collections.abc import Container, Iterable, Mapping
 from dataclasses import field
 
 from cluster._compat import FieldAlias
-from cluster.base.errors import Malformed
 from cluster.base.ids import NodeId
 from cluster.base.structs import dataclass, replace
 from cluster.identity.operator_log import OperatorLog
-from cluster.identity.operator_records import OpaqueCommand, SignedRecord
+from cluster.identity.operator_records import SignedRecord
 from cluster.rack.ledger.commands import (
     CHANGE_ID_CHARACTERS,
-    KINDS,
     BudgetSet,
     ChangeFinished,
     ChangePrepared,
@@ -36,7 +34,7 @@ from cluster.rack.ledger.commands import (
     PowerCommand,
     RetireCommand,
     Slot,
-    decode_power_command,
+    power_command_of,
 )
 from cluster.rack.ledger.layout import Layout
 from cluster.rack.units import FIRST_EPOCH, WATTS_MAX, BudgetVersion, Epoch, PowerDomainId
@@ -173,13 +171,8 @@ def read_domain_configs(
     decreed: dict[PowerDomainId, list[tuple[SignedRecord, PowerCommand]]] = {}
     alarms: dict[PowerDomainId, list[str]] = {}
     for signed in standing:
-        statement = signed.record.statement
-        if not isinstance(statement, OpaqueCommand) or statement.kind not in KINDS:
+        if (command := power_command_of(signed)) is None:
             continue
-        try:
-            command = decode_power_command(statement.kind, statement.body)
-        except Malformed:
-            continue  # every node skips it, and submission already reported the error
         decreed.setdefault(command.domain_id, []).append((signed, command))
     branches = _Branches((*standing, *links))
     configs = {}

@@ -2,11 +2,9 @@
 
 from collections.abc import Iterable, Iterator
 
-from cluster.base.errors import Malformed
 from cluster.identity.chains import OperatorIdentity
 from cluster.identity.operator_log import OperatorLog
-from cluster.identity.operator_records import OpaqueCommand
-from cluster.rack.ledger.commands import KINDS, BudgetSet, GenesisCommand, decode_power_command
+from cluster.rack.ledger.commands import BudgetSet, GenesisCommand, power_command_of
 from cluster.rack.ledger.domain_config import DomainConfig
 from cluster.rack.units import WATTS_MAX
 
@@ -63,12 +61,7 @@ def _history(
         if operator.permissions.is_restricted
     }
     for signed in log.records:
-        statement = signed.record.statement
-        if not isinstance(statement, OpaqueCommand) or statement.kind not in KINDS:
-            continue
-        try:
-            command = decode_power_command(statement.kind, statement.body)
-        except Malformed:
+        if (command := power_command_of(signed)) is None:
             continue
         if command.domain_id != config.domain_id:
             continue
