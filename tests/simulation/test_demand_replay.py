@@ -15,6 +15,7 @@ from esnode.drivers.simulated.demand_traces import (
     read_demand_trace,
     write_demand_trace,
 )
+from esnode.drivers.simulated.sensors import REALISTIC
 from esnode.power.limits.forecast import DemandCurve, RecentLoad
 from esnode.power.limits.gang_demand import GangDemand
 from esnode.power.limits.split import NodePart
@@ -127,6 +128,17 @@ def test_peak_does_more_work_and_holds_every_minute():
     assert result["work_percent"] > max(strict["work_percent"], result["tuned_static_work_percent"])
     assert result["highest_limits_watts"] <= result["allowed_limits_watts"]
     assert result["highest_minute_ratio"] <= 1
+
+
+@pytest.mark.slow
+@pytest.mark.skipif(not SHARED.exists(), reason="the recorded traces are not beside this checkout")
+@pytest.mark.parametrize("peak_watts", [None, 31_200])
+def test_recorded_demand_beats_static_caps_behind_a_late_meter(peak_watts):
+    trace = read_demand_trace(SHARED / "fixtures/demand/llm-and-training.csv.gz")
+
+    result, _ = demand.evaluate(trace, 24_960, peak_watts, sensors=REALISTIC)
+
+    assert result["work_percent"] > result["static_work_percent"]
 
 
 def test_very_high_peak_still_holds_every_minute():
