@@ -45,6 +45,8 @@ def test_removed_budget_lifts_caps_and_a_new_budget_resumes_the_ledgers(tmp_path
         )
         assert "esnode_rack_power_budget_watts{" not in rack.agents[NAMES[0]].get("/metrics").text
         rack.run("power", "gate")
+        # Until it learns of the removal, the last node may rightly see the old budget exceeded.
+        first_entry = dict.fromkeys(NAMES, 0) | {NAMES[2]: len(rack.audit(NAMES[2]))}
 
         assert "RESTORED BUDGET" in run(rack, "power budget set r01 4800")
         wait_until(
@@ -59,7 +61,8 @@ def test_removed_budget_lifts_caps_and_a_new_budget_resumes_the_ledgers(tmp_path
             why="no share was lost",
         )
         assert rack.check_budget().over == 0
-        assert not any("emergency" in kinds(rack.audit(name)) for name in NAMES)
+        for name in NAMES:
+            assert "emergency" not in kinds(rack.audit(name)[first_entry[name] :]), name
 
 
 def test_layout_changes_work_from_a_node_of_another_rack(tmp_path):

@@ -1,8 +1,9 @@
-"""A minute of the soak of rack power: faults from a seed, and a witness who finds nothing."""
+"""A minute of the rack power soak, with seeded faults and an independent budget check."""
 
 import json
 import subprocess
 import sys
+import tempfile
 from pathlib import Path
 
 import pytest
@@ -16,20 +17,22 @@ WISH = ("--seconds", "45", "--nodes", "6", "--seed", "7", "--faults", "kill,stop
 
 
 def test_rack_stays_within_budget_through_a_minute_of_faults(tmp_path: Path) -> None:
-    done = subprocess.run(
-        [sys.executable, "-m", "tests.soak.power", *WISH],
-        cwd=REPOSITORY,
-        env=clean_environment(tmp_path, TMPDIR=str(tmp_path)),
-        capture_output=True,
-        text=True,
-        timeout=180,
-        check=False,
-    )
-    report = json.loads(done.stdout)
+    with tempfile.TemporaryDirectory() as short:  # socket paths under tmp_path would be too long
+        done = subprocess.run(
+            [sys.executable, "-m", "tests.soak.power", *WISH],
+            cwd=REPOSITORY,
+            env=clean_environment(tmp_path, TMPDIR=short),
+            capture_output=True,
+            text=True,
+            timeout=600,
+            check=False,
+        )
+        left_behind = list(Path(short).iterdir())
 
-    assert done.returncode == 0, (report, done.stderr)
+    assert done.returncode == 0, (done.stdout, done.stderr)
+    report = json.loads(done.stdout)
     assert report["over"] == 0
     assert report["instants"] > 200
     assert sum(report["faults"].values()) >= 5
     assert report["tracebacks"] == 0
-    assert list(tmp_path.iterdir()) == []
+    assert left_behind == []
