@@ -48,7 +48,6 @@ from esnode.migration.recovery import BACKUPS_RPC, RecoveryPlanner
 from esnode.migration.replacement import READINESS_RPC, Replacer
 from esnode.migration.service import MigrationService, why_closed
 from esnode.power.controller import PowerController
-from esnode.power.view import throttle_watts_of
 from esnode.runtime.clock import boottime_seconds, unix_seconds
 from esnode.runtime.state_file import StateFile
 from esnode.workloads.ids import JobId
@@ -166,11 +165,11 @@ def make_migration_service(
         recovery=recovery,
         gpus=gpus,
     )
+    # These services are built from the workload manager, so they cannot be its arguments.
     placer.refusals = partial(_excluded_gpus, monitor, acting)
     placer.why_held_back = migration.why_held_back
     placer.pace_elsewhere = scheduler.pace_elsewhere
     work.deps.power_shortfall = monitor.power_shortfall
-    work.deps.throttle_watts = lambda: throttle_watts_of(monitor.power)
     work.deps.cluster_wait_reason = scheduler.wait_reason
     work.deps.lay_out = checkpoints.lay_out
     peering.more_answers |= _rpc_handlers(answering, ownership, replacer, staying, listing)

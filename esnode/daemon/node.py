@@ -166,7 +166,8 @@ class Node:
         self.work = make_workloads(
             loaded.config, self._hardware, self._state_path, self.power,
             self.executor, self.thermal_monitor, self._emit_job_event,
-            risk_scores=self._risk_scores,
+            risk_scores=self._risk_scores, is_own_limit_binding=self._is_own_limit_binding,
+            describe_own_limit=lambda job: self._describe_own_limit(OWN, job.id),
         )  # fmt: skip
         self.own_acts = make_local_controllers(
             loaded.config, self.executor, self.thermal_monitor, self.power, self.work,
@@ -192,7 +193,10 @@ class Node:
         )  # fmt: skip
         self.scheduler = self._make_scheduler(environment)
         self.policies = self._make_policies()
-        self._job_limits = self._make_job_limits()
+        self._job_limits = JobLimits(
+            self._state_path, lambda: self.config.job_power_limits,
+            power=self.power, jobs=self.work, scheduler=self.scheduler, executor=self.executor,
+        )  # fmt: skip
         self._calibrator = Calibrator(
             self.power, self.work, self.migration.peers, self.executor, self._state_path
         )
@@ -208,6 +212,12 @@ class Node:
     def _risk_scores(self) -> Mapping[str, int]:
         return self.insights.risk_scores()
 
+    def _describe_own_limit(self, kind: str, job: str) -> str:
+        return self._job_limits.describe(kind, job)
+
+    def _is_own_limit_binding(self, gpu: str) -> bool:
+        return self._job_limits.is_binding(gpu)
+
     def _make_scheduler(self, environment: Mapping[str, str]) -> "SchedulerService | None":
         if self.config.scheduler == "none":
             return None
@@ -218,6 +228,8 @@ class Node:
             heat=self.thermal_monitor, power=self.power, migration=self.migration,
             cluster=self.cluster_service,
             pods=self.insights.pods, emit=partial(self._emit, "control"), monitor=self._monitor,
+            describe_own_limit=partial(self._describe_own_limit, self.config.scheduler),
+            is_own_limit_binding=self._is_own_limit_binding,
         )  # fmt: skip
 
     def _make_policies(self) -> PolicyService:
@@ -235,18 +247,6 @@ class Node:
                 scheduler=self.scheduler,
             )
         )
-
-    def _make_job_limits(self) -> JobLimits:
-        limits = JobLimits(
-            self._state_path, lambda: self.config.job_power_limits,
-            power=self.power, jobs=self.work, scheduler=self.scheduler, executor=self.executor,
-        )  # fmt: skip
-        self.work.deps.describe_own_limit = lambda job: limits.describe(OWN, job.id)
-        self.work.deps.is_own_limit_binding = limits.is_binding
-        if self.scheduler:
-            self.scheduler.describe_own_limit = partial(limits.describe, self.config.scheduler)
-            self.scheduler.is_own_limit_binding = limits.is_binding
-        return limits
 
     def _make_usage_recorder(self) -> "UsageRecorder | None":
         if not self.config.enable_accounting:

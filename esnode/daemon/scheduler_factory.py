@@ -36,6 +36,8 @@ def make_scheduler(
     pods: "PodWatch | None",
     emit: Callable[[str], None],
     monitor: ConditionMonitor | None = None,
+    describe_own_limit: Callable[[str], str] = lambda job: "",
+    is_own_limit_binding: Callable[[str], bool] = lambda gpu: False,
 ) -> SchedulerService:
     """Build the service and connect it to power, job listings and drains, without I/O."""
     folder, peers = state_folder / "scheduler", migration.peers
@@ -69,7 +71,9 @@ def make_scheduler(
             peers=peers,
             emit=emit,
             evictions=migration.evacuator.evictions,
-        )
+        ),
+        describe_own_limit=describe_own_limit,
+        is_own_limit_binding=is_own_limit_binding,
     )
     power.deps.demand_estimator.power_class = service.power_class
     migration.listing.scheduler_jobs = partial(status.listed_jobs, service)

@@ -19,7 +19,7 @@ from esnode.control.priority_throttling import PriorityThrottler
 from esnode.power.controller import PowerController
 from esnode.power.dependencies import NoPowerHardware
 from esnode.power.headroom import spare_watts
-from esnode.power.view import power_status_of
+from esnode.power.view import power_status_of, throttle_watts_of
 from esnode.runtime.clock import unix_seconds
 from esnode.telemetry.registry import Hardware
 from esnode.workloads.adapters import Adapter
@@ -47,6 +47,8 @@ def make_workloads(
     tell: Callable[[str, Job, str], None],
     *,
     risk_scores: Callable[[], Mapping[str, int]] = dict,
+    describe_own_limit: Callable[[Job], str] = lambda job: "",
+    is_own_limit_binding: Callable[[str], bool] = lambda gpu: False,
 ) -> WorkloadManager:
     """Build the workload manager, without I/O."""
     journal = JobJournal(state_folder, unix_seconds)
@@ -74,6 +76,9 @@ def make_workloads(
         read_boot_id=power.deps.read_boot_id,
         why_left_on_gpus=GpuContexts(hardware.another_driver).why_left,
         tell=tell,
+        throttle_watts=partial(throttle_watts_of, power),
+        describe_own_limit=describe_own_limit,
+        is_own_limit_binding=is_own_limit_binding,
     )
     workloads = WorkloadManager(deps)
     placer.saved_at = workloads.saved_at

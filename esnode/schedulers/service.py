@@ -36,7 +36,13 @@ STEP_SECONDS = 3.0
 class SchedulerService:
     """Polls the scheduler and acts on the node's conditions."""
 
-    def __init__(self, deps: SchedulerDependencies) -> None:
+    def __init__(
+        self,
+        deps: SchedulerDependencies,
+        *,
+        describe_own_limit: Callable[[str], str] = lambda job: "",
+        is_own_limit_binding: Callable[[str], bool] = lambda gpu: False,
+    ) -> None:
         self.deps = deps
         self._rack = RackCoordinator(deps.peers, deps.config.scheduler_drain_ratio)
         self.health = NodeHealth(deps)
@@ -44,8 +50,8 @@ class SchedulerService:
         self.migrator = Migrator(deps)
         self.evacuator = Evacuator(deps, self.migrator, self._rack)
         self.jobs = JobTable()
-        self.describe_own_limit: Callable[[str], str] = lambda job: ""
-        self.is_own_limit_binding: Callable[[str], bool] = lambda gpu: False
+        self.describe_own_limit = describe_own_limit
+        self.is_own_limit_binding = is_own_limit_binding
         self._timeouts = 0
         """Consecutive timeouts, each of which doubles the time to the next poll."""
         self.error = ""
