@@ -68,7 +68,7 @@ MODULES = {
     "esnode.cli.cluster_operators": "esnode.cli.cluster.operators",
     "esnode.cli.cluster_orders": "esnode.cli.cluster.enrolment",
     "esnode.cli.cluster_places": "esnode.cli.shared.options",
-    "esnode.cli.cluster_records": "esnode.cli.shared.operator_log",
+    "esnode.cli.cluster_records": "esnode.sdk._log",
     "esnode.cli.cluster_screen": "esnode.cli.cluster.screen",
     "esnode.cli.cluster_status": "esnode.cli.cluster.status",
     "esnode.cli.cluster_table": "esnode.display.table",
@@ -84,6 +84,7 @@ MODULES = {
     "esnode.cli.demo_witness": "esnode.cli.demo.budget_checker",
     "esnode.cli.gpu_names": "esnode.display.gpu_names",
     "esnode.cli.interrupts": "esnode.cli.shared.interrupts",
+    "esnode.cli.job.trace": "esnode.sdk._jobs",
     "esnode.cli.job_explain": "esnode.cli.job.explain",
     "esnode.cli.job_logs": "esnode.cli.job.logs",
     "esnode.cli.job_output": "esnode.cli.job.output",
@@ -92,10 +93,12 @@ MODULES = {
     "esnode.cli.job_speaker": "esnode.cli.job.client",
     "esnode.cli.job_stop": "esnode.cli.job.stop",
     "esnode.cli.job_submit": "esnode.cli.job.submit",
-    "esnode.cli.job_trace": "esnode.cli.job.trace",
+    "esnode.cli.job_trace": "esnode.sdk._jobs",
     "esnode.cli.job_views": "esnode.cli.job.views",
     "esnode.cli.lazy": "esnode.cli.shared.lazy",
     "esnode.cli.migrate": "esnode.cli.job.migrate",
+    "esnode.cli.power.limit_progress": "esnode.cli._legacy",
+    "esnode.cli.power.recovery": "esnode.cli._legacy",
     "esnode.cli.power_budget": "esnode.cli.power.budget",
     "esnode.cli.power_explain": "esnode.cli.power.explain",
     "esnode.cli.power_gate": "esnode.cli.power.gate",
@@ -108,6 +111,7 @@ MODULES = {
     "esnode.cli.power_status": "esnode.cli.power.status",
     "esnode.cli.power_text": "esnode.cli.power.text",
     "esnode.cli.power_wizard": "esnode.cli.power.wizard",
+    "esnode.cli.shared.operator_log": "esnode.sdk._log",
     "esnode.cli.simulated_machine": "esnode.cli.simulated.selection",
     "esnode.cli.simulated_text": "esnode.cli.simulated.render",
     "esnode.cli.text": "esnode.cli.shared.text",
@@ -429,20 +433,64 @@ NAMES: dict[str, dict[str, str]] = {
         "with_orders": "with_signing_options",
     },
     "esnode.cli.cluster.bootstrap": {
+        "FIRST_OPERATOR": "esnode.sdk._authority:FIRST_OPERATOR",
         "SEEDS_OF_A_TOKEN": "TOKEN_SEEDS_MAX",
     },
     "esnode.cli.cluster.certificate": {
         "Shown": "CertificateView",
     },
+    "esnode.cli.cluster.drain": {
+        "COUNTED": "esnode.sdk._drains:COUNTED",
+        "DRAINED": "esnode.sdk._drains:DRAINED",
+        "DRAINING": "esnode.sdk._drains:DRAINING",
+        "STAYING_SCHEMA": "esnode.sdk._drains:STAYING_SCHEMA",
+    },
     "esnode.cli.cluster.enrolment": {
         "ORDER_SECONDS": "REQUEST_TIMEOUT_SECONDS",
+        "approval_hint": "esnode.sdk._enrolment:approval_hint",
+        "check_no_node": "esnode.cli._legacy:check_no_node",
+        "joined_document": "esnode.sdk._enrolment:joined_document",
         "kept_name": "previous_name",
         "order_join": "request_join",
         "order_rejoin": "request_rejoin",
+        "previous_name": "esnode.sdk._enrolment:previous_name",
+        "renew_stopped_node": "esnode.cli._legacy:renew_stopped_node",
+        "save_stopped_node": "esnode.sdk._enrolment:save_stopped_node",
+        "save_stopped_return": "esnode.cli._legacy:save_stopped_return",
         "waiting_line": "approval_hint",
+    },
+    "esnode.cli.cluster.issuer": {
+        "ISSUER_DAYS": "esnode.sdk._authority:ISSUER_DAYS",
+    },
+    "esnode.cli.job.routing": {
+        "JobNode": "esnode.sdk._job_search:JobNode",
+        "LOCATE_SECONDS": "esnode.sdk._job_search:LOCATE_SECONDS",
+        "LocatedJob": "esnode.sdk._job_search:LocatedJob",
+        "OWNED_PHASES": "esnode.sdk._job_search:OWNED_PHASES",
+    },
+    "esnode.cli.job.submit": {
+        "TRIES": "esnode.sdk._job_control:TRIES",
+        "WATCH_SECONDS": "esnode.sdk._jobs:WATCH_SECONDS",
     },
     "esnode.cli.job.views": {
         "SHORT": "esnode.display.jobs:SHORT",
+    },
+    "esnode.cli.power.changes": {
+        "apply_change": "esnode.cli._legacy:apply_change",
+        "fetch_domain": "esnode.cli._legacy:fetch_domain",
+    },
+    "esnode.cli.power.genesis": {
+        "enforcement": "esnode.sdk._budgets:enforcement",
+    },
+    "esnode.cli.power.limit_preview": {
+        "shortfalls": "esnode.sdk._limit_warnings:shortfalls",
+    },
+    "esnode.cli.power.limit_report": {
+        "fetch_limits": "esnode.sdk._limit_status:fetch_limits",
+        "find_limit": "esnode.cli._legacy:find_limit",
+    },
+    "esnode.cli.shared.forwarding": {
+        "STATUS_SECONDS": "esnode.sdk._session:STATUS_SECONDS",
     },
     "esnode.display.filter": {
         "Order": "SortOrder",
@@ -492,26 +540,39 @@ NAMES: dict[str, dict[str, str]] = {
         "LETTERS_MIN": "ID_CHARACTERS_MIN",
     },
     "esnode.cli.job.migrate": {
+        "COPY_OVER": "esnode.sdk._migration:COPY_OVER",
+        "FOLLOW_SECONDS": "esnode.sdk._migration:FOLLOW_SECONDS",
         "HELD_UP": "STALL_MESSAGES",
         "LOOK_SECONDS": "POLL_SECONDS",
+        "MOVES_PATH": "esnode.sdk._migration:MOVES_PATH",
+        "MOVES_SCHEMA": "esnode.sdk._migration:MOVES_SCHEMA",
+        "OPTIONS_SCHEMA": "esnode.sdk._migration:OPTIONS_SCHEMA",
+        "PLACE_SECONDS": "esnode.sdk._migration:PLACE_SECONDS",
     },
     "esnode.cli.job.reclaim": {
+        "EPOCHS_AHEAD": "esnode.sdk._reclaim:EPOCHS_AHEAD",
         "HAVING": "OWNING_PHASES",
-    },
-    "esnode.cli.job.trace": {
-        "OVER": "TERMINAL_PHASES",
-        "saying_where": "explain_if_migrated",
-        "there": "location_hint",
+        "OWNING_PHASES": "esnode.sdk._reclaim:OWNING_PHASES",
+        "SCHEMA": "esnode.sdk._reclaim:WHEREABOUTS_SCHEMA",
     },
     "esnode.cli.power.budget": {
+        "budget_progress": "esnode.sdk._budgets:budget_progress",
         "obedience": "budget_progress",
     },
     "esnode.cli.power.client": {
+        "FOLLOW_SECONDS": "esnode.sdk._progress:POLL_SECONDS",
         "Look": "PowerContext",
+        "P": "esnode.cli.shared.options:P",
         "PATH": "esnode.cli.shared.slot_advice:PATH",
+        "PROGRESS_DELAY_SECONDS": "esnode.sdk._progress:QUIET_SECONDS",
+        "R": "esnode.cli.shared.options:R",
+        "REPORT_SECONDS": "esnode.sdk._context:REPORT_SECONDS",
         "SCHEMA": "esnode.cli.shared.slot_advice:SCHEMA",
         "TOLD_SECONDS": "PROGRESS_DELAY_SECONDS",
+        "exits_on_rejection": "esnode.cli._legacy:exits_on_rejection",
+        "follow": "esnode.cli._legacy:follow",
         "look_around": "fetch_power_context",
+        "poll_power_context": "esnode.cli._legacy:poll_power_context",
         "tells_refusals": "exits_on_rejection",
     },
     "esnode.cli.power.gate": {
@@ -525,6 +586,8 @@ NAMES: dict[str, dict[str, str]] = {
     "esnode.cli.power.members": {
         "closing": "retire_progress",
         "entry": "join_progress",
+        "join_progress": "esnode.sdk._members:join_progress",
+        "retire_progress": "esnode.sdk._members:retire_progress",
     },
     "esnode.cli.power.wizard": {
         "ask_all": "prompt_rack_spec",
@@ -551,10 +614,6 @@ NAMES: dict[str, dict[str, str]] = {
     "esnode.cli.shared.interrupts": {
         "saying_what_goes_on": "message_on_interrupt",
     },
-    "esnode.cli.shared.operator_log": {
-        "SaidSoFar": "VerifiedLog",
-        "read_said": "verify_log",
-    },
     "esnode.cli.shared.options": {
         "ask_first": "confirm",
         "control_door": "control_endpoint",
@@ -567,6 +626,7 @@ NAMES: dict[str, dict[str, str]] = {
     "esnode.cli.shared.slot_advice": {
         "ask_for_place": "fetch_slot_hint",
         "place_line": "slot_hint",
+        "reserved_floor_hint": "esnode.sdk._text:reserved_floor_hint",
     },
     "esnode.cli.shared.text": {
         "pass_on": "echo_document",
@@ -1253,6 +1313,17 @@ NAMES: dict[str, dict[str, str]] = {
     },
     "esnode.schedulers.health": {
         "GATE_SECONDS": "esnode.control.conditions:GATE_SECONDS",
+    },
+    "esnode.sdk._jobs": {
+        "OVER": "TERMINAL_PHASES",
+        "SCHEMA": "TRACE_SCHEMA",
+        "TIMEOUT_SECONDS": "TRACE_SECONDS",
+        "saying_where": "explain_if_migrated",
+        "there": "location_hint",
+    },
+    "esnode.sdk._log": {
+        "SaidSoFar": "VerifiedLog",
+        "read_said": "verify_log",
     },
     "esnode.telemetry.collectors.app_dialects": {
         "Sample": "ScrapedSample",

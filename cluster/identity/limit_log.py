@@ -76,9 +76,9 @@ def read_limit_log(
             )
     for key, cancellation in cancellations.items():
         signer, limit = signers[valid[key].record.signed_by], limits.get(cancellation.limit_hash)
-        if limit is not None and not _may_cancel(signer, limit):
+        if limit is not None and (failure := check_permission(signer, limit)):
             del valid[key]
-            refused[key] = _forbidden(signer, f"cancel limit {limit.id} of {limit.operator_name}")
+            refused[key] = failure
     retained = {signed.hash: signed for signed in retain_limit_records(valid.values())}
     for key, cancellation in cancellations.items():
         if key in retained and (limit := limits.get(cancellation.limit_hash)):
@@ -115,14 +115,25 @@ def _check(
         return ValidationFailure(rule=ValidationRule.TERMS, line=str(error))
     times = [signed.record.written_unix_seconds]
     if isinstance(command, LimitAdded):
-        racks = [rack for rack, _ in command.rack_watts if not signer.permissions.covers([rack])]
-        if racks:
-            return _forbidden(signer, f"limit rack {racks[0]}")
+        if refused := check_permission(signer, command):
+            return refused
         times.append(command.end_unix_seconds)
     if any(validity_at(signer.window, time) not in IN_FORCE for time in times):
         line = f"the key of operator {signer.name} is not valid for the time of the limit"
         return ValidationFailure(rule=ValidationRule.LIFETIME, line=line)
     return command
+
+
+def check_permission(
+    signer: OperatorIdentity, subject: LimitAdded | TemporaryLimit
+) -> ValidationFailure | None:
+    """Return why a key may not add these terms or cancel this limit; None if it may."""
+    if isinstance(subject, LimitAdded):
+        racks = [rack for rack, _ in subject.rack_watts if not signer.permissions.covers([rack])]
+        return _forbidden(signer, f"limit rack {racks[0]}") if racks else None
+    if _may_cancel(signer, subject):
+        return None
+    return _forbidden(signer, f"cancel limit {subject.id} of {subject.operator_name}")
 
 
 def _may_cancel(signer: OperatorIdentity, limit: TemporaryLimit) -> bool:

@@ -89,7 +89,7 @@ MUTANTS: Mapping[str, Mutant] = {
     ),
     "revocation-revives-limits": Mutant(
         summary="removing a key revives the limits that it cancelled",
-        inject=_returning("esnode.cli.shared.operator_log:renewed_cancellations", ()),
+        inject=_returning("esnode.sdk._log:renewed_cancellations", ()),
     ),
     "gap-counts-as-met": Mutant(
         summary="a limit's record that stops early counts as complete",

@@ -3,7 +3,6 @@
 Operator records are irreversible, so confirmation prompts include the node's id.
 """
 
-import json
 from collections.abc import Callable
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, TypeVar
@@ -11,16 +10,11 @@ from typing import TYPE_CHECKING, Any, TypeVar
 import click
 
 from cluster._compat import FieldAlias
-from cluster.base.structs import dataclass
-from esnode.cli.shared.context import EXIT_NOT_ALLOWED, EXIT_USAGE, fail
+from esnode.cli.shared.context import EXIT_USAGE, fail
+from esnode.cli.shared.exits import exiting
 from esnode.cli.shared.node_jobs import note_abandoned_jobs
 from esnode.cli.shared.node_lookup import (
-    find_node,
-    invite_serial_of,
-    named_nodes,
-    node_id_of,
     parse_serial,
-    serial_of,
 )
 from esnode.cli.shared.options import (
     confirm,
@@ -28,25 +22,21 @@ from esnode.cli.shared.options import (
     exits_on_error,
     load_operator_folder,
     note,
-    now_unix_seconds,
-    parsing_response,
     with_operator_folder,
     with_socket,
     with_yes,
 )
 from esnode.cli.shared.params import folded
-from esnode.cli.shared.text import echo
-from esnode.display.cluster_text import find
+from esnode.cli.shared.plans import ProgressPrinter, apply_plan, print_result
+from esnode.sdk._session import Session
 
 if TYPE_CHECKING:
-    from cluster.identity.credentials import OperatorCredentials
-    from cluster.identity.operator_records import OperatorStatement
     from esnode.client import AgentEndpoint
+    from esnode.sdk._admission import NodePlan
+    from esnode.sdk._keys import OperatorCredentials
+    from esnode.sdk._plan import RecordPlan
 
 Command = TypeVar("Command", bound=Callable[..., Any])
-
-_SERIALS = ("serial", "invite")
-"""Keys of the status document that hold certificate serials."""
 
 
 def with_signing_options(command: Command) -> Command:
@@ -57,96 +47,23 @@ def with_signing_options(command: Command) -> Command:
     return json_option(with_socket(with_operator_folder(command)))
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class OperatorSession:
-    """An operator's keys, and the agent that relays signed records to the cluster."""
+class OperatorSession(Session):
+    """A session with keys that are loaded already, which prints its notes."""
 
-    door: "AgentEndpoint"
-    path: Path
-    folder: "OperatorCredentials"
-    endpoint = FieldAlias["AgentEndpoint"]("door")
+    # `endpoint` and `submit` were released as members of this class itself.
+    __slots__ = ("endpoint",)
+    submit = Session.submit
+    door = FieldAlias["AgentEndpoint"]("endpoint")
+    folder = FieldAlias["OperatorCredentials"]("keys")
 
-    def status(self) -> dict[str, Any]:
-        """Fetch the cluster status and check that the keys belong to that cluster."""
-        from esnode.cli.shared.operator_log import check_cluster
-        from esnode.client import request_document
+    def __init__(self, *, door: "AgentEndpoint", path: Path, folder: "OperatorCredentials") -> None:
+        super().__init__(door, operator_dir=path, on_progress=ProgressPrinter(prints_records=False))
+        self._loaded = path, folder
 
-        document = request_document(self.endpoint, "/v1/cluster", schema="esnode.cluster_status/")
-        with parsing_response(self.endpoint.shown):
-            check_cluster(document, self.folder.authority, self.path)
-            # Validate the fields that callers rely on.
-            _ = [
-                (node["id"], node["name"], node["rack"], node["state"])
-                for node in document["nodes"]
-            ]
-        return document
-
+    @exiting
     def require_operator(self, rack: str | None = None) -> None:
         """Exit unless the key may change this rack's power or, without one, the whole cluster."""
-        if (keys := self.folder.operator_keys) is None:
-            return
-        name, permissions = keys.operator.name, keys.operator.permissions
-        is_scoped = (
-            rack is not None
-            and permissions.role == "operator"
-            and permissions.covers([rack.lower()])
-        )
-        if not (is_scoped or permissions.operates_cluster):
-            line = f"operator {name} cannot sign this command: the key has {permissions.describe()}"
-            fail(line, code=EXIT_NOT_ALLOWED)
-
-    def needs_authority(self, status: dict[str, Any], serial: int) -> bool:
-        """Whether to revoke with the authority key, because this may be an operator certificate.
-
-        An operator who has never signed a record is not in the log. Only a certificate presented by
-        a node is certain not to be an operator's.
-        """
-        from esnode.cli.shared.operator_log import fetch_log, verify_log
-
-        shown = (find(node, "certificate", key) for node in status["nodes"] for key in _SERIALS)
-        if f"{serial:x}" in shown:
-            return False
-        if self.folder.authority_keys is not None:
-            return True
-        operator_log = verify_log(fetch_log(self.endpoint), self.folder.authority)
-        if any(identity.serial == serial for identity in operator_log.log.operators.values()):
-            return True
-        note(f"note: no node has presented certificate {serial:x}; if it is an operator's, this "
-"has no effect: only the authority key can revoke operators")  # fmt: skip
-        return False
-
-    def submit(self, statement: "OperatorStatement", *, by_authority: bool = False) -> list[str]:
-        """Sign a statement as the next log record and submit it."""
-        from cluster.identity.operator_records import CertificateRevoked
-        from esnode.cli.shared.operator_log import (
-            fetch_log,
-            next_records,
-            post_records,
-            renewed_cancellations,
-            verify_log,
-        )
-
-        operator_log = verify_log(fetch_log(self.endpoint), self.folder.authority)
-        for fork in operator_log.log.forks:
-            note(f"note: {fork.line}")
-        if operator_log.waiting:
-            note(
-                f"note: {operator_log.waiting} records are waiting for an earlier record that "
-                "this agent lacks"
-            )
-        records = next_records(
-            operator_log,
-            self.folder,
-            statement,
-            by_authority=by_authority,
-            now_unix_seconds=now_unix_seconds(),
-        )
-        authority = self.folder.authority_keys
-        if by_authority and authority and isinstance(statement, CertificateRevoked):
-            now = now_unix_seconds()
-            renewed = renewed_cancellations(operator_log, authority, statement.serial, now)
-            records = (*renewed, *records)
-        return post_records(self.endpoint, records)
+        super().require_operator(rack)
 
 
 def operator_session(
@@ -164,11 +81,7 @@ def print_accepted(lines: list[str], *, as_json: bool) -> None:
     """Print the agent's summaries of the accepted records."""
     for line in lines[:-1]:
         note(line)
-    if as_json:
-        document = {"schema": "esnode.operator_record/1", "accepted": True, "line": lines[-1]}
-        echo(json.dumps(document, indent=2))
-    else:
-        echo(lines[-1])
+    print_result(lines[-1], as_json=as_json, accepted=True)
 
 
 @click.command()
@@ -197,18 +110,10 @@ def approve(
     esnode cluster approve gpu-17
     esnode cluster approve 92f6b536450003e0529e37d86d9e69a6 --invite 1ac2817b7b6112c8
     """
-    from cluster.identity.operator_records import NodeApproved
+    from esnode.sdk._admission import plan_approval
 
     session = operator_session(ctx, operator_dir, cluster_name, socket_path)
-    row = find_node(
-        session.status(),
-        node,
-        allows_unknown=invite is not None,
-        hint="for a pending node, pass ID --invite SERIAL as shown by `esnode cluster status`",
-    )
-    serial = parse_serial(invite) if invite is not None else invite_serial_of(row)
-    statement = NodeApproved(node_id=node_id_of(row), invite_serial=serial)
-    print_accepted(session.submit(statement), as_json=as_json)
+    apply_plan(session, plan_approval(session, node, invite), as_json=as_json)
 
 
 @click.command()
@@ -235,33 +140,23 @@ def remove(
     esnode cluster remove gpu-09
     esnode cluster remove 92f6b536 --yes
     """
-    from cluster.identity.operator_records import NodeRemoved
+    from esnode.sdk._admission import is_alive, node_label, plan_node_removal
 
     session = operator_session(ctx, operator_dir, cluster_name, socket_path)
-    row = find_node(session.status(), node)
-    statement = NodeRemoved(node_id=node_id_of(row), serial=serial_of(row))
-    works = " (prefer `esnode cluster leave` on that node)" if _is_alive(row) else ""
-    question = f"{_node_label(row)} is {row['state']}{works}. Remove it from the cluster?"
-    _note_reserved_power(session, row)
-    note_abandoned_jobs(session.endpoint, row["id"], row["name"])
-    confirm(question, is_sure=is_sure)
-    print_accepted(session.submit(statement), as_json=as_json)
+    plan = plan_node_removal(session, node)
+    row = plan.node
+    works = " (prefer `esnode cluster leave` on that node)" if is_alive(row) else ""
+    _show_consequences(session, plan)
+    confirm(
+        f"{node_label(row)} is {row['state']}{works}. Remove it from the cluster?", is_sure=is_sure
+    )
+    apply_plan(session, plan, as_json=as_json)
 
 
-def _note_reserved_power(session: OperatorSession, node: dict[str, Any]) -> None:
-    """Warn that leaving the cluster does not release a node's part of a power budget."""
-    from cluster.rack.ledger.domain_config import domain_configs_of
-    from esnode.cli.shared.operator_log import fetch_log, verify_log
-
-    operator_log = verify_log(fetch_log(session.endpoint), session.folder.authority)
-    for domain_id, config in domain_configs_of(operator_log.log).items():
-        if node_id_of(node) in config.holders:
-            option = "" if domain_id == f"rack:{node['rack']}" else f" --currency {domain_id}"
-            note(
-                f"note: the watts of {node['name']} stay reserved in the power budget of "
-                f"{domain_id}. To release them, power the node off and run "
-                f"`esnode power retire {node['name']} --powered-off{option}`"
-            )
+def _show_consequences(session: Session, plan: "NodePlan") -> None:
+    for line in plan.warnings:
+        note(f"note: {line}")
+    note_abandoned_jobs(session.endpoint, plan.node["id"], plan.node["name"])
 
 
 @click.command()
@@ -290,34 +185,14 @@ def forget(
     esnode cluster forget gpu-05
     esnode cluster forget gpu-05 --id 92f6b536 --yes
     """
-    from cluster.base.ids import parse_node_name
-    from cluster.identity.operator_records import NameForgotten
+    from esnode.sdk._admission import node_label, plan_forgetting
 
-    requested = parse_node_name(name)
     session = operator_session(ctx, operator_dir, cluster_name, socket_path)
-    row = _find_old_node(session.status(), requested, old_id)
-    statement = NameForgotten(name=requested, node_id=node_id_of(row))
-    confirm(f"Take the name {requested} from {_node_label(row)}, {row['state']}?", is_sure=is_sure)
-    print_accepted(session.submit(statement), as_json=as_json)
-
-
-def _find_old_node(status: dict[str, Any], name: str, old_id: str | None) -> dict[str, Any]:
-    candidates = named_nodes(status, name)
-    if not candidates:
-        fail(f"no node is called {name}; `esnode cluster members` lists them", code=EXIT_USAGE)
-    if old_id is not None:
-        return find_node({"nodes": candidates}, old_id)
-    silent = [candidate for candidate in candidates if not _is_alive(candidate)]
-    if len(candidates) == 1 and not silent:
-        only = str(candidates[0]["id"])
-        fail(
-            f"{name} is alive, and no other node has that name; confirm with --id {only}",
-            code=EXIT_USAGE,
-        )
-    if len(silent) != 1:
-        listed = "; ".join(f"{candidate['id']} {candidate['state']}" for candidate in candidates)
-        fail(f"several nodes are named {name}; choose one with --id: {listed}", code=EXIT_USAGE)
-    return silent[0]
+    plan = plan_forgetting(session, name, old_id)
+    confirm(
+        f"Take the name {name} from {node_label(plan.node)}, {plan.node['state']}?", is_sure=is_sure
+    )
+    apply_plan(session, plan, as_json=as_json)
 
 
 @click.command()
@@ -349,42 +224,19 @@ def revoke(
     esnode cluster revoke gpu-09 --note stolen
     esnode cluster revoke --certificate 1ac2817b7b6112c8 --note "token in a chat"
     """
-    from cluster.identity.operator_records import CertificateRevoked, NodeRevoked
+    from esnode.sdk._admission import node_label, plan_certificate_revocation, plan_node_revocation
 
     if (node is None) == (certificate is None):
         fail("pass either NODE or --certificate SERIAL", code=EXIT_USAGE)
-    _check_note(reason)
     session = operator_session(ctx, operator_dir, cluster_name, socket_path)
-    statement: OperatorStatement
-    status = session.status()
-    by_authority = False
+    plan: RecordPlan
     if node is not None:
-        row = find_node(status, node)
-        statement = NodeRevoked(node_id=node_id_of(row), note=reason)
-        _note_reserved_power(session, row)
-        note_abandoned_jobs(session.endpoint, row["id"], row["name"])
-        question = f"Permanently revoke the key of {_node_label(row)}?"
+        plan = plan_node_revocation(session, node, reason)
+        _show_consequences(session, plan)
+        question = f"Permanently revoke the key of {node_label(plan.node)}?"
     else:
         serial = parse_serial(certificate or "")
-        statement = CertificateRevoked(serial=serial, note=reason)
-        by_authority = session.needs_authority(status, serial)
+        plan = plan_certificate_revocation(session, serial, reason)
         question = f"Revoke certificate {serial:x}?"
     confirm(question, is_sure=is_sure)
-    print_accepted(session.submit(statement, by_authority=by_authority), as_json=as_json)
-
-
-def _check_note(reason: str) -> None:
-    from cluster.identity.operator_records import NOTE_CHARACTERS_MAX
-
-    if len(reason) > NOTE_CHARACTERS_MAX or not reason.isprintable():
-        fail(
-            f"--note must be one line of at most {NOTE_CHARACTERS_MAX} characters", code=EXIT_USAGE
-        )
-
-
-def _is_alive(node: dict[str, Any]) -> bool:
-    return node["state"] in ("alive", "degraded")
-
-
-def _node_label(node: dict[str, Any]) -> str:
-    return f"{node['name']} ({str(node['id'])[:8]}, rack {node['rack']})"
+    apply_plan(session, plan, as_json=as_json)

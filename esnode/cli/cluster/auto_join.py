@@ -7,7 +7,7 @@ from urllib.parse import quote
 
 import click
 
-from esnode.cli.cluster.enrolment import default_node_name, save_stopped_node
+from esnode.cli.cluster.enrolment import default_node_name
 from esnode.cli.shared.context import EXIT_DEGRADED, EXIT_USAGE, config_or_exit, fail
 from esnode.cli.shared.options import (
     exits_on_error,
@@ -16,6 +16,7 @@ from esnode.cli.shared.options import (
     now_unix_seconds,
 )
 from esnode.cli.shared.text import echo
+from esnode.sdk._enrolment import has_identity, invited_rack, save_stopped_node
 
 
 @click.command("auto-join")
@@ -40,12 +41,10 @@ def auto_join(ctx: click.Context, invites: Path, rack_label: str) -> None:
     \b
     esnode cluster auto-join --invites /etc/esnode-invites
     """
-    from cluster.identity.enrolment import open_invite
-    from cluster.node.lifecycle import is_node
     from esnode.kubernetes.invites import secret_files, select_invite
 
     # Checked first, so that a member can restore its cap without the API server.
-    if is_node(identity_folder(ctx)):
+    if has_identity(identity_folder(ctx)):
         echo("This node already has an identity.")
         return
     if not secret_files(invites):
@@ -58,7 +57,7 @@ def auto_join(ctx: click.Context, invites: Path, rack_label: str) -> None:
     )
     with locked_state_folder(ctx):
         save_stopped_node(identity_folder(ctx), token, name)
-    echo(f"Node {name} will join rack {open_invite(token).rights.racks[0]} when its agent starts.")
+    echo(f"Node {name} will join rack {invited_rack(token)} when its agent starts.")
 
 
 def _read_node(ctx: click.Context) -> dict[str, Any]:

@@ -5,7 +5,6 @@
 
 import contextlib
 import json
-import os
 import shlex
 import shutil
 from pathlib import Path
@@ -13,12 +12,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
-from esnode.cli.cluster.enrolment import (
-    check_no_node,
-    default_node_name,
-    request_join,
-    save_stopped_node,
-)
+from esnode.cli.cluster.enrolment import default_node_name, request_join
 from esnode.cli.shared.context import EXIT_DEGRADED, EXIT_USAGE, agent_options, fail
 from esnode.cli.shared.options import (
     config_home,
@@ -28,23 +22,22 @@ from esnode.cli.shared.options import (
     load_operator_folder,
     locked_state_folder,
     note,
-    now_unix_seconds,
     parsing_response,
     query_endpoint,
-    random_bytes,
     with_operator_folder,
 )
 from esnode.cli.shared.params import folded
 from esnode.cli.shared.text import echo
+from esnode.sdk._enrolment import check_no_node, save_stopped_node
+from esnode.sdk._errors import EsnodeError
+from esnode.sdk._keys import require_authority
 
 if TYPE_CHECKING:
-    from cluster.base.ids import ClusterName, NodeName, RackId
-    from cluster.identity.credentials import OperatorCredentials
-    from cluster.identity.enrolment import AuthorityKeys
+    from cluster.base.ids import NodeName, RackId
     from cluster.identity.tokens import InviteToken
     from esnode.client import AgentRefused
+    from esnode.sdk._keys import AuthorityKeys, OperatorCredentials
 
-FIRST_OPERATOR = "first"
 FOUNDING_TTL_SECONDS = 900
 TOKEN_SEEDS_MAX = 5
 """A joining node tries every seed; one response is enough."""
@@ -86,6 +79,7 @@ def init(
     """
     from cluster.base.files import authority_folder
     from cluster.base.ids import parse_cluster_name, parse_rack
+    from esnode.sdk._authority import create_cluster_keys
 
     cluster = parse_cluster_name(name)
     rack_id = parse_rack(rack)
@@ -98,7 +92,7 @@ def init(
     if found_again:
         keys = _authority_of(*load_operator_folder(str(folder), cluster))
     else:
-        keys = _make_keys(folder, cluster)
+        keys = create_cluster_keys(folder, cluster)
     joined: dict[str, Any] = {}
     if node_name is not None:
         joined = _enrol_first_node(
@@ -118,37 +112,6 @@ def init(
     echo(json.dumps(document, indent=2) if as_json else summary)
 
 
-def _make_keys(folder: Path, cluster: "ClusterName") -> "AuthorityKeys":
-    from cluster.base.ids import parse_node_name
-    from cluster.identity.credentials import save_operator
-    from cluster.identity.enrolment import add_operator, create_authority
-
-    if os.path.lexists(folder):
-        fail(_existing(folder, cluster), code=EXIT_DEGRADED)
-    now = now_unix_seconds()
-    keys = create_authority(cluster, now_unix_seconds=now, random_bytes=random_bytes)
-    operator = add_operator(
-        keys, parse_node_name(FIRST_OPERATOR), now_unix_seconds=now, random_bytes=random_bytes
-    )
-    save_operator(folder, keys, operator)
-    return keys
-
-
-def _existing(folder: Path, cluster: str) -> str:
-    from cluster.base.files import CredentialsError
-    from cluster.identity.credentials import load_operator
-
-    try:
-        authority = load_operator(folder).authority
-    except CredentialsError as error:
-        return f"{folder} already exists and is not a key directory ({error}); move it away first"
-    return (
-        f"cluster {authority.name} ({authority.cluster_id.short}) already has keys in {folder}; "
-        f"add nodes with `esnode cluster invite`, or run `esnode cluster init {cluster} "
-        "--found-again` if all nodes were lost"
-    )
-
-
 def _enrol_first_node(
     ctx: click.Context,
     keys: "AuthorityKeys",
@@ -162,15 +125,16 @@ def _enrol_first_node(
     from cluster.base.files import CredentialsError
     from esnode.client import AgentForbids, AgentRefused, AgentStopped, AgentUnreachable
     from esnode.runtime.state_dir import StateUnusable
+    from esnode.sdk._authority import create_invite
 
-    token = _issue(keys, rack, ttl_seconds=FOUNDING_TTL_SECONDS, uses=1, may_found=True)
+    token = create_invite(keys, rack, ttl_seconds=FOUNDING_TTL_SECONDS, uses=1, may_found=True)
     try:
         try:
             return request_join(control_endpoint(ctx), token, node)
         except AgentStopped:
             with locked_state_folder(ctx):
                 return save_stopped_node(identity_folder(ctx), token, node)
-    except (AgentForbids, PeerFault, CredentialsError, StateUnusable, SystemExit):
+    except (AgentForbids, PeerFault, CredentialsError, StateUnusable, EsnodeError, SystemExit):
         _delete_keys(made)
         raise
     except (AgentRefused, AgentUnreachable) as error:
@@ -194,19 +158,6 @@ def _delete_keys(made: Path | None) -> None:
     """Delete a key directory that was never used."""
     if made is not None:
         shutil.rmtree(made, ignore_errors=True)
-
-
-def _issue(keys: "AuthorityKeys", rack: "RackId", **options: Any) -> "InviteToken":
-    from cluster.identity.enrolment import InviteOptions, issue_invite
-
-    seeds = options.pop("seeds", ())
-    return issue_invite(
-        keys,
-        InviteOptions(rack=rack, **options),
-        seeds=seeds,
-        now_unix_seconds=now_unix_seconds(),
-        random_bytes=random_bytes,
-    )
 
 
 def _init_summary(document: dict[str, Any], rack: str, *, keys_again: str, agent_again: str) -> str:
@@ -280,6 +231,7 @@ def invite(
     from cluster.base.ids import parse_name_prefix, parse_rack
     from cluster.identity.tokens import format_token, parse_seed
     from esnode.config.values import BadValue, parse_duration_seconds
+    from esnode.sdk._authority import create_invite
 
     try:
         ttl_seconds = int(parse_duration_seconds(ttl))
@@ -298,7 +250,7 @@ def invite(
     keys = _authority_of(path, folder)
     given = tuple(parse_seed(seed) for seed in seeds)
     known = given or (() if founding else _known_seeds(ctx, folder))
-    token = _issue(
+    token = create_invite(
         keys, rack_id, ttl_seconds=ttl_seconds, uses=1 if founding else uses, name_prefix=prefix,
         needs_approval=approve, may_found=founding, seeds=known,
     )  # fmt: skip
@@ -311,12 +263,7 @@ def invite(
 
 
 def _authority_of(path: Path, folder: "OperatorCredentials") -> "AuthorityKeys":
-    if folder.authority_keys is None:
-        fail(
-            f"{path}: authority.key is missing; restore it, or pass --operator-dir",
-            code=EXIT_USAGE,
-        )
-    return folder.authority_keys
+    return require_authority(path, folder, "restore it, or pass --operator-dir")
 
 
 def _known_seeds(ctx: click.Context, folder: "OperatorCredentials") -> tuple[str, ...]:
@@ -359,9 +306,9 @@ def _invite_summary(
     uses: int | None,
     prefix: str,
 ) -> str:
-    from cluster.identity.keyring import read_certificate
+    from esnode.sdk._authority import invite_serial
 
-    serial = read_certificate(token.invite_der).serial
+    serial = invite_serial(token)
     count = "any number of machines" if uses is None else f"{uses} machine{'s' * (uses != 1)}"
     named = f" named {prefix}..." if prefix else ""
     at = f", seeds {', '.join(token.seeds)}" if token.seeds else ""

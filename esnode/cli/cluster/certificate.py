@@ -18,6 +18,7 @@ from esnode.cli.shared.options import (
 )
 from esnode.cli.shared.text import echo, labelled
 from esnode.display.cluster_text import utc_time
+from esnode.sdk._enrolment import chain_pem, load_identity
 
 if TYPE_CHECKING:
     from cluster.identity.certificates import ParsedCertificate
@@ -64,9 +65,7 @@ def show_certificate(
     is_node = which == "node"
     shown = _node(ctx) if is_node else _of_operator(which, operator_dir, cluster_name)
     if pem:
-        from cluster.identity.keyring import write_certificates_pem
-
-        echo(write_certificates_pem(*shown.chain).decode(), nl=False)
+        echo(chain_pem(shown.chain), nl=False)
         return
     certificate = shown.chain[0]
     window = certificate.window
@@ -95,14 +94,13 @@ def show_certificate(
 
 def _node(ctx: click.Context) -> CertificateView:
     from cluster.base.files import NODE_CHAIN
-    from cluster.identity.credentials import load_node
 
     folder = identity_folder(ctx)
     with as_owner_of(state_folder(ctx)):
         if not folder.exists():
             fail("this machine is not in a cluster; run `esnode cluster join`",
                  code=EXIT_USAGE)  # fmt: skip
-        node = load_node(folder)
+        node = load_identity(folder)
     identity = node.identity
     facts = (
         ("name", str(identity.name)),

@@ -12,18 +12,15 @@ from esnode.cli.shared.options import (
     exits_on_error,
     load_operator_folder,
     note,
-    now_unix_seconds,
-    random_bytes,
     with_operator_folder,
 )
 from esnode.cli.shared.text import echo
 from esnode.display.cluster_text import utc_time
 from esnode.inputs.errors import BadDocument
 from esnode.inputs.files import read_file
+from esnode.sdk._keys import require_authority
 
 _TEXT_BYTES_MAX = 16_384
-ISSUER_DAYS = 3650
-"""A renewed certificate ends with its issuer, which must therefore outlive the certificates."""
 
 
 @click.group(cls=CommandGroup)
@@ -58,25 +55,15 @@ def make(
     esnode cluster issuer make --rack r01 --rack r02 > issuer.pem
     """
     from cluster.base.ids import parse_rack
-    from cluster.identity.credentials import serialize_issuer
-    from cluster.identity.enrolment import delegate_issuer
+    from esnode.sdk._authority import create_issuer
 
     path, folder = load_operator_folder(operator_dir, cluster_name)
-    if folder.authority_keys is None:
-        fail(
-            f"{path}: authority.key is missing; it is required to create an issuer", code=EXIT_USAGE
-        )
-    made = delegate_issuer(
-        folder.authority_keys,
-        tuple(parse_rack(rack) for rack in dict.fromkeys(racks)),
-        now_unix_seconds=now_unix_seconds(),
-        random_bytes=random_bytes,
-        lifetime_days=ISSUER_DAYS,
-    )
+    authority = require_authority(path, folder, "it is required to create an issuer")
+    made, text = create_issuer(authority, tuple(parse_rack(rack) for rack in dict.fromkeys(racks)))
     ends = utc_time(made.rights.window.end_unix_seconds)
     note(f"renews members of {', '.join(made.rights.racks)}, until {ends}; serial "
          f"{made.rights.serial:x}")  # fmt: skip
-    echo(serialize_issuer(made).decode(), nl=False)
+    echo(text.decode(), nl=False)
 
 
 @issuer.command()

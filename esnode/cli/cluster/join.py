@@ -8,14 +8,9 @@ import click
 
 from esnode.cli.cluster.enrolment import (
     REQUEST_TIMEOUT_SECONDS,
-    approval_hint,
     default_node_name,
-    previous_name,
-    renew_stopped_node,
     request_join,
     request_rejoin,
-    save_stopped_node,
-    save_stopped_return,
 )
 from esnode.cli.shared.context import EXIT_DEGRADED, EXIT_USAGE, fail
 from esnode.cli.shared.options import (
@@ -33,6 +28,13 @@ from esnode.cli.shared.slot_advice import fetch_slot_hint
 from esnode.cli.shared.text import echo
 from esnode.inputs.errors import BadDocument
 from esnode.inputs.files import read_file
+from esnode.sdk._enrolment import (
+    approval_hint,
+    previous_name,
+    renew_stopped_node,
+    save_stopped_node,
+    save_stopped_return,
+)
 
 if TYPE_CHECKING:
     from cluster.identity.tokens import InviteToken

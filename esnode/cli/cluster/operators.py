@@ -3,39 +3,30 @@
 Commands that have the operator's keys verify the log locally against the authority certificate.
 """
 
-import contextlib
 import json
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 import click
 
 from esnode.cli.cluster.admission import operator_session, print_accepted, with_signing_options
 from esnode.cli.cluster.status import seconds_of
-from esnode.cli.shared.context import EXIT_DEGRADED, EXIT_UNREACHABLE, EXIT_USAGE, fail
+from esnode.cli.shared.context import EXIT_DEGRADED, EXIT_USAGE, fail
 from esnode.cli.shared.groups import CommandGroup
 from esnode.cli.shared.options import (
     confirm,
     exits_on_error,
     note,
-    now_unix_seconds,
     parsing_response,
     query_endpoint,
-    random_bytes,
     with_operator_folder,
     with_socket,
     with_yes,
 )
 from esnode.cli.shared.params import folded
+from esnode.cli.shared.plans import apply_plan
 from esnode.cli.shared.text import echo, table
 from esnode.display.cluster_text import cell_text, utc_time
-
-if TYPE_CHECKING:
-    from cluster.base.ids import NodeName
-    from cluster.identity.chains import TrustedAuthority
-    from cluster.identity.enrolment import OperatorKeys
-    from cluster.identity.permissions import Permissions
-    from esnode.cli.cluster.admission import OperatorSession
 
 _TTL_SECONDS_MAX = 20 * 365 * 86_400
 
@@ -96,109 +87,17 @@ def add(
     esnode cluster operator add ada --to /media/stick/ada
     esnode cluster operator add ups --role curtail --rack r01 --ttl 90d
     """
-    from cluster.base.ids import parse_node_name
-    from cluster.identity.enrolment import add_operator
-    from cluster.identity.operator_records import OperatorAdded
-    from esnode.client import AgentUnreachable
+    from esnode.sdk._operators import create_operator, parse_permissions
 
-    requested, permissions = parse_node_name(name), _permissions(role, racks)
+    permissions = parse_permissions(role, racks)
     ttl_seconds = None if ttl is None else int(min(seconds_of("--ttl", ttl), _TTL_SECONDS_MAX))
     if ttl_seconds == 0:
         fail("--ttl must be at least 1s", code=EXIT_USAGE)
     session = operator_session(ctx, operator_dir, cluster_name, socket_path)
-    authority = session.folder.authority_keys
-    if authority is None:
-        fail(
-            f"{session.path}: authority.key is missing; it is required to create an operator",
-            code=EXIT_USAGE,
-        )
-    _check_new(session, requested)
-    if permissions.is_restricted:
-        _check_racks(session, permissions)  # such a key cannot register itself later
-    path = Path(folder) if folder else Path.cwd() / f"{authority.authority.name}-{requested}"
-    keys = add_operator(
-        authority,
-        requested,
-        now_unix_seconds=now_unix_seconds(),
-        random_bytes=random_bytes,
-        permissions=permissions,
-        ttl_seconds=ttl_seconds,
-    )
-    _save(path, authority.authority, keys)
-    note(f"keys of operator {requested} ({keys.operator.serial:x}): {path}; the operator should "
-f"store them as ~/.config/esnode/{authority.authority.name}")  # fmt: skip
-    expiry = utc_time(keys.operator.window.end_unix_seconds)
-    note(f"the key has {permissions.describe()}; it expires at {expiry}")
-    registration = OperatorAdded(
-        certificate_der=keys.certificate.der, is_restricted=permissions.is_restricted
-    )
-    try:
-        lines = session.submit(registration, by_authority=True)
-    except AgentUnreachable as error:
-        if permissions.is_restricted:
-            fail(f"{error}; delete {path} and try again", code=EXIT_UNREACHABLE)
-        note(f"note: {error}")
-        lines = [
-            f"operator {requested} created; its first signed command registers it with the cluster"
-        ]
-    print_accepted(lines, as_json=as_json)
-
-
-def _permissions(role: str, racks: tuple[str, ...]) -> "Permissions":
-    from cluster.base.ids import parse_rack
-    from cluster.identity.permissions import OperatorRole, Permissions
-    from cluster.identity.templates import RACKS_PER_ISSUER_MAX
-
-    names = sorted({parse_rack(name) for text in racks for name in text.split(",")})
-    if names and role == OperatorRole.ADMIN:
-        fail("--rack needs --role curtail or --role operator", code=EXIT_USAGE)
-    if len(names) > RACKS_PER_ISSUER_MAX:
-        fail(f"a key can name at most {RACKS_PER_ISSUER_MAX} racks", code=EXIT_USAGE)
-    return Permissions(role=OperatorRole(role), racks=tuple(names))
-
-
-def _check_racks(session: "OperatorSession", permissions: "Permissions") -> None:
-    known = {node["rack"] for node in session.status()["nodes"]}
-    if unknown := [rack for rack in permissions.racks if rack not in known]:
-        note(f"note: no node is in rack {', '.join(unknown)}; known: {', '.join(sorted(known))}")
-
-
-def _check_new(session: "OperatorSession", name: "NodeName") -> None:
-    """Exit if an operator of this name is known."""
-    from esnode.cli.shared.operator_log import fetch_log, verify_log
-    from esnode.client import AgentUnreachable
-
-    own = session.folder.operator_keys
-    standing = {} if own is None else {own.operator.name: own.operator.serial}
-    with contextlib.suppress(AgentUnreachable):  # reported later, by `add`
-        operator_log = verify_log(fetch_log(session.endpoint), session.folder.authority)
-        standing |= {
-            identity.name: identity.serial for identity in operator_log.log.operators.values()
-        }
-    if name in standing:
-        fail(
-            f"there is an operator {name} already ({standing[name]:x}): choose another name, or "
-            "`esnode cluster operator remove` that one first",
-            code=EXIT_USAGE,
-        )
-
-
-def _save(path: Path, authority: "TrustedAuthority", keys: "OperatorKeys") -> None:
-    from cluster.base.files import (
-        AUTHORITY_CERTIFICATE,
-        OPERATOR_CERTIFICATE,
-        OPERATOR_KEY,
-        create_folder,
-    )
-    from cluster.identity.keyring import write_certificates_pem
-
-    create_folder(
-        path,
-        {
-            AUTHORITY_CERTIFICATE: write_certificates_pem(authority.certificate),
-            OPERATOR_KEY: keys.signer.to_pem(),
-            OPERATOR_CERTIFICATE: write_certificates_pem(keys.certificate),
-        },
+    path = Path(folder) if folder else None
+    print_accepted(
+        create_operator(session, name, permissions, path=path, ttl_seconds=ttl_seconds),
+        as_json=as_json,
     )
 
 
@@ -226,34 +125,17 @@ def remove_operator(
     \b
     esnode cluster operator remove ada --note "left the company"
     """
-    from cluster.identity.operator_records import CertificateRevoked
-    from esnode.cli.shared.operator_log import fetch_log, verify_log
+    from esnode.sdk._operators import plan_operator_removal
 
     session = operator_session(ctx, operator_dir, cluster_name, socket_path)
-    operator_log = verify_log(fetch_log(session.endpoint), session.folder.authority)
-    matches = [
-        identity
-        for identity in operator_log.log.operators.values()
-        if name in (identity.name, str(identity.operator_id), f"{identity.serial:x}")
-    ]
-    if len(matches) != 1:
-        choices = ", ".join(
-            f"{identity.name} ({identity.serial:x})"
-            for identity in operator_log.log.operators.values()
-        )
-        fail(
-            f"{'several operators are' if matches else 'no operator is'} called {name!r} (known: "
-            f"{choices or 'none'}); pass a serial. "
-            "To revoke an operator who is not in the log yet, "
-            "run `esnode cluster revoke --certificate SERIAL`",
-            code=EXIT_USAGE,
-        )
-    for limit in operator_log.limit_log.limits:
-        if limit.signed_by == matches[0].operator_id and limit.is_pending(now_unix_seconds()):
-            note(f"! this lifts temporary limit {limit.id} ({limit.terms.reason})")
-    confirm(f"Revoke operator {matches[0].name} ({matches[0].operator_id.short})?", is_sure=is_sure)
-    statement = CertificateRevoked(serial=matches[0].serial, note=reason)
-    print_accepted(session.submit(statement, by_authority=True), as_json=as_json)
+    plan = plan_operator_removal(session, name, reason)
+    for line in plan.warnings:
+        note(f"! {line}")
+    confirm(
+        f"Revoke operator {plan.operator.name} ({plan.operator.operator_id.short})?",
+        is_sure=is_sure,
+    )
+    apply_plan(session, plan, as_json=as_json)
 
 
 @operator.command("list")
@@ -274,10 +156,8 @@ def list_(
     \b
     esnode cluster operator list
     """
-    from esnode.cli.shared.operator_log import fetch_log, verify_log
-
     session = operator_session(ctx, operator_dir, cluster_name, socket_path)
-    operator_log = verify_log(fetch_log(session.endpoint), session.folder.authority)
+    operator_log = session.read_log()
     own = session.folder.operator_keys
     rows: list[dict[str, Any]] = [
         {
@@ -331,10 +211,10 @@ def log(ctx: click.Context, as_json: bool) -> None:
     esnode cluster log
     esnode cluster log --json --agent http://gpu-07:9100
     """
-    from esnode.cli.shared.operator_log import fetch_log
+    from esnode.client import request_document
 
     endpoint = query_endpoint(ctx)
-    document = fetch_log(endpoint)
+    document = request_document(endpoint, "/v1/cluster/operator-log", schema="esnode.operator_log/")
     with parsing_response(endpoint.shown):
         lines = [cell_text(record["line"]) for record in document["records"]]
         forks = [cell_text(fork) for fork in document.get("forks") or ()]

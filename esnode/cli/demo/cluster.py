@@ -3,7 +3,6 @@
 import json
 import math
 import os
-import secrets
 import shutil
 import signal
 import subprocess
@@ -12,21 +11,11 @@ import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from cluster.base.files import node_folder
 from cluster.base.ids import ClusterName, NodeName, RackId
 from cluster.base.structs import dataclass
-from cluster.identity.credentials import save_operator
-from cluster.identity.enrolment import (
-    AuthorityKeys,
-    InviteOptions,
-    add_operator,
-    create_authority,
-    issue_invite,
-    open_invite,
-)
-from cluster.node.lifecycle import enrol_node
 from esnode.api.control_socket import NAME as SOCKET_NAME
 from esnode.cli.demo.load import MACHINE_FILE, SCENES, apply_load
 from esnode.cli.demo.profile import PROFILE
@@ -37,7 +26,12 @@ from esnode.client import (
     request_document,
     socket_endpoint,
 )
-from esnode.runtime.clock import monotonic_seconds, unix_seconds
+from esnode.runtime.clock import monotonic_seconds
+from esnode.sdk._authority import create_cluster_keys, create_invite
+from esnode.sdk._enrolment import save_stopped_node
+
+if TYPE_CHECKING:
+    from esnode.sdk._keys import AuthorityKeys
 
 START_SECONDS = 30.0
 STOP_SECONDS = 5.0
@@ -179,14 +173,7 @@ class DemoCluster:
         Raises:
             DemoFailed: an agent does not start.
         """
-        now = int(unix_seconds())
-        keys = create_authority(
-            ClusterName("demo"), now_unix_seconds=now, random_bytes=secrets.token_bytes
-        )
-        operator = add_operator(
-            keys, NodeName("first"), now_unix_seconds=now, random_bytes=secrets.token_bytes
-        )
-        save_operator(self.operator_folder, keys, operator)
+        keys = create_cluster_keys(self.operator_folder, ClusterName("demo"))
         first, *others = self.machines
         for machine in self.machines:
             machine.folder.mkdir(parents=True)
@@ -298,28 +285,17 @@ def running_demo(
 
 
 def _enrol(
-    keys: AuthorityKeys, machine: DemoNode, *, seeds: tuple[str, ...], may_found: bool
+    keys: "AuthorityKeys", machine: DemoNode, *, seeds: tuple[str, ...], may_found: bool
 ) -> None:
-    now = int(unix_seconds())
-    token = issue_invite(
+    token = create_invite(
         keys,
-        InviteOptions(
-            rack=RackId(machine.rack),
-            ttl_seconds=INVITE_SECONDS,
-            may_found=may_found,
-            uses=1,
-        ),
+        RackId(machine.rack),
+        ttl_seconds=INVITE_SECONDS,
+        may_found=may_found,
+        uses=1,
         seeds=seeds,
-        now_unix_seconds=now,
-        random_bytes=secrets.token_bytes,
     )
-    enrol_node(
-        node_folder(machine.folder),
-        open_invite(token),
-        NodeName(machine.name),
-        now_unix_seconds=now,
-        random_bytes=secrets.token_bytes,
-    )
+    save_stopped_node(node_folder(machine.folder), token, NodeName(machine.name))
 
 
 def rest_watts(hardware: str) -> int:

@@ -4,14 +4,15 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING, Any
 
 from cluster.base.structs import dataclass
-from cluster.identity.credentials import load_operator
-from esnode.cli.cluster.admission import OperatorSession
 from esnode.cli.demo.budget_checker import BudgetChecker, BudgetCheckResult
 from esnode.cli.demo.cluster import DemoCluster, DemoFailed, DemoNode, wait_for
 from esnode.cli.demo.load import FULL, IDLE, apply_load
-from esnode.cli.power.client import fetch_power_context, sign
-from esnode.power.admin.errors import PowerCommandError
 from esnode.runtime.clock import boottime_seconds
+from esnode.sdk._budgets import plan_custom_budget
+from esnode.sdk._context import fetch_context
+from esnode.sdk._errors import EsnodeError, translated
+from esnode.sdk._plan import apply
+from esnode.sdk._session import Session
 
 if TYPE_CHECKING:
     from esnode.power.admin.genesis_file import RackSpec
@@ -59,10 +60,10 @@ class DemoRacks:
         )
         lowest, highest = power["cap"]["lowest_watts"], power["cap"]["highest_watts"]
         folder = self._demo.operator_folder
-        session = OperatorSession(door=first.endpoint, path=folder, folder=load_operator(folder))
+        session = Session(first.endpoint, operator_dir=folder)
         for rack, machines in self._demo.racks().items():
             spec = _rack_spec(rack, machines, (lowest, highest), self._wanted_watts)
-            _sign_genesis(session, spec)
+            _create_budget(session, spec)
             self._budgets_watts[rack] = spec.budget_watts
             tell(f"rack {rack} has a budget of {spec.budget_watts:,} W")
         for rack, machines in self._demo.racks().items():
@@ -152,14 +153,12 @@ def _rack_spec(
     )
 
 
-def _sign_genesis(session: OperatorSession, spec: "RackSpec") -> None:
-    from esnode.power.admin.genesis import plan_genesis
-
+def _create_budget(session: Session, spec: "RackSpec") -> None:
     try:
-        context = fetch_power_context(session)
-        sign(session, context, plan_genesis(spec, context.machines, context.domain_configs).genesis)
-    except PowerCommandError as refused:
-        raise DemoFailed("; ".join(refused.lines)) from None
+        with translated():
+            apply(session, plan_custom_budget(fetch_context(session), spec), timeout_seconds=0)
+    except EsnodeError as error:
+        raise DemoFailed(str(error)) from None
 
 
 def _power(machine: DemoNode) -> dict[str, Any] | None:

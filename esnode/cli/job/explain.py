@@ -8,11 +8,11 @@ import click
 from esnode.cli.job.client import PATH, fetch_job
 from esnode.cli.job.placement_table import places_table, term_name, term_value
 from esnode.cli.job.routing import locate_job, with_routing
-from esnode.cli.job.trace import fetch_trace
 from esnode.cli.shared.options import exits_on_error
 from esnode.cli.shared.text import duration, echo, sanitize_document, table
 from esnode.display.gpu_names import named_gpus
 from esnode.display.jobs import job_state
+from esnode.sdk._jobs import fetch_trace
 
 if TYPE_CHECKING:
     from esnode.client import AgentEndpoint

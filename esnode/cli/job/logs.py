@@ -9,12 +9,13 @@ from urllib.parse import quote
 import click
 
 from esnode.cli.job.client import PATH
-from esnode.cli.job.routing import JobNode, locate_job, with_routing
-from esnode.cli.job.trace import fetch_trace, location_hint
+from esnode.cli.job.routing import locate_job, with_routing
 from esnode.cli.shared.interrupts import until_interrupted
 from esnode.cli.shared.options import exits_on_error, note
 from esnode.cli.shared.params import SIZE
 from esnode.cli.shared.text import one_line
+from esnode.sdk._job_search import JobNode
+from esnode.sdk._jobs import fetch_trace, location_hint
 from esnode.workloads.output import split_epochs
 
 SCHEMA = "esnode.job_logs/"

@@ -2,43 +2,32 @@
 
 import datetime
 import json
-import shlex
-import time
-from functools import partial
-from typing import TYPE_CHECKING, Any
+import math
+from collections.abc import Mapping
+from typing import Any
 
 import click
 
-from esnode.cli.job.client import PATH, find_job
+from esnode.cli.job.client import find_job
 from esnode.cli.job.placement_table import options_text
-from esnode.cli.job.routing import locate_job, with_routing
+from esnode.cli.job.routing import job_operator, with_routing
 from esnode.cli.job.scheduler_jobs import find_runs, migrate_run, migration_table
-from esnode.cli.job.trace import explain_if_migrated
-from esnode.cli.shared.context import EXIT_DEGRADED, fail
+from esnode.cli.shared.context import EXIT_DEGRADED
 from esnode.cli.shared.interrupts import message_on_interrupt
 from esnode.cli.shared.options import control_endpoint, exits_on_error, with_socket
+from esnode.cli.shared.plans import final_document
 from esnode.cli.shared.text import UNKNOWN, duration, echo, size, table
 from esnode.migration.step_names import step_text
 from esnode.runtime.clock import monotonic_seconds, unix_seconds
+from esnode.sdk._progress import Progress
 
-if TYPE_CHECKING:
-    from esnode.client import AgentEndpoint
-
-MOVES_PATH = "/v1/migrations"
-MOVES_SCHEMA = "esnode.migrations/"
-OPTIONS_SCHEMA = "esnode.migration_options/"
-PLACE_SECONDS = 60.0
-"""The agent tries up to three destinations in turn, each with a timeout."""
 POLL_SECONDS = 0.3
-FOLLOW_SECONDS = 30.0
 SHORT = 8
 STALL_MESSAGES = {
     "reserving": "has not reserved resources yet", "stopping": "is not responding",
     "staging": "is not fetching the checkpoint", "committing": "has not accepted the job yet",
 }  # fmt: skip
 """Describes a stalled destination, by migration step."""
-COPY_OVER = ("replaced", "given up")
-"""Final stages of a replica replacement: success, then failure."""
 
 
 @click.command()
@@ -78,46 +67,47 @@ def migrate(
     Exit codes: 0 migrated (or --no-wait), 1 not migrated or the job failed to write a checkpoint,
     2 usage, 3 agent unreachable, 4 not allowed. A dry run exits 0 even if no node qualifies.
     """
-    from esnode.client import request_document
+    from esnode.sdk._migration import COPY_OVER
 
     order = {"dry_run": dry_run, **({"to": to} if to else {})}
     local = control_endpoint(ctx, socket_path)
     if runs := find_runs(local, job):
         migrate_run(ctx, local, runs, order, waits=not no_wait, as_json=as_json)
         return
-    found = locate_job(ctx, socket_path, job)
-    endpoint, job_id = found.owner.endpoint, found.id
-    send = partial(
-        request_document,
-        endpoint,
-        f"{PATH}/{job_id}/move",
-        order=order,
-        timeout_seconds=PLACE_SECONDS,
-    )
+    operator = job_operator(ctx, socket_path)
+    plan = operator.plan_migration(job, to=to)
     if dry_run:
-        document = send(schema=OPTIONS_SCHEMA)
-        echo(json.dumps(document) if as_json else options_text(document))
+        options = plan.fetch_options()
+        echo(json.dumps(options) if as_json else options_text(options))
         return
-    again = f"esnode job migrate {job_id}" + (f" --to {shlex.quote(to)}" if to else "")
-    with explain_if_migrated(endpoint, job_id, again, to=to):
-        document = send(schema=MOVES_SCHEMA)
+    document = final_document(operator, plan, timeout_seconds=0)
     migration = document["migrations"][0]
-    with message_on_interrupt(
-        f"{migration['name']} is still migrating to {migration['to_name']}; see `esnode migrations`"
-    ):
-        if not no_wait:
-            # For a replicated server, the migration steps belong to the replacement job.
-            migration = _follow(
-                endpoint, migration, is_shown=not as_json and migration["job"] == job_id
+    if not no_wait:
+        printer = (lambda _: None) if as_json else _MigrationPrinter(plan.job.id)
+        with message_on_interrupt(
+            f"{migration['name']} is still migrating to {migration['to_name']}; "
+            "see `esnode migrations`"
+        ):
+            document = final_document(
+                operator,
+                plan,
+                timeout_seconds=math.inf,
+                poll_seconds=POLL_SECONDS,
+                on_progress=printer,
             )
-        if migration["job"] != job_id:
-            _wait_for_replacement(ctx, endpoint, migration, is_waiting=not no_wait, as_json=as_json)
-            return
-    if as_json:
-        echo(json.dumps({"schema": document["schema"], "migrations": [migration]}))
+        migration = document["migrations"][0]
+    is_aborted = migration["outcome"] not in ("released", None)
+    if "replacements" in document:
+        line = (
+            f"{migration['name']} was not migrated: {migration['detail']}"
+            if is_aborted
+            else _replacement_line(document)
+        )
+        is_failed = any(entry["stage"] == COPY_OVER[1] for entry in document["replacements"])
     else:
-        echo(_outcome_line(migration))
-    if migration["outcome"] not in ("released", None) or migration.get("is_save_failed"):
+        line, is_failed = _outcome_line(migration), bool(migration.get("is_save_failed"))
+    echo(json.dumps(document) if as_json else line)
+    if is_aborted or is_failed:
         ctx.exit(EXIT_DEGRADED)
 
 
@@ -137,6 +127,7 @@ def migrations(
       esnode migrations ticker
     """
     from esnode.client import request_document
+    from esnode.sdk._migration import MOVES_PATH, MOVES_SCHEMA
 
     endpoint = control_endpoint(ctx, socket_path)
     document = request_document(endpoint, MOVES_PATH, schema=MOVES_SCHEMA)
@@ -183,86 +174,40 @@ def migrations(
         )
 
 
-def _follow(
-    endpoint: "AgentEndpoint", migration: dict[str, Any], *, is_shown: bool
-) -> dict[str, Any]:
-    """Poll a migration until it ends, printing its progress."""
-    last_printed = ""
-    began: tuple[float, int] | None = None
-    while True:
-        line = _progress(migration)
+class _MigrationPrinter:
+    """Prints the progress of a migration, with its transfer rate."""
+
+    def __init__(self, job_id: str) -> None:
+        self._job_id, self._printed = job_id, ""
+        self._first: tuple[float, int] | None = None
+        """The time and the verified bytes when the transfer was first seen."""
+
+    def __call__(self, progress: Progress) -> None:
+        document = progress.document
+        if document is None:
+            line = progress.message
+        elif "replacements" in document:
+            line = _replacement_line(document)
+        elif document["job"] == self._job_id:
+            line = _progress(document) + self._rate(document)
+        else:  # the steps of a replicated server's replacement
+            return
+        if line != self._printed:
+            echo(line, err=True)
+            self._printed = line
+
+    def _rate(self, migration: Mapping[str, Any]) -> str:
         verified, now = migration["verified_bytes"], monotonic_seconds()
-        if migration["step"] == "staging" and verified is not None and not migration["detail"]:
-            began = began or (now, verified)
-            line += _rate(
-                verified - began[1], migration["checkpoint_bytes"] - verified, now - began[0]
-            )
-        if is_shown and line != last_printed:
-            echo(line, err=True)
-            last_printed = line
-        if migration["outcome"] is not None:
-            return migration
-        time.sleep(POLL_SECONDS)
-        listed = _fetch_migrations(endpoint)["migrations"]
-        same = [entry for entry in listed if entry["decision"] == migration["decision"]]
-        if not same:
-            fail(
-                "the agent restarted during the migration; check `esnode migrations`",
-                code=EXIT_DEGRADED,
-            )
-        migration = same[0]
+        if migration["step"] != "staging" or verified is None or migration["detail"]:
+            return ""
+        self._first = began_at, first = self._first or (now, verified)
+        return _rate(verified - first, migration["checkpoint_bytes"] - verified, now - began_at)
 
 
-def _fetch_migrations(endpoint: "AgentEndpoint") -> dict[str, Any]:
-    """Fetch the migrations, with a long timeout in case the agent is busy."""
-    from esnode.client import request_document
-
-    return request_document(
-        endpoint, MOVES_PATH, schema=MOVES_SCHEMA, timeout_seconds=FOLLOW_SECONDS
-    )
-
-
-def _wait_for_replacement(
-    ctx: click.Context,
-    endpoint: "AgentEndpoint",
-    migration: dict[str, Any],
-    *,
-    is_waiting: bool,
-    as_json: bool,
-) -> None:
-    """Wait until the replacement of a replicated server takes over or fails."""
-    last_printed = ""
-    is_given = migration["outcome"] in ("released", None)
-    while True:
-        document = _fetch_migrations(endpoint)
-        matches = [
-            replacement
-            for replacement in document.get("replacements", ())
-            if replacement["copy"] == migration["job"]
-        ]
-        line = (
-            _copy_line(matches[0])
-            if matches
-            else f"{migration['name']}: its replacement is scheduled"
-        )
-        is_over = bool(matches) and matches[0]["stage"] in COPY_OVER
-        if is_over or not is_given or not is_waiting:
-            break
-        if line != last_printed and not as_json:
-            echo(line, err=True)
-            last_printed = line
-        time.sleep(POLL_SECONDS)
-    if as_json:
-        document = {
-            "schema": document["schema"],
-            "migrations": [migration],
-            "replacements": matches,
-        }
-        echo(json.dumps(document))
-    else:
-        echo(line if is_given else f"{migration['name']} was not migrated: {migration['detail']}")
-    if not is_given or (is_over and matches[0]["stage"] != COPY_OVER[0]):
-        ctx.exit(EXIT_DEGRADED)
+def _replacement_line(document: Mapping[str, Any]) -> str:
+    if document["replacements"]:
+        return _copy_line(document["replacements"][0])
+    return f"{document['migrations'][0]['name']}: its replacement is scheduled"
 
 
 def _copy_line(replacement: dict[str, Any]) -> str:
@@ -291,7 +236,7 @@ def _copy_line(replacement: dict[str, Any]) -> str:
     )
 
 
-def _progress(migration: dict[str, Any]) -> str:
+def _progress(migration: Mapping[str, Any]) -> str:
     line = f"{migration['name']}: {step_text(migration['step'])}"
     total, verified = migration["checkpoint_bytes"], migration["verified_bytes"]
     if migration["step"] == "staging" and total:

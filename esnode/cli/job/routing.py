@@ -1,57 +1,20 @@
 """Finds a job anywhere in the cluster and routes requests to its node through the local agent."""
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING, Any
-from urllib.parse import quote
 
 import click
 
-from cluster._compat import FieldAlias
-from cluster.base.structs import dataclass
-from esnode.cli.job.client import fetch_jobs, matching_jobs, only_job
-from esnode.cli.shared.context import EXIT_DEGRADED, EXIT_UNREACHABLE, fail
-from esnode.cli.shared.forwarding import OPERATOR_DIR, endpoint_for_node
+from cluster.base.structs import replace
+from esnode.cli.shared.exits import exiting
+from esnode.cli.shared.forwarding import OPERATOR_DIR, forwarding_session
 from esnode.cli.shared.options import Command, control_endpoint, with_socket
+from esnode.cli.shared.plans import open_operator
+from esnode.sdk import _job_search
+from esnode.sdk._job_search import LocatedJob
 
 if TYPE_CHECKING:
-    from esnode.client import AgentEndpoint
-
-LOCATE_SECONDS = 30.0
-OWNED_PHASES = ("queued", "running", "stopping")
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class JobNode:
-    """A node that has or had a job."""
-
-    name: str
-    """Empty if only the local agent was queried."""
-    door: "AgentEndpoint"
-    record: Mapping[str, Any]
-    endpoint = FieldAlias["AgentEndpoint"]("door")
-
-    @property
-    def is_remote(self) -> bool:
-        """Whether requests to this node are forwarded."""
-        return self.endpoint.wrap is not None
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class LocatedJob:
-    """A job and the nodes that know it."""
-
-    id: str
-    nodes: tuple[JobNode, ...]
-    """Oldest epoch first; the last is the owner."""
-    unreachable: str = ""
-    """The nodes that could not be searched, with the cause."""
-    lost_nodes: tuple[str, ...] = ()
-    """Nodes that had the job after it started, and are down, removed or have forgotten it."""
-
-    @property
-    def owner(self) -> JobNode:
-        """The node that has the job, or on which the job ended."""
-        return self.nodes[-1]
+    from esnode.sdk._operator import Operator
 
 
 def with_routing(command: Command) -> Command:
@@ -65,96 +28,39 @@ def with_routing(command: Command) -> Command:
     )(with_socket(command))
 
 
+@exiting
 def locate_job(
     ctx: click.Context, socket_path: str | None, text: str, *, with_history: bool = False
 ) -> LocatedJob:
     """Return the job that a name or id refers to; exit unless there is exactly one."""
-    jobs, unreachable = search_jobs(ctx, socket_path, text, with_history=with_history)
-    if not jobs:
-        _fail_if_held(control_endpoint(ctx, socket_path), text)
-    if not jobs and unreachable:
-        fail(
-            f"no job {text!r} on the nodes that responded. It may be on {unreachable}.",
-            code=EXIT_UNREACHABLE,
-        )
-    if not jobs:
-        fail(
-            f"no job {text!r}. See `esnode job list --all` or `esnode cluster jobs --all`.",
-            code=EXIT_DEGRADED,
-        )
-    only_job(text, [job.id for job in jobs])
-    return jobs[0]
+    session = forwarding_session(ctx, control_endpoint(ctx, socket_path))
+    return _with_lost_nodes(_job_search.locate_job(session, text, with_history=with_history))
 
 
-def _fail_if_held(endpoint: "AgentEndpoint", text: str) -> None:
-    """Exit with advice if the job is on a node that is down, and is known from its backup."""
-    from esnode.client import AgentRefused, request_document
-
-    try:
-        listing = request_document(
-            endpoint,
-            "/v1/cluster/jobs?all=1",
-            schema="esnode.cluster_jobs/",
-            timeout_seconds=LOCATE_SECONDS,
-        )
-    except AgentRefused:
-        return
-    for job in matching_jobs([job for job in listing["jobs"] if job["state"] == "held"], text):
-        fail(
-            f"job {job['id']} ({job['name']}) is on {job['node_name']}, which is unreachable; "
-            f"{job['why']}",
-            code=EXIT_UNREACHABLE,
-        )
-
-
+@exiting
 def search_jobs(
     ctx: click.Context, socket_path: str | None, text: str, *, with_history: bool = False
 ) -> tuple[list[LocatedJob], str]:
-    """Return the jobs that a name or id refers to, and the nodes that could not be searched.
-
-    An active job of the local node takes precedence, and needs no other node unless `with_history`
-    asks for the nodes that had it before.
-    """
-    from esnode.client import AgentRefused, request_document
-
-    endpoint = control_endpoint(ctx, socket_path)
-    records = matching_jobs(fetch_jobs(endpoint)["jobs"], text)
-    local = [
-        LocatedJob(id=record["id"], nodes=(JobNode(name="", door=endpoint, record=record),))
-        for record in records
-    ]
-    if records and all(record["phase"] in OWNED_PHASES for record in records):
-        if len(records) > 1 or not with_history or records[0]["epoch"] == 1:
-            return local, ""
-        text = records[0]["id"]
-    path = f"/v1/control/jobs/locate?job={quote(text, errors='replace')}"
-    try:
-        response = request_document(
-            endpoint, path, schema="esnode.job_locations/", timeout_seconds=LOCATE_SECONDS
-        )
-    except AgentRefused as refused:
-        if refused.status == 404 or refused.code == "no-cluster":  # 404: an older agent
-            return local, ""
-        raise
-    unreachable = ", ".join(f"{name} ({why})" for name, why in response["unreachable"].items())
-    histories = _histories(response["jobs"], response["unreachable"])
-
-    def node_of(record: Mapping[str, Any]) -> JobNode:
-        routed = endpoint_for_node(ctx, endpoint, via=response["node"], to=record["node"])
-        return JobNode(name=record["node_name"], door=routed, record=record)
-
-    return [
-        LocatedJob(
-            id=owner["id"],
-            nodes=tuple(map(node_of, histories[owner["id"]])),
-            unreachable=unreachable,
-            lost_nodes=_lost_nodes(histories[owner["id"]], response.get("names", {})),
-        )
-        for owner in matching_jobs([history[-1] for history in histories.values()], text)
-    ], unreachable
+    """Return the jobs that a name or id refers to, and the nodes that could not be searched."""
+    session = forwarding_session(ctx, control_endpoint(ctx, socket_path))
+    jobs, unreachable = _job_search.search_jobs(session, text, with_history=with_history)
+    return [_with_lost_nodes(job) for job in jobs], unreachable
 
 
-def _lost_nodes(history: list[dict[str, Any]], names: Mapping[str, str]) -> tuple[str, ...]:
+def job_operator(ctx: click.Context, socket_path: str | None) -> "Operator":
+    """Return the operator of a command that has the options of `with_routing`."""
+    return open_operator(
+        ctx, {"socket_path": socket_path, "operator_dir": ctx.meta.get(OPERATOR_DIR)}
+    )
+
+
+def _with_lost_nodes(job: LocatedJob) -> LocatedJob:
+    if not job.owner.name:  # only the local agent was queried
+        return job
+    return replace(job, lost_nodes=_lost_nodes([node.record for node in job.nodes], job.node_names))
+
+
+def _lost_nodes(history: Sequence[Mapping[str, Any]], names: Mapping[str, str]) -> tuple[str, ...]:
     """Return the neighbours in a job's path that have no record of it."""
     found = {record["node"] for record in history}
     lost = {r["to_node"]: r["to_name"] for r in history if r["to_node"]}
@@ -164,18 +70,3 @@ def _lost_nodes(history: list[dict[str, Any]], names: Mapping[str, str]) -> tupl
     missing = tuple(name or node[:8] for node, name in lost.items() if node not in found)
     is_recovered = any(record.get("is_recovered") for record in history)
     return missing or (("the node that the job was recovered from",) if is_recovered else ())
-
-
-def _histories(
-    records: list[dict[str, Any]], unreachable: Mapping[str, str]
-) -> dict[str, list[dict[str, Any]]]:
-    """Group records by job, the owner's last. The source of a migration has the target's epoch."""
-    histories: dict[str, list[dict[str, Any]]] = {}
-    for record in sorted(records, key=lambda record: (record["epoch"], not record["to_node"])):
-        histories.setdefault(record["id"], []).append(record)
-    for history in histories.values():
-        last = history[-1]
-        if last["phase"] == "gone" and last["to_name"] in unreachable:
-            owner = {"node": last["to_node"], "node_name": last["to_name"]}
-            history.append({**last, **owner, "is_unreachable": True})
-    return histories

@@ -1,21 +1,25 @@
 """``esnode job stop``, ``cancel`` and ``resume``."""
 
 import json
-import time
-from collections.abc import Callable
-from functools import partial
-from typing import Any
+import math
+from collections.abc import Mapping, Sequence
+from typing import TYPE_CHECKING, Any
 
 import click
 
-from esnode.cli.job.client import JOB_SCHEMA, PATH, fetch_job
-from esnode.cli.job.routing import LocatedJob, locate_job, with_routing
-from esnode.cli.job.trace import explain_if_migrated
-from esnode.cli.shared.context import EXIT_DEGRADED, EXIT_NOT_ALLOWED, EXIT_UNREACHABLE
+from esnode.cli.job.routing import job_operator, with_routing
+from esnode.cli.shared.context import EXIT_DEGRADED
+from esnode.cli.shared.exits import exit_code
 from esnode.cli.shared.interrupts import message_on_interrupt
 from esnode.cli.shared.options import exits_on_error, note
 from esnode.cli.shared.text import echo, one_line
 from esnode.display.jobs import job_state
+from esnode.sdk._errors import EsnodeError, InvalidRequest
+
+if TYPE_CHECKING:
+    from esnode.sdk._job_control import ResumePlan, StopPlan
+    from esnode.sdk._operator import Operator
+
 
 POLL_SECONDS = 0.3
 
@@ -56,9 +60,11 @@ def stop(
       esnode job stop train
       esnode job stop --requeue train
     """
-    send = partial(_send_stop, "requeue" if is_requeued else "end", reason)
-    wait = False if as_json and wait is None else wait
-    _for_each(ctx, socket_path, jobs, send, as_json=as_json, wait=wait)
+    operator = job_operator(ctx, socket_path)
+    plans = [operator.plan_job_stop(job, requeue=is_requeued, reason=reason or "") for job in jobs]
+    _apply_all(
+        ctx, operator, plans, as_json=as_json, wait=False if as_json and wait is None else wait
+    )
 
 
 @click.command()
@@ -81,13 +87,9 @@ def cancel(
     \b
       esnode job cancel train
     """
-    _for_each(
-        ctx,
-        socket_path,
-        jobs,
-        partial(_send_stop, "cancel", reason or "cancelled"),
-        as_json=as_json,
-    )
+    operator = job_operator(ctx, socket_path)
+    plans = [operator.plan_job_cancellation(job, reason=reason or "cancelled") for job in jobs]
+    _apply_all(ctx, operator, plans, as_json=as_json)
 
 
 @click.command()
@@ -113,52 +115,43 @@ def resume(
     \b
       esnode job resume train
     """
-    from esnode.client import request_document
-
-    def send(job: LocatedJob) -> dict[str, Any]:
-        _wait_until_stopped(job, fetch_job(job.owner.endpoint, job.id))
-        path = f"{PATH}/{job.id}/resume"
-        return request_document(
-            job.owner.endpoint, path, schema=JOB_SCHEMA, order={"restart": restart}
-        )
-
-    _for_each(ctx, socket_path, jobs, send, as_json=as_json)
+    operator = job_operator(ctx, socket_path)
+    plans = [operator.plan_job_resume(job, restart=restart) for job in jobs]
+    _apply_all(ctx, operator, plans, as_json=as_json)
 
 
-def _send_stop(purpose: str, reason: str | None, job: LocatedJob) -> dict[str, Any]:
-    from esnode.client import request_document
-
-    order = {"purpose": purpose, **({"reason": reason} if reason else {})}
-    command = {"cancel": "cancel", "requeue": "stop --requeue"}.get(purpose, "stop")
-    with explain_if_migrated(job.owner.endpoint, job.id, f"esnode job {command} {job.id}"):
-        return request_document(
-            job.owner.endpoint, f"{PATH}/{job.id}/stop", schema=JOB_SCHEMA, order=order
-        )
-
-
-def _for_each(
+def _apply_all(
     ctx: click.Context,
-    socket_path: str | None,
-    names: tuple[str, ...],
-    send: Callable[[LocatedJob], dict[str, Any]],
+    operator: "Operator",
+    plans: "Sequence[StopPlan | ResumePlan]",
     *,
     as_json: bool,
     wait: bool | None = False,
 ) -> None:
     """Send a request for every job, even if one fails, and print the results."""
-    from esnode.client import AgentForbids, AgentRefused, AgentUnreachable
 
-    codes: dict[type, int] = {AgentForbids: EXIT_NOT_ALLOWED, AgentRefused: EXIT_DEGRADED}
+    def apply(plan: "StopPlan | ResumePlan", seconds: float) -> Mapping[str, Any]:
+        job_id = plan.job.id
+        with message_on_interrupt(
+            f"Job {job_id} is still stopping; see `esnode job show {job_id}`."
+        ):
+            return operator.apply(
+                plan,
+                timeout_seconds=seconds,
+                step_timeout_seconds=math.inf,
+                poll_seconds=POLL_SECONDS,
+            ).document
+
     code, accepted = 0, []
-    for job in [locate_job(ctx, socket_path, name) for name in names]:
+    for plan in plans:
         try:
-            accepted.append((job, send(job)))
-        except (AgentRefused, AgentUnreachable) as error:
+            accepted.append((plan, apply(plan, 0)))
+        except EsnodeError as error:
             note(f"esnode: {error}")
-            code = codes.get(type(error), EXIT_UNREACHABLE)
-    for job, first in accepted:
+            code = EXIT_DEGRADED if isinstance(error, InvalidRequest) else exit_code(error)
+    for plan, first in accepted:
         saves = (first.get("spec") or {}).get("checkpoint", {}).get("class") == "app"
-        last = _wait_until_stopped(job, first) if wait or (wait is None and saves) else first
+        job, last = plan.job, apply(plan, math.inf) if wait or (wait is None and saves) else first
         line = f"job {job.id} ({last['name']}) is {job_state(last)}"
         if job.owner.is_remote:
             line += f" on {job.owner.name}"
@@ -168,15 +161,3 @@ def _for_each(
             line += f"; {last['progress_lost']}"
         echo(json.dumps(last) if as_json else one_line(line))
     ctx.exit(code)
-
-
-def _wait_until_stopped(job: LocatedJob, document: dict[str, Any]) -> dict[str, Any]:
-    shown = ""
-    with message_on_interrupt(f"Job {job.id} is still stopping; see `esnode job show {job.id}`."):
-        while document["phase"] == "stopping":
-            details = [document["name"], document["state"], *document["waits"], document["trouble"]]
-            if (line := ": ".join(filter(None, details))) != shown:
-                note(shown := line)
-            time.sleep(POLL_SECONDS)
-            document = fetch_job(job.owner.endpoint, job.id)
-    return document

@@ -1,38 +1,31 @@
-"""``esnode job submit`` and ``lint``. The client generates the job id, so retries are safe."""
+"""``esnode job submit`` and ``lint``."""
 
 import json
+import math
 import os
-import random
-import secrets
 import shutil
 import sys
-import time
 from functools import partial
 from typing import TYPE_CHECKING, Any
 
 import click
 
-from esnode.cli.job.client import JOB_SCHEMA, PATH, fetch_job
-from esnode.cli.job.trace import TERMINAL_PHASES, fetch_trace, trace_line
+from esnode.cli.job.client import fetch_job
 from esnode.cli.shared.context import EXIT_DEGRADED, EXIT_USAGE, agent_options, fail
 from esnode.cli.shared.interrupts import message_on_interrupt
-from esnode.cli.shared.options import control_endpoint, exits_on_error, with_socket
+from esnode.cli.shared.options import exits_on_error, with_socket
+from esnode.cli.shared.plans import open_operator
 from esnode.cli.shared.text import echo, one_line, table
 from esnode.display.jobs import job_state
 from esnode.inputs.errors import BadDocument
 from esnode.inputs.files import read_file
-from esnode.runtime.clock import unix_seconds
+from esnode.sdk._jobs import WATCH_ELSEWHERE_SECONDS, wait_until_ended
 
 if TYPE_CHECKING:
     from esnode.client import AgentEndpoint
     from esnode.workloads.spec import JobSpec
 
-TRIES = 3
-WATCH_SECONDS = 0.5
-WATCH_ELSEWHERE_SECONDS = 2.0
-"""Slower, because each poll queries other nodes."""
 STANDARD_INPUT = "-"
-_CHECK_SECONDS = 30.0
 
 
 def _refuse_unsupported(ctx: click.Context, option: click.Parameter, value: str | None) -> None:
@@ -133,18 +126,15 @@ def submit(
       esnode job submit --gpus 2 --name sweep -- python sweep.py --fast
       esnode job submit --gpus 1 --checkpoint ckpt --env SEED=7 -- python train.py
     """
-    from esnode.workloads.spec_parser import spec_notes
-
     words = _after_dashes(file, command)
     spec = _spec_of_command(words, given) if words else _spec_of_file(file, given)
-    endpoint = control_endpoint(ctx, socket_path)
-    warnings = () if is_forced else _check_feasible(endpoint, spec)
-    document = _submit_spec(endpoint, spec)
-    for warning in () if as_json else warnings:
-        echo(f"warning: {one_line(warning)}", err=True)
+    operator = open_operator(ctx, {"socket_path": socket_path})
+    plan = operator.plan_job(spec, force=is_forced)
+    with message_on_interrupt(plan.uncertainty):
+        document = dict(operator.apply(plan).document)
+    for line in () if as_json else plan.warnings:
+        echo(f"{'note' if line in plan.notes else 'warning'}: {one_line(line)}", err=True)
     job_id = str(document["id"])
-    for note in () if as_json else spec_notes(spec):
-        echo(f"note: {note}", err=True)
     if document.get("unprotected_reason") and not as_json:
         reason = one_line(document["unprotected_reason"])
         echo(f"note: the job is unprotected, and is lost if its node dies: {reason}", err=True)
@@ -154,7 +144,7 @@ def submit(
             f"job {job_id} ({document['name']}) continues: follow it with `esnode job logs -f "
             f"{again}`, or stop it with `esnode job stop {again}`"
         ):
-            document = _wait(endpoint, job_id)
+            document = _wait(operator.agent.endpoint, job_id)
     if as_json:
         echo(json.dumps(document))
     elif is_waiting:
@@ -262,86 +252,13 @@ def _text_of(file: str) -> str:
         raise SpecRefused((str(error),)) from None
 
 
-def _check_feasible(endpoint: "AgentEndpoint", spec: "JobSpec") -> list[str]:
-    """Exit if certainly no node can run the job; otherwise return warnings."""
-    from esnode.client import AgentRefused, AgentUnreachable, request_document
-    from esnode.workloads.requirements import NO_PROGRAM
-    from esnode.workloads.spec_parser import document_of
-
-    try:
-        result = request_document(
-            endpoint,
-            "/v1/control/jobs/check",
-            schema="esnode.job_check/",
-            order={"spec": document_of(spec)},
-            timeout_seconds=_CHECK_SECONDS,
-        )
-    except (AgentRefused, AgentUnreachable):  # an older agent, or the submission fails too
-        return []
-    no_program = f"{spec.command[0]!r} is not installed, or not on the job's PATH"
-    reason = result["reason"].replace(NO_PROGRAM, no_program)
-    if result["is_impossible"]:
-        advice = "The job was not submitted. To queue it for a node that joins later, add --force."
-        fail(one_line(reason), advice, code=EXIT_DEGRADED)
-    if reason:
-        return [reason]
-    warnings = [f"placement: {result['placement_error']}"] if result["placement_error"] else []
-    if result["unable"].get(result["asked"]) == NO_PROGRAM:
-        choice = f"--node {result['able'][0]}"
-        warnings.append(f"on this node, {no_program}; add {choice} so that it cannot start here")
-    return warnings
-
-
-def _submit_spec(endpoint: "AgentEndpoint", spec: "JobSpec") -> dict[str, Any]:
-    from esnode.client import AgentStopped, AgentUnreachable, request_document
-    from esnode.workloads.ids import make_job_id
-    from esnode.workloads.spec_parser import document_of
-
-    job_id = make_job_id(unix_seconds(), random.Random(secrets.randbits(128)))
-    order = {"job": job_id, "spec": document_of(spec)}
-    unknown = f"job {job_id} may or may not have been submitted: check `esnode job list`"
-    for number in range(1, TRIES + 1):
-        try:
-            with message_on_interrupt(unknown):
-                return request_document(endpoint, PATH, schema=JOB_SCHEMA, order=order)
-        except AgentUnreachable as error:
-            is_stopped = isinstance(error, AgentStopped)
-            if is_stopped and number == 1:
-                raise
-            # The agent may have accepted an earlier attempt before it stopped.
-            if is_stopped or number == TRIES:
-                raise AgentUnreachable(f"{error}; {unknown}") from None
-    raise AssertionError("the last attempt returns or raises")
-
-
 def _wait(endpoint: "AgentEndpoint", job_id: str) -> dict[str, Any]:
     """Wait until the job ends, on any node, and return its document."""
-    from esnode.client import AgentUnreachable
-
-    last_printed = ""
-    while True:
-        pause_seconds = WATCH_SECONDS
-        try:
-            document = fetch_job(endpoint, job_id)
-            if document["phase"] == "gone":
-                pause_seconds = WATCH_ELSEWHERE_SECONDS
-                trace = fetch_trace(endpoint, job_id)
-                line = trace_line(trace)
-                document |= {
-                    "phase": trace["phase"],
-                    "state": trace["result"] or "lost",
-                    "result": trace["result"],
-                    "reason": trace["reason"] or trace["trouble"],
-                    "to_node": trace["node_name"],
-                }
-            else:
-                line = str(document["state"])
-        except AgentUnreachable:  # jobs survive an agent restart
-            line = "the agent does not answer"
-        else:
-            if document["phase"] in TERMINAL_PHASES:
-                return document
-        if line != last_printed:
-            echo(f"{line} ...", err=True)
-            last_printed = line
-        time.sleep(pause_seconds)
+    return wait_until_ended(
+        endpoint,
+        job_id,
+        math.inf,
+        lambda progress: echo(f"{progress} ...", err=True),
+        fetch=fetch_job,
+        elsewhere_seconds=WATCH_ELSEWHERE_SECONDS,
+    )

@@ -12,7 +12,6 @@ import click
 
 from esnode.cli.job.client import LIVE_STATES, fetch_job, fetch_jobs
 from esnode.cli.job.routing import locate_job, with_routing
-from esnode.cli.job.trace import fetch_trace, location_hint
 from esnode.cli.shared.interrupts import until_interrupted
 from esnode.cli.shared.options import control_endpoint, exits_on_error, note, with_socket
 from esnode.cli.shared.text import (
@@ -29,6 +28,7 @@ from esnode.display.cluster_text import Units, cut
 from esnode.display.jobs import JOB_COLUMNS, job_reason, job_state
 from esnode.display.table import TableStyle, lay_out
 from esnode.runtime.clock import unix_seconds
+from esnode.sdk._jobs import fetch_trace, location_hint
 
 if TYPE_CHECKING:
     from esnode.client import AgentEndpoint

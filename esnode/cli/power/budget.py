@@ -1,34 +1,22 @@
 """`esnode power budget`: create, change or remove the power budget of a rack."""
 
-import json
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 import click
 
-from cluster.rack.units import WATTS_MAX, PowerDomainId
 from esnode.cli.cluster.admission import (
-    OperatorSession,
-    operator_session,
-    print_accepted,
     with_signing_options,
 )
-from esnode.cli.power.client import (
-    PowerContext,
-    exits_on_rejection,
-    fetch_power_context,
-    follow,
-    poll_power_context,
-    sign,
-    watts_option,
-    with_wait,
-)
-from esnode.cli.shared.context import EXIT_DEGRADED, EXIT_USAGE, fail
+from esnode.cli.cluster.status import seconds_of
+from esnode.cli.power.client import watts_option, with_wait
+from esnode.cli.shared.context import EXIT_USAGE, fail
 from esnode.cli.shared.groups import CommandGroup
 from esnode.cli.shared.options import confirm, exits_on_error, note, with_yes
+from esnode.cli.shared.plans import apply_plan, open_operator, print_result
 from esnode.cli.shared.text import echo
+from esnode.sdk._text import budget_text
 
 if TYPE_CHECKING:
-    from cluster.rack.ledger.domain_config import DomainConfig
     from esnode.power.admin.breakers import Breaker
 
 
@@ -82,7 +70,6 @@ def budget() -> None:
 @with_wait
 @click.pass_context
 @exits_on_error
-@exits_on_rejection
 def set_(
     ctx: click.Context,
     /,
@@ -125,117 +112,51 @@ def set_(
     esnode power budget set r01 32kW --peak 40kW
     esnode power budget set r01 --breaker 60A --volts 208 --phases 3
     """
-    from cluster.base.structs import replace
-    from esnode.cli.power.genesis import enforcement
-    from esnode.cli.power.previews import preview_budget, preview_restored_budget
-    from esnode.cli.power.slowdown import budget_slowdown
-    from esnode.power.admin.budgets import find_domain_config, plan_budget
-    from esnode.power.admin.inventory import find_domain
-    from esnode.power.admin.peaks import check_peak
+    from esnode.cli.power.previews import preview_budget, preview_genesis, preview_restored_budget
+    from esnode.cli.power.slowdown import budget_slowdown, genesis_slowdown
+    from esnode.sdk._budgets import FirstBudgetPlan
 
     circuit = _read_circuit(watts, breaker, volts, phases, power_factor, breaker_factor)
     requested_watts = circuit.continuous_watts if circuit else watts_option("WATTS", watts or "")
-    if requested_watts == WATTS_MAX:
-        fail(f"{WATTS_MAX:,} W means no budget; use `esnode power budget remove`", code=EXIT_USAGE)
-    peak_watts = _read_peak(peak, circuit)
+    peak_watts, is_stderr = _read_peak(peak, circuit), as_json or not dry_run
     if circuit:
-        echo(f"{circuit.arithmetic()}\n", err=as_json or not dry_run)
-    session = operator_session(ctx, keys["operator_dir"], keys["cluster_name"], keys["socket_path"])
+        echo(f"{circuit.arithmetic()}\n", err=is_stderr)
+    operator = open_operator(ctx, keys)
     if not dry_run:
-        session.require_operator(rack.removeprefix("rack:"))
-    context = fetch_power_context(session)
-    name = rack.removeprefix("rack:")
-    peak_notes: tuple[str, ...] = ()
-    if peak_watts is not None:
-        context = poll_power_context(
-            session,
-            context,
-            lambda now: (
-                now.power["rack"] != name
-                or all(
-                    node.node_id.hex() in now.power.get("peak_support", {})
-                    for node in now.machines
-                    if node.rack == name and node.is_reporting
-                )
-            ),
-        )
-        peak_notes = check_peak(
-            name,
-            requested_watts,
-            peak_watts,
-            config=context.all_domain_configs.get(PowerDomainId(f"rack:{name}")),
-            machines=context.machines,
-            support=context.power.get("peak_support", {}),
-        )
-    if name in context.racks and f"rack:{name}" not in context.all_domain_configs:
-        reporting = sum(node.rack == name and node.is_reporting for node in context.machines)
-        if reporting < min_nodes:
-            fail(
-                f"only {reporting} of {min_nodes} nodes of rack {name} are reporting; retry when "
-                "the others have joined",
-                code=EXIT_DEGRADED,
-            )
-        _create(
-            session,
-            context,
-            name,
-            requested_watts,
-            dry_run=dry_run,
-            is_sure=is_sure,
-            as_json=as_json,
-            wait=wait,
-            peak_watts=peak_watts,
-            peak_notes=peak_notes,
-        )
-        return
-    config = find_domain_config(rack, context.all_domain_configs, context.racks)
-    if keep_cut:
-        requested_watts, peak_watts = _within_cut(
-            session, context, config, requested_watts, peak_watts
-        )
-    is_same = (config.budget_watts, config.peak_watts) == (requested_watts, peak_watts)
-    if is_same and (keep_cut or (if_changed and not context.other_ends)):
-        line = (
-            f"the budget of {config.domain_id} is already "
-            f"{_budget_text(requested_watts, peak_watts)}"
-        )
-        _print_unchanged(line, as_json=as_json)
-        return
-    plan = plan_budget(
-        config,
+        operator.require_permission(rack)
+    plan = operator.plan_budget(
+        rack,
         requested_watts,
-        known=find_domain(context.domains, config.domain_id),
-        machines=context.machines,
-        settles=() if keep_cut and not config.version.is_unanimous else context.other_ends,
         peak_watts=peak_watts,
+        if_changed=if_changed,
+        keep_cut=keep_cut,
+        min_nodes=min_nodes,
     )
-    plan = replace(plan, notes=(*plan.notes, *peak_notes))
-    slowdown = budget_slowdown(session.endpoint, context.machines, config, plan)
-    preview = preview_restored_budget if config.is_removed else preview_budget
-    echo(preview(plan, context.names, slowdown), err=as_json or not dry_run)
-    if dry_run:
-        return
-    parks = f", which parks {len(plan.parked)} nodes" if plan.parked else ""
-    question = (
-        f"Set the budget of {config.domain_id} to "
-        f"{_budget_text(requested_watts, peak_watts)}{parks}?"
-    )
-    confirm(question, is_sure=is_sure)
-    print_accepted(sign(session, context, plan.command), as_json=as_json)
-    domain_id, version = config.domain_id, config.version.sequence
-    if domain_id != f"rack:{context.power['rack']}" and not find_domain(context.domains, domain_id):
-        note(
-            f"note: check progress with `esnode power status --rack {domain_id.partition(':')[2]}`"
-        )
-        return
-
-    def progress(power: dict[str, Any]) -> tuple[bool, str]:
-        if config.is_removed:
-            return enforcement(power, domain_id)
-        return budget_progress(power, domain_id, version)
-
-    if not follow(session.endpoint, wait, progress):
-        note("note: not every node enforces the new budget yet; see `esnode power status`")
+    endpoint, context = operator.agent.endpoint, plan.context
+    if isinstance(plan, FirstBudgetPlan):
+        name = rack.removeprefix("rack:")
+        slowdown = genesis_slowdown(endpoint, context.machines, plan.effect, peak_watts)
+        echo(preview_genesis(plan.effect, slowdown, peak_watts), err=is_stderr)
+        command = f"esnode power slot add {name} NAME --static W"
+        note(f"note: add switches and other loads with `{command}`")
+        question = f"Create a budget of {budget_text(requested_watts, peak_watts)} for rack {name}?"
+    else:
+        config, text = plan.config, budget_text(plan.watts, plan.peak_watts)
+        if plan.effect is None:
+            print_result(
+                f"the budget of {config.domain_id} is already {text}",
+                as_json=as_json,
+                accepted=False,
+            )
+            return
+        slowdown = budget_slowdown(endpoint, context.machines, config, plan.effect)
+        preview = preview_restored_budget if config.is_removed else preview_budget
+        echo(preview(plan.effect, context.names, slowdown), err=is_stderr)
+        parks = f", which parks {len(plan.effect.parked)} nodes" if plan.effect.parked else ""
+        question = f"Set the budget of {config.domain_id} to {text}{parks}?"
+    if not dry_run:
+        confirm(question, is_sure=is_sure)
+        apply_plan(operator, plan, as_json=as_json, wait_seconds=seconds_of("--wait", wait))
 
 
 @budget.command()
@@ -245,7 +166,6 @@ def set_(
 @with_yes
 @click.pass_context
 @exits_on_error
-@exits_on_rejection
 def remove(
     ctx: click.Context,
     /,
@@ -263,53 +183,22 @@ def remove(
     \b
     esnode power budget remove r01
     """
-    from esnode.power.admin.budgets import find_domain_config
-    from esnode.power.admin.removal import plan_removal
-
-    session = operator_session(ctx, keys["operator_dir"], keys["cluster_name"], keys["socket_path"])
+    operator = open_operator(ctx, keys)
     if not dry_run:
-        session.require_operator(rack.removeprefix("rack:"))
-    context = fetch_power_context(session)
-    config = find_domain_config(rack, context.all_domain_configs, context.racks)
-    if config.is_removed:
-        line = f"the budget of {config.domain_id} is already removed"
-        _print_unchanged(line, as_json=as_json)
+        operator.require_permission(rack)
+    plan = operator.plan_budget_removal(rack)
+    config = plan.config
+    if not plan.steps:
+        print_result(
+            f"the budget of {config.domain_id} is already removed", as_json=as_json, accepted=False
+        )
         return
-    command, notes = plan_removal(
-        config,
-        machines=context.machines,
-        support=context.power.get("peak_support", {}),
-        settles=context.other_ends,
-    )
-    current = _budget_text(config.budget_watts, config.peak_watts)
+    current = budget_text(config.budget_watts, config.peak_watts)
     title = f"REMOVE BUDGET of {config.domain_id}: {current}"
-    echo("\n".join([title, "", *(f"! {line}" for line in notes)]), err=as_json or not dry_run)
+    echo("\n".join([title, "", *(f"! {line}" for line in plan.notes)]), err=as_json or not dry_run)
     if not dry_run:
         confirm(f"Remove the budget of {config.domain_id}?", is_sure=is_sure)
-        print_accepted(sign(session, context, command), as_json=as_json)
-
-
-def _within_cut(
-    session: OperatorSession,
-    context: PowerContext,
-    config: "DomainConfig",
-    watts: int,
-    peak_watts: int | None,
-) -> tuple[int, int | None]:
-    from esnode.power.admin.cuts import cut_advice, within_cut
-
-    own = session.folder.operator_keys
-    allowed = within_cut(
-        watts, peak_watts, config=config, log=context.said.log, signer=own.operator if own else None
-    )
-    if allowed != (watts, peak_watts):
-        note(f"note: {cut_advice(config, watts, peak_watts)}")
-    return allowed
-
-
-def _print_unchanged(line: str, *, as_json: bool) -> None:
-    unchanged = {"schema": "esnode.operator_record/1", "accepted": False, "line": line}
-    echo(json.dumps(unchanged, indent=2) if as_json else line)
+        apply_plan(operator, plan, as_json=as_json)
 
 
 def _read_circuit(
@@ -351,91 +240,3 @@ def _read_peak(peak: str | None, circuit: "Breaker | None") -> int | None:
             code=EXIT_USAGE,
         )
     return watts
-
-
-def _budget_text(watts: int, peak_watts: int | None) -> str:
-    return f"{watts:,} W" + ("" if peak_watts is None else f" with a peak of {peak_watts:,} W")
-
-
-def _create(
-    session: OperatorSession,
-    context: PowerContext,
-    rack: str,
-    watts: int,
-    *,
-    dry_run: bool,
-    is_sure: bool,
-    as_json: bool,
-    wait: str,
-    peak_watts: int | None,
-    peak_notes: tuple[str, ...],
-) -> None:
-    """Create the first budget of a rack from the figures that its nodes report."""
-    from cluster.base.structs import replace
-    from cluster.rack.ledger.commands import BudgetSet
-    from esnode.cli.power.genesis import enforcement
-    from esnode.cli.power.previews import preview_genesis
-    from esnode.cli.power.slowdown import genesis_slowdown
-    from esnode.power.admin.genesis import plan_genesis
-    from esnode.power.admin.proposal import propose, read_local_bounds
-
-    context = poll_power_context(
-        session,
-        context,
-        lambda now: all(
-            node.lowest_watts for node in now.machines if node.rack == rack and node.is_reporting
-        ),
-    )
-    proposal = propose(rack, context.machines, read_local_bounds(context.power), budget_watts=watts)
-    guessed = [slot for slot in proposal.slots if slot.machine.lowest_watts is None]
-    if unknown := [slot.machine.name for slot in guessed if slot.machine.gpu_limit_watts is None]:
-        fail(
-            f"cannot propose a floor for {', '.join(unknown)}: no GPU power limits reported. Check "
-            f"`esnode cluster status`, or edit the output of `esnode power genesis --propose "
-            f"--rack {rack} --budget {watts}` and pass it to `esnode power genesis --file`",
-            code=EXIT_DEGRADED,
-        )
-    plan = plan_genesis(proposal.spec, context.machines, context.domain_configs)
-    notes = [f"the floor of {slot.machine.name} is an estimate: {slot.reason}" for slot in guessed]
-    plan = replace(plan, notes=(*plan.notes, *notes, *peak_notes))
-    slowdown = genesis_slowdown(session.endpoint, context.machines, plan, peak_watts)
-    echo(preview_genesis(plan, slowdown, peak_watts), err=as_json or not dry_run)
-    note(f"note: add switches and other loads with `esnode power slot add {rack} NAME --static W`")
-    if dry_run:
-        return
-    confirm(
-        f"Create a budget of {_budget_text(watts, peak_watts)} for rack {rack}?", is_sure=is_sure
-    )
-    accepted = sign(session, context, plan.genesis)
-    if peak_watts is not None:  # if interrupted here, the rack has the stricter budget
-        peak = BudgetSet(currency=plan.genesis.domain_id, budget_watts=watts, peak_watts=peak_watts)
-        accepted += sign(session, fetch_power_context(session), peak)
-    print_accepted(accepted, as_json=as_json)
-    domain_id, is_local = plan.genesis.domain_id, context.power["rack"] == rack
-    if not (
-        is_local and follow(session.endpoint, wait, lambda power: enforcement(power, domain_id))
-    ):
-        note(f"note: enforcement is not confirmed yet; see `esnode power status --rack {rack}`")
-
-
-def budget_progress(power: dict[str, Any], currency: str, before: int) -> tuple[bool, str]:
-    """Return whether all nodes enforce a budget newer than `before`, and a progress line."""
-    for domain in power["currencies"]:
-        if domain["currency"] != currency:
-            continue
-        newest = domain["version"]
-        if not isinstance(newest, int) or newest <= before:
-            return False, "waiting for the local agent to load the budget"
-        uncapped = [slot for slot in domain["slots"] if slot["state"] == "missing"]
-        slots = [
-            slot for slot in domain["slots"] if isinstance(slot["version"], int) or slot in uncapped
-        ]
-        behind = [
-            slot
-            for slot in slots
-            if slot in uncapped or slot["is_behind"] or slot["version"] < newest
-        ]
-        line = f"{len(slots) - len(behind)} of {len(slots)} nodes enforce the new budget"
-        names = ", ".join(str(slot["node"] or slot["slot"]) for slot in behind[:4])
-        return not behind, f"{line}; waiting for {names}" if behind else line
-    return False, "the local agent has not received the budget yet"

@@ -6,7 +6,7 @@ from urllib.parse import quote
 
 import click
 
-from esnode.cli.power.client import exits_on_rejection, watts_option
+from esnode.cli.power.client import watts_option
 from esnode.cli.shared.context import EXIT_DEGRADED, EXIT_USAGE, fail
 from esnode.cli.shared.options import (
     control_endpoint,
@@ -50,7 +50,6 @@ if TYPE_CHECKING:
 @click.option("--json", "as_json", is_flag=True, help="As JSON (esnode.power_capacity/1).")
 @click.pass_context
 @exits_on_error
-@exits_on_rejection
 def capacity(
     ctx: click.Context,
     rack: str | None,

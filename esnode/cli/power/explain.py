@@ -5,7 +5,7 @@ import textwrap
 
 import click
 
-from esnode.cli.power.client import exits_on_rejection, read_power
+from esnode.cli.power.client import read_power
 from esnode.cli.shared.options import exits_on_error, parsing_response, query_endpoint
 from esnode.cli.shared.text import echo, terminal_width
 from esnode.display.cluster_text import cell_text
@@ -18,7 +18,6 @@ LINE_CHARACTERS = 100
 @click.option("--json", "as_json", is_flag=True, help="As JSON (esnode.power_explanation/1).")
 @click.pass_context
 @exits_on_error
-@exits_on_rejection
 def explain(ctx: click.Context, node: str | None, as_json: bool) -> None:
     """Explain the power cap of NODE.
 

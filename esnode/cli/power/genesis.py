@@ -1,39 +1,26 @@
-"""`esnode power genesis`: create a rack's first budget from a file or interactively."""
+"""`esnode power create`: create a rack's first budget from a file or interactively."""
 
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
 
 import click
 
-from esnode.cli.cluster.admission import operator_session, print_accepted, with_signing_options
-from esnode.cli.power.client import (
-    PowerContext,
-    exits_on_rejection,
-    fetch_power_context,
-    follow,
-    read_power,
-    sign,
-    with_wait,
-)
-from esnode.cli.power.text import ENFORCED
+from esnode.cli.cluster.admission import operator_session, with_signing_options
+from esnode.cli.cluster.status import seconds_of
+from esnode.cli.power.client import read_power, with_wait
 from esnode.cli.shared.context import EXIT_USAGE, fail
 from esnode.cli.shared.options import (
     confirm,
     exits_on_error,
-    note,
     parsing_response,
     query_endpoint,
     with_yes,
 )
+from esnode.cli.shared.plans import apply_plan
 from esnode.cli.shared.text import echo
 from esnode.inputs import limits
 from esnode.inputs.errors import BadDocument
 from esnode.inputs.files import load_document
-
-if TYPE_CHECKING:
-    from cluster.rack.units import PowerDomainId
-    from esnode.cli.cluster.admission import OperatorSession
-    from esnode.power.admin.genesis_file import RackSpec
+from esnode.sdk._context import fetch_context
 
 FILE_BYTES_MAX = limits.FILE_BYTES_MAX
 
@@ -50,7 +37,6 @@ FILE_BYTES_MAX = limits.FILE_BYTES_MAX
 @with_wait
 @click.pass_context
 @exits_on_error
-@exits_on_rejection
 def genesis(
     ctx: click.Context,
     /,
@@ -74,10 +60,14 @@ def genesis(
 
     \b
     esnode power create --propose > r01.toml     from the running cluster; edit it
-    esnode power genesis --file r01.toml --dry-run
-    esnode power genesis --file r01.toml
-    esnode power genesis --wizard --rack r01
+    esnode power create --file r01.toml --dry-run
+    esnode power create --file r01.toml
+    esnode power create --wizard --rack r01
     """
+    from esnode.cli.power.previews import preview_genesis
+    from esnode.cli.power.slowdown import genesis_slowdown
+    from esnode.sdk._budgets import plan_custom_budget
+
     if sum((file is not None, wizard, propose)) != 1:
         fail("pass exactly one of --file FILE, --wizard, or --propose", code=EXIT_USAGE)
     if propose:
@@ -92,56 +82,17 @@ def genesis(
 
     spec = None if file is None else read_rack_spec(load_mapping(Path(file)))
     session = operator_session(ctx, keys["operator_dir"], keys["cluster_name"], keys["socket_path"])
-    context = fetch_power_context(session)
+    context = fetch_context(session)
     if spec is None:
         from esnode.cli.power.wizard import run_wizard
 
         spec = run_wizard(context, rack)
-    _create_budget(
-        session, context, spec, dry_run=dry_run, is_sure=is_sure, as_json=as_json, wait=wait
-    )
-
-
-def _create_budget(
-    session: "OperatorSession",
-    context: PowerContext,
-    spec: "RackSpec",
-    *,
-    dry_run: bool,
-    is_sure: bool,
-    as_json: bool,
-    wait: str,
-) -> None:
-    """Preview, confirm and sign the budget, then wait for enforcement."""
-    from esnode.cli.power.previews import preview_genesis
-    from esnode.cli.power.slowdown import genesis_slowdown
-    from esnode.power.admin.genesis import plan_genesis
-
-    plan = plan_genesis(spec, context.machines, context.all_domain_configs)
-    slowdown = genesis_slowdown(session.endpoint, context.machines, plan)
-    echo(preview_genesis(plan, slowdown), err=as_json or not dry_run)
-    if dry_run:
-        return
-    confirm(f"Create the power budget of {plan.genesis.domain_id}?", is_sure=is_sure)
-    print_accepted(sign(session, context, plan.genesis), as_json=as_json)
-    domain_id = plan.genesis.domain_id
-    if not follow(session.endpoint, wait, lambda power: enforcement(power, domain_id)):
-        note("note: not every slot is enforced yet; see `esnode power status --watch`")
-
-
-def enforcement(power: dict[str, Any], currency: "PowerDomainId") -> tuple[bool, str]:
-    """Return whether every slot is enforced, and a progress line."""
-    for domain in power["currencies"]:
-        if domain["currency"] == currency:
-            waiting = [
-                slot["slot"] if slot["state"] == "missing" else f"{slot['slot']} ({slot['state']})"
-                for slot in domain["slots"]
-                if slot["state"] not in ENFORCED
-            ]
-            total = len(domain["slots"])
-            line = f"{total - len(waiting)} of {total} slots enforced"
-            return not waiting, f"{line}; waiting for {', '.join(waiting[:4])}" if waiting else line
-    return False, "waiting for the local agent to load the budget"
+    plan = plan_custom_budget(context, spec)
+    slowdown = genesis_slowdown(session.endpoint, context.machines, plan.effect)
+    echo(preview_genesis(plan.effect, slowdown), err=as_json or not dry_run)
+    if not dry_run:
+        confirm(f"Create the power budget of {plan.effect.genesis.domain_id}?", is_sure=is_sure)
+        apply_plan(session, plan, as_json=as_json, wait_seconds=seconds_of("--wait", wait))
 
 
 def load_mapping(path: Path) -> dict[str, object]:

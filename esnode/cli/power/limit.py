@@ -2,29 +2,19 @@
 
 import json
 from fractions import Fraction
-from typing import TYPE_CHECKING
 
 import click
 
-from esnode.cli.cluster.admission import operator_session, print_accepted, with_signing_options
-from esnode.cli.power.client import (
-    PowerContext,
-    exits_on_rejection,
-    fetch_power_context,
-    watts_option,
-    with_wait,
-)
+from esnode.cli.cluster.admission import with_signing_options
+from esnode.cli.cluster.status import seconds_of
+from esnode.cli.power.client import watts_option, with_wait
 from esnode.cli.power.limit_report import report
-from esnode.cli.shared.context import EXIT_DEGRADED, EXIT_NOT_ALLOWED, EXIT_USAGE, fail
+from esnode.cli.shared.context import EXIT_DEGRADED, EXIT_USAGE, fail
 from esnode.cli.shared.groups import CommandGroup
 from esnode.cli.shared.options import confirm, exits_on_error, note, now_unix_seconds, with_yes
+from esnode.cli.shared.plans import apply_plan, open_operator, print_result
 from esnode.cli.shared.text import echo
-
-if TYPE_CHECKING:
-    from cluster.identity.limit_records import Period
-    from cluster.identity.operator_records import SignedRecord
-    from esnode.cli.cluster.admission import OperatorSession
-    from esnode.power.curtailment.plan import RackTarget
+from esnode.sdk._errors import TimedOut
 
 
 @click.group(cls=CommandGroup)
@@ -70,7 +60,6 @@ def limit() -> None:
 @with_wait
 @click.pass_context
 @exits_on_error
-@exits_on_rejection
 def add(
     ctx: click.Context,
     /,
@@ -106,51 +95,50 @@ def add(
     esnode power limit add --all --reduce 20% --from "17:00 Europe/Berlin" --until 20:00 \\
       --daily --reason "peak tariff"
     """
-    from cluster.base.ids import RackId
-    from cluster.identity.limit_records import LimitAdded, limit_id
-    from esnode.cli.power.limit_preview import metered_racks, preview_limit, shortfalls
-    from esnode.cli.power.limit_progress import follow_limit
-    from esnode.cli.shared.operator_log import limit_records, post_records
+    from esnode.cli.power.limit_preview import preview_limit
     from esnode.power.curtailment.periods import plan_periods
 
     if bool(racks) == is_all:
         fail("name the racks to limit, or pass --all, but not both", code=EXIT_USAGE)
-    target, ramp_seconds, reason = _target(to, reduce), _ramp_seconds(ramp), _reason(reason)
-    plan_periods(start, until, duration, is_daily=is_daily, now=now_unix_seconds())
-    session = operator_session(ctx, keys["operator_dir"], keys["cluster_name"], keys["socket_path"])
-    context = fetch_power_context(session)
-    targets, unlimited = _targets(session, context, racks, target)
-
-    def terms_at(now: int) -> LimitAdded:
-        periods = plan_periods(start, until, duration, is_daily=is_daily, now=now)
-        return LimitAdded(
-            rack_watts=tuple((RackId(one.rack), one.watts) for one in targets),
-            periods=_within_lifetime(session, periods),
-            ramp_seconds=ramp_seconds,
-            reason=reason,
-            is_mean=is_mean,
-        )
-
-    now = now_unix_seconds()
-    terms = terms_at(now)
-    limit_records(context.said, session.folder, terms, now_unix_seconds=now)  # checks the role
-    regulated = metered_racks(context) if is_mean else ()
-    problems = shortfalls(targets, unlimited, is_total=is_all, regulated=regulated)
-    preview = preview_limit(session, context, targets, terms, predicts=dry_run or not is_sure)
-    echo("\n".join((preview, *(f"! {line}" for line in problems))), err=as_json or not dry_run)
+    target, ramp_seconds = _target(to, reduce), int(seconds_of("--ramp", ramp))
+    plan_periods(start, until, duration, is_daily=is_daily, now=now_unix_seconds())  # checks --for
+    operator = open_operator(ctx, keys)
+    plan = operator.plan_limit(
+        None if is_all else racks,
+        target if isinstance(target, int) else None,
+        reduce_ratio=None if isinstance(target, int) else target,
+        start=start,
+        until=until,
+        duration_seconds=None if duration is None else seconds_of("--for", duration),
+        ramp_seconds=ramp_seconds,
+        is_daily=is_daily,
+        is_mean=is_mean,
+        reason=reason,
+    )
+    preview = preview_limit(
+        plan.session,
+        plan.context,
+        plan.targets,
+        plan.terms,
+        predicts=dry_run or not is_sure,
+        remarks=plan.notes,
+    )
+    echo(
+        "\n".join((preview, *(f"! {line}" for line in plan.shortfalls))), err=as_json or not dry_run
+    )
     if not dry_run:
         confirm("Add this limit?", is_sure=is_sure)
-        now = now_unix_seconds()
-        terms = terms_at(now)
-        records = limit_records(context.said, session.folder, terms, now_unix_seconds=now)
-        lines, added = post_records(session.endpoint, records), limit_id(records[-1].hash)
-        accepted = {"schema": "esnode.operator_record/1", "accepted": True, "line": lines[-1]}
-        echo(json.dumps(accepted | {"limit_id": added}, indent=2) if as_json else lines[-1])
-        if not problems and terms.periods[0].start_unix_seconds <= now:
-            problems = follow_limit(session.endpoint, context, targets, wait)
-            for line in problems:
+        seconds = 0.0 if plan.shortfalls else seconds_of("--wait", wait)
+        try:
+            apply_plan(
+                operator, plan, as_json=as_json, wait_seconds=seconds, is_timeout_an_error=True
+            )
+        except TimedOut as error:
+            added = error.outcome and error.outcome.limit_id
+            for line in error.lines:
                 note(f"! {line}; follow it with `esnode power limit report {added}`")
-    ctx.exit(EXIT_DEGRADED if problems else 0)
+            ctx.exit(EXIT_DEGRADED)
+    ctx.exit(EXIT_DEGRADED if plan.shortfalls else 0)
 
 
 def _target(to: str | None, reduce: str | None) -> int | Fraction:
@@ -173,76 +161,6 @@ def _target(to: str | None, reduce: str | None) -> int | Fraction:
     return part
 
 
-def _ramp_seconds(text: str) -> int:
-    from cluster.identity.limit_records import RAMP_SECONDS_MAX
-    from esnode.cli.cluster.status import seconds_of
-
-    seconds = int(seconds_of("--ramp", text))
-    if seconds > RAMP_SECONDS_MAX:
-        fail(f"--ramp can be at most {RAMP_SECONDS_MAX // 3600}h", code=EXIT_USAGE)
-    return seconds
-
-
-def _reason(text: str) -> str:
-    from cluster.identity.operator_records import NOTE_CHARACTERS_MAX
-
-    text = " ".join(text.split())
-    if not (0 < len(text) <= NOTE_CHARACTERS_MAX and text.isprintable()):
-        fail(f"--reason needs 1 to {NOTE_CHARACTERS_MAX} printable characters", code=EXIT_USAGE)
-    return text
-
-
-def _targets(
-    session: "OperatorSession",
-    context: PowerContext,
-    racks: tuple[str, ...],
-    target: int | Fraction,
-) -> tuple[list["RackTarget"], list[str]]:
-    """Return each rack's limit, and the racks that --all leaves out because they have no budget."""
-    from esnode.power.admin.budgets import find_domain_config
-    from esnode.power.curtailment.plan import RackTarget, divide_limit, target_watts
-
-    names = dict.fromkeys(name.removeprefix("rack:") for text in racks for name in text.split(","))
-    if other := next((name for name in names if ":" in name), None):
-        fail(f"{other} is not a rack; limit the racks that it feeds", code=EXIT_USAGE)
-    if names:
-        configs = [find_domain_config(one, context.domain_configs, context.racks) for one in names]
-        return [RackTarget(one, target_watts(one.budget_watts, target)) for one in configs], []
-    own = session.folder.operator_keys
-    budgeted = {
-        rack: context.domain_configs.get(domain_id)
-        for rack, domain_id in context.rack_domains.items()
-        if own is None or own.operator.permissions.covers([rack])
-    }
-    if not any(budgeted.values()):
-        fail(
-            "no rack of this key has a power budget; create one with `esnode power budget set`",
-            code=EXIT_DEGRADED,
-        )
-    targets = divide_limit([config for config in budgeted.values() if config], target)
-    return targets, [rack for rack, config in budgeted.items() if config is None]
-
-
-def _within_lifetime(
-    session: "OperatorSession", periods: "tuple[Period, ...]"
-) -> "tuple[Period, ...]":
-    """End the limit when the key expires, as every agent requires."""
-    from esnode.power.curtailment.periods import cut_periods
-    from esnode.runtime.times import utc_text
-
-    own = session.folder.operator_keys
-    window = session.folder.authority.certificate.window if own is None else own.operator.window
-    kept = cut_periods(periods, window.end_unix_seconds)
-    if not kept:
-        verb = "expired" if window.end_unix_seconds <= now_unix_seconds() else "expires"
-        fail(
-            f"the key {verb} at {utc_text(window.end_unix_seconds)}, before the limit "
-            "starts; create another with `esnode cluster operator add`",
-            code=EXIT_NOT_ALLOWED,
-        )
-    return kept
-
-
 @limit.command("list")
 @click.option("--all", "is_all", is_flag=True, help="Include limits that are over.")
 @click.option("--json", "as_json", is_flag=True, help="As JSON (esnode.power_limits/1).")
@@ -254,10 +172,10 @@ def list_(ctx: click.Context, is_all: bool, as_json: bool) -> None:
     \b
     esnode power limit list
     """
-    from esnode.cli.power.limit_report import fetch_limits
     from esnode.cli.shared.options import query_endpoint
     from esnode.display.limits import limit_table
     from esnode.power.status_limits import OVER
+    from esnode.sdk._limit_status import fetch_limits
 
     document = fetch_limits(query_endpoint(ctx))
     known = document["limits"]
@@ -299,49 +217,24 @@ def cancel(
     esnode power limit cancel 3f9c01ab
     esnode power limit cancel --mine --yes
     """
-    from cluster.identity.limit_records import LimitCancelled
-    from esnode.cli.power.limit_report import find_limit
-    from esnode.cli.shared.operator_log import fetch_log, limit_records, post_records, verify_log
     from esnode.display.limits import limit_table
     from esnode.power.status_limits import describe_limit
 
     if bool(ids) == mine:
         fail("give the IDs from `esnode power limit list`, or --mine", code=EXIT_USAGE)
-    session = operator_session(ctx, keys["operator_dir"], keys["cluster_name"], keys["socket_path"])
-    log = verify_log(fetch_log(session.endpoint), session.folder.authority)
-    known, now = {one.id: one for one in log.limit_log.limits}, now_unix_seconds()
-    own = session.folder.operator_keys
-    signer = session.folder.authority.cluster_id if own is None else own.operator.operator_id
-    named = {find_limit(known, text) for text in ids}
-    chosen = [
-        one
-        for one in known.values()
-        if (one.id in named or (mine and bytes(one.signed_by) == bytes(signer)))
-        and one.is_pending(now)
-    ]
-    if not chosen:
+    operator = open_operator(ctx, keys)
+    plan = operator.plan_limit_cancellation(None if mine else ids)
+    if not plan.limits:
         line = "nothing to cancel: " + (
-            f"{', '.join(sorted(named))} already ended or was cancelled"
-            if named
+            f"{', '.join(plan.named)} already ended or was cancelled"
+            if plan.named
             else "this key has no active or coming limit"
         )
-        unchanged = {"schema": "esnode.operator_record/1", "accepted": False, "line": line}
-        echo(json.dumps(unchanged, indent=2) if as_json else line)
+        print_result(line, as_json=as_json, accepted=False)
         return
-
-    def sign_all() -> "list[SignedRecord]":
-        commands = (
-            LimitCancelled(limit_hash=one.hash, planned_end_unix_seconds=one.terms.end_unix_seconds)
-            for one in chosen
-        )
-        at = now_unix_seconds()
-        signed = (limit_records(log, session.folder, one, now_unix_seconds=at) for one in commands)
-        return list(dict.fromkeys(record for records in signed for record in records))
-
-    sign_all()  # checks the role for every limit before any is cancelled
-    note(limit_table([describe_limit(one, now) for one in chosen]))
-    confirm(f"Cancel {'this limit' if len(chosen) == 1 else 'these limits'}?", is_sure=is_sure)
-    print_accepted(post_records(session.endpoint, sign_all()), as_json=as_json)
+    note(limit_table([describe_limit(one, now_unix_seconds()) for one in plan.limits]))
+    confirm(f"Cancel {'this limit' if len(plan.limits) == 1 else 'these limits'}?", is_sure=is_sure)
+    apply_plan(operator, plan, as_json=as_json)
 
 
 limit.add_command(report)

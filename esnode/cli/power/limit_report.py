@@ -2,12 +2,11 @@
 
 import json
 import re
-from collections.abc import Collection, Sequence
-from typing import TYPE_CHECKING, cast
+from typing import TYPE_CHECKING
 
 import click
 
-from esnode.cli.shared.context import EXIT_DEGRADED, EXIT_USAGE, fail
+from esnode.cli.shared.context import EXIT_DEGRADED, fail
 from esnode.cli.shared.options import (
     control_endpoint,
     exits_on_error,
@@ -17,13 +16,13 @@ from esnode.cli.shared.options import (
 from esnode.cli.shared.text import echo
 
 if TYPE_CHECKING:
+    from collections.abc import Sequence
     from datetime import datetime
 
     from esnode.client import AgentEndpoint
     from esnode.power.admin.inventory import InventoryNode
     from esnode.readings.schemas.limits import (
         LimitDocument,
-        LimitList,
         LimitRecord,
         LimitReport,
         RackLimitReport,
@@ -32,25 +31,6 @@ if TYPE_CHECKING:
 _WITNESSES_MAX = 5
 _CLOCK_ERROR_SECONDS_MAX = 3.0
 _THREADS = 8
-
-
-def fetch_limits(endpoint: "AgentEndpoint") -> "LimitList":
-    """Fetch the limits that an agent knows."""
-    from esnode.client import request_document
-
-    document = request_document(endpoint, "/v1/power/limits", schema="esnode.power_limits/")
-    return cast("LimitList", document)
-
-
-def find_limit(ids: Collection[str], text: str) -> str:
-    """Return the ID that starts with `text`, or exit."""
-    from esnode.inputs.errors import shortened
-
-    matches = [one for one in ids if text and one.startswith(text.lower())]
-    if len(matches) != 1:
-        problem = "several limits start with" if matches else "there is no limit"
-        fail(f"{problem} {shortened(text)!r}; see `esnode power limit list --all`", code=EXIT_USAGE)
-    return matches[0]
 
 
 @click.command()
@@ -88,6 +68,7 @@ def report(
     from esnode.power.admin.inventory import read_machines
     from esnode.power.status_limits import OVER
     from esnode.runtime.times import utc_text
+    from esnode.sdk._limit_status import fetch_limits, find_limit
 
     endpoint = control_endpoint(ctx, socket_path)
     known = {one["id"]: one for one in fetch_limits(endpoint)["limits"]}

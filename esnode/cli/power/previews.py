@@ -9,6 +9,7 @@ from cluster.rack.ledger.layout import change_text
 from esnode.cli.power.text import change_of, figures, name_or, sentence_list, whole_watts
 from esnode.cli.shared.text import UNKNOWN, table
 from esnode.power.admin.quantities import percent_text, watts_text
+from esnode.sdk._text import parked_warnings
 
 if TYPE_CHECKING:
     from cluster.base.ids import NodeId
@@ -87,7 +88,7 @@ def preview_budget(plan: "BudgetPlan", names: "Mapping[NodeId, str]", slowdown: 
         sums,
         _caps_legend(has_peak=any(peaks)),
         slowdown,
-        _notes((*_parked_notes(plan.parked), *plan.notes)),
+        _notes((*parked_warnings(plan.parked), *plan.notes)),
     )
 
 
@@ -138,7 +139,7 @@ def preview_change(plan: "ChangePlan", names: "Mapping[NodeId, str]", slowdown: 
         figures(sums),
         _caps_legend(has_peak=plan.peak_watts is not None),
         slowdown,
-        _notes((*_parked_notes(plan.parked), *plan.notes)),
+        _notes((*parked_warnings(plan.parked), *plan.notes)),
     )
 
 
@@ -166,20 +167,13 @@ def _caps_table(
     return table(head, rows, right=(2, 3, 4, 5, 6))
 
 
-def _parked_notes(parked: tuple[str, ...]) -> tuple[str, ...]:
-    line = f"not enough power: {sentence_list(parked)} would be parked, its work drained first"
-    return (line,) if parked else ()
-
-
 def preview_retire(plan: "RetirePlan", newcomers: Mapping[str, str]) -> str:
     """Preview the nodes that are removed and added, and those that must acknowledge."""
     command = plan.decree
     lines = [
         f"remove    {sentence_list(plan.gone)}",
         *(f"add       {name} into slot {slot}" for name, slot in newcomers.items()),
-        f"signers   {sentence_list(plan.signers)}",
-        f"ledger    version {command.epoch.number}.{command.epoch.rank} becomes "
-        f"{command.epoch.number + 1}.{command.rank}",
+        f"needs     an acknowledgement from {sentence_list(plan.signers)}",
         f"evidence  {command.evidence or UNKNOWN}",
     ]
     notes = [

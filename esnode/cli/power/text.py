@@ -4,9 +4,8 @@ from collections.abc import Sequence
 
 from esnode.cli.shared.text import UNKNOWN, table
 from esnode.display.cluster_text import cell_text
-
-ENFORCED = ("enforcing", "static", "off", "empty")
-"""Slot states in which the budget is enforced."""
+from esnode.sdk._text import ENFORCED as ENFORCED
+from esnode.sdk._text import sentence_list as sentence_list
 
 
 def whole_watts(value: int | float | None) -> str:
@@ -30,10 +29,3 @@ def figures(
     """Align rows of label, value and comment."""
     text = table(("", "", ""), rows, right=right)
     return "\n".join(indent + line for line in text.splitlines()[1:])
-
-
-def sentence_list(words: Sequence[str]) -> str:
-    """Join words as "a, b and c"."""
-    if len(words) < 2:
-        return "".join(words)
-    return f"{', '.join(words[:-1])} and {words[-1]}"

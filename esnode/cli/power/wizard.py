@@ -1,4 +1,4 @@
-"""The prompts of `esnode power genesis --wizard`."""
+"""The prompts of `esnode power create --wizard`."""
 
 import sys
 from collections.abc import Callable
@@ -24,7 +24,7 @@ from esnode.power.admin.quantities import (
 )
 
 if TYPE_CHECKING:
-    from esnode.cli.power.client import PowerContext
+    from esnode.sdk._context import PowerContext
 
 T = TypeVar("T")
 

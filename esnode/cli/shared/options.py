@@ -17,7 +17,6 @@ import click
 
 from esnode.cli.shared.context import (
     EXIT_DEGRADED,
-    EXIT_NOT_ALLOWED,
     EXIT_UNREACHABLE,
     EXIT_USAGE,
     agent_locator,
@@ -27,13 +26,16 @@ from esnode.cli.shared.context import (
     remember_options,
     socket_option,
 )
+from esnode.cli.shared.exits import exiting
 from esnode.cli.shared.text import echo
 from esnode.config.load import agent_folder, state_directory
 from esnode.runtime.clock import unix_seconds
+from esnode.sdk import _keys
+from esnode.sdk._errors import parsing_response as parsing_response
+from esnode.sdk._errors import translated
 
 if TYPE_CHECKING:
-    from cluster.identity.credentials import OperatorCredentials
-    from esnode.client import AgentEndpoint, AgentRefused
+    from esnode.client import AgentEndpoint
 
 P = ParamSpec("P")
 R = TypeVar("R")
@@ -82,57 +84,10 @@ def exits_on_error(command: Callable[P, R]) -> Callable[P, R]:
 
     @functools.wraps(command)
     def run(*arguments: P.args, **options: P.kwargs) -> R:
-        from cluster.base.errors import PeerFault
-        from cluster.base.files import CredentialsError
-        from esnode.client import AgentForbids, AgentRefused, AgentUnreachable
-        from esnode.runtime.state_dir import StateUnusable
-
-        try:
+        with translated():
             return command(*arguments, **options)
-        except AgentForbids as error:
-            fail(str(error), code=EXIT_NOT_ALLOWED)
-        except AgentRefused as error:
-            fail(_explained(error), code=_exit_code(error))
-        except AgentUnreachable as error:
-            fail(str(error), code=EXIT_UNREACHABLE)
-        except PeerFault as error:
-            fail(str(error), code=EXIT_USAGE)
-        except (CredentialsError, StateUnusable) as error:
-            is_forbidden = isinstance(error.__context__, PermissionError)
-            fail(str(error), code=EXIT_NOT_ALLOWED if is_forbidden else EXIT_DEGRADED)
 
-    return run
-
-
-def _explained(error: "AgentRefused") -> str:
-    if error.status == 404 and not error.code:
-        return f"{error}; the agent is too old for this command: update it"
-    return str(error)
-
-
-def _exit_code(error: "AgentRefused") -> int:
-    if error.code in ("no-cluster", "withdrawn", "refused", "bad-order"):
-        return EXIT_USAGE
-    if error.code == "cluster-unavailable":  # the agent itself is reachable
-        return EXIT_DEGRADED
-    if error.code == "starting":
-        return EXIT_UNREACHABLE
-    if error.status == 0 or (error.status in (404, 502, 503, 504) and not error.code):
-        return EXIT_UNREACHABLE
-    return EXIT_USAGE if error.status == 404 else EXIT_DEGRADED
-
-
-@contextlib.contextmanager
-def parsing_response(shown: str) -> Iterator[None]:
-    """Turn a missing or mistyped field of a response into `AgentRefused`."""
-    from esnode.client import AgentRefused
-
-    try:
-        yield
-    except (KeyError, IndexError, TypeError, AttributeError):
-        raise AgentRefused(
-            f"cannot parse the response from {shown}; the agent may run another version"
-        ) from None
+    return exiting(run)
 
 
 def now_unix_seconds() -> int:
@@ -240,68 +195,8 @@ def locked_state_folder(ctx: click.Context) -> Iterator[Path]:
             held.close()
 
 
-def config_home() -> Path:
-    """Return the user's XDG configuration directory."""
-    configured = Path(os.environ.get("XDG_CONFIG_HOME", ""))
-    if configured.is_absolute():  # the XDG Base Directory spec ignores relative paths
-        return configured
-    home = os.environ.get("HOME")
-    try:
-        return (Path(home) if home else Path.home()) / ".config"
-    except RuntimeError:
-        fail("this user has no home directory; pass --operator-dir", code=EXIT_USAGE)
-
-
-def load_operator_folder(
-    operator_dir: str | None, cluster_name: str | None
-) -> "tuple[Path, OperatorCredentials]":
-    """Load the selected operator keys, or the only ones present.
-
-    Raises:
-        CredentialsError: a file is missing, corrupt, foreign or accessible to other users.
-    """
-    from cluster.identity.credentials import load_operator
-
-    path = Path(operator_dir) if operator_dir else _find_operator_folder(cluster_name)
-    folder = load_operator(path)
-    if cluster_name is not None and folder.authority.name != cluster_name:
-        fail(
-            f"{path}: holds the keys of cluster {folder.authority.name}, not of {cluster_name}",
-            code=EXIT_USAGE,
-        )
-    return path, folder
-
-
-def _find_operator_folder(cluster_name: str | None) -> Path:
-    from cluster.base.files import AUTHORITY_CERTIFICATE, CredentialsError, authority_folder
-    from cluster.base.ids import parse_cluster_name
-
-    home = config_home()
-    if cluster_name is not None:
-        return authority_folder(home, parse_cluster_name(cluster_name))
-    above = home / "esnode"
-    try:
-        folders = sorted(
-            path
-            for path in above.iterdir()
-            if not path.name.startswith(".") and os.path.lexists(path / AUTHORITY_CERTIFICATE)
-        )
-    except FileNotFoundError:
-        folders = []
-    except OSError as error:
-        raise CredentialsError(f"{above}: {error.strerror}") from error
-    if not folders:
-        fail(
-            f"no operator keys in {above}; create a cluster with `esnode cluster init NAME`, or "
-            "pass --operator-dir",
-            code=EXIT_USAGE,
-        )
-    if len(folders) > 1:
-        names = ", ".join(path.name for path in folders)
-        fail(
-            f"keys of several clusters in {above}: {names}; choose with --cluster", code=EXIT_USAGE
-        )
-    return folders[0]
+config_home = exiting(_keys.config_home)
+load_operator_folder = exiting(_keys.load_keys)
 
 
 def confirm(question: str, *, is_sure: bool) -> None:

@@ -61,12 +61,3 @@ def slot_hint(power: Mapping[str, Any], node: Mapping[str, Any]) -> str:
             f"`esnode power join {name} --slot {free[0] if free else next(unused)}`"
         )
     return ""
-
-
-def reserved_floor_hint(domain_id: str, slot: str, floor_watts: int) -> str:
-    """Explain that an empty slot keeps its floor, and how to release it."""
-    kind, _, name = domain_id.partition(":")
-    return (
-        f"the {floor_watts:,} W floor of slot {slot} stays reserved for a replacement until "
-        f"`esnode power slot remove {name if kind == 'rack' else domain_id} {slot}`"
-    )

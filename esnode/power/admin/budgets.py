@@ -76,7 +76,7 @@ def find_domain_config(
         raise PowerCommandError(f"unknown rack {rack}; known racks: {choices}", is_usage=True)
     raise PowerCommandError(
         f"{domain_id} has no budget yet. Create one with `esnode power budget set {rack} WATTS` "
-        "or `esnode power genesis --propose`"
+        "or `esnode power create --propose`"
     )
 
 

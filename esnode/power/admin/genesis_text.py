@@ -7,7 +7,7 @@ from esnode.power.admin.proposal import RackProposal
 from esnode.power.admin.quantities import percent_text
 
 HEAD = """\
-# Rack power budget. Edit this file, then run `esnode power genesis --file THIS_FILE`.
+# Rack power budget. Edit this file, then run `esnode power create --file THIS_FILE`.
 # Change the rack later with `esnode power budget set`, `slot`, `margin` and `join`.
 """
 TAIL = """\

@@ -22,6 +22,18 @@ def check_peak_margin(rack: str, margin_ppm: int) -> None:
         )
 
 
+def check_peak_range(rack: str, budget_watts: int, peak_watts: int) -> None:
+    """Refuse a peak that is invalid whatever the rack's state."""
+    if ":" in rack:
+        raise PowerCommandError(f"--peak applies to racks only, not to {rack}", is_usage=True)
+    if not budget_watts < peak_watts <= WATTS_MAX:
+        raise PowerCommandError(
+            f"--peak {watts_text(peak_watts)} must be above the budget of "
+            f"{watts_text(budget_watts)}, and at most {watts_text(WATTS_MAX)}",
+            is_usage=True,
+        )
+
+
 def check_peak(
     rack: str,
     budget_watts: int,
@@ -36,14 +48,7 @@ def check_peak(
     Raises:
         PowerCommandError: the peak is invalid, or an agent may be unable to hold the budget.
     """
-    if ":" in rack:
-        raise PowerCommandError(f"--peak applies to racks only, not to {rack}", is_usage=True)
-    if not budget_watts < peak_watts <= WATTS_MAX:
-        raise PowerCommandError(
-            f"--peak {watts_text(peak_watts)} must be above the budget of "
-            f"{watts_text(budget_watts)}, and at most {watts_text(WATTS_MAX)}",
-            is_usage=True,
-        )
+    check_peak_range(rack, budget_watts, peak_watts)
     nodes = [
         node
         for node in machines

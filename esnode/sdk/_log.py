@@ -15,11 +15,12 @@ from cluster.base.errors import Malformed, PeerFault
 from cluster.base.ids import OperatorId
 from cluster.base.structs import dataclass, replace
 from cluster.identity.keyring import Ed25519Verifier, read_certificate
-from cluster.identity.limit_log import LimitLog, read_limit_log
+from cluster.identity.limit_log import LimitLog, check_permission, read_limit_log
 from cluster.identity.limit_records import (
     LIMITS_PER_KEY_MAX,
     LimitAdded,
     LimitCancelled,
+    TemporaryLimit,
     decode_limit_command,
     encode_limit_command,
 )
@@ -100,6 +101,11 @@ def verify_log(document: dict[str, Any], authority: "TrustedAuthority") -> Verif
         waiting=max(len(log.waiting), _waiting(document)),
         limit_log=read_limit_log(detached, authority, log.operators, Ed25519Verifier()),
     )
+
+
+def log_heads(verified: VerifiedLog) -> frozenset[str]:
+    """Return the hashes of the records that have no successor."""
+    return frozenset(record.hash.hex() for record in verified.log.heads)
 
 
 def last_record(said: VerifiedLog) -> SignedRecord | None:
@@ -200,6 +206,18 @@ def limit_records(
                 "which is not over; cancel that limit or use another key"
             )
     return (*before, signed)
+
+
+def check_limit_allowed(
+    verified: VerifiedLog, keys: "OperatorCredentials", subject: LimitAdded | TemporaryLimit
+) -> None:
+    """Check, without signing, that the key may add these terms or cancel this limit."""
+    if (own := keys.operator_keys) is None:
+        return
+    if own.operator.operator_id not in verified.log.operators:
+        _check_unrestricted(own)
+    if refused := check_permission(own.operator, subject):
+        _reject(refused)
 
 
 def renewed_cancellations(

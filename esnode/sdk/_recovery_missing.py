@@ -4,9 +4,8 @@ from collections.abc import Collection, Mapping, Sequence
 from typing import Any
 
 from cluster.rack.migration.commands import read_workload_commands
-from esnode.cli.cluster.admission import OperatorSession
-from esnode.cli.shared.operator_log import fetch_log, verify_log
-from esnode.cli.shared.options import now_unix_seconds
+from esnode.runtime.clock import unix_seconds
+from esnode.sdk._session import Session
 
 _CLOCK_ERROR_SECONDS = 5
 _STALE_SECONDS = 10
@@ -17,11 +16,11 @@ _UNKNOWN = (
 
 
 def missing_jobs(
-    session: OperatorSession, node_ids: Sequence[str], plan: Mapping[str, Any], off: Collection[str]
+    session: Session, node_ids: Sequence[str], plan: Mapping[str, Any], off: Collection[str]
 ) -> dict[str, str]:
     """Return a warning for each node that may have had more jobs than the plan lists, by ID."""
     rows = {row["id"]: row for row in session.status()["nodes"]}
-    records = verify_log(fetch_log(session.endpoint), session.folder.authority).log.records
+    records = session.read_log().log.records
     off_racks = {member["rack"] for member in plan["members"] if member["id"] in off}
     racks = {member["rack"] for member in plan["members"] if member["is_responding"]}
     # Another rack has at least the name of every job, so one rack alone cannot lose a record.
@@ -33,7 +32,7 @@ def missing_jobs(
             warnings |= {} if has_all_records else {node_id: _UNKNOWN}
             continue
         # An interrupted or concurrent recovery may have reassigned some jobs already.
-        since = now_unix_seconds() - (row["last_heard_seconds"] or 0) - _CLOCK_ERROR_SECONDS
+        since = int(unix_seconds()) - (row["last_heard_seconds"] or 0) - _CLOCK_ERROR_SECONDS
         recent = (one for one in records if one.record.written_unix_seconds >= since)
         found = {job["id"] for job in plan["jobs"] if job["from_node"] == node_id} | {
             job

@@ -1,4 +1,4 @@
-"""The power step of `esnode cluster recover`: retire a dead node, and give its slot to another."""
+"""The power step of a recovery: retire a dead node, and give its slot to another."""
 
 import time
 from collections.abc import Callable, Sequence, Set
@@ -9,15 +9,15 @@ from cluster.base.structs import dataclass
 from cluster.rack.ledger.commands import JoinCommand, RetireCommand
 from cluster.rack.ledger.domain_config import DomainConfig
 from cluster.rack.units import PowerDomainId
-from esnode.cli.cluster.admission import OperatorSession
-from esnode.cli.power.client import FOLLOW_SECONDS, PowerContext, fetch_power_context, sign
-from esnode.cli.shared.options import note
-from esnode.cli.shared.slot_advice import SCHEMA, reserved_floor_hint
-from esnode.client import AgentRefused, request_document
 from esnode.power.admin.errors import PowerCommandError
 from esnode.power.admin.inventory import InventoryDomain, InventoryNode, find_domain, read_domains
 from esnode.power.admin.memberships import SlotAssignment, plan_join, plan_retire
 from esnode.runtime.clock import monotonic_seconds
+from esnode.sdk._context import PowerContext, fetch_context, read_first_power
+from esnode.sdk._plan import Run
+from esnode.sdk._progress import POLL_SECONDS
+from esnode.sdk._session import Session
+from esnode.sdk._text import reserved_floor_hint
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -35,7 +35,7 @@ class PowerRecovery:
 
 
 def plan_power_recovery(
-    session: OperatorSession,
+    session: Session,
     context: PowerContext,
     node_id: NodeId,
     replacement: InventoryNode | None,
@@ -50,8 +50,8 @@ def plan_power_recovery(
     steps = []
     for domain_id, config in context.removed_configs.items():
         if node_id in config.holders:
-            note(
-                f"note: the node keeps its shares of {domain_id}, whose budget is removed. Once a "
+            session.note(
+                f"the node keeps its shares of {domain_id}, whose budget is removed. Once a "
                 f"budget is set again, run `esnode power retire {node_id.short} --powered-off`"
             )
     for domain_id, config in context.domain_configs.items():
@@ -62,7 +62,7 @@ def plan_power_recovery(
             line = (
                 f"slot {slot.name} of {domain_id} is a static load; see `esnode power slot remove`"
             )
-            note(f"note: {line}")
+            session.note(line)
             continue
         assignment, line = None, f"finish the retirement in {domain_id}"
         if slot is not None and replacement is not None:
@@ -88,18 +88,18 @@ def plan_power_recovery(
 
 
 def recover_power(
-    session: OperatorSession, steps: Sequence[PowerRecovery], evidence: str, seconds: float
+    run: Run, steps: Sequence[PowerRecovery], evidence: str, seconds: float
 ) -> list[str]:
     """Apply the steps and wait for the acknowledgements; return an error for each failed step."""
+    session = run.session
 
     def apply(step: PowerRecovery) -> None:
-        context = fetch_power_context(session)
+        context = fetch_context(session)
         if command := _next_command(session, context, step, evidence):
-            for line in sign(session, context, command):
-                note(line)
+            run.append_power(f"power {command}", command, context, is_last=False)
 
     def check(step: PowerRecovery) -> None:
-        context = fetch_power_context(session)
+        context = fetch_context(session)
         config = context.domain_configs[step.domain_id]
         known = _domain_state(session, context, config)
         if known.epoch is None or step.node_id in config.members_of(known.epoch):
@@ -123,7 +123,7 @@ def _retry(action: Callable[[], None], seconds: float) -> str:
         except PowerCommandError as refused:
             if monotonic_seconds() >= deadline:
                 return "; ".join(refused.lines)
-            time.sleep(FOLLOW_SECONDS)
+            time.sleep(POLL_SECONDS)
         else:
             return ""
 
@@ -133,7 +133,7 @@ def _is_retired(config: DomainConfig, node_id: NodeId) -> bool:
 
 
 def _is_closing(
-    session: OperatorSession, context: PowerContext, config: DomainConfig, node_id: NodeId
+    session: Session, context: PowerContext, config: DomainConfig, node_id: NodeId
 ) -> bool:
     """Return whether the node's retirement is signed but not acknowledged yet."""
     if not _is_retired(config, node_id):
@@ -146,7 +146,7 @@ def _is_closing(
 
 
 def _next_command(
-    session: OperatorSession, context: PowerContext, step: PowerRecovery, evidence: str
+    session: Session, context: PowerContext, step: PowerRecovery, evidence: str
 ) -> RetireCommand | JoinCommand | None:
     """Return the record that the step still needs. Raises `PowerCommandError`."""
     config, new = context.domain_configs[step.domain_id], step.replacement
@@ -170,22 +170,14 @@ def _next_command(
     ).decree
 
 
-def _domain_state(
-    session: OperatorSession, context: PowerContext, config: DomainConfig
-) -> InventoryDomain:
+def _domain_state(session: Session, context: PowerContext, config: DomainConfig) -> InventoryDomain:
     """Return a domain's state from this node if it is a member, or else from another member."""
     known = find_domain(context.domains, config.domain_id)
     if known is not None and known.epoch is not None:
         return known
     for node in context.machines:
         if node.is_reporting and not node.is_asked and config.has_slot(node.node_id):
-            path = f"/v1/control/nodes/{node.node_id}?path=/v1/power"
-            try:
-                power = request_document(
-                    session.endpoint, path, schema=SCHEMA, timeout_seconds=15.0
-                )
-            except AgentRefused:
-                continue
+            power = read_first_power(session.endpoint, [node])
             known = find_domain(read_domains(power), config.domain_id)
             if known is not None and known.epoch is not None:
                 return known

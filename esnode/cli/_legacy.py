@@ -1,0 +1,104 @@
+"""Released functions whose logic is in `esnode.sdk`. As before, they print and exit on error."""
+
+import functools
+from collections.abc import Callable, Sequence
+from typing import Any, ParamSpec, TypeVar
+
+from cluster.rack.ledger.commands import ChangePrepared
+from esnode.cli.cluster.status import seconds_of
+from esnode.cli.power.client import PowerContext
+from esnode.cli.shared.context import EXIT_DEGRADED, EXIT_USAGE, fail
+from esnode.cli.shared.exits import exiting
+from esnode.cli.shared.interrupts import message_on_interrupt
+from esnode.cli.shared.options import note
+from esnode.cli.shared.plans import STILL_APPLIES, ProgressPrinter
+from esnode.client import AgentEndpoint
+from esnode.power.admin.errors import PowerCommandError
+from esnode.power.curtailment.plan import RackTarget
+from esnode.sdk import _enrolment, _limit_status, _recovery_power, _slots
+from esnode.sdk._context import poll_context, read_power
+from esnode.sdk._limit_status import Compliance
+from esnode.sdk._plan import Run
+from esnode.sdk._progress import Check, poll
+from esnode.sdk._recovery_power import PowerRecovery as PowerRecovery
+from esnode.sdk._session import Session
+
+_P = ParamSpec("_P")
+_R = TypeVar("_R")
+
+fetch_domain = exiting(_slots.fetch_domain)
+find_limit = exiting(_limit_status.find_limit)
+plan_power_recovery = exiting(_recovery_power.plan_power_recovery)
+check_no_node = exiting(_enrolment.check_no_node)
+renew_stopped_node = exiting(_enrolment.renew_stopped_node)
+save_stopped_return = exiting(_enrolment.save_stopped_return)
+
+
+def exits_on_rejection(command: Callable[_P, _R]) -> Callable[_P, _R]:
+    """Print the reasons for a rejected power command and exit with 1 or 2."""
+
+    @functools.wraps(command)
+    def run(*arguments: _P.args, **options: _P.kwargs) -> _R:
+        try:
+            return command(*arguments, **options)
+        except PowerCommandError as refused:
+            fail(*refused.lines, code=EXIT_USAGE if refused.is_usage else EXIT_DEGRADED)
+
+    return run
+
+
+@exiting
+def poll_power_context(
+    speaks: Session, look: PowerContext, is_ready: Callable[[PowerContext], bool]
+) -> PowerContext:
+    """Poll the agent for a few seconds until `is_ready`; return the latest state either way."""
+    return PowerContext._of(poll_context(speaks, look, lambda now: is_ready(PowerContext._of(now))))
+
+
+def follow(
+    door: AgentEndpoint, wait: str, progress: Callable[[dict[str, Any]], tuple[bool, str]]
+) -> bool:
+    """Poll until `progress` reports completion; False on timeout. A zero wait returns True."""
+    return _follow(lambda: progress(read_power(door)), wait)[0]
+
+
+@exiting
+@message_on_interrupt(STILL_APPLIES)
+def _follow(check: Check, wait: str) -> tuple[bool, str]:
+    seconds, printer = seconds_of("--wait", wait), ProgressPrinter()
+    result = poll(check, seconds, printer) if seconds else (True, "")
+    printer.end_line()
+    return result
+
+
+def follow_limit(
+    endpoint: AgentEndpoint, context: PowerContext, targets: Sequence[RackTarget], wait: str
+) -> list[str]:
+    """Return a line for each rack that is not within its limit after `wait`."""
+    compliance = Compliance(endpoint, {one.rack: one.watts for one in targets})
+    is_met, line = _follow(compliance.check, wait)
+    return [] if is_met else list(compliance.failure(line).lines)
+
+
+@exiting
+def apply_change(
+    speaks: Session, look: PowerContext, change: ChangePrepared, timeout: str
+) -> list[str]:
+    """Apply a validated change, or resume it if it is pending. Returns the commit's log lines."""
+    run = Run(speaks, seconds_of("--timeout", timeout))
+    _slots.apply_change(run, look, change)
+    for line in run.records[:-1]:
+        note(line)
+    return run.records[-1:]
+
+
+@exiting
+def recover_power(
+    session: Session, steps: Sequence[PowerRecovery], evidence: str, seconds: float
+) -> list[str]:
+    """Apply the steps and wait for the acknowledgements; return an error for each failed step."""
+    run = Run(session, seconds)
+    errors = _recovery_power.recover_power(run, steps, evidence, seconds)
+    for line in run.records:
+        note(line)
+    return errors

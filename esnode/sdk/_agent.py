@@ -1,0 +1,150 @@
+"""Reads a cluster through one agent."""
+
+import os
+from collections.abc import Iterator
+from contextlib import contextmanager
+from typing import TYPE_CHECKING, Self, cast
+
+from esnode.client import AgentEndpoint, fetch_status, request_document
+from esnode.inputs.names import fold_name
+from esnode.sdk._context import read_power, read_rack_power
+from esnode.sdk._errors import Rejected, translated
+from esnode.sdk._progress import OnProgress, check_seconds
+
+if TYPE_CHECKING:
+    from esnode.sdk.documents import (
+        ClusterEvent,
+        ClusterStatus,
+        DomainStatus,
+        JobListing,
+        LimitDocument,
+        NodePowerStatus,
+        NodeStatus,
+    )
+
+_LISTING_SECONDS = 30.0
+
+
+class Agent:
+    """A connection to one agent, which answers for the whole cluster. It needs no keys.
+
+    Every method raises `EsnodeError`.
+    """
+
+    def __init__(self, endpoint: AgentEndpoint) -> None:
+        self.endpoint = endpoint
+
+    @classmethod
+    @contextmanager
+    def connect(
+        cls,
+        socket: str | os.PathLike[str] | None = None,
+        *,
+        state_dir: str | os.PathLike[str] | None = None,
+        url: str | None = None,
+    ) -> Iterator[Self]:
+        """Connect for the length of a ``with`` block. A lost connection is reopened on next use.
+
+        Without arguments, ``ESNODE_*`` variables and ``esnode.toml`` select the agent, as they do
+        for the ``esnode`` command.
+
+        Args:
+            socket: as ``--socket``: a path, ``ssh://[USER@]HOST`` or ``kubernetes://NAMESPACE``.
+            state_dir: as ``--state-dir``.
+            url: as ``--agent``: the agent's HTTP address, which serves only reads.
+        """
+        from contextlib import ExitStack
+
+        from esnode.connection import open_endpoint
+
+        with ExitStack() as stack:
+            with translated():
+                endpoint = stack.enter_context(
+                    open_endpoint(
+                        socket,
+                        state_dir=state_dir,
+                        agent_url=url,
+                        read_only=url is not None,
+                        reconnect=True,
+                    )
+                )
+            yield cls(endpoint)
+
+    @translated()
+    def status(self) -> "NodeStatus":
+        """Return the health and telemetry of the agent's node."""
+        return fetch_status(self.endpoint)
+
+    @translated()
+    def cluster(self) -> "ClusterStatus":
+        """Return every rack and node."""
+        return cast(
+            "ClusterStatus",
+            request_document(self.endpoint, "/v1/cluster", schema="esnode.cluster_status/"),
+        )
+
+    @translated()
+    def power(self) -> "NodePowerStatus":
+        """Return the cap and the devices of the agent's node, and its power domains."""
+        return cast("NodePowerStatus", read_power(self.endpoint))
+
+    @translated()
+    def rack_power(self, rack: str) -> "DomainStatus":
+        """Return the budget, draw, grade and slots of any rack.
+
+        Raises:
+            Rejected: the rack is unknown or has no budget, or none of its nodes answers.
+        """
+        from cluster.base.ids import parse_rack
+
+        name = parse_rack(fold_name(rack))
+        power = read_rack_power(self.endpoint, name, read_power(self.endpoint)["rack"])
+        for domain in power["currencies"]:
+            if domain["currency"] == f"rack:{name}":
+                return cast("DomainStatus", domain)
+        if power.get("is_governed"):
+            raise Rejected(f"no node of rack {name} answers; see `esnode cluster status`")
+        raise Rejected(f"rack {name} is unknown or has no power budget; see `esnode power status`")
+
+    @translated()
+    def limits(self, *, include_ended: bool = False) -> "list[LimitDocument]":
+        """Return the temporary limits of all racks, oldest first."""
+        from esnode.power.status_limits import OVER
+        from esnode.sdk._limit_status import fetch_limits
+
+        limits = fetch_limits(self.endpoint)["limits"]
+        return [limit for limit in limits if include_ended or limit["state"] not in OVER]
+
+    @translated()
+    def jobs(self, *, include_ended: bool = False) -> "JobListing":
+        """Return the jobs of all nodes."""
+        path = "/v1/cluster/jobs?standalone=1" + "&all=1" * include_ended
+        return cast(
+            "JobListing",
+            request_document(
+                self.endpoint, path, schema="esnode.cluster_jobs/", timeout_seconds=_LISTING_SECONDS
+            ),
+        )
+
+    @translated()
+    def events(self, *, after: int = 0) -> "list[ClusterEvent]":
+        """Return the recent events that the agent saw, oldest first; `after` is an event's ID."""
+        path = f"/v1/cluster/events?after={after:d}"
+        return list(
+            request_document(self.endpoint, path, schema="esnode.cluster_events/")["events"]
+        )
+
+    @translated()
+    def wait_for_limit(
+        self, limit_id: str, *, timeout_seconds: float, on_progress: OnProgress | None = None
+    ) -> "LimitDocument":
+        """Wait until a temporary limit has started and every one of its racks is within it.
+
+        Raises:
+            TimedOut: it is not met yet; the error has a line for each such rack.
+            Rejected: it has ended or was cancelled.
+        """
+        from esnode.sdk._limit_status import wait_for_limit
+
+        check_seconds("timeout_seconds", timeout_seconds)
+        return wait_for_limit(self.endpoint, limit_id, timeout_seconds, on_progress)

@@ -1,0 +1,200 @@
+"""Reads the power state of a cluster: snapshots for planning, and the documents of any rack."""
+
+import time
+from collections.abc import Callable, Iterable, Mapping
+from dataclasses import field
+from typing import TYPE_CHECKING, Any
+
+from cluster._compat import FieldAlias
+from cluster.base.structs import base_dataclass
+from esnode.runtime.clock import monotonic_seconds
+from esnode.sdk._errors import InvalidRequest, Unreachable, parsing_response
+from esnode.sdk._progress import POLL_SECONDS
+from esnode.sdk._session import Session
+
+if TYPE_CHECKING:
+    from cluster.base.ids import NodeId
+    from cluster.rack.ledger.domain_config import DomainConfig
+    from cluster.rack.units import PowerDomainId
+    from esnode.client import AgentEndpoint
+    from esnode.power.admin.inventory import InventoryDomain, InventoryNode
+    from esnode.sdk._log import VerifiedLog
+
+
+REPORT_SECONDS = 5.0
+"""How long to wait for the first report of a node that has just joined the cluster."""
+_RELAY_SECONDS = 15.0
+
+
+@base_dataclass(frozen=True, slots=True, kw_only=True)
+class PowerContext:
+    """A snapshot of the cluster state against which a power command is validated."""
+
+    said: "VerifiedLog"
+    charters: "Mapping[PowerDomainId, DomainConfig]"
+    machines: "tuple[InventoryNode, ...]"
+    currencies: "tuple[InventoryDomain, ...]"
+    power: dict[str, Any]
+    removed_configs: "Mapping[PowerDomainId, DomainConfig]" = field(default_factory=dict)
+    log = FieldAlias["VerifiedLog"]("said")
+    domain_configs = FieldAlias["Mapping[PowerDomainId, DomainConfig]"]("charters")
+    domains = FieldAlias["tuple[InventoryDomain, ...]"]("currencies")
+
+    @property
+    def all_domain_configs(self) -> "Mapping[PowerDomainId, DomainConfig]":
+        """Like `domain_configs`, but including domains whose budget was removed."""
+        return {**self.domain_configs, **self.removed_configs}
+
+    @property
+    def racks(self) -> tuple[str, ...]:
+        """The racks that have nodes."""
+        return tuple(dict.fromkeys(node.rack for node in self.machines))
+
+    @property
+    def rack_domains(self) -> "dict[str, PowerDomainId]":
+        """The power domain of each rack that has nodes or a budget, sorted by rack."""
+        from cluster.rack.units import PowerDomainId
+
+        budgeted = (name[5:] for name in self.domain_configs if name.startswith("rack:"))
+        return {rack: PowerDomainId(f"rack:{rack}") for rack in sorted({*self.racks, *budgeted})}
+
+    @property
+    def names(self) -> "dict[NodeId, str]":
+        """Node names by ID."""
+        return {node.node_id: node.name for node in self.machines}
+
+    @property
+    def other_ends(self) -> tuple[bytes, ...]:
+        """Hashes of the log heads that the next record does not extend."""
+        from esnode.sdk._log import last_record
+
+        last = last_record(self.log)
+        return tuple(record.hash for record in self.log.log.heads if record is not last)
+
+    @property
+    def warnings(self) -> tuple[str, ...]:
+        """One line for each fork of the log."""
+        return tuple(fork.line for fork in self.log.log.forks)
+
+    def member_domain(self, domain_id: "PowerDomainId") -> "InventoryDomain":
+        """Return the state of a power domain of which the agent is a member."""
+        from esnode.power.admin.inventory import find_domain
+
+        domain = find_domain(self.domains, domain_id)
+        if domain is None:
+            raise InvalidRequest(
+                f"this node is not a member of {domain_id}: run the command on a member, or select "
+                "one with --state-dir or --socket"
+            )
+        return domain
+
+
+def read_power(endpoint: "AgentEndpoint") -> dict[str, Any]:
+    """Fetch the agent's power document."""
+    from esnode.client import AgentRefused, request_document
+
+    try:
+        document = request_document(endpoint, "/v1/power", schema="esnode.power/")
+    except AgentRefused as error:
+        if error.status == 404 and not error.code:
+            raise Unreachable(
+                f"the agent at {endpoint.shown} is too old to support rack power: update it"
+            ) from None
+        raise
+    with parsing_response(endpoint.shown):
+        _ = document["node"], document["rack"], document["state"], document["gate"]["is_open"]
+        _ = [
+            (domain["currency"], domain["grade"], domain["slots"])
+            for domain in document["currencies"]
+        ]
+    return document
+
+
+def read_rack_power(endpoint: "AgentEndpoint", rack: str, local_rack: str) -> dict[str, Any]:
+    """Fetch the power document of any rack. It lists no domain if none of its nodes answers."""
+    from esnode.client import AgentRefused, request_document
+
+    if rack == local_rack:
+        return read_power(endpoint)
+    try:
+        return request_document(endpoint, f"/v1/racks/{rack}/power", schema="esnode.power_rack/")
+    except AgentRefused as error:
+        if error.status != 404:
+            raise
+        return {"currencies": []}
+
+
+def read_node_power(endpoint: "AgentEndpoint", node: "InventoryNode") -> dict[str, Any] | None:
+    """Fetch the power document of another node through the agent; None if that fails."""
+    from esnode.client import AgentRefused, AgentUnreachable, request_document
+
+    path = f"/v1/control/nodes/{node.node_id}?path=/v1/power"
+    try:
+        return request_document(
+            endpoint, path, schema="esnode.power/", timeout_seconds=_RELAY_SECONDS
+        )
+    except (AgentRefused, AgentUnreachable):
+        return None
+
+
+def read_first_power(endpoint: "AgentEndpoint", nodes: "Iterable[InventoryNode]") -> dict[str, Any]:
+    """Fetch the power document of one of these nodes; without domains if none answers."""
+    for node in sorted(nodes, key=lambda node: not node.is_asked):
+        if node.is_asked:
+            return read_power(endpoint)
+        if node.is_reporting and (power := read_node_power(endpoint, node)):
+            return power
+    return {"currencies": []}
+
+
+def read_domain_power(
+    session: Session, context: PowerContext, domain_id: "PowerDomainId"
+) -> dict[str, Any]:
+    """Fetch a power document that describes a domain, whether or not the agent is a member."""
+    if domain_id.startswith("rack:"):
+        rack = domain_id.removeprefix("rack:")
+        return read_rack_power(session.endpoint, rack, context.power["rack"])
+    config = context.all_domain_configs.get(domain_id)
+    members = [node for node in context.machines if config and node.node_id in config.holders]
+    if not members or any(domain.currency == domain_id for domain in context.domains):
+        return read_power(session.endpoint)
+    return read_first_power(session.endpoint, members)
+
+
+def fetch_context(session: Session) -> PowerContext:
+    """Fetch a snapshot. The cluster status comes first, to detect keys of another cluster."""
+    from cluster.base.errors import Malformed
+    from cluster.rack.ledger.domain_config import domain_configs_of
+    from esnode.client import AgentRefused
+    from esnode.power.admin.inventory import read_domains, read_machines
+
+    cluster, power, log = session.status(), read_power(session.endpoint), session.read_log()
+    try:
+        with parsing_response(session.endpoint.shown):
+            machines, domains = read_machines(cluster), read_domains(power)
+    except Malformed as error:
+        raise AgentRefused(f"cannot parse the agent's response: {error}") from None
+    configs = domain_configs_of(log.log, include_removed=True)
+    for fork in log.log.forks:
+        session.note(fork.line)
+    return PowerContext(
+        said=log,
+        charters={key: one for key, one in configs.items() if not one.is_removed},
+        removed_configs={key: one for key, one in configs.items() if one.is_removed},
+        machines=machines,
+        currencies=domains,
+        power=power,
+    )
+
+
+def poll_context(
+    session: Session, context: PowerContext, is_ready: Callable[[PowerContext], bool]
+) -> PowerContext:
+    """Poll the agent for a few seconds until `is_ready`; return the latest snapshot either way."""
+    deadline = monotonic_seconds() + REPORT_SECONDS
+    if not is_ready(context):
+        session.report("status", "waiting for nodes to report their power range")
+    while not is_ready(context) and monotonic_seconds() < deadline:
+        time.sleep(POLL_SECONDS)
+        context = fetch_context(session)
+    return context

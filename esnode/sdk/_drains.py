@@ -1,0 +1,172 @@
+"""Drains nodes. A drain is a record in the operator log, so the node need not be reachable."""
+
+import re
+import time
+from dataclasses import dataclass
+from functools import partial
+from typing import Any
+
+from cluster.identity.operator_records import OpaqueCommand
+from cluster.rack.migration.commands import Drain, encode_workload_command
+from esnode import client
+from esnode.client import AgentEndpoint, AgentRefused, AgentUnreachable
+from esnode.runtime.clock import monotonic_seconds
+from esnode.sdk._errors import TimedOut
+from esnode.sdk._nodes import find_node, node_id_of
+from esnode.sdk._plan import RecordPlan, Run
+from esnode.sdk._session import Session
+
+STAYING_SCHEMA = "esnode.jobs_that_stay/"
+COUNTED = (
+    ("running", "running"),
+    ("queued", "queued"),
+    ("migrating", "migrating"),
+    ("held", "transferred to an unreachable node"),
+)
+_FIGURES = re.compile(r"[0-9.]+")
+DRAINING, DRAINED = "draining", "drained"
+
+
+@dataclass(frozen=True, kw_only=True, eq=False, repr=False)
+class DrainPlan(RecordPlan):
+    """The drain of a node."""
+
+    node: dict[str, Any]
+    """The node's row of the cluster status."""
+    via: str
+    """The ID of the agent's node."""
+
+    def _execute(self, run: Run) -> bool:
+        super()._execute(run)
+        if not run.timeout_seconds:
+            return False
+        is_empty = _follow(run, self.node)
+        _report_lost_progress(
+            run.session, run.session.endpoint_for(via=self.via, to=self.node["id"])
+        )
+        if not is_empty:
+            name = self.node["name"]
+            raise TimedOut(
+                f"{name} is not empty yet; run `esnode migrations` on that node for progress"
+            )
+        return True
+
+
+def plan_drain(session: Session, node: str, reason: str) -> DrainPlan:
+    """Plan the drain of a node."""
+    cluster = session.status()
+    row = find_node(cluster, node)
+    return DrainPlan(
+        steps=(f"migrate all jobs off {row['name']}, and keep new jobs away",),
+        statement=_statement(row, is_on=True, reason=reason),
+        node=row,
+        via=cluster["asked"]["id"],
+    )
+
+
+def plan_undrain(session: Session, node: str) -> RecordPlan:
+    """Plan the end of a drain."""
+    row = find_node(session.status(), node)
+    return RecordPlan(
+        steps=(f"allow {row['name']} to run jobs",),
+        statement=_statement(row, is_on=False, reason=""),
+    )
+
+
+def _statement(node: dict[str, Any], *, is_on: bool, reason: str) -> OpaqueCommand:
+    kind, body = encode_workload_command(
+        Drain(node_id=node_id_of(node), is_on=is_on, reason=reason)
+    )
+    return OpaqueCommand(kind=kind, body=body)
+
+
+def _follow(run: Run, node: dict[str, Any]) -> bool:
+    """Wait until the node reports that it is drained; return False on timeout."""
+    session, ends = run.session, monotonic_seconds() + run.timeout_seconds
+    report = partial(session.report, "status")
+    reported = ""
+    reported_by_job: dict[str, str] = {}
+    while True:
+        row = find_node(session.status(), node["id"])
+        name, flags = row["name"], row["flags"] or []
+        if DRAINED in flags:
+            report(f"{name} is drained: no jobs or migrations remain")
+            return True
+        is_acknowledged = DRAINING in flags
+        line = (
+            f"{name} has {_job_counts(row)}"
+            if is_acknowledged
+            else f"{name} has not acknowledged the drain yet"
+        )
+        if line != reported:
+            report(line)
+            reported = line
+        for job, label, reason in _blocked_jobs(session.endpoint, row) if is_acknowledged else ():
+            words = _FIGURES.sub("", reason)  # ignore changes in countdowns
+            if reported_by_job.get(job) != words:
+                report(f"  {label} ({job}) is still there: {reason}")
+            if job not in reported_by_job:
+                report(
+                    f"    Wait for the job to move or end, or stop it with `esnode job stop {job}`."
+                )
+            reported_by_job[job] = words
+        for text in _scheduler_obstacles(session.endpoint, row) if is_acknowledged else ():
+            if (words := _FIGURES.sub("", text)) not in reported_by_job:
+                report(f"  {text}")
+            reported_by_job[words] = text
+        if monotonic_seconds() >= ends:
+            return False
+        time.sleep(run.poll_seconds)
+
+
+def _report_lost_progress(session: Session, endpoint: AgentEndpoint) -> None:
+    """Name the jobs that lost progress in recent drains of a node."""
+    try:
+        migrations = client.request_document(
+            endpoint, "/v1/migrations", schema="esnode.migrations/"
+        )["migrations"]
+    except (AgentRefused, AgentUnreachable) as error:
+        session.report("status", f"Could not check whether jobs lost progress: {error}")
+        return
+    for move in migrations:
+        cause = move.get("cause", "resumed")
+        if cause == "resumed":  # the journal and older agents have only the reason
+            cause = move["reason"].partition(":")[0]
+        if move.get("loss") and cause == "drain":
+            line = f"  {move['name']} ({move['job'][-8:]}), {move['began_at']}: {move['loss']}"
+            session.report("status", line)
+
+
+def _job_counts(node: dict[str, Any]) -> str:
+    """Format a node's job counts by state."""
+    jobs = node["jobs"]
+    parts = [f"{jobs[key]} {word}" for key, word in COUNTED if jobs[key]]
+    return f"jobs: {', '.join(parts)}" if parts else "not finished draining"
+
+
+def _scheduler_obstacles(endpoint: AgentEndpoint, node: dict[str, Any]) -> list[str]:
+    """Return the node's progress in Slurm or Kubernetes; empty if the request fails."""
+    relay = "" if node.get("is_asked") else f"/v1/control/nodes/{node['id']}?path="
+    try:
+        status = client.request_document(
+            endpoint, f"{relay}/v1/scheduler", schema="esnode.scheduler/"
+        )
+    except (AgentRefused, AgentUnreachable):
+        return []
+    moving = [
+        f"Job {migration['job']} is migrating"
+        for migration in status["migrations"]
+        if migration["is_active"]
+    ]
+    return [*(condition["text"] for condition in status["conditions"]), *moving]
+
+
+def _blocked_jobs(endpoint: AgentEndpoint, node: dict[str, Any]) -> list[tuple[str, str, str]]:
+    """Return (short ID, name, reason) of the jobs that cannot leave; empty if the request fails."""
+    try:
+        document = client.request_document(
+            endpoint, f"/v1/migrations/held/{node['id']}", schema=STAYING_SCHEMA
+        )
+    except (AgentRefused, AgentUnreachable):
+        return []
+    return [(job["job"][-8:], job["name"], job["reason"]) for job in document["jobs"]]

@@ -1,0 +1,179 @@
+"""Submits, stops and resumes jobs. A job's ID is made when it is planned, so retries are safe."""
+
+import random
+import secrets
+import time
+from collections.abc import Mapping
+from dataclasses import dataclass
+from typing import Any
+
+from esnode import client
+from esnode.client import AgentEndpoint, AgentRefused, AgentStopped, AgentUnreachable
+from esnode.runtime.clock import monotonic_seconds, unix_seconds
+from esnode.sdk._errors import InvalidRequest, Rejected, TimedOut, Unreachable
+from esnode.sdk._job_search import LocatedJob, locate_job
+from esnode.sdk._jobs import JOB_SCHEMA, PATH, explain_if_migrated, fetch_job
+from esnode.sdk._plan import Plan, Run
+from esnode.sdk._session import Session
+from esnode.workloads.requirements import NO_PROGRAM
+from esnode.workloads.spec import JobSpec
+from esnode.workloads.spec_parser import SpecRefused, document_of, spec_notes, submitted_spec
+
+TRIES = 3
+_CHECK_SECONDS = 30.0
+
+
+@dataclass(frozen=True, kw_only=True, eq=False, repr=False)
+class JobPlan(Plan):
+    """The submission of a job."""
+
+    job_id: str
+    spec: JobSpec
+    notes: tuple[str, ...]
+    """The warnings about the spec itself, which are the last of `warnings`."""
+
+    @property
+    def uncertainty(self) -> str:
+        """What to say if the agent's answer is lost."""
+        return f"job {self.job_id} may or may not have been submitted: check `esnode job list`"
+
+    def _execute(self, run: Run) -> bool:
+        run.job_id = self.job_id
+        run.document = self._submit(run.session.endpoint)
+        return True
+
+    def _submit(self, endpoint: AgentEndpoint) -> dict[str, Any]:
+        order = {"job": self.job_id, "spec": document_of(self.spec)}
+        for number in range(1, TRIES + 1):
+            try:
+                return client.request_document(endpoint, PATH, schema=JOB_SCHEMA, order=order)
+            except AgentUnreachable as error:
+                is_stopped = isinstance(error, AgentStopped)
+                if is_stopped and number == 1:
+                    raise
+                # The agent may have accepted an earlier attempt before it stopped.
+                if is_stopped or number == TRIES:
+                    raise Unreachable(f"{error}; {self.uncertainty}") from None
+        raise AssertionError("the last attempt returns or raises")
+
+
+@dataclass(frozen=True, kw_only=True, eq=False, repr=False)
+class StopPlan(Plan):
+    """The stop, requeue or cancellation of a job."""
+
+    job: LocatedJob
+    purpose: str
+    reason: str
+
+    def _execute(self, run: Run) -> bool:
+        run.job_id = self.job.id
+        run.document = run.once("stop", self._send)
+        if run.timeout_seconds:
+            run.document = _wait_until_stopped(run, self.job, run.document, run.timeout_seconds)
+        return bool(run.document.get("phase") not in ("running", "stopping"))
+
+    def _send(self) -> dict[str, Any]:
+        endpoint, job_id = self.job.owner.endpoint, self.job.id
+        order = {"purpose": self.purpose, **({"reason": self.reason} if self.reason else {})}
+        command = {"cancel": "cancel", "requeue": "stop --requeue"}.get(self.purpose, "stop")
+        with explain_if_migrated(endpoint, job_id, f"esnode job {command} {job_id}"):
+            return client.request_document(
+                endpoint, f"{PATH}/{job_id}/stop", schema=JOB_SCHEMA, order=order
+            )
+
+
+@dataclass(frozen=True, kw_only=True, eq=False, repr=False)
+class ResumePlan(Plan):
+    """Queues a stopped or failed job again."""
+
+    job: LocatedJob
+    restart: bool
+
+    def _execute(self, run: Run) -> bool:
+        endpoint, run.job_id = self.job.owner.endpoint, self.job.id
+
+        def send() -> dict[str, Any]:
+            _wait_until_stopped(
+                run, self.job, fetch_job(endpoint, self.job.id), run.step_timeout_seconds
+            )
+            path, order = f"{PATH}/{self.job.id}/resume", {"restart": self.restart}
+            return client.request_document(endpoint, path, schema=JOB_SCHEMA, order=order)
+
+        run.document = run.once("resume", send)
+        return True
+
+
+def plan_job(session: Session, spec: Mapping[str, Any] | JobSpec, *, force: bool) -> JobPlan:
+    """Validate a job and, unless `force`, check that some node could run it."""
+    from esnode.workloads.ids import make_job_id
+
+    try:
+        job = spec if isinstance(spec, JobSpec) else submitted_spec(dict(spec))
+    except SpecRefused as refused:
+        raise InvalidRequest(*refused.lines) from None
+    job_id, notes = (
+        make_job_id(unix_seconds(), random.Random(secrets.randbits(128))),
+        spec_notes(job),
+    )
+    warnings = () if force else _check_feasible(session.endpoint, job)
+    return JobPlan(
+        steps=(f"submit job {job_id} ({job.name})",),
+        warnings=(*warnings, *notes),
+        job_id=job_id,
+        spec=job,
+        notes=notes,
+    )
+
+
+def plan_stop(session: Session, text: str, purpose: str, reason: str) -> StopPlan:
+    """Plan the stop of a job; `purpose` is ``end``, ``requeue`` or ``cancel``."""
+    job = locate_job(session, text)
+    verb = {"end": "stop", "requeue": "stop and requeue"}.get(purpose, purpose)
+    return StopPlan(steps=(f"{verb} job {job.id}",), job=job, purpose=purpose, reason=reason)
+
+
+def plan_resume(session: Session, text: str, *, restart: bool) -> ResumePlan:
+    """Plan to queue a job again."""
+    job = locate_job(session, text)
+    return ResumePlan(steps=(f"queue job {job.id} again",), job=job, restart=restart)
+
+
+def _wait_until_stopped(
+    run: Run, job: LocatedJob, document: Mapping[str, Any], seconds: float
+) -> Mapping[str, Any]:
+    deadline, reported = monotonic_seconds() + seconds, ""
+    while document["phase"] == "stopping":
+        details = [document["name"], document["state"], *document["waits"], document["trouble"]]
+        if (line := ": ".join(filter(None, details))) != reported:
+            run.session.report("status", reported := line)
+        if monotonic_seconds() >= deadline:
+            raise TimedOut(f"job {job.id} is still stopping after {seconds:g} s: {line}")
+        time.sleep(run.poll_seconds)
+        document = fetch_job(job.owner.endpoint, job.id)
+    return document
+
+
+def _check_feasible(endpoint: AgentEndpoint, spec: JobSpec) -> list[str]:
+    """Raise if certainly no node can run the job; otherwise return warnings."""
+    try:
+        result = client.request_document(
+            endpoint,
+            "/v1/control/jobs/check",
+            schema="esnode.job_check/",
+            order={"spec": document_of(spec)},
+            timeout_seconds=_CHECK_SECONDS,
+        )
+    except (AgentRefused, AgentUnreachable):  # an older agent, or the submission fails too
+        return []
+    no_program = f"{spec.command[0]!r} is not installed, or not on the job's PATH"
+    reason = result["reason"].replace(NO_PROGRAM, no_program)
+    if result["is_impossible"]:
+        advice = "The job was not submitted. To queue it for a node that joins later, add --force."
+        raise Rejected(" ".join(reason.splitlines()), advice)
+    if reason:
+        return [reason]
+    warnings = [f"placement: {result['placement_error']}"] if result["placement_error"] else []
+    if result["unable"].get(result["asked"]) == NO_PROGRAM:
+        choice = f"--node {result['able'][0]}"
+        warnings.append(f"on this node, {no_program}; add {choice} so that it cannot start here")
+    return warnings

@@ -1,0 +1,154 @@
+"""Finds a job anywhere in the cluster, and routes requests to its node through the agent."""
+
+from collections.abc import Mapping
+from dataclasses import field
+from typing import TYPE_CHECKING, Any
+from urllib.parse import quote
+
+from cluster._compat import FieldAlias
+from cluster.base.structs import dataclass
+from esnode.sdk._errors import Rejected, Unreachable
+from esnode.sdk._jobs import fetch_jobs, matching_jobs, only_job
+from esnode.sdk._session import Session
+
+if TYPE_CHECKING:
+    from esnode.client import AgentEndpoint
+
+
+LOCATE_SECONDS = 30.0
+OWNED_PHASES = ("queued", "running", "stopping")
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class JobNode:
+    """A node that has or had a job."""
+
+    name: str
+    """Empty if only the local agent was queried."""
+    door: "AgentEndpoint"
+    record: Mapping[str, Any]
+    endpoint = FieldAlias["AgentEndpoint"]("door")
+
+    @property
+    def is_remote(self) -> bool:
+        """Whether requests to this node are forwarded."""
+        return self.endpoint.wrap is not None
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class LocatedJob:
+    """A job and the nodes that know it."""
+
+    id: str
+    nodes: tuple[JobNode, ...]
+    """Oldest epoch first; the last is the owner."""
+    unreachable: str = ""
+    """The nodes that could not be searched, with the cause."""
+    lost_nodes: tuple[str, ...] = ()
+    """Nodes that had the job after it started, and are down, removed or have forgotten it."""
+    node_names: Mapping[str, str] = field(default_factory=dict)
+    """By node ID."""
+
+    @property
+    def owner(self) -> JobNode:
+        """The node that has the job, or on which the job ended."""
+        return self.nodes[-1]
+
+
+def locate_job(session: Session, text: str, *, with_history: bool = False) -> LocatedJob:
+    """Return the job that a name or id refers to; there must be exactly one."""
+    jobs, unreachable = search_jobs(session, text, with_history=with_history)
+    if not jobs:
+        _check_not_held(session.endpoint, text)
+    if not jobs and unreachable:
+        raise Unreachable(
+            f"no job {text!r} on the nodes that responded. It may be on {unreachable}."
+        )
+    if not jobs:
+        raise Rejected(
+            f"no job {text!r}. See `esnode job list --all` or `esnode cluster jobs --all`."
+        )
+    only_job(text, [job.id for job in jobs])
+    return jobs[0]
+
+
+def _check_not_held(endpoint: "AgentEndpoint", text: str) -> None:
+    """Raise with advice if the job is on a node that is down, and is known from its backup."""
+    from esnode.client import AgentRefused, request_document
+
+    try:
+        listing = request_document(
+            endpoint,
+            "/v1/cluster/jobs?all=1",
+            schema="esnode.cluster_jobs/",
+            timeout_seconds=LOCATE_SECONDS,
+        )
+    except AgentRefused:
+        return
+    for job in matching_jobs([job for job in listing["jobs"] if job["state"] == "held"], text):
+        raise Unreachable(
+            f"job {job['id']} ({job['name']}) is on {job['node_name']}, which is unreachable; "
+            f"{job['why']}"
+        )
+
+
+def search_jobs(
+    session: Session, text: str, *, with_history: bool = False
+) -> tuple[list[LocatedJob], str]:
+    """Return the jobs that a name or id refers to, and the nodes that could not be searched.
+
+    An active job of the local node takes precedence, and needs no other node unless `with_history`
+    asks for the nodes that had it before.
+    """
+    from esnode.client import AgentRefused, request_document
+
+    endpoint = session.endpoint
+    records = matching_jobs(fetch_jobs(endpoint)["jobs"], text)
+    local = [
+        LocatedJob(id=record["id"], nodes=(JobNode(name="", door=endpoint, record=record),))
+        for record in records
+    ]
+    if records and all(record["phase"] in OWNED_PHASES for record in records):
+        if len(records) > 1 or not with_history or records[0]["epoch"] == 1:
+            return local, ""
+        text = records[0]["id"]
+    path = f"/v1/control/jobs/locate?job={quote(text, errors='replace')}"
+    try:
+        response = request_document(
+            endpoint, path, schema="esnode.job_locations/", timeout_seconds=LOCATE_SECONDS
+        )
+    except AgentRefused as refused:
+        if refused.status == 404 or refused.code == "no-cluster":  # 404: an older agent
+            return local, ""
+        raise
+    unreachable = ", ".join(f"{name} ({why})" for name, why in response["unreachable"].items())
+    histories = _histories(response["jobs"], response["unreachable"])
+
+    def node_of(record: Mapping[str, Any]) -> JobNode:
+        routed = session.endpoint_for(via=response["node"], to=record["node"])
+        return JobNode(name=record["node_name"], door=routed, record=record)
+
+    return [
+        LocatedJob(
+            id=owner["id"],
+            nodes=tuple(map(node_of, histories[owner["id"]])),
+            unreachable=unreachable,
+            node_names=response.get("names", {}),
+        )
+        for owner in matching_jobs([history[-1] for history in histories.values()], text)
+    ], unreachable
+
+
+def _histories(
+    records: list[dict[str, Any]], unreachable: Mapping[str, str]
+) -> dict[str, list[dict[str, Any]]]:
+    """Group records by job, the owner's last. The source of a migration has the target's epoch."""
+    histories: dict[str, list[dict[str, Any]]] = {}
+    for record in sorted(records, key=lambda record: (record["epoch"], not record["to_node"])):
+        histories.setdefault(record["id"], []).append(record)
+    for history in histories.values():
+        last = history[-1]
+        if last["phase"] == "gone" and last["to_name"] in unreachable:
+            owner = {"node": last["to_node"], "node_name": last["to_name"]}
+            history.append({**last, **owner, "is_unreachable": True})
+    return histories

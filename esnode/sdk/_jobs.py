@@ -1,0 +1,185 @@
+"""Fetches jobs from an agent, resolves their names and IDs, and follows them to their end."""
+
+import contextlib
+import time
+from collections.abc import Callable, Iterator, Sequence
+from typing import TYPE_CHECKING, Any
+
+from esnode.runtime.clock import monotonic_seconds
+from esnode.sdk._errors import InvalidRequest, Rejected, TimedOut, Unreachable
+from esnode.sdk._progress import OnProgress, Progress
+
+if TYPE_CHECKING:
+    from esnode.client import AgentEndpoint
+
+
+JOB_SCHEMA = "esnode.job/"
+JOBS_SCHEMA = "esnode.jobs/"
+PATH = "/v1/jobs"
+ID_CHARACTERS_MIN = 3
+"""Shortest accepted id prefix or suffix."""
+_OVER = ("ended", "gone", "declined")
+TRACE_SCHEMA = "esnode.job_trace/"
+TRACE_SECONDS = 30.0
+"""The agent queries nodes in turn and waits for unresponsive ones."""
+TERMINAL_PHASES = ("ended", "forgotten")
+"""Terminal phases."""
+_WORDS = {
+    "queued": "is queued on",
+    "running": "is running on",
+    "stopping": "is stopping on",
+    "ended": "ended on",
+    "handed": "is migrating from",
+}
+WATCH_SECONDS = 0.5
+WATCH_ELSEWHERE_SECONDS = 2.0
+"""Slower, because each poll queries other nodes."""
+
+
+def _is_over(job: dict[str, Any], word: str, _: str) -> bool:
+    return bool(job["name"] == word and job["phase"] in _OVER)
+
+
+_MATCHERS: tuple[Callable[[dict[str, Any], str, str], bool], ...] = (
+    lambda job, _, query: job["id"] == query,
+    lambda job, word, _: job["name"] == word and job["phase"] not in _OVER,
+    _is_over,
+    lambda job, _, query: len(query) >= ID_CHARACTERS_MIN and job["id"].endswith(query),
+    lambda job, _, query: len(query) >= ID_CHARACTERS_MIN and job["id"].startswith(query),
+)
+"""Matchers in order of precedence."""
+
+
+def fetch_jobs(endpoint: "AgentEndpoint") -> dict[str, Any]:
+    """Fetch all jobs of the agent's node."""
+    from esnode.client import AgentRefused, request_document
+
+    try:
+        return request_document(endpoint, PATH, schema=JOBS_SCHEMA)
+    except AgentRefused as error:
+        if error.status == 404 and not error.code:
+            raise Unreachable(
+                f"the agent at {endpoint.shown} is too old to run jobs: update it"
+            ) from None
+        raise
+
+
+def matching_jobs(jobs: Sequence[dict[str, Any]], text: str) -> list[dict[str, Any]]:
+    """Return the jobs that a name, an id or part of an id most likely refers to."""
+    text = text.lower()
+    for matches in _MATCHERS:
+        if found := [job for job in jobs if matches(job, text, text)]:
+            # Ids begin with their time: of ended jobs with one name, the latest is meant.
+            return [max(found, key=lambda job: job["id"])] if matches is _is_over else found
+    return []
+
+
+def only_job(text: str, ids: Sequence[str]) -> str:
+    """Return the single id that matched."""
+    if len(ids) > 1:
+        shown = ", ".join(ids[:5])
+        raise InvalidRequest(f"{text!r} names {len(ids)} jobs: {shown}; give more of the id")
+    return ids[0]
+
+
+def find_job(endpoint: "AgentEndpoint", word: str) -> str:
+    """Return the id of a job that this node has or had; exactly one must match."""
+    matches = matching_jobs(fetch_jobs(endpoint)["jobs"], word)
+    if not matches:
+        raise Rejected(f"no job {word!r} on this node; see `esnode job list --all`")
+    return only_job(word, [job["id"] for job in matches])
+
+
+def fetch_job(endpoint: "AgentEndpoint", job_id: str) -> dict[str, Any]:
+    """Fetch the full document of a job."""
+    from esnode.client import request_document
+
+    return request_document(endpoint, f"{PATH}/{job_id}", schema=JOB_SCHEMA)
+
+
+def fetch_trace(door: "AgentEndpoint", job_id: str) -> dict[str, Any]:
+    """Fetch the last known node and state of a job."""
+    from esnode.client import request_document
+
+    path = f"{PATH}/{job_id}/trace"
+    return request_document(door, path, schema=TRACE_SCHEMA, timeout_seconds=TRACE_SECONDS)
+
+
+def trace_line(found: dict[str, Any]) -> str:
+    """Describe a job's location, to follow the words "the job"."""
+    node = found["node_name"]
+    if found["trouble"]:
+        return f"migrated to {node}: {found['trouble']}"
+    return f"{_WORDS.get(found['phase'], 'migrated away from')} {node}"
+
+
+def location_hint(found: dict[str, Any], command: str) -> str:
+    """Describe a job's location and, if the trace succeeded, the command to run there."""
+    return trace_line(found) + ("" if found["trouble"] else f": run `{command}` there")
+
+
+@contextlib.contextmanager
+def explain_if_migrated(
+    door: "AgentEndpoint", job_id: str, command: str, *, to: str | None = None
+) -> Iterator[None]:
+    """Add the job's location to the error if a request fails because the job migrated.
+
+    `command` is suggested unless the job has ended or is already on node `to`.
+    """
+    from esnode.client import AgentForbids, AgentRefused
+
+    try:
+        yield
+    except AgentForbids:
+        raise
+    except AgentRefused as refused:
+        if refused.status != 409 or fetch_job(door, job_id)["phase"] != "gone":
+            raise
+        trace = fetch_trace(door, job_id)
+        is_obeyed = trace["phase"] in TERMINAL_PHASES or to == trace["node_name"]
+        where = trace_line(trace) if is_obeyed else location_hint(trace, command)
+        line = f"job {job_id} ({trace['name']}) {where}"
+        raise AgentRefused(line, status=refused.status, code=refused.code) from None
+
+
+def wait_until_ended(
+    endpoint: "AgentEndpoint",
+    job_id: str,
+    seconds: float,
+    on_progress: OnProgress | None,
+    *,
+    fetch: "Callable[[AgentEndpoint, str], dict[str, Any]]" = fetch_job,
+    elsewhere_seconds: float = WATCH_ELSEWHERE_SECONDS,
+) -> dict[str, Any]:
+    """Wait until a job that the node has or had ends, on any node; return its document."""
+    from esnode.client import AgentUnreachable
+
+    deadline, reported = monotonic_seconds() + seconds, ""
+    while True:
+        pause_seconds = WATCH_SECONDS
+        try:
+            document = fetch(endpoint, job_id)
+            if document["phase"] == "gone":
+                pause_seconds = elsewhere_seconds
+                trace = fetch_trace(endpoint, job_id)
+                line = trace_line(trace)
+                document |= {
+                    "phase": trace["phase"],
+                    "state": trace["result"] or "lost",
+                    "result": trace["result"],
+                    "reason": trace["reason"] or trace["trouble"],
+                    "to_node": trace["node_name"],
+                }
+            else:
+                line = str(document["state"])
+        except AgentUnreachable:  # jobs survive an agent restart
+            line = "the agent does not answer"
+        else:
+            if document["phase"] in TERMINAL_PHASES:
+                return document
+        if on_progress and line != reported:
+            on_progress(Progress(kind="waiting", message=line))
+            reported = line
+        if (left := deadline - monotonic_seconds()) <= 0:
+            raise TimedOut(f"job {job_id} has not ended within {seconds:g} s: {line}")
+        time.sleep(min(pause_seconds, left))

@@ -1,0 +1,93 @@
+"""Reads temporary limits, and waits until racks meet one."""
+
+from collections.abc import Collection, Mapping
+from typing import cast
+
+from esnode import client
+from esnode.client import AgentEndpoint
+from esnode.inputs.errors import shortened
+from esnode.power.status_limits import OVER
+from esnode.readings.schemas.limits import LimitDocument, LimitList
+from esnode.runtime.times import utc_text
+from esnode.sdk._context import read_power, read_rack_power
+from esnode.sdk._errors import InvalidRequest, Rejected, TimedOut
+from esnode.sdk._progress import OnProgress, poll
+
+
+def fetch_limits(endpoint: AgentEndpoint) -> LimitList:
+    """Fetch the limits that an agent knows."""
+    document = client.request_document(endpoint, "/v1/power/limits", schema="esnode.power_limits/")
+    return cast("LimitList", document)
+
+
+def find_limit(ids: Collection[str], text: str) -> str:
+    """Return the ID that starts with `text`."""
+    matches = [one for one in ids if text and one.startswith(text.lower())]
+    if len(matches) != 1:
+        problem = "several limits start with" if matches else "there is no limit"
+        raise InvalidRequest(f"{problem} {shortened(text)!r}; see `esnode power limit list --all`")
+    return matches[0]
+
+
+class Compliance:
+    """Tracks which racks have reported that they are within a limit."""
+
+    def __init__(self, endpoint: AgentEndpoint, rack_watts: Mapping[str, int]) -> None:
+        self._endpoint, self._count = endpoint, len(rack_watts)
+        self._waiting = dict(rack_watts)
+        self._causes: dict[str, str] = {}
+
+    def check(self) -> tuple[bool, str]:
+        """Read the racks that are not within the limit yet."""
+        local = read_power(self._endpoint)
+        for rack, watts in list(self._waiting.items()):
+            power = (
+                local
+                if rack == local["rack"]
+                else read_rack_power(self._endpoint, rack, local["rack"])
+            )
+            domains = (one for one in power["currencies"] if one["currency"] == f"rack:{rack}")
+            in_force = next((one.get("limit") for one in domains), None)
+            if in_force and in_force["watts"] <= watts and in_force["is_met"]:
+                del self._waiting[rack]
+            self._causes[rack] = (in_force or {}).get(
+                "cause"
+            ) or "no node of the rack reports the limit"
+        done = self._count - len(self._waiting)
+        return not self._waiting, f"{done} of {self._count} racks are within the limit"
+
+    def failure(self, last_line: str) -> TimedOut:
+        """Return the error for a wait that ended with this progress line."""
+        return TimedOut(
+            *(
+                f"{rack} is not within its limit yet: {self._causes.get(rack, last_line)}"
+                for rack in self._waiting
+            )
+        )
+
+
+def wait_for_limit(
+    endpoint: AgentEndpoint, text: str, seconds: float, on_progress: OnProgress | None
+) -> LimitDocument:
+    """Wait until a limit is active and every rack is within it."""
+    known = {one["id"]: one for one in fetch_limits(endpoint)["limits"]}
+    limit = known[find_limit(known, text)]
+    compliance = Compliance(endpoint, limit["rack_watts"])
+
+    def check() -> tuple[bool, str]:
+        nonlocal limit
+        limit_id = limit["id"]
+        current = next(
+            (one for one in fetch_limits(endpoint)["limits"] if one["id"] == limit_id), None
+        )
+        if current is None or current["state"] in (*OVER, "recovering"):
+            raise Rejected(f"limit {limit_id} has ended, was cancelled, or its key was revoked")
+        limit = current
+        if limit["state"] != "active":
+            return False, f"the limit starts at {utc_text(limit['start_unix_seconds'])}"
+        return compliance.check()
+
+    is_met, line = poll(check, seconds, on_progress)
+    if not is_met:
+        raise compliance.failure(line)
+    return limit

@@ -1,0 +1,90 @@
+"""Says what a temporary limit bounds, and why it cannot be met."""
+
+from collections.abc import Collection, Iterator, Sequence
+from math import ceil
+
+from cluster.identity.limit_records import LimitAdded
+from cluster.rack.regulator import SLACK_RATIO_MAX
+from esnode.power.admin.inventory import InventoryNode
+from esnode.power.admin.quantities import percent_text, watts_text
+from esnode.power.curtailment.plan import RackTarget
+from esnode.power.status_limits import OVER
+from esnode.sdk._context import PowerContext
+from esnode.sdk._limit_status import fetch_limits
+from esnode.sdk._session import Session
+from esnode.sdk._text import sentence_list
+
+
+def _unmetered(context: PowerContext) -> list[InventoryNode]:
+    return [node for node in context.machines if node.draw_watts is None or node.is_draw_estimated]
+
+
+def metered_racks(context: PowerContext) -> set[str]:
+    """Return the racks in which every node reports a metered draw."""
+    return {node.rack for node in context.machines} - {node.rack for node in _unmetered(context)}
+
+
+def shortfalls(
+    targets: Sequence[RackTarget],
+    unlimited: Sequence[str],
+    *,
+    is_total: bool,
+    regulated: Collection[str] = (),
+) -> list[str]:
+    """Say why the limit cannot be met, and how far it can go.
+
+    Floors overstate the draw, so feedback can take `regulated` racks somewhat below them.
+    """
+    lines = []
+    for group in [targets] if is_total else [[one] for one in targets]:
+        reachable = sum(_reachable_watts(one, regulated) for one in group)
+        if reachable > total_watts(group):
+            budget = sum(one.config.budget_watts for one in group)
+            lines.append(
+                f"{'the total' if is_total else group[0].rack} cannot go below "
+                f"{watts_text(reachable)}, a cut of {percent_text(1 - reachable / budget)}: that "
+                f"is {'the least that feedback can hold under ' if regulated else ''}its floors, "
+                "static loads and margin. For more, stop jobs or power nodes off"
+            )
+    if unlimited:
+        lines.append(f"not limited, for lack of a power budget: {sentence_list(unlimited)}")
+    return lines
+
+
+def _reachable_watts(target: RackTarget, regulated: Collection[str]) -> int:
+    if target.rack not in regulated:
+        return target.reachable_watts
+    return max(target.watts, ceil(target.config.layout.lowest_budget_watts / (1 + SLACK_RATIO_MAX)))
+
+
+def limit_notes(
+    session: Session,
+    context: PowerContext,
+    targets: Sequence[RackTarget],
+    terms: LimitAdded,
+) -> Iterator[str]:
+    """Say what the limit bounds, and how it combines with the racks' other limits."""
+    racks = {one.rack for one in targets}
+    if not terms.is_mean:
+        if any(one.config.peak_watts for one in targets):
+            yield "a limit bounds the caps, so the peak is not used while it applies"
+        if racks <= metered_racks(context):
+            yield "caps overstate the draw; --mean holds the metered mean and sheds less"
+    else:
+        yield "the limit bounds each minute's mean; the draw can exceed it for seconds"
+        if names := [one.name for one in _unmetered(context) if one.rack in racks]:
+            yield f"without a meter reading, {sentence_list(names)} will bound caps instead"
+        if any(one.watts < one.reachable_watts for one in targets):
+            yield "the limit is below the floors, and holds only if the nodes draw less than those"
+    for other in fetch_limits(session.endpoint)["limits"]:
+        is_shared = other["state"] not in OVER and racks & other["rack_watts"].keys()
+        if is_shared and other.get("is_mean", False) != terms.is_mean:
+            yield (
+                f"while limit {other['id']} applies too, the one with --mean also bounds the caps, "
+                "which sheds more than is shown here"
+            )
+
+
+def total_watts(targets: Sequence[RackTarget]) -> int:
+    """Return the sum of the racks' limits."""
+    return sum(one.watts for one in targets)

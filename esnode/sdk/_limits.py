@@ -1,0 +1,230 @@
+"""Adds and cancels temporary limits.
+
+Their records are not part of the log's chain, so an urgent cut never fails for another change.
+"""
+
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass
+from datetime import datetime
+from fractions import Fraction
+from typing import cast
+
+from cluster.base.ids import RackId
+from cluster.base.structs import replace
+from cluster.identity.limit_records import (
+    RAMP_SECONDS_MAX,
+    LimitAdded,
+    LimitCancelled,
+    Period,
+    TemporaryLimit,
+    decode_limit_command,
+    encode_limit_command,
+    limit_id,
+)
+from cluster.identity.operator_records import NOTE_CHARACTERS_MAX
+from esnode.power.admin.budgets import find_domain_config
+from esnode.power.curtailment.periods import cut_periods, plan_periods
+from esnode.power.curtailment.plan import RackTarget, divide_limit, target_watts
+from esnode.runtime.clock import unix_seconds
+from esnode.runtime.times import utc_text
+from esnode.sdk._context import PowerContext, fetch_context
+from esnode.sdk._errors import Incomplete, InvalidRequest, NotAllowed, Rejected
+from esnode.sdk._limit_status import Compliance, find_limit
+from esnode.sdk._limit_warnings import limit_notes, metered_racks, shortfalls
+from esnode.sdk._log import check_limit_allowed, limit_records, log_heads
+from esnode.sdk._plan import Plan, Run
+from esnode.sdk._session import Session
+
+
+@dataclass(frozen=True, kw_only=True, eq=False, repr=False)
+class LimitPlan(Plan):
+    """A new temporary limit. Relative times count from the moment at which it is applied."""
+
+    session: Session
+    context: PowerContext
+    targets: tuple[RackTarget, ...]
+    unlimited: tuple[str, ...]
+    """The racks of a limit on all racks that have no budget."""
+    terms: LimitAdded
+    periods_at: Callable[[int], tuple[Period, ...]]
+    notes: tuple[str, ...]
+    shortfalls: tuple[str, ...]
+    """Why the limit cannot be met."""
+
+    def _execute(self, run: Run) -> bool:
+        session, now = run.session, int(unix_seconds())
+        log = session.read_log()
+        if signed := run.accepted_record("limit", log):
+            run.limit_id = limit_id(signed.hash)
+        else:
+            terms = replace(self.terms, periods=_within_lifetime(session, self.periods_at(now)))
+            records = limit_records(log, session.keys, terms, now_unix_seconds=now)
+            signed = records[-1]
+            run.post("limit", records, limit_id=limit_id(signed.hash))
+        terms = cast("LimitAdded", decode_limit_command(signed.record.statement))
+        if not run.timeout_seconds or terms.periods[0].start_unix_seconds > now:
+            return False
+        compliance = Compliance(session.endpoint, {one.rack: one.watts for one in self.targets})
+        is_met, line = run.poll(compliance.check, run.timeout_seconds)
+        if not is_met:
+            raise compliance.failure(line)
+        if self.unlimited:
+            raise Incomplete(*self.shortfalls)
+        return True
+
+
+@dataclass(frozen=True, kw_only=True, eq=False, repr=False)
+class LimitCancellationPlan(Plan):
+    """The cancellation of limits."""
+
+    limits: tuple[TemporaryLimit, ...]
+    """The selected limits that are neither over nor cancelled."""
+    named: tuple[str, ...]
+
+    def _execute(self, run: Run) -> bool:
+        log, now = run.session.read_log(), int(unix_seconds())
+        cancelled = {one.hash for one in log.limit_log.limits if one.cancelled_unix_seconds}
+        commands = (
+            LimitCancelled(limit_hash=one.hash, planned_end_unix_seconds=one.terms.end_unix_seconds)
+            for one in self.limits
+            if one.hash not in cancelled
+        )
+        # Sign all before any is posted, so that a refusal leaves every limit as it was.
+        signed = (
+            limit_records(log, run.session.keys, one, now_unix_seconds=now) for one in commands
+        )
+        if records := list(dict.fromkeys(record for some in signed for record in some)):
+            run.post("cancel", records)
+        return False
+
+
+def plan_limit(
+    session: Session,
+    racks: Sequence[str] | None,
+    target: int | Fraction,
+    *,
+    start: datetime | str,
+    until: datetime | str | None,
+    duration_seconds: float | None,
+    ramp_seconds: int,
+    is_daily: bool,
+    is_mean: bool,
+    reason: str,
+) -> LimitPlan:
+    """Plan a limit on each of `racks`, or with None on the total of all racks of the key."""
+    if racks is not None and not racks:
+        raise InvalidRequest("no rack is named; name one, or pass None to limit all racks")
+    if not 0 <= ramp_seconds <= RAMP_SECONDS_MAX:
+        raise InvalidRequest(f"--ramp can be at most {RAMP_SECONDS_MAX // 3600}h, and at least 0s")
+    reason = " ".join(reason.split())
+    if not (0 < len(reason) <= NOTE_CHARACTERS_MAX and reason.isprintable()):
+        raise InvalidRequest(f"--reason needs 1 to {NOTE_CHARACTERS_MAX} printable characters")
+    start_text, until_text = _time_text(start), None if until is None else _time_text(until)
+    duration = None if duration_seconds is None else f"{duration_seconds:f}s"
+
+    def periods_at(now: int) -> tuple[Period, ...]:
+        return plan_periods(start_text, until_text, duration, is_daily=is_daily, now=now)
+
+    periods = periods_at(int(unix_seconds()))
+    context = fetch_context(session)
+    targets, unlimited = _targets(session, context, racks or (), target)
+    terms = LimitAdded(
+        rack_watts=tuple((RackId(one.rack), one.watts) for one in targets),
+        periods=_within_lifetime(session, periods),
+        ramp_seconds=int(ramp_seconds),
+        reason=reason,
+        is_mean=is_mean,
+    )
+    decode_limit_command(encode_limit_command(terms))  # validates the terms as every agent will
+    check_limit_allowed(context.log, session.keys, terms)
+    regulated = metered_racks(context) if is_mean else ()
+    problems = shortfalls(targets, unlimited, is_total=racks is None, regulated=regulated)
+    notes = tuple(limit_notes(session, context, targets, terms))
+    begin, end = utc_text(terms.periods[0].start_unix_seconds), utc_text(terms.end_unix_seconds)
+    period = f"from {begin} until {end}"
+    return LimitPlan(
+        steps=tuple(
+            f"limit {one.rack} to {one.watts:,} W{' daily' * is_daily} {period}" for one in targets
+        ),
+        warnings=(*context.warnings, *problems, *notes),
+        log_heads=log_heads(context.log),
+        session=session,
+        context=context,
+        targets=tuple(targets),
+        unlimited=tuple(unlimited),
+        terms=terms,
+        periods_at=periods_at,
+        notes=notes,
+        shortfalls=tuple(problems),
+    )
+
+
+def _time_text(time: datetime | str) -> str:
+    if isinstance(time, str):
+        return time
+    if time.utcoffset() is None:
+        raise InvalidRequest(f"{time.isoformat()} is ambiguous without a time zone; set tzinfo")
+    return utc_text(time.timestamp())
+
+
+def plan_limit_cancellation(session: Session, ids: Sequence[str] | None) -> LimitCancellationPlan:
+    """Plan the cancellation of limits by ID, or with None of every limit of the key."""
+    log, now, own = session.read_log(), int(unix_seconds()), session.keys.operator_keys
+    known = {one.id: one for one in log.limit_log.limits}
+    signer = session.keys.authority.cluster_id if own is None else own.operator.operator_id
+    named = {find_limit(known, text) for text in ids or ()}
+    limits = tuple(
+        one
+        for one in known.values()
+        if (one.id in named or (ids is None and bytes(one.signed_by) == bytes(signer)))
+        and one.is_pending(now)
+    )
+    for limit in limits:
+        check_limit_allowed(log, session.keys, limit)
+    return LimitCancellationPlan(
+        steps=tuple(f"cancel limit {one.id} ({one.terms.reason})" for one in limits),
+        log_heads=log_heads(log),
+        limits=limits,
+        named=tuple(sorted(named)),
+    )
+
+
+def _targets(
+    session: Session,
+    context: PowerContext,
+    racks: Sequence[str],
+    target: int | Fraction,
+) -> tuple[list[RackTarget], list[str]]:
+    """Return each rack's limit, and the racks that a total leaves out for lack of a budget."""
+    names = dict.fromkeys(name.removeprefix("rack:") for text in racks for name in text.split(","))
+    if other := next((name for name in names if ":" in name), None):
+        raise InvalidRequest(f"{other} is not a rack; limit the racks that it feeds")
+    if names:
+        configs = [find_domain_config(one, context.domain_configs, context.racks) for one in names]
+        return [RackTarget(one, target_watts(one.budget_watts, target)) for one in configs], []
+    own = session.keys.operator_keys
+    budgeted = {
+        rack: context.domain_configs.get(domain_id)
+        for rack, domain_id in context.rack_domains.items()
+        if own is None or own.operator.permissions.covers([rack])
+    }
+    if not any(budgeted.values()):
+        raise Rejected(
+            "no rack of this key has a power budget; create one with `esnode power budget set`"
+        )
+    targets = divide_limit([config for config in budgeted.values() if config], target)
+    return targets, [rack for rack, config in budgeted.items() if config is None]
+
+
+def _within_lifetime(session: Session, periods: tuple[Period, ...]) -> tuple[Period, ...]:
+    """End the limit when the key expires, as every agent requires."""
+    own = session.keys.operator_keys
+    window = session.keys.authority.certificate.window if own is None else own.operator.window
+    kept = cut_periods(periods, window.end_unix_seconds)
+    if not kept:
+        verb = "expired" if window.end_unix_seconds <= unix_seconds() else "expires"
+        raise NotAllowed(
+            f"the key {verb} at {utc_text(window.end_unix_seconds)}, before the limit "
+            "starts; create another with `esnode cluster operator add`"
+        )
+    return kept

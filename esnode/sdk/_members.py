@@ -1,0 +1,266 @@
+"""Adds nodes to a power domain, and retires them from it."""
+
+from collections.abc import Mapping
+from dataclasses import dataclass
+from typing import Any
+
+from cluster.rack.ledger.commands import ChangePrepared, JoinCommand, Slot
+from cluster.rack.ledger.domain_config import DomainConfig
+from esnode.inputs.names import fold_name
+from esnode.power.admin import memberships
+from esnode.power.admin.budgets import find_domain_config
+from esnode.power.admin.inventory import InventoryNode
+from esnode.power.admin.layout_changes import floor_for, slot_name
+from esnode.power.admin.memberships import RetirePlan, SlotAssignment
+from esnode.power.admin.node_lookup import find_machine
+from esnode.sdk._context import PowerContext, fetch_context, poll_context, read_power
+from esnode.sdk._errors import InvalidRequest
+from esnode.sdk._log import log_heads
+from esnode.sdk._plan import Plan, Run
+from esnode.sdk._session import Session
+from esnode.sdk._slots import LayoutPlan, apply_change, plan_layout
+from esnode.sdk._text import reserved_floor_hint
+
+
+@dataclass(frozen=True, kw_only=True, eq=False, repr=False)
+class JoinPlan(Plan):
+    """A node taking a slot, which may have to be created or resized first."""
+
+    context: PowerContext
+    machine: InventoryNode
+    command: JoinCommand
+    layout: LayoutPlan | None
+    notes: tuple[str, ...]
+
+    def _execute(self, run: Run) -> bool:
+        context, command, machine = self.context, self.command, self.machine
+        if self.layout is not None and not run.accepted_record("join", run.session.read_log()):
+            apply_change(run, context, self.layout.effect.change, is_last=False)
+            context = fetch_context(run.session)
+            config = find_domain_config(command.domain_id, context.domain_configs, context.racks)
+            command = _join_command(context, config, machine, command.slot)
+        run.append_power("join", command, context)
+        domain_id, node_id, name = command.domain_id, str(machine.node_id), machine.name
+        return run.confirm(
+            lambda: join_progress(read_power(run.session.endpoint), domain_id, node_id, name),
+            f"{name} does not enforce a cap yet",
+            f"`esnode power explain {name}` says why",
+        )
+
+
+@dataclass(frozen=True, kw_only=True, eq=False, repr=False)
+class RetirementPlan(Plan):
+    """The retirement of a powered-off node from one power domain."""
+
+    context: PowerContext
+    machine: InventoryNode
+    effect: RetirePlan
+    newcomers: Mapping[str, str]
+    """The slot of each node that is added, by name."""
+    notes: tuple[str, ...]
+
+    def _execute(self, run: Run) -> bool:
+        command = self.effect.decree
+        run.append_power("retire", command, self.context)
+        return run.confirm(
+            lambda: retire_progress(
+                read_power(run.session.endpoint), command.domain_id, command.epoch.number
+            ),
+            "not every node has acknowledged yet",
+            "see `esnode power status`",
+        )
+
+
+def plan_join(
+    session: Session, node: str, slot: str, floor_watts: int | None, domain: str | None
+) -> JoinPlan:
+    """Plan a node's entry into a power domain, by default its rack."""
+    context = fetch_context(session)
+    machine = find_machine(context.machines, node)
+    config = find_domain_config(domain or machine.rack, context.domain_configs, context.racks)
+    slot = slot_name(config, slot)
+    if config.layout.slot(slot) is None or config.changed_layout is not None:
+        context = poll_context(session, context, lambda now: _has_reported(now, config, node))
+        machine, config = (
+            find_machine(context.machines, node),
+            context.domain_configs[config.domain_id],
+        )
+    command = _join_command(context, config, machine, slot, creates_slot=True)
+    existing, layout, notes = config.layout.slot(slot), None, []
+    if existing is None or floor_watts not in (None, existing.floor_watts):
+        new = Slot(name=slot, floor_watts=floor_for(machine, floor_watts))
+        layout = plan_layout(
+            session, context, ChangePrepared(currency=config.domain_id, slots=(new,))
+        )
+    elif (machine.lowest_watts or 0) > existing.floor_watts:
+        notes.append(
+            f"{machine.name} can exceed the {existing.floor_watts:,} W floor of slot {slot} "
+            f"even at its lowest cap; pass --floor {floor_for(machine, None)}"
+        )
+    support = context.power.get("peak_support", {})
+    if config.peak_watts is not None and support.get(machine.node_id.hex()) is False:
+        notes.append(
+            f"{machine.name} runs an older esnode agent that ignores the peak and every budget "
+            "set with one; the other nodes will lower their caps to compensate. Upgrade it first"
+        )
+    return JoinPlan(
+        steps=(
+            *(layout.steps if layout else ()),
+            f"add {machine.name} to slot {slot} of {config.domain_id}",
+        ),
+        warnings=(*(layout or context).warnings, *notes),
+        log_heads=log_heads(context.log),
+        context=context,
+        machine=machine,
+        command=command,
+        layout=layout,
+        notes=tuple(notes),
+    )
+
+
+def plan_retirement(
+    session: Session,
+    node: str,
+    *,
+    domain: str | None,
+    evidence: str,
+    replace_with: str | None,
+    slot: str | None,
+    is_insisting: bool,
+) -> RetirementPlan:
+    """Plan the retirement of a node that is confirmed to be powered off."""
+    context = fetch_context(session)
+    machine = find_retiring_node(context, node)
+    config = find_domain_config(domain or machine.rack, context.domain_configs, context.racks)
+    effect = memberships.plan_retire(
+        config,
+        machine,
+        evidence=evidence,
+        newcomer=_newcomer(context, config, machine, replace_with, slot),
+        known=context.member_domain(config.domain_id),
+        machines=context.machines,
+        is_insisting=is_insisting,
+    )
+    newcomers = {
+        context.names.get(node_id, node_id.short): where for node_id, where in effect.decree.added
+    }
+    notes = tuple(
+        reserved_floor_hint(config.domain_id, old.name, old.floor_watts)
+        for old in config.slots
+        if old.node_id == machine.node_id and old.name not in newcomers.values()
+    )
+    return RetirementPlan(
+        steps=(f"retire {machine.name} from {config.domain_id}",),
+        warnings=(*context.warnings, *effect.notes, *notes),
+        log_heads=log_heads(context.log),
+        context=context,
+        machine=machine,
+        effect=effect,
+        newcomers=newcomers,
+        notes=notes,
+    )
+
+
+def _has_reported(context: PowerContext, config: DomainConfig, node: str) -> bool:
+    """Whether the agent has the node's first report, or waiting for it would be pointless."""
+    machine = find_machine(context.machines, node)
+    support = context.member_domain(config.domain_id).layout_support
+    if support is None or not machine.is_reporting:
+        return True
+    return machine.node_id in support and machine.lowest_watts is not None
+
+
+def _join_command(
+    context: PowerContext,
+    config: DomainConfig,
+    machine: InventoryNode,
+    slot: str,
+    *,
+    creates_slot: bool = False,
+) -> JoinCommand:
+
+    return memberships.plan_join(
+        config,
+        SlotAssignment(machine=machine, slot=slot),
+        known=context.member_domain(config.domain_id),
+        machines=context.machines,
+        creates_slot=creates_slot,
+    )
+
+
+def join_progress(
+    power: dict[str, Any], currency: str, node_id: str, name: str
+) -> tuple[bool, str]:
+    """Return whether a new member enforces a cap, and a progress line."""
+    for domain in power["currencies"]:
+        for slot in domain["slots"] if domain["currency"] == currency else ():
+            if slot["node_id"] == node_id:
+                state = str(slot["state"])
+                return state in ("enforcing", "static"), f"{name} in slot {slot['slot']}: {state}"
+    return False, f"{name} is not in its slot yet"
+
+
+def retire_progress(power: dict[str, Any], currency: str, before: int) -> tuple[bool, str]:
+    """Return whether epoch `before` has ended, and a progress line."""
+    for domain in power["currencies"]:
+        if domain["currency"] == currency:
+            if domain["epoch"][0] > before:
+                return True, (
+                    "node decommissioned; the watts above its floor were redistributed. Its "
+                    "floor stays reserved for the slot until `esnode power slot remove`"
+                )
+            absent = (domain["closing"] or {}).get("absent") or ()
+            waits = ", ".join(str(name) for name in absent[:4])
+            return (
+                False,
+                f"waiting for acknowledgement from {waits}"
+                if waits
+                else "decommissioning is in progress",
+            )
+    return False, "this node is no longer in the power domain"
+
+
+def find_retiring_node(context: PowerContext, text: str) -> InventoryNode:
+    """Find the node to retire, even if gossip no longer knows the node."""
+    met = {node.node_id for node in context.machines}
+    names = {node_id: name for name, node_id in context.log.log.forgotten}
+    forgotten = [
+        InventoryNode(
+            node_id=slot.node_id,
+            name=names.get(slot.node_id, slot.node_id.short),
+            rack=config.domain_id.partition(":")[2],
+            state="forgotten",
+        )
+        for config in context.domain_configs.values()
+        for slot in config.slots
+        if slot.node_id is not None and slot.node_id not in met
+    ]
+    machines = [*context.machines, *forgotten]
+    # A reimaged machine shares its name with its successor, and only the old one can be retired.
+    old = [
+        node
+        for node in machines
+        if node.name == fold_name(text)
+        and not node.is_reporting
+        and any(config.has_slot(node.node_id) for config in context.domain_configs.values())
+    ]
+    return old[0] if len(old) == 1 else find_machine(machines, text)
+
+
+def _newcomer(
+    context: PowerContext,
+    config: DomainConfig,
+    gone: InventoryNode,
+    text: str | None,
+    slot: str | None,
+) -> SlotAssignment | None:
+
+    if text is None:
+        return None
+    old = next((one.name for one in config.slots if one.node_id == gone.node_id), None)
+    where = slot or old
+    if where is None:
+        raise InvalidRequest(f"{gone.name} has no slot; pass --slot SLOT")
+    is_shared = sum(node.name == gone.name for node in context.machines) > 1
+    machines = [node for node in context.machines if not is_shared or node.node_id != gone.node_id]
+    return SlotAssignment(machine=find_machine(machines, text), slot=where)

@@ -1,0 +1,133 @@
+"""Migrates a job to another node, and follows the migration."""
+
+import shlex
+import time
+from dataclasses import dataclass
+from typing import Any
+
+from esnode import client
+from esnode.client import AgentEndpoint
+from esnode.migration.step_names import step_text
+from esnode.runtime.clock import monotonic_seconds
+from esnode.sdk._errors import Incomplete, Rejected, TimedOut
+from esnode.sdk._job_search import LocatedJob, locate_job
+from esnode.sdk._jobs import PATH, explain_if_migrated
+from esnode.sdk._plan import Plan, Run
+from esnode.sdk._session import Session
+
+MOVES_PATH = "/v1/migrations"
+MOVES_SCHEMA = "esnode.migrations/"
+OPTIONS_SCHEMA = "esnode.migration_options/"
+PLACE_SECONDS = 60.0
+"""The agent tries up to three destinations in turn, each with a timeout."""
+FOLLOW_SECONDS = 30.0
+COPY_OVER = ("replaced", "given up")
+"""Final stages of a replica replacement: success, then failure."""
+
+
+@dataclass(frozen=True, kw_only=True, eq=False, repr=False)
+class MigrationPlan(Plan):
+    """The migration of a job."""
+
+    job: LocatedJob
+    to: str | None
+
+    def fetch_options(self) -> dict[str, Any]:
+        """Ask the job's node for the possible destinations."""
+        return self._send(OPTIONS_SCHEMA, dry_run=True)
+
+    def _send(self, schema: str, *, dry_run: bool) -> dict[str, Any]:
+        order = {"dry_run": dry_run, **({"to": self.to} if self.to else {})}
+        return client.request_document(
+            self.job.owner.endpoint,
+            f"{PATH}/{self.job.id}/move",
+            schema=schema,
+            order=order,
+            timeout_seconds=PLACE_SECONDS,
+        )
+
+    def _start(self) -> dict[str, Any]:
+        again = f"esnode job migrate {self.job.id}" + (
+            f" --to {shlex.quote(self.to)}" if self.to else ""
+        )
+        with explain_if_migrated(self.job.owner.endpoint, self.job.id, again, to=self.to):
+            return self._send(MOVES_SCHEMA, dry_run=False)
+
+    def _execute(self, run: Run) -> bool:
+        run.job_id, started = self.job.id, run.once("move", self._start)
+        deadline, migration = monotonic_seconds() + run.timeout_seconds, started["migrations"][0]
+        if run.timeout_seconds:
+            migration = self._follow(run, migration, deadline)
+        run.document = {"schema": started["schema"], "migrations": [migration]}
+        is_aborted = migration["outcome"] not in ("released", None)
+        is_done = migration["outcome"] == "released"
+        # For a replicated server, the migration steps belong to the replacement job.
+        if migration["job"] != self.job.id:
+            is_done = self._follow_replacement(
+                run, migration, deadline, waits=bool(run.timeout_seconds) and not is_aborted
+            )
+        if is_aborted:
+            raise Incomplete(f"job {self.job.id} was not migrated: {migration['detail']}")
+        if migration.get("is_save_failed"):
+            raise Incomplete(f"job {self.job.id} failed to write a checkpoint: {migration['loss']}")
+        return bool(is_done)
+
+    def _follow(self, run: Run, migration: dict[str, Any], deadline: float) -> dict[str, Any]:
+        reported = None
+        while True:
+            if migration != reported:
+                line = f"{migration['name']}: {step_text(migration['step'])}"
+                run.session.report("waiting", line, reported := migration)
+            if migration["outcome"] is not None:
+                return migration
+            self._pause(run, deadline)
+            listed = _fetch_migrations(self.job.owner.endpoint)["migrations"]
+            same = [entry for entry in listed if entry["decision"] == migration["decision"]]
+            if not same:
+                raise Rejected(
+                    "the agent restarted during the migration; check `esnode migrations`"
+                )
+            migration = same[0]
+
+    def _follow_replacement(
+        self, run: Run, migration: dict[str, Any], deadline: float, *, waits: bool
+    ) -> bool:
+        """Wait until the replacement of a replicated server takes over; return whether it has."""
+        reported = None
+        while True:
+            listed = _fetch_migrations(self.job.owner.endpoint).get("replacements", ())
+            matches = [entry for entry in listed if entry["copy"] == migration["job"]]
+            run.document = {**run.document, "replacements": matches}
+            stage = matches[0]["stage"] if matches else "scheduled"
+            if stage == COPY_OVER[1]:
+                raise Incomplete(
+                    f"job {self.job.id} stays; its replacement failed: {matches[0]['detail']}"
+                )
+            if stage == COPY_OVER[0] or not waits:
+                return bool(stage == COPY_OVER[0])
+            if matches != reported:
+                run.session.report(
+                    "waiting", f"{migration['name']}: replacement {stage}", run.document
+                )
+                reported = matches
+            self._pause(run, deadline)
+
+    def _pause(self, run: Run, deadline: float) -> None:
+        if monotonic_seconds() >= deadline:
+            raise TimedOut(f"job {self.job.id} is still migrating; see `esnode migrations`")
+        time.sleep(run.poll_seconds)
+
+
+def plan_migration(session: Session, text: str, to: str | None) -> MigrationPlan:
+    """Plan the migration of a job to a node, or to the best-scoring one."""
+    job = locate_job(session, text)
+    return MigrationPlan(
+        steps=(f"migrate job {job.id} to {to or 'the best-scoring node'}",), job=job, to=to
+    )
+
+
+def _fetch_migrations(endpoint: AgentEndpoint) -> dict[str, Any]:
+    """Fetch the migrations, with a long timeout in case the agent is busy."""
+    return client.request_document(
+        endpoint, MOVES_PATH, schema=MOVES_SCHEMA, timeout_seconds=FOLLOW_SECONDS
+    )

@@ -1,0 +1,402 @@
+"""The public methods that plan and apply changes. Each imports its module on first use."""
+
+import os
+from collections.abc import Mapping, Sequence
+from datetime import datetime
+from fractions import Fraction
+from typing import TYPE_CHECKING, Any, cast
+
+from esnode.sdk._errors import InvalidRequest, translated
+from esnode.sdk._job_search import locate_job
+from esnode.sdk._jobs import wait_until_ended
+from esnode.sdk._progress import POLL_SECONDS, OnProgress, check_seconds
+from esnode.sdk._session import Session
+
+if TYPE_CHECKING:
+    from esnode.sdk._agent import Agent
+    from esnode.sdk._budgets import BudgetChangePlan, BudgetRemovalPlan, FirstBudgetPlan
+    from esnode.sdk._drains import DrainPlan
+    from esnode.sdk._job_control import JobPlan, ResumePlan, StopPlan
+    from esnode.sdk._limits import LimitCancellationPlan, LimitPlan
+    from esnode.sdk._members import JoinPlan
+    from esnode.sdk._migration import MigrationPlan
+    from esnode.sdk._outcome import Outcome
+    from esnode.sdk._plan import Plan
+    from esnode.sdk._recovery import RecoveryPlan
+    from esnode.sdk._slots import CancellationPlan, LayoutPlan
+    from esnode.sdk.documents import JobStatus
+    from esnode.workloads.spec import JobSpec
+
+
+class Operator:
+    """Plans changes and applies them with an operator's keys. The keys never leave this process.
+
+    A ``plan_*`` method validates a change against the cluster and signs nothing. Every method
+    raises `EsnodeError`. Use one `Operator` for each thread.
+
+    Args:
+        agent: relays the signed records to the cluster.
+        operator_dir: as ``--operator-dir``; default: the only directory in ``~/.config/esnode``.
+            It is read on first use.
+        cluster: as ``--cluster``: selects one of several directories there.
+        on_progress: receives reports during planning, and from calls without their own callback.
+    """
+
+    def __init__(
+        self,
+        agent: "Agent",
+        *,
+        operator_dir: str | os.PathLike[str] | None = None,
+        cluster: str | None = None,
+        on_progress: OnProgress | None = None,
+    ) -> None:
+        self.agent = agent
+        self._session = Session(
+            agent.endpoint,
+            operator_dir=None if operator_dir is None else os.fspath(operator_dir),
+            cluster=cluster,
+            on_progress=on_progress,
+        )
+
+    @translated()
+    def apply(
+        self,
+        plan: "Plan",
+        *,
+        timeout_seconds: float = 60.0,
+        on_progress: OnProgress | None = None,
+        step_timeout_seconds: float | None = None,
+        poll_seconds: float = POLL_SECONDS,
+    ) -> "Outcome":
+        """Carry out a plan and wait for its effect.
+
+        After an error or an interruption, apply the same plan again: finished steps are skipped.
+
+        Args:
+            plan: from a ``plan_*`` method.
+            timeout_seconds: how long to wait for the effect. With 0, the call returns once the
+                agent has accepted the change, and the outcome is not confirmed.
+            on_progress: is called with each report.
+            step_timeout_seconds: the limit for each wait between two steps, as in a slot change or
+                a recovery; default: `timeout_seconds`.
+            poll_seconds: the time between two checks.
+
+        Raises:
+            LogChanged: another change was signed after the plan was made.
+            NotAllowed: the key may not sign this change.
+            TimedOut: the effect was not observed; the error's `outcome` lists what stays in force.
+            Incomplete: a recovery, a migration or a limit on all racks missed part of its goal.
+        """
+        from esnode.sdk._plan import apply
+
+        return apply(
+            self._session,
+            plan,
+            timeout_seconds=timeout_seconds,
+            on_progress=on_progress,
+            step_timeout_seconds=step_timeout_seconds,
+            poll_seconds=poll_seconds,
+        )
+
+    @translated()
+    def require_permission(self, rack: str | None = None) -> None:
+        """Raise `NotAllowed` unless the key may change this rack or, without one, any node."""
+        self._session.require_operator(rack and rack.removeprefix("rack:"))
+
+    @translated()
+    def plan_budget(
+        self,
+        rack: str,
+        watts: int,
+        *,
+        peak_watts: int | None = None,
+        if_changed: bool = True,
+        keep_cut: bool = False,
+        min_nodes: int = 0,
+    ) -> "FirstBudgetPlan | BudgetChangePlan":
+        """Plan a rack's power budget. A first budget gets a slot for each node.
+
+        Args:
+            rack: a rack, or the full name of another power domain that has a budget.
+            watts: the budget.
+            peak_watts: let the caps total this much, and hold each minute's mean draw within
+                `watts`. None removes an earlier peak.
+            if_changed: plan no step if the budget has this value. `apply` still confirms it.
+            keep_cut: never raise a budget that someone else lowered.
+            min_nodes: refuse to create a first budget until this many nodes are reporting.
+        """
+        from esnode.sdk._budgets import plan_budget
+
+        return plan_budget(
+            self._session,
+            rack,
+            _watts("watts", watts),
+            peak_watts=None if peak_watts is None else _watts("peak_watts", peak_watts),
+            if_changed=if_changed,
+            keep_cut=keep_cut,
+            min_nodes=min_nodes,
+        )
+
+    @translated()
+    def plan_budget_removal(self, rack: str) -> "BudgetRemovalPlan":
+        """Plan the removal of a rack's budget. Nothing then protects its breaker."""
+        from esnode.sdk._budgets import plan_budget_removal
+
+        return plan_budget_removal(self._session, rack)
+
+    @translated()
+    def plan_slot(
+        self,
+        rack: str,
+        slot: str,
+        *,
+        floor_watts: int | None = None,
+        static_watts: int | None = None,
+        node: str | None = None,
+        exists: bool | None = None,
+    ) -> "LayoutPlan":
+        """Plan a new slot, or new watts for an existing one.
+
+        Args:
+            rack: the rack.
+            slot: the slot's name, e.g. ``u07`` or ``switch``.
+            floor_watts: for a node's slot: the node's lowest cap.
+            static_watts: instead of `floor_watts`: the maximum draw of a load that is not capped.
+            node: for a new static slot: the uncapped node in it.
+            exists: fail unless the slot exists (True) or is new (False).
+        """
+        from esnode.sdk._slots import plan_slot
+
+        if (floor_watts is None) == (static_watts is None):
+            raise InvalidRequest("a slot needs exactly one of floor_watts and static_watts")
+        is_static = floor_watts is None
+        watts = (
+            _watts("static_watts", static_watts)
+            if is_static
+            else _watts("floor_watts", floor_watts)
+        )
+        return plan_slot(
+            self._session, rack, slot, watts, is_static=is_static, node=node, exists=exists
+        )
+
+    @translated()
+    def plan_slot_removal(self, rack: str, slot: str) -> "LayoutPlan":
+        """Plan the removal of an empty slot or a static load, which releases its watts."""
+        from esnode.sdk._slots import plan_slot_removal
+
+        return plan_slot_removal(self._session, rack, slot)
+
+    @translated()
+    def plan_margin(self, rack: str, ratio: float | Fraction) -> "LayoutPlan":
+        """Plan the part of a rack's budget that is never allocated, e.g. 0.05."""
+        from esnode.sdk._slots import plan_margin
+
+        return plan_margin(self._session, rack, _ratio("ratio", ratio))
+
+    @translated()
+    def plan_change_cancellation(self, rack: str) -> "CancellationPlan":
+        """Plan the cancellation of a slot or margin change that timed out or was interrupted."""
+        from esnode.sdk._slots import plan_cancellation
+
+        return plan_cancellation(self._session, rack)
+
+    @translated()
+    def plan_join(
+        self, node: str, slot: str, *, floor_watts: int | None = None, domain: str | None = None
+    ) -> "JoinPlan":
+        """Plan to add a node to its rack's budget, or to `domain`; the slot is created if needed.
+
+        The agent must be a member of that budget.
+        """
+        from esnode.sdk._members import plan_join
+
+        floor = None if floor_watts is None else _watts("floor_watts", floor_watts)
+        return plan_join(self._session, node, slot, floor, domain)
+
+    @translated()
+    def plan_limit(
+        self,
+        racks: str | Sequence[str] | None,
+        watts: int | None = None,
+        *,
+        reason: str,
+        reduce_ratio: float | Fraction | None = None,
+        start: datetime | str = "now",
+        until: datetime | str | None = None,
+        duration_seconds: float | None = None,
+        ramp_seconds: int = 0,
+        is_daily: bool = False,
+        is_mean: bool = False,
+    ) -> "LimitPlan":
+        """Plan a temporary limit. `apply` waits until it is met, unless it starts later.
+
+        Args:
+            racks: the racks, each of which gets the limit. None limits the total of all racks of
+                the key.
+            watts: the limit.
+            reason: shown in the status and the timeline.
+            reduce_ratio: instead of `watts`: the part of the budget to shed, e.g. 0.3.
+            start: when the limit is met: a `datetime` with a zone, or text as for ``--from``.
+            until: when recovery starts.
+            duration_seconds: instead of `until`: at least 10.
+            ramp_seconds: lower gradually for this long before `start`, and recover as slowly.
+            is_daily: repeat at the same time every day. For a local time, pass text with a zone
+                name; a `datetime` repeats in UTC.
+            is_mean: limit each minute's metered mean draw instead of the caps.
+        """
+        from esnode.sdk._limits import plan_limit
+
+        if (watts is None) == (reduce_ratio is None):
+            raise InvalidRequest("a limit needs exactly one of watts and reduce_ratio")
+        if (until is None) == (duration_seconds is None):
+            raise InvalidRequest("a limit needs exactly one of until and duration_seconds")
+        if reduce_ratio == 0:
+            raise InvalidRequest("reduce_ratio must be above 0")
+        target = (
+            _watts("watts", watts) if reduce_ratio is None else _ratio("reduce_ratio", reduce_ratio)
+        )
+        return plan_limit(
+            self._session,
+            None if racks is None else _names(racks),
+            target,
+            start=start,
+            until=until,
+            duration_seconds=duration_seconds,
+            ramp_seconds=ramp_seconds,
+            is_daily=is_daily,
+            is_mean=is_mean,
+            reason=reason,
+        )
+
+    @translated()
+    def plan_limit_cancellation(
+        self, limit_ids: str | Sequence[str] | None
+    ) -> "LimitCancellationPlan":
+        """Plan to end limits now; None selects all of this key's. Ended ones are skipped."""
+        from esnode.sdk._limits import plan_limit_cancellation
+
+        return plan_limit_cancellation(
+            self._session, None if limit_ids is None else _names(limit_ids)
+        )
+
+    @translated()
+    def plan_drain(self, node: str, *, reason: str = "") -> "DrainPlan":
+        """Plan to migrate all jobs off a node and keep new ones away. No job is killed."""
+        from esnode.sdk._drains import plan_drain
+
+        return plan_drain(self._session, node, reason)
+
+    @translated()
+    def plan_undrain(self, node: str) -> "Plan":
+        """Plan to let a drained node run jobs again."""
+        from esnode.sdk._drains import plan_undrain
+
+        return plan_undrain(self._session, node)
+
+    @translated()
+    def plan_recovery(
+        self,
+        *,
+        powered_off: str | Sequence[str],
+        evidence: str = "",
+        replace_with: str | None = None,
+        also_off: str | Sequence[str] = (),
+        timeout_seconds: float = 60.0,
+    ) -> "RecoveryPlan":
+        """Plan to free the watts and names of dead nodes, and to resume their jobs elsewhere.
+
+        An unreachable node may still draw power and run its jobs. Verify at its BMC or outlet that
+        it is off before you apply the plan.
+
+        Args:
+            powered_off: the nodes to recover, by name or ID.
+            evidence: how you verified that they are off; it is logged.
+            replace_with: the node that takes the power slot; default: a new node of the same name.
+            also_off: nodes that are powered off too, but stay members.
+            timeout_seconds: how long to wait until the nodes are declared failed.
+        """
+        from esnode.sdk._recovery import plan_recovery
+
+        check_seconds("timeout_seconds", timeout_seconds)
+        return plan_recovery(
+            self._session,
+            _names(powered_off),
+            also_off=_names(also_off),
+            replace_with=replace_with,
+            evidence=evidence,
+            timeout_seconds=timeout_seconds,
+        )
+
+    @translated()
+    def plan_job(self, spec: "Mapping[str, Any] | JobSpec", *, force: bool = False) -> "JobPlan":
+        """Plan the submission of a job. Applying one plan twice submits one job.
+
+        Args:
+            spec: the fields of a job file.
+            force: queue the job even if no node can run it.
+        """
+        from esnode.sdk._job_control import plan_job
+
+        return plan_job(self._session, spec, force=force)
+
+    @translated()
+    def plan_job_stop(self, job: str, *, requeue: bool = False, reason: str = "") -> "StopPlan":
+        """Plan the graceful stop of a job on any node, by name or ID. It can be resumed."""
+        from esnode.sdk._job_control import plan_stop
+
+        return plan_stop(self._session, job, "requeue" if requeue else "end", reason)
+
+    @translated()
+    def plan_job_cancellation(self, job: str, *, reason: str = "cancelled") -> "StopPlan":
+        """Plan to end a job without a checkpoint. It cannot be resumed."""
+        from esnode.sdk._job_control import plan_stop
+
+        return plan_stop(self._session, job, "cancel", reason)
+
+    @translated()
+    def plan_job_resume(self, job: str, *, restart: bool = False) -> "ResumePlan":
+        """Plan to queue a stopped or failed job again; `restart` lets it start over."""
+        from esnode.sdk._job_control import plan_resume
+
+        return plan_resume(self._session, job, restart=restart)
+
+    @translated()
+    def plan_migration(self, job: str, *, to: str | None = None) -> "MigrationPlan":
+        """Plan the migration of a job to a node; default: the best-scoring one."""
+        from esnode.sdk._migration import plan_migration
+
+        return plan_migration(self._session, job, to)
+
+    @translated()
+    def wait_for_job(
+        self, job: str, *, timeout_seconds: float, on_progress: OnProgress | None = None
+    ) -> "JobStatus":
+        """Wait until a job ends, on any node, and return it. Check its ``result``.
+
+        Raises:
+            TimedOut: the job has not ended; it continues.
+        """
+        check_seconds("timeout_seconds", timeout_seconds)
+        found = locate_job(self._session, job)
+        node = next((node for node in found.nodes if not node.is_remote), found.owner)
+        report = on_progress or self._session.on_progress
+        return cast("JobStatus", wait_until_ended(node.endpoint, found.id, timeout_seconds, report))
+
+
+def _names(names: str | Sequence[str]) -> Sequence[str]:
+    return [names] if isinstance(names, str) else names
+
+
+def _watts(name: str, value: object) -> int:
+    from esnode.power.admin.quantities import BadQuantity, read_watts
+
+    try:
+        return read_watts(value)
+    except BadQuantity as bad:
+        raise InvalidRequest(f"{name} {bad}") from None
+
+
+def _ratio(name: str, value: float | Fraction) -> Fraction:
+    if not 0 <= value <= 1:
+        raise InvalidRequest(f"{name} must be between 0 and 1, not {value}")
+    return Fraction(str(value))  # 0.3 means 3/10, not the nearest binary fraction

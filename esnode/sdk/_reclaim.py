@@ -1,0 +1,148 @@
+"""Takes one job back from a powered-off node.
+
+A job must never run twice. Reclaiming requires that no responding node owns it, and that the
+operator confirms that every unresponsive node is powered off.
+"""
+
+from dataclasses import dataclass
+from typing import Any
+
+from cluster.base.ids import NodeId
+from cluster.base.structs import replace
+from cluster.identity.operator_records import OpaqueCommand
+from cluster.rack.migration.commands import Reclaim, encode_workload_command
+from esnode import client
+from esnode.client import AgentEndpoint
+from esnode.sdk._errors import InvalidRequest, Rejected
+from esnode.sdk._jobs import JOB_SCHEMA, PATH, TRACE_SECONDS, fetch_job, find_job
+from esnode.sdk._nodes import PREFIX_DIGITS_MIN
+from esnode.sdk._plan import Plan, Run
+from esnode.sdk._session import Session
+
+WHEREABOUTS_SCHEMA = "esnode.job_whereabouts/"
+EPOCHS_AHEAD = 1000
+"""Added to the highest known epoch, in case offline nodes migrated the job further."""
+OWNING_PHASES = ("queued", "running", "stopping", "handed")
+
+
+@dataclass(frozen=True, kw_only=True, eq=False, repr=False)
+class ReclaimPlan(Plan):
+    """The return of a job to the node that sent it away."""
+
+    whereabouts: dict[str, Any]
+    command: Reclaim
+    off: set[str]
+    """The IDs of the nodes that are confirmed to be powered off."""
+
+    def _execute(self, run: Run) -> bool:
+        endpoint, job_id, owner = (
+            run.session.endpoint,
+            self.command.job,
+            self.whereabouts["to_node"],
+        )
+        run.job_id = job_id
+        for node in (*sorted(self.off - {owner}), owner):  # the agent waits for all other nodes
+            kind, body = encode_workload_command(
+                replace(self.command, from_node=NodeId.parse(node))
+            )
+            run.append(
+                f"reclaim {node}", OpaqueCommand(kind=kind, body=body), is_last=node == owner
+            )
+        name = f"job {job_id} ({self.whereabouts['name']})"
+
+        def check() -> tuple[bool, str]:
+            job = fetch_job(endpoint, job_id)
+            if job["epoch"] < self.command.epoch:
+                return False, "waiting for the agent"
+            if job["result"] == "interrupted":  # naming the job is consent to restart it
+                path, order = f"{PATH}/{job_id}/resume", {"restart": True}
+                client.request_document(endpoint, path, schema=JOB_SCHEMA, order=order)
+            return True, f"{name} was reclaimed by this node"
+
+        return run.confirm(
+            check,
+            f"{name}: the reclaim has not been applied yet",
+            f"check `esnode job show {job_id}`",
+        )
+
+
+def fetch_whereabouts(endpoint: AgentEndpoint, job_id: str) -> dict[str, Any]:
+    """Fetch the state of a job on every node."""
+    return client.request_document(
+        endpoint,
+        f"{PATH}/{job_id}/whereabouts",
+        schema=WHEREABOUTS_SCHEMA,
+        timeout_seconds=TRACE_SECONDS,
+    )
+
+
+def plan_reclaim(session: Session, text: str, off: tuple[str, ...], evidence: str) -> ReclaimPlan:
+    """Plan to resume a job on the agent's node."""
+    job_id = find_job(session.endpoint, text)
+    document = fetch_whereabouts(session.endpoint, job_id)
+    off_ids = _check_owners_off(document, off)
+    epochs = [
+        other[key] or 0 for other in document["others"] for key in ("epoch", "reclaimed_epoch")
+    ]
+    command = Reclaim(
+        job=job_id,
+        epoch=max([document["epoch"], *epochs]) + EPOCHS_AHEAD,
+        from_node=NodeId.parse(document["to_node"]),
+        to_node=NodeId.parse(document["node"]),
+        evidence=evidence,
+    )
+    return ReclaimPlan(
+        steps=(f"resume job {job_id} on this node",),
+        whereabouts=document,
+        command=command,
+        off=off_ids,
+    )
+
+
+def _check_owners_off(document: dict[str, Any], off: tuple[str, ...]) -> set[str]:
+    """Raise unless every possible owner of the job is confirmed to be off; return their IDs."""
+    if document["phase"] not in ("handed", "gone"):
+        raise Rejected(f"this node has the job: it is {document['phase']} here")
+    if not document["is_spec_known"]:
+        raise Rejected("cannot reclaim the job: this node does not have its spec")
+    others = document["others"]
+    nodes = {document["to_node"]: {"name": document["to_name"], "trouble": "removed"}}
+    nodes |= {other["node"]: other for other in others}
+    off_ids = {node for text in off for node in _find_nodes(nodes, text)}
+    for other in others:
+        if other["phase"] in OWNING_PHASES:
+            line = f"{other['name']} owns the job ({other['phase']})"
+            raise Rejected(f"{line}; nothing to reclaim")
+        if other["phase"] == "ended":
+            raise Rejected(f"the job ended on {other['name']}; nothing to reclaim")
+    to = next((other for other in others if other["node"] == document["to_node"]), None)
+    if to is not None and not to["trouble"] and document["to_node"] not in off_ids:
+        there = {"gone": "passed it on to another node", "": "has no record of it"}
+        state = there.get(to["phase"] or "", f"lists it as {to['phase']}")
+        raise Rejected(
+            f"the job migrated to {to['name']}, which {state}: run "
+            f"`esnode job where` on {to['name']}"
+        )
+    alive = [other["name"] for other in others if not other["trouble"] and other["node"] in off_ids]
+    if alive:
+        raise Rejected(f"{', '.join(alive)} is responding, so it is not powered off")
+    silent = [one["name"] for node, one in nodes.items() if one["trouble"] and node not in off_ids]
+    if silent:
+        raise InvalidRequest(
+            f"{', '.join(silent)} is unreachable and may still be running the job. Verify at its "
+            "BMC or outlet that it is off, then pass --powered-off NODE"
+        )
+    return off_ids
+
+
+def _find_nodes(nodes: dict[str, dict[str, Any]], text: str) -> list[str]:
+    """Resolve a name or ID. A replaced machine shares its name, and is the silent one."""
+    matches = [node for node, one in nodes.items() if one["name"] == text]
+    if not matches and len(text) >= PREFIX_DIGITS_MIN:
+        matches = [node for node in nodes if node.startswith(text.lower())]
+    if not matches:
+        raise InvalidRequest(f"no node {text!r}; `esnode nodes` lists them")
+    matches = [node for node in matches if nodes[node]["trouble"]] or matches
+    if len(matches) > 1:
+        raise InvalidRequest(f"{text!r} is ambiguous; use an ID: {', '.join(matches)}")
+    return matches

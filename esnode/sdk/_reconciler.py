@@ -1,0 +1,139 @@
+"""Signs the records that keep racks as they are declared."""
+
+from collections.abc import Sequence
+from pathlib import Path
+
+from cluster.base.errors import Malformed
+from cluster.identity.operator_records import read_signed_record
+from cluster.rack.ledger.commands import GenesisCommand, PowerCommand
+from esnode.client import AgentForbids, AgentRefused, AgentUnreachable
+from esnode.power.admin.declared import DeclaredRack
+from esnode.power.admin.errors import PowerCommandError
+from esnode.power.admin.inventory import find_domain, read_domains
+from esnode.power.admin.reserved_slots import next_slot_command, plan_first_budget
+from esnode.sdk._budgets import next_budget
+from esnode.sdk._context import PowerContext, fetch_context, read_first_power, read_node_power
+from esnode.sdk._errors import InvalidRequest
+from esnode.sdk._log import last_record, post_records
+from esnode.sdk._plan import Run
+from esnode.sdk._session import Session
+
+_REGISTRATION = "registration"
+"""In the key directory: the first record of a new cluster's log, which registers the key."""
+
+
+class Reconciler:
+    """Signs one record at a time, and reports each rack's state when it changes."""
+
+    def __init__(self, session: Session, racks: Sequence[DeclaredRack]) -> None:
+        self._session, self._racks = session, racks
+        self._heads: set[bytes] | None = None
+        self._first_shares: dict[str, object] = {}
+        """By rack: the nodes that its first budget would have had in the previous pass."""
+        self._reported: dict[str, str] = {}
+
+    def step(self) -> bool:
+        """Check every rack; return whether a record was signed."""
+        try:
+            is_signed = self._step(fetch_context(self._session))
+        except AgentForbids:
+            raise
+        except (AgentRefused, AgentUnreachable) as error:
+            self._report("agent", f"{error}; retrying")
+            return False
+        self._reported.pop("agent", None)
+        return is_signed
+
+    def _step(self, context: PowerContext) -> bool:
+        log, own = context.log.log, self._session.keys.operator_keys
+        before, self._heads = self._heads, {head.hash for head in log.heads}
+        last = last_record(context.log)
+        is_own = own and last and last.record.signed_by == own.operator.operator_id
+        if context.log.waiting or (before != self._heads and not is_own):
+            return False  # another operator may be between two records; signing would fork the log
+        if not log.heads and (registration := self._session.path / _REGISTRATION).exists():
+            for line in _register(self._session, registration):
+                self._session.report("accepted", line)
+            return True
+        is_signed = False
+        for rack in self._racks:
+            problems: list[str] = []
+            try:
+                command = self._next_command(context, rack, problems)
+            except PowerCommandError as error:
+                command = None
+                problems += error.lines
+            if command is None:
+                self._report(rack.rack, "; ".join(problems) or "as declared")
+                continue
+            Run(self._session, 0).append_power("record", command, context)
+            self._reported.pop(rack.rack, None)
+            context, is_signed = fetch_context(self._session), True
+        return is_signed
+
+    def _next_command(
+        self, context: PowerContext, rack: DeclaredRack, problems: list[str]
+    ) -> PowerCommand | None:
+        own = self._session.keys.operator_keys
+        if own is not None and not own.operator.permissions.covers([rack.rack]):
+            raise PowerCommandError(
+                f"the key has {own.operator.permissions.describe()}; create one for all racks "
+                "and restart this command"
+            )
+        config = context.all_domain_configs.get(rack.domain_id)
+        if config is None:
+            return self._first_budget(context, rack)
+        holders = (node for node in context.machines if node.node_id in config.holders)
+        power = read_first_power(self._session.endpoint, holders)
+        try:
+            if effect := next_budget(
+                self._session,
+                context,
+                config,
+                rack.budget_watts,
+                rack.peak_watts,
+                power=power,
+                if_changed=True,
+                on_cut=problems.append,
+            ):
+                return effect.command
+        except PowerCommandError as error:
+            problems += error.lines  # removing reserved slots may make the budget fit
+        known = find_domain(read_domains(power), rack.domain_id)
+        if known is None:
+            raise PowerCommandError("waiting for a node of the budget to report it")
+        domain = next(one for one in power["currencies"] if one["currency"] == rack.domain_id)
+        waiting_for = {one["id"]: one["waiting_for"] for one in domain.get("pending_changes", ())}
+        return next_slot_command(
+            rack, config, known=known, waiting_for=waiting_for, machines=context.machines
+        )
+
+    def _first_budget(self, context: PowerContext, rack: DeclaredRack) -> GenesisCommand:
+        genesis = plan_first_budget(rack, context.machines)
+        before, self._first_shares[rack.rack] = self._first_shares.get(rack.rack), genesis.shares
+        if before != genesis.shares:
+            raise PowerCommandError("waiting briefly for more nodes")
+        for node in context.machines:
+            if node.rack == rack.rack and node.is_reporting:
+                power = (
+                    context.power
+                    if node.is_asked
+                    else read_node_power(self._session.endpoint, node)
+                )
+                if power is None or find_domain(read_domains(power), rack.domain_id):
+                    raise PowerCommandError(f"waiting for the operator log of {node.name}")
+        return genesis
+
+    def _report(self, subject: str, line: str) -> None:
+        if self._reported.get(subject) != line:
+            self._session.report("status", f"{subject}: {line}")
+        self._reported[subject] = line
+
+
+def _register(session: Session, file: Path) -> list[str]:
+    try:
+        payload, signature = map(bytes.fromhex, file.read_text().split())
+        record = read_signed_record(payload, signature)
+    except (OSError, ValueError, Malformed) as error:
+        raise InvalidRequest(f"{file} is damaged ({error}); create the key again") from None
+    return post_records(session.endpoint, [record])

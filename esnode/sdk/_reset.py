@@ -1,0 +1,126 @@
+"""Gives a power domain new ledgers: every node drops to its floor, then trading reopens."""
+
+import time
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass
+from typing import Any
+
+from cluster.base.ids import NodeId
+from cluster.rack.ledger.commands import RetireCommand
+from esnode.client import AgentEndpoint, AgentRefused, AgentUnreachable
+from esnode.power.admin import reset
+from esnode.power.admin.budgets import find_domain_config
+from esnode.power.admin.errors import raise_if_any
+from esnode.power.admin.inventory import InventoryNode
+from esnode.runtime.clock import monotonic_seconds
+from esnode.sdk._context import PowerContext, fetch_context, read_first_power
+from esnode.sdk._errors import TimedOut
+from esnode.sdk._log import log_heads
+from esnode.sdk._members import find_retiring_node
+from esnode.sdk._plan import Plan, Run
+from esnode.sdk._session import Session
+
+UNFINISHED = "nodes stay at their floors until this command is run again"
+Reports = dict[NodeId, dict[str, Any]]
+"""By node: its status of the domain, with the node's own `state`. Empty if it did not answer."""
+
+
+@dataclass(frozen=True, kw_only=True, eq=False, repr=False)
+class ResetPlan(Plan):
+    """A reset of a domain's ledgers."""
+
+    context: PowerContext
+    command: RetireCommand
+    nodes: tuple[InventoryNode, ...]
+    reports: Reports
+
+    def _execute(self, run: Run) -> bool:
+        first = self.command
+        run.append_power("close", first, self.context, is_last=False)
+        prefix = f"{first.epoch.number}-"
+
+        def plan_reopening() -> RetireCommand:
+            reports = self._wait(
+                run, "drop to the floor", lambda one: str(one.get("reset_token")).startswith(prefix)
+            )
+            return reset.plan_reopening(
+                first, {node: one["reset_token"] for node, one in reports.items()}
+            )
+
+        second = run.once("reopening", plan_reopening)
+        run.append_power("reopen", second, fetch_context(run.session))
+        epoch = [second.epoch.number + 1, second.rank]
+        self._wait(
+            run,
+            "open a new ledger",
+            lambda one: (
+                one.get("epoch") == epoch and one["state"] not in ("starting", "quarantined")
+            ),
+        )
+        return True
+
+    def _wait(self, run: Run, goal: str, is_done: Callable[[dict[str, Any]], bool]) -> Reports:
+        seconds = run.step_timeout_seconds
+        deadline, reported = monotonic_seconds() + seconds, ""
+        while True:
+            reports = _read(run.session.endpoint, self.nodes, self.command)
+            late = ", ".join(node.name for node in self.nodes if not is_done(reports[node.node_id]))
+            if not late:
+                return reports
+            if monotonic_seconds() >= deadline:
+                raise TimedOut(
+                    f"{late} did not {goal} within {seconds:g} s; see `esnode power status` "
+                    f"there. Such {UNFINISHED}"
+                )
+            if late != reported:
+                run.session.report("status", f"waiting for {late} to {goal}")
+            reported = late
+            time.sleep(run.poll_seconds)
+
+
+def plan_reset(session: Session, rack: str, powered_off: Sequence[str]) -> ResetPlan:
+    """Plan a reset that also retires the nodes that are confirmed to be powered off."""
+    context = fetch_context(session)
+    config = find_domain_config(rack, context.domain_configs, context.racks)
+    gone = [find_retiring_node(context, name).node_id for name in powered_off]
+    command = reset.plan_reset(config, context.machines, gone)
+    nodes = tuple(node for node in context.machines if node.node_id in command.signers)
+    reports = _read(session.endpoint, nodes, command)
+    raise_if_any([line for node in nodes if (line := _obstacle(node, reports[node.node_id]))])
+    return ResetPlan(
+        steps=(f"drop every node of {config.domain_id} to its floor", "open new ledgers"),
+        warnings=context.warnings,
+        log_heads=log_heads(context.log),
+        context=context,
+        command=command,
+        nodes=nodes,
+        reports=reports,
+    )
+
+
+def _read(
+    endpoint: AgentEndpoint, nodes: Sequence[InventoryNode], record: RetireCommand
+) -> Reports:
+
+    reports: Reports = {}
+    for node in nodes:
+        try:
+            power = read_first_power(endpoint, [node])
+            domains = (one for one in power["currencies"] if one["currency"] == record.domain_id)
+            reports[node.node_id] = next(domains) | {"state": power["state"]}
+        except (AgentRefused, AgentUnreachable, KeyError, TypeError, StopIteration):
+            reports[node.node_id] = {}
+    return reports
+
+
+def _obstacle(node: InventoryNode, report: dict[str, Any]) -> str:
+    if not report:
+        return f"{node.name} does not answer, or is older than 0.4.0; start or upgrade its agent"
+    if "reset_token" not in report:
+        return f"upgrade {node.name} first: an agent older than 0.4.0 cannot reset its ledger"
+    if report["state"] in ("observing", "static", "unavailable"):
+        return (
+            f"{node.name} cannot confirm a cap, because it is {report['state']}; see `esnode "
+            "power status` there"
+        )
+    return ""

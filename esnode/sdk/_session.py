@@ -1,0 +1,204 @@
+"""An operator's keys, and the agent that relays signed records and requests to the cluster."""
+
+import json
+import secrets
+from collections.abc import Mapping
+from functools import cached_property, partial
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+
+from cluster.base.structs import replace
+from esnode.runtime.clock import unix_seconds
+from esnode.sdk._errors import NotAllowed, parsing_response
+from esnode.sdk._keys import config_home, load_keys
+from esnode.sdk._progress import OnProgress, Progress, ProgressKind
+
+if TYPE_CHECKING:
+    from cluster.identity.credentials import OperatorCredentials
+    from cluster.identity.enrolment import OperatorKeys
+    from cluster.identity.operator_records import OperatorStatement, SignedRecord
+    from esnode.client import AgentEndpoint
+    from esnode.sdk._log import VerifiedLog
+
+STATUS_SECONDS = 30.0
+_SERIALS = ("serial", "invite")
+"""Keys of the status document that hold certificate serials."""
+
+
+class Session:
+    """The state that plans share. The keys are loaded on first use, because jobs need none."""
+
+    def __init__(
+        self,
+        endpoint: "AgentEndpoint",
+        *,
+        operator_dir: str | Path | None = None,
+        cluster: str | None = None,
+        on_progress: OnProgress | None = None,
+    ) -> None:
+        self.endpoint = endpoint
+        self.on_progress = on_progress
+        self._operator_dir, self._cluster = operator_dir, cluster
+
+    @cached_property
+    def _loaded(self) -> "tuple[Path, OperatorCredentials]":
+        return load_keys(self._operator_dir, self._cluster)
+
+    @property
+    def path(self) -> Path:
+        """The key directory."""
+        return self._loaded[0]
+
+    @property
+    def keys(self) -> "OperatorCredentials":
+        """The operator key, the authority key, or both."""
+        return self._loaded[1]
+
+    def report(
+        self, kind: ProgressKind, message: str, document: Mapping[str, Any] | None = None
+    ) -> None:
+        """Call the progress callback, if there is one."""
+        if self.on_progress is not None:
+            self.on_progress(Progress(kind=kind, message=message, document=document))
+
+    def note(self, message: str) -> None:
+        """Report a condition that does not stop the change."""
+        self.report("note", message)
+
+    def status(self) -> dict[str, Any]:
+        """Fetch the cluster status and check that the keys belong to that cluster."""
+        from esnode.client import request_document
+        from esnode.sdk._log import check_cluster
+
+        authority = self.keys.authority
+        document = request_document(self.endpoint, "/v1/cluster", schema="esnode.cluster_status/")
+        with parsing_response(self.endpoint.shown):
+            check_cluster(document, authority, self.path)
+            # Validate the fields that callers rely on.
+            _ = [
+                (node["id"], node["name"], node["rack"], node["state"])
+                for node in document["nodes"]
+            ]
+        return document
+
+    def read_log(self) -> "VerifiedLog":
+        """Fetch the operator log and verify it against the authority certificate."""
+        from esnode.sdk._log import fetch_log, verify_log
+
+        authority = self.keys.authority
+        return verify_log(fetch_log(self.endpoint), authority)
+
+    def require_operator(self, rack: str | None = None) -> None:
+        """Raise unless the key may change this rack's power or, without one, the whole cluster."""
+        if (own := self.keys.operator_keys) is None:
+            return
+        name, permissions = own.operator.name, own.operator.permissions
+        is_scoped = (
+            rack is not None
+            and permissions.role == "operator"
+            and permissions.covers([rack.lower()])
+        )
+        if not (is_scoped or permissions.operates_cluster):
+            raise NotAllowed(
+                f"operator {name} cannot sign this command: the key has {permissions.describe()}"
+            )
+
+    def needs_authority(self, status: dict[str, Any], serial: int) -> bool:
+        """Whether to revoke with the authority key, because this may be an operator certificate.
+
+        An operator who has never signed a record is not in the log. Only a certificate presented by
+        a node is certain not to be an operator's.
+        """
+        from esnode.power.admin.inventory import find
+
+        shown = (find(node, "certificate", key) for node in status["nodes"] for key in _SERIALS)
+        if f"{serial:x}" in shown:
+            return False
+        if self.keys.authority_keys is not None:
+            return True
+        if any(identity.serial == serial for identity in self.read_log().log.operators.values()):
+            return True
+        self.note(
+            f"no node has presented certificate {serial:x}; if it is an operator's, this has no "
+            "effect: only the authority key can revoke operators"
+        )
+        return False
+
+    def sign(
+        self, log: "VerifiedLog", statement: "OperatorStatement", *, by_authority: bool = False
+    ) -> "tuple[SignedRecord, ...]":
+        """Return the records that append a statement to the log; the statement's own is last."""
+        from cluster.identity.operator_records import CertificateRevoked
+        from esnode.sdk._log import next_records, renewed_cancellations
+
+        now, authority = int(unix_seconds()), self.keys.authority_keys
+        records = next_records(
+            log, self.keys, statement, by_authority=by_authority, now_unix_seconds=now
+        )
+        if by_authority and authority and isinstance(statement, CertificateRevoked):
+            return (*renewed_cancellations(log, authority, statement.serial, now), *records)
+        return records
+
+    def note_log_problems(self, log: "VerifiedLog") -> None:
+        """Report forks and gaps."""
+        for fork in log.log.forks:
+            self.note(fork.line)
+        if log.waiting:
+            self.note(
+                f"{log.waiting} records are waiting for an earlier record that this agent lacks"
+            )
+
+    def submit(self, statement: "OperatorStatement", *, by_authority: bool = False) -> list[str]:
+        """Sign a statement as the next log record and submit it; return the agent's summaries."""
+        from esnode.sdk._log import post_records
+
+        log = self.read_log()
+        self.note_log_problems(log)
+        return post_records(self.endpoint, self.sign(log, statement, by_authority=by_authority))
+
+    def endpoint_for(self, *, via: str, to: str) -> "AgentEndpoint":
+        """Return an endpoint for node `to`, reached through this agent, which is node `via`."""
+        return (
+            self.endpoint
+            if via == to
+            else replace(self.endpoint, wrap=partial(self._seal, via, to))
+        )
+
+    def _seal(
+        self, via: str, to: str, path: str, body: Mapping[str, object] | None
+    ) -> Mapping[str, object]:
+        import msgspec
+
+        from esnode.migration.forwarding_wire import JobRequest, seal
+
+        request = JobRequest(
+            via=via,
+            to=to,
+            path=path,
+            body=None if body is None else json.dumps(body),
+            at_unix_seconds=unix_seconds(),
+            nonce=secrets.token_hex(16),
+        )
+        return dict(msgspec.to_builtins(seal(request, self._forwarding_keys)))
+
+    @cached_property
+    def _forwarding_keys(self) -> "OperatorKeys | None":
+        """The named operator key, or the user's key for this cluster if there is one."""
+        from cluster.base.files import CredentialsError, authority_folder
+        from cluster.identity.credentials import load_operator
+        from esnode.client import request_document
+
+        if self._operator_dir is not None:
+            return self.keys.operator_keys
+        status = request_document(
+            self.endpoint,
+            "/v1/cluster",
+            schema="esnode.cluster_status/",
+            timeout_seconds=STATUS_SECONDS,
+        )
+        path = authority_folder(config_home(), status["cluster"]["name"])
+        try:
+            return load_operator(path).operator_keys if path.exists() else None
+        except (CredentialsError, OSError) as error:
+            self.note(f"continuing without the operator key: {error}")
+            return None

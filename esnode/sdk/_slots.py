@@ -1,0 +1,238 @@
+"""Changes a rack's slots or margin: prepare, wait for every node, commit."""
+
+from dataclasses import dataclass
+from fractions import Fraction
+from typing import Any
+
+from cluster.base.ids import NodeId
+from cluster.rack.ledger.commands import MILLION, ChangeFinished, ChangePrepared, Slot
+from cluster.rack.ledger.domain_config import DomainConfig
+from cluster.rack.ledger.layout import change_text
+from cluster.rack.units import PowerDomainId
+from esnode.power.admin.budgets import find_domain_config
+from esnode.power.admin.errors import raise_if_any
+from esnode.power.admin.inventory import InventoryDomain, find_domain, read_domains
+from esnode.power.admin.layout_changes import (
+    ChangePlan,
+    check_removable,
+    check_room,
+    find_slot,
+    floor_for,
+    plan_change,
+    rack_argument,
+    slot_name,
+)
+from esnode.power.admin.node_lookup import check_rack, find_machine
+from esnode.sdk._context import PowerContext, fetch_context, read_domain_power
+from esnode.sdk._errors import InvalidRequest, LogChanged, Rejected, TimedOut, parsing_response
+from esnode.sdk._log import log_heads
+from esnode.sdk._plan import Plan, Run
+from esnode.sdk._session import Session
+from esnode.sdk._text import parked_warnings
+
+
+@dataclass(frozen=True, kw_only=True, eq=False, repr=False)
+class LayoutPlan(Plan):
+    """A change to the slots or the margin."""
+
+    context: PowerContext
+    config: DomainConfig
+    effect: ChangePlan
+
+    def _execute(self, run: Run) -> bool:
+        apply_change(run, self.context, self.effect.change)
+        return True
+
+
+@dataclass(frozen=True, kw_only=True, eq=False, repr=False)
+class CancellationPlan(Plan):
+    """The cancellation of a pending change."""
+
+    context: PowerContext
+    change: ChangePrepared
+    command: ChangeFinished
+
+    def _execute(self, run: Run) -> bool:
+        run.append_power("cancel", self.command, self.context)
+        return False
+
+
+def plan_slot(
+    session: Session,
+    rack: str,
+    name: str,
+    watts: int,
+    *,
+    is_static: bool,
+    node: str | None,
+    exists: bool | None,
+) -> LayoutPlan:
+    """Plan a new slot, or new watts for an existing one."""
+    context, config = _fetch_config(session, rack)
+    name = slot_name(config, name)
+    is_present = config.layout.slot(name) is not None
+    if is_present and exists is False:
+        raise Rejected(f"slot {name} exists; change it with `esnode power slot set`")
+    if not (is_present or exists):
+        node_id = None if node is None else _static_node(context, config, node, is_static=is_static)
+        slot = Slot(name=name, floor_watts=watts, node_id=node_id, is_static=is_static)
+    elif node is not None:
+        raise InvalidRequest(f"slot {name} exists, and only a new static slot can name a node")
+    else:
+        slot = _resized_slot(context, config, name, watts, is_static=is_static)
+    return plan_layout(session, context, ChangePrepared(currency=config.domain_id, slots=(slot,)))
+
+
+def _static_node(
+    context: PowerContext, config: DomainConfig, node: str, *, is_static: bool
+) -> NodeId:
+    if not is_static:
+        raise InvalidRequest("--node needs --static; add a capped node with `power join`")
+    machine = find_machine(context.machines, node)
+    raise_if_any(check_rack(machine, config.domain_id, context.racks))
+    if config.has_slot(machine.node_id):
+        raise Rejected(f"{machine.name} already has a slot in {config.domain_id}")
+    return machine.node_id
+
+
+def _resized_slot(
+    context: PowerContext, config: DomainConfig, name: str, watts: int, *, is_static: bool
+) -> Slot:
+    found = find_slot(config, name)
+    if found.is_static != is_static:
+        kind = "a static load; use --static" if found.is_static else "a node slot; use --floor"
+        raise InvalidRequest(f"slot {found.name} is {kind}")
+    machine = next((node for node in context.machines if node.node_id == found.node_id), None)
+    if machine is not None and machine.node_id in config.holders:
+        watts = floor_for(machine, watts)
+    return Slot(name=found.name, floor_watts=watts, is_static=found.is_static)
+
+
+def plan_slot_removal(session: Session, rack: str, name: str) -> LayoutPlan:
+    """Plan the removal of an empty slot or a static load."""
+    context, config = _fetch_config(session, rack)
+    found = find_slot(config, name)
+    check_removable(config, found, context.machines)
+    return plan_layout(
+        session, context, ChangePrepared(currency=config.domain_id, removed=(found.name,))
+    )
+
+
+def plan_margin(session: Session, rack: str, ratio: Fraction) -> LayoutPlan:
+    """Plan a new margin."""
+    context, config = _fetch_config(session, rack)
+    return plan_layout(
+        session, context, ChangePrepared(currency=config.domain_id, margin_ppm=int(ratio * MILLION))
+    )
+
+
+def plan_cancellation(session: Session, rack: str) -> CancellationPlan:
+    """Plan the cancellation of the latest pending change."""
+    context, config = _fetch_config(session, rack)
+    if not config.layout.pending:
+        raise Rejected(f"{config.domain_id} has no pending change")
+    change_id, change = list(config.layout.pending.items())[-1]
+    return CancellationPlan(
+        steps=(f"cancel the pending change of {config.domain_id}: {change_text(change)}",),
+        warnings=context.warnings,
+        log_heads=log_heads(context.log),
+        context=context,
+        change=change,
+        command=ChangeFinished(currency=config.domain_id, change_id=change_id, is_committed=False),
+    )
+
+
+def _fetch_config(session: Session, rack: str) -> tuple[PowerContext, DomainConfig]:
+    context = fetch_context(session)
+    return context, find_domain_config(rack, context.domain_configs, context.racks)
+
+
+def plan_layout(session: Session, context: PowerContext, change: ChangePrepared) -> LayoutPlan:
+    """Validate a change. If it is pending already, the plan finishes it."""
+    config = context.domain_configs[change.domain_id]
+    known = fetch_domain(session, context, config.domain_id)
+    effect = plan_change(config, change, known=known, machines=context.machines)
+    steps = [
+        f"lower the caps of {config.domain_id} for the change: {change_text(change)}",
+        "commit the change when every node has acknowledged it",
+    ]
+    is_pending = change in config.layout.pending.values()
+    return LayoutPlan(
+        steps=tuple(steps[is_pending:]),
+        warnings=(*context.warnings, *parked_warnings(effect.parked), *effect.notes),
+        log_heads=log_heads(context.log),
+        context=context,
+        config=config,
+        effect=effect,
+    )
+
+
+def fetch_domain(
+    session: Session, context: PowerContext, domain_id: PowerDomainId
+) -> InventoryDomain:
+    """Return the state of a local power domain or of any rack."""
+    if not domain_id.startswith("rack:") or find_domain(context.domains, domain_id):
+        return context.member_domain(domain_id)
+    power = read_domain_power(session, context, domain_id)
+    with parsing_response(session.endpoint.shown):
+        domain = find_domain(read_domains(power), domain_id)
+    if domain is None:
+        raise Rejected(
+            f"no node of {domain_id} answers, and every node must acknowledge the change; check "
+            "`esnode cluster status`, or run the command on a node of that rack"
+        )
+    return domain
+
+
+def apply_change(
+    run: Run, context: PowerContext, change: ChangePrepared, *, is_last: bool = True
+) -> None:
+    """Apply a validated change, or resume it if it is pending."""
+    session, domain_id = run.session, change.domain_id
+    if run.accepted_record("commit", session.read_log()):
+        return
+    if change not in context.domain_configs[domain_id].layout.pending.values():
+        run.append_power("prepare", change, context, is_last=False)
+        context = fetch_context(session)
+    change_id = _pending_id(context, change)
+
+    def check() -> tuple[bool, str]:
+        return _progress(read_domain_power(session, context, domain_id), change_id)
+
+    run.poll(check, run.step_timeout_seconds)
+    context = fetch_context(session)
+    change_id, config = _pending_id(context, change), context.domain_configs[domain_id]
+    is_acknowledged, line = check()
+    if not is_acknowledged:
+        raise TimedOut(
+            f"timed out after {run.step_timeout_seconds:g}s {line}. The change is pending and caps "
+            "stay lowered. Run this command again to finish it, or "
+            f"`esnode power cancel {rack_argument(config)}`"
+        )
+    check_room(config, change)
+    commit = ChangeFinished(currency=domain_id, change_id=change_id, is_committed=True)
+    run.append_power("commit", commit, context, is_last=is_last)
+
+
+def _pending_id(context: PowerContext, change: ChangePrepared) -> str:
+    config = context.domain_configs.get(change.domain_id)
+    pending = {} if config is None else config.layout.pending
+    change_id = next(
+        (key for key, change_prepared in pending.items() if change_prepared == change), None
+    )
+    if change_id is None:
+        raise LogChanged(
+            "another operator committed or cancelled the change; check `esnode power status`"
+        )
+    return change_id
+
+
+def _progress(power: dict[str, Any], change_id: str) -> tuple[bool, str]:
+    for domain in power["currencies"]:
+        for change in domain.get("pending_changes", ()):
+            if change["id"] != change_id:
+                continue
+            if change["waiting_for"]:
+                return False, f"waiting for {', '.join(change['waiting_for'])} to acknowledge"
+            return True, "all nodes acknowledged the change"
+    return False, "waiting for the rack to report the change"

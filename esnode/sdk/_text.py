@@ -1,0 +1,33 @@
+"""Phrases that plans and commands share."""
+
+from collections.abc import Sequence
+
+ENFORCED = ("enforcing", "static", "off", "empty")
+"""Slot states in which the budget is enforced."""
+
+
+def sentence_list(words: Sequence[str]) -> str:
+    """Join words as "a, b and c"."""
+    if len(words) < 2:
+        return "".join(words)
+    return f"{', '.join(words[:-1])} and {words[-1]}"
+
+
+def reserved_floor_hint(domain_id: str, slot: str, floor_watts: int) -> str:
+    """Explain that an empty slot keeps its floor, and how to release it."""
+    kind, _, name = domain_id.partition(":")
+    return (
+        f"the {floor_watts:,} W floor of slot {slot} stays reserved for a replacement until "
+        f"`esnode power slot remove {name if kind == 'rack' else domain_id} {slot}`"
+    )
+
+
+def budget_text(watts: int, peak_watts: int | None) -> str:
+    """Describe a budget and its peak."""
+    return f"{watts:,} W" + ("" if peak_watts is None else f" with a peak of {peak_watts:,} W")
+
+
+def parked_warnings(parked: tuple[str, ...]) -> tuple[str, ...]:
+    """Return a warning if any slots would be parked."""
+    line = f"not enough power: {sentence_list(parked)} would be parked, its work drained first"
+    return (line,) if parked else ()
