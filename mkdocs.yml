@@ -20,6 +20,7 @@ nav:
       - Installing: operating/install.md
       - Containers and Kubernetes: operating/kubernetes.md
       - Clusters: operating/cluster.md
+      - Working from a laptop: operating/remote.md
       - Upgrades and recovery: operating/maintenance.md
       - Replacing other exporters: operating/replacing-exporters.md
   - Monitoring:

@@ -72,6 +72,8 @@ class AgentEndpoint:
     """Set to run `request_document` elsewhere: takes its arguments and returns its result."""
     relay_stream: Callable[[dict[str, Any]], Iterator[dict[str, Any]]] | None = None
     """The same for `follow`."""
+    selector: str = "--state-dir"
+    """How the user selects another socket, for error messages."""
 
     @property
     def shown(self) -> str:
@@ -261,7 +263,7 @@ def _probe_socket(endpoint: AgentEndpoint, path: Path, timeout_seconds: float) -
             ) from None
         raise AgentStopped(
             f"no agent answers at {path} ({error.strerror}); start one with `{endpoint.start}`, or "
-            "select another with --state-dir"
+            f"select another with {endpoint.selector}"
         ) from None
     return str(path)
 

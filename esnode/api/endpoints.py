@@ -11,6 +11,7 @@ import trio
 
 from cluster._compat import FieldAlias
 from esnode import __version__
+from esnode.api.audit import add_audit_search
 from esnode.api.auth import auth_policy_of
 from esnode.api.calibration import add_calibration_controls
 from esnode.api.certificate import Certificate, TlsUnusable
@@ -100,6 +101,7 @@ class Endpoints:
         add_event_views(app, self.events)
         add_event_controls(app, self.events)
         add_forwarding_routes(app, self.migration, self.executor.folder)
+        add_audit_search(app, self.executor.folder)
         add_peer_reads(app, self.migration.peers)
         if self.settings is not None:
             add_settings_view(app, self.settings, shows_file=True)

@@ -15,8 +15,10 @@ from esnode.cli.shared.context import (
     fail,
     read_config,
     remember_options,
+    socket_option,
     wants_color,
 )
+from esnode.cli.shared.remote import require_local
 from esnode.config.load import ConfigError, LoadedConfig
 
 
@@ -37,6 +39,8 @@ def agent(ctx: click.Context, /, live: bool, **options: Any) -> None:
     SIGHUP reloads the configuration. SIGTERM and Ctrl-C stop the agent within 2 seconds.
     """
     remember_options(ctx.find_root(), options)
+    if socket_option(ctx):
+        require_local(ctx, "runs on this machine")
     loaded = config_or_exit(ctx)
     # Nearly all objects created at start-up stay alive; collecting took a sixth of the start time.
     gc.disable()

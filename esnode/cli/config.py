@@ -3,13 +3,15 @@
 import json
 import os
 from collections.abc import Iterable
+from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
 import click
 
-from esnode.cli.shared.context import EXIT_USAGE, config_or_exit, fail
+from esnode.cli.shared.context import EXIT_USAGE, config_or_exit, fail, socket_option
 from esnode.cli.shared.groups import CommandGroup
+from esnode.cli.shared.remote import require_local, require_local_option
 from esnode.cli.shared.text import echo, fitted, table
 from esnode.config.keys import KEYS
 from esnode.config.load import (
@@ -20,6 +22,7 @@ from esnode.config.load import (
     find_file,
     simulated_hardware_file,
     state_directory,
+    user_file,
 )
 from esnode.config.metric_sets import SETS
 from esnode.config.schema import Key
@@ -53,6 +56,8 @@ def show(ctx: click.Context, as_json: bool, show_all: bool) -> None:
     esnode config show
     ESNODE_SCRAPE_INTERVAL=1s esnode config show --json
     """
+    if socket_option(ctx):
+        require_local(ctx, "shows the local settings")
     loaded = config_or_exit(ctx)
     for warning in loaded.warnings:
         echo(f"esnode: warning: {warning}", err=True)
@@ -152,7 +157,7 @@ def set_(ctx: click.Context, assignment: tuple[str, ...]) -> None:
     esnode config set orchestrator.token=... tags=env=prod,row=7
 
     Edits the active file, or creates esnode.toml. Send SIGHUP to reload a running agent; it logs
-    any key that needs a restart.
+    any key that needs a restart. Setting only `socket` creates ~/.config/esnode/esnode.toml.
     """
     changes: dict[str, str] = {}
     for text in assignment:
@@ -162,24 +167,34 @@ def set_(ctx: click.Context, assignment: tuple[str, ...]) -> None:
         if changes.setdefault(key.strip(), value) != value:
             fail(f"{key.strip()} is given twice with different values; keep one", code=EXIT_USAGE)
     file = _write(ctx, changes)
-    echo(f"{file}: {', '.join(changes)} set; reload a running agent with SIGHUP")
+    advice = "" if changes.keys() == {"socket"} else "; reload a running agent with SIGHUP"
+    echo(f"{file}: {', '.join(changes)} set{advice}")
     _warn_unused(changes)
 
 
 def _write(ctx: click.Context, changes: dict[str, str]) -> Path:
     from esnode.config.edit import set_keys
 
+    require_local_option(ctx, "edits a local file")
     root_options: dict[str, Any] = ctx.find_root().obj or {}
     try:
         named = root_options.get("config_file") or os.environ.get("ESNODE_CONFIG")
-        file = Path(os.path.expanduser(named)) if named else find_file(None, {}, Path.cwd())
-        if file is None:
-            is_system = os.geteuid() == 0 and SYSTEM_FILE.parent.is_dir()
-            file = SYSTEM_FILE if is_system else Path.cwd() / FILE_NAME
+        file = Path(os.path.expanduser(named)) if named else _file_to_edit(changes)
         set_keys(file, changes)
     except ConfigError as error:
         fail(*error.problems, code=EXIT_USAGE)
     return file
+
+
+def _file_to_edit(changes: dict[str, str]) -> Path:
+    if file := find_file(None, {**os.environ, "ESNODE_CONFIG": ""}, Path.cwd()):
+        return file
+    if changes.keys() == {"socket"} and (file := user_file(os.environ)):
+        with suppress(OSError):  # reported when the file is written
+            file.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
+        return file
+    is_system = os.geteuid() == 0 and SYSTEM_FILE.parent.is_dir()
+    return SYSTEM_FILE if is_system else Path.cwd() / FILE_NAME
 
 
 def _switch(ctx: click.Context, name: str, value: str) -> None:

@@ -14,17 +14,23 @@ from esnode.cli.node import overview_reader, with_overview_options
 from esnode.cli.shared.context import (
     EXIT_UNREACHABLE,
     EXIT_USAGE,
+    agent_locator,
     client_config,
     fail,
     find_agent,
+    remember_options,
+    socket_option,
     wants_color,
 )
-from esnode.cli.shared.options import folder_of_agent
+from esnode.cli.shared.options import folder_of_agent, with_socket
 from esnode.cli.shared.params import SECONDS
+from esnode.cli.shared.remote import connecting
 from esnode.cli.shared.text import echo, echo_document
 from esnode.runtime.optional_imports import allow_rich
 
 if TYPE_CHECKING:
+    from collections.abc import Callable
+
     from esnode.console.backend import Backend
 
 SCREEN_NAMES = (
@@ -49,6 +55,7 @@ SCREEN_NAMES = (
     "--operator-dir", metavar="DIR", help="Operator key; default ~/.config/esnode/CLUSTER."
 )
 @click.option("--caption-file", hidden=True, help="Show the content of this file below the header.")
+@with_socket
 @with_overview_options
 @click.pass_context
 def console(
@@ -71,6 +78,7 @@ def console(
     \b
     esnode console
     esnode cli --screen power --readonly
+    esnode console --socket ssh://node7
     esnode console --agent http://node7:9100 --screen gpu --once
     """
     if not 0.2 <= refresh <= 300:
@@ -113,24 +121,41 @@ def _read_caption(path: str | None) -> str:
     return ""
 
 
-def _backend(ctx: click.Context, *, operator_dir: str | None, **overview: Any) -> "Backend":
-    from esnode.api.control_socket import NAME as SOCKET
-    from esnode.client import AgentEndpoint, AgentUnreachable, socket_endpoint, url_endpoint
+def _backend(
+    ctx: click.Context, *, operator_dir: str | None, socket_path: str | None = None, **overview: Any
+) -> "Backend":
+    from esnode.client import AgentEndpoint, AgentUnreachable, url_endpoint
     from esnode.console.backend import Backend
+
+    locator, file = agent_locator(ctx, reconnect=True), client_config(ctx).file
+    with connecting():  # before the console takes the terminal, so that ssh can prompt
+        socket = locator.query_socket(socket_option(ctx))
+        has_url = ctx.find_root().obj.get("agent_url") or os.environ.get("ESNODE_AGENT")
+        control = None if has_url and socket is None else locator.control(socket or "")
 
     def locate() -> AgentEndpoint:
         try:
-            return url_endpoint(find_agent(ctx))
+            return control if socket and control else url_endpoint(find_agent(ctx))
         except SystemExit:  # the file became unreadable after the console started
             raise AgentUnreachable("invalid configuration; run `esnode config show`") from None
 
-    state_dir, file = folder_of_agent(ctx), client_config(ctx).file
-    is_remote = ctx.find_root().obj.get("agent_url") or os.environ.get("ESNODE_AGENT")
-    options = {"--state-dir": state_dir, "--config": file, "--operator-dir": operator_dir}
+    options = {"--socket": socket, "--config": file, "--operator-dir": operator_dir}
+    if control is not None and control.relay is not None:
+        read_machine: Callable[[], dict[str, Any]] = _no_overview
+    else:
+        remember_options(ctx.find_root(), {"socket": ""})  # --agent overrides a remote setting
+        options["--state-dir"] = folder_of_agent(ctx)
+        read_machine = overview_reader(ctx, **overview)
     return Backend(
         locate=locate,
-        control=None if is_remote else socket_endpoint(state_dir / SOCKET),
-        read_machine=overview_reader(ctx, **overview),
+        control=control,
+        read_machine=read_machine,
         options=[f"{name}={value}" for name, value in options.items() if value],
         config_file=file,
     )
+
+
+def _no_overview() -> dict[str, Any]:
+    from esnode.console.backend import ActionFailed
+
+    raise ActionFailed("The node overview reads the node's files; run the console on the node.")

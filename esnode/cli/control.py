@@ -12,6 +12,7 @@ from esnode.cli.shared.context import EXIT_DEGRADED, EXIT_NOT_ALLOWED, EXIT_USAG
 from esnode.cli.shared.groups import CommandGroup
 from esnode.cli.shared.options import control_endpoint, exits_on_error, state_folder
 from esnode.cli.shared.options import with_socket as with_socket_option
+from esnode.cli.shared.remote import is_remote
 from esnode.cli.shared.text import echo, fitted, sanitize_document
 from esnode.display.gpu_names import named_gpus
 from esnode.runtime.clock import unix_seconds
@@ -185,6 +186,8 @@ def _pause_or_resume(
             control_endpoint(ctx, socket_path), f"{PATH}/{verb}", schema=SCHEMA, order=order
         )
     except AgentUnreachable as error:
+        if is_remote(ctx):
+            raise
         _by_file(state_folder(ctx), verb, feature or "", reason)
         echo(f"note: {error}", err=True)
         where = "takes effect when the agent starts"

@@ -22,6 +22,7 @@ from esnode.cli.shared.context import (
     read_config,
     wants_color,
 )
+from esnode.cli.shared.remote import require_local
 from esnode.cli.shared.text import echo, echo_colored, fitted, one_line, table
 from esnode.config import Config, ConfigError, state_directory
 from esnode.connection import AgentNotFound
@@ -63,6 +64,7 @@ def diagnostics(ctx: click.Context, as_json: bool, bundle: str | None = None) ->
     esnode diagnostics --bundle
     esnode --hardware simulated:h100x8 diagnostics --json
     """
+    require_local(ctx, "inspects the machine that it runs on")
     loaded = config_or_exit(ctx) if bundle is None else client_config(ctx)
     bundle_path = None if bundle is None else _bundle_path(Path(bundle))
     agent_url = None

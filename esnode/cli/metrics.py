@@ -5,7 +5,6 @@ import sys
 
 import click
 
-from esnode.cli.shared.context import EXIT_UNREACHABLE, agent_url, fail
 from esnode.cli.shared.text import echo, echo_document
 
 PROFILES = {
@@ -28,12 +27,10 @@ def metrics(ctx: click.Context, profile: str) -> None:
     esnode metrics gpu-only       only the GPUs
     esnode metrics | grep watts
     """
-    from esnode.client import AgentRefused, AgentUnreachable, fetch
+    from esnode.cli.shared.options import read_agent
+    from esnode.client import fetch
 
-    try:
-        response = fetch(agent_url(ctx), f"/metrics?profile={profile}")
-    except (AgentUnreachable, AgentRefused) as error:
-        fail(str(error), code=EXIT_UNREACHABLE)
+    response = read_agent(ctx, lambda endpoint: fetch(endpoint, f"/metrics?profile={profile}"))
     echo_document(response.text)
 
 

@@ -10,6 +10,7 @@ import click
 from cluster.base.structs import replace
 from esnode.cli.shared.context import EXIT_DEGRADED, EXIT_USAGE, config_or_exit, fail
 from esnode.cli.shared.options import as_owner_of, state_folder
+from esnode.cli.shared.remote import require_local_option
 
 _LISTEN_DESCRIPTOR = 3
 """Source: sd_listen_fds(3)."""
@@ -42,6 +43,7 @@ def power_helper(ctx: click.Context, journal_dir: Path) -> None:
             "the power helper needs socket activation; run `systemctl start esnode-power.socket`",
             code=EXIT_USAGE,
         )
+    require_local_option(ctx, "is a service of the node")
     state = state_folder(ctx)
     # The default directory depends on the user, who may change below.
     config = replace(config_or_exit(ctx).config, state_dir=str(state))

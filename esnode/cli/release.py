@@ -55,7 +55,12 @@ def release(
     document = request_document(
         endpoint, f"{PATH}/{verb}", schema=SCHEMA, order=order, timeout_seconds=CLOSE_SECONDS
     )
-    document |= other_gpu_holders(document["pid"])
+    if endpoint.relay is None:
+        document |= other_gpu_holders(document["pid"])
+    else:
+        document |= {"others": None, "unseen_processes": None}
+        if not is_resuming:
+            echo("note: to list other processes with open GPUs, run this on the node", err=True)
     if as_json:
         echo(json.dumps(document))
     else:

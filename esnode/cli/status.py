@@ -6,7 +6,7 @@ from typing import Any
 
 import click
 
-from esnode.cli.shared.context import EXIT_DEGRADED, EXIT_UNREACHABLE, agent_url, fail, wants_color
+from esnode.cli.shared.context import EXIT_DEGRADED, wants_color
 from esnode.cli.shared.text import (
     UNKNOWN,
     duration,
@@ -36,15 +36,10 @@ def status(ctx: click.Context, as_json: bool) -> None:
 
     Exit codes: 0 healthy, 1 degraded or a collector is failing, 3 agent unreachable.
     """
-    from esnode.client import AgentRefused, AgentUnreachable, fetch_status
+    from esnode.cli.shared.options import read_agent
+    from esnode.client import fetch_status
 
-    url = agent_url(ctx)
-    try:
-        document = fetch_status(url)
-    except AgentUnreachable as error:
-        fail(str(error), code=EXIT_UNREACHABLE)
-    except AgentRefused as error:
-        fail(str(error), code=EXIT_UNREACHABLE)
+    document = read_agent(ctx, fetch_status)
     if as_json:
         echo(json.dumps(document, indent=2))
     else:

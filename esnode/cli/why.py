@@ -4,6 +4,7 @@ import json
 from collections.abc import Iterator, Mapping
 from dataclasses import field
 from typing import TYPE_CHECKING, Any
+from urllib.parse import urlencode
 
 import click
 
@@ -21,6 +22,7 @@ from esnode.cli.job.scheduler_jobs import find_runs, run_line
 from esnode.cli.report import fetch_report
 from esnode.cli.shared.context import EXIT_DEGRADED
 from esnode.cli.shared.options import control_endpoint, exits_on_error, note
+from esnode.cli.shared.remote import is_remote
 from esnode.cli.shared.text import echo, fitted
 from esnode.display.gpu_names import named_gpus
 from esnode.display.text import duration, one_line
@@ -84,8 +86,6 @@ def why(
     Exit codes: 0 decisions found, 1 none found, 2 usage error, 3 node unreachable, 4 permission
     denied.
     """
-    from esnode.control.audit.reader import entries_about
-
     if not what.strip():
         raise click.UsageError("WHAT is empty; name a job, GPU, pid, pod or unit")
     now = _fetch_current(ctx, what, socket_path)
@@ -98,9 +98,7 @@ def why(
         ordered = _without_superseded([*now.slowdowns, *local])
         usage = _usage(control_endpoint(ctx, socket_path), now.job_ids or (what,))
         now = replace(now, slowdowns=tuple(ordered[-count:]), usage=tuple(usage[:count]))
-    folder = audit_folder(ctx)
-    with exit_if_unreadable(folder):
-        before = entries_about(folder, now.meanings, count)
+    before, folder = _audit_entries(ctx, socket_path, now, count)
     if now.remote_entries:
         before = sorted([*before, *now.remote_entries], key=lambda entry: entry.text("at"))[-count:]
     if as_json:
@@ -295,6 +293,32 @@ def _decision_lines(now: _CurrentDecisions, before: "list[AuditEntry]") -> Itera
         yield f"{past.file}: {line}" if past in now.remote_entries else line
 
 
+def _audit_entries(
+    ctx: click.Context, socket_path: str | None, now: _CurrentDecisions, count: int
+) -> "tuple[list[AuditEntry], str]":
+    """Return the selected node's audit entries about the subject, and the log's location."""
+    from esnode.client import AgentRefused, request_document
+    from esnode.control.audit.reader import AuditEntry, entries_about
+
+    if not is_remote(ctx):
+        folder = audit_folder(ctx)
+        with exit_if_unreadable(folder):
+            return entries_about(folder, now.meanings, count), str(folder)
+    query = urlencode({"about": ",".join(now.meanings), "count": count}, errors="replace")
+    try:
+        rows = request_document(
+            control_endpoint(ctx, socket_path),
+            f"/v1/control/audit?{query}",
+            schema="esnode.audit_entries/",
+            timeout_seconds=TIMEOUT_SECONDS,
+        )["entries"]
+    except AgentRefused as error:
+        reason = "the agent is too old to serve them" if error.status == 404 else error
+        note(f"note: past decisions of this node are missing: {reason}")
+        rows = []
+    return [AuditEntry(file="", line_number=0, fields=row) for row in rows], "the node's audit log"
+
+
 def _with_job(
     ctx: click.Context, socket_path: str | None, what: str, now: _CurrentDecisions
 ) -> _CurrentDecisions:
@@ -350,6 +374,8 @@ def _fetch_current(ctx: click.Context, what: str, socket_path: str | None) -> _C
         jobs = fetch_jobs(endpoint)["jobs"]
         runs = find_runs(endpoint, what)
     except (AgentUnreachable, AgentRefused) as error:
+        if is_remote(ctx):  # there is no local audit log to fall back on
+            raise
         return _CurrentDecisions(error=str(error), meanings=(what,))
     indices = document.get("gpu_indices", {})
     number = what.lower().removeprefix("gpu").strip()

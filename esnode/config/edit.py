@@ -13,6 +13,7 @@ from tomlkit.items import Table
 from esnode.config.keys import KEYS
 from esnode.config.load import ConfigError, load, unknown_key
 from esnode.config.schema import Key
+from esnode.config.sockets import check_socket_url, is_remote_socket
 from esnode.config.values import Address, BadValue, without_credentials
 from esnode.inputs.documents import parse_toml
 from esnode.inputs.files import read_file
@@ -60,6 +61,8 @@ def _set(document: tomlkit.TOMLDocument, name: str, text: str) -> None:
     key = KEYS[name]
     try:
         value = _as_toml(key, text)
+        if name == "socket" and is_remote_socket(text):  # not checked on load: agents ignore it
+            check_socket_url(text)
     except BadValue as bad:
         shown = "the value" if key.is_secret else without_credentials(repr(text))
         raise ConfigError([f"{name}: {shown} {bad}"]) from None

@@ -84,7 +84,7 @@ _DEFAULT = Origin(source="default", where="")
 
 
 def find_file(flag: str | None, environment: Mapping[str, str], directory: Path) -> Path | None:
-    """Find the file: `--config`, `ESNODE_CONFIG`, the working directory, then /etc.
+    """Find the file: `--config`, `ESNODE_CONFIG`, the working directory, /etc, then the user's.
 
     Raises:
         ConfigError: an explicitly named file is missing or not a regular file.
@@ -97,9 +97,20 @@ def find_file(flag: str | None, environment: Mapping[str, str], directory: Path)
             if not os.path.isfile(path):
                 raise ConfigError([f"{how}: no file {path}; create it or name another"])
             return path
-    for path in (directory / FILE_NAME, SYSTEM_FILE):
-        if os.path.isfile(path):  # unlike Path.is_file, returns False on EACCES
-            return path
+    for found in (directory / FILE_NAME, SYSTEM_FILE, user_file(environment)):
+        if found and os.path.isfile(found):  # unlike Path.is_file, returns False on EACCES
+            return found
+    return None
+
+
+def user_file(environment: Mapping[str, str]) -> Path | None:
+    """Return the path of the user's own file, beside the operator keys; None without a home."""
+    for folder in (
+        environment.get("XDG_CONFIG_HOME", ""),
+        f"{environment.get('HOME', '~')}/.config",
+    ):
+        if os.path.isabs(folder):
+            return Path(folder) / "esnode" / FILE_NAME
     return None
 
 

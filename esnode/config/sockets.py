@@ -30,6 +30,20 @@ def is_remote_socket(socket: str | None) -> bool:
     return socket is not None and re.match(r"[A-Za-z][\w+.-]*://", socket) is not None
 
 
+def check_socket_url(url: str) -> None:
+    """Raise `BadValue` unless the URL is a valid `ssh://` or `kubernetes://` URL."""
+    scheme, _, rest = url.partition("://")
+    if scheme == "ssh":
+        parse_ssh_url(url)
+    elif scheme != "kubernetes":
+        raise BadValue(
+            "must be a path, ssh://[USER@]HOST[:PORT][/SOCKET] or kubernetes://NAMESPACE[/NODE]; "
+            "for an HTTP address, use --agent"
+        )
+    elif not rest.partition("/")[0]:
+        raise BadValue("needs a namespace, e.g. kubernetes://esnode")
+
+
 def parse_ssh_url(url: str) -> SshTarget:
     """Parse `ssh://[USER@]HOST[:PORT][/SOCKET]`. Errors never repeat a password.
 

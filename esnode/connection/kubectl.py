@@ -6,27 +6,24 @@ from functools import partial
 
 from esnode.client import AgentStopped, AgentUnreachable
 from esnode.connection.channel import RELAY_COMMAND, ProcessChannel
-from esnode.connection.errors import ConnectionFailed, InvalidTarget
-from esnode.connection.relay_client import Relay
+from esnode.connection.errors import ConnectionFailed
+from esnode.connection.relay_client import ConnectPolicy, Relay
 
 _KUBECTL_SECONDS = 30
 _PODS_TRIED_MAX = 3
 _PROBE = {"path": "/v1/power", "schema": "esnode.power/", "timeout_seconds": 5.0}
 
 
-def connect(url: str, *, reconnect: bool = False) -> Relay:
+def connect(url: str, policy: ConnectPolicy) -> Relay:
     """Connect to the first agent pod that responds."""
     namespace, _, node = url.partition("://")[2].partition("/")
-    if not namespace:
-        raise InvalidTarget("--socket needs a namespace, e.g. kubernetes://esnode")
+    policy = policy._replace(seconds=min(policy.seconds, _KUBECTL_SECONDS))
     failure = _no_pod(namespace, node)
     for pod in _agent_pods(namespace, node)[:_PODS_TRIED_MAX]:
         open_channel = partial(_open_channel, namespace, node, pod)
         try:
             with ExitStack() as stack:
-                relay = Relay(
-                    open_channel, url, reconnect=reconnect, login_seconds=_KUBECTL_SECONDS
-                )
+                relay = Relay(open_channel, url, policy)
                 stack.callback(relay.close)
                 relay.request(_PROBE)
                 stack.pop_all()
@@ -36,8 +33,8 @@ def connect(url: str, *, reconnect: bool = False) -> Relay:
     raise AgentStopped(failure)
 
 
-def _open_channel(namespace: str, node: str, pod: str, is_first: bool) -> ProcessChannel:
-    if not is_first and pod not in (pods := _agent_pods(namespace, node)):
+def _open_channel(namespace: str, node: str, pod: str, may_prompt: bool) -> ProcessChannel:
+    if not may_prompt and pod not in (pods := _agent_pods(namespace, node)):
         if not pods:
             raise ConnectionFailed(_no_pod(namespace, node))
         pod = pods[0]  # an upgrade replaces the pods
@@ -47,7 +44,7 @@ def _open_channel(namespace: str, node: str, pod: str, is_first: bool) -> Proces
         return ConnectionFailed(f"kubectl exec into {namespace}/{pod} failed: {cause}")
 
     command = ["kubectl", "exec", "--stdin", f"--namespace={namespace}", "--container=agent"]
-    return ProcessChannel([*command, pod, "--", *RELAY_COMMAND], explain, may_prompt=is_first)
+    return ProcessChannel([*command, pod, "--", *RELAY_COMMAND], explain, may_prompt=may_prompt)
 
 
 def _no_pod(namespace: str, node: str) -> str:

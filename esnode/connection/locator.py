@@ -17,8 +17,11 @@ from esnode.config.load import (
     selected_socket,
     state_directory,
 )
-from esnode.config.sockets import is_remote_socket
+from esnode.config.sockets import check_socket_url, is_remote_socket
+from esnode.config.values import BadValue
 from esnode.connection.errors import AgentNotFound, InvalidTarget
+from esnode.connection.relay_client import ConnectPolicy
+from esnode.connection.remote import connect
 
 
 @contextmanager
@@ -39,7 +42,7 @@ def open_endpoint(
 
     Args:
         socket: as `--socket`: a path, `ssh://[USER@]HOST[:PORT][/SOCKET]` or
-            `kubernetes://NAMESPACE[/NODE]`.
+            `kubernetes://NAMESPACE[/NODE]`. An empty string ignores the setting.
         agent_url: as `--agent`. Needs `read_only`.
         state_dir: as `--state-dir`.
         config_file: as `--config`.
@@ -67,7 +70,9 @@ def open_endpoint(
                 raise InvalidTarget(str(error)) from None
             return error.rest  # a running agent rejects the file on reload, and stays reachable
 
-    locator = AgentLocator(load_config, variables, agent_url=agent_url, reconnect=reconnect)
+    locator = AgentLocator(
+        load_config, variables, ConnectPolicy(reconnects=reconnect), agent_url=agent_url
+    )
     target = None if socket is None else os.fspath(socket)
     with closing(locator):
         yield locator.query(target) if read_only else locator.control(target)
@@ -83,14 +88,14 @@ class AgentLocator:
         self,
         load_config: Callable[[], LoadedConfig],
         environment: Mapping[str, str],
+        policy: ConnectPolicy,
         *,
         agent_url: str | None = None,
-        reconnect: bool = False,
     ) -> None:
         self._load_config = load_config
         self._environment = environment
         self._agent_url = agent_url
-        self._reconnect = reconnect
+        self._policy = policy
         self._remote: dict[str, AgentEndpoint] = {}
         self._closers: list[Callable[[], None]] = []
 
@@ -104,7 +109,16 @@ class AgentLocator:
         """Return the socket that the option or the setting names for control requests."""
         if self._agent_url:
             return None
-        return selected_socket(self._load_config()) if socket is None else socket
+        if socket is not None:
+            return socket or None
+        loaded = self._load_config()
+        setting = selected_socket(loaded)
+        # Usually a demo's directory beside a production cluster's URL: do not guess.
+        if is_remote_socket(setting) and loaded.origins["state_dir"].source == "environment":
+            raise InvalidTarget(
+                "ESNODE_SOCKET and ESNODE_STATE_DIR select different agents; unset one of them"
+            )
+        return setting
 
     def query_socket(self, socket: str | None = None) -> str | None:
         """Return the socket for reads. `ESNODE_AGENT` overrides the setting, but not the option."""
@@ -123,12 +137,10 @@ class AgentLocator:
         return self.local_control() if target is None else self._connect(target)
 
     def local_control(self, path: str | None = None) -> AgentEndpoint:
-        """Return a control socket on this machine, even if the setting names a remote one."""
+        """Return a control socket on this machine, whatever the `socket` setting says."""
         if path is not None:
             return socket_endpoint(Path(path))
         loaded = self._load_config()
-        if (setting := selected_socket(loaded)) and not is_remote_socket(setting):
-            return socket_endpoint(Path(setting))
         is_flag = loaded.origins["state_dir"].source == "flag"
         options = f" --state-dir {shlex.quote(str(loaded.config.state_dir))}" if is_flag else ""
         return socket_endpoint(self._folder(loaded) / "agent.sock", options=options)
@@ -165,13 +177,22 @@ class AgentLocator:
         except RuntimeError:
             raise InvalidTarget("this user has no home directory; pass --state-dir") from None
 
+    def _origin(self, target: str) -> str:
+        loaded = self._load_config()
+        origin = loaded.origins["socket"]
+        if loaded.config.socket != target:
+            return "--socket"
+        return f"{origin.where}: socket" if origin.source == "file" else origin.where
+
     def _connect(self, target: str) -> AgentEndpoint:
         if not is_remote_socket(target):
             return socket_endpoint(Path(target))
         if target not in self._remote:
-            from esnode.connection.remote import connect
-
-            relay = connect(target, reconnect=self._reconnect)
+            try:
+                check_socket_url(target)
+            except BadValue as error:
+                raise InvalidTarget(f"{self._origin(target)} {error}") from None
+            relay = connect(target, self._policy)
             self._closers.append(relay.close)
             self._remote[target] = relay.endpoint(target)
         return self._remote[target]

@@ -6,7 +6,7 @@ import threading
 from collections.abc import Callable, Iterator
 from contextlib import suppress
 from queue import Empty, SimpleQueue
-from typing import Any
+from typing import Any, NamedTuple
 
 from esnode.client import (
     TIMEOUT_SECONDS,
@@ -21,8 +21,6 @@ from esnode.connection.errors import ConnectionFailed
 from esnode.connection.relay_server import PROTOCOL
 from esnode.runtime.clock import monotonic_seconds
 
-LOGIN_SECONDS = 120
-"""Time to type a password. Source: sshd_config(5), the default of LoginGraceTime."""
 TRANSIT_SECONDS = 30.0
 """Allowed for the network, on top of a request's own timeout."""
 PING_SECONDS = 10.0
@@ -37,6 +35,16 @@ _ERRORS = {
 }
 
 
+class ConnectPolicy(NamedTuple):
+    """How to make a connection."""
+
+    may_prompt: bool = True
+    seconds: int = 120
+    """Time to log in. Source: sshd_config(5), the default of LoginGraceTime."""
+    reconnects: bool = False
+    """Whether a request after a lost connection connects again, without prompts."""
+
+
 class Relay:
     """One connection that carries the requests of all threads."""
 
@@ -44,18 +52,16 @@ class Relay:
         self,
         open_channel: Callable[[bool], Channel],
         name: str,
-        *,
+        policy: ConnectPolicy,
         socket_path: str | None = None,
-        reconnect: bool = False,
-        login_seconds: int = LOGIN_SECONDS,
     ) -> None:
         """Connect. `open_channel` is told whether it may prompt; `name` appears in errors."""
         self._open_channel, self._name, self._socket_path = open_channel, name, socket_path
-        self._reconnect = reconnect
+        self._reconnect = policy.reconnects
         self._lock = threading.Lock()
         self._retry_at, self._retry_error = 0.0, ""
-        self._session = _Session(open_channel(True), name)
-        self._session.greet(socket_path, login_seconds)
+        self._session = _Session(open_channel(policy.may_prompt), name)
+        self._session.greet(socket_path, policy.seconds)
 
     def endpoint(self, url: str) -> AgentEndpoint:
         """Return an endpoint whose requests use this connection."""

@@ -4,10 +4,9 @@ from functools import partial
 
 from esnode.client import AgentForbids
 from esnode.config.sockets import SshTarget, parse_ssh_url
-from esnode.config.values import BadValue
 from esnode.connection.channel import RELAY_COMMAND, ProcessChannel
-from esnode.connection.errors import ConnectionFailed, InvalidTarget
-from esnode.connection.relay_client import Relay
+from esnode.connection.errors import ConnectionFailed
+from esnode.connection.relay_client import ConnectPolicy, Relay
 
 _OPTIONS = (
     "-T", "-x", "-a", "-oClearAllForwardings=yes", "-oRemoteCommand=none",
@@ -19,18 +18,10 @@ _EXIT_NOT_FOUND = 127
 _EXIT_USAGE = 2
 
 
-def connect(url: str, *, reconnect: bool = False) -> Relay:
+def connect(url: str, policy: ConnectPolicy) -> Relay:
     """Log in and start the relay."""
-    try:
-        target = parse_ssh_url(url)
-    except BadValue as error:
-        raise InvalidTarget(f"--socket {error}") from None
-    return Relay(
-        partial(_open_channel, target),
-        target.host,
-        socket_path=target.socket_path,
-        reconnect=reconnect,
-    )
+    target = parse_ssh_url(url)
+    return Relay(partial(_open_channel, target), target.host, policy, target.socket_path)
 
 
 def _open_channel(target: SshTarget, may_prompt: bool) -> ProcessChannel:

@@ -70,7 +70,9 @@ class Console(App[None]):
         self.poller = Poller(backend, self.store, self._on_documents)
         self._backend = backend
         self._read_caption = read_caption
-        self._may_fall_back = screen is None and backend.control is not None
+        self._may_fall_back = (
+            screen is None and backend.control is not None and not backend.is_remote
+        )
         self._prompt = ""
         """The line being typed, including its leading `/` or `:`."""
         self._header, self._body, self._footer = (

@@ -16,6 +16,7 @@ from pathlib import Path
 from urllib.parse import quote
 
 from esnode.client import AgentEndpoint, AgentRefused, request_document
+from esnode.connection.sharing import shared_connection
 from esnode.console.store import JOB_LOG, MACHINE, STATUS, Document, Query
 from esnode.overview.deadline import in_thread
 from esnode.runtime.clock import unix_seconds
@@ -63,6 +64,11 @@ class Backend:
     _logs: dict[str, _LogFollower] = field(default_factory=dict)
     _logs_lock: threading.Lock = field(default_factory=threading.Lock)
 
+    @property
+    def is_remote(self) -> bool:
+        """Whether the control socket is on another machine."""
+        return self.control is not None and self.control.relay is not None
+
     def fetch(self, query: Query) -> Document:
         """Return the document of a query, or raise an error with a message for the user."""
         if query == MACHINE:
@@ -98,7 +104,7 @@ class Backend:
         if self.control is None:
             raise ActionFailed(
                 f"{purpose} need the control socket, which is not used if --agent or ESNODE_AGENT "
-                "is set. Run the console on the node without either."
+                "is set. Run the console without either, on the node or with --socket ssh://HOST."
             )
         return self.control
 
@@ -114,14 +120,16 @@ class Backend:
         """The last argument is a name that came from another node, so it must not be an option."""
         *words, name = arguments
         isolation = "-IB" if sys.flags.isolated else "-P"  # never import from the working directory
-        return subprocess.Popen(
-            [sys.executable, isolation, "-m", "esnode", *words, *self.options, "--", name],
-            stdin=subprocess.DEVNULL,
-            stdout=subprocess.PIPE,
-            stderr=subprocess.STDOUT,
-            text=True,
-            errors="replace",
-        )
+        with shared_connection(self.control) as inherited:
+            return subprocess.Popen(
+                [sys.executable, isolation, "-m", "esnode", *words, *self.options, "--", name],
+                stdin=subprocess.DEVNULL,
+                stdout=subprocess.PIPE,
+                stderr=subprocess.STDOUT,
+                text=True,
+                errors="replace",
+                **inherited,
+            )
 
     def _job_log(self, job: str) -> Document:
         self.socket("Job logs")

@@ -8,7 +8,7 @@ from esnode.console import theme
 from esnode.console.navigation import MALFORMED, Navigation
 from esnode.console.screens import MENU, SCREENS
 from esnode.console.screens.common import overloaded_racks, watts_of
-from esnode.console.store import CLUSTER, MACHINE, POWER, STATUS, Store
+from esnode.console.store import CLUSTER, DISCONNECTED, MACHINE, POWER, STATUS, Store
 from esnode.console.theme import Line, fit, span, spread
 from esnode.display.alerts import alert_place, alert_text
 from esnode.display.cluster_text import find, long_watts, quantity, short_duration
@@ -138,6 +138,8 @@ def warning(store: Store, navigation: Navigation, now: float) -> str:
     ]
     oldest = min(stale, key=lambda entry: entry.received_at, default=None)
     age = duration(now - oldest.received_at) if oldest else ""
+    if status.error and status.error_code == DISCONNECTED:
+        return f"Reconnecting. {age and f'Data is {age} old. '}{status.error}"
     if status.error:
         return f"Agent unreachable, retrying. {age and f'Data is {age} old. '}n: node overview"
     return f"Some data is {age} old: {oldest.error or 'waiting for a response'}" if oldest else ""

@@ -8,8 +8,9 @@ from math import inf
 from typing import TypeVar
 
 from esnode.client import AgentRefused
+from esnode.connection import ConnectionFailed
 from esnode.console.backend import Backend
-from esnode.console.store import Query, Store
+from esnode.console.store import DISCONNECTED, Query, Store
 from esnode.overview.deadline import in_thread
 from esnode.runtime.clock import monotonic_seconds
 
@@ -81,5 +82,7 @@ class Poller:
         except Exception as error:  # shown in place of the data, and retried
             entry.error = str(error) or repr(error)
             entry.error_code = error.code if isinstance(error, AgentRefused) else ""
+            if isinstance(error, ConnectionFailed):
+                entry.error_code = DISCONNECTED
         entry.is_pending = self._is_drawn = False
         self._wake.set()

@@ -46,6 +46,8 @@ EFFICIENCY = Query("/v1/efficiency", "esnode.efficiency/")
 EVENTS = Query("/v1/events", "esnode.events/")
 CLUSTER = Query("/v1/cluster", "esnode.cluster_status/")
 CLUSTER_JOBS = Query("/v1/cluster/jobs?all=1", "esnode.cluster_jobs/")
+DISCONNECTED = "disconnected"
+"""The error code of a query whose `ssh` or `kubectl` connection failed."""
 MACHINE = Query("machine", "", seconds=REFRESH_SECONDS)
 """The node overview, which is read without the agent."""
 JOB_LOG = "job-log"

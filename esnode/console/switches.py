@@ -52,6 +52,8 @@ class SwitchPlan(NamedTuple):
 def plan_switches(backend: Backend, changes: Mapping[str, bool]) -> SwitchPlan:
     """Check that the change can take effect, or raise `ActionFailed`."""
     control = backend.socket("Metric profiles")
+    if backend.is_remote:
+        raise ActionFailed("This edits the agent's settings file; run the console on the node.")
     _agent_pid(control)
     settings = _settings(control)
     if settings is None:

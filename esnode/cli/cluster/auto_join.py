@@ -15,6 +15,7 @@ from esnode.cli.shared.options import (
     locked_state_folder,
     now_unix_seconds,
 )
+from esnode.cli.shared.remote import require_local_option
 from esnode.cli.shared.text import echo
 from esnode.sdk._enrolment import has_identity, invited_rack, save_stopped_node
 
@@ -43,6 +44,7 @@ def auto_join(ctx: click.Context, invites: Path, rack_label: str) -> None:
     """
     from esnode.kubernetes.invites import secret_files, select_invite
 
+    require_local_option(ctx, "writes the node's files")
     # Checked first, so that a member can restore its cap without the API server.
     if has_identity(identity_folder(ctx)):
         echo("This node already has an identity.")

@@ -22,6 +22,7 @@ from esnode.cli.demo.load import SCENES, apply_load
 from esnode.cli.live import Screen
 from esnode.cli.shared.context import EXIT_DEGRADED, EXIT_USAGE, fail, wants_color
 from esnode.cli.shared.params import SECONDS
+from esnode.cli.shared.remote import require_local_option
 from esnode.cli.shared.text import echo, echo_colored
 from esnode.cli.status import render
 from esnode.runtime.clock import monotonic_seconds
@@ -81,6 +82,7 @@ def demo(
     """
     from esnode.drivers.simulated.parts import parse_spec
 
+    require_local_option(ctx, "runs on this machine")
     view_options = "hardware once as_json seconds nodes racks chaos budget no_budget"
     is_tour = all(
         ctx.get_parameter_source(name) is ParameterSource.DEFAULT for name in view_options.split()

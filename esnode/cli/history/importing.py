@@ -8,6 +8,7 @@ import click
 
 from esnode.cli.shared.context import EXIT_DEGRADED, EXIT_USAGE, config_or_exit, fail
 from esnode.cli.shared.options import as_owner_of, note
+from esnode.cli.shared.remote import require_local
 from esnode.cli.shared.text import echo
 from esnode.history.database import STORAGE_ERRORS, history_directory
 from esnode.history.legacy_blocks import LegacyBlock, find_blocks, read_block
@@ -18,6 +19,7 @@ from esnode.runtime.clock import unix_seconds
 
 def import_blocks(ctx: click.Context, source: Path) -> None:
     """Import each block atomically. The agent may be running, and the source is left unchanged."""
+    require_local(ctx, "writes the node's files")
     config = config_or_exit(ctx).config
     folder, files = history_directory(config, os.environ), find_blocks(source)
     if not files:

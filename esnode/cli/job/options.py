@@ -2,6 +2,7 @@
 
 Only a command that runs a script from the current directory is tied to that directory. Any other
 command gets a private directory, so it can be placed on nodes without a shared file system.
+A job for a remote agent takes nothing from this machine's files or PATH.
 """
 
 import os
@@ -10,8 +11,11 @@ import shutil
 from collections.abc import Mapping, Sequence
 from typing import Any
 
+import click
+
 from esnode.cli.shared.context import EXIT_USAGE, fail
 from esnode.cli.shared.options import note
+from esnode.cli.shared.remote import is_remote
 from esnode.workloads.launch import PATH
 from esnode.workloads.runnable import local_scripts, missing_script
 
@@ -21,7 +25,7 @@ def command_document(command: Sequence[str], options: Mapping[str, Any]) -> dict
     program = command[0]
     name = re.sub(r"[^a-z0-9._-]+", "-", os.path.basename(program).partition(" ")[0].lower())
     document: dict[str, Any] = {"name": name[:63].strip("._-") or "job", "command": list(command)}
-    if options.get("workdir") is not None:
+    if options.get("workdir") is not None or _is_for_remote_agent():
         return document
     default, own = shutil.which(program, path=PATH), shutil.which(program)
     if local_scripts(command, "."):
@@ -47,7 +51,13 @@ def apply_options(document: dict[str, Any], options: Mapping[str, Any]) -> None:
     environment = document.setdefault("environment", {})
     environment.update(map(_variable, options.get("env", ())))
     workdir, saves_to = options.get("workdir"), options.get("checkpoint")
-    if workdir is not None:
+    is_local = not _is_for_remote_agent()
+    if workdir is not None and not is_local:
+        if not os.path.isabs(workdir):
+            advice = "with a remote agent, give an absolute path on the node"
+            fail(f"--workdir: {workdir!r} is relative; {advice}", code=EXIT_USAGE)
+        document["workdir"] = os.path.normpath(workdir)
+    elif workdir is not None:
         document["workdir"] = os.path.abspath(os.path.expanduser(workdir))
         if not workdir or not os.path.isdir(document["workdir"]):
             fail(f"--workdir: {workdir!r} is not a directory. Create it first.", code=EXIT_USAGE)
@@ -67,9 +77,9 @@ def apply_options(document: dict[str, Any], options: Mapping[str, Any]) -> None:
             document["idempotent"] = True
             note("note: without --checkpoint, the job starts over when preempted or migrated.")
     if "workdir" not in document:
-        _note_local_files(document["command"])
+        _note_local_files(document["command"], is_local=is_local)
     folder = document.get("workdir", ".")
-    if script := missing_script(document["command"], folder):
+    if is_local and (script := missing_script(document["command"], folder)):
         note(f"note: {script!r} does not exist in {os.path.abspath(folder)}; the job may fail.")
 
 
@@ -89,14 +99,21 @@ def _apply_limits(document: dict[str, Any], options: Mapping[str, Any]) -> None:
         document.setdefault("placement", {})["nodes"] = names
 
 
-def _note_local_files(command: Sequence[str]) -> None:
+def _is_for_remote_agent() -> bool:
+    ctx = click.get_current_context(silent=True)
+    return ctx is not None and is_remote(ctx)
+
+
+def _note_local_files(command: Sequence[str], *, is_local: bool) -> None:
     paths = (word.rpartition("=")[2] for word in command[1:])
     local = [path for path in paths if not os.path.isabs(path) and os.path.exists(path)]
     if local := local or local_scripts(command, "."):
-        note(
-            f"note: the job runs in a private directory and will not see {local[0]!r}; add "
-            "`--workdir .` to run it here."
+        advice = (
+            "add `--workdir .` to run it here"
+            if is_local
+            else "copy it to the node, and add `--workdir DIR`"
         )
+        note(f"note: the job runs in a private directory and will not see {local[0]!r}; {advice}.")
 
 
 def _caller_path() -> str:

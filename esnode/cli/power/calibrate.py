@@ -21,6 +21,7 @@ from esnode.cli.shared.options import (
     note,
     with_yes,
 )
+from esnode.cli.shared.remote import require_local
 from esnode.cli.shared.text import echo, fitted, table
 from esnode.display.node_meter import describe_peak_gain, describe_timing
 from esnode.runtime.clock import monotonic_seconds
@@ -82,6 +83,7 @@ def calibrate(
     """
     from esnode.client import request_document
 
+    require_local(ctx, "runs its load on the local GPUs")
     options = _parse_options(hold, margin)
     if shutil.which(command[0]) is None:
         fail(

@@ -12,6 +12,7 @@ import click
 from esnode.cli.cluster.status import seconds_of
 from esnode.cli.shared.context import EXIT_DEGRADED, fail
 from esnode.cli.shared.options import control_endpoint, note, query_endpoint, with_socket
+from esnode.cli.shared.remote import ignore_node_setting
 from esnode.cli.shared.text import echo
 from esnode.power.admin.gate_check import evaluate_gate
 from esnode.runtime.clock import monotonic_seconds
@@ -48,6 +49,7 @@ def gate(ctx: click.Context, timeout: str, as_json: bool, socket_path: str | Non
     started_at = monotonic_seconds()
     if os.getpid() == 1:  # an init container would otherwise ignore its pod's deletion
         signal.signal(signal.SIGTERM, lambda *_: sys.exit(EXIT_DEGRADED))
+    ignore_node_setting(ctx)  # a Slurm prolog must check its own node
     is_remote = socket_path is None and (ctx.find_root().obj or {}).get("agent_url")
     endpoint = query_endpoint(ctx) if is_remote else control_endpoint(ctx, socket_path)
     line = last_printed = ""

@@ -12,6 +12,7 @@ from cluster.rack.meter import MeterState
 from esnode.cli.shared.context import EXIT_DEGRADED, EXIT_USAGE, config_or_exit, fail
 from esnode.cli.shared.groups import CommandGroup
 from esnode.cli.shared.options import note
+from esnode.cli.shared.remote import require_local
 from esnode.cli.shared.text import UNKNOWN, echo, fitted
 from esnode.config.meters import parse_meters
 from esnode.display.cluster_text import cell_text
@@ -61,6 +62,7 @@ def test(ctx: click.Context, ids: tuple[str, ...], as_json: bool) -> None:
 
 
 def _select(ctx: click.Context, ids: Sequence[str]) -> list[MeterSpec]:
+    require_local(ctx, "reads the meters itself")
     loaded = config_or_exit(ctx)
     specs, invalid = parse_meters(loaded.config.drivers)
     if invalid:

@@ -30,6 +30,8 @@ EXIT_ISOLATED = 5
 
 _ERRORS_REPORTED = "esnode.config-told"
 _LOCATOR = "esnode.locator"
+_COMPLETION_SECONDS = 5
+"""Time to connect to a remote agent during shell completion."""
 
 F = TypeVar("F", bound=Callable[..., Any])
 
@@ -49,7 +51,9 @@ def add_config_options(*, is_hidden: bool) -> Callable[[F], F]:
                 key.attribute,
                 metavar=key.metavar,
                 default=None,
-                hidden=is_hidden or key.is_dormant or key.metavar == "TABLES",
+                hidden=is_hidden != (key.name == "socket")  # the only key that is for clients
+                or key.is_dormant
+                or key.metavar == "TABLES",
                 help=key.help,
             )
             function = option(function)
@@ -121,7 +125,7 @@ def fail(*lines: str, code: int) -> NoReturn:
 def agent_options(ctx: click.Context) -> str:
     """Return the shell-quoted options that a suggested command needs to reach the same agent."""
     flags = flags_given(ctx)
-    names = (name for name in ("state_dir", "socket") if name in flags)
+    names = (name for name in ("state_dir", "socket") if flags.get(name))
     return "".join(f" {KEYS[name].flag} {shlex.quote(flags[name])}" for name in names)
 
 
@@ -133,14 +137,17 @@ def simulated_hardware_path(ctx: click.Context) -> Path:
 def agent_locator(ctx: click.Context, *, reconnect: bool = False) -> "AgentLocator":
     """Return the command's locator. Its connection ends with the command."""
     from esnode.connection.locator import AgentLocator
+    from esnode.connection.relay_client import ConnectPolicy
 
     root = ctx.find_root()
+    is_completion = root.resilient_parsing
+    policy = ConnectPolicy(False, _COMPLETION_SECONDS) if is_completion else ConnectPolicy()
     if _LOCATOR not in root.meta:
         root.meta[_LOCATOR] = AgentLocator(
             lambda: client_config(ctx),
             os.environ,
+            policy._replace(reconnects=reconnect),
             agent_url=(root.obj or {}).get("agent_url"),
-            reconnect=reconnect,
         )
         root.call_on_close(root.meta[_LOCATOR].close)
     return cast("AgentLocator", root.meta[_LOCATOR])

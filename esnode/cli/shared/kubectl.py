@@ -2,10 +2,14 @@
 
 import click
 
-from esnode.cli.shared.options import control_endpoint
+from esnode.cli.shared.context import EXIT_USAGE, agent_locator, fail
 from esnode.client import AgentEndpoint
+from esnode.connection import InvalidTarget
 
 
 def kubectl_endpoint(ctx: click.Context, url: str) -> AgentEndpoint:
     """Connect to `kubernetes://NAMESPACE[/NODE]`. Raises `AgentUnreachable`."""
-    return control_endpoint(ctx, url)
+    try:
+        return agent_locator(ctx).control(url)
+    except InvalidTarget as error:
+        fail(str(error), code=EXIT_USAGE)

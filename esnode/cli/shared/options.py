@@ -27,6 +27,7 @@ from esnode.cli.shared.context import (
     socket_option,
 )
 from esnode.cli.shared.exits import exiting
+from esnode.cli.shared.remote import connecting, exiting_endpoint, require_local
 from esnode.cli.shared.text import echo
 from esnode.config.load import agent_folder, state_directory
 from esnode.runtime.clock import unix_seconds
@@ -101,37 +102,43 @@ random_bytes = secrets.token_bytes
 
 def query_endpoint(ctx: click.Context, *, known: "AgentEndpoint | None" = None) -> "AgentEndpoint":
     """Return the endpoint for read-only requests; `known` is the previous one."""
-    from esnode.connection import AgentNotFound, InvalidTarget
-
     url = None if known is None else known.base_url
+    with connecting():
+        return exiting_endpoint(agent_locator(ctx).query(socket_option(ctx), known=url))
+
+
+def read_agent(ctx: click.Context, read: "Callable[[AgentEndpoint], R]") -> R:
+    """Read a route that every agent serves over HTTP, where any refusal means another server."""
+    from esnode.client import AgentRefused, AgentUnreachable
+
+    endpoint = query_endpoint(ctx)
+    if endpoint.socket_path or endpoint.relay:
+        return exits_on_error(read)(endpoint)
     try:
-        return agent_locator(ctx).query(socket_option(ctx), known=url)
-    except InvalidTarget as error:
-        fail(str(error), code=EXIT_USAGE)
-    except AgentNotFound as error:
+        return read(endpoint)
+    except (AgentRefused, AgentUnreachable) as error:
         fail(str(error), code=EXIT_UNREACHABLE)
 
 
 def control_endpoint(ctx: click.Context, socket_path: str | None = None) -> "AgentEndpoint":
     """Return the endpoint for control requests."""
-    from esnode.connection import InvalidTarget
-
-    try:
-        return agent_locator(ctx).control(socket_path or socket_option(ctx))
-    except InvalidTarget as error:
-        fail(str(error), code=EXIT_USAGE)
+    with connecting():
+        return exiting_endpoint(agent_locator(ctx).control(socket_path or socket_option(ctx)))
 
 
 def folder_of_agent(ctx: click.Context) -> Path:
     """Return the state directory for reading; configuration errors are only reported."""
+    require_local(ctx)
     with _needs_home():
         return agent_folder(client_config(ctx))
 
 
 def state_folder(ctx: click.Context) -> Path:
     """Return the state directory for writing; configuration errors are fatal."""
+    loaded = config_or_exit(ctx)
+    require_local(ctx, "uses the node's files")
     with _needs_home():
-        return state_directory(config_or_exit(ctx).config, os.environ)
+        return state_directory(loaded.config, os.environ)
 
 
 @contextlib.contextmanager

@@ -31,7 +31,9 @@ def open_store(context: click.Context, path: Path | None) -> Store:
     """Open the machine at `path`, or the configured one."""
     if path is None:
         from esnode.cli.shared.context import simulated_hardware_path
+        from esnode.cli.shared.remote import require_local
 
+        require_local(context, "uses the node's files")
         path = simulated_hardware_path(context)
     return Store(path)
 

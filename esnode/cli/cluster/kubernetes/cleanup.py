@@ -8,6 +8,7 @@ import trio
 
 from cluster.base.structs import replace
 from esnode.cli.shared.context import EXIT_DEGRADED, EXIT_USAGE, config_or_exit, fail
+from esnode.cli.shared.remote import require_local_option
 from esnode.cli.shared.text import echo
 from esnode.kubernetes.client import KubernetesClient, Object
 from esnode.kubernetes.invites import MEMBER_LABEL
@@ -30,6 +31,7 @@ def cleanup(ctx: click.Context) -> None:
     \b
     esnode cluster kubernetes cleanup
     """
+    require_local_option(ctx, "uses the settings of its pod")
     config = config_or_exit(ctx).config
     settings = kubernetes_settings(config, os.environ)
     if settings is None:

@@ -4,6 +4,7 @@ import sys
 
 import click
 
+from cluster.base.structs import replace
 from esnode.cli.shared.context import agent_locator
 from esnode.connection.relay_server import serve
 
@@ -19,4 +20,6 @@ def relay(ctx: click.Context) -> None:
     \b
     esnode cluster kubernetes relay
     """
-    serve(sys.stdin.buffer, sys.stdout.buffer, agent_locator(ctx).local_control)
+    find = agent_locator(ctx).local_control
+    selector = "--socket ssh://HOST/SOCKET"
+    serve(sys.stdin.buffer, sys.stdout.buffer, lambda path: replace(find(path), selector=selector))

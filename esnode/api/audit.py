@@ -1,0 +1,42 @@
+"""The control-socket route that searches the audit log, for clients on other machines."""
+
+from pathlib import Path
+from typing import Annotated
+
+import msgspec
+import trio
+
+from esnode.api.jobs import NotAllowed, request_caller
+from esnode.api.query_string import BadQuery, parse_query
+from esnode.api.responses import error_response, json_response
+from esnode.api.web import App, Request, Response
+from esnode.control.audit.reader import entries_about
+
+_ENTRIES_MAX = 10_000
+
+
+class _Query(msgspec.Struct):
+    about: str
+    """Subjects, separated by commas."""
+    count: Annotated[int, msgspec.Meta(ge=1)] = 10
+
+
+def add_audit_search(app: App, folder: Path) -> None:
+    """Add `GET /v1/control/audit`, for the users who may read the log's files."""
+
+    @app.get("/v1/control/audit")
+    async def search(request: Request) -> Response:
+        if not request_caller(request).is_privileged:
+            raise NotAllowed("only root and the agent's user may read the audit log")
+        try:
+            query = parse_query(request, _Query)
+            subjects, count = query.about.split(","), min(query.count, _ENTRIES_MAX)
+            entries = await trio.to_thread.run_sync(
+                entries_about, folder, subjects, count, abandon_on_cancel=True
+            )
+        except BadQuery as error:
+            return error_response(str(error), 400, "bad-order")
+        except OSError as error:
+            return error_response(f"Cannot read the audit log: {error.strerror}", 500, "unreadable")
+        rows = [dict(entry.fields) for entry in entries]
+        return json_response({"schema": "esnode.audit_entries/1", "entries": rows})
