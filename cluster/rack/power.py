@@ -485,7 +485,7 @@ class RackPower:
         if self._retired_from:
             claims.append((0, f"retired from {self._retired_from}"))
         elif self._is_outside:
-            claims.append((0, f"not a member of {self._rack_domain_id}"))
+            claims.append((0, f"it has no slot in {self._rack_domain_id}"))
         if self._constraint is not None:
             claims.append((self._constraint.watts, self._constraint.reason))
         if any(domain.ledger.is_asking for domain in self._domains.values()):

@@ -78,7 +78,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $value }} W of {{ $labels.currency }} are allocated to unreachable nodes."
-          runbook: Bring the node back, or power it off and run `esnode power retire NODE --powered-off`.
+          runbook: Bring the node back, or power it off and run `esnode cluster recover NODE --powered-off`.
 
   - name: esnode-cluster
     rules:

@@ -125,6 +125,8 @@ _TASKS = {
 """The main help, which must fit 80 x 24."""
 
 _HELP_FOOTER = """
+From another machine, add `--socket ssh://NODE`.
+
 Help:
   esnode COMMAND --help     Options and examples, e.g. `esnode agent --help`.
   esnode help --all         Every command, global options and exit codes.

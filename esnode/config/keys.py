@@ -196,7 +196,7 @@ class Config(WorkKeys):
         URLS,
         "Prometheus endpoints of inference servers (vLLM, SGLang, TGI, Triton, TensorRT-LLM, "
         "llama.cpp). A URL fragment attributes the tokens to a systemd unit, Slurm job ID or pod "
-        "UID in `esnode job top`: http://127.0.0.1:8000/metrics#vllm.service.",
+        "UID in `esnode jobs --local`: http://127.0.0.1:8000/metrics#vllm.service.",
         is_reloadable=True,
     )
     gpu_visible_devices: str | None = key(

@@ -150,7 +150,7 @@ class OwnershipMonitor:
             return reclaimed
         line = (
             "the job's node rebooted and is waiting for a peer to confirm that its jobs were not "
-            "reclaimed; remove permanently offline nodes with `esnode cluster remove`"
+            "reclaimed; remove permanently offline nodes with `esnode cluster recover`"
         )
         return {
             job.id: line

@@ -186,7 +186,7 @@ def _pending_line(domain_id: PowerDomainId, change: dict[str, Any]) -> str:
     waiting = f", waiting for {names}" if names else ""
     return (
         f"change pending ({change['description']}){waiting}. If its command has exited, run it "
-        f"again or run `esnode power cancel {domain_id.removeprefix('rack:')}`"
+        f"again or run `esnode power slot cancel {domain_id.removeprefix('rack:')}`"
     )
 
 

@@ -97,11 +97,10 @@ def _reserved_power(session: Session, node: dict[str, Any]) -> tuple[str, ...]:
     warnings = []
     for domain_id, config in domain_configs_of(session.read_log().log).items():
         if node_id_of(node) in config.holders:
-            option = "" if domain_id == f"rack:{node['rack']}" else f" --domain {domain_id}"
             warnings.append(
                 f"the watts of {node['name']} stay reserved in the power budget of "
                 f"{domain_id}. To release them, power the node off and run "
-                f"`esnode power retire {node['name']} --powered-off{option}`"
+                f"`esnode cluster recover {node['name']} --powered-off`"
             )
     return tuple(warnings)
 

@@ -35,7 +35,7 @@ class JobPlan(Plan):
     @property
     def uncertainty(self) -> str:
         """What to say if the agent's answer is lost."""
-        return f"job {self.job_id} may or may not have been submitted: check `esnode job list`"
+        return f"job {self.job_id} may or may not have been submitted: check `esnode jobs --all`"
 
     def _execute(self, run: Run) -> bool:
         run.job_id = self.job_id

@@ -65,9 +65,7 @@ def locate_job(session: Session, text: str, *, with_history: bool = False) -> Lo
             f"no job {text!r} on the nodes that responded. It may be on {unreachable}."
         )
     if not jobs:
-        raise Rejected(
-            f"no job {text!r}. See `esnode job list --all` or `esnode cluster jobs --all`."
-        )
+        raise Rejected(f"no job {text!r}. See `esnode jobs --all`.")
     only_job(text, [job.id for job in jobs])
     return jobs[0]
 

@@ -86,7 +86,7 @@ def find_job(endpoint: "AgentEndpoint", word: str) -> str:
     """Return the id of a job that this node has or had; exactly one must match."""
     matches = matching_jobs(fetch_jobs(endpoint)["jobs"], word)
     if not matches:
-        raise Rejected(f"no job {word!r} on this node; see `esnode job list --all`")
+        raise Rejected(f"no job {word!r} on this node; see `esnode jobs --all`")
     return only_job(word, [job["id"] for job in matches])
 
 

@@ -52,7 +52,7 @@ def plan_power_recovery(
         if node_id in config.holders:
             session.note(
                 f"the node keeps its shares of {domain_id}, whose budget is removed. Once a "
-                f"budget is set again, run `esnode power retire {node_id.short} --powered-off`"
+                f"budget is set again, run `esnode cluster recover {node_id.short} --powered-off`"
             )
     for domain_id, config in context.domain_configs.items():
         slot = next((slot for slot in config.slots if slot.node_id == node_id), None)

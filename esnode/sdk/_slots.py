@@ -207,7 +207,7 @@ def apply_change(
         raise TimedOut(
             f"timed out after {run.step_timeout_seconds:g}s {line}. The change is pending and caps "
             "stay lowered. Run this command again to finish it, or "
-            f"`esnode power cancel {rack_argument(config)}`"
+            f"`esnode power slot cancel {rack_argument(config)}`"
         )
     check_room(config, change)
     commit = ChangeFinished(currency=domain_id, change_id=change_id, is_committed=True)

@@ -20,7 +20,7 @@ class _Job(TypedDict):
     id: str
     name: str
     state: str
-    """As `esnode job list` shows it: ``queued``, ``running``, ``succeeded``, ..."""
+    """As `esnode jobs` shows it: ``queued``, ``running``, ``succeeded``, ..."""
     phase: str
     user: str
     priority: int | None

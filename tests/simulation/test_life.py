@@ -155,7 +155,7 @@ def test_budget_set_does_not_count_an_observing_node_as_enforcing():
 def test_recovery_without_a_budget_says_how_to_free_the_shares():
     steps = f"{BUDGET}; remove-budget n1; wait 3; destroy n2 server; wait 10; recover n1; {BUDGET}"
 
-    assert "Once a budget is set again, run `esnode power retire" in transcript(TWO_NODES, steps)
+    assert "Once a budget is set again, run `esnode cluster recover" in transcript(TWO_NODES, steps)
 
 
 def test_steady_node_without_a_slot_still_counts_as_reporting():

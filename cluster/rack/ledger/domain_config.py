@@ -201,11 +201,11 @@ def _read_domain_config(
     founding, founded = next(command for command in genesis if command[0].hash == founders[0])
     for signed, _ in genesis:
         if signed.hash not in founders:
-            alarms.append(f"operator record {signed.record.sequence}: a second genesis is ignored")
+            alarms.append(f"operator record {signed.record.sequence}: the budget already exists")
     if len(founders) > 1:
         alarms.append(
-            "the operator log forks with a genesis record on each branch: no power account is "
-            "opened until `esnode power budget set` resolves the fork; shares from any genesis "
+            "the operator log forks and creates the budget on each branch: no power account is "
+            "opened until `esnode power budget set` resolves the fork; shares from any branch "
             "but the first are void"
         )
     places = _SlotAssignments(founded, alarms)

@@ -398,7 +398,7 @@ class Ledger:
         if opened_by and opened_by != config.genesis.digest:
             account.hold(
                 _GENESIS,
-                "this account was opened by a superseded genesis record, so its shares are void; "
+                "this account was opened by a superseded budget record, so its shares are void; "
                 "retire this node",
             )
         else:

@@ -190,7 +190,7 @@ def leave(ctx: click.Context, is_sure: bool, as_json: bool) -> None:
     except AgentStopped as error:
         raise AgentStopped(
             f"{error}: only a running agent can leave; remove a dead node with `esnode cluster "
-            "remove NODE`"
+            "recover NODE`"
         ) from None
     if as_json:
         echo(json.dumps(left, indent=2))

@@ -33,7 +33,7 @@ SUMMARIES = {
     "join": "Add a node to its rack's budget, creating the slot if needed.",
     "retire": "Decommission a powered-off node and redistribute its power.",
     "reset": "Give a rack new ledgers, after its nodes were quarantined or lost.",
-    "slot": "Add, change or remove slots and static loads on a live rack.",
+    "slot": "Change slots and static loads, or cancel a pending change.",
     "margin": "Change the safety margin of a rack's budget.",
     "cancel": "Cancel a pending slot or margin change and restore the caps.",
     "reconcile": "Keep budgets and slots as a file declares them.",
@@ -54,6 +54,7 @@ _SECTIONS = {
 _REPLACED = {
     "genesis": "esnode power create",
     "retire": "esnode cluster recover",
+    "cancel": "esnode power slot cancel",
 }
 
 

@@ -134,7 +134,7 @@ def set_slot(
 def remove(operator: "Operator", rack: str, name: str) -> "LayoutPlan":
     """Remove an empty slot or a static load, and release its watts.
 
-    Unplug a static load first. Retire a node with `esnode power retire` first.
+    Unplug a static load first. Free a node's slot with `esnode cluster recover` first.
 
     \b
     esnode power slot remove r01 u04
@@ -172,7 +172,7 @@ def set_margin(operator: "Operator", rack: str, value: str) -> "LayoutPlan":
     return operator.plan_margin(rack, ratio)
 
 
-@click.command()
+@slot.command()
 @click.argument("rack")
 @with_signing_options
 @with_yes
@@ -186,7 +186,7 @@ def cancel(
     A change stays pending when its command times out or is interrupted.
 
     \b
-    esnode power cancel r01
+    esnode power slot cancel r01
     """
     from cluster.rack.ledger.layout import change_text
 

@@ -92,7 +92,7 @@ def check_no_pending_change(charter: DomainConfig) -> None:
     raise_if_any(
         [
             f"another change is pending ({change_text(change)}). Run its command again to finish "
-            f"it, or run `esnode power cancel {rack_argument(charter)}`"
+            f"it, or run `esnode power slot cancel {rack_argument(charter)}`"
             for change in charter.layout.pending.values()
         ]
     )
@@ -184,7 +184,7 @@ def check_removable(charter: DomainConfig, slot: Slot, machines: Sequence[Invent
     if slot.node_id in charter.holders:
         raise PowerCommandError(
             f"slot {slot.name} is occupied by {name}. Power the node off and run "
-            f"`esnode power retire {name} --powered-off` first"
+            f"`esnode cluster recover {name} --powered-off` first"
         )
     if machine is not None and machine.is_reporting:
         raise PowerCommandError(
@@ -214,7 +214,8 @@ def _node_problems(
 def _not_reporting(name: str) -> str:
     return (
         f"{name} is not reporting, and every node of the budget must acknowledge the change. "
-        f"Start its agent, or power the node off and run `esnode power retire {name} --powered-off`"
+        f"Start its agent, or power the node off and run "
+        f"`esnode cluster recover {name} --powered-off`"
     )
 
 

@@ -73,7 +73,7 @@ def plan_join(
         absent = ", ".join(known.absent) or "unknown nodes"
         raise PowerCommandError(
             f"a retirement is in progress in {charter.domain_id} (waiting for {absent}); retry "
-            "when it completes, or add the node with `esnode power retire ... --replace-with`"
+            "when it completes, or add the node with `esnode cluster recover ... --replace-with`"
         )
     return JoinCommand(
         currency=charter.domain_id,
@@ -302,7 +302,7 @@ def _newcomer_problems(
         holder = next((node.name for node in machines if node.node_id == slot.node_id), None)
         who = holder or (slot.node_id.short if slot.node_id is not None else "somebody")
         lines.append(
-            f"slot {slot.name} is occupied by {who}; retire that node first, or run `esnode power "
-            f"retire {who} --powered-off --replace-with {machine.name}`"
+            f"slot {slot.name} is occupied by {who}; if that node is off for good, run `esnode "
+            f"cluster recover {who} --powered-off --replace-with {machine.name}`"
         )
     return lines

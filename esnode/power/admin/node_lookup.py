@@ -28,7 +28,7 @@ def find_machine(machines: Sequence[InventoryNode], text: str) -> InventoryNode:
         return matches[0]
     if not matches:
         raise PowerCommandError(
-            f"unknown node {written!r}; `esnode cluster members` lists them", is_usage=True
+            f"unknown node {written!r}; `esnode nodes` lists them", is_usage=True
         )
     ids = ", ".join(f"{node.node_id} ({node.state})" for node in matches)
     raise PowerCommandError(f"node {written!r} is ambiguous; use its ID: {ids}", is_usage=True)

@@ -129,7 +129,7 @@ def _finish(
         texts = "; ".join(map(change_text, config.layout.pending.values()))
         raise PowerCommandError(
             f"concurrent changes are pending ({texts}). When every node is reachable, run `esnode "
-            f"power cancel {config.domain_id.removeprefix('rack:')}` for each"
+            f"power slot cancel {config.domain_id.removeprefix('rack:')}` for each"
         )
     claimant = claimant_of(change)
     commit = ChangeFinished(currency=config.domain_id, change_id=change_id, is_committed=True)
@@ -159,7 +159,7 @@ def _join(
     if not node.is_reporting:
         raise PowerCommandError(
             f"slot {claim.slots[0].name} is claimed for {node.name}, which is not reporting. If it "
-            f"is gone, run `esnode power cancel {config.domain_id.removeprefix('rack:')}`"
+            f"is gone, run `esnode power slot cancel {config.domain_id.removeprefix('rack:')}`"
         )
     assignment = SlotAssignment(machine=node, slot=claim.slots[0].name)
     return plan_join(config, assignment, known=known, machines=machines)

@@ -90,7 +90,7 @@ def test_second_genesis_is_ignored_with_alarm() -> None:
     log.sign(genesis({D: SHARES_TOTAL}))
 
     assert log.charter.members_of(FIRST_EPOCH) == (A, B, C)
-    assert log.charter.alarms == ("operator record 2: a second genesis is ignored",)
+    assert log.charter.alarms == ("operator record 2: the budget already exists",)
 
 
 def test_joining_node_is_member_of_the_epoch_in_its_record() -> None:

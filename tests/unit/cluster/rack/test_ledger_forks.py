@@ -53,9 +53,9 @@ def test_shares_of_two_geneses_are_never_both_in_force() -> None:
         hear(node, whole)
 
     assert sum(node.ledger.allowance_watts for node in nodes) <= whole.version.watts
-    assert any("a genesis record on each branch" in line for line in whole.alarms)
+    assert any("creates the budget on each branch" in line for line in whole.alarms)
     held = [node for node in nodes if node.ledger.allowance_watts == 0]
-    assert all("superseded genesis" in node.alarms[-1] for node in held)
+    assert all("superseded budget record" in node.alarms[-1] for node in held)
 
 
 def test_no_account_opens_while_two_genesis_records_conflict() -> None:
@@ -89,7 +89,7 @@ def test_a_second_genesis_after_the_first_is_ignored() -> None:
 
     assert log.charter.genesis.shares[0] == (A, 5 * TENTH)
     assert not log.charter.is_contested
-    assert "a second genesis is ignored" in log.charter.alarms[0]
+    assert "the budget already exists" in log.charter.alarms[0]
 
 
 def test_first_of_two_joins_gets_the_slot() -> None:

@@ -76,11 +76,12 @@ def test_invalid_changes_sign_nothing(rack):
         (f"slot add r01 {'x' * 41} --floor 1kW", 2, "1 to 40"),
         ("slot add r01 pump --static 1kW --timeout soon", 2, "--timeout"),
         ("slot set r01 u40 --floor 1kW", 2, "use --static"),
-        ("slot remove r01 u02", 1, "power retire gpu-02"),
+        ("slot remove r01 u02", 1, "cluster recover gpu-02"),
         ("slot remove r01 u99", 2, "has no slot"),
         ("margin set r01 60%", 2, "between 0 and 50"),
         ("margin set r01 5% --dry-run", 0, "14,500 W"),
         ("cancel r01", 1, "no pending change"),
+        ("slot cancel r01", 1, "no pending change"),
     ):
         result = run(line)
         assert (result.exit_code, message in result.output) == (code, True), result.output

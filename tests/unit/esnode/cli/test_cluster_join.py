@@ -228,7 +228,7 @@ def test_leave_needs_an_agent_to_tell_the_others(founded: Machine) -> None:
 
     assert result.exit_code == 3
     assert "only a running agent can leave" in result.output
-    assert "esnode cluster remove NODE" in result.output
+    assert "esnode cluster recover NODE" in result.output
 
 
 def test_command_to_a_remote_agent_is_refused(founded: Machine) -> None:

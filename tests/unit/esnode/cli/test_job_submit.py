@@ -51,7 +51,7 @@ def test_agent_crash_during_submit_reports_unknown_outcome(
         result = submit(tmp_path, "--force")  # the submission is then the first request
 
     assert result.exit_code == 3
-    assert "may or may not have been submitted: check `esnode job list`" in result.output
+    assert "may or may not have been submitted: check `esnode jobs --all`" in result.output
 
 
 def test_undelivered_submit_is_not_reported_as_unknown(tmp_path: Path) -> None:

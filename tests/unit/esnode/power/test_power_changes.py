@@ -182,7 +182,7 @@ OPEN = RetireCommand(
             (founded(),),
             machine(4),
             "u02",
-            "slot u02 is occupied by gpu-02; retire that node",
+            "slot u02 is occupied by gpu-02; if that node is off for good",
             id="taken",
         ),
         pytest.param(
