@@ -2,8 +2,11 @@ site_name: esnode
 docs_dir: docs
 theme: readthedocs
 strict: true
+extra_css:
+  - extra.css
 exclude_docs: |
   api.toml
+  figures.py
   generate.py
   screenshot.py
 validation:
@@ -14,6 +17,7 @@ nav:
   - Overview: index.md
   - Getting started:
       - Quick start: quickstart.md
+      - Tutorial: tutorial.md
       - Simulated hardware: operating/simulated.md
       - Platforms and support: platform-matrix.md
   - Deploying:
@@ -33,7 +37,9 @@ nav:
       - Slowdowns and failure risk: operating/aiops.md
       - Usage report: operating/report.md
   - Power:
-      - Rack power: operating/power.md
+      - How rack power works: operating/power.md
+      - Managing a budget: operating/power-tasks.md
+      - Status and troubleshooting: operating/power-troubleshooting.md
       - Power allocation: operating/allocation.md
       - Continuous budget and peak: operating/peak.md
       - Temporary limits: operating/temporary-limits.md

@@ -5,6 +5,7 @@ Run `python docs/generate.py` after changing a setting, metric, command, job fie
 out of date.
 """
 
+import ast
 import inspect
 import json
 import re
@@ -617,7 +618,39 @@ def render_job_fields() -> str:
     return "\n".join([JOB_HEAD, *table(["Field", "Value", "Default", "Description"], rows), ""])
 
 
+def _controllers() -> Iterator[tuple[str, bool]]:
+    """Yield each controller that `esnode.daemon` builds by name, and whether it is advisory."""
+    for path in sorted((FOLDER.parent / "esnode" / "daemon").glob("*.py")):
+        for node in ast.walk(ast.parse(path.read_text(encoding="utf-8"))):
+            match node:
+                case ast.Dict(keys=names, values=values):
+                    pairs = list(zip(names, values, strict=True))
+                case ast.Assign(targets=[ast.Subscript(slice=name)], value=value):
+                    pairs = [(name, value)]
+                case ast.Call(func=ast.Attribute(attr="guard"), args=[ast.Constant(str(guarded))]):
+                    yield guarded, True
+                    continue
+                case _:
+                    continue
+            for pair in pairs:
+                match pair:
+                    case ast.Constant(str(key)), ast.Call(ast.Name("advisory" | "Controller")):
+                        call = ast.unparse(pair[1])
+                        yield key, call.startswith("advisory") or "is_advisory=True" in call
+
+
+def render_architecture() -> str:
+    """Return `architecture.md` with current lists of controllers. The rest is written by hand."""
+    page = (FOLDER / "architecture.md").read_text(encoding="utf-8")
+    controllers = sorted(set(_controllers()))
+    for kind, is_advisory in (("Critical", False), ("Advisory", True)):
+        names = ", ".join(f"`{name}`" for name, flag in controllers if flag == is_advisory)
+        page = re.sub(rf"(?m)^\| {kind} \| [^|;]*`", f"| {kind} | {names}", page)
+    return page
+
+
 PAGES = {
+    "architecture.md": render_architecture,
     "cli.md": render_cli,
     "http-api.md": render_http,
     "json.md": render_json,

@@ -31,6 +31,7 @@ def generator() -> ModuleType:
 @pytest.mark.parametrize(
     "name",
     [
+        "architecture.md",
         "configuration.md",
         "metrics.md",
         "reported-faults.md",
@@ -137,3 +138,15 @@ def test_pages_named_outside_the_manual_exist() -> None:
         for page in re.findall(r"\bdocs/[\w/-]+\.md", path.read_text("utf-8", errors="replace"))
         if not (ROOT / page).exists()
     ] == []
+
+
+def test_chart_shows_the_figures_of_the_benchmark_table() -> None:
+    page = (ROOT / "docs" / "benchmarks.md").read_text(encoding="utf-8")
+    chart = (ROOT / "docs" / "images" / "work.svg").read_text(encoding="utf-8")
+    table = page[page.index("| Budget or trace |") :].partition("\n\n")[0]
+    rows = [re.findall(r"\d+\.\d", line) for line in table.splitlines()[2:]]
+    charted = [figure for row in rows for figure in (*row[:2], *row[3:])]  # not the clairvoyant
+
+    assert sorted(re.findall(r">(\d+\.\d)</text>", chart)) == sorted(charted), (
+        "run `python docs/figures.py`"
+    )

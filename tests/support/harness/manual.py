@@ -1,0 +1,33 @@
+"""Runs the bash blocks of the manual's pages."""
+
+import contextlib
+import os
+import re
+import signal
+import subprocess
+import sys
+from pathlib import Path
+
+from tests.support.harness.agents import REPOSITORY, clean_environment
+
+
+def bash_blocks(page: str) -> list[str]:
+    text = (REPOSITORY / "docs" / page).read_text(encoding="utf-8")
+    return re.findall(r"^```bash\n(.*?)^```", text, re.MULTILINE | re.DOTALL)
+
+
+def run_script(script: str, folder: Path, *, timeout_seconds: float) -> int:
+    """Return the script's exit code, and end the agents that it leaves behind."""
+    path = f"{Path(sys.executable).parent}:{os.environ['PATH']}"
+    with subprocess.Popen(
+        ["bash", "-c", script],
+        cwd=folder,
+        env=clean_environment(folder, PATH=path, TMPDIR=str(folder)),
+        stdin=subprocess.DEVNULL,
+        start_new_session=True,
+    ) as shell:
+        try:
+            return shell.wait(timeout=timeout_seconds)
+        finally:
+            with contextlib.suppress(ProcessLookupError):
+                os.killpg(shell.pid, signal.SIGKILL)
