@@ -44,6 +44,8 @@ class FirstBudgetPlan(Plan):
         command, session = self.effect.genesis, run.session
         domain_id, watts = command.domain_id, command.budget_watts
         run.append_power("create", command, self.context, is_last=self.peak_watts is None)
+        if self.peak_watts is None and not run.timeout_seconds:
+            return False
         context = fetch_context(session)
         if self.peak_watts is not None:  # if interrupted here, the rack has the stricter budget
             if not run.accepted_record("peak", context.log):

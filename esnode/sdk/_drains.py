@@ -7,11 +7,11 @@ from functools import partial
 from typing import Any
 
 from cluster.identity.operator_records import OpaqueCommand
-from cluster.rack.migration.commands import Drain, encode_workload_command
+from cluster.rack.migration.commands import TEXT_CHARACTERS_MAX, Drain, encode_workload_command
 from esnode import client
 from esnode.client import AgentEndpoint, AgentRefused, AgentUnreachable
 from esnode.runtime.clock import monotonic_seconds
-from esnode.sdk._errors import TimedOut
+from esnode.sdk._errors import InvalidRequest, TimedOut
 from esnode.sdk._nodes import find_node, node_id_of
 from esnode.sdk._plan import RecordPlan, Run
 from esnode.sdk._session import Session
@@ -54,6 +54,10 @@ class DrainPlan(RecordPlan):
 
 def plan_drain(session: Session, node: str, reason: str) -> DrainPlan:
     """Plan the drain of a node."""
+    if len(reason) > TEXT_CHARACTERS_MAX or not reason.isprintable():
+        raise InvalidRequest(
+            f"--reason must be one line of at most {TEXT_CHARACTERS_MAX} characters"
+        )
     cluster = session.status()
     row = find_node(cluster, node)
     return DrainPlan(

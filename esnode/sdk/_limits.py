@@ -3,6 +3,7 @@
 Their records are not part of the log's chain, so an urgent cut never fails for another change.
 """
 
+import math
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from datetime import datetime
@@ -119,6 +120,8 @@ def plan_limit(
     reason = " ".join(reason.split())
     if not (0 < len(reason) <= NOTE_CHARACTERS_MAX and reason.isprintable()):
         raise InvalidRequest(f"--reason needs 1 to {NOTE_CHARACTERS_MAX} printable characters")
+    if duration_seconds is not None and not 0 <= duration_seconds < math.inf:
+        raise InvalidRequest(f"duration_seconds must be a positive number, not {duration_seconds}")
     start_text, until_text = _time_text(start), None if until is None else _time_text(until)
     duration = None if duration_seconds is None else f"{duration_seconds:f}s"
 

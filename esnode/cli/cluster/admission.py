@@ -13,9 +13,7 @@ from cluster._compat import FieldAlias
 from esnode.cli.shared.context import EXIT_USAGE, fail
 from esnode.cli.shared.exits import exiting
 from esnode.cli.shared.node_jobs import note_abandoned_jobs
-from esnode.cli.shared.node_lookup import (
-    parse_serial,
-)
+from esnode.cli.shared.node_lookup import parse_serial
 from esnode.cli.shared.options import (
     confirm,
     control_endpoint,

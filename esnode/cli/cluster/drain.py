@@ -5,9 +5,7 @@ A drain is a record in the operator log, so the node need not be reachable when 
 
 import click
 
-from esnode.cli.cluster.admission import (
-    with_signing_options,
-)
+from esnode.cli.cluster.admission import with_signing_options
 from esnode.cli.cluster.status import seconds_of
 from esnode.cli.shared.context import EXIT_DEGRADED
 from esnode.cli.shared.options import control_endpoint, exits_on_error

@@ -4,9 +4,7 @@ from typing import TYPE_CHECKING
 
 import click
 
-from esnode.cli.cluster.admission import (
-    with_signing_options,
-)
+from esnode.cli.cluster.admission import with_signing_options
 from esnode.cli.cluster.status import seconds_of
 from esnode.cli.power.client import watts_option, with_wait
 from esnode.cli.shared.context import EXIT_USAGE, fail

@@ -2,9 +2,7 @@
 
 import click
 
-from esnode.cli.power.client import (
-    Command,
-)
+from esnode.cli.power.client import Command
 
 TIMEOUT = "60s"
 

@@ -9,9 +9,7 @@ import click
 from esnode.cli.cluster.admission import with_signing_options
 from esnode.cli.cluster.status import seconds_of
 from esnode.cli.power.changes import with_change_options
-from esnode.cli.power.client import (
-    watts_or_none,
-)
+from esnode.cli.power.client import watts_or_none
 from esnode.cli.shared.context import EXIT_USAGE, fail
 from esnode.cli.shared.groups import CommandGroup
 from esnode.cli.shared.options import confirm, exits_on_error, with_yes
@@ -25,8 +23,6 @@ if TYPE_CHECKING:
 
 def _change_command(make_plan: "Callable[..., LayoutPlan]") -> Callable[..., None]:
     """Turn a function that plans a change into a command that previews and applies it."""
-    from esnode.cli.power.previews import preview_change
-    from esnode.cli.power.slowdown import change_slowdown
 
     @with_change_options
     @with_signing_options
@@ -43,6 +39,9 @@ def _change_command(make_plan: "Callable[..., LayoutPlan]") -> Callable[..., Non
         as_json: bool,
         **arguments: Any,
     ) -> None:
+        from esnode.cli.power.previews import preview_change
+        from esnode.cli.power.slowdown import change_slowdown
+
         seconds = seconds_of("--timeout", timeout)
         keys = {
             name: arguments.pop(name) for name in ("operator_dir", "cluster_name", "socket_path")

@@ -12,12 +12,14 @@ from esnode.cli.shared.interrupts import message_on_interrupt
 from esnode.cli.shared.options import (
     confirm,
     exits_on_error,
+    note,
     with_operator_folder,
     with_socket,
     with_yes,
 )
 from esnode.cli.shared.plans import final_document, open_operator
 from esnode.cli.shared.text import echo, one_line
+from esnode.sdk._progress import Progress
 from esnode.sdk._recovery import KnownNode, job_action
 from esnode.sdk._recovery_power import PowerRecovery
 
@@ -99,7 +101,7 @@ def recover(
         names = ", ".join(node.label for node in plan.known if node.id in plan.off)
         confirm(f"Confirm that {names} is powered off, and recover?", is_sure=is_sure)
         with message_on_interrupt("the recovery is incomplete; run the command again"):
-            document = final_document(operator, plan, timeout_seconds=seconds)
+            document = final_document(operator, plan, timeout_seconds=seconds, on_progress=_print)
     jobs, errors = document["jobs"], document["power_errors"]
     if as_json:
         echo(json.dumps(document, indent=2))
@@ -171,3 +173,7 @@ def _outcome(
         else:
             lines.append(f"job {_job_label(job)} was recovered on {job['to_name']}")
     return "\n".join(lines)
+
+
+def _print(progress: Progress) -> None:
+    note(f"note: {progress}" if progress.kind == "note" else progress.message)

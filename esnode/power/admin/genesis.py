@@ -231,7 +231,7 @@ def _check_record(genesis: GenesisCommand) -> None:
         raise PowerCommandError(str(error)) from None
     if len(body) > BODY_BYTES_MAX:
         raise PowerCommandError(
-            f"the genesis record has {len(body)} bytes, over the limit of {BODY_BYTES_MAX}; use "
+            f"the budget's record has {len(body)} bytes, over the limit of {BODY_BYTES_MAX}; use "
             "shorter slot names or fewer slots"
         )
 
