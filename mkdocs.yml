@@ -25,6 +25,7 @@ nav:
       - Containers and Kubernetes: operating/kubernetes.md
       - Clusters: operating/cluster.md
       - Working from a laptop: operating/remote.md
+      - Python library: operating/python.md
       - Upgrades and recovery: operating/maintenance.md
       - Replacing other exporters: operating/replacing-exporters.md
   - Monitoring:
