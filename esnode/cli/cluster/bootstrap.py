@@ -27,6 +27,7 @@ from esnode.cli.shared.options import (
     with_operator_folder,
 )
 from esnode.cli.shared.params import folded
+from esnode.cli.shared.remote import is_remote
 from esnode.cli.shared.text import echo
 from esnode.sdk._enrolment import check_no_node, save_stopped_node
 from esnode.sdk._errors import EsnodeError
@@ -85,9 +86,10 @@ def init(
     rack_id = parse_rack(rack)
     if keys_only and found_again:
         fail("--keys-only and --found-again are mutually exclusive: choose one", code=EXIT_USAGE)
-    node_name = None if keys_only else default_node_name(node)
+    remote = control_endpoint(ctx) if not keys_only and is_remote(ctx) else None
+    node_name = None if keys_only else default_node_name(node, remote)
     folder = Path(operator_dir) if operator_dir else authority_folder(config_home(), cluster)
-    if node_name is not None:
+    if node_name is not None and remote is None:
         check_no_node(identity_folder(ctx))
     if found_again:
         keys = _authority_of(*load_operator_folder(str(folder), cluster))
@@ -107,7 +109,11 @@ def init(
     }
     keys_again = f" --operator-dir {shlex.quote(operator_dir)}" if operator_dir else ""
     summary = _init_summary(
-        document, rack_id, keys_again=keys_again, agent_again=agent_options(ctx)
+        document,
+        rack_id,
+        keys_again=keys_again,
+        agent_again=agent_options(ctx),
+        machine="this machine" if remote is None else "the remote machine",
     )
     echo(json.dumps(document, indent=2) if as_json else summary)
 
@@ -160,7 +166,9 @@ def _delete_keys(made: Path | None) -> None:
         shutil.rmtree(made, ignore_errors=True)
 
 
-def _init_summary(document: dict[str, Any], rack: str, *, keys_again: str, agent_again: str) -> str:
+def _init_summary(
+    document: dict[str, Any], rack: str, *, keys_again: str, agent_again: str, machine: str
+) -> str:
     """Format the result of `init` and the next commands to run."""
     cluster, node = document["cluster"], document["node"]
     lines = [
@@ -177,7 +185,7 @@ def _init_summary(document: dict[str, Any], rack: str, *, keys_again: str, agent
         ]
         return "\n".join(lines)
     lines += [
-        f"  this machine is its node {node['name']} ({node['id'][:8]}) in rack {node['rack']}",
+        f"  {machine} is its node {node['name']} ({node['id'][:8]}) in rack {node['rack']}",
         *([f"  {document['detail']}"] if document["detail"] else []),
         "next, invite more nodes and check the cluster:",
         f"  esnode cluster invite --rack {rack} --ttl 24h{keys_again}{agent_again}",

@@ -15,18 +15,20 @@ REQUEST_TIMEOUT_SECONDS = 30.0
 """Joining, leaving and renewing wait for peers."""
 
 
-def default_node_name(given: str | None) -> "NodeName":
-    """Return the given node name, or derive one from the host name.
+def default_node_name(given: str | None, remote: "AgentEndpoint | None" = None) -> "NodeName":
+    """Return the given node name, or derive one from the host name of this or a `remote` machine.
 
     Raises:
         Malformed: the given name is invalid.
     """
     from cluster.base.errors import Malformed
     from cluster.base.ids import parse_node_name
+    from esnode.client import fetch_status
 
+    # Also with a given name: an unreachable agent must stop `init` before it creates keys.
+    host = socket.gethostname() if remote is None else fetch_status(remote)["hostname"]
     if given is not None:
         return parse_node_name(given)
-    host = socket.gethostname()
     labels = (
         "".join(c if c in "abcdefghijklmnopqrstuvwxyz0123456789-" else "-" for c in label).strip(
             "-"

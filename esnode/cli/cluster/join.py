@@ -24,6 +24,7 @@ from esnode.cli.shared.options import (
     state_folder,
     with_yes,
 )
+from esnode.cli.shared.remote import is_remote
 from esnode.cli.shared.slot_advice import fetch_slot_hint
 from esnode.cli.shared.text import echo
 from esnode.inputs.errors import BadDocument
@@ -77,8 +78,9 @@ def join(
         echo(json.dumps(joined, indent=2))
     else:
         cluster, own = joined["cluster"], joined["node"]
+        machine = "the remote machine" if is_remote(ctx) else "this machine"
         echo(
-            f"this machine is node {own['name']} ({own['id'][:8]}) in rack {own['rack']} of "
+            f"{machine} is node {own['name']} ({own['id'][:8]}) in rack {own['rack']} of "
             f"cluster {cluster['name']} ({cluster['id'][:8]})"
         )
         if joined["detail"]:
@@ -98,6 +100,10 @@ def _join_with_token(
     from esnode.client import AgentStopped
 
     invite = parse_token(text)
+    if is_remote(ctx):
+        endpoint = control_endpoint(ctx)
+        joined = request_join(endpoint, invite, default_node_name(node, endpoint))
+        return _with_waiting(joined, invite), True
     folder = identity_folder(ctx)
     with as_owner_of(state_folder(ctx)):
         name = default_node_name(node or previous_name(folder))
@@ -133,6 +139,8 @@ def _rejoin(ctx: click.Context, node: str | None) -> tuple[dict[str, Any], bool]
     try:
         return request_rejoin(control_endpoint(ctx)), True
     except AgentStopped:
+        if is_remote(ctx):
+            raise
         with locked_state_folder(ctx):
             return save_stopped_return(identity_folder(ctx)), False
 
@@ -235,6 +243,8 @@ def renew(ctx: click.Context, token: str | None, token_file: str | None, as_json
         )
         is_refused = renewed.get("admitted") is False
     except AgentStopped as error:
+        if is_remote(ctx):
+            raise
         if invite is None:
             raise AgentStopped(f"{error}: only a running agent can contact an issuer; "
 "alternatively, pass the TOKEN of an invite") from None  # fmt: skip
