@@ -14,6 +14,7 @@ if command -v apt-get >/dev/null && [ "$(id -u)" = 0 ]; then
     command -v mosquitto >/dev/null || missing+=(mosquitto)
     command -v slurmctld >/dev/null || missing+=(slurmctld slurmd slurm-client munge)
     command -v tmux >/dev/null || missing+=(tmux)
+    [ -x /usr/sbin/sshd ] || missing+=(openssh-server openssh-client)
     [ -x /lib/nut/dummy-ups ] || missing+=(nut-server nut-client)
     command -v nft >/dev/null || missing+=(nftables)
     # For the NVML library of tests/support/fakes/nvml_library.
