@@ -1,7 +1,10 @@
 """esnode: one agent per node of a GPU rack, and no controller."""
 
-from cluster import _compat
-from esnode import _aliases
+from esnode import _aliases, _shadowing
+
+_shadowing.check_cluster_package()
+
+from cluster import _compat  # noqa: E402  # after the check
 
 __version__ = "0.4.0"
 
