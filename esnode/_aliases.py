@@ -492,6 +492,9 @@ NAMES: dict[str, dict[str, str]] = {
     "esnode.cli.shared.forwarding": {
         "STATUS_SECONDS": "esnode.sdk._session:STATUS_SECONDS",
     },
+    "esnode.console.screens.common": {
+        "is_intended_capping": "esnode.readings.older_agents:is_intended_capping",
+    },
     "esnode.display.filter": {
         "Order": "SortOrder",
     },

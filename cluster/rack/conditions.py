@@ -120,6 +120,8 @@ KIND_TRAITS: dict[str, KindTraits] = {
     _K.SCHEDULER_DRAINED: KindTraits(_INFO, "The node is drained in Slurm or Kubernetes"),
     _K.SCHEDULER_BLOCKED: KindTraits(_INFO, "A drain or migration in the scheduler is held back"),
 }
+GATE_CLOSED_PREFIX = "The power gate is closed: "
+"""Precedes the gate's reason in the message of `POWER_GATE_CLOSED`."""
 _CONTROLLER_KINDS = (_K.CONTROLLER_FAILING, _K.OBSERVE, _K.RATE_LIMITED)
 
 

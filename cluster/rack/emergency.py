@@ -73,6 +73,8 @@ class CutChanged:
 
     cut_parts_per_million: int
     reason: str
+    witness: NodeId | None = None
+    """The peer whose report raised the cut."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -262,7 +264,7 @@ class EmergencyThrottle:
         if agreed <= self._cut_parts:
             return []
         self._cut_parts, self._raised_at = agreed, now
-        return [self._changed(reason)]
+        return [self._changed(reason, None if message.witness == self._own_id else message.witness)]
 
     def _should_honour(
         self, witness: NodeId, now: float, *, is_only_reader: bool
@@ -308,8 +310,8 @@ class EmergencyThrottle:
     def _uniform(self, least: float, most: float) -> float:
         return least + (most - least) * self._rng.random()
 
-    def _changed(self, reason: str) -> CutChanged:
-        return CutChanged(cut_parts_per_million=self._cut_parts, reason=reason)
+    def _changed(self, reason: str, witness: NodeId | None = None) -> CutChanged:
+        return CutChanged(cut_parts_per_million=self._cut_parts, reason=reason, witness=witness)
 
 
 def class_cut_ratio(cut_ratio: float, priority: int, watts_by_class: Sequence[int] = ()) -> float:

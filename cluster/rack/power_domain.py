@@ -138,9 +138,11 @@ class PowerDomain:
                         stamp=message.stamp, cut_ppm=message.cut_parts_per_million
                     )
                     self._send(excess, EMERGENCY_COPIES)
-                case CutChanged(cut_parts_per_million=cut_ppm, reason=reason):
+                case CutChanged(cut_parts_per_million=cut_ppm, reason=reason, witness=witness):
                     self._effects.append(
-                        EmergencyChanged(currency=self.domain_id, cut_ppm=cut_ppm, reason=reason)
+                        EmergencyChanged(
+                            currency=self.domain_id, cut_ppm=cut_ppm, reason=reason, witness=witness
+                        )
                     )
                 case UnconfirmedOverload(line=line):
                     self._effects.append(PowerAlarm(line=f"{self.domain_id}: {line}"))
@@ -176,7 +178,9 @@ class PowerDomain:
         for line in charter.alarms:
             if line not in self._alarmed:
                 self._alarmed[line] = None
-                self._effects.append(PowerAlarm(line=f"{self.domain_id}: {line}"))
+                self._effects.append(
+                    PowerAlarm(line=f"{self.domain_id}: {line}", is_of_config=True)
+                )
 
     def enforce_limits(self, now: float) -> None:
         """Apply the temporary limits that are due."""

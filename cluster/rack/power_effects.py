@@ -59,6 +59,8 @@ class EmergencyChanged:
     cut_ppm: int
     """Relative to the rack's dynamic watts; 0 when fully released."""
     reason: str
+    witness: NodeId | None = None
+    """The peer whose report caused the change; `reason` has its short ID."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -66,6 +68,8 @@ class PowerAlarm:
     """A one-time alert for operators."""
 
     line: str
+    is_of_config: bool = False
+    """The domain's configuration lists the alarm for as long as it applies."""
 
 
 Effect: TypeAlias = (

@@ -110,6 +110,8 @@ class Finding(msgspec.Struct, frozen=True, kw_only=True):
     confidence: float
     evidence: str
     next_step: str
+    code: str | None = None
+    """A `ReasonCode`, if one refines the cause."""
 
 
 class Incident(msgspec.Struct, kw_only=True):

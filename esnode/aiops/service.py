@@ -22,6 +22,7 @@ from esnode.metrics.model import AiopsStats
 from esnode.power.controller import PowerController
 from esnode.power.dependencies import NoPowerHardware
 from esnode.power.view import throttle_watts_of
+from esnode.readings.codes import INTENDED_LIMITS, EventCode, EventMessage
 from esnode.readings.snapshot import Snapshot
 from esnode.runtime.clock import unix_seconds
 from esnode.runtime.documents import Document
@@ -190,7 +191,9 @@ class AiopsService:
             gpus, top = ",".join(map(str, incident.gpu_indices)), incident.causes[0]
             text = f"GPU {gpus} {incident.symptom}: {top.evidence}"
             log.warning("gpu_slowdown", cause=str(top.cause), detail=text)
-            timeline.add("rca", "rca", after=str(top.cause), reason=text, jobs=incident.jobs)
+            code = EventCode.GPU_CAPPED if top.code in INTENDED_LIMITS else EventCode.GPU_SLOWED
+            reason = EventMessage(text, code)
+            timeline.add("rca", "rca", after=str(top.cause), reason=reason, jobs=incident.jobs)
         levels = {gpu.gpu_id: gpu.level for gpu in previous}
         for gpu in self._engine.assessments:
             before = levels.get(gpu.gpu_id, "unknown")

@@ -4,26 +4,45 @@ from collections.abc import Iterator, Mapping, Sequence
 
 from esnode.aiops.dips import fell
 from esnode.aiops.model import Cause, Finding, GpuSample, Observation, Temperature
+from esnode.readings.codes import ReasonCode
 from esnode.readings.gpu import SW_POWER_CAP
 from esnode.readings.thermal_severity import FIXED, SLOWDOWN_BITS
 
 WARMING_CELSIUS = 8.0
 """A rise of this much without more power draw means worse cooling."""
 _LIMIT_SOURCES = {
-    "calibration": ("`esnode power calibrate`", "Wait for the calibration to end."),
+    "calibration": (
+        ReasonCode.LIMITED_BY_CALIBRATION,
+        "`esnode power calibrate`",
+        "Wait for the calibration to end.",
+    ),
     "rack": (
+        ReasonCode.LIMITED_BY_BUDGET,
         "the rack's power budget",
         "Run `esnode power explain`; raise the budget or power priority, or migrate the job.",
     ),
     "emergency": (
+        ReasonCode.LIMITED_BY_THROTTLE,
         "the rack's emergency throttle",
         "The throttle ends by itself after the overload; `esnode cluster alerts` names the cause.",
     ),
-    "job": ("the job's own request", "Raise or remove the job's power limit if it is too slow."),
-    "policy": ("an efficiency policy", "Run `esnode policy status`."),
-    "other": ("a program other than esnode", "Look for `nvidia-smi -pl`, DCGM or a BMC power cap."),
+    "job": (
+        ReasonCode.LIMITED_BY_JOB,
+        "the job's own request",
+        "Raise or remove the job's power limit if it is too slow.",
+    ),
+    "policy": (ReasonCode.LIMITED_BY_POLICY, "an efficiency policy", "Run `esnode policy status`."),
+    "other": (
+        ReasonCode.LIMITED_EXTERNALLY,
+        "a program other than esnode",
+        "Look for `nvidia-smi -pl`, DCGM or a BMC power cap.",
+    ),
 }
-_UNKNOWN_SOURCE = ("an unknown source", "Run `esnode power status` and `nvidia-smi -q -d POWER`.")
+_UNKNOWN_SOURCE = (
+    None,
+    "an unknown source",
+    "Run `esnode power status` and `nvidia-smi -q -d POWER`.",
+)
 
 
 def is_thermally_throttled(sample: GpuSample) -> bool:
@@ -66,24 +85,34 @@ def clock_findings(
             next_step=next_step,
         )
     if is_lowered and not is_cooled:
-        who, next_step = _LIMIT_SOURCES.get(now.limit_source, _UNKNOWN_SOURCE)
+        code, who, next_step = _LIMIT_SOURCES.get(now.limit_source, _UNKNOWN_SOURCE)
         change = f"from {before.limit_watts:.0f} to {now.limit_watts:.0f} W"
-        yield _power(f"the power limit of {gpu} was lowered {change} by {who}", next_step)
+        yield _power(code, f"the power limit of {gpu} was lowered {change} by {who}", next_step)
     if "hw_power_brake_slowdown" in reasons:
         yield _power(
+            ReasonCode.POWER_BRAKE,
             f"the chassis asserts the power brake of {gpu}",
             "Check the power supplies and the BMC's event log.",
         )
     if "applications_clocks_setting" in reasons:
         yield _power(
+            ReasonCode.CLOCK_LOCKED,
             f"the clock of {gpu} is locked",
             "Run `esnode policy status`; `nvidia-smi -rgc` removes a manual lock.",
             0.8,
         )
 
 
-def _power(evidence: str, next_step: str, confidence: float = 1.0) -> Finding:
-    return Finding(cause=Cause.POWER, confidence=confidence, evidence=evidence, next_step=next_step)
+def _power(
+    code: ReasonCode | None, evidence: str, next_step: str, confidence: float = 1.0
+) -> Finding:
+    return Finding(
+        cause=Cause.POWER,
+        confidence=confidence,
+        evidence=evidence,
+        next_step=next_step,
+        code=code and code.value,
+    )
 
 
 def _extent_of_heat(uuid: str, history: Sequence[Observation]) -> tuple[str, str]:

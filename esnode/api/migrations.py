@@ -26,6 +26,7 @@ from esnode.migration.outbound import OutboundMigration
 from esnode.migration.service import MigrationRefused, MigrationService
 from esnode.migration.tracing import trace
 from esnode.workloads.manager import WorkloadManager
+from esnode.workloads.requirements import NO_PROGRAM
 from esnode.workloads.spec_parser import submitted_spec
 
 BLOCKED_JOBS_SCHEMA = "esnode.jobs_that_stay/1"
@@ -81,7 +82,8 @@ def add_migration_controls(app: App, moves: MigrationService, workloads: Workloa
         assert moves.scheduler.checker is not None
         result = await moves.scheduler.checker.check(spec, owner, is_fresh=True)
         verdict = {"is_impossible": result.is_impossible, "reason": result.reason}
-        verdict["asked"] = moves.scheduler.placer.node().name
+        verdict["asked"] = asked = moves.scheduler.placer.node().name
+        verdict["is_program_missing"] = result.unable.get(asked) == NO_PROGRAM
         return json_response({"schema": "esnode.job_check/1", **verdict, **asdict(result)})
 
     @app.post("/v1/jobs/{job}/move")

@@ -26,13 +26,14 @@ from esnode.cli.shared.remote import is_remote
 from esnode.cli.shared.text import echo, fitted
 from esnode.display.gpu_names import named_gpus
 from esnode.display.text import duration, one_line
+from esnode.readings.codes import ReasonCode
+from esnode.readings.older_agents import cause_code, has_own_limit
 from esnode.workloads.references import refers_to
 
 if TYPE_CHECKING:
     from esnode.client import AgentEndpoint
     from esnode.control.audit import AuditEntry
 
-_OWN_LIMIT = "own power limit "
 _THROTTLE_FIRST = "Wait for the emergency throttle to end."
 
 
@@ -104,16 +105,18 @@ def why(
     if as_json:
         echo(json.dumps(_document(what, now, before), indent=2))
     else:
-        has_own_limit = any(_OWN_LIMIT in job["why"] for job in now.listed_jobs) or any(
+        is_self_limited = any(map(has_own_limit, now.listed_jobs)) or any(
             entry.fields.get("own_limit_watts") for entry in before
         )
         for job in now.listed_jobs:
             echo(fitted(_job_line(job)))
         for row in now.usage:
             echo(
-                fitted(_speed_line(row, "Other power limits" if has_own_limit else "Power limits"))
+                fitted(
+                    _speed_line(row, "Other power limits" if is_self_limited else "Power limits")
+                )
             )
-        if now.usage and has_own_limit:
+        if now.usage and is_self_limited:
             echo("That does not count the power limit that the job asked for.")
         if now.power_cap:
             echo(power_cap_line(now.power_cap))
@@ -186,9 +189,7 @@ def _with_listing(
     jobs = (job for job in listing["jobs"] if job["id"] in now.job_ids)
     return replace(
         now,
-        listed_jobs=tuple(
-            job for job in jobs if job["phase"] == "queued" or _OWN_LIMIT in job["why"]
-        ),
+        listed_jobs=tuple(job for job in jobs if job["phase"] == "queued" or has_own_limit(job)),
         is_node=not now.is_job and any(node["name"] == what for node in listing["nodes"]),
     )
 
@@ -207,7 +208,7 @@ def _under_throttle(incident: dict[str, Any]) -> dict[str, Any]:
         return incident
     causes = [
         cause | {"next_step": _THROTTLE_FIRST}
-        if cause["evidence"].endswith("by the rack's power budget")
+        if cause_code(cause) == ReasonCode.LIMITED_BY_BUDGET
         else cause
         for cause in incident["causes"]
     ]

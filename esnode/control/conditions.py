@@ -10,7 +10,7 @@ from itertools import chain
 
 from cluster._compat import FieldAlias
 from cluster.base.structs import dataclass, replace
-from cluster.rack.conditions import KIND_TRAITS, Condition, ConditionKind
+from cluster.rack.conditions import GATE_CLOSED_PREFIX, KIND_TRAITS, Condition, ConditionKind
 from cluster.rack.migration.policy import NodeConditions
 from cluster.rack.regulator import BudgetControl
 from esnode.control.cooling.monitor import ThermalMonitor
@@ -20,6 +20,7 @@ from esnode.migration.service import MOVING, why_closed
 from esnode.power.controller import PowerController
 from esnode.power.status_rack import describe_domain
 from esnode.power.view import power_status_of
+from esnode.readings.codes import EventCode, EventMessage
 from esnode.runtime.clock import unix_seconds
 from esnode.workloads.manager import WorkloadManager
 
@@ -29,13 +30,29 @@ GATE_SECONDS = 10.0
 """The gate also closes briefly while a new cap settles."""
 _UNINTENDED_CAPS = (ConditionKind.POWER_QUARANTINED, ConditionKind.POWER_GATE_CLOSED)
 """These hold the GPUs at limits that no operator intended."""
-_RECOVERY_EVENTS: dict[str, str] = {
-    ConditionKind.RACK_OVER_BUDGET: "overload ended: reported draw is within the budget or peak",
-    ConditionKind.POWER_CAP_IGNORED: "The node no longer exceeds its cap in an overloaded rack",
-    ConditionKind.POWER_GATE_CLOSED: "The power gate is open again",
-    ConditionKind.POWER_BUDGET_EXCEEDED: "The node no longer exceeds its continuous budget",
+_ANNOUNCED: dict[str, tuple[EventCode, EventCode, str]] = {
+    ConditionKind.RACK_OVER_BUDGET: (
+        EventCode.OVERLOAD_BEGAN,
+        EventCode.OVERLOAD_ENDED,
+        "overload ended: reported draw is within the budget or peak",
+    ),
+    ConditionKind.POWER_CAP_IGNORED: (
+        EventCode.CAP_IGNORED,
+        EventCode.CAP_OBEYED,
+        "The node no longer exceeds its cap in an overloaded rack",
+    ),
+    ConditionKind.POWER_GATE_CLOSED: (
+        EventCode.GATE_CLOSED,
+        EventCode.GATE_OPENED,
+        "The power gate is open again",
+    ),
+    ConditionKind.POWER_BUDGET_EXCEEDED: (
+        EventCode.BUDGET_EXCEEDED,
+        EventCode.BUDGET_MET,
+        "The node no longer exceeds its continuous budget",
+    ),
 }
-"""The conditions whose start and end go on the timeline, with the text of the end."""
+"""Conditions on the timeline: the codes of the start and the end, and the end's text."""
 _SLOT_FAULTS = {
     "refusing": "ignores its cap",
     "missing": "enforces no cap",
@@ -82,16 +99,19 @@ class ConditionMonitor:
 
     def _announce_changes(self) -> None:
         """Put the start and the end of power conditions on the timeline."""
-        active = {one.kind: one.text for one in self.conditions if one.kind in _RECOVERY_EVENTS}
-        changes = [(kind, _RECOVERY_EVENTS[kind]) for kind in self._announced if kind not in active]
-        changes += [(kind, text) for kind, text in active.items() if kind not in self._announced]
+        active = {one.kind: one.text for one in self.conditions if one.kind in _ANNOUNCED}
+        changes = [kind for kind in self._announced if kind not in active]
+        changes += [kind for kind in active if kind not in self._announced]
         self._announced = list(active)
-        for kind, text in changes:
-            prefix = ""
+        for kind in changes:
+            began, ended, end_text = _ANNOUNCED[kind]
+            code, text = (began, active[kind]) if kind in active else (ended, end_text)
+            domain = None
             if kind == ConditionKind.RACK_OVER_BUDGET and (node := self.peers.own()):
-                # `esnode.history.timeline` merges the reports of a rack's nodes by this prefix.
-                prefix = f"rack:{node.rack}: {'overload began: ' if kind in active else ''}"
-            self.emit(prefix + text)
+                domain = f"rack:{node.rack}"
+                # Agents before 0.4.0 merge the reports of a rack's nodes by this prefix.
+                text = f"{domain}: {'overload began: ' if kind in active else ''}{text}"
+            self.emit(EventMessage(text, code, domain))
 
     def poll(self) -> NodeConditions:
         """Return the inputs of migrations and drains. Reads afresh, so it is never outdated."""
@@ -138,7 +158,7 @@ class ConditionMonitor:
         is_closed = not gate.is_open and gate.is_governed
         since = self._gate_closed_since = _since(self._gate_closed_since, now, holds=is_closed)
         if since is not None and now - since >= GATE_SECONDS:
-            message = f"The power gate is closed: {gate.reason}"
+            message = GATE_CLOSED_PREFIX + gate.reason
             for uuid, name in names.items():
                 message = message.replace(f"{uuid}:", f"GPU {name}:")
             yield Condition.of(ConditionKind.POWER_GATE_CLOSED, message)

@@ -5,6 +5,7 @@ from datetime import datetime
 
 from cluster.rack.conditions import KIND_TRAITS, ConditionDocument, ConditionKind
 from esnode.display.cluster_text import cell_text
+from esnode.readings.codes import warning_code_of
 from esnode.readings.schemas.cluster import Alert, ClusterStatus, MemberStatus
 
 _SEVERITIES = ("critical", "warning", "info")
@@ -22,12 +23,6 @@ _COVERED_KINDS = (_K.RACK_OVER_BUDGET, _K.CLUSTER_FAULT)
 """A cluster warning says the same."""
 ROUTINE_KINDS = (_K.POWER_CAPPED, _K.POWER_SHORTAGE)
 """Listed without their figures, so that many nodes share one line."""
-_CODES = {
-    _K.OVERHEATING.value: "gpu-overheating",
-    _K.THERMAL_SLOWDOWN.value: "gpu-overheating",
-    _K.OBSERVE.value: "controller-observing",
-    _K.RATE_LIMITED.value: "controller-observing",
-}
 
 _OVERLOAD_CODES = (
     "rack-over-budget", "power-cap-ignored", "power-budget-exceeded", "power-limit-unmet",
@@ -94,7 +89,7 @@ _NEXT_STEPS = {
 
 def list_alerts(status: ClusterStatus) -> list[Alert]:
     """Return the cluster's warnings and its nodes' conditions: worst first, racks before nodes."""
-    from_conditions = {_code(kind) for kind in KIND_TRAITS if kind not in _COVERED_KINDS}
+    from_conditions = {warning_code_of(kind) for kind in KIND_TRAITS if kind not in _COVERED_KINDS}
     racks = {node["name"]: node["rack"] for node in status["nodes"]}
     now = datetime.fromisoformat(status["generated_at"]).timestamp()
     alerts = [alert for node in status["nodes"] for alert in _node_alerts(node, now)]
@@ -122,7 +117,7 @@ def standalone_alerts(
     """Return one node's conditions as alerts, worst first, for when there is no cluster status."""
     alerts = []
     for one in conditions:
-        since, code = one.get("since_unix_seconds"), _code(one["kind"])
+        since, code = one.get("since_unix_seconds"), warning_code_of(one["kind"])
         age = None if since is None else max(0.0, now - since)
         alerts.append(_alert(one["severity"], code, name, None, one["subject"], one["text"], age))
     return sorted(alerts, key=_importance)
@@ -148,17 +143,13 @@ def _node_alerts(node: MemberStatus, now: float) -> Iterator[Alert]:
         if kind not in _COVERED_KINDS:
             yield _alert(
                 condition["severity"],
-                _code(kind),
+                warning_code_of(kind),
                 None if kind in _RACK_KINDS else node["name"],
                 node["rack"],
                 condition["subject"],
                 KIND_TRAITS[kind].summary if kind in ROUTINE_KINDS else condition["message"],
                 None if since is None else max(0.0, now - since),
             )
-
-
-def _code(kind: str) -> str:
-    return _CODES.get(kind, kind.replace("_", "-"))
 
 
 def _alert(

@@ -3,14 +3,24 @@
 from collections.abc import Iterable, Mapping
 from typing import Any
 
+from esnode.readings.codes import EventCode
+from esnode.readings.older_agents import event_code
+
 EVENT_TYPES = (
     "alarm", "control", "equivocation", "gpu", "heat", "job", "member", "migration", "operator",
     "pause", "policy", "power", "rca", "risk",
 )  # fmt: skip
 
 _Event = Mapping[str, Any]
-_OUTCOMES = ("moved", "not moved", "came back")
-_MIGRATION_STEPS = (*_OUTCOMES, "moving", "came", "declined")
+_OUTCOMES = (
+    EventCode.MIGRATION_COMPLETED,
+    EventCode.MIGRATION_ABORTED,
+    EventCode.MIGRATION_RETURNED,
+)
+_AT_DESTINATION = (EventCode.MIGRATION_RECEIVED, EventCode.MIGRATION_DECLINED)
+_MIGRATION_CODES = (
+    *_OUTCOMES, *_AT_DESTINATION, EventCode.MIGRATION_ADVANCED, EventCode.REPLACEMENT_ADVANCED,
+)  # fmt: skip
 
 
 def event_type(event: _Event) -> str:
@@ -20,8 +30,7 @@ def event_type(event: _Event) -> str:
     """
     if event.get("kind") == "self":
         return "member"
-    is_migration = _step(event) in _MIGRATION_STEPS or _step(event).startswith("second copy")
-    return "migration" if is_migration else str(event.get("kind"))
+    return "migration" if event_code(event) in _MIGRATION_CODES else str(event.get("kind"))
 
 
 class MigrationFolder:
@@ -29,35 +38,29 @@ class MigrationFolder:
 
     def __init__(self, known: Iterable[_Event] = ()) -> None:
         """A destination's event is hidden if its source's is among the `known` events."""
-        self._reported = {_job(event) for event in known if _step(event) in _OUTCOMES}
+        self._reported = {_job(event) for event in known if event_code(event) in _OUTCOMES}
         self._moving: set[str] = set()
         self._stopped: set[str] = set()
 
     def is_shown(self, event: _Event) -> bool:
         """Return whether the event gets a line."""
-        job, step = _job(event), _step(event)
-        if step == "moving":
+        job, code = _job(event), event_code(event)
+        if code == EventCode.MIGRATION_ADVANCED:
             self._moving.add(job)
             return False
-        if step in _OUTCOMES or step == "ended":
+        if code in (*_OUTCOMES, EventCode.JOB_ENDED):
             self._moving.discard(job)
-            if step != "moved":
+            if code != EventCode.MIGRATION_COMPLETED:
                 self._stopped.discard(job)
-        elif step in ("came", "declined"):
+        elif code in _AT_DESTINATION:
             return job not in self._reported
-        elif step in ("stopping", "queued again") and job in self._moving:
+        elif code in (EventCode.JOB_STOPPING, EventCode.JOB_REQUEUED) and job in self._moving:
             self._stopped.add(job)
             return False
-        elif step == "started" and job in self._stopped:
+        elif code == EventCode.JOB_STARTED and job in self._stopped:
             self._stopped.remove(job)
             return False
         return True
-
-
-def _step(event: _Event) -> str:
-    if event.get("kind") != "job":
-        return ""
-    return str(event.get("step") or str(event.get("reason")).partition(": ")[0])
 
 
 def _job(event: _Event) -> str:

@@ -5,6 +5,7 @@ from typing import Any
 
 from esnode.display.cluster_text import cell_text
 from esnode.display.text import UNKNOWN
+from esnode.readings.older_agents import job_step
 
 _CAUSES = {
     "ThermalThrottling": "thermal throttling",
@@ -30,7 +31,7 @@ def what_and_why(event: Mapping[str, Any]) -> tuple[str, str]:
     """Return an event's headline and its detail."""
     kind, reason = cell_text(event.get("kind")), cell_text(event.get("reason"))
     if kind == "job":
-        step = cell_text(event.get("step") or reason.partition(": ")[0])  # older agents send none
+        step = cell_text(job_step(event))
         why = reason.removeprefix(step).removeprefix(": ")
         return f"job {cell_text(event.get('subject'))} {step}", why
     why = "" if reason == UNKNOWN else reason

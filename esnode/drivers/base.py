@@ -19,8 +19,10 @@ class DriverUnavailable(Exception):
     The message gives the cause and remedy. Discovery retries forever, as a driver may load later.
     """
 
-    def __init__(self, reason: str, *, is_absent: bool = False) -> None:
+    def __init__(self, reason: str, *, is_absent: bool = False, code: str = "") -> None:
         super().__init__(reason)
+        self.code = code
+        """A `ReasonCode`, if one applies."""
         self.is_absent = is_absent
         """The machine has no such hardware, which is not an error."""
 

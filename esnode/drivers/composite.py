@@ -76,7 +76,8 @@ class CompositeGpuDriver:
         if not inventories:
             errors = [error for _, _, error in refusals]
             broken = [error for error in errors if not error.is_absent]
-            raise DriverUnavailable(_join_unique(broken or errors), is_absent=not broken)
+            code = next((error.code for error in broken or errors if error.code), "")
+            raise DriverUnavailable(_join_unique(broken or errors), is_absent=not broken, code=code)
         if len(inventories) == 1 and not refusals:
             return inventories[0]
         return _joined(inventories, refusals)

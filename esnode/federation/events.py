@@ -14,6 +14,7 @@ from cluster.gossip.effects import Equivocated, MemberChanged, MemberStatus, Pau
 from cluster.identity.operator_records import SignedRecord
 from cluster.membership.peer import Alarm, Effect, LocalNodeExcluded, OperatorRecordAccepted
 from esnode.federation.operator_text import OperatorNameLookup, record_line
+from esnode.readings.codes import EventMessage, default_event_code
 from esnode.runtime.documents import Document
 from esnode.runtime.times import utc_text
 
@@ -147,7 +148,12 @@ class ClusterEvents:
         step: str | None = None,
         at_unix_seconds: float | None = None,
     ) -> Document:
-        """Append an event and wake subscribers. A job event's `step` also prefixes its reason."""
+        """Append an event and wake subscribers. A job event's `step` also prefixes its reason.
+
+        The event's code is that of `reason`, if that is an `EventMessage`.
+        """
+        if not isinstance(reason, EventMessage):
+            reason = EventMessage(reason, default_event_code(kind, step or after))
         self._number += 1
         now = self._unix_clock() if at_unix_seconds is None else at_unix_seconds
         event: Document = {
@@ -155,14 +161,16 @@ class ClusterEvents:
             "at": utc_text(now),
             "unix_seconds": round(now, 3),
             "kind": kind,
+            "code": reason.code.value,
             "subject": subject,
             "subject_id": None if subject_id is None else subject_id.hex(),
             "node": self._node_of(kind, subject),
             "before": before,
             "after": after,
             "step": step,
-            "reason": reason if step is None else f"{step}: {reason}",
+            "reason": str(reason) if step is None else f"{step}: {reason}",
             "jobs": list(jobs),
+            "rack_change": reason.rack_change,
         }
         self._events.append(event)
         changed, self._changed = self._changed, trio.Event()

@@ -17,6 +17,7 @@ from esnode.federation.condition_flags import (
     controller_advice,
 )
 from esnode.federation.status_rows import LIVE_STATES, STALE_SECONDS, NodeRow, RackRow, rack_state
+from esnode.readings.codes import WarningCode, warning_code_of
 from esnode.readings.schemas.cluster import ClusterWarning
 
 KEY_CONTESTED = (
@@ -72,7 +73,7 @@ def _warning(
     code: str, severity: str, subject: str, text: str, since_seconds: float | None = None
 ) -> ClusterWarning:
     return {
-        "code": code,
+        "code": str(code),
         "severity": severity,
         "subject": subject,
         "text": text,
@@ -82,29 +83,29 @@ def _warning(
 
 def _local_warnings(problems: ClusterFaults, own: NodeIdentity) -> Iterator[ClusterWarning]:
     if problems.is_contested:
-        yield _warning("key-contested", "critical", own.name, KEY_CONTESTED)
+        yield _warning(WarningCode.KEY_CONTESTED, "critical", own.name, KEY_CONTESTED)
     if problems.admission_line is not None:
-        yield _warning("not-admitted", "critical", own.name, problems.admission_line)
+        yield _warning(WarningCode.NOT_ADMITTED, "critical", own.name, problems.admission_line)
     if problems.is_unanswered:
         text = "no other member responds to this node; check its network and cluster_advertise"
-        yield _warning("unanswered", "critical", own.name, text)
+        yield _warning(WarningCode.UNANSWERED, "critical", own.name, text)
     if problems.disk is not None:
-        yield _warning("not-kept", "critical", own.name, problems.disk)
+        yield _warning(WarningCode.NOT_KEPT, "critical", own.name, problems.disk)
     for line in problems.losses:
         severity = "info" if problems.has_answer_since_loss else "warning"
-        yield _warning("records-lost", severity, own.name, line)
+        yield _warning(WarningCode.RECORDS_LOST, severity, own.name, line)
     if problems.streams is not None:
-        yield _warning("no-stream", "warning", own.name, problems.streams)
+        yield _warning(WarningCode.NO_STREAM, "warning", own.name, problems.streams)
     if problems.address_line is not None:
-        yield _warning("address-differs", "warning", own.name, problems.address_line)
+        yield _warning(WarningCode.ADDRESS_DIFFERS, "warning", own.name, problems.address_line)
     for identity in problems.waiting:
         text = (
             f"awaits approval to join rack {identity.rack}: `esnode cluster approve "
             f"{identity.node_id.hex()} --invite {identity.rights.serial:x}`"
         )
-        yield _warning("awaits-approval", "info", identity.name, text)
+        yield _warning(WarningCode.AWAITS_APPROVAL, "info", identity.name, text)
     for line in problems.alarms:
-        yield _warning("identity", "warning", "cluster", line)
+        yield _warning(WarningCode.IDENTITY, "warning", "cluster", line)
 
 
 def _rack_warnings(
@@ -127,7 +128,7 @@ def _rack_warnings(
         uncapped_age = ages.get((rack.rack, ConditionKind.POWER_GATE_CLOSED))
         if rack_state(rack.state) == "dark":
             text = "no node of this rack is reachable"
-            yield _warning("rack-dark", "critical", rack.rack, text)
+            yield _warning(WarningCode.RACK_DARK, "critical", rack.rack, text)
         power, draw_watts = rack.state.power, rack.state.power_draw_watts.value
         # Under a peak, nodes report a lasting overdraw as a condition.
         bound, limit = (
@@ -137,20 +138,22 @@ def _rack_warnings(
         if limit is not None and (draw_watts or 0.0) > limit:
             text = f"draws {draw_watts:,.0f} W of a {bound} of {limit:,.0f} W"
             text += f" ({(draw_watts or 0.0) / limit:.0%})" if limit else ""
-            yield _warning("rack-over-budget", "critical", rack.rack, text, over_age)
+            yield _warning(WarningCode.RACK_OVER_BUDGET, "critical", rack.rack, text, over_age)
         elif over_age is not None and power.budget_watts is not None:
             text = f"was over its {bound} in the last report of a node or rack meter"
             if power.peak_watts:  # only the nodes know the mean of the last minute
                 text = overloads[rack.rack].removeprefix("The rack ") or "is over its budget"
-            yield _warning("rack-over-budget", "critical", rack.rack, text, over_age)
+            yield _warning(WarningCode.RACK_OVER_BUDGET, "critical", rack.rack, text, over_age)
         caps_watts = rack.state.power_cap_watts.value
         if limit is not None and (caps_watts or 0.0) > limit:
             text = f"caps total {caps_watts:,.0f} W, above the {bound} of {limit:,.0f} W"
-            yield _warning("rack-caps-over-budget", "critical", rack.rack, text, uncapped_age)
+            yield _warning(
+                WarningCode.RACK_CAPS_OVER_BUDGET, "critical", rack.rack, text, uncapped_age
+            )
         if power.grade == "C":
             where = f"`esnode power status --rack {rack.rack}`"
             text = f"power budget NOT enforced on every node; see {where}"
-            yield _warning("rack-unprotected", "warning", rack.rack, text, uncapped_age)
+            yield _warning(WarningCode.RACK_UNPROTECTED, "warning", rack.rack, text, uncapped_age)
 
 
 def _node_warnings(rows: Sequence[NodeRow]) -> Iterator[ClusterWarning]:
@@ -160,18 +163,24 @@ def _node_warnings(rows: Sequence[NodeRow]) -> Iterator[ClusterWarning]:
             case "failed":
                 is_long = since is None or since >= RESTART_SECONDS
                 severity = "critical" if is_long else "warning"
-                yield _warning("node-failed", severity, row.name, _why_failed(row, is_long), since)
+                yield _warning(
+                    WarningCode.NODE_FAILED, severity, row.name, _why_failed(row, is_long), since
+                )
             case "suspect":
                 by = f" (reported by {', '.join(row.accusers[:3])})" if row.accusers else ""
-                yield _warning("node-suspect", "warning", row.name, f"is not responding{by}", since)
+                yield _warning(
+                    WarningCode.NODE_SUSPECT, "warning", row.name, f"is not responding{by}", since
+                )
             case "degraded" if row.is_quarantined:
                 text = "sends conflicting messages (a cloned disk?); its telemetry is ignored"
-                yield _warning("node-contradicts", "critical", row.name, text, since)
+                yield _warning(WarningCode.NODE_CONTRADICTS, "critical", row.name, text, since)
             case "degraded":
-                yield _warning("node-degraded", "warning", row.name, _why_degraded(row))
+                yield _warning(WarningCode.NODE_DEGRADED, "warning", row.name, _why_degraded(row))
             case "alive" if _is_stale(row):
                 text = "is reachable, but its telemetry is stale"
-                yield _warning("node-stale", "warning", row.name, text, row.state_age_seconds)
+                yield _warning(
+                    WarningCode.NODE_STALE, "warning", row.name, text, row.state_age_seconds
+                )
             case _:
                 pass
 
@@ -210,17 +219,19 @@ def _group_warning(
 ) -> ClusterWarning:
     first, severity = group[0], group[0].severity.value
     if first.kind in (OBSERVE, RATE_LIMITED):
-        return _warning("controller-observing", severity, node, controller_advice(first.flag), age)
+        return _warning(
+            WarningCode.CONTROLLER_OBSERVING, severity, node, controller_advice(first.flag), age
+        )
     if first.kind not in (OVERHEATING, THERMAL_SLOWDOWN):
         more = f" (and {len(group) - 1} more)" if len(group) > 1 else ""
-        return _warning(first.kind.replace("_", "-"), severity, node, first.text + more, age)
+        return _warning(warning_code_of(first.kind), severity, node, first.text + more, age)
     text = "overheating"
     hottest = max(state.gpus, key=lambda gpu: gpu.temperature_celsius or 0, default=None)
     if hottest is not None and hottest.temperature_celsius is not None:
         text += f" (GPU {hottest.index} at {hottest.temperature_celsius:.0f} C)"
     if any(condition.kind == THERMAL_SLOWDOWN for condition in group):
         text += ", thermal slowdown active"
-    return _warning("gpu-overheating", severity, node, f"{text}. Check the cooling.", age)
+    return _warning(WarningCode.GPU_OVERHEATING, severity, node, f"{text}. Check the cooling.", age)
 
 
 def _why_failed(row: NodeRow, is_long: bool) -> str:
@@ -265,14 +276,14 @@ def _name_warnings(rows: Sequence[NodeRow], problems: ClusterFaults) -> Iterator
                 f"{len(live)} live machines have this name ({ids}); have one leave and rejoin "
                 "with another --name, or revoke it"
             )
-            yield _warning("name-conflict", "critical", name, text)
+            yield _warning(WarningCode.NAME_CONFLICT, "critical", name, text)
         elif len(node_ids) > 1 and live:
             text = (
                 f"was reimaged: {len(node_ids)} keys had this name ({ids}); "
                 f"if the old machine is off or wiped, run `esnode cluster recover {name} "
                 "--powered-off`"
             )
-            yield _warning("name-reused", "info", name, text)
+            yield _warning(WarningCode.NAME_REUSED, "info", name, text)
 
 
 def _certificate_warnings(
@@ -288,7 +299,7 @@ def _certificate_warnings(
             continue
         status = certificate_status(row.identity, int(problems.now_unix_seconds))
         if status.alarm is not None:
-            code = f"certificate-{status.validity}"
+            code = WarningCode(f"certificate-{status.validity}")
             yield _warning(code, severities[status.validity], row.name, status.alarm)
 
 
@@ -301,7 +312,7 @@ def _version_warnings(rows: Sequence[NodeRow]) -> Iterator[ClusterWarning]:
     lowest, highest = min(known), max(known)
     if lowest[0] != highest[0] or highest[1] - lowest[1] > 1:
         text = f"agents run {known[lowest]} and {known[highest]}; update the older ones"
-        yield _warning("version-skew", "warning", "cluster", text)
+        yield _warning(WarningCode.VERSION_SKEW, "warning", "cluster", text)
 
 
 def _minor(version: str) -> tuple[int, int] | None:

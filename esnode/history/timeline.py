@@ -1,24 +1,19 @@
 """Timeline events, their filter, and the merge of several nodes' timelines."""
 
 import math
-import re
 from collections.abc import Mapping, Sequence
 from typing import Annotated
 
 import msgspec
 
 from esnode.federation.events import CLEAN_STOP_SECONDS
+from esnode.readings.older_agents import decode_event
 from esnode.runtime.documents import Document
 from esnode.workloads.references import refers_to
 
 EVENTS_MAX = 2000
 SAME_CHANGE_SECONDS = 30.0
 _ABOUT_PEERS = ("member", "equivocation")
-_RACK_CHANGE = re.compile(
-    r"\S+: (emergency power throttle is now [\d.]+%|overload (began|ended))"
-    r"|temporary limit \S+ of rack \S+ (began|ended)"
-)
-"""The part of a power event that all nodes of a rack word alike. Older agents send only text."""
 
 
 class Event(msgspec.Struct, frozen=True, kw_only=True):
@@ -41,6 +36,10 @@ class Event(msgspec.Struct, frozen=True, kw_only=True):
     """IDs and names of the affected jobs."""
     record: str | None = None
     """Identifies the record of an operator event."""
+    code: str = ""
+    """An `EventCode`; empty in the events of older agents until they are merged."""
+    rack_change: str | None = None
+    """Identifies a change that every node of a rack reports."""
 
     @property
     def is_first_contact(self) -> bool:
@@ -81,7 +80,11 @@ def attributed(event: Event, reporter: str) -> Event:
 
 def merge(timelines: Mapping[str, Sequence[Event]]) -> list[Document]:
     """Order events by time. A change that several nodes saw appears once, with `seen_by`."""
-    reports = [(attributed(event, node), node) for node in timelines for event in timelines[node]]
+    reports = [
+        (attributed(_with_code(event), node), node)
+        for node in timelines
+        for event in timelines[node]
+    ]
     merged: list[tuple[Event, list[str]]] = []
     latest: dict[tuple[str | None, ...], tuple[Event, list[str]]] = {}
     stopped_at: dict[str, float] = {}
@@ -89,8 +92,8 @@ def merge(timelines: Mapping[str, Sequence[Event]]) -> list[Document]:
         if _follows_clean_stop(event, stopped_at):
             continue
         key = (event.kind, event.node, event.subject, event.record or event.after or event.reason)
-        if rack_change := event.kind == "power" and _RACK_CHANGE.match(event.reason):
-            key = (event.kind, None, event.subject, rack_change[0])
+        if event.kind == "power" and event.rack_change:
+            key = (event.code, None, event.subject, event.rack_change)
         first, seen_by = latest.get(key, (event, [reporter]))
         # Operator commands reach a node that was down arbitrarily late.
         is_same = (
@@ -103,6 +106,13 @@ def merge(timelines: Mapping[str, Sequence[Event]]) -> list[Document]:
             latest[key] = (event, [reporter])
             merged.append(latest[key])
     return [_describe(event, nodes) for event, nodes in merged]
+
+
+def _with_code(event: Event) -> Event:
+    if event.code:
+        return event
+    code, rack_change = decode_event(msgspec.structs.asdict(event))
+    return msgspec.structs.replace(event, code=code.value, rack_change=rack_change)
 
 
 def _describe(event: Event, seen_by: Sequence[str]) -> Document:

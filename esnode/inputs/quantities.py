@@ -39,6 +39,10 @@ _BYTES: dict[str, int] = dict.fromkeys(("b", "byte", "bytes"), 1) | {
 }
 
 
+class NotADuration(BadValue):
+    """The text does not have the form of a duration."""
+
+
 def parse_watts(value: object) -> Decimal:
     """Parse ``5000``, ``5,000 W`` or ``5.2kW``."""
     number, unit = _split(value)
@@ -105,7 +109,7 @@ def parse_seconds(value: object, *, bare_unit: str = "") -> float:
         term = _TERM.match(text, position)
         scale = _MILLISECONDS.get(term[2].lower()) if term else None
         if term is None or scale is None or scale >= previous_scale:
-            raise BadValue("is not a duration; write e.g. 5s, 250ms, 2m, 1h")
+            raise NotADuration("is not a duration; write e.g. 5s, 250ms, 2m, 1h")
         total += _decimal(term[1], term[2], ambiguous="." if scale == 1 else ",") * scale
         position, previous_scale = term.end(), scale
     seconds = float(total / 1000)

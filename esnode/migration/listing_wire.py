@@ -58,6 +58,8 @@ class ListedJob:
     speed_percent: int | None = None
     """Estimated, relative to the speed without a power cap."""
     is_cancelled: bool = False
+    has_own_limit: bool | None = None
+    """Whether the job runs with a power limit that it asked for; None from older agents."""
     gpu_uuids: tuple[str, ...] = ()
     """Of a running job of this node; not sent to peers."""
 
@@ -118,6 +120,7 @@ def listed(view: JobView) -> ListedJob:
         ended_unix_seconds=_whole(job.ended_unix_seconds),
         why=_text(reason, REASON_CHARACTERS_MAX),
         is_cancelled=job.is_cancelled,
+        has_own_limit=bool(own_limit),
         gpu_uuids=job.gpus if job.is_live else (),
     )
 
@@ -174,6 +177,7 @@ def describe_listed(one: ListedJob) -> dict[str, Any]:
         "started_at": optional_utc_text(one.started_unix_seconds),
         "ended_at": optional_utc_text(one.ended_unix_seconds),
         "is_cancelled": one.is_cancelled,
+        "has_own_limit": one.has_own_limit,
         "power_watts": one.power_watts,
         "speed_ratio": None if one.speed_percent is None else one.speed_percent / 100,
         **({"scheduler": one.scheduler, **usage} if one.scheduler else {}),
@@ -187,7 +191,8 @@ def _rank(job: ListedJob) -> tuple[int, bool]:
 def _row(job: ListedJob) -> tuple[str | int | None, ...]:
     """Encode positionally; new fields may only be appended."""
     newer = (job.power_watts, job.speed_percent, job.is_cancelled or None)
-    has_newer = any(value is not None for value in newer)
+    newest = () if job.has_own_limit is None else (job.has_own_limit,)
+    has_newer = any(value is not None for value in (*newer, *newest))
     is_long = job.scheduler or has_newer
     return (
         job.job,
@@ -204,6 +209,7 @@ def _row(job: ListedJob) -> tuple[str | int | None, ...]:
         job.ended_unix_seconds,
         *((job.scheduler, job.energy_joules, job.capped_seconds) if is_long else ()),
         *(newer if has_newer else ()),
+        *newest,
     )
 
 
@@ -226,7 +232,7 @@ def _read_row(row: object, read_id: Callable[[str], str] = read_job) -> ListedJo
             str() as job, int() as epoch, str() as phase, str() as state, str() as name,
             str() as user, str() as reason, priority, gpu_count, submitted, started, ended, *_,
         ):  # fmt: skip
-            watts, speed, is_cancelled, *_ = (*row[_USAGE_FIELD:], None, None, None)
+            watts, speed, is_cancelled, *newest = (*row[_USAGE_FIELD:], None, None, None)
             return ListedJob(
                 job=read_id(job),
                 epoch=read_epoch(epoch),
@@ -243,9 +249,14 @@ def _read_row(row: object, read_id: Callable[[str], str] = read_job) -> ListedJo
                 power_watts=_read_number(watts),
                 speed_percent=_read_number(speed, 101),
                 is_cancelled=is_cancelled is True,
+                has_own_limit=_read_flag(*newest),
             )
         case _:
             raise Malformed("malformed job list entry")
+
+
+def _read_flag(value: object = None, *later: object) -> bool | None:
+    return value if isinstance(value, bool) else None
 
 
 def _read_number(value: object, most: int = _NUMBER_MAX) -> int | None:

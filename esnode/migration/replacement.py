@@ -27,6 +27,7 @@ from esnode.migration.replicas import (
     original_of,
     replacement_of,
 )
+from esnode.readings.codes import EventCode, EventMessage
 from esnode.runtime.timer import sleep_aligned
 from esnode.workloads.dependencies import JobRefused
 from esnode.workloads.ids import JobId
@@ -351,9 +352,10 @@ class Replacer:
                 stage=str(stage),
                 detail=detail,
             )
-            self.tell(
-                f"second copy {stage}", replacement.original, detail or f"on {replacement.to_name}"
+            text = EventMessage(
+                detail or f"on {replacement.to_name}", EventCode.REPLACEMENT_ADVANCED
             )
+            self.tell(f"second copy {stage}", replacement.original, text)
         replacement.stage, replacement.detail = stage, detail
 
     def _forget(self) -> None:

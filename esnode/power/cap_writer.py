@@ -33,6 +33,7 @@ from esnode.power.setter import (
 )
 from esnode.power.setter.messages import ClockLimitResult, SetClockLimit
 from esnode.power.setter.remote import Setter
+from esnode.readings.codes import ReasonCode
 from esnode.readings.host import Absence
 from esnode.readings.limits import UNLISTED, UNSUPPORTED, EnforcedLimit, Limit
 
@@ -84,6 +85,8 @@ class CapWriter:
         self.before_write: Callable[[], Awaitable[None]] | None = None
         """Persists which limits are this agent's."""
         self.is_any_missing = False
+        self.nvml_problem = ""
+        """Describes a GPU on the bus that cannot be capped because NVML is missing."""
         """A device did not respond to the last discovery, or its range is unknown."""
 
     @property
@@ -114,6 +117,10 @@ class CapWriter:
             }
             self.devices.found(reply.ranges, lost=lost)
             self.devices.unlisted = tuple(self._unlisted(reply.absent))
+            self.nvml_problem = ""
+            if any(absence.code == ReasonCode.NVML_MISSING for absence in reply.absent):
+                supported = [a for a in reply.absent if not a.what.startswith(UNSUPPORTED)]
+                self.nvml_problem = next(self._unlisted(supported), "")
             self.is_any_missing = bool(self.devices.unbounded)
             await self.poll()
             others = (a for a in reply.absent if not a.what.startswith((UNLISTED, UNSUPPORTED)))

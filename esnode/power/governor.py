@@ -44,6 +44,7 @@ from esnode.power.metering import rack_reading
 from esnode.power.offline import OfflineHost
 from esnode.power.rack_state import Rows, floor_of
 from esnode.power.truncation import fit_message
+from esnode.readings.codes import EventCode, EventMessage
 from esnode.readings.snapshot import Snapshot
 from esnode.runtime.clock import unix_seconds
 
@@ -321,24 +322,17 @@ class PowerGovernor:
             case SetCap():
                 self._link.pending = effect
                 self._cap_requested.set()
-            case PowerAlarm(line=line) if self._is_config_alarm(line):
+            case PowerAlarm(line=line, is_of_config=True):
                 deps.alarm(line, is_standing=True)  # the domain's status lists it while it applies
-            case EmergencyChanged(reason=reason):
-                report_effect(replace(effect, reason=self._with_node_name(reason)), deps)
+            case EmergencyChanged(reason=reason, witness=witness) if witness is not None:
+                report_effect(replace(effect, reason=self._with_node_name(reason, witness)), deps)
             case _:
                 report_effect(effect, deps)
 
-    def _with_node_name(self, reason: str) -> str:
-        """Replace a leading short node ID with the node's name, unknown to the protocol."""
-        short_id, _, rest = reason.partition(" ")
-        for node_id, identity in self._host.peer.roster.identities().items():
-            if node_id.short == short_id:
-                return f"{identity.name} {rest}"
-        return reason
-
-    def _is_config_alarm(self, line: str) -> bool:
-        configs = self._deps.rack_state.charters.values()
-        return any(line == f"{c.domain_id}: {alarm}" for c in configs for alarm in c.alarms)
+    def _with_node_name(self, reason: str, node_id: NodeId) -> str:
+        """Replace a node's short ID with its name, which the protocol does not know."""
+        identity = self._host.peer.roster.identities().get(node_id)
+        return reason if identity is None else reason.replace(node_id.short, identity.name)
 
     def _send(self, effect: SendMessage) -> None:
         payload = fit_message(effect.domain_id, effect.message)
@@ -382,9 +376,9 @@ def report_effect(effect: Effect, means: PowerDependencies) -> None:
             deps.counts["emergencies"] += 1
             log.warning("power_emergency", currency=domain_id, cut_ppm=cut_ppm, detail=reason)
             deps.audit.add("emergency", currency=domain_id, cut_ppm=cut_ppm, reason=reason)
-            deps.tell(
-                f"{domain_id}: emergency power throttle is now {cut_ppm / 10_000:.1f}%: {reason}"
-            )
+            percent = f"{cut_ppm / 10_000:.1f}"
+            text = f"{domain_id}: emergency power throttle is now {percent}%: {reason}"
+            deps.tell(EventMessage(text, EventCode.THROTTLE_CHANGED, f"{domain_id} {percent}"))
         case PowerAlarm(line=line):
             deps.alarm(line)
         case GateOpened():

@@ -8,7 +8,7 @@ from cluster.gossip.effects import MemberStatus
 from cluster.gossip.view import MemberView
 from cluster.node.host import ClusterHost
 from cluster.node.member_state import state_of
-from cluster.rack.conditions import ConditionKind
+from cluster.rack.conditions import GATE_CLOSED_PREFIX, ConditionKind
 from cluster.rack.ledger.domain_config import DomainConfig, domain_configs_of
 from cluster.rack.limit_schedule import RackLimit, rack_limits
 from cluster.rack.model import NodeState
@@ -201,7 +201,7 @@ def floor_of(charters: Iterable[DomainConfig], own: NodeId) -> int | None:
 
 def _gate_reason(state: NodeState) -> str:
     closed = (c.text for c in state.conditions if c.kind == ConditionKind.POWER_GATE_CLOSED)
-    return next(closed, "").removeprefix("The power gate is closed: ")
+    return next(closed, "").removeprefix(GATE_CLOSED_PREFIX)
 
 
 def _reported_seconds(member: MemberView, now: float) -> float:

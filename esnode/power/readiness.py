@@ -17,5 +17,4 @@ def why_nvml_is_needed(power: PowerController) -> str:
 
     A container gets the library only when it starts, so only a restart can repair this.
     """
-    unlisted = power.hardware.devices.unlisted if isinstance(power.hardware, CapWriter) else ()
-    return next((line for line in unlisted if "libnvidia-ml.so.1 not found" in line), "")
+    return power.hardware.nvml_problem if isinstance(power.hardware, CapWriter) else ""

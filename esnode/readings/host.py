@@ -36,6 +36,8 @@ class Absence:
     """Operator-facing cause and remedy."""
     is_passing: bool = False
     """The error is transient and does not imply that the value is unsupported."""
+    code: str = ""
+    """A `ReasonCode`, if one applies."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -7,6 +7,7 @@ import math
 from typing import Literal
 
 from cluster.base.structs import dataclass
+from esnode.readings.older_agents import is_write_result_unknown
 
 Kind = Literal["gpu", "cpu"]
 
@@ -96,7 +97,7 @@ class LimitRefused:
     @property
     def is_result_unknown(self) -> bool:
         """Whether the device may have accepted the write although the call failed."""
-        return self.may_have_applied or self.reason.startswith(RESULT_UNKNOWN)
+        return self.may_have_applied or is_write_result_unknown(self.reason)
 
 
 LimitOutcome = LimitWritten | LimitRefused

@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING, Self, cast
 
 from esnode.client import AgentEndpoint, fetch_status, request_document
 from esnode.inputs.names import fold_name
+from esnode.readings.older_agents import event_code
 from esnode.sdk._context import read_power, read_rack_power
 from esnode.sdk._errors import Rejected, translated
 from esnode.sdk._progress import OnProgress, check_seconds
@@ -130,9 +131,8 @@ class Agent:
     def events(self, *, after: int = 0) -> "list[ClusterEvent]":
         """Return the recent events that the agent saw, oldest first; `after` is an event's ID."""
         path = f"/v1/cluster/events?after={after:d}"
-        return list(
-            request_document(self.endpoint, path, schema="esnode.cluster_events/")["events"]
-        )
+        events = request_document(self.endpoint, path, schema="esnode.cluster_events/")["events"]
+        return [event | {"code": event_code(event)} for event in events]
 
     @translated()
     def wait_for_limit(

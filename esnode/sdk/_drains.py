@@ -10,6 +10,7 @@ from cluster.identity.operator_records import OpaqueCommand
 from cluster.rack.migration.commands import TEXT_CHARACTERS_MAX, Drain, encode_workload_command
 from esnode import client
 from esnode.client import AgentEndpoint, AgentRefused, AgentUnreachable
+from esnode.readings.older_agents import migration_cause
 from esnode.runtime.clock import monotonic_seconds
 from esnode.sdk._errors import InvalidRequest, TimedOut
 from esnode.sdk._nodes import find_node, node_id_of
@@ -133,10 +134,7 @@ def _report_lost_progress(session: Session, endpoint: AgentEndpoint) -> None:
         session.report("status", f"Could not check whether jobs lost progress: {error}")
         return
     for move in migrations:
-        cause = move.get("cause", "resumed")
-        if cause == "resumed":  # the journal and older agents have only the reason
-            cause = move["reason"].partition(":")[0]
-        if move.get("loss") and cause == "drain":
+        if move.get("loss") and migration_cause(move) == "drain":
             line = f"  {move['name']} ({move['job'][-8:]}), {move['began_at']}: {move['loss']}"
             session.report("status", line)
 

@@ -9,6 +9,7 @@ from typing import Any
 
 from esnode import client
 from esnode.client import AgentEndpoint, AgentRefused, AgentStopped, AgentUnreachable
+from esnode.readings.older_agents import is_program_missing
 from esnode.runtime.clock import monotonic_seconds, unix_seconds
 from esnode.sdk._errors import InvalidRequest, Rejected, TimedOut, Unreachable
 from esnode.sdk._job_search import LocatedJob, locate_job
@@ -173,7 +174,7 @@ def _check_feasible(endpoint: AgentEndpoint, spec: JobSpec) -> list[str]:
     if reason:
         return [reason]
     warnings = [f"placement: {result['placement_error']}"] if result["placement_error"] else []
-    if result["unable"].get(result["asked"]) == NO_PROGRAM:
+    if is_program_missing(result):
         choice = f"--node {result['able'][0]}"
         warnings.append(f"on this node, {no_program}; add {choice} so that it cannot start here")
     return warnings

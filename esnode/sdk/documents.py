@@ -3,9 +3,10 @@
 An older agent omits newer keys, and a newer one may add keys.
 """
 
-from typing import Any, NotRequired, TypedDict
+from typing import Any, TypedDict
 
 from esnode.readings.schemas.cluster import ClusterStatus
+from esnode.readings.schemas.events import ClusterEvent
 from esnode.readings.schemas.limits import LimitDocument
 from esnode.readings.schemas.power import DomainStatus, NodePowerStatus
 from esnode.readings.schemas.status import NodeStatus
@@ -68,20 +69,3 @@ class JobStatus(_Job):
     exit_code: int | None
     energy_joules: float | None
     spec: dict[str, Any] | None
-
-
-class ClusterEvent(TypedDict):
-    """Something that happened to a node, a rack or a job."""
-
-    id: int
-    at: str
-    unix_seconds: float
-    kind: str
-    code: NotRequired[str | None]
-    """Identifies the event for programs; the wording of `reason` may change."""
-    subject: str
-    node: str | None
-    before: str | None
-    after: str | None
-    reason: str
-    jobs: list[str]

@@ -8,6 +8,7 @@ from pathlib import Path
 from typing import Protocol
 
 from cluster.base.structs import dataclass
+from esnode.readings.older_agents import start_error
 from esnode.workloads.ids import JobId
 from esnode.workloads.job import Job
 from esnode.workloads.outcome import CheckpointOutcome
@@ -70,8 +71,7 @@ class AttemptStatus:
     @property
     def refusal(self) -> str:
         """Why the command could not be started. Older supervisors report that only in `end`."""
-        code, _, error = self.end.partition(": ")
-        return self.start_error or (error or code if code == "cannot start" else "")
+        return self.start_error or start_error(self.end)
 
 
 class Adapter(Protocol):

@@ -93,6 +93,7 @@ def summarize(view: JobView) -> dict[str, Any]:
         "engine": None if view.served is None else view.served.engine,
         "models": None if view.served is None else list(view.served.models),
         "power_watts": view.power_watts,
+        "has_own_limit": job.is_live and bool(view.power_limit_status),
         "power_limit_status": view.power_limit_status or None,
         "energy_joules": energy,
         "tokens": tokens,

@@ -5,6 +5,7 @@ from dataclasses import field
 from enum import StrEnum
 
 from cluster.base.structs import dataclass
+from esnode.readings.older_agents import start_error
 from esnode.workloads.ids import JobId
 from esnode.workloads.records import JobHistory, Result, StopPurpose, StopRequested
 from esnode.workloads.spec import JobSpec
@@ -149,7 +150,7 @@ class Job:
     def public_reason(self) -> str:
         """The reason without the command or path that failed to start, which may be secret."""
         is_refused = self.is_start_refused and self.phase is Phase.ENDED
-        if not is_refused and not self.reason.startswith(_CANNOT_START):  # in records before 0.3.0
+        if not is_refused and not start_error(self.reason):  # in records before 0.3.0
             return self.reason
         error = self.reason.rpartition(": ")[2]
         is_system_error = re.fullmatch(r"[A-Z][a-z/ ]+", error)  # as worded by strerror(3)

@@ -10,23 +10,13 @@ from typing import Any
 from esnode.cli.shared.context import EXIT_DEGRADED, EXIT_ISOLATED
 from esnode.display.cluster_text import STALE_AFTER_SECONDS, figure, find, whole_figure
 from esnode.display.filter import BadExpression
+from esnode.readings.codes import warning_meanings
 
 NONE = "none"
 _OF_NODES = ("degraded", "suspect", "failed")
 _OTHERS = ("overcap", "stale", "gpus", "views", "warning", "critical")
 CONDITIONS = (*_OF_NODES, *_OTHERS)
-WARNING_CODES = (
-    "address-differs", "awaits-approval", "controller-observing", "gpu-overheating", "identity",
-    "key-contested", "name-conflict", "name-reused", "no-stream", "node-contradicts",
-    "node-degraded", "node-failed", "node-stale", "node-suspect", "not-kept",
-    "rack-caps-over-budget", "rack-dark", "rack-over-budget", "rack-unprotected", "records-lost",
-    "unanswered", "version-skew", "not-admitted",
-    "certificate-ending", "certificate-ended", "certificate-not-yet",
-    "controller-failing", "gpu-excluded", "gpu-fault", "power-gate-closed", "scheduler-unavailable",
-    "power-budget-exceeded", "power-limit-unmet", "power-meter-unusable",
-    "power-cap-ignored", "power-brake", "invite-expiring", "policy-firing", "cluster-fault",
-    "failed-source", "stalled-source", "gpu-ecc", "power-quarantined",
-)  # fmt: skip
+WARNING_CODES = tuple(warning_meanings())
 """Other hyphenated words are accepted too, because a newer agent may have more codes."""
 
 

@@ -6,7 +6,7 @@ from datetime import UTC, datetime
 import click
 
 from esnode.inputs.errors import BadValue, shortened
-from esnode.inputs.quantities import parse_seconds
+from esnode.inputs.quantities import NotADuration, parse_seconds
 from esnode.runtime.clock import unix_seconds
 
 _DAYS_AGO = {"today": 0, "yesterday": 1}
@@ -29,13 +29,12 @@ def parse_since(text: str, option: str = "--since") -> float:
         if ":" in text:
             raise BadValue("is ambiguous (age or time of day); write e.g. 1h30m or add a date")
         return unix_seconds() - parse_seconds(text.strip().removesuffix(" ago"))
+    except NotADuration:
+        problem = (
+            "is not an age or a date; write e.g. yesterday, 1h, 7d, 2026-11-30 or 2026-11-30T12:00"
+        )
     except BadValue as error:
         problem = str(error)
-        if problem.startswith("is not a duration"):
-            problem = (
-                "is not an age or a date; write e.g. yesterday, 1h, 7d, 2026-11-30 or "
-                "2026-11-30T12:00"
-            )
     except ValueError:
         problem = "is not a valid time; write e.g. 2026-11-30T12:00:00Z"
     raise click.BadParameter(f"{shortened(text)!r} {problem}", param_hint=repr(option))

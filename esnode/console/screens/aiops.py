@@ -3,7 +3,7 @@
 from cluster.base.structs import replace
 from esnode.console.graphics import bar
 from esnode.console.panels import Page
-from esnode.console.screens.common import few, is_intended_capping, with_gpu_indices
+from esnode.console.screens.common import few, with_gpu_indices
 from esnode.console.store import EVENTS, View
 from esnode.console.table import Table
 from esnode.console.theme import GREEN, LEVELS, level_of
@@ -12,6 +12,8 @@ from esnode.display.cluster_text import cell_text
 from esnode.display.columns import ALWAYS, Row
 from esnode.display.events import cause_text
 from esnode.display.text import UNKNOWN
+from esnode.readings.codes import INTENDED_LIMITS
+from esnode.readings.older_agents import cause_code
 from esnode.readings.schemas.status import NodeStatus
 
 
@@ -34,8 +36,8 @@ def _confidence(incident: Row) -> str:
 
 
 def _level(incident: Row) -> str:
-    evidence = next((cause.get("evidence", "") for cause in incident["causes"]), "")
-    return "info" if incident["ended_ms"] or is_intended_capping(evidence) else "warning"
+    code = next(map(cause_code, incident["causes"]), None)
+    return "info" if incident["ended_ms"] or code in INTENDED_LIMITS else "warning"
 
 
 def _verdicts(risk: Row) -> str:

@@ -37,11 +37,6 @@ def cap_ignorers(store: Store) -> set[str | None]:
     return {alert["node"] for alert in store.alerts if alert["code"] == "power-cap-ignored"}
 
 
-def is_intended_capping(evidence: str) -> bool:
-    """Whether a slowdown's evidence, which is only text, names a cap that an operator asked for."""
-    return evidence.endswith(("by the rack's power budget", "by an efficiency policy"))
-
-
 def state(name: object) -> Segment:
     """Show a state in its colour."""
     return marked(cell_text(name), level_of(name))

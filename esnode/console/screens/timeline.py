@@ -1,7 +1,7 @@
 """The Timeline screen."""
 
 from esnode.console.panels import Page
-from esnode.console.screens.common import few, is_intended_capping
+from esnode.console.screens.common import few
 from esnode.console.store import Query, View
 from esnode.console.table import Table
 from esnode.console.theme import level_of
@@ -10,6 +10,8 @@ from esnode.display.columns import ALWAYS, Row
 from esnode.display.event_filter import MigrationFolder
 from esnode.display.events import what_and_why
 from esnode.display.gpu_names import named_gpus
+from esnode.readings.codes import EventCode
+from esnode.readings.older_agents import event_code
 
 TIMELINE = Query("/v1/cluster/timeline?limit=500", "esnode.cluster_events/", seconds=5)
 OWN_EVENTS = Query("/v1/cluster/events", "esnode.cluster_events/")
@@ -29,8 +31,8 @@ _COLUMNS = (
 
 def _level(event: Row) -> str:
     if event["kind"] in ("heat", "rca"):
-        reason = event.get("reason") or ""
-        return "info" if " is ok, was " in reason or is_intended_capping(reason) else "warning"
+        is_routine = event_code(event) in (EventCode.THERMAL_RECOVERED, EventCode.GPU_CAPPED)
+        return "info" if is_routine else "warning"
     return level_of(event.get("after"))
 
 

@@ -13,6 +13,7 @@ from esnode.control.cooling.policy import (
     ThermalPolicy,
     ThermalSettings,
 )
+from esnode.readings.codes import EventCode, EventMessage
 from esnode.readings.snapshot import Snapshot
 from esnode.readings.thermal_severity import thermal_sample
 from esnode.telemetry.derive.inlet import inlet_celsius
@@ -81,7 +82,10 @@ class ThermalMonitor:
                 log.warning(
                     "gpu_heat", gpu=decision.gpu, word=decision.word, before=before, detail=lines
                 )
-                self._notify(f"GPU {decision.gpu} is {decision.word}, was {before}: {lines}{end}")
+                text = f"GPU {decision.gpu} is {decision.word}, was {before}: {lines}{end}"
+                is_ok = decision.word == "ok"
+                code = EventCode.THERMAL_RECOVERED if is_ok else EventCode.THERMAL_CHANGED
+                self._notify(EventMessage(text, code))
 
     def settle(self, gpu: str, ceiling_watts: int | None) -> None:
         """Record the applied limit when it differs from the policy's target."""

@@ -39,7 +39,8 @@ class GpuLimits:
         try:
             self._open()
         except DriverUnavailable as error:
-            return FoundDevices(absent=(Absence(what=f"limits:{self.name}", reason=str(error)),))
+            absence = Absence(what=f"limits:{self.name}", reason=str(error), code=error.code)
+            return FoundDevices(absent=(absence,))
         return self._found
 
     def limit_range(self, device: str) -> LimitRange | Absence:

@@ -4,6 +4,7 @@ import pynvml
 
 from esnode.drivers.base import DriverUnavailable
 from esnode.drivers.nvml.errors import DeviceGone
+from esnode.readings.codes import ReasonCode
 
 UNSUPPORTED_CODES = frozenset(
     {
@@ -73,7 +74,9 @@ def raise_if_gone(function: str, code: int) -> None:
 def explain_unavailable(function: str, code: int, details: str = "") -> DriverUnavailable:
     """Build a `DriverUnavailable` error with a suggested remedy."""
     advice = _ADVICE.get(code, "NVML failed to initialize")
+    is_missing = code == pynvml.NVML_ERROR_LIBRARY_NOT_FOUND
     return DriverUnavailable(
         f"{advice}{details} [{describe(function, code)}]",
-        is_absent=code == pynvml.NVML_ERROR_LIBRARY_NOT_FOUND,
+        is_absent=is_missing,
+        code=ReasonCode.NVML_MISSING.value if is_missing else "",
     )

@@ -21,6 +21,7 @@ from esnode.power.curtailment.occurrence import MinuteMean, Occurrence, Point
 from esnode.power.status_limits import describe_limit, judge_limit, judge_mean_limit
 from esnode.power.status_rack import describe_domain, rack_draw
 from esnode.power.view import power_status_of
+from esnode.readings.codes import EventCode, EventMessage
 from esnode.runtime.clock import unix_seconds
 from esnode.runtime.times import utc_text
 
@@ -152,11 +153,13 @@ class LimitRecorder:
         phase, before = "active" if is_active else "", self._phases.get(record.id)
         self._phases[record.id] = phase
         name = f"temporary limit {record.id} of rack {record.rack}"
+        change = f"{record.id} {record.rack}"
         if is_active and before != phase:
             until = utc_text(record.end_unix_seconds)
-            self._emit(f"{name} began: {one.watts:,} W until {until} ({one.limit.terms.reason})")
+            text = f"{name} began: {one.watts:,} W until {until} ({one.limit.terms.reason})"
+            self._emit(EventMessage(text, EventCode.LIMIT_BEGAN, change))
         elif before == "active" and not is_active:
-            self._emit(f"{name} ended")
+            self._emit(EventMessage(f"{name} ended", EventCode.LIMIT_ENDED, change))
 
     def _read(self, pattern: str) -> dict[str, Occurrence]:
         """Read the matching records, skipping damaged ones: peers have their own."""

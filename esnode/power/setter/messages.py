@@ -25,6 +25,7 @@ from esnode.readings.limits import (
     LimitRefused,
     LimitWritten,
 )
+from esnode.readings.older_agents import absence_code
 
 VERSION = 1
 DEVICES_MAX = 128
@@ -226,7 +227,10 @@ def decode_reply(data: bytes) -> Reply:
 
 
 def _absences(absent: Sequence[Absence]) -> Document:
-    return tuple((_cut(entry.what, NAME_MAX), _cut(entry.reason)) for entry in absent[:DEVICES_MAX])
+    return tuple(
+        (_cut(entry.what, NAME_MAX), _cut(entry.reason), *([entry.code] if entry.code else ()))
+        for entry in absent[:DEVICES_MAX]
+    )
 
 
 def _outcome(outcome: LimitOutcome) -> Document:
@@ -287,10 +291,13 @@ def _read_range(item: Document) -> LimitRange:
 
 
 def _read_absences(fields: Document, index: int) -> tuple[Absence, ...]:
-    return tuple(
-        Absence(what=_text(item, 0, NAME_MAX), reason=_text(item, 1, TEXT_MAX))
-        for item in _items(fields, index)
-    )
+    return tuple(map(_read_absence, _items(fields, index)))
+
+
+def _read_absence(item: Document) -> Absence:
+    what, reason = _text(item, 0, NAME_MAX), _text(item, 1, TEXT_MAX)
+    code = item[2] if len(item) > 2 and isinstance(item[2], str) else ""
+    return Absence(what=what, reason=reason, code=absence_code(code[:NAME_MAX], reason))
 
 
 def _open(data: bytes) -> tuple[int, Document]:

@@ -93,7 +93,9 @@ def test_peers_apply_the_broadcast_throttle() -> None:
 
     assert effects == [
         CutChanged(
-            cut_parts_per_million=115_000, reason=f"{OTHER.short} measured the rack over budget"
+            cut_parts_per_million=115_000,
+            reason=f"{OTHER.short} measured the rack over budget",
+            witness=OTHER,
         )
     ]
     assert emergency.throttle_watts(2000, 1) == 230

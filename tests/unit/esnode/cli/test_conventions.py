@@ -186,8 +186,8 @@ def test_drain_accepts_yes(command):
 def test_fail_on_suggests_warning_codes(tmp_path):
     result = run(f"--state-dir {tmp_path} cluster status --fail-on overheating")
     assert "did you mean gpu-overheating?" in result.stderr
-    codes = re.findall(r'_warning\(\s*"([a-z-]+)"', inspect.getsource(status_warnings))
-    assert {"gpu-overheating"} < set(codes) <= set(WARNING_CODES)
+    assert not re.findall(r'_warning\(\s*f?"', inspect.getsource(status_warnings))  # only the enum
+    assert {"gpu-overheating", "gpu-fault", "policy-firing"} < set(WARNING_CODES)
 
 
 @pytest.mark.parametrize(("option", "reason"), [("", "cancelled"), ("--reason typo", "typo")])

@@ -1,0 +1,110 @@
+"""Derives codes from the text of releases up to 0.3, and of the data that they stored.
+
+This is the only module that may match esnode's own wording. The phrases are those of the old
+releases: never change them along with a message. Each function prefers a code that is present.
+"""
+
+import re
+from collections.abc import Mapping
+from typing import Any
+
+from esnode.readings.codes import INTENDED_LIMITS, EventCode, ReasonCode, default_event_code
+
+_E, _R = EventCode, ReasonCode
+_LIMIT = r"temporary limit (\S+) of rack (\S+)"
+_EVENTS = {
+    "power": (
+        (_E.THROTTLE_CHANGED, r"(\S+): emergency power throttle is now ([\d.]+)%"),
+        (_E.OVERLOAD_BEGAN, r"(\S+): overload began"),
+        (_E.OVERLOAD_ENDED, r"(\S+): overload ended"),
+        (_E.LIMIT_BEGAN, _LIMIT + " began"),
+        (_E.LIMIT_ENDED, _LIMIT + " ended"),
+        (_E.GATE_CLOSED, "The power gate is closed"),
+        (_E.GATE_OPENED, "The power gate is open again"),
+        (_E.CAP_OBEYED, "The node no longer exceeds its cap"),
+        (_E.BUDGET_MET, "The node no longer exceeds its continuous budget"),
+    ),
+    "heat": (
+        (_E.THERMAL_RECOVERED, r"GPU \S+ is ok, was "),
+        (_E.THERMAL_CHANGED, r"GPU \S+ is [\w ]+, was "),
+    ),
+}
+"""By kind. The groups make up the event's `rack_change`."""
+_CAUSES = {
+    "by the rack's power budget": _R.LIMITED_BY_BUDGET,
+    "by the rack's emergency throttle": _R.LIMITED_BY_THROTTLE,
+    "by an efficiency policy": _R.LIMITED_BY_POLICY,
+    "by the job's own request": _R.LIMITED_BY_JOB,
+    "by `esnode power calibrate`": _R.LIMITED_BY_CALIBRATION,
+    "by a program other than esnode": _R.LIMITED_EXTERNALLY,
+}
+
+
+def event_code(event: Mapping[str, Any]) -> str:
+    """Return the code of a timeline event."""
+    return str(event.get("code") or decode_event(event)[0])
+
+
+def decode_event(event: Mapping[str, Any]) -> tuple[EventCode, str | None]:
+    """Return the `code` and the `rack_change` of an event that has neither."""
+    kind, reason = str(event.get("kind")), str(event.get("reason") or "")
+    for code, pattern in _EVENTS.get(kind, ()):
+        if match := re.match(pattern, reason):
+            return code, " ".join(match.groups()) or None
+    if kind == "rca" and is_intended_capping(reason):
+        return _E.GPU_CAPPED, None
+    if kind == "job" and job_step(event).startswith("second copy"):
+        return _E.REPLACEMENT_ADVANCED, None
+    state = job_step(event) if kind == "job" else str(event.get("after"))
+    return default_event_code(kind, state), None
+
+
+def job_step(event: Mapping[str, Any]) -> str:
+    """Return the `step` of a job event."""
+    return str(event.get("step") or str(event.get("reason") or "").partition(": ")[0])
+
+
+def cause_code(cause: Mapping[str, Any]) -> str | None:
+    """Return the code of a slowdown's cause, if it has one."""
+    evidence = str(cause.get("evidence", ""))
+    decoded = (code for phrase, code in _CAUSES.items() if evidence.endswith(phrase))
+    return cause.get("code") or next(decoded, None)
+
+
+def is_intended_capping(evidence: str) -> bool:
+    """Whether a slowdown's evidence names a cap that an operator asked for."""
+    return cause_code({"evidence": evidence}) in INTENDED_LIMITS
+
+
+def is_program_missing(check: Mapping[str, Any]) -> bool:
+    """Whether a job check found that the asked node lacks the job's program."""
+    reason = check["unable"].get(check["asked"], "")
+    return bool(check.get("is_program_missing", reason.startswith("the job's program is not")))
+
+
+def has_own_limit(job: Mapping[str, Any]) -> bool:
+    """Whether a row of the cluster's job listing runs with a power limit that it asked for."""
+    flag = job.get("has_own_limit")
+    return "own power limit " in job["why"] if flag is None else bool(flag)
+
+
+def migration_cause(migration: Mapping[str, Any]) -> str:
+    """Return why a migration began. The journal keeps only the reason, which starts with that."""
+    cause = str(migration.get("cause", "resumed"))
+    return str(migration["reason"]).partition(":")[0] if cause == "resumed" else cause
+
+
+def absence_code(code: str, reason: str) -> str:
+    """Return the code of a device's absence, which a power helper reports."""
+    return code or (_R.NVML_MISSING if "libnvidia-ml.so.1 not found" in reason else "")
+
+
+def is_write_result_unknown(reason: str) -> bool:
+    """Whether a power helper's refusal says that the write may have been applied."""
+    return reason.startswith("write result unknown")
+
+
+def start_error(text: str) -> str:
+    """Return the error in a job's stored reason, or a supervisor's `end`, if the start failed."""
+    phrase, _, error = text.partition(": ")
+    return error or phrase if phrase == "cannot start" else ""
