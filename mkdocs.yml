@@ -8,6 +8,7 @@ exclude_docs: |
   api.toml
   figures.py
   generate.py
+  openapi.py
   screenshot.py
 validation:
   omitted_files: warn
@@ -65,6 +66,7 @@ nav:
       - Metrics: metrics.md
       - HTTP API: http-api.md
       - JSON documents: json.md
+      - Codes: codes.md
       - State directory: state-directory.md
   - Internals:
       - Architecture: architecture.md

@@ -2,6 +2,7 @@
 
 import ast
 import importlib.util
+import json
 import re
 import subprocess
 import sys
@@ -24,7 +25,9 @@ def generator() -> ModuleType:
     assert spec is not None
     assert spec.loader is not None
     module = importlib.util.module_from_spec(spec)
-    spec.loader.exec_module(module)
+    with pytest.MonkeyPatch.context() as patch:
+        patch.syspath_prepend(ROOT / "docs")  # as when it runs as a script
+        spec.loader.exec_module(module)
     return module
 
 
@@ -39,6 +42,8 @@ def generator() -> ModuleType:
         "http-api.md",
         "json.md",
         "job-fields.md",
+        "codes.md",
+        "openapi.json",
     ],
 )
 def test_generated_pages_are_up_to_date(generator: ModuleType, name: str) -> None:
@@ -102,6 +107,23 @@ def test_http_reference_lists_exactly_the_registered_routes(generator: ModuleTyp
     registered = set().union(*map(registered_routes, files("esnode/api", "esnode/daemon")))
 
     assert documented == registered | {"GET /metrics"}, "edit docs/api.toml"  # bypasses routing
+
+
+def test_openapi_description_is_valid_and_has_the_documented_parameters(
+    generator: ModuleType,
+) -> None:
+    from openapi_spec_validator import OpenAPIV31SpecValidator
+
+    OpenAPIV31SpecValidator(json.loads(generator.PAGES["openapi.json"]())).validate()
+
+    api = generator.read_api()
+    texts = {route: row[2] for part in api["routes"].values() for route, row in part.items()}
+    assert api["operations"].keys() <= texts.keys()
+    for route, text in texts.items():
+        details = api["operations"].get(route, {})
+        query = {name.rstrip("!") for name in details.get("query", ())}
+        assert set(re.findall(r"`\?([^=`]+)=", text)) <= query, route
+        assert "Body:" not in text or details["body"], route
 
 
 def test_json_reference_lists_exactly_the_schemas_in_the_source(generator: ModuleType) -> None:

@@ -67,6 +67,22 @@ class Documents:
         self._rack, self._tree = rack, tree
         self._job = rack.populate()["counter"]
 
+    @property
+    def agents(self):
+        return [self._rack.agents[name] for name in self._rack.names]
+
+    def url(self, route):
+        """Fill in a route's path parameters and required query."""
+        node = self._rack.agents[THREE].get("/v1/cluster").json()["asked"]["id"]
+        path = route.format(job=self._job, rack="r01", node=node, text=1, limit=self._rack.limit)
+        query = {
+            "/v1/history": "?metric=esnode_gpu_power_limit_watts",
+            "/v1/control/audit": "?about=thermal",
+            "/v1/control/jobs/locate": "?job=counter",
+            "/v1/cluster/recovery-plan": f"?nodes={node}",
+        }
+        return path + query.get(path, "")
+
     def paths(self, source):
         return {path for document in self._read(source) for path in key_paths(document)}
 
@@ -85,17 +101,10 @@ class Documents:
             yield json.loads(done.stdout or "null")
 
     def _get(self, name, route):
-        agent = self._rack.agents[name]
-        node = self._rack.agents[THREE].get("/v1/cluster").json()["asked"]["id"]
-        path = route.format(job=self._job, rack="r01", node=node, text=1, limit=self._rack.limit)
-        query = {
-            "/v1/history": "?metric=esnode_gpu_power_limit_watts",
-            "/v1/control/jobs/locate": "?job=counter",
-            "/v1/cluster/recovery-plan": f"?nodes={node}",
-        }
+        agent, url = self._rack.agents[name], self.url(route)
         for socket in (None, str(agent.state_dir / "agent.sock")):
             with httpx.Client(transport=httpx.HTTPTransport(uds=socket), timeout=30) as client:
-                response = client.get(agent.address + path + query.get(path, ""))
+                response = client.get(agent.address + url)
             if response.is_success:
                 yield response.json()
 

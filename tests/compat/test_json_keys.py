@@ -1,10 +1,15 @@
-"""No key of a released JSON document has disappeared. Additions are allowed."""
+"""No key of a released JSON document has disappeared, and documents are as described."""
+
+from functools import partial
 
 import pytest
 
 from tests.compat.interfaces import FROZEN, read_frozen
 from tests.compat.json_keys import documents, key_paths
+from tests.compat.openapi import checked_status, operations, violations
 from tests.compat.racks import eventually
+
+pytestmark = pytest.mark.xdist_group("json_keys")
 
 
 def test_key_paths_generalize_lists_and_data_keys():
@@ -14,8 +19,14 @@ def test_key_paths_generalize_lists_and_data_keys():
     }  # fmt: skip
 
 
+@pytest.fixture(scope="module")
+def found(tmp_path_factory):
+    with documents(tmp_path_factory.mktemp("rack")) as found:
+        yield found
+
+
 @pytest.mark.process
-def test_released_key_paths_remain(tmp_path):
+def test_released_key_paths_remain(found):
     missing = {}
     for file in FROZEN.glob("*-json.txt"):
         for source, paths in read_frozen(file.stem).items():
@@ -29,5 +40,49 @@ def test_released_key_paths_remain(tmp_path):
                 del missing[source]
         assert not missing
 
-    with documents(tmp_path) as found:
-        eventually(all_were_seen)
+    eventually(all_were_seen)
+
+
+def test_openapi_check_finds_a_wrong_type():
+    schema = operations("get")["/v1/power/limits"]["responses"]["200"]["content"]
+    document = {"schema": "esnode.power_limits/1", "now_unix_seconds": 1.0, "limits": []}
+
+    assert not violations(schema["application/json"]["schema"], document)
+    for change in ({"limits": [{}]}, {"now_unix_seconds": "1"}, {"schema": "esnode.jobs/1"}):
+        assert violations(schema["application/json"]["schema"], document | change)
+
+
+@pytest.mark.process
+def test_reads_match_the_openapi_description(found):
+    never_served = set()
+    for path, operation in operations("get").items():
+        url, access = found.url(path), operation["x-esnode-access"]
+        statuses = {
+            checked_status(agent, operation, "GET", url, is_socket=is_socket)
+            for agent in found.agents
+            for is_socket in {access != "tcp", access not in ("tcp", "both")}
+        }
+        if not statuses.intersection(map(int, operation["responses"].keys() - {"default"})):
+            never_served.add(path)
+    # The rack has no scheduler, and its running jobs can rule out a calibration.
+    assert never_served <= {"/v1/scheduler", "/v1/control/calibration"}
+
+
+@pytest.mark.process
+def test_changes_and_errors_match_the_openapi_description(found):
+    spec = {"name": "described", "command": ["true"]}
+    bodies = {
+        "/v1/control/jobs/check": {"spec": spec},
+        "/v1/jobs": {"spec": spec},
+        "/v1/jobs/{job}/move": {"dry_run": True},
+        "/v1/control/rules/pause": {"feature": "sharing", "reason": "upgrade"},
+        "/v1/control/gpus/resume": {},
+    }
+    for path, operation in operations("post").items():
+        request = partial(checked_status, found.agents[0], operation, "POST", found.url(path))
+        body = operation["requestBody"]["content"]["application/json"]["schema"]
+        if body["required"]:
+            assert request(json={}) >= 400, path
+        if path in bodies:
+            assert not violations(body, bodies[path])
+            assert request(json=bodies[path]) == 200, path
