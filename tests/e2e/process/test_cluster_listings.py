@@ -59,3 +59,8 @@ def test_listings_work_without_a_cluster(tmp_path: Path) -> None:
         assert "WATTS  SPEED" in run("jobs")
         assert run("gpus", "--filter", "job=work").count("H100") == 1
         wait_until(lambda: "hello" in run("logs", "work"), seconds=30, why="the job's output")
+        assert run("job", "logs", "work", "--bytes", "3") == "lo\n"
+        local = run("jobs", "--local", "--me")
+        assert "REASON" in local
+        assert "TOK/J" in local
+        assert "job work started" in run("cluster", "events", "--since", "yesterday")
