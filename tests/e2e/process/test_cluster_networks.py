@@ -17,7 +17,15 @@ from cluster.base.ids import OperatorId
 from cluster.identity.operator_records import OperatorAdded, OperatorRecord, log_root, sign_record
 from tests.support.harness.agents import REPOSITORY, private_mounts, wait_until
 from tests.support.harness.hosts import Cluster, unix_seconds
-from tests.support.harness.netns import HERE, PORT, Fleet, HostState, fleet_of, missing, wait_for
+from tests.support.harness.netns import (
+    HERE,
+    PORT,
+    Fleet,
+    NamespaceHost,
+    fleet_of,
+    missing,
+    wait_for,
+)
 
 NETLAG = REPOSITORY.parent / "shared" / "bench" / "netlag.py"
 
@@ -138,7 +146,7 @@ def test_torn_epoch_file_is_reported_and_recovered_from_peers(fleet: Fleet) -> N
     assert "is damaged" in last.process.log_path.read_text()
 
 
-def states_of(machine: HostState, name: str) -> dict[str, str]:
+def states_of(machine: NamespaceHost, name: str) -> dict[str, str]:
     """The ids of all nodes of a name, by state."""
     nodes = machine.cluster()["nodes"]
     return {node["state"]: node["id"] for node in nodes if node["name"] == name}
@@ -166,7 +174,7 @@ def test_a_reimaged_machine_is_another_node_of_the_same_name(tmp_path: Path) -> 
         assert "cluster recover n2 --powered-off" in first.warnings()["name-reused"]
 
 
-def on_a_small_disk(machine: HostState) -> None:
+def on_a_small_disk(machine: NamespaceHost) -> None:
     """Its state folder is a disk of its own, of 400 kB, that nobody else sees."""
     image = machine.state.with_name(f"{machine.name}-image")
     machine.state.rename(image)
@@ -223,7 +231,7 @@ def test_agent_reports_a_full_disk_and_recovers(tmp_path: Path) -> None:
         assert "Traceback" not in second.process.log_path.read_text()
 
 
-def hog(machine: HostState, stack: ExitStack) -> "subprocess.Popen[bytes]":
+def hog(machine: NamespaceHost, stack: ExitStack) -> "subprocess.Popen[bytes]":
     """Another program that has the port."""
     script = (
         "import socket,time; s=socket.socket(socket.AF_INET, socket.SOCK_DGRAM);"

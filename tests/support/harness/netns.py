@@ -193,7 +193,7 @@ class Network:
 
 
 @dataclass
-class HostState:
+class NamespaceHost:
     """A computer in a place, with a disk, on which an agent may run."""
 
     name: str
@@ -293,7 +293,7 @@ class HostState:
         return done.stdout
 
 
-def wait_for(machine: HostState, **expected: str) -> None:
+def wait_for(machine: NamespaceHost, **expected: str) -> None:
     """Until an agent sees these members so; further ones may be anything.
 
     `here` is alive or, for one that was lately in doubt, degraded.
@@ -321,14 +321,14 @@ class Fleet:
         self.stack = stack
         self.network = Network(stack)
         self.cluster = Cluster(folder)
-        self.machines: list[HostState] = []
+        self.machines: list[NamespaceHost] = []
 
-    def add(self, name: str, *, place: Place | None = None, **more: Any) -> HostState:
+    def add(self, name: str, *, place: Place | None = None, **more: Any) -> NamespaceHost:
         """One more node, enrolled and not running."""
         place = place or self.network.place()
         first = self.machines[0].place.seed if self.machines else None
         self.cluster.enrol(name, seeds=(first,) if first else (), may_found=first is None)
-        machine = HostState(name=name, place=place, folder=self.folder, **more)
+        machine = NamespaceHost(name=name, place=place, folder=self.folder, **more)
         self.stack.callback(machine.kill)
         self.machines.append(machine)
         return machine
