@@ -5,7 +5,13 @@ from typing import TYPE_CHECKING, Any
 from urllib.parse import quote
 
 import click
+from click.core import ParameterSource
 
+from esnode.cli.power.capacity_recorded import (
+    describe_recording,
+    recording_options,
+    with_recording_options,
+)
 from esnode.cli.power.client import watts_option
 from esnode.cli.shared.context import EXIT_DEGRADED, EXIT_USAGE, fail
 from esnode.cli.shared.options import (
@@ -15,11 +21,11 @@ from esnode.cli.shared.options import (
     query_endpoint,
 )
 from esnode.cli.shared.since import parse_since
-from esnode.cli.shared.text import echo
+from esnode.cli.shared.text import echo, progress_line
 from esnode.runtime.clock import unix_seconds
 
 if TYPE_CHECKING:
-    from collections.abc import Sequence
+    from collections.abc import Callable, Sequence
 
     from cluster.rack.ledger.layout import Layout
     from esnode.client import AgentEndpoint
@@ -45,8 +51,10 @@ if TYPE_CHECKING:
     default="7d",
     show_default=True,
     metavar="TIME",
-    help="Start of the history to replay: an age or a UTC time (2026-11-30T12:00).",
+    help="Start of the history to replay: an age or a UTC time (2026-11-30T12:00). "
+    "Files are read whole by default.",
 )
+@with_recording_options
 @click.option("--json", "as_json", is_flag=True, help="As JSON (esnode.power_capacity/1).")
 @click.pass_context
 @exits_on_error
@@ -61,24 +69,60 @@ def capacity(
 ) -> None:
     """Predict the speed and total work of RACK with more nodes or another budget.
 
-    Replays the GPU demand that the rack's nodes have recorded (enable_local_tsdb), or their present
-    demand if they have no history. Added nodes are assumed to be like the existing ones. Changes
-    nothing. RACK defaults to this node's rack.
+    Compares esnode with static equal caps, and changes nothing. Replays the GPU demand that the
+    rack's nodes have recorded (enable_local_tsdb), or their present demand if they have no history.
+    RACK defaults to this node's rack. With --prometheus or --file, no agent is needed.
 
     \b
     esnode power capacity
     esnode power capacity r01 --add 2 --budget 40kW --since 1d
+    esnode power capacity --prometheus http://prometheus:9090 --since 30d --budget 25kW
+    esnode power capacity --file gpu-01.csv --file gpu-02.csv --budget 12kW --peak 15kW
     """
-    from esnode.cli.power.capacity_report import describe_capacity, render_capacity
-    from esnode.cli.power.demand_reader import read_demand
-    from esnode.client import request_document
-    from esnode.power.admin.inventory import read_machines
-    from esnode.power.capacity.rack import node_slots
+    from esnode.cli.power.capacity_report import render_capacity
 
     watts = None if budget is None else watts_option("--budget", budget)
     peak_watts = None if peak is None else watts_option("--peak", peak)
     if since > (now := unix_seconds()):
         fail("--since is in the future; pass an age such as 7d", code=EXIT_USAGE)
+    period_ms = (max(0, int(1000 * since)), int(1000 * now))
+    with progress_line() as show:
+        if recording := recording_options(ctx):
+            if watts is None:
+                fail("pass --budget WATTS: the power that the nodes share", code=EXIT_USAGE)
+            _check_peak(watts, peak_watts)
+            if recording["files"] and ctx.get_parameter_source("since") is ParameterSource.DEFAULT:
+                period_ms = (0, period_ms[1])
+            document = describe_recording(
+                recording, rack=rack, budget_watts=watts, peak_watts=peak_watts, added=added,
+                period_ms=period_ms, on_progress=show,
+            )  # fmt: skip
+        else:
+            document = _describe_rack(ctx, rack, watts, peak_watts, added, period_ms, show)
+    echo(json.dumps(document, indent=2) if as_json else render_capacity(document))
+
+
+def _check_peak(budget_watts: int, peak_watts: int | None) -> None:
+    if peak_watts is not None and peak_watts <= budget_watts:
+        fail(f"--peak must be above the budget of {budget_watts:,} W", code=EXIT_USAGE)
+
+
+def _describe_rack(
+    ctx: click.Context,
+    rack: str | None,
+    watts: int | None,
+    peak_watts: int | None,
+    added: int | None,
+    period_ms: tuple[int, int],
+    on_progress: "Callable[[str], None]",
+) -> dict[str, Any]:
+    """Read the demand from the rack's agents, and return the capacity document."""
+    from esnode.cli.power.capacity_report import describe_capacity
+    from esnode.cli.power.demand_reader import read_demand
+    from esnode.client import request_document
+    from esnode.power.admin.inventory import read_machines
+    from esnode.power.capacity.rack import node_slots
+
     endpoint = query_endpoint(ctx)
     socket = None if (ctx.find_root().obj or {}).get("agent_url") else control_endpoint(ctx)
     cluster = request_document(endpoint, "/v1/cluster", schema="esnode.cluster_status/")
@@ -94,10 +138,8 @@ def capacity(
             if domain is None:
                 fail(f"rack {rack} has no power budget; pass --budget WATTS", code=EXIT_USAGE)
             watts, peak_watts = int(domain["budget_watts"]), peak_watts or domain.get("peak_watts")
-        if peak_watts is not None and peak_watts <= watts:
-            fail(f"--peak must be above the budget of {watts:,} W", code=EXIT_USAGE)
+        _check_peak(watts, peak_watts)
         slot_node_ids = {slot.node_id for slot in node_slots(layout)}
-        period_ms = (max(0, int(1000 * since)), int(1000 * now))
         members = [node for node in machines if node.node_id in slot_node_ids]
         readings = read_demand(endpoint, socket, members, period_ms)
     if not any(reading.demand and reading.demand.gpus for reading in readings.values()):
@@ -109,8 +151,9 @@ def capacity(
         fail(
             f"no node of rack {rack} reports GPUs with a power limit", *reasons, code=EXIT_DEGRADED
         )
-    document = describe_capacity(rack, layout, watts, peak_watts, readings, added, problem)
-    echo(json.dumps(document, indent=2) if as_json else render_capacity(document))
+    return describe_capacity(
+        rack, layout, watts, peak_watts, readings, added, problem, on_progress=on_progress
+    )
 
 
 def _read_domain(endpoint: "AgentEndpoint", rack: str, *, is_own: bool) -> dict[str, Any] | None:

@@ -6,6 +6,8 @@ Text may come from other users or nodes, so control characters are replaced befo
 import re
 import shutil
 import sys
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 
 import click
 
@@ -24,13 +26,33 @@ from esnode.display.text import (
     table_row,
     wrapped,
 )
+from esnode.runtime.clock import monotonic_seconds
 
 __all__ = [
-    "COLUMN_GAP", "UNKNOWN", "at_width", "duration", "echo", "echo_colored", "echo_document",
-    "echo_progress", "echo_screen", "fitted", "labelled", "number", "one_line", "printable",
-    "sanitize_document", "size", "table", "table_row", "terminal_width", "wrapped",
+    "COLUMN_GAP",
+    "UNKNOWN",
+    "at_width",
+    "duration",
+    "echo",
+    "echo_colored",
+    "echo_document",
+    "echo_progress",
+    "echo_screen",
+    "fitted",
+    "labelled",
+    "number",
+    "one_line",
+    "printable",
+    "progress_line",
+    "sanitize_document",
+    "size",
+    "table",
+    "table_row",
+    "terminal_width",
+    "wrapped",
 ]  # fmt: skip
 
+_PROGRESS_SECONDS = 10.0
 _COLOR = re.compile(r"(\x1b\[[0-9;]*m)")
 
 
@@ -58,6 +80,28 @@ def echo_colored(screen: str) -> None:
 def echo_progress(line: str) -> None:
     """Overwrite the progress line on the terminal."""
     click.echo(f"\r{printable(line)}\x1b[K", err=True, nl=False)
+
+
+@contextmanager
+def progress_line() -> Iterator[Callable[[str], None]]:
+    """Yield a function that shows progress on standard error; an empty line clears it.
+
+    Without a terminal, it prints a line every ten seconds.
+    """
+    due = monotonic_seconds() + _PROGRESS_SECONDS
+
+    def show(line: str) -> None:
+        nonlocal due
+        if sys.stderr.isatty():
+            echo_progress(line)
+        elif line and monotonic_seconds() >= due:
+            due = monotonic_seconds() + _PROGRESS_SECONDS
+            echo(line, err=True)
+
+    try:
+        yield show
+    finally:
+        show("")
 
 
 def echo_screen(screen: str) -> None:

@@ -20,6 +20,8 @@ _MEMORY_MS = 16_000
 with `tests.benchmarks.capacity`."""
 _SLOPE_DEFAULT, _SLOPE_MIN, _SLOPE_MAX = 1.25, 1.0, 1.6
 """Inlet watts per GPU watt. The default fits the BMC readings of two air-cooled 8 x H100 nodes."""
+_BASE_WATTS_PER_GPU = 1450 / 8
+"""The intercept of the same fit."""
 _SPREAD_RATIO_MIN = 0.1
 
 
@@ -64,13 +66,20 @@ def demand_steps(
     times_ms: Sequence[int],
     highest_watts: float,
     assumed_watts: float | None = None,
+    interval_ms: int = 0,
 ) -> list[DemandStep]:
-    """Turn a GPU's samples, at ascending times, into input for the model."""
+    """Turn a GPU's samples, at ascending times and `interval_ms` apart, into model input."""
+    memory_ms = max(_MEMORY_MS, 3 * interval_ms // 2)  # at least the previous sample
     demand, steps = estimate_demand(samples, highest_watts, assumed_watts), []
     for at, (watts, sample) in enumerate(zip(demand, samples, strict=True)):
-        earlier = demand[bisect_left(times_ms, times_ms[at] - _MEMORY_MS) : at]
+        earlier = demand[bisect_left(times_ms, times_ms[at] - memory_ms) : at]
         steps.append(DemandStep(watts, max(earlier, default=watts), sample.job))
     return steps
+
+
+def typical_meter(gpu_count: int) -> MeterLine:
+    """Return the meter line to assume for a node whose draw was not recorded."""
+    return MeterLine(_BASE_WATTS_PER_GPU * gpu_count, _SLOPE_DEFAULT)
 
 
 def fit_meter(gpu_watts: Sequence[float], node_watts: Sequence[float]) -> MeterLine:

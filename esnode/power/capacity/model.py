@@ -75,11 +75,16 @@ class Prediction:
 
 
 def predict(
-    nodes: Sequence[NodeDemand], shared_watts: float, metered_watts: float = inf
+    nodes: Sequence[NodeDemand],
+    shared_watts: float,
+    metered_watts: float = inf,
+    *,
+    is_static: bool = False,
 ) -> Prediction:
     """Predict the speed of nodes that trade `shared_watts` above their floors.
 
-    Under a peak, `metered_watts` also bounds the total of the nodes' meters.
+    Under a peak, `metered_watts` also bounds the total of the nodes' meters. With `is_static`,
+    the limits never move from the values that a fully busy rack would have.
     """
     gpus = [gpu for node in nodes for gpu in node.gpus]
     bases = [_limit_at_floor(node, gpu) for node in nodes for gpu in node.gpus]
@@ -91,10 +96,14 @@ def predict(
     metered_pool = metered_watts - sum(meter.base_watts for meter in meters)
     metered_pool /= fmean(meter.slope for meter in meters) if meters else 1.0
     demanded = done = drawn = 0.0
+    busy = [DemandStep(gpu.highest_watts, gpu.highest_watts) for gpu in gpus]
+    limits = _allocate(gpus, bases, busy, pool)
+    ceiling = _water_level(limits, metered_pool)
     for steps in zip(*(gpu.steps for gpu in gpus), strict=True):
-        limits = _allocate(gpus, bases, steps, pool)
+        limits = limits if is_static else _allocate(gpus, bases, steps, pool)
         draws = [min(step.watts, limit) for step, limit in zip(steps, limits, strict=True)]
-        ceiling = _water_level(draws, metered_pool) if metered_pool < inf else inf
+        if not is_static and metered_pool < inf:
+            ceiling = _water_level(draws, metered_pool)
         jobs: dict[str | int, tuple[float, float]] = {}
         for at, (gpu, step) in enumerate(zip(gpus, steps, strict=True)):
             if (work := step.watts - _IDLE_RATIO * gpu.highest_watts) > 0:

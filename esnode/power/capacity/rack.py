@@ -58,8 +58,14 @@ def predict_rack(
     demands: Demands,
     added: int = 0,
     peak_watts: int | None = None,
+    *,
+    is_static: bool = False,
 ) -> Prediction:
-    """Predict the speed of a rack with `added` more nodes. A peak counts only if `is_metered`."""
+    """Predict the speed of a rack with `added` more nodes, or fewer if that is negative.
+
+    A peak counts only if `is_metered`. `is_static` predicts fixed, equal caps instead; with a peak,
+    those at which a fully busy rack meters its budget.
+    """
     slots = node_slots(layout)
     known = [
         replace(demands[slot.node_id], floor_watts=slot.floor_watts)
@@ -68,8 +74,16 @@ def predict_rack(
     ]
     grown, part = with_room_for(layout, added), len(known) / (len(slots) + added)
     if peak_watts is None or not is_metered(demands):
-        return predict(known, part * grown.shared_watts(budget_watts))
+        shared_watts = max(0, spare_watts(layout, budget_watts, added))
+        return predict(known, part * shared_watts, is_static=is_static)
     empty = [slot for slot in grown.slots if slot.node_id is None and not slot.is_static]
-    floors = sum(slot.floor_watts for slot in (*slots, *empty[:added]))
+    floors = sum(slot.floor_watts for slot in (*slots, *empty[: max(0, added)]))
     metered_watts = max(0, grown.spare_watts(budget_watts) + floors)
-    return predict(known, part * grown.shared_watts(peak_watts), part * metered_watts)
+    shared_watts = max(0, spare_watts(layout, peak_watts, added))
+    return predict(known, part * shared_watts, part * metered_watts, is_static=is_static)
+
+
+def spare_watts(layout: Layout, budget_watts: int, added: int) -> int:
+    """Return what the floors leave of a budget with `added` more or fewer nodes, even below 0."""
+    freed = max(0, -added) * fmean(slot.floor_watts for slot in node_slots(layout))
+    return with_room_for(layout, added).spare_watts(budget_watts) + round(freed)

@@ -1,7 +1,7 @@
 """Reduces a long history to a few hundred steps without averaging, which would hide bursts."""
 
 from bisect import bisect_left
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from typing import TypeVar
 
 from esnode.power.capacity.demand import GpuSample
@@ -12,7 +12,8 @@ Recording = dict[str, dict[int, GpuSample]]
 
 WINDOW_MS = 120_000
 _WINDOWS_MAX = 32
-_STEP_MS_MIN = 4500
+STEP_MS_MIN = 4500
+_GOLDEN_RATIO = 0.6180339887
 _MATCH_MS = 60_000
 """Power is read at least this often."""
 
@@ -24,14 +25,32 @@ def spread(values: Sequence[T], count: int) -> list[T]:
     return [values[at * (len(values) - 1) // (count - 1)] for at in range(count)]
 
 
-def choose_windows(recorded_ms: Iterable[int]) -> list[int]:
-    """Return the starts of disjoint windows that are spread over the recorded times."""
-    return spread(_spaced(recorded_ms, WINDOW_MS), _WINDOWS_MAX)
+def window_ms_for(interval_ms: int) -> int:
+    """Return a window length that holds several samples."""
+    return max(WINDOW_MS, 4 * interval_ms)
 
 
-def choose_instants(recordings: Iterable[Recording]) -> list[int]:
-    """Return recorded times, about 5 s apart at the closest."""
-    return _spaced((at for node in recordings for gpu in node.values() for at in gpu), _STEP_MS_MIN)
+def choose_windows(
+    recorded_ms: Iterable[int], count: int = _WINDOWS_MAX, window_ms: int = WINDOW_MS
+) -> list[int]:
+    """Return the starts of disjoint windows that are spread over the recorded times.
+
+    Their spacing is irregular, so that they cannot all fall on the same hour of the day.
+    """
+    starts = _spaced(recorded_ms, window_ms)
+    if len(starts) <= count:
+        return starts
+    stride = (len(starts) - 1) / (count - 1)
+    inner = (round(stride * (at + at * _GOLDEN_RATIO % 1 - 0.5)) for at in range(1, count - 1))
+    return [starts[at] for at in sorted({0, *inner, len(starts) - 1})]
+
+
+def choose_instants(
+    recordings: Iterable[Mapping[str, Iterable[int]]], interval_ms: int = 0
+) -> list[int]:
+    """Return recorded times, about 5 s or one recording interval apart at the closest."""
+    times = (at for node in recordings for gpu in node.values() for at in gpu)
+    return _spaced(times, max(STEP_MS_MIN, interval_ms * 19 // 20))
 
 
 def _spaced(times: Iterable[int], gap: int) -> list[int]:
@@ -42,16 +61,23 @@ def _spaced(times: Iterable[int], gap: int) -> list[int]:
     return selected
 
 
-def resample(samples: dict[int, GpuSample], instants: Sequence[int]) -> list[GpuSample]:
+def resample(
+    samples: dict[int, GpuSample], instants: Sequence[int], interval_ms: int = 0
+) -> list[GpuSample]:
     """Return the nearest sample at each instant.
 
     A gap is filled with samples from other times, so that it does not count as idle.
     """
     times, resampled = sorted(samples), []
     for step, instant in enumerate(instants):
-        after = bisect_left(times, instant)
-        nearest = min(times[max(0, after - 1) : after + 1], key=lambda at: abs(at - instant))
-        if abs(nearest - instant) > _MATCH_MS:
-            nearest = times[step * len(times) // len(instants)]
-        resampled.append(samples[nearest])
+        at = nearest(times, instant)
+        if abs(at - instant) > max(_MATCH_MS, interval_ms):
+            at = times[step * len(times) // len(instants)]
+        resampled.append(samples[at])
     return resampled
+
+
+def nearest(times: Sequence[int], instant: int) -> int:
+    """Return the closest of the ascending times."""
+    after = bisect_left(times, instant)
+    return min(times[max(0, after - 1) : after + 1], key=lambda at: abs(at - instant))

@@ -160,3 +160,22 @@ def test_prediction_warns_while_the_budget_is_not_enforced(problem):
     lines = render_capacity(document).splitlines()
     assert (f"! Rack r01: {problem}." in lines) == bool(problem)
     assert lines[3].endswith("not enforced now") == bool(problem)
+
+
+def test_static_caps_give_an_idle_nodes_power_to_nobody():
+    nodes = [node(600), node(70)]
+
+    static, traded = (predict(nodes, 500, is_static=is_static) for is_static in (True, False))
+
+    assert static == predict([node(600), node(600)], 500)
+    assert static.speed_ratio < traded.speed_ratio
+
+
+def test_windows_of_31_days_do_not_all_fall_on_one_hour():
+    windows = choose_windows(range(0, 31 * 86_400_000 + 1, 600_000))
+    assert len({at // 3_600_000 % 24 for at in windows}) >= 20
+
+
+def test_slow_scrapes_plan_for_the_previous_sample():
+    samples = [GpuSample(70, 700), GpuSample(600, 700)]
+    assert demand_steps(samples, [0, 60_000], 700, interval_ms=60_000)[1].expected_watts == 70

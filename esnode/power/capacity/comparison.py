@@ -1,0 +1,62 @@
+"""Compares traded caps with the static caps that a site would set instead."""
+
+from bisect import bisect_left
+from collections.abc import Callable
+from typing import Literal
+
+from cluster.rack.ledger.commands import SLOTS_MAX
+from cluster.rack.ledger.layout import Layout
+from esnode.power.capacity.model import Prediction
+from esnode.power.capacity.rack import Demands, is_metered, node_slots, predict_rack, spare_watts
+
+Method = Literal["static", "strict", "tuned_static", "peak"]
+"""``static`` and ``strict`` keep the caps within the budget. The others only keep the metered mean
+within it, and need a peak."""
+
+FULL_SPEED_RATIO = 0.95
+
+
+class Comparison:
+    """Predictions for one rack and budget, by method and number of nodes."""
+
+    def __init__(
+        self,
+        layout: Layout,
+        budget_watts: int,
+        peak_watts: int | None,
+        demands: Demands,
+        on_predict: Callable[[int], None] = lambda nodes: None,
+    ) -> None:
+        self._layout, self._demands = layout, demands
+        self._budget_watts, self._peak_watts = budget_watts, peak_watts
+        self._on_predict = on_predict
+        self._nodes = len(node_slots(layout))
+        self._known: dict[tuple[Method, int], Prediction] = {}
+        self.has_peak = peak_watts is not None and is_metered(demands)
+
+    def predict(self, method: Method, added: int) -> Prediction:
+        """Predict `added` more nodes. Gives no values without a needed peak or room for floors."""
+        needs_peak = method in ("tuned_static", "peak")
+        if spare_watts(self._layout, self._budget_watts, added) < 0 or needs_peak > self.has_peak:
+            return Prediction(speed_ratio=None, gpu_watts=None)
+        if (method, added) not in self._known:
+            self._on_predict(self._nodes + added)
+            self._known[method, added] = predict_rack(
+                self._layout,
+                self._budget_watts,
+                self._demands,
+                added,
+                self._peak_watts if needs_peak else None,
+                is_static=method in ("static", "tuned_static"),
+            )
+        return self._known[method, added]
+
+    def nodes_at_full_speed(self, method: Method) -> int | None:
+        """Return the most nodes that reach `FULL_SPEED_RATIO`; None without a needed peak."""
+        if method in ("tuned_static", "peak") and not self.has_peak:
+            return None
+
+        def is_too_slow(nodes: int) -> bool:
+            return (self.predict(method, nodes - self._nodes).speed_ratio or 0) < FULL_SPEED_RATIO
+
+        return bisect_left(range(1, SLOTS_MAX + 1), True, key=is_too_slow)

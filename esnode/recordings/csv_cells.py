@@ -1,0 +1,83 @@
+"""Reads the cells of CSV files from nvidia-smi, Grafana and spreadsheets."""
+
+import csv
+import io
+import math
+import re
+from collections.abc import Iterator
+from datetime import UTC, datetime
+from functools import lru_cache, partial
+
+from esnode.inputs.errors import BadValue
+
+_DELIMITERS = ",;\t|"
+_MISSING = re.compile(
+    r"|-+|null|undefined|nan|none|#?n/?a|no data|\[.*\]|err!|not supported|[+-]?inf", re.IGNORECASE
+)
+_WATTS = re.compile(r"(-?[0-9]+(?:[.,][0-9]+)?(?:[eE][+-]?[0-9]+)?)\s*(k?)(?:w|watts?)?", re.I)
+_THOUSANDS = re.compile(r"[1-3],[0-9]{3}\b")
+"""No GPU draws less than 4 W, so this comma is no decimal separator."""
+_DAY_FIRST = re.compile(r"(\d\d?)\.(\d\d?)\.(\d{4})")
+_YEAR_FIRST = re.compile(r"(\d{4})[/.-](\d\d?)[/.-](\d\d?)")
+_CLOCK = re.compile(r"(?<=[ T])(\d\d?)(:\d\d(?::\d\d(?:[.,]\d+)?)?) ?([AP]M)?", re.IGNORECASE)
+_SECONDS_MIN, _SECONDS_MAX = 1e9, 1e10
+_reader = partial(csv.reader, skipinitialspace=True)
+
+
+def read_rows(text: str, header_pattern: re.Pattern[str]) -> Iterator[tuple[int, list[str]]]:
+    """Yield line numbers and trimmed cells, from the first line that has a header cell.
+
+    Raises `csv.Error`. Yields nothing if there is no such line near the start.
+    """
+    stream = io.StringIO(text)
+    for skipped in range(20):
+        start, line = stream.tell(), stream.readline()
+        splits = {one: next(_reader([line], delimiter=one), list[str]()) for one in _DELIMITERS}
+        headers = [
+            delimiter
+            for delimiter, cells in splits.items()
+            if len(cells) > 1 and any(header_pattern.fullmatch(cell.strip()) for cell in cells)
+        ]
+        if headers:
+            stream.seek(start)
+            reader = _reader(stream, delimiter=max(headers, key=lambda one: len(splits[one])))
+            for row in reader:
+                if any(cells := [cell.replace("\xa0", " ").strip() for cell in row]):
+                    yield skipped + reader.line_num, cells
+            return
+
+
+def parse_cell_watts(text: str) -> float:
+    """Parse ``312.45 W``, ``312,45`` or ``1.2 kW``. A missing value is NaN."""
+    if _MISSING.fullmatch(text):
+        return math.nan
+    if "k" not in text.lower() and _THOUSANDS.match(text):
+        text = text.replace(",", "", 1)
+    if (found := _WATTS.fullmatch(text)) is None:
+        raise BadValue("is not a power; expected watts, such as 312.5 W")
+    return float(found[1].replace(",", ".")) * (1000 if found[2] else 1)
+
+
+@lru_cache(maxsize=256)
+def parse_cell_time(text: str) -> int:
+    """Return Unix milliseconds. A time without a zone counts as UTC."""
+    if re.fullmatch(r"[0-9]{10,13}(\.[0-9]+)?", text):
+        seconds = float(text) if float(text) < _SECONDS_MAX else float(text) / 1000
+        if seconds >= _SECONDS_MIN:
+            return round(1000 * seconds)
+    if re.match(r"\d\d?[/-]\d\d?[/-]\d\d", text):
+        raise BadValue("is ambiguous (day or month first); export times as 2026-11-30 12:00:00")
+    iso = _DAY_FIRST.sub(r"\3-\2-\1", text.removesuffix(" UTC"))
+    iso = _YEAR_FIRST.sub(lambda day: f"{day[1]}-{day[2]:0>2}-{day[3]:0>2}", iso, count=1)
+    try:
+        moment = datetime.fromisoformat(_CLOCK.sub(_on_24_hour_clock, iso, count=1))
+        return round(1000 * moment.replace(tzinfo=moment.tzinfo or UTC).timestamp())
+    except (OverflowError, ValueError):
+        raise BadValue("is not a time; expected 2026-11-30 12:00:00 or Unix time") from None
+
+
+def _on_24_hour_clock(clock: re.Match[str]) -> str:
+    hour = int(clock[1])
+    if clock[3]:
+        hour = hour % 12 + 12 * (clock[3].upper() == "PM")
+    return f"{hour:02}{clock[2]}"

@@ -1,0 +1,50 @@
+"""Parses and writes PromQL label matchers."""
+
+import json
+import re
+from collections.abc import Iterable
+from typing import NamedTuple
+
+_MATCHER = re.compile(
+    r"""\s*([A-Za-z_]\w*)\s*(=~|!~|!=|=)\s*
+    (?:"((?:[^"\\]|\\.)*)"|'((?:[^'\\]|\\.)*)'|`([^`]*)`|([^\s,"'`{}=~]+))\s*(?:,|$)""",
+    re.ASCII | re.VERBOSE,
+)
+
+
+class Matcher(NamedTuple):
+    """A condition on one label."""
+
+    label: str
+    operator: str
+    value: str
+
+    def __str__(self) -> str:
+        return f"{self.label}{self.operator}{json.dumps(self.value, ensure_ascii=False)}"
+
+
+def parse_matchers(text: str) -> list[Matcher] | None:
+    """Parse ``a="b", c=~"d"``, with or without braces and quotes; None if it is something else."""
+    text = text.strip()
+    if text.startswith("{") and text.endswith("}"):
+        text = text[1:-1].strip()
+    matchers, position = [], 0
+    while position < len(text):
+        if (found := _MATCHER.match(text, position)) is None:
+            return None
+        quoted = found[3] or found[4]
+        value = re.sub(r"""\\(["'\\])""", r"\1", quoted) if quoted else found[5] or found[6] or ""
+        matchers.append(Matcher(found[1], found[2], value))
+        position = found.end()
+    return matchers
+
+
+def any_of(label: str, values: Iterable[str]) -> Matcher:
+    """Return a matcher for exactly these values."""
+    escaped = (re.sub(r"([\\.+*?()|\[\]{}^$])", r"\\\1", value) for value in sorted(values))
+    return Matcher(label, "=~", "|".join(escaped))
+
+
+def selector(matchers: Iterable[Matcher]) -> str:
+    """Return the series selector."""
+    return "{" + ",".join(map(str, matchers)) + "}"

@@ -1,0 +1,174 @@
+"""A client for the query API of Prometheus and of compatible servers."""
+
+import json
+import re
+import ssl
+import time
+from collections.abc import Iterator, Mapping
+from typing import Any
+
+import httpx
+
+from esnode.inputs.errors import shortened
+from esnode.recordings import RecordingError, SourceForbids, SourceUnreachable
+from esnode.recordings.metrics import Labels
+from esnode.runtime.tls import client_context
+
+Series = tuple[Labels, list[tuple[int, float]]]
+
+RESPONSE_BYTES_MAX = 64 << 20
+_TIMEOUT = httpx.Timeout(130.0, connect=10.0)
+"""Prometheus ends a query after two minutes."""
+_RETRY_SECONDS = (1.0, 3.0, 9.0)
+_BUSY_STATUSES = (429, 502, 503, 504)
+_SPLIT_MS_MIN = 1000
+_PASTED_SUFFIX = re.compile(r"/(graph|query|api/v1(/\w+)?)?/*$")
+_LIMIT_ERROR = re.compile(r"too many|exceed|limit|timed out", re.IGNORECASE)
+
+
+class _QueryTooLarge(RecordingError):
+    """The server, or this client, refuses a query of this size."""
+
+
+class PrometheusApi:
+    """One server. Use it as a context manager."""
+
+    def __init__(
+        self, url: str, *, token: str = "", password: str = "", ca_path: str | None = None
+    ) -> None:
+        """`url` may have a path prefix, and a user name for basic authentication."""
+        try:
+            parsed = httpx.URL(url.strip() if "://" in url else f"http://{url.strip()}")
+        except httpx.InvalidURL:
+            parsed = httpx.URL()
+        if parsed.scheme not in ("http", "https") or not parsed.host:
+            raise RecordingError("--prometheus needs a URL such as http://prometheus:9090")
+        if password and not parsed.username:
+            raise RecordingError("--password-file needs a user in the URL: https://USER@HOST")
+        if token and parsed.username:
+            raise RecordingError("use either --token-file or a user in the URL")
+        if not (token.isascii() and token.isprintable()):
+            raise RecordingError("--token-file must hold one line of ASCII text")
+        try:
+            context = client_context(ca_path)
+        except OSError as error:
+            reason = (
+                "is not a PEM certificate" if isinstance(error, ssl.SSLError) else error.strerror
+            )
+            raise RecordingError(f"--ca-file {ca_path}: {reason}") from error
+        base = f"{parsed.scheme}://{parsed.netloc.decode()}"
+        self.url = base + _PASTED_SUFFIX.sub("", parsed.path)
+        """Without credentials."""
+        self.warnings: dict[str, None] = {}
+        self._client = httpx.Client(
+            auth=(parsed.username, password or parsed.password) if parsed.username else None,
+            headers={"Authorization": f"Bearer {token}"} if token else None,
+            verify=context,
+            timeout=_TIMEOUT,
+            trust_env=False,
+        )
+
+    def __enter__(self) -> "PrometheusApi":
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self._client.close()
+
+    def metric_names(self, selector: str, start_ms: int, end_ms: int) -> list[str]:
+        """Return the names of the metrics that match."""
+        query = {"match[]": selector, "start": start_ms / 1000, "end": end_ms / 1000}
+        return [str(name) for name in self._request("GET", "label/__name__/values", query) or ()]
+
+    def label_sets(self, selector: str, start_ms: int, end_ms: int) -> list[Labels]:
+        """Return the labels of the series that match."""
+        query = {"match[]": selector, "start": start_ms / 1000, "end": end_ms / 1000}
+        return list(self._request("POST", "series", query) or ())
+
+    def samples(self, selector: str, start_ms: int, end_ms: int) -> Iterator[Series]:
+        """Yield the raw samples of a period, in several parts if the server's limits require it."""
+        query = {"query": f"{selector}[{end_ms - start_ms}ms]", "time": end_ms / 1000}
+        try:
+            data = self._request("POST", "query", query)
+        except _QueryTooLarge:
+            if end_ms - start_ms <= _SPLIT_MS_MIN:
+                raise
+            middle_ms = (start_ms + end_ms) // 2
+            yield from self.samples(selector, start_ms, middle_ms)
+            yield from self.samples(selector, middle_ms, end_ms)
+        else:
+            yield from self._read_matrix(data)
+
+    def evaluate(
+        self, expression: str, start_ms: int, end_ms: int, step_ms: int
+    ) -> list[tuple[int, float]]:
+        """Return the values of a single-series expression at each step that has one."""
+        query = {"start": start_ms / 1000, "end": end_ms / 1000, "step": step_ms / 1000}
+        try:
+            data = self._request("POST", "query_range", {"query": expression, **query})
+        except _QueryTooLarge:
+            if end_ms - start_ms < step_ms:
+                raise
+            middle_ms = start_ms + (end_ms - start_ms) // step_ms // 2 * step_ms
+            earlier = self.evaluate(expression, start_ms, middle_ms, step_ms)
+            return earlier + self.evaluate(expression, middle_ms + step_ms, end_ms, step_ms)
+        return [point for _, points in self._read_matrix(data) for point in points]
+
+    def _read_matrix(self, data: Any) -> list[Series]:
+        try:
+            return [
+                (
+                    {str(key): str(value) for key, value in series["metric"].items()},
+                    [(round(1000 * at), float(value)) for at, value in series.get("values", ())],
+                )
+                for series in data["result"] or ()
+            ]
+        except (AttributeError, KeyError, OverflowError, TypeError, ValueError) as error:
+            raise RecordingError(f"{self.url} returned a malformed query result") from error
+
+    def _request(self, method: str, path: str, query: Mapping[str, Any]) -> Any:
+        status, location, document = self._send(method, path, query)
+        for seconds in _RETRY_SECONDS:
+            if status not in _BUSY_STATUSES or document.get("errorType") == "timeout":
+                break
+            time.sleep(seconds)
+            status, location, document = self._send(method, path, query)
+        if status == 200 and document.get("status") == "success":
+            self.warnings |= dict.fromkeys(map(str, document.get("warnings") or ()))
+            return document.get("data")
+        reason = shortened(str(document.get("error", "")), 300)
+        if status in (401, 403):
+            raise SourceForbids(
+                f"{self.url} denied access (HTTP {status}); pass --token-file, or a user in the "
+                "URL with --password-file"
+            )
+        if _LIMIT_ERROR.search(reason) and document.get("errorType") != "bad_data":
+            raise _QueryTooLarge(f"{self.url} refused even a small query: {reason}; use --select")
+        if status in _BUSY_STATUSES:
+            raise SourceUnreachable(f"{self.url} is unavailable (HTTP {status}); try again later")
+        if reason:
+            raise RecordingError(f"{self.url} rejected the query: {reason}")
+        hint = f"it redirects to {location}" if location else "check the port and the path prefix"
+        raise RecordingError(f"{self.url} is not a Prometheus API (HTTP {status}); {hint}")
+
+    def _send(
+        self, method: str, path: str, query: Mapping[str, Any]
+    ) -> tuple[int, str, dict[str, Any]]:
+        """Return the status, the target of a redirect, and the body if it is a JSON object."""
+        url, body = f"{self.url}/api/v1/{path}", bytearray()
+        form, parameters = (query, None) if method == "POST" else (None, query)
+        try:
+            with self._client.stream(method, url, data=form, params=parameters) as response:
+                for chunk in response.iter_bytes():
+                    body += chunk
+                    if len(body) > RESPONSE_BYTES_MAX:
+                        raise _QueryTooLarge(f"{self.url} returned over 64 MiB; use --select")
+        except httpx.HTTPError as error:
+            hint = "; pass --ca-file" if "CERTIFICATE_VERIFY_FAILED" in str(error) else ""
+            reason = str(error) or type(error).__name__
+            raise SourceUnreachable(f"cannot query {self.url}: {reason}{hint}") from error
+        try:
+            document = json.loads(body)
+        except (RecursionError, ValueError):
+            document = {}
+        location = shortened(response.headers.get("location", "").partition("?")[0], 200)
+        return response.status_code, location, document if isinstance(document, dict) else {}

@@ -1,0 +1,247 @@
+"""Turns recorded GPUs into the capacity model's input, and lists what had to be assumed."""
+
+import math
+from collections import Counter
+from collections.abc import Iterator, Mapping, Sequence
+from typing import Literal, NamedTuple
+
+from cluster.base.structs import dataclass
+from cluster.rack.ledger.commands import SLOTS_MAX
+from esnode.drivers.simulated.parts import PARTS
+from esnode.power.admin.proposal import LOWEST_LIMIT_RATIO
+from esnode.power.capacity.demand import GpuSample, demand_steps, fit_meter, typical_meter
+from esnode.power.capacity.model import GpuDemand, MeterLine, NodeDemand
+from esnode.power.capacity.sampling import choose_instants, nearest, resample
+from esnode.power.uncapped_load import (
+    EFFICIENCY,
+    REST_BASE_WATTS,
+    REST_PER_GPU_WATTS,
+    extra_reserve_watts,
+)
+from esnode.recordings import RecordingError
+from esnode.recordings.series import RecordedGpu, RecordedNode, SeriesSet
+
+JobSize = Literal["gpu", "node", "all"]
+
+_KNOWN_MODELS = {part.name.lower(): part for part in PARTS.values()}
+_SLOW_INTERVAL_MS = 60_000
+_COVERAGE_RATIO_MIN = 0.8
+_NAMES_MAX = 4
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class RackOptions:
+    """Figures that replace the assumptions; None keeps an assumption."""
+
+    gpu_lowest_watts: int | None = None
+    gpu_highest_watts: int | None = None
+    recorded_limit_watts: int | None = None
+    rest_watts: int | None = None
+    efficiency_ratio: float | None = None
+    job_size: JobSize | None = None
+
+
+class Assumption(NamedTuple):
+    """One assumption, and the option that changes it."""
+
+    subject: str
+    text: str
+    option: str
+
+
+class NodeHistory(NamedTuple):
+    """One node's demand."""
+
+    demand: NodeDemand
+    period_ms: tuple[int, int]
+    capped_ratio: float
+
+
+class _Range(NamedTuple):
+    lowest_watts: int
+    highest_watts: int
+    basis: str
+
+
+class RecordedRack:
+    """The recorded nodes, as one rack."""
+
+    def __init__(self, series: SeriesSet, options: RackOptions) -> None:
+        self._series, self._options = series, options
+        self._nodes = series.nodes()
+        if not self._nodes:
+            raise RecordingError(f"{series.origin} has no GPU reading between 2 W and 3,000 W")
+        if len(self._nodes) > SLOTS_MAX:
+            raise RecordingError(
+                f"{len(self._nodes):,} nodes were found, but a budget has at most {SLOTS_MAX}; "
+                "choose one rack's nodes with --select"
+            )
+        self._gpus = [gpu for node in self._nodes.values() for gpu in node.gpus.values()]
+        self._interval_ms = series.interval_ms
+        draws = ({"": gpu.draws} for gpu in self._gpus)
+        self._instants = choose_instants(draws, self._interval_ms)
+        self._ranges = {model: self._range_of(model) for model in {g.model for g in self._gpus}}
+        self._efficiency_ratio = options.efficiency_ratio or EFFICIENCY.points[0][1]
+        self._meters = {name: self._fit_meter(node) for name, node in self._nodes.items()}
+        self.nodes = {name: self._history(name, node) for name, node in self._nodes.items()}
+
+    def _range_of(self, model: str) -> _Range:
+        gpus, options = [gpu for gpu in self._gpus if gpu.model == model], self._options
+        part = _KNOWN_MODELS.get(model.lower())
+        highest = max(gpu.highest_watts or 0 for gpu in gpus)
+        lowest = max(gpu.lowest_watts or 0 for gpu in gpus)
+        basis = "recorded" if highest and lowest else "the model's" if part else "guessed"
+        if part:
+            highest, lowest = highest or part.limit_max_watts, lowest or part.limit_min_watts
+        seen = (watts for gpu in gpus for one in (gpu.limits, gpu.draws) for watts in one.values())
+        highest = options.gpu_highest_watts or highest or max(seen)
+        lowest = options.gpu_lowest_watts or lowest or LOWEST_LIMIT_RATIO * highest
+        if options.gpu_lowest_watts and options.gpu_highest_watts:
+            basis = "given"
+        if lowest >= highest:
+            raise RecordingError(
+                f"the lowest GPU limit, {lowest:,.0f} W, must be below the highest, "
+                f"{highest:,.0f} W; pass --gpu-min and --gpu-max"
+            )
+        return _Range(round(lowest), round(highest), basis)
+
+    def _fit_meter(self, node: RecordedNode) -> MeterLine | None:
+        reach_ms = max(self._interval_ms, 5000)
+        totals = dict.fromkeys(node.metered, 0.0)
+        for gpu in node.gpus.values():
+            times = sorted(gpu.draws)
+            matches = ((at, nearest(times, at)) for at in totals)
+            totals = {at: totals[at] + gpu.draws[t] for at, t in matches if abs(t - at) <= reach_ms}
+        pairs = [(total, node.metered[at]) for at, total in totals.items()]
+        meter = fit_meter(*zip(*pairs, strict=True)) if pairs else None
+        # A meter below its GPUs' draw measures something else, such as one of two supplies.
+        return meter if sum(metered - total for total, metered in pairs) > 0 else None
+
+    def _highest_watts(self, node: RecordedNode) -> list[int]:
+        return [self._ranges[gpu.model].highest_watts for gpu in node.gpus.values()]
+
+    def _metered_rest_watts(self, name: str) -> int:
+        """Return the non-GPU draw at full load according to the node's meter; 0 without one."""
+        meter, gpu_watts = self._meters[name], sum(self._highest_watts(self._nodes[name]))
+        inlet_watts = meter.base_watts + meter.slope * gpu_watts if meter else 0
+        return max(0, math.ceil(inlet_watts * self._efficiency_ratio - gpu_watts))
+
+    def _rest_watts(self, name: str) -> int:
+        """Follow the agent, whose meter can raise the default reserve but not lower it."""
+        highest = self._highest_watts(self._nodes[name])
+        default = REST_BASE_WATTS + sum(
+            REST_PER_GPU_WATTS + extra_reserve_watts(w) for w in highest
+        )
+        if self._options.rest_watts is not None:
+            return self._options.rest_watts
+        return max(default, self._metered_rest_watts(name))
+
+    def _history(self, name: str, node: RecordedNode) -> NodeHistory:
+        gpus, capped = [], 0
+        for gpu in node.gpus.values():
+            lowest, highest, _ = self._ranges[gpu.model]
+            samples = resample(self._samples(name, gpu, highest), self._instants, self._interval_ms)
+            capped += sum(sample.is_capped(highest) for sample in samples)
+            steps = demand_steps(samples, self._instants, highest, interval_ms=self._interval_ms)
+            gpus.append(GpuDemand(lowest_watts=lowest, highest_watts=highest, steps=steps))
+        lowest_watts, highest_watts = (
+            math.ceil((self._rest_watts(name) + sum(limits)) / self._efficiency_ratio)
+            for limits in zip(*((g.lowest_watts, g.highest_watts) for g in gpus), strict=True)
+        )
+        times = [at for gpu in node.gpus.values() for at in gpu.draws]
+        demand = NodeDemand(
+            floor_watts=lowest_watts,
+            lowest_watts=lowest_watts,
+            highest_watts=highest_watts,
+            gpus=tuple(gpus),
+            meter=self._meters[name] or typical_meter(len(gpus)),
+        )
+        return NodeHistory(
+            demand, (min(times), max(times)), capped / len(gpus) / len(self._instants)
+        )
+
+    def _samples(self, node: str, gpu: RecordedGpu, highest_watts: int) -> dict[int, GpuSample]:
+        size, limit_times = self._options.job_size, sorted(gpu.limits)
+        samples = {}
+        for at, watts in gpu.draws.items():
+            limit = self._options.recorded_limit_watts
+            if limit is None and limit_times:
+                limit = round(gpu.limits[nearest(limit_times, at)])
+            job = {"gpu": "", "node": node, "all": "all"}[size] if size else gpu.jobs.get(at, "")
+            samples[at] = GpuSample(min(watts, highest_watts), limit or highest_watts, job=job)
+        return samples
+
+    def assumptions(self) -> list[Assumption]:
+        """Return what the recording does not show, or what an option has replaced."""
+        options, names = self._options, list(self._nodes)
+        counts = Counter(gpu.model for gpu in self._gpus)
+        ranges = (
+            f"{counts[model]} x {model or 'unknown model'}: {lowest:,} to {highest:,} W ({basis})"
+            for model, (lowest, highest, basis) in sorted(self._ranges.items())
+        )
+        rest = f"{_span([self._rest_watts(name) for name in names])} W per node"
+        metered = [self._metered_rest_watts(name) for name in names if self._meters[name]]
+        if options.rest_watts is None:
+            rest += ", as an uncalibrated agent reserves"
+        if metered:
+            rest += f"; the meters suggest {_span(metered)} W"
+        meters = f"recorded for {len(metered)}/{len(names)} nodes"
+        if len(metered) < len(names):
+            meters += "; otherwise that of a typical 8 x H100 server"
+        limits = "none recorded, so the draw counts as uncapped demand"
+        if options.recorded_limit_watts:
+            limits = f"{options.recorded_limit_watts:,} W, to be lifted"
+        elif recorded := [round(watts) for gpu in self._gpus for watts in gpu.limits.values()]:
+            is_capped = any(node.capped_ratio for node in self.nodes.values())
+            limits = f"{_span(recorded)} W (recorded){', to be lifted' * is_capped}"
+        jobs = {
+            None: "from labels"
+            if any(gpu.jobs for gpu in self._gpus)
+            else "no labels, so one per GPU",
+            "gpu": "one per GPU",
+            "node": "one per node",
+            "all": "one on all nodes",
+        }[options.job_size]
+        return [
+            Assumption("nodes", f"{_some(names)} share the budget", "--select, --node-label"),
+            *(Assumption("GPU limits", text, "--gpu-min, --gpu-max") for text in ranges),
+            Assumption("past limits", limits, "--recorded-limit"),
+            Assumption("non-GPU draw", rest, "--rest"),
+            Assumption("supplies", f"{100 * self._efficiency_ratio:g} % efficient", "--efficiency"),
+            Assumption("node power", meters, "--node-power"),
+            Assumption("jobs", jobs, "--job-size"),
+        ]
+
+    def warnings(self) -> Iterator[str]:
+        """Yield the defects of the recording that may bias the result."""
+        yield from self._series.warnings
+        if guessed := [m or "unknown" for m, one in self._ranges.items() if one.basis == "guessed"]:
+            yield (
+                f"The limits of GPU model {_some(sorted(guessed))} are guessed from the highest "
+                "reading. Pass --gpu-min and --gpu-max, from `nvidia-smi -q -d POWER`."
+            )
+        if self._interval_ms > _SLOW_INTERVAL_MS:
+            yield f"Samples are {self._interval_ms / 1000:.0f} s apart, which hides bursts."
+        if count := self._series.dropped_count:
+            yield f"{count:,} missing or implausible GPU reading(s) were ignored."
+        if sparse := [
+            name
+            for name, node in self._nodes.items()
+            if min(len(gpu.draws) for gpu in node.gpus.values())
+            < _COVERAGE_RATIO_MIN * len(self._instants) - 1
+        ]:
+            yield f"Gaps in the data of {_some(sparse)} were filled with readings from other times."
+        sizes: Mapping[int, int] = Counter(len(node.gpus) for node in self._nodes.values())
+        if len(sizes) > 1:
+            yield f"The nodes have {_span(list(sizes))} GPUs. Check that no GPU is missing."
+
+
+def _span(values: Sequence[int]) -> str:
+    low, high = min(values), max(values)
+    return f"{low:,}" if low == high else f"{low:,} to {high:,}"
+
+
+def _some(names: Sequence[str]) -> str:
+    if len(names) <= _NAMES_MAX:
+        return ", ".join(names)
+    return f"{', '.join(names[: _NAMES_MAX - 1])} and {len(names) - _NAMES_MAX + 1} more"

@@ -1,0 +1,124 @@
+"""`python -m tests.benchmarks.capacity_scrapes accuracy TRACE...`, or `cost [--days 30]`.
+
+`accuracy` estimates each demand trace from scrapes, as `power capacity --prometheus` does, and
+compares that with the agent's own allocation behind a realistic meter. `cost` measures the command
+against a real Prometheus.
+"""
+
+import argparse
+import os
+import random
+import subprocess
+import sys
+import tempfile
+from pathlib import Path
+from statistics import fmean
+
+from cluster.rack.ledger.commands import Slot
+from cluster.rack.ledger.layout import Layout
+from esnode.drivers.simulated.demand_traces import read_demand_trace
+from esnode.drivers.simulated.parts import H100
+from esnode.drivers.simulated.sensors import REALISTIC
+from esnode.power.admin.genesis_file import MARGIN_PPM_DEFAULT
+from esnode.power.capacity.comparison import Comparison
+from esnode.recordings.metrics import Quantity
+from esnode.recordings.rack import RackOptions, RecordedRack
+from esnode.recordings.series import SeriesSet
+from esnode.runtime.clock import unix_seconds
+from simulations.power.trace_rack import node_watts
+from simulations.replay.demand import evaluate
+from tests.support.harness.agents import esnode_command
+from tests.support.harness.prometheus_server import backfill, prometheus_in
+
+SCRAPE_SECONDS = 15
+
+
+def estimate(trace, budget_watts, *, has_job_labels):
+    """Each node is scraped at its own offset."""
+    series, every = SeriesSet(), round(SCRAPE_SECONDS / trace.step_seconds)
+    rng = random.Random(1)
+    for node, columns in trace.nodes.items():
+        steps = range(rng.randrange(every), len(trace.rows), every)
+        for at in columns:
+            labels = {"Hostname": node, "gpu": str(at), "modelName": H100.name}
+            labels |= {"hpc_job": trace.columns[at].job} if has_job_labels else {}
+            points = [(round(1000 * trace.seconds[step]), trace.rows[step][at]) for step in steps]
+            series.add(Quantity.DRAW, labels, points)
+    nodes = {name: one.demand for name, one in RecordedRack(series, RackOptions()).nodes.items()}
+    slots = (Slot(name=n, node_id=n, floor_watts=one.floor_watts) for n, one in nodes.items())
+    layout = Layout(margin_ppm=MARGIN_PPM_DEFAULT, slots=tuple(slots))
+    comparison = Comparison(layout, budget_watts, None, nodes)
+    return [100 * comparison.predict(name, 0).speed_ratio for name in ("strict", "static")]
+
+
+def accuracy(options):
+    errors = {True: [], False: []}
+    for path in options.traces:
+        trace = read_demand_trace(path)
+        highest = sum(node_watts(len(gpus), H100.limit_max_watts) for gpus in trace.nodes.values())
+        for percent in map(float, options.budgets.split(",")):
+            budget = round(highest * percent / 100)
+            replayed, _ = evaluate(trace, budget, sensors=REALISTIC)
+            for has_job_labels, found in errors.items():
+                ours, static = estimate(trace, budget, has_job_labels=has_job_labels)
+                ours -= replayed["work_percent"]
+                static -= replayed["static_work_percent"]
+                found.append((ours, static, ours - static))
+            line = (f"{error:+.1f}" for found in errors.values() for error in found[-1])
+            print(f"{path.name} at {percent:g} %:", *line, file=sys.stderr)
+    for has_job_labels, found in errors.items():
+        for name, points in zip(
+            ("esnode", "static", "gain"), zip(*found, strict=True), strict=True
+        ):
+            print(
+                f"{name}, {'with' if has_job_labels else 'without'} job labels: mean error "
+                f"{fmean(map(abs, points)):.1f} points, bias {fmean(points):+.1f}, worst "
+                f"{max(points, key=abs):+.1f}"
+            )
+
+
+def scrapes(nodes, days):
+    rng, now = random.Random(1), int(unix_seconds())
+    for node in range(nodes):
+        times = range(now - round(days * 86400) + node % SCRAPE_SECONDS, now, SCRAPE_SECONDS)
+        levels = [rng.choice((80, 400, 650, 650)) for _ in range(len(times) // 240 + 1)]
+        draws = [levels[step // 240] + rng.randrange(40) for step in range(len(times))]
+        for gpu in range(8):
+            labels = {"Hostname": f"n{node:02}", "gpu": gpu, "modelName": H100.name}
+            yield "DCGM_FI_DEV_POWER_USAGE", labels, zip(times, draws, strict=True)
+
+
+def cost(options):
+    for nodes in map(int, options.nodes.split(",")):
+        with tempfile.TemporaryDirectory() as name:
+            backfill(Path(name), scrapes(nodes, options.days))
+            with prometheus_in(Path(name), "--storage.tsdb.retention.time=1y") as server:
+                words = [f"--prometheus=127.0.0.1:{server.port}", f"--budget={6250 * nodes}"]
+                command = esnode_command("power", "capacity", "--since=30d", *words)
+                with subprocess.Popen(command, stdout=subprocess.DEVNULL) as process:
+                    _, status, usage = os.wait4(process.pid, 0)
+        assert status == 0
+        print(
+            f"{8 * nodes} GPUs, {options.days:g} days: {usage.ru_utime + usage.ru_stime:.1f} s of "
+            f"CPU, {usage.ru_maxrss / 1024:.0f} MiB",
+            flush=True,
+        )
+
+
+def main():
+    parser = argparse.ArgumentParser(prog="python -m tests.benchmarks.capacity_scrapes")
+    commands = parser.add_subparsers(required=True)
+    command = commands.add_parser("accuracy")
+    command.add_argument("traces", nargs="+", type=Path)
+    command.add_argument("--budgets", default="70,80", help="percent of the maximum draw")
+    command.set_defaults(run=accuracy)
+    command = commands.add_parser("cost")
+    command.add_argument("--nodes", default="8,80", help="of eight GPUs each")
+    command.add_argument("--days", type=float, default=30)
+    command.set_defaults(run=cost)
+    options = parser.parse_args()
+    options.run(options)
+
+
+if __name__ == "__main__":
+    main()

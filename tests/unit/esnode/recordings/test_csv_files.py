@@ -1,0 +1,189 @@
+"""`esnode power capacity --file` on the CSV of nvidia-smi and Grafana."""
+
+import json
+import math
+from contextlib import suppress
+from datetime import UTC, datetime
+
+import pytest
+from click.testing import CliRunner
+from hypothesis import given
+from hypothesis import strategies as st
+
+from esnode.cli import cli
+from esnode.inputs.errors import BadValue
+from esnode.recordings.csv_cells import parse_cell_time, parse_cell_watts
+from esnode.recordings.matchers import Matcher, parse_matchers, selector
+
+START = 1_790_000_000
+TIMES = [datetime.fromtimestamp(START + 5 * step, UTC) for step in range(6)]
+GPUS = [(node, gpu, watts) for node, watts in (("n1", 680.125), ("n2", 70.5)) for gpu in (0, 1)]
+H100 = "NVIDIA H100 80GB HBM3"
+HEADER = "timestamp, index, name, power.draw [W], power.limit [W]"
+
+
+def smi(node, unit=" W"):
+    lines = [
+        f"{at:%Y/%m/%d %H:%M:%S}.00{gpu}, {gpu}, {H100}, {watts}{unit}, 700.00{unit}"
+        for at in TIMES
+        for name, gpu, watts in GPUS
+        if name == node
+    ]
+    return "\n".join([HEADER, *lines, ""])
+
+
+def wide(legend, time="{:%Y-%m-%d %H:%M:%S}".format, value="{} W".format, delimiter=","):
+    names = (legend.format(node=node, gpu=gpu).replace('"', '""') for node, gpu, _ in GPUS)
+    rows = [['"Time"', *(f'"{name}"' for name in names)]]
+    rows += [[time(at), *(value(watts) for _, _, watts in GPUS)] for at in TIMES]
+    return "\r\n".join(delimiter.join(row) for row in rows)
+
+
+def long(header, row):
+    rows = (row.format(at=at, n=n, g=g, w=w) for at in reversed(TIMES) for n, g, w in GPUS)
+    return "\n".join([header, *rows])
+
+
+def prefixed(node):
+    return "".join(f"{node}: {line}" for line in smi(node).splitlines(keepends=True))
+
+
+def run(tmp_path, files, *more):
+    words = ["power", "capacity", "--budget=3.7kW", "--gpu-min=200", "--gpu-max=700", "--json"]
+    for name, text in files.items():
+        (tmp_path / name).write_bytes(text if isinstance(text, bytes) else text.encode())
+        words += ["--file", str(tmp_path / name)]
+    return CliRunner().invoke(cli, [*words, *more], catch_exceptions=False)
+
+
+FORMS = {
+    "nvidia-smi": {"n1.csv": smi("n1"), "n2.csv": smi("n2")},
+    "nounits": {"n1.csv": smi("n1", unit=""), "n2.csv": smi("n2", unit="")},
+    "appended runs": {"n1.csv": smi("n1") * 2, "n2.csv": smi("n2")},
+    "cut off": {"n1.csv": smi("n1") + "2026/09/21 14:1", "n2.csv": smi("n2")},
+    "PowerShell": {"n1.csv": smi("n1").encode("utf-16"), "n2.csv": smi("n2").encode("utf-8-sig")},
+    "pdsh": {"all.csv": prefixed("n1") + prefixed("n2")},
+    "one file per node": {
+        f"{node}.csv": "Time,GPU 0,GPU 1\n" + "".join(f"{at:%FT%TZ},{w},{w}\n" for at in TIMES)
+        for node, _, w in GPUS
+    },
+    "legend": {"panel.csv": wide("{node} GPU {gpu}")},
+    "short legend": {"panel.csv": wide("{node}:{gpu}", value=lambda watts: f"{watts / 1000} kW")},
+    "labels": {
+        "panel.csv": wide(
+            'DCGM_FI_DEV_POWER_USAGE{{Hostname="{node}", gpu="{gpu}"}}',
+            time=lambda at: str(round(1000 * at.timestamp())),
+            value=str,
+        )
+    },
+    "German Excel": {
+        "panel.csv": "sep=;\r\n"
+        + wide(
+            "{node}-gpu{gpu}",
+            time="{:%d.%m.%Y %H:%M:%S}".format,
+            value=lambda watts: str(watts).replace(".", ","),
+            delimiter=";",
+        )
+    },
+    "table": {"table.csv": long("Time,Hostname,gpu,Value #A", "{at:%F %T},{n},{g},{w}")},
+    "series as rows": {"rows.csv": long("Series;Time;Value", "{n} GPU {g};{at:%FT%T+00:00};{w}")},
+}
+
+
+@pytest.mark.parametrize("form", FORMS)
+def test_every_form_gives_the_same_estimate(tmp_path, form):
+    result = run(tmp_path, FORMS[form])
+
+    assert result.exit_code == 0, result.stderr
+    document = json.loads(result.stdout)
+    assert [node["node"] for node in document["demand"]] == ["n1", "n2"]
+    assert document["demand"][0]["from"] == "2026-09-21T14:13:20Z"
+    # 3.7 kW x 97 % x 92 % - 2 x 800 W leaves 425 W for each GPU, or 651 W for each busy one.
+    assert document["rows"][0]["static_speed_ratio"] == pytest.approx(0.757, abs=0.002)
+    assert document["rows"][0]["gpu_watts"] == pytest.approx(651, abs=1)
+    assert document["warnings"] == []
+
+
+@pytest.mark.parametrize(
+    ("text", "error"),
+    [
+        ("", "has no header with a time column"),
+        (smi("n1").partition("\n")[2], "has no header with a time column"),
+        (HEADER, "has no readings"),
+        (smi("n1").replace("index", "fan.speed"), "line 2: has no column index or uuid"),
+        (smi("n1").replace("power.draw", "fan.speed"), "line 1: has no column power.draw"),
+        (smi("n1").replace("680.125 W", "68 %"), "line 2: '68 %' is not a power"),
+        (smi("n1").replace("680.125 W", "[N/A]"), "has no GPU reading"),
+        (smi("n1").replace(", 700.00 W", "", 1), "line 2: has 4 cells, but the header has 5"),
+        (
+            smi("n1").replace("2026/09/21", "09/10/2026"),
+            "line 2: '09/10/2026 14:13:20.000' is ambig",
+        ),
+        (wide("GPU {gpu}"), "line 1: has columns of the same name"),
+        ("Time,gpu-01,gpu-02\n1790000000,900,900", "cannot tell the GPU of 'gpu-01'"),
+    ],
+)
+def test_unusable_file_gets_one_error_with_its_line(tmp_path, text, error):
+    result = run(tmp_path, {"n1.csv": text})
+
+    assert (result.exit_code, result.stdout) == (2, "")
+    assert "n1.csv" in result.stderr
+    assert error in result.stderr
+    assert len(result.stderr.splitlines()) == 1
+
+
+@pytest.mark.parametrize(
+    ("option", "error"),
+    [
+        ("--select=a=b", "--select needs --prometheus"),
+        ("--prometheus=localhost", "either --prometheus or --file"),
+        ("--margin=60%", "between 0% and 50%"),
+        ("--gpu-min=800", "must be below the highest"),
+        ("--since=2026-09-22", "no readings after --since"),
+        ("--peak=3kW", "must be above the budget"),
+    ],
+)
+def test_option_that_cannot_apply_is_refused(tmp_path, option, error):
+    result = run(tmp_path, FORMS["legend"], option)
+
+    assert result.exit_code == 2
+    assert error in result.stderr
+
+
+def test_one_job_on_all_nodes_is_no_faster_than_independent_gpus(tmp_path):
+    files = {"n1.csv": smi("n1"), "n2.csv": smi("n2").replace("70.5", "300")}
+
+    alone, together = (
+        json.loads(run(tmp_path, files, f"--job-size={size}").stdout)["rows"][0]["speed_ratio"]
+        for size in ("gpu", "all")
+    )
+
+    assert together < alone
+
+
+@given(st.text(max_size=30) | st.from_regex(r"[0-9TZ :/.,+kWeAPM-]{0,30}", fullmatch=True))
+def test_cell_parsers_only_raise_bad_value(text):
+    with suppress(BadValue):
+        assert isinstance(parse_cell_time(text), int)
+    with suppress(BadValue):
+        assert isinstance(parse_cell_watts(text), float)
+
+
+@given(st.floats(4, 3000))
+def test_watts_survive_either_decimal_separator(watts):
+    for text in (f"{watts:,.2f} W", f"{watts:.3f}".replace(".", ","), f"{watts / 1000:.5f} kW"):
+        assert math.isclose(parse_cell_watts(text), watts, abs_tol=0.011)
+
+
+LABELS = st.from_regex(r"[a-z_][a-z0-9_]{0,5}", fullmatch=True)
+VALUES = st.text(st.characters(min_codepoint=32, codec="utf-8"), max_size=12)
+
+
+@given(st.lists(st.builds(Matcher, LABELS, st.sampled_from(["=", "!=", "=~", "!~"]), VALUES)))
+def test_matchers_survive_a_round_trip(matchers):
+    assert parse_matchers(selector(matchers)) == matchers
+
+
+@pytest.mark.parametrize("text", ['a="b"} or up{c="d"', "a", 'a=="b"', 'a="b" c="d"', "sum(up)"])
+def test_anything_but_matchers_is_refused(text):
+    assert parse_matchers(text) is None
