@@ -1,14 +1,12 @@
 """Byte streams to a relay: the pipes of `ssh` or `kubectl`, or a socket from the parent process."""
 
 import os
-import signal
 import socket
 import subprocess
 import sys
 import tempfile
 from collections.abc import Callable, Sequence
 from contextlib import suppress
-from functools import partial
 from typing import IO, Protocol
 
 from esnode.connection.errors import ConnectionFailed
@@ -54,8 +52,6 @@ class ProcessChannel:
         self._may_prompt = may_prompt
         # Not a pipe: a background ControlMaster would keep it open.
         self._stderr = tempfile.TemporaryFile()  # noqa: SIM115
-        # Ctrl-C must leave the connection open, because a command may have requests to cancel.
-        ignore_interrupt = partial(signal.signal, signal.SIGINT, signal.SIG_IGN)
         try:
             self._process = subprocess.Popen(
                 command,
@@ -63,7 +59,6 @@ class ProcessChannel:
                 stdout=subprocess.PIPE,
                 stderr=self._stderr,
                 start_new_session=not may_prompt,
-                preexec_fn=ignore_interrupt if may_prompt else None,
             )
         except OSError as error:
             self._stderr.close()

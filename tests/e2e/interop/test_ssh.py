@@ -1,9 +1,11 @@
 """`--socket ssh://`, from a laptop without a state directory, through OpenSSH to a real rack."""
 
 import json
+import os
 import shutil
 import signal
 import subprocess
+import sys
 import tempfile
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager
@@ -21,6 +23,7 @@ from tests.compat.racks import eventually
 from tests.compat.release import install
 from tests.support.builders.profiles import ALWAYS, policy
 from tests.support.harness.agents import (
+    REPOSITORY,
     clean_environment,
     esnode_command,
     run_esnode,
@@ -204,6 +207,16 @@ def test_changes_are_signed_on_the_laptop(laptop):
     assert [path.name for path in laptop.home.glob(".*")] == [".config"]
 
 
+def test_example_script_sets_a_budget(laptop):
+    watts = laptop.rack.budget_watts + 200
+    command = [sys.executable, REPOSITORY / "docs/examples/set_budget.py", "r01", str(watts)]
+    environment = clean_environment(laptop.home, PATH=laptop.sshd.path, ESNODE_SOCKET="ssh://node")
+
+    subprocess.run(command, cwd=laptop.home, env=environment, check=True, capture_output=True)
+
+    assert laptop.rack.power(ONE)["currencies"][0]["budget_watts"] == watts
+
+
 def test_local_files_are_read_here_and_node_state_there(laptop):
     profile = write_profile(laptop.home, policy(ALWAYS, "alert"))
     profile.write_text(profile.read_text() + "# padding\n" * 1000)
@@ -288,7 +301,7 @@ def test_signal_leaves_no_process(laptop, number):
         wait_until(lambda: TWO in output(), seconds=120, why="an event")
         (ssh,) = psutil.Process(process.pid).children()
 
-        process.send_signal(number)
+        (os.killpg if number == signal.SIGINT else os.kill)(process.pid, number)  # as Ctrl-C
 
         assert process.wait(60) == (0 if number == signal.SIGINT else -number)
         laptop.wait_until_disconnected()
