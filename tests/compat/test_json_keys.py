@@ -4,6 +4,8 @@ from functools import partial
 
 import pytest
 
+from esnode.readings.codes import EventCode
+from esnode.readings.older_agents import decode_event
 from tests.compat.interfaces import FROZEN, read_frozen
 from tests.compat.json_keys import documents, key_paths
 from tests.compat.openapi import checked_status, operations, violations
@@ -41,6 +43,20 @@ def test_released_key_paths_remain(found):
         assert not missing
 
     eventually(all_were_seen)
+
+
+@pytest.mark.process
+def test_real_events_have_known_codes_and_merge_by_them(found):
+    def check():
+        events = found.agents[0].get("/v1/cluster/timeline").json()["events"]
+        codes = {EventCode(event["code"]) for event in events}
+        assert codes >= {"job-started", "migration-completed", "thermal-changed", "limit-began"}
+        assert codes.isdisjoint({"other", "job-changed"})
+        for event in events:
+            if event["rack_change"]:  # as an older agent's report of the same change is decoded
+                assert decode_event(event) == (event["code"], event["rack_change"])
+
+    eventually(check)
 
 
 def test_openapi_check_finds_a_wrong_type():

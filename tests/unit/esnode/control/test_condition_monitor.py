@@ -14,6 +14,7 @@ from esnode.control.conditions import ConditionMonitor
 from esnode.federation.condition_flags import conditions_of, flags_of
 from esnode.federation.status import ReportedNodeState, describe_cluster
 from esnode.power.gate import PowerGate
+from esnode.readings.older_agents import decode_event
 from tests.support.builders.cluster_known import STATE, codes, known, member
 from tests.support.builders.identities import NOW
 
@@ -155,6 +156,9 @@ def test_power_conditions_emit_their_start_and_end_once(monitor, clock):
         "rack:r01: overload ended: reported draw is within the budget or peak",
         "The power gate is open again",
     ]
+    # In a mixed rack, the same change from an older agent must get the same code and key.
+    decoded = [decode_event({"kind": "power", "reason": line}) for line in lines]
+    assert [(line.code, line.rack_change) for line in lines] == decoded
 
 
 def test_failing_source_emits_no_recovery(monitor):

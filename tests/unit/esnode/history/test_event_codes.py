@@ -1,16 +1,20 @@
 """Codes of events and reasons, from this release and decoded from older ones."""
 
 import json
+from collections import Counter
+from types import SimpleNamespace
 
 import msgspec
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from cluster.rack.power_effects import EmergencyChanged
 from esnode.display.event_filter import event_type
 from esnode.federation.events import ClusterEvents
 from esnode.history.timeline import Event, merge
 from esnode.migration.listing_wire import ListedJob, decode_job_list, encode_job_list
+from esnode.power.governor import report_effect
 from esnode.power.setter.messages import RangesListed, decode_reply, encode_reply
 from esnode.readings.codes import EventCode, EventMessage
 from esnode.readings.host import Absence
@@ -44,7 +48,12 @@ def test_stored_event_of_an_older_agent_gets_its_code(kind, reason, code):
 
 
 def test_reworded_rack_change_merges_with_that_of_an_older_agent():
-    reworded = EventMessage("Throttled by 40%.", EventCode.THROTTLE_CHANGED, "rack:r01 40.0")
+    lines = []
+    deps = SimpleNamespace(
+        counts=Counter(), audit=SimpleNamespace(add=lambda kind, **_: None), tell=lines.append
+    )
+    report_effect(EmergencyChanged(currency="rack:r01", cut_ppm=400_000, reason="over"), deps)
+    reworded = EventMessage("Throttled by 40%.", lines[0].code, lines[0].rack_change)
     new = ClusterEvents(lambda: 1.0).add("power", "power", reason=reworded)
     old = {key: new[key] for key in ("id", "at", "unix_seconds", "kind", "subject")}
 
