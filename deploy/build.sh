@@ -57,7 +57,7 @@ add_esnode() {
     local site=$bundle/python/lib/python$PYTHON/site-packages platforms=() tag script
     for tag in 2014 _2_{17..28}; do platforms+=(--platform "manylinux${tag}_$machine"); done
     pip install --root-user-action ignore --no-compile --only-binary :all: "${platforms[@]}" \
-        --target "$site" "${wheel}[meters]"
+        --target "$site" "${wheel}[html,meters]"
     mkdir "$bundle/bin" "$bundle/python/scripts"
     for script in "$site"/bin/esnode*; do
         tail -n +2 "$script" > "$bundle/python/scripts/${script##*/}"

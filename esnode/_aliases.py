@@ -475,6 +475,9 @@ NAMES: dict[str, dict[str, str]] = {
     "esnode.cli.job.views": {
         "SHORT": "esnode.display.jobs:SHORT",
     },
+    "esnode.cli.power.capacity_report": {
+        "render_capacity": "esnode.cli.power.capacity_screen:render_capacity",
+    },
     "esnode.cli.power.changes": {
         "apply_change": "esnode.cli._legacy:apply_change",
         "fetch_domain": "esnode.cli._legacy:fetch_domain",

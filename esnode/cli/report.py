@@ -10,6 +10,7 @@ from urllib.parse import urlencode
 import click
 
 from esnode.cli.shared.context import EXIT_DEGRADED, fail
+from esnode.cli.shared.html_output import with_html, write_html
 from esnode.cli.shared.options import exits_on_error, note, parsing_response, query_endpoint
 from esnode.cli.shared.since import parse_since
 from esnode.cli.shared.text import echo, echo_document, fitted
@@ -18,10 +19,13 @@ from esnode.runtime.clock import unix_seconds
 
 if TYPE_CHECKING:
     from esnode.client import AgentEndpoint
+    from esnode.display.html_page import Page
 
 _Row = Mapping[str, Any]
 _TIMEOUT_SECONDS = 90.0
 _NAMES_SHOWN = 5
+_BARS_MAX = 12
+_ESTIMATES = "SLOWDOWN, SAVED KWH and GAINED H are estimated from a speed curve, not measured."
 _CSV_COLUMNS = (
     "name", "kind", "id", "user", "nodes", "gpu_hours", "idle_gpu_hours", "energy_kilowatt_hours",
     "idle_kilowatt_hours", "is_estimated", "unmetered_gpu_hours", "cost", "currency",
@@ -50,6 +54,7 @@ _FIGURES = ("GPU-H", "KWH", "COST", "CO2 KG", "CAPPED H", "SLOWDOWN", "SAVED KWH
 @click.option("--job", default="", metavar="JOB", help="Only this job, by name or full id.")
 @click.option("--json", "as_json", is_flag=True, help="As JSON (esnode.report/1).")
 @click.option("--csv", "as_csv", is_flag=True, help="As CSV, without the total.")
+@with_html
 @click.pass_context
 @exits_on_error
 def report(
@@ -99,11 +104,12 @@ def report(
         elif as_csv:
             echo_document(_csv(document))
         elif document["rows"]:
-            echo(_table(document))
+            echo(table(*_table(document), widest={0: 48}))
             echo(fitted("\n".join(("", *_notes(document))), indent=2))
         else:
             note(f"no GPU usage{f' of job {job}' if job else ''} is recorded in that period")
         warnings = list(_warnings(document))
+        write_html(ctx, lambda: _page(document))
     for warning in warnings:
         note(f"warning: {one_line(warning)}")
     if warnings:
@@ -120,13 +126,42 @@ def fetch_report(endpoint: "AgentEndpoint", **query: object) -> dict[str, Any]:
     )
 
 
-def _table(document: _Row) -> str:
+def _page(document: _Row) -> "Page":
+    from esnode.display import html_page as html
+
+    total, slowdown = document["total"], document["total"]["slowdown_ratio"]
+    conclusion = [
+        f"GPUs were recorded for {_amount(total['gpu_hours'])} hours, and used "
+        f"{_amount(total['energy_kilowatt_hours'])} kWh.",
+        *(
+            []
+            if slowdown is None
+            else [f"Power limits slowed work by an estimated {slowdown:.0%}."]
+        ),
+        *_gain(total),
+        *(f"Incomplete: {warning}." for warning in _warnings(document)),
+    ]
+    page = html.Page(f"GPU usage by {document['by']}", conclusion)
+    for heading, key, unit in (
+        ("Most energy", "energy_kilowatt_hours", "kWh"),
+        ("Largest gains and losses against static caps", "gained_gpu_hours", "GPU-hours"),
+    ):
+        bars = [(_labels(row)[0], row[key]) for row in document["rows"] if row[key]]
+        bars.sort(key=lambda bar: -abs(bar[1]))
+        page.add(heading, html.bar_chart(bars[:_BARS_MAX], unit))
+    page.add("Usage", html.table(*_table(document)))
+    page.add("Assumptions", html.paragraphs([*_notes(document), _ESTIMATES]))
+    return page
+
+
+def _table(document: _Row) -> tuple[list[str], list[list[str]], range]:
+    """Return the header, the rows and the numeric columns."""
     by = document["by"]
     labels = ["JOB", "KIND", "ID", "USER"] if by == "job" else [by.upper()]
     rows = [[*_labels(row)[: len(labels)], *_figures(row)] for row in document["rows"]]
     rows.append(["TOTAL", *[""] * (len(labels) - 1), *_figures(document["total"])])
     header = [*labels, *_FIGURES]
-    return table(header, rows, right=range(len(labels), len(header)), widest={0: 48})
+    return header, rows, range(len(labels), len(header))
 
 
 def _labels(row: _Row) -> list[str]:
@@ -182,11 +217,7 @@ def _notes(document: _Row) -> Iterator[str]:
         yield f"The table covers only GPUs. With CPUs and the rest, {who} drew {mark}{amount} kWh."
     else:
         yield "The table covers only GPUs, without CPUs and the rest of each node."
-    if (gained := total["gained_ratio"]) is not None:
-        yield (
-            f"Estimated work under rack budgets: {gained:+.1%} against an equal static cap for "
-            "each node."
-        )
+    yield from _gain(total)
     if any(row["is_estimated"] for row in document["rows"]):
         yield "~ is estimated: the GPU was shared or partitioned, or had no usable energy counter."
     if total["unmetered_gpu_hours"]:
@@ -196,6 +227,14 @@ def _notes(document: _Row) -> Iterator[str]:
             yield "Cost needs energy_price_per_kilowatt_hour, in one currency, on every node."
         if total["carbon_kilograms"] is None:
             yield "CO2 needs carbon_intensity_grams_per_kilowatt_hour on every node."
+
+
+def _gain(total: _Row) -> Iterator[str]:
+    if (gained := total["gained_ratio"]) is not None:
+        yield (
+            f"Estimated work under rack budgets: {gained:+.1%} against an equal static cap for "
+            "each node."
+        )
 
 
 def _warnings(document: _Row) -> Iterator[str]:

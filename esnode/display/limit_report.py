@@ -1,12 +1,18 @@
 """Renders `esnode power limit report`."""
 
 from collections.abc import Sequence
+from typing import TYPE_CHECKING
 
 from esnode.display.cluster_text import cell_text, long_watts
 from esnode.display.text import UNKNOWN, duration, number, table
 from esnode.readings.schemas.limits import LimitRecord, LimitReport, RackLimitReport
 from esnode.runtime.times import utc_text
 
+if TYPE_CHECKING:
+    from esnode.display.html_page import Page
+
+_HEADER = ("RACK", "RESULT", "LIMIT", "BASELINE", "MEAN", "COMPLIED IN", "SHED", "BREACH")
+_NUMBERS = range(2, 7)
 _ROWS = 10
 _COLUMNS_MAX = 100
 _LABEL_WIDTH = 10
@@ -15,34 +21,79 @@ _BLOCKS = " ▁▂▃▄▅▆▇█"
 
 def render_limit_report(report: LimitReport, width: int | None) -> str:
     """Render the chart of the total, a row per rack and the causes of any failure."""
-    limit, racks = report["limit"], report["racks"]
-    records = [rack["record"] for rack in racks if rack["record"]]
+    blocks = [
+        "LIMIT " + "\n".join(_head(report)),
+        _chart(_records(report), min(_COLUMNS_MAX, (width or 80) - _LABEL_WIDTH - 2)),
+        table(_HEADER, _rows(report), right=_NUMBERS),
+        "\n".join(f"! {cause}" for cause in _causes(report)),
+        _legend(report),
+    ]
+    return "\n\n".join(filter(None, blocks))
+
+
+def limit_page(report: LimitReport) -> "Page":
+    """Return the report as an HTML page."""
+    from esnode.display import html_page as html
+
+    racks, (title, terms) = report["racks"], _head(report)
+    verdict = f"{sum(rack['is_met'] is True for rack in racks)} of {len(racks)} racks met the limit"
+    page = html.Page(f"Power limit {title}", [f"{verdict} of {terms}.", *_causes(report)])
+    for record in _records(report):
+        draws: list[tuple[float, float | None]] = []
+        for at, _, watts in record["points"]:
+            if draws and at - draws[-1][0] > _longest_seconds(record):
+                draws.append((at, None))
+            draws.append((at, watts))
+        targets = [(at, watts) for at, watts, _ in record["points"]]
+        chart = html.power_chart({"Draw": (html.BLUE, draws), "Target": (html.RED, targets)})
+        page.add(f"Draw of rack {record['rack']}", chart)
+    page.add("Result", html.table(_HEADER, _rows(report), right=_NUMBERS))
+    page.add("Assumptions", html.paragraphs(filter(None, [_legend(report).replace("\n", " ")])))
+    return page
+
+
+def _records(report: LimitReport) -> list[LimitRecord]:
+    return [rack["record"] for rack in report["racks"] if rack["record"]]
+
+
+def _head(report: LimitReport) -> tuple[str, str]:
+    limit, records = report["limit"], _records(report)
     times = records[0] if records else limit
-    head = (
-        f"LIMIT {limit['id']} ({limit['state']}): {cell_text(limit['reason'])}, by "
-        f"{cell_text(limit['operator'])}\n{long_watts(sum(limit['rack_watts'].values()))}"
+    return (
+        f"{limit['id']} ({limit['state']}): {cell_text(limit['reason'])}, by "
+        f"{cell_text(limit['operator'])}",
+        f"{long_watts(sum(limit['rack_watts'].values()))}"
         f"{' as the mean of each minute,' if limit.get('is_mean') else ''} from "
-        f"{utc_text(times['start_unix_seconds'])} until {utc_text(times['end_unix_seconds'])}"
+        f"{utc_text(times['start_unix_seconds'])} until {utc_text(times['end_unix_seconds'])}",
     )
-    columns = ["RACK", "RESULT", "LIMIT", "BASELINE", "MEAN", "COMPLIED IN", "SHED", "BREACH"]
-    rows = [_row(rack, limit["rack_watts"][rack["rack"]]) for rack in racks]
-    notes = [f"! {rack['rack']}: {cell_text(cause)}" for rack in racks for cause in rack["causes"]]
-    if len(records) > 1:
+
+
+def _rows(report: LimitReport) -> list[list[str]]:
+    racks = report["racks"]
+    rows = [_row(rack, report["limit"]["rack_watts"][rack["rack"]]) for rack in racks]
+    if len(_records(report)) > 1:
         shed = [rack["shed_joules"] for rack in racks]
         total = None if None in shed else sum(filter(None, shed))
         rows.append(["total", "", "", "", "", "", _energy(total), ""])
-    sources = sorted({record["draw_source"] for record in records} - {""})
-    legend = (
+    return rows
+
+
+def _causes(report: LimitReport) -> list[str]:
+    racks = report["racks"]
+    return [f"{rack['rack']}: {cell_text(cause)}" for rack in racks for cause in rack["causes"]]
+
+
+def _legend(report: LimitReport) -> str:
+    sources = sorted({record["draw_source"] for record in _records(report)} - {""})
+    return bool(sources) * (
         f"Draw is from: {', '.join(sources)}. SHED is the baseline less the draw, and the baseline"
         "\nis the mean draw of the five minutes before caps were lowered."
     )
-    blocks = [head, _chart(records, min(_COLUMNS_MAX, (width or 80) - _LABEL_WIDTH - 2))]
-    blocks += [
-        table(columns, rows, right=(2, 3, 4, 5, 6)),
-        "\n".join(notes),
-        legend * bool(sources),
-    ]
-    return "\n\n".join(filter(None, blocks))
+
+
+def _longest_seconds(record: LimitRecord) -> int:
+    """Return how long a point holds if the next one is late."""
+    return max(6, 2 * record["step_seconds"])
 
 
 def _row(rack: RackLimitReport, watts: int) -> list[str]:
@@ -111,7 +162,7 @@ def _columns(
 ) -> list[tuple[int, int] | None]:
     """Return each column's (draw, target). A point holds until the next, unless that is late."""
     columns: list[tuple[int, int] | None] = [None] * width
-    points, longest = record["points"], max(6, 2 * record["step_seconds"])
+    points, longest = record["points"], _longest_seconds(record)
     for (at, target, draw), following in zip(points, [*points[1:], None], strict=True):
         until = at + 1 if following is None else min(following[0], at + longest)
         start = (at - first) * width // seconds

@@ -55,6 +55,7 @@ class NodeHistory(NamedTuple):
     demand: NodeDemand
     period_ms: tuple[int, int]
     capped_ratio: float
+    instants_ms: Sequence[int]
 
 
 class _Range(NamedTuple):
@@ -156,9 +157,8 @@ class RecordedRack:
             gpus=tuple(gpus),
             meter=self._meters[name] or typical_meter(len(gpus)),
         )
-        return NodeHistory(
-            demand, (min(times), max(times)), capped / len(gpus) / len(self._instants)
-        )
+        capped_ratio = capped / len(gpus) / len(self._instants)
+        return NodeHistory(demand, (min(times), max(times)), capped_ratio, self._instants)
 
     def _samples(self, node: str, gpu: RecordedGpu, highest_watts: int) -> dict[int, GpuSample]:
         size, limit_times = self._options.job_size, sorted(gpu.limits)

@@ -14,6 +14,7 @@ from esnode.cli.power.capacity_recorded import (
 )
 from esnode.cli.power.client import watts_option
 from esnode.cli.shared.context import EXIT_DEGRADED, EXIT_USAGE, fail
+from esnode.cli.shared.html_output import with_html, write_html
 from esnode.cli.shared.options import (
     control_endpoint,
     exits_on_error,
@@ -56,6 +57,7 @@ if TYPE_CHECKING:
 )
 @with_recording_options
 @click.option("--json", "as_json", is_flag=True, help="As JSON (esnode.power_capacity/1).")
+@with_html
 @click.pass_context
 @exits_on_error
 def capacity(
@@ -79,7 +81,7 @@ def capacity(
     esnode power capacity --prometheus http://prometheus:9090 --since 30d --budget 25kW
     esnode power capacity --file gpu-01.csv --file gpu-02.csv --budget 12kW --peak 15kW
     """
-    from esnode.cli.power.capacity_report import render_capacity
+    from esnode.cli.power.capacity_screen import capacity_page, render_capacity
 
     watts = None if budget is None else watts_option("--budget", budget)
     peak_watts = None if peak is None else watts_option("--peak", peak)
@@ -100,6 +102,7 @@ def capacity(
         else:
             document = _describe_rack(ctx, rack, watts, peak_watts, added, period_ms, show)
     echo(json.dumps(document, indent=2) if as_json else render_capacity(document))
+    write_html(ctx, lambda: capacity_page(document))
 
 
 def _check_peak(budget_watts: int, peak_watts: int | None) -> None:

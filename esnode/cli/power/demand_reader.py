@@ -45,6 +45,8 @@ class NodeReading:
     """The part of the samples in which demand is estimated, because the draw was capped."""
     period_ms: tuple[int, int] | None = None
     is_calibrated: bool | None = None
+    instants_ms: Sequence[int] = ()
+    """The time of each step of the demand; empty without history."""
 
 
 @dataclass(slots=True, kw_only=True)
@@ -225,4 +227,5 @@ def _reading(node: _Node, instants: Sequence[int]) -> NodeReading:
         reason="" if times else node.history_error,
         capped_ratio=capped / (len(instants) * len(gpus)) if gpus else None,
         period_ms=(min(times), max(times)) if times else None,
+        instants_ms=instants if times else (),
     )

@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING
 import click
 
 from esnode.cli.shared.context import EXIT_DEGRADED, fail
+from esnode.cli.shared.html_output import with_html, write_html
 from esnode.cli.shared.options import (
     control_endpoint,
     exits_on_error,
@@ -43,6 +44,7 @@ _THREADS = 8
     help="Of a daily limit: the occurrence that started on this day (UTC); default: the latest.",
 )
 @click.option("--json", "as_json", is_flag=True, help="As JSON (esnode.power_limit_report/1).")
+@with_html
 @with_socket
 @click.pass_context
 @exits_on_error
@@ -64,7 +66,7 @@ def report(
 
     from esnode.cli.shared.text import terminal_width
     from esnode.client import request_document
-    from esnode.display.limit_report import render_limit_report
+    from esnode.display.limit_report import limit_page, render_limit_report
     from esnode.power.admin.inventory import read_machines
     from esnode.power.status_limits import OVER
     from esnode.runtime.times import utc_text
@@ -105,6 +107,7 @@ def report(
         echo(json.dumps(document, indent=2))
     else:
         echo(render_limit_report(document, terminal_width()))
+    write_html(ctx, lambda: limit_page(document))
     ctx.exit(0 if all(rack["is_met"] for rack in racks) else EXIT_DEGRADED)
 
 

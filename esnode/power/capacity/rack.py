@@ -10,6 +10,7 @@ from cluster.base.ids import NodeId
 from cluster.base.structs import replace
 from cluster.rack.ledger.commands import Slot
 from cluster.rack.ledger.layout import Layout
+from esnode.power.capacity.demand import typical_meter
 from esnode.power.capacity.model import DemandStep, NodeDemand, Prediction, predict
 
 Demands = Mapping[NodeId, NodeDemand]
@@ -50,6 +51,18 @@ def at_full_load(demands: Demands) -> Demands:
 def is_metered(demands: Demands) -> bool:
     """Whether every node has a meter, which it needs to use a peak."""
     return all(node.meter for node in demands.values())
+
+
+def uncapped_watts(layout: Layout, demands: Demands) -> list[float]:
+    """Return what the rack would draw without caps, at each step of the demand."""
+    draws = []
+    for node in demands.values():
+        meter = node.meter or typical_meter(len(node.gpus))
+        steps = zip(*(gpu.steps for gpu in node.gpus), strict=True)
+        draws.append([meter.base_watts + meter.slope * sum(s.watts for s in one) for one in steps])
+    static = sum(slot.floor_watts for slot in layout.slots if slot.is_static)
+    scale = len(node_slots(layout)) / len(demands)
+    return [static + scale * sum(step) for step in zip(*filter(None, draws), strict=True)]
 
 
 def predict_rack(

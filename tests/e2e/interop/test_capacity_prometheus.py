@@ -166,7 +166,7 @@ def test_node_power_of_another_exporter_is_used(folder, url, words):
 def test_text_gives_the_verdict_and_the_options(folder, url):
     text = run(folder, f"{url}/graph?g0.expr=up", "plain")
 
-    assert "With 2 node(s), esnode is 22 points faster than static caps." in text
+    assert "With 2 nodes, esnode is 22 points faster than static caps." in text
     assert "Nodes that fit at 95 % speed: 1 with static caps, 2 with esnode." in text
     assert "--gpu-min, --gpu-max" in text
     assert "gains nothing" in run(folder, url, "plain", "--budget=20kW")

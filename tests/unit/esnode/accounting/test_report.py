@@ -15,6 +15,7 @@ from esnode.accounting.usage import UsageQuery
 from esnode.api.report import ReportApi
 from esnode.cli import cli
 from tests.support.fakes.agent_api import pretended_agent
+from tests.support.harness.html_pages import read_page
 from tests.support.harness.usage import START, UsagePeers, slurm, stored_node
 
 
@@ -126,6 +127,19 @@ def test_csv_has_no_formulas_and_keeps_negative_numbers(served, name):
     (row,) = csv.DictReader(io.StringIO(run("--csv").stdout))
     assert (row["gained_ratio"], row["cost"]) == ("-0.5", "")
     assert {part[0] for key in ("name", "user") for part in row[key].split(";")} <= set("'?a")
+
+
+def test_page_keeps_names_as_text_and_says_that_it_is_incomplete(served, tmp_path):
+    report, run = served
+    name = "</script><img src=//x>"
+    report["rows"][0] |= {"name": name, "user": name, "gained_gpu_hours": -0.5}
+
+    assert run("--html", str(tmp_path / "page.html")).exit_code == 1
+
+    page = read_page((tmp_path / "page.html").read_text())
+    assert page.charts == 2
+    assert page.texts.count(name) >= 4
+    assert any(text.startswith("Incomplete: n1 did not answer") for text in page.texts[:8])
 
 
 def test_csv_has_the_period_and_names_the_idle_row(served):

@@ -7,7 +7,8 @@ from hypothesis import strategies as st
 from cluster.base.structs import replace
 from cluster.rack.ledger.commands import Slot
 from cluster.rack.ledger.layout import Layout
-from esnode.cli.power.capacity_report import describe_capacity, render_capacity
+from esnode.cli.power.capacity_report import describe_capacity
+from esnode.cli.power.capacity_screen import render_capacity
 from esnode.cli.power.demand_reader import NodeReading, _job_key
 from esnode.power.admin.inventory import InventoryNode
 from esnode.power.capacity.demand import GpuSample, demand_steps, estimate_demand, fit_meter

@@ -12,13 +12,14 @@ import tzdata
 from cluster.base.ids import NodeId, OperatorId
 from cluster.identity.limit_records import LimitAdded, Period, TemporaryLimit
 from cluster.rack.limit_schedule import RackLimit, levels
-from esnode.display.limit_report import render_limit_report
+from esnode.display.limit_report import limit_page, render_limit_report
 from esnode.power.admin.errors import PowerCommandError
 from esnode.power.curtailment.occurrence import Occurrence, report_rack
 from esnode.power.curtailment.periods import cut_periods, plan_periods
 from esnode.power.curtailment.plan import divide_limit
 from esnode.power.status_limits import describe_limit
 from simulations.power.operator import SimulatedOperator
+from tests.support.harness.html_pages import read_page
 
 
 def at(text):
@@ -221,6 +222,9 @@ def test_long_record_stays_small_and_its_chart_keeps_a_short_breach():
     report = report_rack("r01", record, "n1")
     limit = describe_limit(rack_limit((Period(NOW, 10_001),)).limit, NOW + 20_000)
     text = render_limit_report({"schema": "", "limit": limit, "racks": [report]}, 80)
+    page = read_page(limit_page({"schema": "", "limit": limit, "racks": [report]}).render(0))
+    assert page.charts == 1
+    assert any(" of 1 racks met the limit" in line for line in page.texts)
     assert len(record.points) <= 600
     assert report["shed_joules"] == pytest.approx(400 * 10_000, rel=0.001)
     assert text.count("▒") > 1

@@ -14,6 +14,7 @@ from esnode.cli import cli
 from esnode.inputs.errors import BadValue
 from esnode.recordings.csv_cells import parse_cell_time, parse_cell_watts
 from esnode.recordings.matchers import Matcher, parse_matchers, selector
+from tests.support.harness.html_pages import read_page
 
 START = 1_790_000_000
 TIMES = [datetime.fromtimestamp(START + 5 * step, UTC) for step in range(6)]
@@ -140,6 +141,7 @@ def test_unusable_file_gets_one_error_with_its_line(tmp_path, text, error):
         ("--margin=60%", "between 0% and 50%"),
         ("--gpu-min=800", "must be below the highest"),
         ("--since=2026-09-22", "no readings after --since"),
+        ("--html=/nowhere/page.html", "/nowhere does not exist"),
         ("--peak=3kW", "must be above the budget"),
     ],
 )
@@ -148,6 +150,18 @@ def test_option_that_cannot_apply_is_refused(tmp_path, option, error):
 
     assert result.exit_code == 2
     assert error in result.stderr
+
+
+def test_page_has_the_conclusion_then_charts_then_assumptions(tmp_path):
+    files = {"<b>.csv": smi("n1"), "n2.csv": smi("n2")}
+
+    result = run(tmp_path, files, "--budget=5kW", "--html", str(tmp_path / "page.html"))
+
+    assert json.loads(result.stdout)["uncapped_draw"][0]["watts"] == round(725 + 2.5 * 750.625)
+    page = read_page((tmp_path / "page.html").read_text())
+    firsts = ("With 2 nodes, esnode", "Demand against", "Work against", "Assumptions", "<b>, n2")
+    order = [next(i for i, text in enumerate(page.texts) if text.startswith(t)) for t in firsts]
+    assert (page.charts, order) == (2, sorted(order))
 
 
 def test_one_job_on_all_nodes_is_no_faster_than_independent_gpus(tmp_path):

@@ -1,0 +1,46 @@
+"""The `--html FILE` option of reports."""
+
+from collections.abc import Callable
+from importlib.util import find_spec
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+import click
+
+from esnode.cli.shared.context import EXIT_USAGE, fail
+from esnode.cli.shared.options import note
+from esnode.runtime.clock import unix_seconds
+
+if TYPE_CHECKING:
+    from esnode.display.html_page import Page
+
+
+def _remember(ctx: click.Context, option: click.Parameter, path: Path | None) -> None:
+    if path is not None and not ctx.resilient_parsing:
+        if not path.parent.is_dir():
+            fail(f"--html {path}: the directory {path.parent} does not exist", code=EXIT_USAGE)
+        if find_spec("pygal") is None:
+            fail("--html needs a charting library; run `pip install pygal`", code=EXIT_USAGE)
+    ctx.meta[__name__] = path
+
+
+with_html = click.option(
+    "--html",
+    type=click.Path(dir_okay=False, writable=True, path_type=Path),
+    metavar="FILE",
+    expose_value=False,
+    callback=_remember,
+    help="Also write a self-contained page with charts.",
+)
+
+
+def write_html(ctx: click.Context, build: Callable[[], "Page"]) -> None:
+    """Build and write the page, if `--html` was given."""
+    if (path := ctx.meta.get(__name__)) is None:
+        return
+    text = build().render(unix_seconds())
+    try:
+        path.write_text(text, encoding="utf-8", errors="replace")
+    except OSError as error:
+        fail(f"--html {path}: {error.strerror}", code=EXIT_USAGE)
+    note(f"wrote {path}")

@@ -1,0 +1,148 @@
+"""Builds a self-contained HTML page with charts. Needs the `html` extra.
+
+Every text is escaped, and the page's content security policy forbids scripts and requests.
+"""
+
+from collections.abc import Iterable, Mapping, Sequence
+from html import escape
+from typing import Any
+
+import pygal
+from pygal.style import Style
+
+from esnode import __version__
+from esnode.display.text import one_line
+from esnode.runtime.times import utc_text
+
+Points = Sequence[tuple[float, float | None]]
+"""A value of None is a gap."""
+
+BLUE, GREY, RED, PALE_BLUE, PALE_GREY = "#0b62c4", "#57606a", "#cf222e", "#7ab3f0", "#afb8c1"
+_POLICY = "default-src 'none'; style-src 'unsafe-inline'"
+_CSS = """
+body { font: 16px/1.5 system-ui, sans-serif; color: #1f2328; background: #fff;
+       max-width: 58rem; margin: 2rem auto; padding: 0 1rem; overflow-wrap: anywhere }
+h1 { font-size: 1.3rem } h2 { font-size: 1.1rem; margin: 1.8rem 0 .4rem }
+p { margin: .4rem 0 } footer { margin-top: 2rem; color: #57606a; font-size: .85rem }
+.conclusion { border-left: 4px solid #0b62c4; background: #f3f8fd; padding: .5rem 1rem }
+table { border-collapse: collapse; font-size: .9rem; overflow-wrap: normal; margin-bottom: .6rem }
+th, td { border-bottom: 1px solid #d8dee4; padding: .25rem .6rem; text-align: left }
+.number { text-align: right } td.number { white-space: nowrap } svg { width: 100% }
+section { break-inside: avoid }
+svg .axis .guide.line { stroke: #d8dee4 !important }
+svg .series .line { stroke-width: 2px !important; stroke-opacity: 1 !important }
+"""
+_LABELS_COUNT = 6
+_DAY_SECONDS = 86400
+
+
+class Page:
+    """A title and a conclusion, followed by sections."""
+
+    def __init__(self, title: str, conclusion: Iterable[str]) -> None:
+        self._title = _text(title)
+        self._parts = [f'<div class="conclusion">{paragraphs(conclusion)}</div>']
+
+    def add(self, heading: str, *blocks: str) -> None:
+        """Add a section of blocks from this module, unless all are empty."""
+        if any(blocks):
+            self._parts.append(f"<section><h2>{_text(heading)}</h2>{''.join(blocks)}</section>")
+
+    def render(self, now_unix_seconds: float) -> str:
+        """Return the document."""
+        body = "\n".join(self._parts)
+        return (
+            '<!doctype html>\n<html lang="en"><head><meta charset="utf-8">'
+            f'<meta http-equiv="Content-Security-Policy" content="{_POLICY}">'
+            '<meta name="viewport" content="width=device-width, initial-scale=1">'
+            f"<title>{self._title}</title><style>{_CSS}</style></head>\n"
+            f"<body><h1>{self._title}</h1>\n{body}\n"
+            f"<footer>esnode {__version__}, {utc_text(now_unix_seconds)}</footer></body></html>\n"
+        )
+
+
+def paragraphs(lines: Iterable[str]) -> str:
+    """Return one paragraph for each line."""
+    return "".join(f"<p>{_text(line)}</p>" for line in lines)
+
+
+def table(header: Sequence[str], rows: Iterable[Sequence[str]], right: Sequence[int] = ()) -> str:
+    """Return a table; the columns in `right` hold numbers."""
+
+    def line(tag: str, cells: Sequence[str]) -> str:
+        opened = (f'{tag} class="number"' if at in right else tag for at in range(len(cells)))
+        pairs = zip(opened, cells, strict=True)
+        return f"<tr>{''.join(f'<{start}>{_text(cell)}</{tag}>' for start, cell in pairs)}</tr>"
+
+    return f"<table>{line('th', header)}{''.join(line('td', row) for row in rows)}</table>"
+
+
+def power_chart(series: Mapping[str, tuple[str, Points]]) -> str:
+    """Chart watts over Unix time. Each series has a colour and points."""
+    times = [at for _, points in series.values() for at, _ in points]
+    if not times or min(times) == max(times):
+        return ""
+    first, seconds = min(times), max(times) - min(times)
+    part = slice(5, 16) if seconds > _DAY_SECONDS else slice(11, 19)
+    ticks = (first + seconds * at / _LABELS_COUNT for at in range(_LABELS_COUNT + 1))
+    labels = [{"value": at, "label": utc_text(at)[part].replace("T", " ")} for at in ticks]
+    in_kilowatts = {
+        name: (colour, [(at, None if watts is None else watts / 1000) for at, watts in points])
+        for name, (colour, points) in series.items()
+    }
+    return line_chart(in_kilowatts, x_title="UTC", y_title="kW", x_labels=labels, show_dots=False)
+
+
+def line_chart(series: Mapping[str, tuple[str, Points]], **options: Any) -> str:
+    """Chart lines from zero. `options` are pygal's."""
+    values = [y for _, points in series.values() for _, y in points if y is not None]
+    if not values:
+        return ""
+    options |= {"range": (0, 1.05 * max(values) or 1), "allow_interruptions": True}
+    chart = pygal.XY(**_options([colour for colour, _ in series.values()]), **options)
+    for name, (_, points) in series.items():
+        chart.add(one_line(name), list(points))
+    return _svg(chart)
+
+
+def bar_chart(bars: Sequence[tuple[str, float]], unit: str) -> str:
+    """Chart one horizontal bar for each name, from the top."""
+    if not bars:
+        return ""
+    options = _options([BLUE]) | {"show_legend": False, "height": 80 + 26 * len(bars)}
+    chart = pygal.HorizontalBar(**options, x_title=unit, truncate_label=32, include_x_axis=True)
+    chart.x_labels = [one_line(name) for name, _ in reversed(bars)]
+    chart.add(unit, [value for _, value in reversed(bars)])
+    return _svg(chart)
+
+
+def _options(colours: Sequence[str]) -> dict[str, Any]:
+    sizes = ("label", "major_label", "legend", "title")
+    style = Style(
+        background="#fff",
+        plot_background="#fff",
+        foreground="#1f2328",
+        foreground_subtle=PALE_GREY,
+        font_family="system-ui, sans-serif",
+        colors=colours,
+        opacity=1,
+        **{f"{name}_font_size": 13 for name in sizes},
+    )
+    return {
+        "style": style, "width": 900, "height": 320, "js": [], "legend_at_bottom": True,
+        "legend_at_bottom_columns": len(colours), "truncate_legend": -1, "max_scale": 6,
+        "disable_xml_declaration": True,
+    }  # fmt: skip
+
+
+def _svg(chart: Any) -> str:
+    """Render a chart without pygal's script, which holds its labels unescaped."""
+    root = chart.render_tree()
+    for parent in root.iter():
+        for script in [child for child in parent if str(child.tag).endswith("script")]:
+            parent.remove(script)
+    return str(pygal.etree.etree.tostring(root, encoding="unicode"))
+
+
+def _text(text: str) -> str:
+    return escape(one_line(text))
