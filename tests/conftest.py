@@ -52,7 +52,8 @@ QUICK = (
     "tests/simulation/test_power_scenarios.py",
     "tests/e2e/process/test_quickstart.py",
 )
-
+QUICK_WITH_SLOW_CASES = ("test_scenarios.py", "test_gossip_scenarios.py")
+"""Their slow cases belong to the end-to-end tier, which runs the weekly part."""
 
 SLOW_PARTS = 32
 PROMISES = (
@@ -79,8 +80,19 @@ def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool 
     """Do not import the test files of the other tier."""
     if not collection_path.name.startswith("test_") or (tier := _tier(config)) == "all":
         return None
+    if tier == "e2e" and collection_path.name in QUICK_WITH_SLOW_CASES:
+        return None
     is_quick = str(collection_path.relative_to(config.rootpath)).startswith(QUICK)
     return True if is_quick != (tier == "quick") else None
+
+
+def _is_quick(item: pytest.Item) -> bool:
+    if not item.nodeid.startswith(QUICK):
+        return False
+    if item.get_closest_marker("slow") is None:
+        return True
+    assert item.path.name in QUICK_WITH_SLOW_CASES, f"add {item.path.name} to that list"
+    return False
 
 
 def pytest_collection_finish() -> None:
@@ -100,8 +112,8 @@ def _is_in_part(item: pytest.Item, part: int | None) -> bool:
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
     tier = _tier(config)
     if tier != "all":
-        quick = [item for item in items if item.nodeid.startswith(QUICK)]
-        e2e = [item for item in items if not item.nodeid.startswith(QUICK)]
+        quick = [item for item in items if _is_quick(item)]
+        e2e = [item for item in items if not _is_quick(item)]
         items[:], deselected = (quick, e2e) if tier == "quick" else (e2e, quick)
         config.hook.pytest_deselected(items=deselected)
     for item in items:
