@@ -180,7 +180,7 @@ def _pause_or_resume(
     from esnode.client import AgentUnreachable, request_document
 
     order = {**({"feature": feature} if feature else {}), **({"reason": reason} if reason else {})}
-    what = feature or "everything"
+    what = f"{feature or 'automatic control'} is {verb}d on this node"
     try:
         request_document(
             control_endpoint(ctx, socket_path), f"{PATH}/{verb}", schema=SCHEMA, order=order
@@ -190,10 +190,14 @@ def _pause_or_resume(
             raise
         _by_file(state_folder(ctx), verb, feature or "", reason)
         echo(f"note: {error}", err=True)
-        where = "takes effect when the agent starts"
-        echo(f"{what} is {'paused' if verb == 'pause' else 'resumed'}: {where}")
+        echo(f"{what}: takes effect when the agent starts")
     else:
-        echo(f"{what} is {'paused' if verb == 'pause' else 'resumed'}")
+        echo(what)
+    if verb == "pause" and not feature:
+        echo(
+            "Not paused: other nodes, running jobs, and rack power, which still changes this "
+            "node's GPU limits."
+        )
 
 
 def _by_file(state: Path, verb: str, feature: str, reason: str) -> None:

@@ -126,6 +126,12 @@ def test_pause_and_resume_use_files_when_the_agent_is_down(tmp_path: Path) -> No
     assert read_pauses(tmp_path / "control") == {}
 
 
+def test_pause_says_what_it_does_not_pause(tmp_path: Path) -> None:
+    text = run(tmp_path, "control", "pause").stdout
+
+    assert "Not paused: other nodes, running jobs, and rack power" in text
+
+
 def test_offline_pause_of_unknown_controller_is_refused(tmp_path: Path) -> None:
     result = run(tmp_path, "control", "pause", "thermals")
 
