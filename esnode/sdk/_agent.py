@@ -118,7 +118,7 @@ class Agent:
 
     @translated()
     def jobs(self, *, include_ended: bool = False) -> "JobListing":
-        """Return the jobs of all nodes."""
+        """Return the jobs of all nodes. The agent caches the listing for a second or more."""
         path = "/v1/cluster/jobs?standalone=1" + "&all=1" * include_ended
         return cast(
             "JobListing",

@@ -1,0 +1,35 @@
+"""The Secrets of the Helm chart hold invites, issuers and a key that members accept."""
+
+import base64
+import json
+
+import pytest
+
+from cluster.identity.enrolment import open_invite
+from cluster.identity.operator_records import read_signed_record
+from cluster.identity.tokens import parse_token
+from tests.support.harness.power_machines import operators_machine, rack_agent
+
+
+@pytest.mark.parametrize("is_new", [True, False])
+def test_secrets_register_a_key_for_the_named_racks(tmp_path, monkeypatch, is_new):
+    machine = operators_machine(tmp_path, monkeypatch)
+    with rack_agent(machine) as agent:
+        option = "--founder=gpu-01" if is_new else f"--socket={agent.socket_path}"
+        result = machine.run("kubernetes", "secrets", "--rack=r01,r02", option)
+    assert result.exit_code == 0, result.output
+    invites, key = (
+        {name: base64.b64decode(data).decode() for name, data in item["data"].items()}
+        for item in json.loads(result.stdout)["items"][1:]
+    )
+    if is_new:
+        parts = key.pop("registration").split()
+        agent.records.append(read_signed_record(*map(bytes.fromhex, parts)))
+        assert invites.pop("node.gpu-01")
+
+    (operator,) = agent.log().operators.values()
+    assert (operator.name, operator.permissions.racks) == ("helm", ("r01", "r02"))
+    assert len(key) == 3
+    assert "authority.key" not in key
+    assert sorted(invites) == ["issuer.r01", "issuer.r02", "rack.r01", "rack.r02"]
+    assert open_invite(parse_token(invites["rack.r02"])).rights.racks == ("r02",)
