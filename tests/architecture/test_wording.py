@@ -12,7 +12,7 @@ FOREIGN_TEXT = (
     "esnode/cli/bundle/", "esnode/cli/checks.py", "esnode/cli/xid.py", "esnode/connection/ssh.py",
     "esnode/drivers/ipmi", "esnode/inputs/", "esnode/overview/logs.py", "esnode/policy/parser.py",
     "esnode/runtime/signals.py", "esnode/schedulers/slurm/", "esnode/telemetry/collectors/",
-    "esnode/telemetry/events/", "esnode/workloads/cgroups.py",
+    "esnode/telemetry/events/", "esnode/workloads/cgroups.py", "esnode/recordings/",
 )  # fmt: skip
 """These parse the output of the kernel, of libraries and of other programs."""
 FORMATS = {
