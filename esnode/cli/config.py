@@ -156,8 +156,8 @@ def set_(ctx: click.Context, assignment: tuple[str, ...]) -> None:
     esnode config set scrape_interval=1s
     esnode config set orchestrator.token=... tags=env=prod,row=7
 
-    Edits the active file, or creates esnode.toml. Send SIGHUP to reload a running agent; it logs
-    any key that needs a restart. Setting only `socket` creates ~/.config/esnode/esnode.toml.
+    Edits the active file, or creates esnode.toml. The output says whether a running agent needs
+    SIGHUP or a restart. Setting only `socket` creates ~/.config/esnode/esnode.toml.
     """
     changes: dict[str, str] = {}
     for text in assignment:
@@ -167,7 +167,7 @@ def set_(ctx: click.Context, assignment: tuple[str, ...]) -> None:
         if changes.setdefault(key.strip(), value) != value:
             fail(f"{key.strip()} is given twice with different values; keep one", code=EXIT_USAGE)
     file = _write(ctx, changes)
-    advice = "" if changes.keys() == {"socket"} else "; reload a running agent with SIGHUP"
+    advice = "" if changes.keys() == {"socket"} else f"; {_how_to_apply(changes)}"
     echo(f"{file}: {', '.join(changes)} set{advice}")
     _warn_unused(changes)
 
@@ -200,8 +200,14 @@ def _file_to_edit(changes: dict[str, str]) -> Path:
 def _switch(ctx: click.Context, name: str, value: str) -> None:
     file = _write(ctx, dict.fromkeys(SETS[name], value))
     word = "on" if value == "true" else "off"
-    echo(f"{file}: {', '.join(SETS[name])} {word}; reload a running agent with SIGHUP")
+    echo(f"{file}: {', '.join(SETS[name])} {word}; {_how_to_apply(SETS[name])}")
     _warn_unused(SETS[name])
+
+
+def _how_to_apply(names: Iterable[str]) -> str:
+    if all(KEYS[name].is_reloadable for name in names):
+        return "reload a running agent with SIGHUP"
+    return "restart a running agent to apply the change"
 
 
 def _warn_unused(names: Iterable[str]) -> None:

@@ -101,21 +101,31 @@ class _CsvFile:
         ]
         draws = (self._names.index(name) for name in _DRAWS if name in self._names)
         self._draw = next(draws, None)
+        self._has_nodes = not {*self._names}.isdisjoint((*metrics.NODE_LABELS, "series", "metric"))
 
     def rows(self) -> Iterator[tuple[int, str, list[str]]]:
         """Yield each row's time, node and cells."""
         with self._located():
-            short = None
+            short, is_after_header = None, False
+            latest_ms: dict[str, int] = {}
             for line, cells in read_rows(self._text, _TIME_HEADER):
                 if short is not None:  # only the last line may have been cut off
                     raise BadDocument(f"has {short} cells, but the header has {len(self._header)}")
                 self._line = line
                 if len(cells) < len(self._header) or any(cells[len(self._header) :]):
                     short = len(cells)
-                elif not _TIME_HEADER.fullmatch(cells[self._time]):
+                elif _TIME_HEADER.fullmatch(cells[self._time]):
+                    is_after_header = True
+                else:
                     node, _, time = cells[self._time].rpartition(": ")
                     with self._parsing(time):
                         at_ms = parse_cell_time(time)
+                    if is_after_header and not self._has_nodes and at_ms < latest_ms.get(node, 0):
+                        raise BadDocument(
+                            "starts again at an earlier time, as if several nodes' files were "
+                            "joined; pass each with its own --file"
+                        )
+                    is_after_header, latest_ms[node] = False, at_ms
                     yield at_ms, node or self._node, cells
 
     def read(self, is_wanted: Callable[[int], bool]) -> Mapping[_Key, dict[int, float]]:

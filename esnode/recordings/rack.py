@@ -26,6 +26,7 @@ JobSize = Literal["gpu", "node", "all"]
 _KNOWN_MODELS = {part.name.lower(): part for part in PARTS.values()}
 _SLOW_INTERVAL_MS = 60_000
 _COVERAGE_RATIO_MIN = 0.8
+_INSTANTS_MIN = 5
 _NAMES_MAX = 4
 
 
@@ -222,6 +223,8 @@ class RecordedRack:
             )
         if self._interval_ms > _SLOW_INTERVAL_MS:
             yield f"Samples are {self._interval_ms / 1000:.0f} s apart, which hides bursts."
+        if len(self._instants) < _INSTANTS_MIN:
+            yield f"Each GPU has only {len(self._instants)} reading(s); record a typical day."
         if count := self._series.dropped_count:
             yield f"{count:,} missing or implausible GPU reading(s) were ignored."
         if sparse := [

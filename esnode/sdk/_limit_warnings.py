@@ -69,7 +69,10 @@ def limit_notes(
         if any(one.config.peak_watts for one in targets):
             yield "a limit bounds the caps, so the peak is not used while it applies"
         if racks <= metered_racks(context):
-            yield "caps overstate the draw; --mean holds the metered mean and sheds less"
+            yield (
+                "caps overstate the draw; --mean holds the metered mean and sheds less, but does "
+                "not protect a UPS or a breaker"
+            )
     else:
         yield "the limit bounds each minute's mean; the draw can exceed it for seconds"
         if names := [one.name for one in _unmetered(context) if one.rack in racks]:

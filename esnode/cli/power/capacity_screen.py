@@ -12,6 +12,7 @@ if TYPE_CHECKING:
 
 _GAIN_POINTS_MIN = 1
 """A smaller difference is within the model's error."""
+_PLAUSIBLE_WATTS_MIN = 500
 _AMPLE_SPEED_RATIO = 0.985
 _BASIS = (
     "Speeds are relative to no caps, and are means over the demand named below.",
@@ -144,6 +145,8 @@ def _conclusion(document: Mapping[str, Any]) -> Iterator[str]:
     nodes = f"With {row['nodes']} node{'s' * (row['nodes'] != 1)}"
     if row["missing_watts"]:
         yield f"{nodes}, the budget is {row['missing_watts']:,} W too low even for the floors."
+        if (watts := document["budget_watts"]) < _PLAUSIBLE_WATTS_MIN:
+            yield f"The budget is in watts; did you mean {watts}kW?"
     for ours, theirs in zip(methods[1::2], methods[::2], strict=True):
         speed, static = row[f"{ours}_speed_ratio"], row[f"{theirs}_speed_ratio"]
         if speed is None:

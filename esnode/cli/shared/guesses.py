@@ -65,7 +65,7 @@ _ADVICE = {
         ),
     },
     "job submit": dict.fromkeys(("--gres", "--gpus-per-node"), "`--gpus N`"),
-    "job list": dict.fromkeys(("-A", "--cluster", "wide"), "`esnode jobs`"),
+    "job list": dict.fromkeys(("-A", "--cluster", "wide", "-u", "--user"), "`esnode jobs`"),
     "power": {
         "top": "`esnode power status --watch`",
         **dict.fromkeys(("get", "show"), "`esnode power status`"),

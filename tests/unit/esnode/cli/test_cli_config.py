@@ -119,6 +119,12 @@ def test_the_table_has_a_line_for_each_value() -> None:
     assert any(line.split() == ["enable_cpu", "true", "default"] for line in lines)
 
 
+def test_key_that_is_not_reloadable_advises_a_restart(tmp_path: Path) -> None:
+    write(tmp_path, "")
+
+    assert "restart a running agent" in run("config", "set", "power_control=enforce").output
+
+
 def test_keys_are_set_in_the_file_of_the_working_directory(tmp_path: Path) -> None:
     file = write(tmp_path, "# mine\nenable_cpu = true\n")
 

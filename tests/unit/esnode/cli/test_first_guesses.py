@@ -66,6 +66,7 @@ GUESSES = {
     "status --cluster": "`esnode cluster status`",
     "status --node n2": "`esnode nodes NODE`",
     "job list -A": "`esnode jobs`",
+    "job list --user ada": "`esnode jobs`",
     "job ls --cluster": "`esnode jobs`",
     "job list -o wide": "`esnode jobs`",
     "job describe big": "`esnode job show JOB`",

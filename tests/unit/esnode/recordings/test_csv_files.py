@@ -60,7 +60,10 @@ def run(tmp_path, files, *more):
 FORMS = {
     "nvidia-smi": {"n1.csv": smi("n1"), "n2.csv": smi("n2")},
     "nounits": {"n1.csv": smi("n1", unit=""), "n2.csv": smi("n2", unit="")},
-    "appended runs": {"n1.csv": smi("n1") * 2, "n2.csv": smi("n2")},
+    "appended runs": {
+        "n1.csv": smi("n1") + smi("n1").replace(" 14:13:", " 14:14:"),
+        "n2.csv": smi("n2") + smi("n2").replace(" 14:13:", " 14:14:"),
+    },
     "cut off": {"n1.csv": smi("n1") + "2026/09/21 14:1", "n2.csv": smi("n2")},
     "PowerShell": {"n1.csv": smi("n1").encode("utf-16"), "n2.csv": smi("n2").encode("utf-8-sig")},
     "pdsh": {"all.csv": prefixed("n1") + prefixed("n2")},
@@ -111,6 +114,7 @@ def test_every_form_gives_the_same_estimate(tmp_path, form):
         ("", "has no header with a time column"),
         (smi("n1").partition("\n")[2], "has no header with a time column"),
         (HEADER, "has no readings"),
+        (smi("n1") + smi("n2"), "line 15: starts again at an earlier time"),
         (smi("n1").replace("index", "fan.speed"), "line 2: has no column index or uuid"),
         (smi("n1").replace("power.draw", "fan.speed"), "line 1: has no column power.draw"),
         (smi("n1").replace("680.125 W", "68 %"), "line 2: '68 %' is not a power"),
