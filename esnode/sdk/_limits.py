@@ -22,7 +22,7 @@ from cluster.identity.limit_records import (
     encode_limit_command,
     limit_id,
 )
-from cluster.identity.operator_records import NOTE_CHARACTERS_MAX
+from cluster.identity.operator_records import NOTE_CHARACTERS_MAX, SignedRecord
 from esnode.power.admin.budgets import find_domain_config
 from esnode.power.curtailment.periods import cut_periods, plan_periods
 from esnode.power.curtailment.plan import RackTarget, divide_limit, target_watts
@@ -32,7 +32,7 @@ from esnode.sdk._context import PowerContext, fetch_context
 from esnode.sdk._errors import Incomplete, InvalidRequest, NotAllowed, Rejected
 from esnode.sdk._limit_status import Compliance, find_limit
 from esnode.sdk._limit_warnings import limit_notes, metered_racks, shortfalls
-from esnode.sdk._log import check_limit_allowed, limit_records, log_heads
+from esnode.sdk._log import VerifiedLog, check_limit_allowed, limit_records, log_heads
 from esnode.sdk._plan import Plan, Run
 from esnode.sdk._session import Session
 
@@ -58,8 +58,9 @@ class LimitPlan(Plan):
         if signed := run.accepted_record("limit", log):
             run.limit_id = limit_id(signed.hash)
         else:
-            terms = replace(self.terms, periods=_within_lifetime(session, self.periods_at(now)))
-            records = limit_records(log, session.keys, terms, now_unix_seconds=now)
+            cancelled = {one.hash for one in log.limit_log.limits if one.cancelled_unix_seconds}
+            while (records := self._sign(session, log, now))[-1].hash in cancelled:
+                now += 1  # the same terms in the same second would be that cancelled limit
             signed = records[-1]
             run.post("limit", records, limit_id=limit_id(signed.hash))
         terms = cast("LimitAdded", decode_limit_command(signed.record.statement))
@@ -72,6 +73,10 @@ class LimitPlan(Plan):
         if self.unlimited:
             raise Incomplete(*self.shortfalls)
         return True
+
+    def _sign(self, session: Session, log: VerifiedLog, now: int) -> tuple[SignedRecord, ...]:
+        terms = replace(self.terms, periods=_within_lifetime(session, self.periods_at(now)))
+        return limit_records(log, session.keys, terms, now_unix_seconds=now)
 
 
 @dataclass(frozen=True, kw_only=True, eq=False, repr=False)

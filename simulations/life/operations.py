@@ -211,7 +211,9 @@ def limit(
         raise Skip
     outcome = _add_limit(life, server, watts, key, f"--for {seconds}s" + " --mean" * is_mean)
     claims.check_limit_accepted(life, outcome)
-    if limit_id := outcome.document.get("limit_id"):
+    active = {one.id for one in life.expected.limits if life.now < one.end_seconds}
+    # Equal terms that one key signs in the same second are one limit.
+    if (limit_id := outcome.document.get("limit_id")) and limit_id not in active:
         added = Limit(
             id=limit_id, rack=server.rack, key=key, watts=watts, signed_seconds=life.now,
             end_seconds=now + seconds, is_mean=is_mean,

@@ -116,6 +116,13 @@ def test_failing_seed_prints_a_shorter_sequence_that_fails_too():
     assert repeat[-1].count(";") < 2
 
 
+@pytest.mark.parametrize("order", ["{add}; {add}; {cancel}", "{add}; {cancel}; {add}"])
+def test_limit_that_is_repeated_within_a_second_has_the_expected_effect(order):
+    steps = order.format(add="limit n1 0.1 3600 admin", cancel="cancel-limit n1 admin")
+
+    assert report(TWO_NODES, f"{BUDGET}; {steps}; wait 10; load n1 1.0")["violation"] is None
+
+
 def test_rack_that_observed_reaches_grade_a_node_by_node():
     steps = "budget n1 0.4 0 admin 0; switch-mode n1; wait 10; switch-mode n2; wait 10"
 
