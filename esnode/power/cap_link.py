@@ -122,6 +122,10 @@ class CapLink:
     async def _write(self, request: SetCap) -> None:
         devices = self.writer.devices
         before = devices.in_force_watts
+        wanted_watts = self.actuator.view(self.clock()).wanted_watts
+        if wanted_watts is not None and wanted_watts < request.watts:
+            # A lower bound became known meanwhile, as a temporary limit does just after a start.
+            request = replace(request, watts=wanted_watts)
         after = await self.writer.set_cap(
             self.floor_watts + request.watts,
             request.reason,

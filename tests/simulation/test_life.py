@@ -123,6 +123,12 @@ def test_limit_that_is_repeated_within_a_second_has_the_expected_effect(order):
     assert report(TWO_NODES, f"{BUDGET}; {steps}; wait 10; load n1 1.0")["violation"] is None
 
 
+def test_restart_of_a_racks_only_node_keeps_a_temporary_limit():
+    limited = "destroy n1 server; budget n2 0.7 1.2 admin 0; limit n2 0.1 3600 admin; wait 1"
+
+    assert report(270, f"{limited}; recover n2; wait 3; restart n2 stop")["violation"] is None
+
+
 def test_rack_that_observed_reaches_grade_a_node_by_node():
     steps = "budget n1 0.4 0 admin 0; switch-mode n1; wait 10; switch-mode n2; wait 10"
 
