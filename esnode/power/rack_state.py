@@ -129,6 +129,7 @@ class RackStateCache:
                 supports_layout_changes=state.supports_layout_changes,
                 acknowledged_changes=state.acknowledged_changes,
                 budget_control=state.budget_control,
+                has_left=node_id in self._departed,
                 reading_age_seconds=0.0
                 if state.is_power_draw_estimated
                 else state.power_draw_age_seconds or 0.0,

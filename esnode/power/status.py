@@ -67,6 +67,8 @@ class PeerPowerReport:
     """None if the agent is too old to support a peak."""
     reading_age_seconds: float = 0.0
     """How old the meter's reading was when the node reported it."""
+    has_left: bool = False
+    """The node has left the cluster, or was removed."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -157,6 +157,10 @@ def rack_draw(
         for slot in unread
     ):
         return None, ""
+    accounted = {*draws, *(slot.node_id for slot in config.slots)}
+    accounted.update(node_id for record in config.retired for node_id in record.out)
+    if any(node_id not in accounted and not one.has_left for node_id, one in reports.items()):
+        return None, ""  # a node without a slot also draws power
     static_watts = sum(slot.floor_watts for slot in unread if slot.is_static)
     is_estimated = any(report.is_draw_estimated for report in reports.values())
     return sum(draws.values()) + static_watts, "estimate" if is_estimated else "node meters"

@@ -324,7 +324,7 @@ def _confirm(
         is_done, line = progress(power)
         for domain in power["currencies"] if is_done else ():
             if domain["currency"] == domain_id and domain["grade"] == "C":
-                return False, f"budget NOT enforced: {domain['grade_reason']}"
+                return False, domain["grade_reason"]
         return is_done, line
 
     option = f" --rack {domain_id.removeprefix('rack:')}" if domain_id.startswith("rack:") else ""

@@ -305,6 +305,14 @@ def test_slot_member_counts_against_the_budget_until_retired() -> None:
     assert before.unmetered_watts == 300
 
 
+@pytest.mark.parametrize(("has_left", "is_known"), [(False, False), (True, True)])
+def test_rack_draw_is_unknown_while_a_member_without_a_slot_is_silent(has_left, is_known) -> None:
+    silent = replace(KNOWN.peer_reports[B], age_seconds=600.0, has_left=has_left)
+    reports = {**KNOWN.peer_reports, NodeId(b"z" * 16): silent}
+
+    assert (rack_draw(CHARTER, reports, None)[0] is not None) == is_known
+
+
 def test_rack_draw_matches_the_document_and_is_unknown_with_a_stale_node() -> None:
     reports = dict(KNOWN.peer_reports)
     static_watts = slots_of(CHARTER).unmetered_watts
