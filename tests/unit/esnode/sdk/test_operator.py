@@ -118,7 +118,7 @@ def test_unchanged_budget_signs_nothing_and_is_confirmed_only_if_enforced(operat
     plan = operator.plan_budget("r01", 20_000)
     assert operator.apply(plan, **SHORT).is_confirmed
 
-    enforce(server, grade="C", grade_reason="gpu-02 only observes")
+    enforce(server, grade="C", grade_reason="budget NOT enforced: gpu-02 only observes")
     with pytest.raises(TimedOut, match="NOT enforced: gpu-02 only observes"):
         operator.apply(plan, **SHORT)
 
