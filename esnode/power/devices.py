@@ -89,6 +89,8 @@ class PowerDevices:
         """(settle deadline, watts) of accepted reductions that have not been read back yet."""
         self.draws = DrawTracker(settle_seconds)
         self._refusals: dict[str, LimitRefused] = {}
+        self._lowest_known_watts: dict[str, int] = {}
+        """The lowest limit that each device may have, from the last read and the writes since."""
         self._raises = RejectedRaises()
         self._modules: dict[str, tuple[str, int | None]] = {}
         """Each superchip GPU's module, and the module's limit."""
@@ -287,6 +289,8 @@ class PowerDevices:
             if was_lowered_unconfirmed(self._limits.get(entry.device), entry):
                 self.lowered_seconds = now
             self._limits[entry.device] = entry
+            if watts := entry.requested_watts or entry.enforced_watts:
+                self._lowest_known_watts[entry.device] = watts
             if module := entry.module or self._modules.get(entry.device, ("",))[0]:
                 self._modules[entry.device] = module, entry.module_watts
             if self.originals and entry.enforced_watts is not None:
@@ -326,6 +330,8 @@ class PowerDevices:
                 if is_raise:
                     self._raises.refused(device, now, is_postponed=outcome.is_postponed)
                 requested = None if before is None else before.requested_watts
+                known = self._lowest_known_watts.get(device, outcome.asked_watts)
+                self._lowest_known_watts[device] = min(known, outcome.asked_watts)
             else:
                 self._refusals.pop(device, None)
                 is_lowering = shows is not None and outcome.asked_watts < shows
@@ -338,7 +344,7 @@ class PowerDevices:
                 self._note_accepted(device, outcome.asked_watts, is_lowering=is_lowering, now=now)
                 if is_raise:
                     self._raises.took(device)
-                requested = outcome.asked_watts
+                requested = self._lowest_known_watts[device] = outcome.asked_watts
                 self.external_writers.wrote(device, requested, now)
             self._limits[device] = EnforcedLimit(
                 device=device, enforced_watts=outcome.enforced_watts, requested_watts=requested
@@ -468,7 +474,9 @@ class PowerDevices:
             self.external_writers.ours_watts(limit.device)
             or self._ranges[limit.device].minimum_watts
         )
-        return replace(limit, watts=min(limit.watts, max(ours, room_watts)))
+        ours = min(ours, self._lowest_known_watts.get(limit.device, ours))  # a failed write applied
+        lowest = self._ranges[limit.device].minimum_watts
+        return replace(limit, watts=min(limit.watts, max(ours, room_watts, lowest)))
 
     def _lowered_again(self, cap_watts: int) -> list[Limit]:
         """Return the periodic reductions due for contested devices, at their normal split."""

@@ -96,6 +96,18 @@ def test_unreadable_device_is_not_raised_before_others_settle() -> None:
     assert machine.write(23.1) == {"gpu1": 700}
 
 
+def test_unreadable_device_is_not_raised_after_a_reduction_that_timed_out() -> None:
+    machine = Machine()
+    machine.devices.cap_watts = 1000
+    machine.write(0.0)
+    timed_out = LimitRefused(device="gpu1", asked_watts=300, enforced_watts=None, reason="timeout")
+    machine.devices.answered([timed_out], 10.0)
+    machine.devices.cap_watts = 800
+    machine.devices.loaded({"gpu0": IDLE, "gpu1": BUSY}, 20.0)
+
+    assert machine.write(20.0) == {"gpu0": 200, "gpu1": 300}
+
+
 def test_unreadable_device_is_set_no_higher_than_its_own_last_limit() -> None:
     """Whatever it has: more for it has to wait until the other has come down, as ever."""
     machine = Machine()
