@@ -292,6 +292,7 @@ class PowerGovernor:
         for domain_id, row in rows:
             with self._guarded(row.node_id.short):
                 self._execute_all(self.power.handle_reports([(domain_id, row)], now))
+        self._fetch_missed_budgets(rows)
         self._apply_limits()
         reading = rack_reading(deps.rack_state, self._domain_id, self._node_id, now)
         if reading is not None:
@@ -300,6 +301,15 @@ class PowerGovernor:
             )
         total = deps.meters.rack
         self._execute_all(self.power.metered(total.draw() if total else None, now))
+
+    def _fetch_missed_budgets(self, rows: Rows) -> None:
+        """Sync the operator log if a peer has a newer budget. The periodic sync can take 30 s."""
+        configs, host = self._deps.rack_state.charters, self._host
+        if not isinstance(host, OfflineHost) and any(
+            domain_id in configs and row.version.sequence > configs[domain_id].version.sequence
+            for domain_id, row in rows
+        ):
+            host.peer.sync_timer.hasten(host.now)
 
     @property
     def meter_problem(self) -> str:

@@ -129,6 +129,16 @@ def test_restart_of_a_racks_only_node_keeps_a_temporary_limit():
     assert report(270, f"{limited}; recover n2; wait 3; restart n2 stop")["violation"] is None
 
 
+def test_node_that_missed_a_cut_during_a_short_restart_fetches_it():
+    steps = (
+        "submit n2 b 0; add-key n1; budget n1 0.7 1.2 ops 0; wait 3; down n2 kill; "
+        "switch-version n1; submit n1 d 600; up n2; wait 1; down n1 kill; "
+        "budget n2 0.2 0 admin 0; wait 1; up n1; budget n2 0.4 1.2 ops 0; wait 10"
+    )
+
+    assert report(517, steps)["violation"] is None
+
+
 def test_rack_that_observed_reaches_grade_a_node_by_node():
     steps = "budget n1 0.4 0 admin 0; switch-mode n1; wait 10; switch-mode n2; wait 10"
 
