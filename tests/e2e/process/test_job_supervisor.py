@@ -264,7 +264,10 @@ def test_a_supervisor_killed_while_it_starts_its_job_leaves_nothing(tmp_path, ki
 
             place.adapter.kill(job)
 
-            assert place.adapter.why_not_dead(job) == ""
+            # A killed supervisor holds its lock until it gets CPU time to exit.
+            wait_until(
+                lambda job=job: place.adapter.why_not_dead(job) == "", seconds=30, why="it is dead"
+            )
             time.sleep(0.05)
             pids = place.path(job, "work/pids")
             started = pids.read_text().split() if pids.exists() else []

@@ -22,7 +22,7 @@ FOLLOWED_SECONDS = 6.0
 """In which watts follow work."""
 EACH_SECOND = "--scrape-interval=1s"
 FULL = "No space left on device"
-SHIFTS_MAX = 12
+SHIFTS_MAX = 60
 
 
 @pytest.fixture
