@@ -67,6 +67,8 @@ class ClusterPeers:
     def why_cut_off(self) -> str:
         """Return why a member of a cluster cannot name its peers; empty for any other node."""
         cluster = self._cluster
+        if cluster.host and not cluster.host.peer.roster.is_own_in:
+            return "this node is still joining the cluster"
         if cluster.host or cluster.trouble_code == "withdrawn":
             return ""
         if not is_node(self._folder) or has_left(self._folder):

@@ -139,6 +139,12 @@ def test_node_that_missed_a_cut_during_a_short_restart_fetches_it():
     assert report(517, steps)["violation"] is None
 
 
+def test_report_of_a_node_that_is_still_joining_is_incomplete():
+    steps = "wait 3; wait 3; destroy n3 server; wait 1; add-server; report n4"
+
+    assert report(813, steps)["violation"] is None
+
+
 def test_rack_that_observed_reaches_grade_a_node_by_node():
     steps = "budget n1 0.4 0 admin 0; switch-mode n1; wait 10; switch-mode n2; wait 10"
 
