@@ -51,8 +51,7 @@ def test_continuous_budget_holds_through_crashes_and_lost_meters(seed):
 
     assert outcome.violations == ()
     assert outcome.figures["meter_faults_total"] > 0
-    # The run must load the rack, unless a node died early with its shares and kept the caps low.
-    assert outcome.figures["highest_minute_ratio"] > min(0.8, outcome.figures["largest_caps_ratio"])
+    assert outcome.figures["highest_minute_ratio"] > 0.8
 
 
 def test_the_chaos_run_commits_layout_changes():

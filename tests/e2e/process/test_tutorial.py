@@ -10,7 +10,7 @@ pytestmark = pytest.mark.process
 
 # These commands exit 1 if a busy host delays a node's answer or leaves a gap in a record.
 STOP_ON_ERROR = r"""
-read_only='^1 esnode (status|jobs|why|report|cluster events|power status|power limit report)( |$)'
+read_only='^1 esnode (status|jobs|report|cluster events|power status|power limit report)( |$)'
 trap '[[ "$? $BASH_COMMAND" =~ $read_only ]] || exit 1' ERR
 """
 
