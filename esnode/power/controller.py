@@ -230,7 +230,7 @@ class PowerController:
                 state,
                 power_draw_watts=draw.watts,
                 power_draw_source=draw.source,
-                is_power_draw_estimated=False,
+                is_power_draw_estimated=draw.is_estimated,
                 power_draw_age_seconds=draw.age_seconds,
             )
         if governor is not None:

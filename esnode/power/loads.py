@@ -21,7 +21,7 @@ class NodeDraw:
     source: str
     is_estimated: bool
     age_seconds: float | None = None
-    """Set if the devices have brought the meter's reading up to date."""
+    """Set if the devices have updated or replaced the meter's reading."""
 
 
 def device_loads(snapshot: Snapshot) -> dict[str, DeviceLoad]:

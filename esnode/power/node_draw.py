@@ -47,10 +47,19 @@ class NodeDrawTracker:
             highest_watts=devices.highest_watts,
             now=now,
         )
+        unread_watts = sum(part.enforced_watts or part.range.maximum_watts for part in unread)
         if estimate is None or total is None:
             self.feedback_watts = None
-            return node_draw(snapshot, devices.devices_watts, devices.rest, devices.efficiency)
-        unread_watts = sum(part.enforced_watts or part.range.maximum_watts for part in unread)
+            draw = node_draw(snapshot, devices.devices_watts, devices.rest, devices.efficiency)
+            if total is None or not self.meter.is_outdated:
+                return draw
+            # Added to its peers' present draws, an old reading would put the rack over budget.
+            bound = devices.efficiency.wall_watts(total.watts + unread_watts + devices.rest.watts)
+            if draw.watts is not None and draw.watts <= bound:
+                return draw
+            return NodeDraw(
+                watts=bound, source="bound", is_estimated=True, age_seconds=total.age_seconds
+            )
         self._correct_reserve(devices, total, unread_watts, is_settled=is_settled, now=now)
         chassis, most_watts = devices.chassis, total.watts + unread_watts
         estimate = estimate.within(chassis.efficiency.wall_watts(most_watts + chassis.rest_watts))

@@ -17,6 +17,7 @@ _RESERVE_RATE = 0.1
 _RESERVE_STEP_RATIO = 0.025
 """Each change of the reserve moves shares, so small ones are ignored."""
 _BELOW_DEVICES = "shows less than the devices alone draw"
+_STUCK = "does not follow the devices' draw"
 
 
 class NodeMeterCheck:
@@ -34,6 +35,11 @@ class NodeMeterCheck:
         self._distrusted = (-inf, "")
         self.problem = ""
         """Completes "the node meter ..."; empty while the meter can be used."""
+
+    @property
+    def is_outdated(self) -> bool:
+        """Whether the meter is distrusted because its readings may describe an earlier load."""
+        return self.problem in (_BELOW_DEVICES, _STUCK)
 
     def select(self, power: PowerState) -> NodePower | None:
         """Return the meter to follow. Telemetry rejects a meter that lags a rise; this does not."""
@@ -114,5 +120,5 @@ class NodeMeterCheck:
         if meter.source == self._partial_source and meter.power_watts < devices_watts:
             return _BELOW_DEVICES
         if estimator.unanswered_watts(now) > _STUCK_RATIO * meter.power_watts:
-            return "does not follow the devices' draw"
+            return _STUCK
         return ""

@@ -32,6 +32,8 @@ if TYPE_CHECKING:
 EVENTS_SHOWN = 8
 FOLLOW_SECONDS = 8.0
 """Time for caps to follow load: 1 s to measure, 2 s to settle, 1 s to transfer."""
+HEALTHY_SECONDS = 90.0
+"""A node that was suspected several times stays degraded for about a minute."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -91,12 +93,10 @@ def _show_once(
     demo: DemoCluster, racks: DemoRacks | None, style: TableStyle, options: ClusterDemoOptions
 ) -> int:
     """Print the cluster once, after caps have followed the load."""
-    seen: list[DemoRackState] = []
     if racks is not None:
         racks.shift(monotonic_seconds())
         time.sleep(FOLLOW_SECONDS)
-        seen = racks.states()
-    document = demo.settled(has_budget=racks is not None)
+    document, seen = _wait_until_healthy(demo, racks)
     if options.as_json:
         echo(json.dumps(document, indent=2))
         return exit_code(document, None)
@@ -105,6 +105,26 @@ def _show_once(
         echo_colored(f"\n{_rack_text(rack, style)}\n{_verdict_text(rack, style)}")
     is_over = racks is not None and _conclude(racks)
     return EXIT_DEGRADED if is_over else exit_code(document, None)
+
+
+def _wait_until_healthy(
+    demo: DemoCluster, racks: DemoRacks | None
+) -> tuple[dict[str, Any], list[DemoRackState]]:
+    """Return the first state without a warning, or the last one if the warnings persist.
+
+    On a busy machine, an agent that starts slowly is suspected or stale for a while.
+    """
+    deadline = monotonic_seconds() + HEALTHY_SECONDS
+    while True:
+        document = demo.settled(has_budget=racks is not None)
+        states = [] if racks is None else racks.states()
+        is_verified = all(
+            state.document and all(one["grade"] == "A" for one in state.document["currencies"])
+            for state in states
+        )
+        if (is_verified and not exit_code(document, None)) or monotonic_seconds() > deadline:
+            return document, states
+        time.sleep(0.5)
 
 
 def _show_live(

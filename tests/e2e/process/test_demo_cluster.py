@@ -34,7 +34,7 @@ def agents_of(folder: Path) -> list[int]:
 
 def test_six_agents_in_two_racks_settle_and_clean_up(tmp_path: Path) -> None:
     demo = started_demo(tmp_path, "--nodes", "6", "--racks", "2", "--once", "--json")
-    output, _ = demo.communicate(timeout=120)
+    output, _ = demo.communicate(timeout=300)
 
     document = json.loads(output)
     assert document["schema"] == "esnode.cluster_status/1"
@@ -50,7 +50,7 @@ def test_six_agents_in_two_racks_settle_and_clean_up(tmp_path: Path) -> None:
 
 def test_demo_once_shows_a_capped_rack_and_witness_result(tmp_path: Path) -> None:
     demo = started_demo(tmp_path, "--nodes", "3", "--once", "--budget", "2.6kW")
-    output, errors = demo.communicate(timeout=120)
+    output, errors = demo.communicate(timeout=300)
 
     assert demo.returncode == 0, errors
     assert "RACK r01  grade A" in output

@@ -210,3 +210,17 @@ def test_cpu_without_a_reading_counts_as_other_load():
 
     assert node.estimator.tracker.feedback_watts is not None
     assert max(node.reserves) == RESERVE_WATTS
+
+
+def test_distrusted_late_meter_reports_no_draw_that_the_devices_rule_out():
+    node = Node("realistic")
+    node.run(25, IDLE)
+    node.run(1, BUSY)
+    node.start_agent()  # its first readings are below the GPUs' draw
+    node.run(30, BUSY)
+
+    node.run(3, IDLE)
+
+    assert "less than the devices" in node.describe()["problem"]
+    assert node.estimator.draw.watts <= node.devices.efficiency.wall_watts(910 + RESERVE_WATTS)
+    assert node.estimator.draw.is_estimated
