@@ -264,18 +264,20 @@ class Peer:
         """Build the response to a member's sync request.
 
         It has the missing records of the requested nodes and of this node, their latest gossip
-        statements, and a request for records that only the caller has.
+        statements, and a request for records that only the caller has. It also has the records of
+        rejected admissions, which gossip does not spread.
         """
         asked = (*request.node_ids, self._own.node_id) if request.node_ids else ()
         strangers = self._roster.dossiers.strangers(asked, request.marks)
         statements = self.gossip.words_about(dict.fromkeys((self._own.node_id, *strangers)))
+        flagged = (one.admission.record.node_id for one in self._roster.settlement.flagged)
         given = (
             *(
                 wrap_statement(statement.encoded)
                 for statement in statements
                 if not statement.is_claim
             ),
-            *self._roster.give(asked, request.marks),
+            *self._roster.give(asked and (*asked, *flagged), request.marks),
             *(wrap_statement(statement.encoded) for statement in statements if statement.is_claim),
         )
         lacking = self._roster.dossiers.lacking(request.marks)

@@ -14,7 +14,7 @@ from simulations.node import Node
 from simulations.observations import HERE, AllSee, status_of
 
 _AGREE_SECONDS = 40.0
-"""Nodes synchronize membership records at least every 20 s."""
+"""Nodes synchronize membership records every 10 to 30 s."""
 _CUT_SECONDS = 2.0
 _KNOCKING_SECONDS = 8.0
 _INSISTED_COUNT = 50
@@ -77,7 +77,6 @@ def invites(stage: ScenarioContext) -> None:
 
     competitors = _compete(stage, members, one, other)
     loser = competitors.loser
-    stage.checkers.excuse(loser)
     ended = authority.invite(rack, until_unix_seconds=fleet.now_unix_seconds - 1)
     waiting = authority.invite(rack, needs_approval=True)
     for node, invite in ((late, ended), (asking, waiting)):
@@ -154,6 +153,7 @@ def _compete(context: ScenarioContext, members: Sequence[Node], one: Node, other
         within_seconds=_AGREE_SECONDS,
     )
     loser = next((loser for loser, agree in outcomes.items() if agree()), other)
+    context.checkers.excuse(loser)  # members now ignore it, so they look failed to it
     context.demand(
         f"all nodes report {loser.name} for exceeding the invite's use limit",
         lambda: all(loser.name in line for line in _alarms(insiders)),
