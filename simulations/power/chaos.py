@@ -18,6 +18,7 @@ CRASH, REBOOT, STICK = 0.45, 0.60, 0.65
 """Cumulative fault probabilities; the remainder are demand changes."""
 REPLACED_RATIO = 0.6
 _IDLE_SECONDS, _SATURATED_SECONDS = 15.0, 65.0
+_REPLACEMENT_SECONDS = 40.0
 
 
 @dataclass(slots=True)
@@ -53,6 +54,17 @@ class PowerChaos:
                 site.world.at(chance.uniform(5, end), self._toggle_meter)
         site.run_until(SECONDS)
         if site.minutes is not None:
+            self._saturate()
+            self._saturate_after_replacements()
+
+    def _saturate_after_replacements(self) -> None:
+        """Repeat with a whole rack: peers reserve watts for a dead node that it does not draw."""
+        site = self.site
+        dead = [node for node in site.nodes.values() if node.is_dead and not node.is_retired]
+        for node in dead:
+            site.replace(node)
+        if dead:
+            site.run_for(_REPLACEMENT_SECONDS)
             self._saturate()
 
     def _saturate(self) -> None:
