@@ -119,6 +119,8 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
     for item in items:
         if item.nodeid.startswith("tests/e2e/"):  # the tests of a file share their agents
             item.add_marker(pytest.mark.xdist_group(item.path.stem))
+        elif hasattr(item.module, "tree_of"):  # one worker parses the source for all of them
+            item.add_marker(pytest.mark.xdist_group("source"))
     if config.getoption("--slow"):
         return
     skip = pytest.mark.skip(reason="a long soak: run with --slow")

@@ -17,6 +17,7 @@ from esnode.power.limits.split import (
 )
 from esnode.power.limits.supply import Efficiency
 from esnode.readings.limits import Limit, LimitRange
+from tests.support.builders.strategies import optional
 
 
 def with_limits(parts: Iterable[NodePart], limits: Iterable[Limit]) -> tuple[NodePart, ...]:
@@ -51,9 +52,9 @@ def parts(draw: st.DrawFn) -> tuple[NodePart, ...]:
                 range=LimitRange(
                     device=f"d{index}", kind="gpu", minimum_watts=low, maximum_watts=high
                 ),
-                demand_watts=draw(st.none() | st.floats(0.0, 2500.0)),
+                demand_watts=draw(optional(st.floats(0.0, 2500.0))),
                 is_settable=draw(st.booleans()),
-                enforced_watts=draw(st.none() | st.integers(low - 1, high + 1)),
+                enforced_watts=draw(optional(st.integers(low - 1, high + 1))),
                 weight=draw(st.integers(1, 16)),
             )
         )

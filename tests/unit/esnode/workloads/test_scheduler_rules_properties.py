@@ -25,6 +25,7 @@ from esnode.workloads.scheduler.queueing import (
 from esnode.workloads.scheduler.request import ResourceRequest
 from esnode.workloads.scheduler.scoring import candidate, explain
 from tests.support.builders.placing_places import GIB, gpu, machine
+from tests.support.builders.strategies import optional
 
 NOW = 100_000.0
 small = st.none() | st.integers(0, 2)
@@ -43,11 +44,11 @@ def gpu_places(draw: st.DrawFn, *, is_linked: bool = False) -> tuple[GpuCapacity
             island=draw(small),
             switch=draw(small),
             numa_node=draw(small),
-            margin_celsius=draw(st.none() | st.floats(0.0, 60.0)),
-            draw_watts=draw(st.none() | st.floats(0.0, 700.0)),
-            idle_watts=draw(st.none() | st.floats(0.0, 100.0)),
-            lowest_watts=draw(st.none() | st.floats(0.0, 300.0)),
-            memory_used_bytes=draw(st.none() | st.sampled_from((0, GIB // 2, 20 * GIB))),
+            margin_celsius=draw(optional(st.floats(0.0, 60.0))),
+            draw_watts=draw(optional(st.floats(0.0, 700.0))),
+            idle_watts=draw(optional(st.floats(0.0, 100.0))),
+            lowest_watts=draw(optional(st.floats(0.0, 300.0))),
+            memory_used_bytes=draw(optional(st.sampled_from((0, GIB // 2, 20 * GIB)))),
             foreign=draw(st.sampled_from(("", "", "", "pid 5"))),
         )
         for index in range(count)
@@ -79,7 +80,7 @@ def machines(draw: st.DrawFn, number: int = 0) -> NodeCapacity:
                 gang=gang,
                 gang_count=draw(st.integers(1, 3)) if gang else 1,
                 started_at_seconds=NOW - draw(st.integers(0, 9999)),
-                ends_at_seconds=draw(st.none() | st.floats(NOW, NOW + 5000)),
+                ends_at_seconds=draw(optional(st.floats(NOW, NOW + 5000))),
             )
         )
     holders = {uuid: job.job for job in jobs for uuid in job.gpus}
@@ -91,14 +92,14 @@ def machines(draw: st.DrawFn, number: int = 0) -> NodeCapacity:
             for one in places
         ],
         rack=draw(st.sampled_from(("r1", "r2"))),
-        cpu_count=draw(st.none() | st.integers(0, 64)),
+        cpu_count=draw(optional(st.integers(0, 64))),
         cpu_reserved_count=sum(job.cpu_count for job in jobs),
-        cpu_busy_count=draw(st.none() | st.floats(0.0, 64.0)),
+        cpu_busy_count=draw(optional(st.floats(0.0, 64.0))),
         memory_reserved_bytes=sum(job.memory_bytes for job in jobs),
-        memory_available_bytes=draw(st.none() | st.integers(0, 1024 * GIB)),
+        memory_available_bytes=draw(optional(st.integers(0, 1024 * GIB))),
         power=PowerCapacity(
-            draw_watts=draw(st.none() | st.floats(0.0, 3000.0)),
-            obtainable_watts=draw(st.none() | st.floats(transferable, 6000.0)),
+            draw_watts=draw(optional(st.floats(0.0, 3000.0))),
+            obtainable_watts=draw(optional(st.floats(transferable, 6000.0))),
             transferable_watts=transferable,
             supply_efficiency_ratio=draw(st.floats(0.5, 1.0)),
         ),
@@ -116,11 +117,11 @@ def needs(draw: st.DrawFn, number: int = 0) -> ResourceRequest:
         gpu_models=draw(st.sampled_from(((), (), ("h100",)))),
         cpu_count=draw(st.integers(0, 16)),
         memory_bytes=draw(st.integers(0, 64)) * GIB,
-        minimum_watts=draw(st.none() | st.floats(0.0, 600.0)),
+        minimum_watts=draw(optional(st.floats(0.0, 600.0))),
         load=draw(st.sampled_from(("compute", "mixed", "decode"))),
         priority=draw(st.integers(0, 9)),
         waiting_since_seconds=NOW - draw(st.integers(0, 9999)),
-        runs_for_seconds=draw(st.none() | st.floats(1.0, 5000.0)),
+        runs_for_seconds=draw(optional(st.floats(1.0, 5000.0))),
     )
 
 

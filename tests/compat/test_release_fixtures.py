@@ -1,0 +1,22 @@
+"""The frozen lists and the installed releases are those of the released commits."""
+
+import pytest
+
+from tests.compat import interfaces
+from tests.support.harness.agents import running_agent
+
+
+def test_the_list_is_that_of_the_release(each_release):
+    text = (interfaces.FROZEN / f"{each_release.version}.txt").read_text()
+    assert interfaces.generate(each_release).splitlines() == text.splitlines()
+
+
+@pytest.mark.process
+def test_the_release_fixture_runs_the_released_code(release, tmp_path):
+    script = "import cluster.peer as a, esnode.node as b; print(a.__file__, b.__file__, sep='\\n')"
+    for file in release.python("-P", "-c", script).splitlines():
+        assert file.startswith(str(release.path))
+    with running_agent(tmp_path, **release.environment) as agent:
+        assert release.is_running(agent)
+    with running_agent(tmp_path) as agent:
+        assert not release.is_running(agent)
