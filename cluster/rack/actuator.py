@@ -79,6 +79,8 @@ class Actuator:
     ) -> None:
         """Assume that any cap may be in effect until one settle time has passed."""
         self.settle_seconds = settle_seconds
+        self.raise_watts_min = RAISE_WATTS_MIN
+        """The smallest increase that is worth a write."""
         self._maximum_watts = maximum_watts
         self._is_gate_open = is_gate_open
         self._target_watts: int | None = None
@@ -305,7 +307,7 @@ class Actuator:
             return False
         if in_force is None or in_force > target_watts:
             return True
-        if target_watts - in_force >= RAISE_WATTS_MIN:
+        if target_watts - in_force >= self.raise_watts_min:
             return True
         self._due_seconds = None
         return False

@@ -36,6 +36,8 @@ class ConditionKind(StrEnum):
     INVITE_EXPIRING = "invite_expiring"
     POLICY_FIRING = "policy_firing"
     JOB_LIMIT_NOT_APPLIED = "job_limit_not_applied"
+    FROZEN = "frozen"
+    FREEZE_PENDING = "freeze_pending"
     POWER_LIMIT = "power_limit"
     POWER_LIMIT_UNMET = "power_limit_unmet"
     POWER_METER_UNUSABLE = "power_meter_unusable"
@@ -109,6 +111,8 @@ KIND_TRAITS: dict[str, KindTraits] = {
     _K.EMERGENCY_THROTTLE: KindTraits(
         _INFO, "An emergency throttle lowers the caps after an overload", has_flag=False
     ),
+    _K.FROZEN: KindTraits(_INFO, "The node is frozen: no trading, migration or policies"),
+    _K.FREEZE_PENDING: KindTraits(_INFO, "The frozen node has not reached its fixed limits"),
     _K.POWER_CAPPED: KindTraits(_INFO, "A GPU runs at its power cap, as intended"),
     _K.POWER_LIMIT: KindTraits(_INFO, "The rack is under a temporary power limit"),
     _K.JOB_LIMIT_NOT_APPLIED: KindTraits(_INFO, "A job's own limit is not applied", has_flag=False),

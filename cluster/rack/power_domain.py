@@ -380,7 +380,7 @@ class PowerDomain:
             if started_at >= least
         }
         transfers = self.rebalancer.gives(
-            row, members, budget, now, last_in=state.last_in, growing=growing
+            row, members, budget, now, last_in=state.last_in, growing=growing, config=self.config
         )
         if row.is_refusing and not transfers:
             ledger.nothing_asked()

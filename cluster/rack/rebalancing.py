@@ -9,7 +9,9 @@ from typing import NamedTuple
 
 from cluster.base.ids import NodeId
 from cluster.base.structs import dataclass, replace
+from cluster.rack.equal_shares import imbalance
 from cluster.rack.fair_share import target
+from cluster.rack.ledger.domain_config import DomainConfig
 from cluster.rack.rows import AccountReport, PowerDemand
 from cluster.rack.units import SHARES_TOTAL, BudgetVersion, shares_of, watts_of
 
@@ -76,6 +78,8 @@ class _Survey(NamedTuple):
     rows: Mapping[NodeId, AccountReport]
     balances: Mapping[NodeId, int]
     aims: Mapping[NodeId, int]
+    with_fixed: Mapping[NodeId, AccountReport]
+    """All partners if any is frozen at a static cap; the fields above omit such peers."""
 
 
 class Rebalancer:
@@ -135,33 +139,33 @@ class Rebalancer:
         *,
         last_in: Mapping[NodeId, int],
         growing: Container[NodeId] = (),
+        config: DomainConfig | None = None,
     ) -> tuple[ProposedTransfer, ...]:
         """Return the transfers to start, within the local spendable balance.
 
         `last_in` has the last credited sequence per sender. Recipients with an open transfer are
         skipped unless in `growing`. The caller limits attempts while the hardware refuses caps.
+        Frozen nodes get their equal shares only if `config` is given.
         """
         me = own_row.node_id
         if own_row.is_frozen or budget_watts <= 0 or me not in members:
             return ()
-        rows, balances, aims = self._survey(own_row, members, budget_watts, now, last_in)
-        if len(rows) < 2:
+        rows, balances, aims, with_fixed = self._survey(
+            own_row, members, budget_watts, now, last_in
+        )
+        if with_fixed and config is not None:
+            donors, recipients = imbalance(with_fixed, holdings(with_fixed, me, last_in), config)
+            if me in donors and recipients:
+                return _gifts(own_row, donors, recipients, 1, growing)
+        if len(rows) < 2 or own_row.demand.is_fixed:
             return ()
         if balances[me] > own_row.shares:
             return ()  # giving now would lower the cap below the target until the rest arrives
         donors, recipients = _sides(rows, balances, aims, budget_watts)
         if me not in donors or not recipients:
             return ()
-        busy = {transfer.to: None for transfer in own_row.promises if transfer.to not in growing}
         least = shares_of(TRANSFER_WATTS_MIN, budget_watts)
-        spendable = own_row.shares
-        gifts: list[ProposedTransfer] = []
-        for donor, to, wished in pair(donors, recipients):
-            shares = min(wished, spendable)
-            if donor == me and to not in busy and shares >= least:
-                spendable -= shares
-                gifts.append(ProposedTransfer(to=to, shares=shares))
-        return tuple(gifts)
+        return _gifts(own_row, donors, recipients, least, growing)
 
     def is_below_target(
         self,
@@ -173,7 +177,11 @@ class Rebalancer:
         last_in: Mapping[NodeId, int],
     ) -> bool:
         """Whether the local node would need shares back after its transfers."""
-        _, balances, aims = self._survey(own_row, members, budget_watts, now, last_in)
+        rows, balances, aims, fixed = self._survey(own_row, members, budget_watts, now, last_in)
+        if own_row.demand.is_fixed or any(
+            one.to in fixed and one.to not in rows for one in own_row.promises
+        ):
+            return False  # demand does not decide what a frozen node gives or gets
         me, aim = own_row.node_id, aims[own_row.node_id]
         lacking = min(watts_of(aim, budget_watts), own_row.demand.demand_watts) - watts_of(
             balances[me], budget_watts
@@ -190,7 +198,7 @@ class Rebalancer:
         last_in: Mapping[NodeId, int],
     ) -> float | None:
         """Return the target per unit of weight of the nodes that are short; None if none is."""
-        rows, _, aims = self._survey(own_row, members, budget_watts, now, last_in)
+        rows, _, aims, _ = self._survey(own_row, members, budget_watts, now, last_in)
         short = [
             (watts, row.demand.weight)
             for node_id, row in rows.items()
@@ -209,10 +217,13 @@ class Rebalancer:
     ) -> _Survey:
         question = (own_row, members, budget_watts, now, dict(last_in))
         if self._surveyed is None or self._surveyed[0] != question:
-            rows = self.partners(own_row, members, now)
+            rows, with_fixed = self.partners(own_row, members, now), {}
+            if any(row.demand.is_fixed for row in rows.values()):
+                with_fixed = rows
+                rows = {n: r for n, r in rows.items() if r is own_row or not r.demand.is_fixed}
             balances = holdings(rows, own_row.node_id, last_in)
             aims = self._aims(rows, balances, len(members), budget_watts)
-            self._surveyed = question, _Survey(rows, balances, aims)
+            self._surveyed = question, _Survey(rows, balances, aims, with_fixed)
         return self._surveyed[1]
 
     def _aims(
@@ -359,6 +370,25 @@ def deadband_watts(wants: PowerDemand) -> int:
 def burst_deadband_watts(wants: PowerDemand) -> int:
     """Return the wider deadband that applies while all demand is met."""
     return max(2 * DEADBAND_WATTS_MIN, round(wants.maximum_watts * BURST_DEADBAND_RATIO))
+
+
+def _gifts(
+    own_row: AccountReport,
+    donors: Mapping[NodeId, int],
+    recipients: Mapping[NodeId, int],
+    least_shares: int,
+    growing: Container[NodeId],
+) -> tuple[ProposedTransfer, ...]:
+    """Return the local node's part of the transfers from donors to recipients."""
+    busy = {transfer.to: None for transfer in own_row.promises if transfer.to not in growing}
+    spendable = own_row.shares
+    gifts: list[ProposedTransfer] = []
+    for donor, to, wished in pair(donors, recipients):
+        shares = min(wished, spendable)
+        if donor == own_row.node_id and to not in busy and shares >= least_shares:
+            spendable -= shares
+            gifts.append(ProposedTransfer(to=to, shares=shares))
+    return tuple(gifts)
 
 
 def _sides(

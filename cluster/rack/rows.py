@@ -49,6 +49,11 @@ class PowerDemand:
     """Shared by nodes that run one synchronous job; empty for none."""
 
     @property
+    def is_fixed(self) -> bool:
+        """Whether the node is frozen at a static cap, which it reports as a gain of 0."""
+        return self.gain_ratio == 0
+
+    @property
     def weight(self) -> float:
         """The node's weight in fair sharing."""
         gain = min(GAIN_RATIO_MAX, max(GAIN_RATIO_MIN, self.gain_ratio))

@@ -110,6 +110,8 @@ def plan(
 def pause(ctx: click.Context, feature: str | None, socket_path: str | None, reason: str) -> None:
     """Pause the controller FEATURE, or all controllers, within a second and until resumed.
 
+    This affects only this node, and not rack power; `esnode cluster freeze` stops that too.
+
     \b
       esnode control pause thermal --reason "fans are being changed"
     """
@@ -181,8 +183,9 @@ def _pause_or_resume(
 
     order = {**({"feature": feature} if feature else {}), **({"reason": reason} if reason else {})}
     what = f"{feature or 'automatic control'} is {verb}d on this node"
+    document: dict[str, Any] = {}
     try:
-        request_document(
+        document = request_document(
             control_endpoint(ctx, socket_path), f"{PATH}/{verb}", schema=SCHEMA, order=order
         )
     except AgentUnreachable as error:
@@ -196,8 +199,10 @@ def _pause_or_resume(
     if verb == "pause" and not feature:
         echo(
             "Not paused: other nodes, running jobs, and rack power, which still changes this "
-            "node's GPU limits."
+            "node's GPU limits. To fix all limits, run `esnode cluster freeze --reason TEXT`."
         )
+    elif verb == "resume" and document.get("freeze"):
+        echo("Migration and policies stay stopped until `esnode cluster unfreeze`.")
 
 
 def _by_file(state: Path, verb: str, feature: str, reason: str) -> None:
@@ -236,6 +241,8 @@ def status_lines(document: dict[str, Any]) -> list[str]:
         lines.append(f"automatic actions are disabled: {document['trouble']}")
     if document["pause"]:
         lines.append(f"ALL PAUSED: {_pause_line(document['pause'])}")
+    if document.get("freeze"):
+        lines.append(f"migration and policy are paused {_pause_line(document['freeze'])}")
     for feature in document["features"]:
         left = (
             f"{feature['budget_remaining']} of {feature['budget_per_hour']} actions per hour left"

@@ -97,8 +97,10 @@ class ActionExecutor:
         tell: Callable[[str], None],
         restores: Mapping[LeaseKind, Restore] | None = None,
         settling_seconds: float = SETTLING_SECONDS,
+        freeze: Callable[[], Pause | None] = lambda: None,
     ) -> None:
-        """`tell` receives each alarm."""
+        """`tell` receives each alarm. `freeze` returns the freeze of the node's rack."""
+        self._freeze = freeze
         self.folder = state_folder / FOLDER
         self._features, self._modes = features, modes
         self._clocks = clocks
@@ -142,6 +144,7 @@ class ActionExecutor:
             now=self.now,
             memory=memory,
             settling_seconds=self._settling_seconds,
+            freeze=self._freeze,
         )
 
     async def run(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:

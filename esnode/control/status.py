@@ -19,6 +19,7 @@ def describe_control(
         "schema": SCHEMA,
         "trouble": trouble,
         "pause": _pause(rules.memory.pauses.get(EVERYTHING)),
+        "freeze": _pause(rules.freeze()),
         "features": [_feature(rules, name, now) for name in rules.features],
         "decisions": [_decision(verdict, now) for verdict in rules.standing(now)],
         "leases": [

@@ -6,6 +6,7 @@ from pathlib import Path
 from cluster.base.structs import replace
 from esnode.config import Config
 from esnode.control.executor import ActionExecutor, Clocks
+from esnode.control.guardrails.rules import Pause
 from esnode.control.guardrails.types import (
     MIGRATION,
     OVERDRAW,
@@ -23,6 +24,7 @@ def make_executor(
     config: Config,
     state_folder: Path,
     tell: Callable[[str], None],
+    freeze: Callable[[], Pause | None] = lambda: None,
 ) -> ActionExecutor:
     """Build the action executor, without I/O."""
     scheduler = replace(
@@ -58,4 +60,5 @@ def make_executor(
         clocks=Clocks(boottime=boottime_seconds, monotonic=monotonic_seconds, unix=unix_seconds),
         tell=tell,
         settling_seconds=config.control_settle,
+        freeze=freeze,
     )

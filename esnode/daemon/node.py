@@ -32,6 +32,8 @@ from esnode.config import KEYS, Config, ConfigError, LoadedConfig, state_directo
 from esnode.control.calibration.service import Calibrator
 from esnode.control.conditions import ConditionMonitor
 from esnode.control.cooling.monitor import ThermalMonitor
+from esnode.control.freeze import FreezeMonitor
+from esnode.control.guardrails.rules import Pause
 from esnode.control.lasting_conditions import LastingConditions
 from esnode.control.stats import count_control
 from esnode.control.status_conditions import (
@@ -133,7 +135,7 @@ class Node:
         self._clock = clock
         self._hardware = Hardware(loaded.config, environment)
         self.executor = make_executor(
-            loaded.config, self._state_path, partial(self._emit, "control")
+            loaded.config, self._state_path, partial(self._emit, "control"), self._freeze_pause
         )
         self._supervisor = Supervisor(clock, self.executor.closing_tickets)
         self._counts = AgentCounters(controller_failures_total=self._supervisor.failures_total)
@@ -147,6 +149,7 @@ class Node:
             loaded.config, self._hardware, self._state_path, partial(self._emit, "power"),
             guard=self._supervisor.guard,
         )  # fmt: skip
+        self._freeze = FreezeMonitor(self.power)
         self._meters = self.power.deps.meters
         self._meters.configure(loaded.config.drivers)
         self.events = make_events(
@@ -208,6 +211,9 @@ class Node:
         )
         self._endpoints = self._make_endpoints()
         self._publisher = self._make_publisher()
+
+    def _freeze_pause(self) -> Pause | None:
+        return self._freeze.pause()
 
     def _risk_scores(self) -> Mapping[str, int]:
         return self.insights.risk_scores()
@@ -535,6 +541,7 @@ class Node:
         yield from self._supervisor.conditions()  # first: reported even if a later source fails
         for controller in self._controllers.values():
             yield from controller.conditions()
+        yield from self._freeze.conditions()
         yield from self._lasting.update(snapshot)
         yield from membership_conditions(self.cluster_service.host)
         yield from telemetry_conditions(snapshot)

@@ -19,7 +19,7 @@ _RACK_KINDS = (
     _K.POWER_BUDGET_EXCEEDED,
 )
 """Every node of a rack reports these."""
-_COVERED_KINDS = (_K.RACK_OVER_BUDGET, _K.CLUSTER_FAULT)
+_COVERED_KINDS = (_K.RACK_OVER_BUDGET, _K.CLUSTER_FAULT, _K.FROZEN)
 """A cluster warning says the same."""
 ROUTINE_KINDS = (_K.POWER_CAPPED, _K.POWER_SHORTAGE)
 """Listed without their figures, so that many nodes share one line."""
@@ -52,6 +52,9 @@ _NEXT_STEPS = {
         "--rack {rack}` shows each node's state."
     ),
     "power-limit-unmet": _POWER,
+    "cluster-frozen": "Resume with `esnode cluster unfreeze`.",
+    "rack-frozen": "Resume with `esnode cluster unfreeze --rack {rack}`.",
+    "freeze-pending": "Run `esnode power status` on {node}, unless this clears in a minute.",
     "power-quarantined": "Give the rack new ledgers with `esnode power reset {rack}`.",
     "power-gate-closed": "Fix the cause named above; until then no job starts on {node}.",
     "power-meter-unusable": "Run `esnode power meter test` on {node}.",

@@ -17,7 +17,10 @@ RATE_LIMITED = ConditionKind.RATE_LIMITED.value
 
 def flags_of(conditions: Iterable[Condition]) -> tuple[str, ...]:
     """Return the flags to gossip. The list is truncated, so those that peers act on come first."""
-    urgent = (ConditionKind.DRAINING, ConditionKind.DRAINED, ConditionKind.MOVING)
+    urgent = (
+        ConditionKind.DRAINING, ConditionKind.DRAINED, ConditionKind.MOVING, ConditionKind.FROZEN,
+        ConditionKind.FREEZE_PENDING,
+    )  # fmt: skip
     flags = dict.fromkeys(
         condition.flag for condition in conditions if KIND_TRAITS[condition.kind].has_flag
     )

@@ -1,6 +1,5 @@
 """Remembers the agent version of every member, also while it is down and across restarts."""
 
-import re
 from collections.abc import Callable, Mapping
 from contextlib import suppress
 from pathlib import Path
@@ -13,6 +12,7 @@ from cluster.identity.chains import NodeIdentity
 from cluster.node.host import ClusterHost
 from cluster.node.member_state import state_of
 from cluster.rack.wire import decode_rack_state
+from esnode.readings.older_agents import parse_release
 from esnode.runtime.state_file import StateFile
 from esnode.runtime.timer import sleep_aligned
 
@@ -21,7 +21,6 @@ Release = tuple[int, int]
 
 _POLL_SECONDS = 5.0
 _CURRENT_ENOUGH = (0, 3)
-_RELEASE = re.compile(r"(\d{1,6})\.(\d{1,6})")
 _GONE = (MemberStatus.LEFT, MemberStatus.REMOVED)
 
 
@@ -65,7 +64,7 @@ class MemberVersions:
         seen = {member.node_id: member for member in view.members}
         reported = _from_summaries(view, self._releases)
         for member in view.members:
-            if (state := state_of(member)) and (release := _release(state.agent_version)):
+            if (state := state_of(member)) and (release := parse_release(state.agent_version)):
                 reported[member.node_id.hex()] = release
         known = {node_id.hex() for node_id in identities}
         self._releases = {
@@ -92,7 +91,9 @@ def _from_summaries(view: GossipView, known: Mapping[str, Release]) -> dict[str,
     for rack, summary in view.racks.items():
         with suppress(Malformed):
             versions = decode_rack_state(summary.payload).versions
-            oldest = min(filter(None, (_release(version) for version, _ in versions)), default=None)
+            oldest = min(
+                filter(None, (parse_release(version) for version, _ in versions)), default=None
+            )
             members = live.get(rack, [])
             is_complete = sum(count for _, count in versions) >= len(members)
             for key in (member.node_id.hex() for member in members):
@@ -100,8 +101,3 @@ def _from_summaries(view: GossipView, known: Mapping[str, Release]) -> dict[str,
                 if oldest and (is_complete or oldest < known.get(key, _CURRENT_ENOUGH)):
                     releases[key] = oldest
     return releases
-
-
-def _release(version: str) -> Release | None:
-    match = _RELEASE.match(version)
-    return None if match is None else (int(match[1]), int(match[2]))

@@ -16,6 +16,7 @@ from cluster.identity.operator_records import (
     OperatorAdded,
     SignedRecord,
 )
+from cluster.rack.freeze import FREEZE_KIND, FreezeCommand, decode_freeze_command
 from cluster.rack.ledger.commands import (
     KINDS,
     BudgetSet,
@@ -85,6 +86,8 @@ def _describe_statement(signed: SignedRecord, call: NodeNameLookup) -> str:
             return _describe_power_command(kind, body, call)
         case OpaqueCommand(kind=kind, body=body) if kind in WORK_KINDS:
             return _describe_job_command(kind, body, call)
+        case OpaqueCommand(kind=kind, body=body) if kind == FREEZE_KIND:
+            return _describe_freeze_command(body)
         case OpaqueCommand(kind=profile_records.KIND, body=body):
             return profile_records.describe_profile_record(body)
         case OpaqueCommand(kind=kind):
@@ -120,6 +123,17 @@ def _describe_power_command(kind: str, body: bytes, call: NodeNameLookup) -> str
             return f"change to {domain_id} prepared: {change_text(command)}"
         case ChangeFinished(currency=domain_id, is_committed=is_committed):
             return f"change to {domain_id} {'committed' if is_committed else 'cancelled'}"
+
+
+def _describe_freeze_command(body: bytes) -> str:
+    try:
+        command = decode_freeze_command(body)
+    except Malformed as error:
+        return f"malformed {FREEZE_KIND}, ignored ({error})"
+    place = "the cluster" if command.rack is None else f"rack {command.rack}"
+    if isinstance(command, FreezeCommand):
+        return f"{place} was frozen{_note_suffix(command.reason)}"
+    return f"{place} was unfrozen"
 
 
 def _describe_job_command(kind: str, body: bytes, call: NodeNameLookup) -> str:

@@ -12,6 +12,7 @@ from cluster.identity.chains import NodeIdentity
 from cluster.membership.peer import PeerView
 from cluster.rack.model import JobCounts, NodeState, RackBudgetSummary, RackState, Total
 from cluster.rack.summary import add_jobs
+from esnode.federation.freeze_status import describe_freeze
 from esnode.federation.status_rows import (
     DEPARTED_STATES,
     LIVE_STATES,
@@ -128,6 +129,7 @@ def describe_cluster(
             "view": _describe_view(known, views),
             "nodes": describe_counts(counts),
             "versions": _versions(rows, racks),
+            "freezes": [describe_freeze(freeze) for freeze in known.troubles.freezes],
             "power": describe_power(
                 _sum_totals([rack.state.power_draw_watts for rack in racks]),
                 _sum_totals([rack.state.power_cap_watts for rack in racks]),

@@ -7,6 +7,7 @@ from cluster.base.structs import dataclass
 from cluster.identity.chains import NodeIdentity
 from cluster.identity.validity import Validity, certificate_status
 from cluster.rack.conditions import KIND_TRAITS, Condition, ConditionKind, Severity
+from cluster.rack.freeze import Freeze
 from cluster.rack.model import NodeState
 from esnode.federation.condition_flags import (
     OBSERVE,
@@ -16,6 +17,7 @@ from esnode.federation.condition_flags import (
     conditions_of,
     controller_advice,
 )
+from esnode.federation.freeze_status import freeze_warnings
 from esnode.federation.status_rows import LIVE_STATES, STALE_SECONDS, NodeRow, RackRow, rack_state
 from esnode.readings.codes import WarningCode, warning_code_of
 from esnode.readings.schemas.cluster import ClusterWarning
@@ -50,6 +52,7 @@ class ClusterFaults:
     is_contested: bool = False
     """Another machine is using this node's key."""
     now_unix_seconds: float = 0.0
+    freezes: tuple[Freeze, ...] = ()
 
 
 def find_warnings(
@@ -59,6 +62,7 @@ def find_warnings(
     warnings = [
         *_local_warnings(troubles, own),
         *_rack_warnings(racks, rows, troubles.now_unix_seconds),
+        *freeze_warnings(troubles.freezes, rows, troubles.now_unix_seconds),
         *_node_warnings(rows),
         *_condition_warnings(rows, troubles.now_unix_seconds),
         *_name_warnings(rows, troubles),

@@ -19,6 +19,7 @@ from cluster.gossip.effects import MemberStatus
 from cluster.gossip.view import GossipView, MemberView
 from cluster.node.host import ClusterHost
 from cluster.node.member_state import state_of
+from cluster.rack.freeze import active_freezes
 from cluster.rack.ledger.domain_config import domain_configs_of
 from cluster.rack.model import NodeState, RackState
 from cluster.rack.report import RACK, VIEW, NodeReport, decode_report
@@ -142,6 +143,7 @@ class ClusterView:
                 is_unanswered=gossip.is_isolated,
                 is_contested=gossip.is_contested,
                 now_unix_seconds=now,
+                freezes=active_freezes(host.peer.roster.log),
             ),
             now_unix_seconds=now,
             power=self._cluster.rack_power,

@@ -50,8 +50,15 @@ class PolicyLimits:
         await self.power.write()
 
     async def sync(self, watts: Mapping[str, int], megahertz: Mapping[str, int]) -> None:
-        """Apply the limits. While policies are paused, nothing is lowered or raised."""
-        if self._deps.executor.rules.pause_of(POLICY.name) is None:
+        """Apply the limits. While policies are paused, nothing is lowered or raised.
+
+        A freeze lifts the limits where a budget bounds the GPUs, and is a pause elsewhere.
+        """
+        rules = self._deps.executor.rules
+        is_paused = rules.pause_of(POLICY.name) is not None
+        if is_paused and self._deps.power.governor and not rules.local_pause_of(POLICY.name):
+            is_paused, watts, megahertz = False, {}, {}
+        if not is_paused:
             await self._claim_power(watts)
             for gpu in {**self._to_release, **self._attempts, **megahertz}:
                 await self._sync_clock(gpu, megahertz.get(gpu))

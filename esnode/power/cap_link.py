@@ -99,7 +99,9 @@ class CapLink:
         wants = estimator.wants(
             devices, self.floor_watts, now=now, fair_watts=self.power.fair_watts(now)
         )
-        if self.power.older_peers:  # they would compute other targets from a gain
+        if devices.is_frozen:  # see `PowerDemand.is_fixed`
+            wants = replace(wants, gain_ratio=0.0)
+        elif self.power.older_peers:  # they would compute other targets from a gain
             wants = replace(wants, gain_ratio=1.0)
         self.execute(self.power.want(wants, now))
 

@@ -23,6 +23,7 @@ from esnode.power.limits.split import (
     floor_watts,
     maximum_watts,
     split,
+    split_equally,
 )
 from esnode.power.limits.supply import Efficiency, round_up
 from esnode.power.limits.uncapped_load import UncappedLoadEstimator
@@ -103,6 +104,8 @@ class PowerDevices:
         self.weights: Mapping[str, int] = {}  # share under contention; default 1
         self.probe: tuple[str, float] | None = None
         """A device and a limit that it gets at the others' expense, to reveal its demand."""
+        self.is_frozen = False
+        """Whether the cap is divided equally, and never above a device's original limit."""
         self.cap_watts: int | None = None
         """The last requested node cap, at the inlet."""
         self.lowered_seconds: float | None = None
@@ -385,7 +388,7 @@ class PowerDevices:
         )
         targets: list[Limit] = []
         raises: list[Limit] = []
-        for part, limit in zip(settable, split(cap_watts, parts, chassis), strict=True):
+        for part, limit in zip(settable, self._split(cap_watts, parts), strict=True):
             shows, limit = self.upper_bound_watts(limit.device), self._to_write(limit)
             if shows is not None and limit.watts >= shows:
                 if self._raises.is_resting(limit.device, now):
@@ -405,6 +408,12 @@ class PowerDevices:
             elif limit.watts > shows:
                 raises.append(limit)
         return (*targets, *self._fit(raises, room, now), *self._lowered_again(cap_watts))
+
+    def _split(self, cap_watts: int, parts: tuple[NodePart, ...]) -> tuple[Limit, ...]:
+        if not self.is_frozen:
+            return split(cap_watts, parts, self.chassis)
+        highest = {device: entry.maximum_watts for device, entry in self._ranges.items()}
+        return split_equally(cap_watts, parts, self.chassis, highest)
 
     def test_reductions(self) -> tuple[Limit, ...]:
         """Return limits one watt below the lowest of the current, pending and claimed ones."""
@@ -485,7 +494,7 @@ class PowerDevices:
         free = tuple(self._part(entry, is_obeyed=True) for entry in self._ranges.values())
         return [
             limit
-            for limit in map(self._to_write, split(cap_watts, free, self.chassis))
+            for limit in map(self._to_write, self._split(cap_watts, free))
             if self.external_writers.is_to_lower(limit.device)
             and limit.watts < (self.upper_bound_watts(limit.device) or 0)
         ]
@@ -548,7 +557,8 @@ class PowerDevices:
         """Narrow a range to the lowest claim and the original limit."""
         claims = self._claims_on(limits.device, is_free=is_free)
         original = self.original_watts(limits.device)
-        if original is not None and not (is_free or self._may_exceed_originals):
+        may_exceed = self._may_exceed_originals and not self.is_frozen
+        if original is not None and not (is_free or may_exceed):
             claims.append(LimitClaim(source=ClaimSource.OTHER, watts=original))
         if module_watts := self._module_watts(limits.device):  # a higher limit would be wasted
             watts = max(module_watts, limits.minimum_watts)

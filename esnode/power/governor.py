@@ -20,7 +20,9 @@ from cluster.gossip.effects import Deliver
 from cluster.gossip.messages import Application
 from cluster.identity.keyring import Ed25519Verifier
 from cluster.node.host import ClusterHost
-from cluster.rack.actuator import Actuator, GateClosed, GateOpened, HardwareRefused
+from cluster.rack.actuator import RAISE_WATTS_MIN, Actuator, GateClosed, GateOpened, HardwareRefused
+from cluster.rack.equal_shares import static_watts
+from cluster.rack.freeze import Freeze, active_freezes, freeze_of
 from cluster.rack.ledger.messages import ClosingMessage, decode_message
 from cluster.rack.ledger.state import LedgerState
 from cluster.rack.power import RackPower
@@ -113,6 +115,8 @@ class PowerGovernor:
             rng=random.Random(deps.rng.getrandbits(64)),
             decide_seconds=DECIDE_SECONDS,
         )
+        self.freeze: Freeze | None = None
+        self._read_freeze()
         self._link = CapLink(
             writer=hardware,
             power=self.power,
@@ -150,11 +154,25 @@ class PowerGovernor:
     async def _start_cap(self) -> None:
         """Give the core the enforced cap and the configured node limit."""
         await self._link.start()
-        terms, now = self._deps.terms, self._deps.clock()
-        if terms.limit_watts is not None:
-            watts = max(0, terms.limit_watts - self.floor_watts)
-            limit = Constraint(watts=watts, reason="power_limit_watts of this node")
-            self._execute_all(self.power.constrain(limit, now))
+        self._constrain()
+
+    def _read_freeze(self) -> None:
+        self.freeze = freeze_of(active_freezes(self._host.peer.roster.log), self.identity.rack)
+        self._hardware.devices.is_frozen = self.freeze is not None
+        self.actuator.raise_watts_min = 1 if self.freeze else RAISE_WATTS_MIN
+
+    def _constrain(self) -> None:
+        """Bound the cap by the node's own limit and, if frozen, by each domain's static cap."""
+        bounds = [
+            (static_watts(config), f"frozen at its equal part of the budget of {domain_id}")
+            for domain_id, config in self._deps.rack_state.charters.items()
+            if self.freeze is not None
+        ]
+        if (limit_watts := self._deps.terms.limit_watts) is not None:
+            watts = max(0, limit_watts - self.floor_watts)
+            bounds.append((watts, "power_limit_watts of this node"))
+        lowest = next((Constraint(watts=watts, reason=why) for watts, why in sorted(bounds)), None)
+        self._execute_all(self.power.constrain(lowest, self._deps.clock()))
 
     def request_restart(self) -> None:
         """Stop this governor so that the controller starts a new one."""
@@ -240,6 +258,8 @@ class PowerGovernor:
         if floor != self._slot_floor or rack_state.removed != self._removed:
             self._scope.cancel()  # restart with the new floor and the right ledgers
             return
+        self._read_freeze()
+        self._constrain()
         now = self._deps.clock()
         self._execute_all(self.power.apply_configs(rack_state.charters, now, are_kept=are_kept))
         self._apply_limits()

@@ -108,3 +108,9 @@ def start_error(text: str) -> str:
     """Return the error in a job's stored reason, or a supervisor's `end`, if the start failed."""
     phrase, _, error = text.partition(": ")
     return error or phrase if phrase == "cannot start" else ""
+
+
+def parse_release(version: str) -> tuple[int, int] | None:
+    """Return the major and minor number of a version; None if it has none."""
+    match = re.match(r"(\d{1,6})\.(\d{1,6})", version)
+    return None if match is None else (int(match[1]), int(match[2]))

@@ -6,6 +6,7 @@ from functools import partial
 from typing import Any
 
 from cluster.base.structs import replace
+from cluster.rack.freeze import active_freezes, freeze_of
 from cluster.rack.ledger.commands import BudgetSet, PowerCommand
 from cluster.rack.ledger.domain_config import DomainConfig, domain_configs_of
 from cluster.rack.units import WATTS_MAX, PowerDomainId
@@ -294,6 +295,12 @@ def plan_budget_removal(session: Session, rack: str) -> BudgetRemovalPlan:
     )
     if config.is_removed:
         return plan(steps=(), command=None)
+    name = config.domain_id.removeprefix("rack:")
+    if name != config.domain_id and freeze_of(active_freezes(context.log.log), name):
+        raise Rejected(
+            f"{name} is frozen, and removing its budget would raise its GPU limits; run `esnode "
+            f"cluster unfreeze --rack {name}` first"
+        )
     power = _rack_report(session, context, rack.removeprefix("rack:"))
     command, notes = plan_removal(
         config,

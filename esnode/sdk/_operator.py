@@ -16,6 +16,7 @@ if TYPE_CHECKING:
     from esnode.sdk._agent import Agent
     from esnode.sdk._budgets import BudgetChangePlan, BudgetRemovalPlan, FirstBudgetPlan
     from esnode.sdk._drains import DrainPlan
+    from esnode.sdk._freeze import FreezePlan
     from esnode.sdk._job_control import JobPlan, ResumePlan, StopPlan
     from esnode.sdk._limits import LimitCancellationPlan, LimitPlan
     from esnode.sdk._members import JoinPlan
@@ -292,6 +293,27 @@ class Operator:
         from esnode.sdk._drains import plan_undrain
 
         return plan_undrain(self._session, node)
+
+    @translated()
+    def plan_freeze(self, *, reason: str, rack: str | None = None) -> "FreezePlan":
+        """Plan to fix every GPU at a static, equal limit, and to stop automatic actions.
+
+        `apply` waits for the reachable nodes, and raises `Incomplete` if one is too old to follow.
+
+        Args:
+            reason: shown in status and alerts.
+            rack: default: the whole cluster, including racks that are added later.
+        """
+        from esnode.sdk._freeze import plan_freeze
+
+        return plan_freeze(self._session, rack, reason)
+
+    @translated()
+    def plan_unfreeze(self, *, rack: str | None = None) -> "FreezePlan":
+        """Plan to end every freeze of a rack or, without one, of all racks."""
+        from esnode.sdk._freeze import plan_unfreeze
+
+        return plan_unfreeze(self._session, rack)
 
     @translated()
     def plan_recovery(

@@ -17,7 +17,7 @@ from cluster.rack.ledger.domain_config import DomainConfig, domain_configs_of
 from cluster.rack.units import PowerDomainId
 from esnode.cli import cli
 from simulations.life import sandbox
-from simulations.life.expectations import Budget, Expectations
+from simulations.life.expectations import Budget, Expectations, StaticCap
 from simulations.life.hardware import Hardware, Process
 from simulations.life.network import PORT, Network
 from simulations.life.server import Server
@@ -223,6 +223,21 @@ class Cluster:
             if (watts, config.peak_watts) != (last.watts, last.peak_watts):
                 budget = Budget(watts=watts, peak_watts=config.peak_watts, signed_seconds=self.now)
                 self.expected.budgets.setdefault(rack, []).append(budget)
+        for rack in set(self._racks):
+            now = self._static_cap(rack), rack in self.expected.frozen
+            before = self.expected.static_caps_since(rack, inf)[-1]
+            if now != (before.watts, before.is_frozen):
+                cap = StaticCap(watts=now[0], is_frozen=now[1], signed_seconds=self.now)
+                self.expected.static_caps.setdefault(rack, []).append(cap)
+
+    def _static_cap(self, rack: str) -> float:
+        """Return the cap that an operator would give each node by hand."""
+        config = self.config(rack)
+        if rack not in self.expected.frozen or not config or config.is_removed:
+            return inf
+        floors = [slot.floor_watts for slot in config.slots if slot.node_id in config.holders]
+        shared = config.layout.shared_watts(config.budget_watts)
+        return max(floors, default=0) + shared / max(1, len(floors))
 
     def wait_for(self, is_done: Callable[[], bool], *, seconds: float) -> bool:
         """Run until a condition holds, an invariant fails or the time is up."""

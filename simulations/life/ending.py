@@ -11,12 +11,16 @@ from esnode.power.view import rack_power_of
 from simulations.life import operations
 from simulations.life.cluster import ADMIN, Cluster, Skip
 from simulations.life.hardware import MODEL
-from simulations.life.invariants import MARGIN_RATIO
+from simulations.life.invariants import MARGIN_RATIO, static_limit_watts
 from simulations.life.server import Server
 
 _CONVERGE_SECONDS = 60.0
 _RELEASE_SECONDS = 120.0
 """Thermal control and an emergency throttle let go gradually."""
+_STATIC_SLACK_WATTS = 3
+"""Caps and limits are rounded down to whole watts."""
+_PEAK_SLACK_WATTS = 15
+"""Under a peak, a node's allowance follows a change only if that is large enough."""
 _TRADED_RATIO = 0.75
 """The part of the shared watts that a rack's only busy node must get."""
 
@@ -31,6 +35,8 @@ def end_life(life: Cluster) -> None:
     for rack in budgeted:
         _complete_layout(life, rack)
     _expect(life, "trading", lambda: _why_not_grade_a(life, budgeted), _CONVERGE_SECONDS)
+    if life.expected.frozen:
+        _end_freeze(life)
     busy = [min(life.rack(rack), key=_limits_watts) for rack in budgeted]
     for server in busy:
         operations.load(life, server.name, 1.0)
@@ -140,6 +146,38 @@ def _complete_layout(life: Cluster, rack: str) -> None:
             _current(life)
             operations.budget(life, via.name, 0.4, 0, ADMIN, 0)
             operations.give_slot(life, server.name, via.name)
+
+
+def _end_freeze(life: Cluster) -> None:
+    """Each GPU must reach the static cap, and keep that limit when one node becomes busy."""
+    caps = {
+        name: life.expected.static_caps_since(server.rack, inf)[-1].watts
+        for name, server in life.servers.items()
+    }
+    frozen = [life.servers[name] for name, watts in caps.items() if watts < inf]
+
+    def why_not_static() -> str:
+        for server in frozen:
+            config, watts = life.config(server.rack), static_limit_watts(server, caps[server.name])
+            assert config is not None
+            for gpu in server.hardware.gpus:
+                due = min(watts, server.hardware.original_watts(gpu))
+                slack = _PEAK_SLACK_WATTS if config.peak_watts else _STATIC_SLACK_WATTS
+                if gpu.limit_in_force_watts < due - slack:
+                    return (
+                        f"GPU {gpu.index} of the frozen {server.name} is at "
+                        f"{gpu.limit_in_force_watts} W instead of {due:.0f} W"
+                    )
+        return ""
+
+    _expect(life, "lost-job", lambda: _why_unfinished(life), 2 * _CONVERGE_SECONDS)
+    _expect(life, "freeze", why_not_static, _RELEASE_SECONDS)
+    for server in frozen[:1]:
+        operations.load(life, server.name, 1.0)
+        if life.wait_for(lambda: bool(why_not_static()), seconds=10):
+            life.fail("freeze", f"when {server.name} becomes busy, {why_not_static()}")
+        operations.load(life, server.name, 0.0)
+    operations.unfreeze(life, _current(life).name, "cluster")
 
 
 def _why_not_grade_a(life: Cluster, racks: list[str]) -> str:

@@ -2,6 +2,9 @@
 
 from dataclasses import dataclass, field
 from math import inf
+from typing import TypeVar
+
+_Signed = TypeVar("_Signed", "Budget", "StaticCap")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -16,6 +19,16 @@ class Budget:
     def caps_watts(self) -> float:
         """What the caps may total, including the margin."""
         return self.peak_watts or self.watts
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class StaticCap:
+    """The cap of each node of a rack under a freeze, from one command until the next."""
+
+    watts: float = inf
+    """At the inlet. Infinite unless the rack is frozen and has a budget."""
+    is_frozen: bool = False
+    signed_seconds: float = -inf
 
 
 @dataclass(slots=True, kw_only=True)
@@ -54,6 +67,10 @@ class Expectations:
 
     budgets: dict[str, list[Budget]] = field(default_factory=dict)
     """By rack, oldest first."""
+    frozen: set[str] = field(default_factory=set)
+    """The racks that are frozen once the running command has signed."""
+    static_caps: dict[str, list[StaticCap]] = field(default_factory=dict)
+    """By rack, oldest first."""
     limits: list[Limit] = field(default_factory=list)
     jobs: dict[str, Job] = field(default_factory=dict)
     policies: dict[str, tuple[int, float]] = field(default_factory=dict)
@@ -69,10 +86,16 @@ class Expectations:
 
     def budgets_since(self, rack: str, seconds: float) -> list[Budget]:
         """Return the budget of that time and all later ones."""
-        budgets = [Budget(), *self.budgets.get(rack, ())]
-        first = max(at for at, one in enumerate(budgets) if one.signed_seconds <= seconds)
-        return budgets[first:]
+        return _since([Budget(), *self.budgets.get(rack, ())], seconds)
+
+    def static_caps_since(self, rack: str, seconds: float) -> list[StaticCap]:
+        """Return the static cap of that time and all later ones."""
+        return _since([StaticCap(), *self.static_caps.get(rack, ())], seconds)
 
     def informed(self, name: str) -> float:
         """Return `informed_seconds` of a server."""
         return self.informed_seconds.get(name, -inf)
+
+
+def _since(history: list[_Signed], seconds: float) -> list[_Signed]:
+    return history[max(at for at, one in enumerate(history) if one.signed_seconds <= seconds) :]

@@ -2,6 +2,7 @@
 
 from collections.abc import Iterable, Iterator
 from functools import partial
+from itertools import pairwise
 from math import inf
 
 import trio
@@ -13,7 +14,7 @@ from esnode.power.view import rack_power_of
 from simulations.life.cluster import Cluster
 from simulations.life.expectations import Limit
 from simulations.life.hardware import MODEL, Process
-from simulations.life.server import Server
+from simulations.life.server import REST_WATTS_PER_GPU, Server
 
 MARGIN_RATIO = 0.03
 SPREAD_SECONDS = 8.0
@@ -24,6 +25,7 @@ _GRADE_SECONDS = 8.0
 """A grade may lag behind the hardware for this long."""
 _CUT_SECONDS = 4.0
 _MINUTE_SECONDS = 60
+_CONFIGURED_EFFICIENCY_RATIO = 0.92
 
 
 def limit_watts(gpu: Gpu) -> int:
@@ -34,6 +36,11 @@ def limit_watts(gpu: Gpu) -> int:
 def wall_watts(limits: Iterable[int]) -> float:
     """Return the most that machines can draw under these GPU limits."""
     return sum(watts + MODEL.chassis_share_watts for watts in limits) / SUPPLY_EFFICIENCY_RATIO
+
+
+def static_limit_watts(server: Server, cap_watts: float) -> float:
+    """Return the limit that an operator would give each GPU under a cap, from the settings."""
+    return cap_watts * _CONFIGURED_EFFICIENCY_RATIO / len(server.hardware.gpus) - REST_WATTS_PER_GPU
 
 
 class Invariants:
@@ -117,6 +124,7 @@ class Invariants:
     def _check_hardware(self, server: Server) -> None:
         self._cluster.read_log()
         self._check_rack(server.rack)
+        self._check_freeze(server)
         for gpu in server.hardware.gpus:
             for holder, watts in self._claims(server, gpu):
                 if limit_watts(gpu) > watts:
@@ -138,6 +146,18 @@ class Invariants:
         if watts > max(allowed, config.layout.charged_watts):
             self._cluster.fail("bound", f"{rack} may draw {watts:.0f} W of {allowed:.0f} W")
 
+    def _check_freeze(self, server: Server) -> None:
+        """A frozen node's GPUs stay within the equal limit, whatever the demand."""
+        caps = self._expected.static_caps_since(server.rack, self._expected.informed(server.name))
+        allowed = static_limit_watts(server, max(one.watts for one in caps))
+        for gpu in server.hardware.gpus if allowed < inf and self._is_capped(server) else ():
+            if limit_watts(gpu) > max(allowed, MODEL.limit_min_watts):
+                self._cluster.fail(
+                    "freeze",
+                    f"GPU {gpu.index} of the frozen {server.name} is at {limit_watts(gpu)} W, "
+                    f"above the static limit of {allowed:.0f} W",
+                )
+
     def _claims(self, server: Server, gpu: Gpu) -> Iterator[tuple[str, int]]:
         """Yield the limits that a GPU must not exceed, with their holders."""
         yield "the site", server.hardware.original_watts(gpu)
@@ -147,7 +167,13 @@ class Invariants:
             if gpu.uuid in process.gpus and (watts := self._expected.jobs[process.name].limit_watts)
         ]
         if policy := self._expected.policies.get(server.name):
-            claims.append(("a policy", *policy))
+            informed = self._expected.informed(server.name)
+            caps = self._expected.static_caps_since(server.rack, informed)
+            if not any(one.is_frozen for one in caps):  # a freeze lifts a policy's limit
+                history = self._expected.static_caps.get(server.rack, ())
+                thaws = (b.signed_seconds for a, b in pairwise(history) if a.is_frozen)
+                since = max(thaws, default=-inf)
+                claims.append(("a policy", policy[0], max(policy[1], since)))
         for holder, watts, since_seconds in claims:
             key = server.name, server.booted_seconds, since_seconds, watts
             age_seconds = self._cluster.now - max(since_seconds, server.started_seconds)

@@ -258,6 +258,31 @@ def churn_limits(life: Cluster, node: str) -> None:
         life.sign(server, f"power limit cancel {added.get('limit_id')} --yes")
 
 
+# Freezes
+
+
+def _sign_freeze(life: Cluster, node: str, scope: str, command: str, *, is_on: bool) -> None:
+    server, expected = life.running(node), life.expected
+    if not life.is_current(server):
+        raise Skip
+    racks = {server.rack} if scope == "rack" else {"r01", "r02"}
+    expected.frozen = expected.frozen | racks if is_on else expected.frozen - racks
+    life.sign(server, command + f" --rack {server.rack}" * (scope == "rack"))
+
+
+@operation("freeze", 4, node=_NODES, scope=("cluster", "rack"), wait_seconds=(0, 0, 20))
+def freeze(life: Cluster, node: str, scope: str, wait_seconds: int) -> None:
+    """Freeze the cluster, or a node's rack."""
+    command = f"cluster freeze --reason test --wait {wait_seconds}s"
+    _sign_freeze(life, node, scope, command, is_on=True)
+
+
+@operation("freeze", 1, node=_NODES, scope=("cluster", "rack"))
+def unfreeze(life: Cluster, node: str, scope: str) -> None:
+    """Unfreeze the cluster, or a node's rack."""
+    _sign_freeze(life, node, scope, "cluster unfreeze --wait 0s", is_on=False)
+
+
 # Keys and versions
 
 

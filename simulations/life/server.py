@@ -25,7 +25,7 @@ from simulations.life.hardware import Hardware, HardwareAccess
 from simulations.life.loop import Loop
 from simulations.life.network import PORT, Network
 
-_REST_WATTS_PER_GPU = 300
+REST_WATTS_PER_GPU = 300
 _FIRST_RECORD_SECONDS = 10.0
 _SWITCHED_OFF = (
     "cpu", "memory", "disk", "network", "numa", "ipmi", "hardware", "rdma", "clock", "system",
@@ -144,7 +144,7 @@ class Server:
             "simulated_sensors": self.sensors,
             "cluster_bind": f"{self.host}:{PORT}",
             "control_mode": "observe" if self.is_observing else "enforce",
-            "power_rest_watts": str(_REST_WATTS_PER_GPU * len(self.hardware.gpus)),
+            "power_rest_watts": str(REST_WATTS_PER_GPU * len(self.hardware.gpus)),
             "procfs_path": empty,
             "sysfs_path": empty,
         }

@@ -9,6 +9,8 @@ Step = tuple[str, ...]
 """An operation's name and its arguments."""
 
 _FEATURE_RATIO = 0.35
+_LATER_FEATURES = ("freeze",)
+"""Each is drawn separately, so that the seeds that do not use it keep their lives."""
 _OPENING = ("add-key", "budget")
 """Most lives try these first, because many other operations need them."""
 _OPENING_RATIO = 0.8
@@ -18,8 +20,9 @@ _PAUSES_SECONDS = (0, 0, 0, 1, 1, 3, 3, 10)
 def draw_steps(seed: int) -> Iterator[Step]:
     """Yield operations without end, from a random selection of the features."""
     rng = random.Random(f"{seed}/steps")
-    features = sorted({one.feature for one in OPERATIONS.values()})
+    features = sorted({one.feature for one in OPERATIONS.values()}.difference(_LATER_FEATURES))
     used = {"base", *(one for one in features if rng.random() < _FEATURE_RATIO)}
+    used |= {f for f in _LATER_FEATURES if random.Random(f"{seed}/{f}").random() < _FEATURE_RATIO}
     names = [name for name, one in OPERATIONS.items() if one.feature in used]
     weights = [OPERATIONS[name].weight for name in names]
     opening = [name for name in _OPENING if name in names and rng.random() < _OPENING_RATIO]

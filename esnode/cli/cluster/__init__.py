@@ -21,6 +21,8 @@ COMMANDS = {
     "issuer": "esnode.cli.cluster.issuer:issuer",
     "drain": "esnode.cli.cluster.drain:drain",
     "undrain": "esnode.cli.cluster.drain:undrain",
+    "freeze": "esnode.cli.cluster.freeze:freeze",
+    "unfreeze": "esnode.cli.cluster.freeze:unfreeze",
     "approve": "esnode.cli.cluster.admission:approve",
     "recover": "esnode.cli.power.recover_node:recover",
     "remove": "esnode.cli.cluster.admission:remove",
@@ -48,6 +50,8 @@ SUMMARIES = {
     "issuer": "Delegate certificate renewal to selected members.",
     "drain": "Migrate all jobs off a node and keep new jobs away.",
     "undrain": "Allow a drained node to run jobs again.",
+    "freeze": "Fix all GPU limits and stop automatic actions.",
+    "unfreeze": "Resume power trading and automatic actions.",
     "approve": "Approve a pending node join request.",
     "recover": "Free a dead node's watts and name, and resume its jobs.",
     "remove": "Remove a failed or departed node from the cluster.",
@@ -62,6 +66,7 @@ _SECTIONS = {
     "Inspect": ("status", "alerts", "events"),
     "Add nodes": ("init", "invite", "join", "approve", "auto-join", "kubernetes"),
     "Take nodes out": ("drain", "undrain", "leave", "recover"),
+    "Stop automatic control": ("freeze", "unfreeze"),
     "Keys and certificates": ("operator", "revoke", "renew", "issuer", "show-certificate", "log"),
 }
 

@@ -12,7 +12,7 @@
 - cooldown: the rule recently acted (or would have) on this target
 - no-effect: three consecutive actions on this target had no effect
 - (observe mode returns `DryRun` here, at no cost to the budget)
-- paused: this controller or all are paused
+- paused: this controller or all are paused, or a freeze stops it
 - owner: more than one owner would lose GPUs on this node within ten minutes
 - budget: the hourly limit is reached; switch to observe mode and raise an alarm
 
@@ -21,11 +21,13 @@ caller must write the audit record first, and call `cancel` if that fails.
 """
 
 from collections import Counter
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from dataclasses import field
 
 from cluster.base.structs import dataclass, replace
 from esnode.control.guardrails.types import (
+    MIGRATION,
+    POLICY,
     ActionResult,
     DryRun,
     Evidence,
@@ -51,6 +53,7 @@ REMEMBERED_MAX = 1000
 
 EVERYTHING = ""
 """Pause key that applies to all controllers."""
+_STOPPED_BY_FREEZE = (MIGRATION.name, POLICY.name)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -125,7 +128,10 @@ class Guardrails:
         now: float,
         memory: GuardrailState | None = None,
         settling_seconds: float = SETTLING_SECONDS,
+        freeze: Callable[[], Pause | None] = lambda: None,
     ) -> None:
+        """`freeze` returns the freeze of the node's rack, which `resume` does not end."""
+        self.freeze = freeze
         self.features = {feature.name: feature for feature in features}
         self._modes = dict(modes or {})
         self.memory = memory or GuardrailState()
@@ -155,7 +161,12 @@ class Guardrails:
         return Mode.OBSERVE if is_fallen else mode
 
     def pause_of(self, feature: str) -> Pause | None:
-        """Return the pause that applies to the controller, if any."""
+        """Return the pause or freeze that applies to the controller, if any."""
+        pause = self.local_pause_of(feature)
+        return pause or (self.freeze() if feature in _STOPPED_BY_FREEZE else None)
+
+    def local_pause_of(self, feature: str) -> Pause | None:
+        """Like `pause_of`, but without a freeze."""
         return self.memory.pauses.get(EVERYTHING) or self.memory.pauses.get(feature)
 
     def pause(self, feature: str, pause: Pause) -> None:

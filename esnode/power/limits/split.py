@@ -9,7 +9,8 @@ weighted max-min fairness instead. The total never exceeds a cap of at least `fl
 Changes below `DEADBAND_RATIO` of the range are skipped unless the cap needs them.
 """
 
-from collections.abc import Sequence
+from bisect import bisect_right
+from collections.abc import Mapping, Sequence
 
 from cluster.base.structs import dataclass
 from esnode.power.limits.forecast import DemandCurve, marginal_value
@@ -116,6 +117,31 @@ def split(cap_watts: int, parts: Sequence[NodePart], chassis: Chassis) -> tuple[
     return tuple(
         Limit(device=part.range.device, watts=part_watts)
         for part, part_watts in zip(settable, watts, strict=True)
+    )
+
+
+def split_equally(
+    cap_watts: int, parts: Sequence[NodePart], chassis: Chassis, highest_watts: Mapping[str, int]
+) -> tuple[Limit, ...]:
+    """Like `split`, but give all devices one limit, whatever their demand.
+
+    `highest_watts` has the hardware's maxima. What a claim withholds below them stays unused, so
+    that one device's claim never changes the limit of another.
+    """
+    settable = [part.range for part in parts if part.is_settable]
+    static = sum(part.range.maximum_watts for part in parts if not part.is_settable)
+    available = chassis.allowed_load_watts(cap_watts) - chassis.rest_watts - static
+
+    def total(level: int) -> int:
+        return sum(
+            max(one.minimum_watts, min(level, highest_watts[one.device])) for one in settable
+        )
+
+    levels = range(max(highest_watts.values(), default=0) + 1)
+    level = bisect_right(levels, available, key=total) - 1
+    return tuple(
+        Limit(device=one.device, watts=min(max(level, one.minimum_watts), one.maximum_watts))
+        for one in settable
     )
 
 

@@ -85,12 +85,26 @@ class RackStatus(GroupTotals):
     temperature_max_celsius: Quantity
 
 
+class FreezeStatus(TypedDict):
+    """A freeze that is in force."""
+
+    rack: str | None
+    """None for the cluster."""
+    except_racks: list[str]
+    """The racks that were unfrozen since."""
+    reason: str
+    operator: str
+    since_unix_seconds: int
+
+
 class ClusterSummary(GroupTotals):
     """The whole cluster."""
 
     name: str
     view: TableRow
     versions: dict[str, int]
+    freezes: NotRequired[list[FreezeStatus]]
+    """Agents before 0.4.0 omit it."""
 
 
 class ClusterWarning(TypedDict):

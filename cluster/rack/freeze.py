@@ -1,0 +1,123 @@
+"""Freeze records, their stable encoding in the operator log, and which racks they freeze.
+
+A freeze covers one rack or the cluster, including racks that are added later. An unfreeze names the
+freezes that it lifts, so a freeze that was signed concurrently stays in force in any log order.
+Agents before 0.4.0 store and relay both records without reading them.
+"""
+
+from collections import defaultdict
+from collections.abc import Iterable
+from contextlib import suppress
+from dataclasses import field
+
+from cluster.base.codec import decode_document, encode_document
+from cluster.base.errors import Malformed
+from cluster.base.fields import read_printable
+from cluster.base.ids import RackId, parse_rack
+from cluster.base.structs import dataclass
+from cluster.identity.operator_log import OperatorLog
+from cluster.identity.operator_records import NOTE_CHARACTERS_MAX, OpaqueCommand
+
+FREEZE_KIND = "power-freeze"
+"""The prefix, and a first field that names the rack's domain, admit keys that are for one rack."""
+_CLUSTER = "cluster"
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class FreezeCommand:
+    """Freezes a rack or the cluster."""
+
+    rack: RackId | None
+    reason: str
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class UnfreezeCommand:
+    """Lifts freezes from a rack or the cluster."""
+
+    rack: RackId | None
+    lifted: tuple[bytes, ...] = field(repr=False)
+    """The hashes of their records."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Freeze:
+    """A freeze that is in force."""
+
+    hash: bytes = field(repr=False)
+    rack: RackId | None
+    """None for the cluster."""
+    except_racks: tuple[RackId, ...]
+    """The racks that were unfrozen since."""
+    reason: str
+    operator: str
+    since_unix_seconds: int
+
+    def covers(self, rack: str) -> bool:
+        """Whether this freeze applies to a rack."""
+        return self.rack in (None, rack) and rack not in self.except_racks
+
+
+def encode_freeze_command(command: FreezeCommand | UnfreezeCommand) -> OpaqueCommand:
+    """Return the statement that an operator signs."""
+    scope = _CLUSTER if command.rack is None else f"rack:{command.rack}"
+    terms = (
+        (True, command.reason) if isinstance(command, FreezeCommand) else (False, command.lifted)
+    )
+    return OpaqueCommand(kind=FREEZE_KIND, body=encode_document((scope, *terms)))
+
+
+def decode_freeze_command(body: bytes) -> FreezeCommand | UnfreezeCommand:
+    """Decode the body of a `FREEZE_KIND` record, or raise `Malformed`. Extra fields are ignored."""
+    match decode_document(body):
+        case (str() as scope, True, reason, *_):
+            return FreezeCommand(
+                rack=_read_scope(scope), reason=read_printable(reason, NOTE_CHARACTERS_MAX)
+            )
+        case (str() as scope, False, tuple() as lifted, *_):
+            hashes = tuple(one for one in lifted if isinstance(one, bytes))
+            return UnfreezeCommand(rack=_read_scope(scope), lifted=hashes)
+        case _:
+            raise Malformed("invalid freeze record")
+
+
+def _read_scope(scope: str) -> RackId | None:
+    if scope == _CLUSTER:
+        return None
+    if not scope.startswith("rack:"):
+        raise Malformed("a freeze record names neither a rack nor the cluster")
+    return parse_rack(scope.removeprefix("rack:"))
+
+
+def active_freezes(log: OperatorLog) -> tuple[Freeze, ...]:
+    """Return the freezes in force, in log order. Every node skips a malformed record."""
+    commands = []
+    for signed in log.records:
+        statement = signed.record.statement
+        if isinstance(statement, OpaqueCommand) and statement.kind == FREEZE_KIND:
+            with suppress(Malformed):
+                commands.append((signed, decode_freeze_command(statement.body)))
+    lifted_from: dict[bytes, set[RackId | None]] = defaultdict(set)
+    for _, command in commands:
+        for record_hash in command.lifted if isinstance(command, UnfreezeCommand) else ():
+            lifted_from[record_hash].add(command.rack)
+    freezes = []
+    for signed, command in commands:
+        lifted, signer = lifted_from[signed.hash], log.operators.get(signed.record.signed_by)
+        if isinstance(command, FreezeCommand) and lifted.isdisjoint({None, command.rack}):
+            freezes.append(
+                Freeze(
+                    hash=signed.hash,
+                    rack=command.rack,
+                    except_racks=() if command.rack else tuple(sorted(filter(None, lifted))),
+                    reason=command.reason,
+                    operator=signed.record.signed_by.short if signer is None else signer.name,
+                    since_unix_seconds=signed.record.written_unix_seconds,
+                )
+            )
+    return tuple(freezes)
+
+
+def freeze_of(freezes: Iterable[Freeze], rack: str) -> Freeze | None:
+    """Return the earliest freeze that applies to a rack."""
+    return next((freeze for freeze in freezes if freeze.covers(rack)), None)

@@ -1,0 +1,103 @@
+"""Follows the freeze of this node's rack: pauses the controllers, and reports the conditions."""
+
+from collections.abc import Iterator
+from typing import TYPE_CHECKING
+
+from cluster.rack.conditions import Condition, ConditionKind
+from cluster.rack.equal_shares import imbalance, static_watts
+from cluster.rack.freeze import Freeze, active_freezes, freeze_of
+from cluster.rack.ledger.domain_config import DomainConfig
+from cluster.rack.rebalancing import GRACE_SECONDS, ROW_ALIVE_SECONDS
+from esnode.control.guardrails.rules import Pause
+from esnode.power.cap_writer import CapWriter
+from esnode.power.controller import PowerController
+from esnode.power.governor import PowerGovernor
+from esnode.runtime.times import utc_text
+
+if TYPE_CHECKING:
+    from cluster.identity.operator_log import OperatorLog
+    from cluster.node.host import ClusterHost
+
+
+class FreezeMonitor:
+    """Reads the freeze from the operator log, in any power mode and with or without a budget."""
+
+    def __init__(self, power: PowerController) -> None:
+        self._power = power
+        self._host: ClusterHost | None = None
+        self._log: OperatorLog | None = None
+        self._freeze: Freeze | None = None
+        self._goal: tuple[PowerGovernor, list[int]] | None = None
+        self._goal_seconds = 0.0
+        self._is_reached = False
+
+    @property
+    def freeze(self) -> Freeze | None:
+        """The freeze in force. It also holds while the cluster service restarts."""
+        if (governor := self._power.governor) is not None:
+            return governor.freeze
+        host = self._host = self._power.host or self._host
+        if host is None or host.withdrawn is not None:
+            return None
+        if (log := host.peer.roster.log) is not self._log:
+            self._log, self._freeze = log, freeze_of(active_freezes(log), host.keys.identity.rack)
+        return self._freeze
+
+    def pause(self) -> Pause | None:
+        """Return the pause that the freeze puts on migration and policies."""
+        if (freeze := self.freeze) is None:
+            return None
+        return Pause(
+            reason=f"the rack is frozen ({freeze.reason})",
+            by=freeze.operator,
+            at_unix_seconds=freeze.since_unix_seconds,
+        )
+
+    def conditions(self) -> Iterator[Condition]:
+        """Yield whether the node is frozen, and whether its limits still have to move."""
+        freeze, governor = self.freeze, self._power.governor
+        if freeze is None:
+            self._goal = None
+            return
+        limits = "no budget is enforced here, so power limits stay as they are"
+        if governor is not None:
+            limits = "GPU limits are fixed"
+        yield Condition.of(
+            ConditionKind.FROZEN,
+            f"Frozen by {freeze.operator} since {utc_text(freeze.since_unix_seconds)} "
+            f"({freeze.reason}): {limits}",
+        )
+        has_budget = self._power.deps.rack_state.charters and not self._power.static_reason
+        if has_budget and (governor is None or not self._has_reached(governor)):
+            yield Condition.of(ConditionKind.FREEZE_PENDING)
+
+    def _has_reached(self, governor: PowerGovernor) -> bool:
+        """Whether the fixed limits were reached, and the cap has not been above them since."""
+        deps, writer = self._power.deps, self._power.hardware
+        now, configs = deps.clock(), deps.rack_state.charters.values()
+        goal = governor, [static_watts(config) for config in configs]
+        if goal != self._goal:
+            self._goal, self._goal_seconds, self._is_reached = goal, now, False
+        cap = governor.actuator.view(now)
+        if cap.in_force_watts is None or cap.in_force_watts > min(goal[1]):
+            self._is_reached = False
+        elif not self._is_reached and now - self._goal_seconds >= GRACE_SECONDS:
+            is_moving = cap.in_force_watts < (cap.wanted_watts or 0) or (
+                isinstance(writer, CapWriter) and writer.devices.is_raise_waiting
+            )
+            self._is_reached = not is_moving and all(self._is_even(one, now) for one in configs)
+        return self._is_reached
+
+    def _is_even(self, config: DomainConfig, now: float) -> bool:
+        """Whether the frozen nodes of a domain have finished their transfers."""
+        rows = {
+            node_id: fact.row
+            for (domain_id, node_id), fact in self._power.deps.rack_state.rows(now).items()
+            if domain_id == config.domain_id
+            and fact.age_seconds <= ROW_ALIVE_SECONDS
+            and fact.row.demand.is_fixed
+            and not (fact.row.is_frozen or fact.row.is_refusing)
+        }
+        if any(transfer.to in rows for row in rows.values() for transfer in row.promises):
+            return False
+        return not imbalance(rows, {node: row.shares for node, row in rows.items()}, config)[1]

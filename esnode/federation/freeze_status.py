@@ -1,0 +1,65 @@
+"""Freezes in the cluster status, and the nodes that do not follow them."""
+
+from collections.abc import Iterator, Sequence
+
+from cluster.rack.conditions import ConditionKind
+from cluster.rack.freeze import Freeze, freeze_of
+from esnode.federation.status_rows import LIVE_STATES, NodeRow
+from esnode.readings.codes import WarningCode
+from esnode.readings.older_agents import parse_release
+from esnode.readings.schemas.cluster import ClusterWarning, FreezeStatus
+
+_FIRST_RELEASE = (0, 4)
+_SPREAD_SECONDS = 60.0
+"""Every reachable node has synchronized its operator log after this long."""
+
+
+def describe_freeze(freeze: Freeze) -> FreezeStatus:
+    """Return a freeze as JSON."""
+    return {
+        "rack": freeze.rack,
+        "except_racks": list(freeze.except_racks),
+        "reason": freeze.reason,
+        "operator": freeze.operator,
+        "since_unix_seconds": freeze.since_unix_seconds,
+    }
+
+
+def is_too_old(version: str | None) -> bool:
+    """Whether an agent of this version is known to ignore a freeze."""
+    return (parse_release(version or "") or _FIRST_RELEASE) < _FIRST_RELEASE
+
+
+def freeze_warnings(
+    freezes: Sequence[Freeze], rows: Sequence[NodeRow], now_unix_seconds: float
+) -> Iterator[ClusterWarning]:
+    """Yield a notice for each freeze, and a warning for each live node that ignores one."""
+
+    def warning(code: str, severity: str, subject: str, text: str, of: Freeze) -> ClusterWarning:
+        age = round(max(0.0, now_unix_seconds - of.since_unix_seconds), 1)
+        return {
+            "code": str(code), "severity": severity, "subject": subject, "text": text,
+            "since_seconds": age,
+        }  # fmt: skip
+
+    for one in freezes:
+        code = WarningCode.RACK_FROZEN if one.rack else WarningCode.CLUSTER_FROZEN
+        but = f", except {', '.join(one.except_racks)}" if one.except_racks else ""
+        text = f"frozen by {one.operator} ({one.reason}){but}"
+        yield warning(code, "info", one.rack or "cluster", text, one)
+    for row in rows:
+        freeze = freeze_of(freezes, row.rack)
+        if freeze is None or row.state is None or row.status not in LIVE_STATES:
+            continue
+        if is_too_old(row.state.agent_version):
+            text = (
+                f"ignores the freeze: agent {row.state.agent_version} keeps trading power and "
+                "acting automatically; upgrade it"
+            )
+        elif ConditionKind.FROZEN in row.state.flags:
+            continue
+        elif now_unix_seconds - freeze.since_unix_seconds > _SPREAD_SECONDS:
+            text = "has not confirmed the freeze; compare `esnode cluster log` on that node"
+        else:
+            continue
+        yield warning(WarningCode.FREEZE_IGNORED, "warning", row.name, text, freeze)
