@@ -1,5 +1,7 @@
 """Decodes the state that a member last gossiped."""
 
+from functools import lru_cache
+
 from cluster.base.errors import Malformed
 from cluster.gossip.view import MemberView
 from cluster.rack.model import NodeState
@@ -10,7 +12,13 @@ def state_of(member: MemberView) -> NodeState | None:
     """Return a member's latest state; None if missing, malformed or the member is quarantined."""
     if member.state is None or member.is_quarantined:
         return None
+    return _decoded(member.state)
+
+
+@lru_cache(maxsize=256)
+def _decoded(encoded: bytes) -> NodeState | None:
+    """Decode a state once: several controllers read it at every tick."""
     try:
-        return decode_node_state(member.state)
+        return decode_node_state(encoded)
     except Malformed:
         return None

@@ -8,9 +8,7 @@ BASELINE is a checkout of another version. An idle rack of each version then run
 
 import json
 import sys
-import tempfile
 import time
-from contextlib import ExitStack
 from dataclasses import replace
 from pathlib import Path
 
@@ -20,10 +18,8 @@ from esnode.cli.cluster.alerts import _render
 from esnode.display.alerts import list_alerts
 from esnode.display.cluster_text import plain
 from esnode.federation.status import ReportedNodeState, describe_cluster
-from tests.benchmarks.measuring import cpu_seconds
+from tests.benchmarks.rack_cpu import compare
 from tests.support.builders.cluster_known import STATE, known, member
-from tests.support.harness.agents import REPOSITORY
-from tests.support.harness.power_racks import PowerRack
 
 RACK_NODES = 10
 IDLE_SECONDS = 300
@@ -48,30 +44,8 @@ def list_seconds(snapshot):
     return time.process_time() - began
 
 
-class VersionRack(PowerRack):
-    checkout = REPOSITORY
-
-    def start(self, name, **more):
-        return super().start(name, PYTHONPATH=str(self.checkout), **more)
-
-
 def compare_idle(baseline):
-    with tempfile.TemporaryDirectory() as name, ExitStack() as stack:
-        racks = [VersionRack(Path(name) / version, stack) for version in ("old", "new")]
-        racks[0].checkout = baseline
-        for rack in racks:
-            rack.form()
-            rack.create_budget()
-
-        def totals():
-            return [sum(cpu_seconds(one.pid) for one in rack.agents.values()) for rack in racks]
-
-        time.sleep(30)
-        before = totals()
-        time.sleep(IDLE_SECONDS)
-        old, new = (
-            (now - then) / 3 / IDLE_SECONDS for now, then in zip(totals(), before, strict=True)
-        )
+    old, new = compare(baseline, IDLE_SECONDS)
     print(f"idle CPU per agent: {old:.2%} and {new:.2%}, ratio {new / old:.3f} (target: 1.05)")
 
 
