@@ -48,20 +48,22 @@ def test_valid_config_is_applied_on_reload(tmp_path: Path) -> None:
         assert not agent.samples("esnode_numa_memory_total_bytes")
         assert agent.value("esnode_agent_config_reloads_total") == 1
         assert agent.value("esnode_agent_config_last_reload_successful") == 1
-        sources = agent.status()["sources"]
-        assert isinstance(sources, list)
         own_time = {
             "ipmi", "gpu_detail", "hardware", "work", "kubelet", "system", "network_detail",
             "units",
         }  # fmt: skip
-        intervals = {
-            s["interval_seconds"]
-            for s in sources
-            # GPUs and mounts are read as often as the rest, and listed more seldom.
-            if s["collector"] not in own_time
-            and (s["target"] or s["collector"] not in ("gpu", "filesystem"))
-        }
-        assert intervals - {0.0} == {0.25}, "but for what is listened to"
+
+        def intervals():
+            return {
+                s["interval_seconds"]
+                for s in agent.status()["sources"]
+                # GPUs and mounts are read as often as the rest, and listed more seldom.
+                if s["collector"] not in own_time
+                and (s["target"] or s["collector"] not in ("gpu", "filesystem"))
+            }
+
+        # A source shows its new interval from its next read on. Event sources have none.
+        wait_until(lambda: intervals() - {0.0} == {0.25}, seconds=30, why="the new interval")
         assert agent.status()["tags"] == {"row": "7"}
 
 

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.harness.agents import samples, wait_until
+from tests.support.harness.agents import run_esnode, samples, wait_until
 from tests.support.harness.power_racks import NAMES, PowerRack, all_of, boottime_seconds, kinds
 
 pytestmark = pytest.mark.process
@@ -90,7 +90,9 @@ def test_rack_obeys_a_budget_cut_and_a_rebooted_node_waits_for_its_cap(
     lower = rack.budget_watts - 600
     rack.run("power", "budget", "set", "r01", f"{lower}W", "--yes")
     wait_until(
-        lambda: all(rack.power(name)["currencies"][0]["caps_watts"] <= lower for name in NAMES),
+        lambda: all(
+            (rack.power(name)["currencies"][0]["caps_watts"] or 1e9) <= lower for name in NAMES
+        ),
         seconds=20,
         why="everybody obeys the cut",
     )
@@ -98,11 +100,15 @@ def test_rack_obeys_a_budget_cut_and_a_rebooted_node_waits_for_its_cap(
     assert rack.check_budget().over == 0
     assert all_of(lambda name: rack.cap(name) < before[name])
 
-    rack.run("simulated", "reboot", on="gpu-03")
-    refused = rack.run("simulated", "load", "all", "1.0", on="gpu-03", code=1)
-    wait_until(lambda: rack.power("gpu-03")["gate"]["is_open"], seconds=20, why="its cap is set")
+    with rack.paused("gpu-03"):  # or it might set its cap before the second command has started
+        rack.run("simulated", "reboot", on="gpu-03")
+        refused = rack.run("simulated", "load", "all", "1.0", on="gpu-03", code=1)
+    load = ("simulated", "load", "all", "1.0", "--state-dir", str(rack.state_dir("gpu-03")))
+    wait_until(
+        lambda: run_esnode(rack.folder, *load).returncode == 0, seconds=30, why="the gate opens"
+    )
 
+    assert rack.power("gpu-03")["gate"]["is_open"]
     assert refused == ""
     assert rack.cap("gpu-03") < before["gpu-03"]
-    rack.load("gpu-03", 1.0)
     assert {"gate", "alarm"} <= kinds(rack.audit("gpu-03"))

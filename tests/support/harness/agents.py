@@ -34,6 +34,11 @@ class NotInTime(AssertionError):
     """Something that should have come about did not."""
 
 
+def slowness() -> float:
+    """How many processes compete for each core, at least 1. Timeouts stretch by this factor."""
+    return max(1.0, os.getloadavg()[0] / len(os.sched_getaffinity(0)))
+
+
 def wait_until(what: Callable[[], object], *, seconds: float, why: str) -> None:
     """Wait until a condition holds; it may raise OSError while it does not."""
     began = time.perf_counter()
@@ -44,8 +49,8 @@ def wait_until(what: Callable[[], object], *, seconds: float, why: str) -> None:
         except (OSError, http.client.HTTPException):
             pass
         waited_seconds = time.perf_counter() - began
-        if waited_seconds > seconds:
-            raise NotInTime(f"not within {seconds:g} s: {why}")
+        if waited_seconds > seconds * slowness():
+            raise NotInTime(f"not within {waited_seconds:.0f} s: {why}")
         # To ask agents fifty times a second cost more than all that they did.
         time.sleep(min(0.1, max(0.02, waited_seconds / 10)))
 
@@ -79,7 +84,7 @@ def run_esnode(
         env=clean_environment(folder, **environment),
         capture_output=True,
         text=True,
-        timeout=timeout_seconds,
+        timeout=timeout_seconds * slowness(),
         check=False,
     )
 

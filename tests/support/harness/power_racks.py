@@ -1,13 +1,15 @@
 """Racks of real agents under a budget, checked from the simulated hardware's files."""
 
 import json
+import signal
 import time
-from collections.abc import Callable, Iterable, Sequence
-from contextlib import ExitStack
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from typing import Any
 
 from esnode.cli.demo.budget_checker import BudgetChecker, BudgetCheckResult
+from esnode.drivers.simulated.files import exclusive_lock
 from tests.support.harness.agents import AgentProcess, run_esnode, running_agent, wait_until
 
 GPU = "h100"
@@ -87,6 +89,17 @@ class PowerRack:
         assert done.returncode == code, (words, done.stdout, done.stderr)
         return done.stdout + done.stderr if with_stderr else done.stdout
 
+    @contextmanager
+    def paused(self, name: str) -> Iterator[None]:
+        """Suspend an agent, at a moment when it does not hold its machine's lock."""
+        process, machine = self.agents[name].process, self.machine_path(name)
+        with exclusive_lock(machine.with_name(f"{machine.name}.lock")):
+            process.send_signal(signal.SIGSTOP)
+        try:
+            yield
+        finally:
+            process.send_signal(signal.SIGCONT)
+
     def form(self) -> None:
         """Start the agents, form a cluster, and wait until every node lists all members."""
         first, *others = self.names
@@ -150,7 +163,8 @@ class PowerRack:
     def load(self, name: str, ratio: float) -> None:
         """Set the load of the node's GPUs directly, bypassing the job gate."""
         path = str(self.machine_path(name))
-        done = run_esnode(self.folder, "simulated", "load", "all", str(ratio), "--path", path)
+        words = ("simulated", "load", "all", str(ratio), "--path", path, "--past-gate")
+        done = run_esnode(self.folder, *words)
         assert done.returncode == 0, done.stderr
 
     def budget_checker(self) -> BudgetChecker:
