@@ -45,6 +45,7 @@ nav:
       - Power allocation: operating/allocation.md
       - Continuous budget and peak: operating/peak.md
       - Temporary limits: operating/temporary-limits.md
+      - Freezing and uninstalling: operating/freeze.md
       - Estimate the gain before installing: operating/estimate.md
       - Capacity planning: operating/capacity.md
       - Calibration: operating/calibration.md

@@ -27,18 +27,24 @@ def imbalance(
 ) -> tuple[dict[NodeId, int], dict[NodeId, int]]:
     """Return the surpluses and deficits that frozen nodes must even out, with no deadband.
 
-    Frozen nodes are filled first. Shares that they cannot use then go to other nodes in need.
+    Frozen nodes first divide their own shares, because an older agent may never give any. They
+    then draw on the other nodes, and last give what they cannot use to nodes in need.
     """
     equal, holders = equal_shares(config), [node for node in config.holders if node in rows]
-    level = min(equal, sum(balances.values()) // max(1, len(holders)))
     fixed = [node for node in holders if rows[node].demand.is_fixed]
-    if deficits := {node: level - balances[node] for node in fixed if balances[node] < level}:
-        kept = {node: level if node in holders else 0 for node in rows}
-    else:
-        kept = dict.fromkeys(fixed, equal)
-        for node in holders:
-            needed = min(equal, shares_of(rows[node].demand.demand_watts, config.version.watts))
-            if node not in fixed and balances[node] < needed:
-                deficits[node] = needed - balances[node]
-    surpluses = {node: balances[node] - kept[node] for node in kept if balances[node] > kept[node]}
-    return surpluses, deficits
+
+    def above(level: int, nodes: list[NodeId]) -> dict[NodeId, int]:
+        return {node: balances[node] - level for node in nodes if balances[node] > level}
+
+    for group in (fixed, holders):
+        level = min(equal, sum(balances[node] for node in group) // max(1, len(group)))
+        if deficits := {node: level - balances[node] for node in fixed if balances[node] < level}:
+            return above(level, group), deficits
+    needs = {
+        node: min(equal, shares_of(rows[node].demand.demand_watts, config.version.watts))
+        for node in holders
+        if node not in fixed
+    }
+    return above(equal, fixed), {
+        n: need - balances[n] for n, need in needs.items() if need > balances[n]
+    }

@@ -138,6 +138,22 @@ tests:
           - {value: 1, labels: 'ALERTS{alertstate="firing",alertname="EsnodeGpuOverheating",severity="warning",uuid="slowed"}'}
           - {value: 1, labels: 'ALERTS{alertstate="firing",alertname="EsnodeGpuFailureRisk",severity="warning",uuid="worn"}'}
 
+  - name: a freeze alerts once when it lasts, and for each node that cannot complete it
+    interval: 1m
+    input_series:
+      - {series: 'esnode_node_condition{kind="frozen",job="esnode",instance="a"}', values: 1x730}
+      - {series: 'esnode_node_condition{kind="frozen",job="esnode",instance="b"}', values: 1x730}
+      - {series: 'esnode_node_condition{kind="freeze_pending",instance="b"}', values: 1x20}
+    promql_expr_test:
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 16m
+        exp_samples:
+          - {value: 1, labels: 'ALERTS{alertstate="firing",alertname="EsnodeFreezePending",severity="warning",kind="freeze_pending",instance="b"}'}
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 12h5m
+        exp_samples:
+          - {value: 1, labels: 'ALERTS{alertstate="firing",alertname="EsnodeFrozen",severity="warning",job="esnode"}'}
+
   - name: conditions that need a person alert, and intended capping does not
     interval: 1m
     input_series:

@@ -170,6 +170,22 @@ groups:
           summary: "{{ $labels.instance }} is held at its floor, because its power ledger is lost or outdated."
           runbook: Run `esnode power reset RACK`.
 
+      - alert: EsnodeFrozen
+        expr: count by (job) (esnode_node_condition{kind="frozen"}) > 0
+        for: 12h
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value }} nodes have been frozen for 12 hours, so they trade no power and migrate no jobs."
+          runbook: "`esnode cluster status` names the operator and the reason. Resume with `esnode cluster unfreeze`."
+
+      - alert: EsnodeFreezePending
+        expr: esnode_node_condition{kind="freeze_pending"} == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} is frozen, but has not reached its fixed power limits."
+          runbook: Run `esnode power status` on the node.
+
       - alert: EsnodePowerGateClosed
         expr: esnode_node_condition{kind="power_gate_closed"} == 1
         for: 5m

@@ -2,6 +2,8 @@
 
 from esnode.api.responses import json_response
 from esnode.api.web import App, Request, Response
+from esnode.control.freeze import FreezeMonitor
+from esnode.federation.freeze_status import describe_freeze
 from esnode.power.controller import PowerController
 from esnode.power.status_rack import describe_power
 from esnode.power.view import power_status_of
@@ -9,7 +11,11 @@ from esnode.power.view import power_status_of
 
 def add_power_routes(app: App, powering: PowerController) -> None:
     """Add `GET /v1/power`."""
+    monitor = FreezeMonitor(powering)
 
     @app.get("/v1/power")
     async def power(request: Request) -> Response:
-        return json_response(describe_power(power_status_of(powering)))
+        document = describe_power(power_status_of(powering))
+        if freeze := monitor.freeze:
+            document["freeze"] = describe_freeze(freeze)
+        return json_response(document)

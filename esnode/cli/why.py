@@ -57,6 +57,8 @@ class _CurrentDecisions:
     listed_jobs: tuple[dict[str, Any], ...] = ()
     """The job's rows of `esnode jobs`, if it is queued or has its own power limit."""
     is_node: bool = False
+    freeze: dict[str, Any] | None = None
+    """The freeze of the subject's node, as its control status has it."""
     remote_entries: "tuple[AuditEntry, ...]" = ()
     """The job's audit entries on other nodes; `file` is the node's name."""
 
@@ -120,6 +122,8 @@ def why(
             echo("That does not count the power limit that the job asked for.")
         if now.power_cap:
             echo(power_cap_line(now.power_cap))
+        if now.freeze:
+            echo(fitted(_freeze_line(now.freeze)))
         is_throttled = bool(now.power_cap and now.power_cap.get("throttle_watts"))
         for incident in reversed(now.slowdowns):
             echo(format_incident(_under_throttle(incident) if is_throttled else incident))
@@ -143,6 +147,7 @@ def _document(what: str, now: _CurrentDecisions, before: "list[AuditEntry]") -> 
         "trouble": now.error,
         "now": None if now.error else list(now.decisions),
         "power_cap": now.power_cap,
+        **({"freeze": now.freeze} if now.freeze else {}),
         "usage": None if now.error else list(now.usage),
         "rca_events": None if now.error else list(now.slowdowns),
         **({"scheduler_runs": list(now.scheduler_runs)} if now.scheduler_runs else {}),
@@ -200,6 +205,13 @@ def _job_line(job: Mapping[str, Any]) -> str:
     if (speed := job.get("speed_ratio")) is not None:
         state = f"runs at {speed:.0%} of its full speed (estimated)"
     return one_line(f"{job['name']} {state}: {job['why'] or 'not evaluated by the scheduler yet'}")
+
+
+def _freeze_line(freeze: Mapping[str, Any]) -> str:
+    return one_line(
+        f"Since {freeze['at']}, {freeze['reason']}, by {freeze['by']}: no power is traded, and no "
+        "job migrates automatically, until `esnode cluster unfreeze`."
+    )
 
 
 def _under_throttle(incident: dict[str, Any]) -> dict[str, Any]:
@@ -357,6 +369,7 @@ def _with_job(
                 now = replace(
                     now,
                     decisions=(*now.decisions, *current),
+                    freeze=rules.get("freeze") if node is job.owner else now.freeze,
                     remote_entries=(*now.remote_entries, *past),
                     slowdowns=(*now.slowdowns, *_slowdowns(node.endpoint, (job.id,))),
                     gpu_indices={**rules.get("gpu_indices", {}), **now.gpu_indices},
@@ -398,4 +411,5 @@ def _fetch_current(ctx: click.Context, what: str, socket_path: str | None) -> _C
         is_job=is_job,
         gpu_indices=indices,
         scheduler_runs=tuple(runs),
+        freeze=document.get("freeze") if called or is_job or what.startswith("GPU-") else None,
     )

@@ -83,6 +83,9 @@ def _cluster_state(store: Store, *, is_wide: bool) -> Line:
         span(f" {name} ", theme.MUTED),
         span(word, theme.LEVELS.get(theme.level_of(word), theme.TEXT)),
     ]
+    if freezes := cluster.get("freezes"):
+        is_whole = any(not (one["rack"] or one["except_racks"]) for one in freezes)
+        line.append(span(" FROZEN" if is_whole else " PARTLY FROZEN", theme.ACCENT))
     if is_wide:
         nodes = cluster["nodes"]
         up = nodes["alive"] + nodes["degraded"]

@@ -19,13 +19,14 @@ from cluster.gossip.effects import MemberStatus
 from cluster.gossip.view import GossipView, MemberView
 from cluster.node.host import ClusterHost
 from cluster.node.member_state import state_of
-from cluster.rack.freeze import active_freezes
+from cluster.rack.freeze import active_freezes, freeze_of
 from cluster.rack.ledger.domain_config import domain_configs_of
 from cluster.rack.model import NodeState, RackState
 from cluster.rack.report import RACK, VIEW, NodeReport, decode_report
 from cluster.rack.wire import decode_node_state, decode_rack_state
 from cluster.transport.connection import StreamFailed
 from esnode.federation.discovery import ScrapeTargets
+from esnode.federation.freeze_status import describe_freeze
 from esnode.federation.reports import address_line, admission_line
 from esnode.federation.service import ClusterService
 from esnode.federation.status import (
@@ -102,13 +103,15 @@ class ClusterView:
         nodes = _reports_by_rack(known).get(RackId(rack))
         if nodes is None:
             return None
-        return describe_remote_rack_power(
+        document = describe_remote_rack_power(
             RackId(rack),
             domain_configs_of(host.peer.roster.log),
             nodes,
             host.peer.roster.limit_log.limits,
             unix_seconds(),
         )
+        freeze = freeze_of(known.troubles.freezes, rack)
+        return document if freeze is None else {**document, "freeze": describe_freeze(freeze)}
 
     async def _know(self) -> ClusterSnapshot:
         host = self._cluster.running()

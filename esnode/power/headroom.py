@@ -33,8 +33,13 @@ def live_reports(status: PowerStatus, domain: PowerDomainId) -> list[AccountRepo
 
 def spare_watts(status: PowerStatus) -> int:
     """Return the power above the lowest limits that a new job on this node can count on."""
-    domains = [live_reports(status, domain) for domain in status.charters]
+    domains = [
+        [report for report in live_reports(status, domain) if not report.demand.is_fixed]
+        for domain in status.charters
+    ]
     traded = min((unclaimed_watts(reports) or 0 for reports in domains), default=0)
+    if status.view is not None and status.view.wants.is_fixed:  # a frozen node has only its own cap
+        traded = max(0, (status.view.actuator.wanted_watts or 0) - status.view.wants.demand_watts)
     if status.view is None or status.view.wants.demand_watts or status.lowest_watts is None:
         return traded
     return traded + max(0, (status.floor_watts or 0) - status.lowest_watts)

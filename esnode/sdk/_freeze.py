@@ -43,8 +43,8 @@ class FreezePlan(Plan):
         verb, nodes = "frozen" if self.is_freezing else "unfrozen", list[_Node]()
 
         def check() -> tuple[bool, str]:
-            nodes[:] = self._live_nodes(run.session)
-            able = [node for node in nodes if not is_too_old(node["version"])]
+            nodes[:] = self._read_nodes(run.session)
+            able = [n for n in nodes if n["state"] in LIVE_STATES and not is_too_old(n["version"])]
             waiting = [node for node in able if not self._has_followed(node)]
             line = f"{len(able) - len(waiting)} of {len(able)} nodes are {verb}"
             return not waiting, line + (f", waiting for {_names(waiting)}" if waiting else "")
@@ -58,10 +58,9 @@ class FreezePlan(Plan):
             raise Incomplete(f"the other nodes are frozen, but {_too_old(older)}")
         return is_confirmed
 
-    def _live_nodes(self, session: Session) -> list[_Node]:
-        """Return the reachable nodes in scope, after checking that the change still stands."""
-        status = session.status()
-        nodes = [node for node in _nodes_in(status, self.rack) if node["state"] in LIVE_STATES]
+    def _read_nodes(self, session: Session) -> list[_Node]:
+        """Return the nodes in scope, after checking that the change still stands."""
+        nodes = _nodes_in(session.status(), self.rack)
         freezes = active_freezes(session.read_log().log)
         for rack in {node["rack"] for node in nodes}:
             if (freeze_of(freezes, rack) is not None) != self.is_freezing:
@@ -140,10 +139,9 @@ def _gaps(context: PowerContext, nodes: Sequence[_Node]) -> Iterator[str]:
     budgeted = {node["rack"] for node in nodes if node["id"] in covered}
     for rack in sorted({node["rack"] for node in nodes} - budgeted):
         yield f"{rack} has no power budget: its automatic actions stop, but its GPU limits stay"
-    live = [node for node in nodes if node["state"] in LIVE_STATES]
-    if older := [node for node in live if is_too_old(node["version"])]:
+    if older := [node for node in nodes if is_too_old(node["version"])]:
         yield _too_old(older)
-    if observing := [node for node in live if "observe:power" in (node["flags"] or ())]:
+    if observing := [node for node in nodes if "observe:power" in (node["flags"] or ())]:
         yield f'no limit is written where power_control = "observe": {_names(observing)}'
     if down := [node for node in nodes if node["state"] == "failed"]:
         yield (

@@ -231,13 +231,11 @@ class Cluster:
                 self.expected.static_caps.setdefault(rack, []).append(cap)
 
     def _static_cap(self, rack: str) -> float:
-        """Return the cap that an operator would give each node by hand."""
+        """Return what an operator would give each node by hand, above its floor."""
         config = self.config(rack)
         if rack not in self.expected.frozen or not config or config.is_removed:
             return inf
-        floors = [slot.floor_watts for slot in config.slots if slot.node_id in config.holders]
-        shared = config.layout.shared_watts(config.budget_watts)
-        return max(floors, default=0) + shared / max(1, len(floors))
+        return config.layout.shared_watts(config.budget_watts) / max(1, len(config.holders))
 
     def wait_for(self, is_done: Callable[[], bool], *, seconds: float) -> bool:
         """Run until a condition holds, an invariant fails or the time is up."""

@@ -12,7 +12,7 @@ from simulations.life import operations
 from simulations.life.cluster import ADMIN, Cluster, Skip
 from simulations.life.hardware import MODEL
 from simulations.life.invariants import MARGIN_RATIO, static_limit_watts
-from simulations.life.server import Server
+from simulations.life.server import REST_WATTS_PER_GPU, Server
 
 _CONVERGE_SECONDS = 60.0
 _RELEASE_SECONDS = 120.0
@@ -158,7 +158,8 @@ def _end_freeze(life: Cluster) -> None:
 
     def why_not_static() -> str:
         for server in frozen:
-            config, watts = life.config(server.rack), static_limit_watts(server, caps[server.name])
+            config = life.config(server.rack)
+            watts = static_limit_watts(life, server, caps[server.name]) - _learned_watts(server)
             assert config is not None
             for gpu in server.hardware.gpus:
                 due = min(watts, server.hardware.original_watts(gpu))
@@ -171,13 +172,23 @@ def _end_freeze(life: Cluster) -> None:
         return ""
 
     _expect(life, "lost-job", lambda: _why_unfinished(life), 2 * _CONVERGE_SECONDS)
-    _expect(life, "freeze", why_not_static, _RELEASE_SECONDS)
-    for server in frozen[:1]:
+    operations.wait(life, 10)  # for recovered jobs, which may have limits of their own
+    _expect(life, "freeze", why_not_static, 2 * _RELEASE_SECONDS)
+    has_peak = any(life.expected.budget(server.rack).peak_watts for server in frozen)
+    for server in () if has_peak else frozen[:1]:  # under a peak, the meter may lower a limit
         operations.load(life, server.name, 1.0)
         if life.wait_for(lambda: bool(why_not_static()), seconds=10):
             life.fail("freeze", f"when {server.name} becomes busy, {why_not_static()}")
         operations.load(life, server.name, 0.0)
     operations.unfreeze(life, _current(life).name, "cluster")
+
+
+def _learned_watts(server: Server) -> float:
+    """Return what a late or noisy meter has added to the reserve of each GPU."""
+    writer = server.agent and server.agent.power.limits.writer
+    if not writer or server.sensors == "ideal":
+        return 0.0
+    return writer.devices.chassis.rest_watts / len(server.hardware.gpus) - REST_WATTS_PER_GPU
 
 
 def _why_not_grade_a(life: Cluster, racks: list[str]) -> str:

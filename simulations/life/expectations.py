@@ -26,7 +26,7 @@ class StaticCap:
     """The cap of each node of a rack under a freeze, from one command until the next."""
 
     watts: float = inf
-    """At the inlet. Infinite unless the rack is frozen and has a budget."""
+    """Above the node's floor. Infinite unless the rack is frozen and has a budget."""
     is_frozen: bool = False
     signed_seconds: float = -inf
 

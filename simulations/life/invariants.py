@@ -38,8 +38,10 @@ def wall_watts(limits: Iterable[int]) -> float:
     return sum(watts + MODEL.chassis_share_watts for watts in limits) / SUPPLY_EFFICIENCY_RATIO
 
 
-def static_limit_watts(server: Server, cap_watts: float) -> float:
+def static_limit_watts(cluster: Cluster, server: Server, above_floor_watts: float) -> float:
     """Return the limit that an operator would give each GPU under a cap, from the settings."""
+    slots = config.slots if (config := cluster.config(server.rack)) else ()
+    cap_watts = above_floor_watts + sum(s.floor_watts for s in slots if s.node_id == server.node_id)
     return cap_watts * _CONFIGURED_EFFICIENCY_RATIO / len(server.hardware.gpus) - REST_WATTS_PER_GPU
 
 
@@ -149,7 +151,7 @@ class Invariants:
     def _check_freeze(self, server: Server) -> None:
         """A frozen node's GPUs stay within the equal limit, whatever the demand."""
         caps = self._expected.static_caps_since(server.rack, self._expected.informed(server.name))
-        allowed = static_limit_watts(server, max(one.watts for one in caps))
+        allowed = static_limit_watts(self._cluster, server, max(one.watts for one in caps))
         for gpu in server.hardware.gpus if allowed < inf and self._is_capped(server) else ():
             if limit_watts(gpu) > max(allowed, MODEL.limit_min_watts):
                 self._cluster.fail(

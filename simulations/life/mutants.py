@@ -1,4 +1,4 @@
-"""Faults that were fixed, put back. The invariants must detect every one."""
+"""Faults that were fixed or avoided, put in. The invariants must detect every one."""
 
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
@@ -100,6 +100,14 @@ MUTANTS: Mapping[str, Mutant] = {
     ),
     "end-announced-once": Mutant(
         summary="a backup's holder that is down misses the job's end", inject=_close_backups_once
+    ),
+    "freeze-keeps-shares": Mutant(
+        summary="frozen nodes keep the unequal shares that they have",
+        inject=_returning("cluster.rack.rebalancing:imbalance", ({}, {})),
+    ),
+    "freeze-uses-peak": Mutant(
+        summary="a frozen node uses all that its shares allow",
+        inject=_returning("esnode.power.governor:static_watts", 10_000),
     ),
     "usage-loss-forgotten": Mutant(
         summary="the report is complete after the usage file was damaged",

@@ -1,6 +1,7 @@
 """Whole agents and the real commands in virtual time: `python -m simulations life`."""
 
 import json
+import re
 import shlex
 import subprocess
 import sys
@@ -50,6 +51,16 @@ FAULTS = {
         TWO_NODES,
         "submit n2 a 0; wait 3; down n1 stop; finish a; wait 10; up n1; wait 10; destroy n2 server",
         "ended-job",
+    ),
+    "freeze-keeps-shares": (
+        TWO_NODES,
+        f"{BUDGET}; load n1 1.0; wait 3; freeze n2 rack 0",
+        "freeze",
+    ),
+    "freeze-uses-peak": (
+        TWO_NODES,
+        "budget n1 0.4 1.2 admin 8; freeze n2 cluster 0; wait 10",
+        "freeze",
     ),
     "usage-loss-forgotten": (
         TWO_NODES,
@@ -191,6 +202,48 @@ def test_steady_node_without_a_slot_still_counts_as_reporting():
     steps = f"{BUDGET}; add-server; wait 30; give-slot n4 n1"
 
     assert "is not reporting" not in transcript(TWO_NODES, steps)
+
+
+def limit_writes(text):
+    """The limits of all servers after each write, without the time."""
+    return [
+        line[9:] for line in text.splitlines() if re.fullmatch(r" *[\d.]+  n1 [\d/]+ W.*", line)
+    ]
+
+
+def test_frozen_limits_ignore_load_policies_and_restarts():
+    steps = (
+        f"{BUDGET}; policy n2 300; load n1 1.0; wait 10; freeze n2 cluster 20; wait 3; alerts n1; "
+        "freeze n1 rack 0; remove-budget n1; load n1 0.0; load n2 1.0; wait 10; restart n1 kill; "
+        "wait 10; down n1 stop; wait 10; down n2 stop; wait 10"
+    )
+
+    before, _, frozen = transcript(TWO_NODES, steps).partition("> alerts n1")
+
+    frozen = frozen.partition("the faults end")[0]
+    assert "2 of 2 nodes are frozen" in before
+    assert set(limit_writes(frozen)) <= {limit_writes(before)[-1]}
+    assert "Frozen by first (test)" in frozen
+    assert "rack r01 is already frozen" in frozen
+    assert "removing its budget would raise its GPU limits" in frozen
+
+
+def test_freeze_reaches_a_node_that_was_down_with_extra_shares():
+    steps = f"{BUDGET}; load n1 1.0; wait 10; power-off n1; wait 10; freeze n2 cluster 20; wait 10"
+
+    text = transcript(TWO_NODES, steps)
+
+    assert "not reachable: n1" in text
+    assert "1 of 1 nodes are frozen" in text
+
+
+def test_one_rack_of_a_frozen_cluster_resumes_alone():
+    steps = f"{BUDGET}; freeze n3 cluster 20; unfreeze n1 rack; wait 10; alerts n1"
+
+    text = transcript(TWO_RACKS, steps)
+
+    assert "r02 has no power budget" in text
+    assert "Frozen by first (test), except r01" in text
 
 
 @pytest.mark.parametrize(

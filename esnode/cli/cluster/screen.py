@@ -20,6 +20,7 @@ from esnode.display.cluster_text import (
 )
 from esnode.display.columns import NODE_COLUMNS, RACK_COLUMNS, Column, Row
 from esnode.display.filter import Condition, SortOrder, sort_rows
+from esnode.display.freeze import freeze_line
 from esnode.display.table import TableStyle, choose_columns, lay_out, with_left_out
 from esnode.readings.schemas.cluster import ClusterStatus, ClusterSummary, ClusterWarning
 
@@ -107,6 +108,7 @@ def summary(document: ClusterStatus, look: TableStyle) -> str:
     lines += [f" power  {_power(document, look)}", f" gpus   {_gpus(cluster)}"]
     if work := _work(cluster):
         lines.append(f" work   {work}")
+    lines += [f" {freeze_line(freeze)}" for freeze in cluster.get("freezes") or ()]
     return at_width("\n".join(lines), look.width)
 
 

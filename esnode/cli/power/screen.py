@@ -20,6 +20,7 @@ from esnode.display.cluster_text import (
     watts,
 )
 from esnode.display.columns import ALWAYS, Column, Row
+from esnode.display.freeze import freeze_line
 from esnode.display.limits import limit_facts
 from esnode.display.power import GRADE_WORDS, STATE_WORDS, headroom_parts, slot_state
 from esnode.display.table import TableStyle, lay_out, with_left_out
@@ -33,7 +34,7 @@ EMPTY_WORDS = {"static": "static load", "empty": "empty"}
 
 def render(document: NodePowerStatus, look: TableStyle, *, has_gpus: bool = False) -> str:
     """Render the power status screen."""
-    blocks = [_own(document, look)]
+    blocks = [_own(document, look), freeze_line(document.get("freeze"))]
     for domain in document["currencies"]:
         blocks += [_summary(domain, look, document.get("rack_meter")), _slots(domain, look)]
     blocks.append(render_meters(document, look))
@@ -316,6 +317,7 @@ def render_other_rack(rack: Mapping[str, Any], asked: str, look: TableStyle) -> 
     power = rack.get("power") or {}
     if power.get("currencies"):
         blocks = [f"RACK {name}, as reported to rack {cell_text(asked)}"]
+        blocks.append(freeze_line(power.get("freeze")))
         for domain in power["currencies"]:
             blocks += [_summary(domain, look, power.get("rack_meter")), _slots(domain, look)]
         blocks.append(render_meters(power, look))

@@ -3,6 +3,7 @@
 from typing import NotRequired, TypedDict
 
 from esnode.readings.schemas import TableRow
+from esnode.readings.schemas.cluster import FreezeStatus
 from esnode.readings.schemas.limits import LimitDocument, LimitInForce
 
 
@@ -152,3 +153,5 @@ class NodePowerStatus(TypedDict):
     pue: TableRow | None
     node_meter: NotRequired[NodeMeterStatus | None]
     peak_support: NotRequired[dict[str, bool]]
+    freeze: NotRequired[FreezeStatus]
+    """Present while the node's rack is frozen."""

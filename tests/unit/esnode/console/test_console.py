@@ -310,6 +310,14 @@ async def test_overload_is_on_every_screen_until_it_ends(backend, size):
         assert "✗" not in console.text
 
 
+@on_asyncio
+async def test_header_shows_a_freeze(backend):
+    backend.documents["/v1/cluster"] = cluster = cluster_of(3)
+    cluster["cluster"]["freezes"] = [{"rack": None, "except_racks": ["r02"]}]
+    async with piloted(backend) as console:
+        await console.sees("PARTLY FROZEN")
+
+
 @pytest.mark.parametrize(("kind", "has_banner"), [("gpu_fault", True), ("power_capped", False)])
 @on_asyncio
 async def test_banner_without_a_cluster_shows_conditions_that_need_attention(

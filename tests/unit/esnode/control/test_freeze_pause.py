@@ -1,0 +1,51 @@
+"""What a freeze pauses, and how it is shown."""
+
+import pytest
+
+from esnode.cli.control import status_lines
+from esnode.control.guardrails.rules import EVERYTHING, Guardrails, Pause
+from esnode.control.guardrails.types import FEATURES, OVERDRAW, Execute, Mode
+from esnode.control.status import describe_control
+from esnode.display.freeze import freeze_line
+from esnode.federation.freeze_status import is_too_old
+from tests.support.builders.acting_cases import proposal
+
+PAUSE = Pause(reason="the rack is frozen (test)", by="ada", at_unix_seconds=0.0)
+
+
+@pytest.fixture
+def rules():
+    features = (*FEATURES, OVERDRAW)
+    modes = {feature.name: Mode.ENFORCE for feature in features}
+    return Guardrails(features, modes, now=0.0, freeze=lambda: PAUSE)
+
+
+def test_freeze_pauses_only_migration_and_policies_even_after_a_resume(rules):
+    rules.resume(EVERYTHING)
+
+    assert [name for name in rules.features if rules.pause_of(name)] == ["migration", "policy"]
+    assert rules.pause_of(EVERYTHING) is None
+    assert rules.evaluate(proposal("migration"), 100.0).reason == "paused"
+    assert isinstance(rules.evaluate(proposal("thermal"), 100.0), Execute)
+
+
+def test_control_status_names_the_freeze(rules):
+    first, *_ = status_lines(describe_control(rules, (), trouble="", now=0.0))
+
+    assert first.startswith("migration and policy are paused by ada since 1970-01-01")
+    assert first.endswith("the rack is frozen (test)")
+
+
+def test_freeze_line_names_the_exceptions_and_keeps_text_as_text():
+    freeze = {"rack": None, "except_racks": ["r02"], "operator": "ada", "since_unix_seconds": 0}
+
+    line = freeze_line(freeze | {"reason": "a\x1b[2J\nb"})
+
+    assert line.startswith("FROZEN all racks except r02, by ada since 1970-01-01")
+    assert line.isprintable()
+
+
+def test_only_known_releases_before_0_4_are_too_old():
+    versions = ("0.1.0", "0.3.0+gb19ba911", "0.4.0", "0.10.0", "1.0", "", None)
+
+    assert [version for version in versions if is_too_old(version)] == list(versions[:2])
