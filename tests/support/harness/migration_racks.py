@@ -100,12 +100,18 @@ class MovingRack(PowerRack):
     def wait_for(self, job: str, *names: str, seconds: float = 30.0) -> str:
         """Where it runs, once it does, at one of these nodes."""
         wanted = names or NAMES
+        running: list[str] = []
+
+        def is_running() -> bool:
+            running[:] = self.running_at(job)
+            return any(name in wanted for name in running)
+
         wait_until(
-            lambda: any(name in wanted for name in self.running_at(job)),
+            is_running,
             seconds=seconds,
             why=f"the job runs at {wanted}; it is {[self.job(one, job) for one in NAMES]}",
         )
-        (found,) = self.running_at(job)
+        (found,) = running
         return found
 
     def power_off(self, name: str) -> None:
