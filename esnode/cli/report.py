@@ -15,6 +15,7 @@ from esnode.cli.shared.options import exits_on_error, note, parsing_response, qu
 from esnode.cli.shared.since import parse_since
 from esnode.cli.shared.text import echo, echo_document, fitted
 from esnode.display.text import UNKNOWN, number, one_line, table
+from esnode.inputs.errors import shortened_list
 from esnode.runtime.clock import unix_seconds
 
 if TYPE_CHECKING:
@@ -205,8 +206,7 @@ def _notes(document: _Row) -> Iterator[str]:
     origin = " (the oldest record)" if start != document["since"] else ""
     yield f"GPU usage from {start}{origin} to {document['until']}; {count} nodes reporting."
     if late := [node["name"] for node in nodes if (node["recorded_since"] or "") > start]:
-        more = f" and {len(late) - _NAMES_SHOWN} more" * (len(late) > _NAMES_SHOWN)
-        yield f"The records of {', '.join(late[:_NAMES_SHOWN])}{more} begin later."
+        yield f"The records of {shortened_list(late, _NAMES_SHOWN)} begin later."
     if total["idle_kilowatt_hours"] and document["by"] in ("node", "rack"):
         idle = _amount(total["idle_gpu_hours"]), _amount(total["idle_kilowatt_hours"])
         yield f"Idle GPUs account for {idle[0]} GPU-hours and {idle[1]} kWh of the total."

@@ -1,7 +1,7 @@
 """Input errors, and helpers that keep their messages short."""
 
 import re
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from itertools import islice
 
 ERRORS_MAX = 20
@@ -25,6 +25,12 @@ class BadDocument(ValueError):
 def shortened(text: str, characters_max: int = 60) -> str:
     """Truncate user text for an error message."""
     return text if len(text) <= characters_max else text[: characters_max - 3] + "..."
+
+
+def shortened_list(names: Sequence[str], count_max: int = 4) -> str:
+    """Join the first names with commas, and count the rest."""
+    more = f" and {len(names) - count_max} more" if len(names) > count_max else ""
+    return ", ".join(names[:count_max]) + more
 
 
 def paste_hint(text: str) -> str:

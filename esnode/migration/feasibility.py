@@ -12,6 +12,7 @@ from cluster.identity.chains import NodeIdentity
 from esnode.federation.cluster_peers import ClusterPeers
 from esnode.federation.fanout import AT_ONCE, UNSUPPORTED, ask_peers, json_parts
 from esnode.federation.peers import PeerNode, PeerRequestFailed
+from esnode.inputs.errors import shortened_list
 from esnode.migration.admission import FILES_SECONDS, JobAdmission
 from esnode.migration.job_wire import JobTooLarge, decode_job, encode_job
 from esnode.workloads.ids import JobId
@@ -29,7 +30,6 @@ _NODE_SECONDS = 2.0
 """Below `FILES_SECONDS`, so that a hung user lookup counts as no answer, not as a refusal."""
 _ALL_SECONDS = 8.0
 _REASONS_MAX = 3
-_NAMES_MAX = 4
 
 
 class _Verdict(msgspec.Struct, frozen=True):
@@ -73,8 +73,7 @@ def by_reason(reasons: Mapping[str, str]) -> str:
         groups.setdefault(reasons[name], []).append(name)
     parts = []
     for reason, names in list(groups.items())[:_REASONS_MAX]:
-        more = f" and {len(names) - _NAMES_MAX} more" if len(names) > _NAMES_MAX else ""
-        parts.append(f"{', '.join(names[:_NAMES_MAX])}{more}: {reason}")
+        parts.append(f"{shortened_list(names)}: {reason}")
     if rest := sum(map(len, list(groups.values())[_REASONS_MAX:])):
         parts.append(f"{rest} more for other reasons")
     return "; ".join(parts)

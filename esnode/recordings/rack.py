@@ -8,6 +8,7 @@ from typing import Literal, NamedTuple
 from cluster.base.structs import dataclass
 from cluster.rack.ledger.commands import SLOTS_MAX
 from esnode.drivers.simulated.parts import PARTS
+from esnode.inputs.errors import shortened_list
 from esnode.power.admin.proposal import LOWEST_LIMIT_RATIO
 from esnode.power.capacity.demand import GpuSample, demand_steps, fit_meter, typical_meter
 from esnode.power.capacity.model import GpuDemand, MeterLine, NodeDemand
@@ -27,7 +28,6 @@ _KNOWN_MODELS = {part.name.lower(): part for part in PARTS.values()}
 _SLOW_INTERVAL_MS = 60_000
 _COVERAGE_RATIO_MIN = 0.8
 _INSTANTS_MIN = 5
-_NAMES_MAX = 4
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -204,7 +204,9 @@ class RecordedRack:
             "all": "one on all nodes",
         }[options.job_size]
         return [
-            Assumption("nodes", f"{_some(names)} share the budget", "--select, --node-label"),
+            Assumption(
+                "nodes", f"{shortened_list(names)} share the budget", "--select, --node-label"
+            ),
             *(Assumption("GPU limits", text, "--gpu-min, --gpu-max") for text in ranges),
             Assumption("past limits", limits, "--recorded-limit"),
             Assumption("non-GPU draw", rest, "--rest"),
@@ -218,7 +220,7 @@ class RecordedRack:
         yield from self._series.warnings
         if guessed := [m or "unknown" for m, one in self._ranges.items() if one.basis == "guessed"]:
             yield (
-                f"The limits of GPU model {_some(sorted(guessed))} are guessed from the highest "
+                f"The limits of GPU model {shortened_list(sorted(guessed))} are guessed from the highest "
                 "reading. Pass --gpu-min and --gpu-max, from `nvidia-smi -q -d POWER`."
             )
         if self._interval_ms > _SLOW_INTERVAL_MS:
@@ -233,7 +235,7 @@ class RecordedRack:
             if min(len(gpu.draws) for gpu in node.gpus.values())
             < _COVERAGE_RATIO_MIN * len(self._instants) - 1
         ]:
-            yield f"Gaps in the data of {_some(sparse)} were filled with readings from other times."
+            yield f"Gaps in the data of {shortened_list(sparse)} were filled with readings from other times."
         sizes: Mapping[int, int] = Counter(len(node.gpus) for node in self._nodes.values())
         if len(sizes) > 1:
             yield f"The nodes have {_span(list(sizes))} GPUs. Check that no GPU is missing."
@@ -242,9 +244,3 @@ class RecordedRack:
 def _span(values: Sequence[int]) -> str:
     low, high = min(values), max(values)
     return f"{low:,}" if low == high else f"{low:,} to {high:,}"
-
-
-def _some(names: Sequence[str]) -> str:
-    if len(names) <= _NAMES_MAX:
-        return ", ".join(names)
-    return f"{', '.join(names[: _NAMES_MAX - 1])} and {len(names) - _NAMES_MAX + 1} more"

@@ -181,15 +181,14 @@ def _rack_options(options: dict[str, Any]) -> "RackOptions":
 
 
 def _ratio(option: str, text: str | None, lowest: float, highest: float) -> float | None:
-    from esnode.inputs.errors import BadValue, shortened
-    from esnode.inputs.quantities import parse_ratio
+    from esnode.power.admin.quantities import BadQuantity, read_part
 
     if text is None:
         return None
     try:
-        ratio = float(parse_ratio(text))
-    except BadValue as error:
-        fail(f"{option} {shortened(text)!r} {error}", code=EXIT_USAGE)
+        ratio = float(read_part(text))
+    except BadQuantity as error:
+        fail(f"{option} {error}", code=EXIT_USAGE)
     if not lowest <= ratio <= highest:
         fail(f"{option} must be between {lowest:.0%} and {highest:.0%}", code=EXIT_USAGE)
     return ratio
