@@ -47,6 +47,7 @@ nav:
       - Temporary limits: operating/temporary-limits.md
       - Freezing and uninstalling: operating/freeze.md
       - Estimate the gain before installing: operating/estimate.md
+      - Shadow mode: operating/shadow-mode.md
       - Capacity planning: operating/capacity.md
       - Calibration: operating/calibration.md
       - Estimating a node's draw: operating/node-draw.md

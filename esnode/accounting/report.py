@@ -62,6 +62,21 @@ class ReportNode(TypedDict):
     is_node_estimated: NotRequired[bool]
 
 
+class RackPrediction(TypedDict):
+    """What the present budget of a rack in shadow mode would have cost and gained."""
+
+    rack: str
+    budget_watts: int
+    peak_watts: int | None
+    recorded_since: str | None
+    recorded_until: str | None
+    slowdown_ratio: float | None
+    static_slowdown_ratio: float | None
+    gained_ratio: float | None
+    assumed_nodes: list[str]
+    estimated_nodes: list[str]
+
+
 class Report(TypedDict):
     """The usage of all nodes."""
 
@@ -73,6 +88,7 @@ class Report(TypedDict):
     total: ReportFigures
     nodes: list[ReportNode]
     unreachable: dict[str, str]
+    predictions: NotRequired[list[RackPrediction]]
 
 
 @dataclass(slots=True)

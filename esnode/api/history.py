@@ -72,7 +72,12 @@ class HistoryApi:
         """Add the routes and their error responses."""
         app.get("/tsdb/export")(self._export)
         app.get("/v1/history")(self._series)
-        app.explain(HistoryError, lambda error: error_response(str(error), 503, "history-failed"))
+        app.explain(HistoryError, _explain)
+
+    def add_demand_route(self, app: App) -> None:
+        """Serve the recorder as the demand record instead."""
+        app.get("/v1/demand")(self._series)
+        app.explain(HistoryError, _explain)
 
     async def _export(self, request: Request) -> Response:
         options = parse_query(request, _ExportOptions)
@@ -158,6 +163,10 @@ class HistoryApi:
                 f"The result exceeds {formats.POINTS_MAX:,} points. Select fewer series, a shorter "
                 "period or a longer step, or use /tsdb/export."
             ) from None
+
+
+def _explain(error: HistoryError) -> Response:
+    return error_response(str(error), 503, "history-failed")
 
 
 def _similar(selector: str, query: Query) -> list[str]:

@@ -23,7 +23,7 @@ READ = "node-read/1"
 _READABLE = re.compile(
     rb"/status|/v1/(settings|power|jobs|migrations|events|control/rules|policy|scheduler|efficiency)"
     rb"|/v1/power/limits/[0-9a-f]{8}(\?date=[\d-]{10})?"
-    rb"|/v1/history\?[\w=&%.+-]{1,500}"
+    rb"|/v1/(history|demand)\?[\w=&%.+-]{1,500}"
 )
 
 

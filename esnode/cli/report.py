@@ -19,6 +19,7 @@ from esnode.inputs.errors import shortened_list
 from esnode.runtime.clock import unix_seconds
 
 if TYPE_CHECKING:
+    from esnode.cli.report_racks import ReportRacks
     from esnode.client import AgentEndpoint
     from esnode.display.html_page import Page
 
@@ -74,7 +75,8 @@ def report(
     GPUs. CAPPED H is GPU-hours at a lowered power limit, and SLOWDOWN the speed that limits cost.
     SAVED KWH is what policies saved. GAINED H is the extra work, in GPU-hours at full speed, over
     an equal static cap for each node under the same rack budget; it can be negative. These last
-    three are estimates.
+    three are estimates. For a rack in shadow mode, the slowdown and gain under its budget are
+    predicted from the recorded demand.
 
     \b
       esnode report --since 7d
@@ -83,6 +85,7 @@ def report(
     Exit codes: 0 complete, 1 a node's usage is missing or cannot be recorded, 2 usage error,
     3 agent unreachable.
     """
+    from esnode.cli.report_racks import ReportRacks, prediction_lines
     from esnode.client import AgentRefused
 
     if as_json and as_csv:
@@ -100,6 +103,9 @@ def report(
             raise
         fail(f"{endpoint.shown} has no usage report; upgrade its agent.", code=EXIT_DEGRADED)
     with parsing_response(endpoint.shown):
+        racks = ReportRacks(ctx, endpoint, document)
+        if not (as_csv or job):
+            document["predictions"] = racks.predictions()
         if as_json:
             echo(json.dumps(document, indent=2))
         elif as_csv:
@@ -109,8 +115,10 @@ def report(
             echo(fitted("\n".join(("", *_notes(document))), indent=2))
         else:
             note(f"no GPU usage{f' of job {job}' if job else ''} is recorded in that period")
+        if not (as_json or as_csv) and (lines := list(prediction_lines(document))):
+            echo(fitted("\n".join(("", *lines)), indent=2))
         warnings = list(_warnings(document))
-        write_html(ctx, lambda: _page(document))
+        write_html(ctx, lambda: _page(document, racks))
     for warning in warnings:
         note(f"warning: {one_line(warning)}")
     if warnings:
@@ -127,7 +135,8 @@ def fetch_report(endpoint: "AgentEndpoint", **query: object) -> dict[str, Any]:
     )
 
 
-def _page(document: _Row) -> "Page":
+def _page(document: _Row, racks: "ReportRacks") -> "Page":
+    from esnode.cli.report_racks import prediction_lines
     from esnode.display import html_page as html
 
     total, slowdown = document["total"], document["total"]["slowdown_ratio"]
@@ -140,9 +149,11 @@ def _page(document: _Row) -> "Page":
             else [f"Power limits slowed work by an estimated {slowdown:.0%}."]
         ),
         *_gain(total),
+        *prediction_lines(document),
         *(f"Incomplete: {warning}." for warning in _warnings(document)),
     ]
     page = html.Page(f"GPU usage by {document['by']}", conclusion)
+    racks.add_charts(page)
     for heading, key, unit in (
         ("Most energy", "energy_kilowatt_hours", "kWh"),
         ("Largest gains and losses against static caps", "gained_gpu_hours", "GPU-hours"),

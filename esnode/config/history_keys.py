@@ -34,6 +34,12 @@ class HistoryKeys(MeterKeys):
     local_tsdb_max_disk_mb: float = key(
         2048.0, POSITIVE, "Size limit of the metrics history in MiB; the oldest data is deleted."
     )
+    power_demand_retention_days: float = key(
+        30.0,
+        ("NUMBER", values.parse_not_negative),
+        "Days of GPU and node power to keep, in at most 128 MiB, for `esnode power capacity` and "
+        "`esnode report`. Recorded in shadow mode and under a budget. 0 records nothing.",
+    )
     enable_aiops: bool = key(
         True, BOOLEAN, "Find the causes of GPU slowdowns, and score each GPU's failure risk."
     )

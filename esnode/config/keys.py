@@ -312,7 +312,8 @@ class Config(WorkKeys):
         ("enforce|observe|off", values.one_of("enforce", "observe", "off")),
         "Whether this node enforces its share of the rack power budget. No power limit is "
         "written until an operator signs a budget for the rack. With observe or off, no limit is "
-        "ever written and the rack accounts for this node at its maximum draw.",
+        "ever written, and the rack's budget is not enforced. observe is shadow mode: the node "
+        "records its demand, from which the effect of the budget is predicted.",
     )
     power_helper_socket: str | None = key(
         None,

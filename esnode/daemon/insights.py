@@ -21,6 +21,7 @@ from esnode.history.timeline import EventFilter
 from esnode.kubernetes.settings import kubernetes_settings
 from esnode.metrics.model import AiopsStats, HistoryStats
 from esnode.power.controller import PowerController
+from esnode.readings.snapshot import Snapshot
 from esnode.runtime.clock import unix_seconds
 from esnode.runtime.documents import Document
 from esnode.telemetry.event_watch import EventWatch
@@ -50,6 +51,7 @@ class Insights:
         peers = ClusterPeers(cluster, state_folder)
         self.timeline = timeline_log.TimelineLog(state_folder, cluster.events, peers)
         self.recorder = _make_recorder(config, environment, cache)
+        self.demand = _make_demand_recorder(config, state_folder, cache, power)
         self.pods = _make_pod_watch(config, environment)
         self.aiops: AiopsService | None = None
         if config.enable_aiops:
@@ -83,6 +85,8 @@ class Insights:
             by_name["aiops"] = advisory(run=self.aiops.run, observe=self.aiops.observe)
         if self.recorder:
             by_name["history"] = advisory(run=self.recorder.run, observe=self.recorder.observe)
+        if self.demand:
+            by_name["demand"] = advisory(run=self.demand.run, observe=self.demand.observe)
         return by_name
 
     def add_routes(self, app: App) -> None:
@@ -97,6 +101,12 @@ class Insights:
         else:
             app.get("/tsdb/export")(_history_is_off)
             app.get("/v1/history")(_history_is_off)
+        if self.demand:
+            from esnode.api.history import HistoryApi
+
+            HistoryApi(self.demand).add_demand_route(app)
+        else:
+            app.get("/v1/demand")(_demand_is_off)
 
     def risk_scores(self) -> Mapping[str, int]:
         """Return the known failure risk scores by GPU UUID."""
@@ -130,6 +140,25 @@ class Insights:
 async def _history_is_off(request: Request) -> Response:
     advice = "History is off. Set enable_local_tsdb = true and restart the agent."
     return error_response(advice, 404, "history-off")
+
+
+async def _demand_is_off(request: Request) -> Response:
+    advice = "The demand record is off. Set power_demand_retention_days and restart the agent."
+    return error_response(advice, 404, "history-off")
+
+
+def _make_demand_recorder(
+    config: Config, state_folder: Path, cache: SnapshotCache, power: PowerController
+) -> "Recorder | None":
+    if not config.power_demand_retention_days:
+        return None
+    from esnode.history.demand import DemandRecorder
+
+    def latest() -> tuple[float, Snapshot]:
+        assert cache.latest is not None  # the recorder wakes after a tick
+        return cache.latest.unix_seconds, cache.latest.snapshot
+
+    return DemandRecorder(state_folder, config, power, latest)
 
 
 def _make_recorder(

@@ -40,7 +40,7 @@ _NEXT_STEPS = {
     ),
     "rack-caps-over-budget": _POWER,
     "rack-unprotected": "Repair each node without a confirmed cap; give a new one a slot with "
-    "`esnode power join`.",
+    "`esnode power join`. A node in shadow mode needs no repair.",
     "rack-dark": "Check the rack's power feed and its switch.",
     "power-cap-ignored": (
         f"Move its jobs with {_DRAIN}, stop those that cannot move with `esnode job stop JOB`, or "

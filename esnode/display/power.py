@@ -8,7 +8,7 @@ STATE_WORDS = {
     "enforcing": "ok", "not enforcing": "critical", "static": "ok", "off": "ok", "empty": "ok",
     "missing": "critical", "silent": "warning", "unread": "warning", "refusing": "critical",
     "quarantined": "critical", "closing": "warning", "parked": "warning",
-    "unenforced": "critical",
+    "unenforced": "critical", "observing": "warning",
 }  # fmt: skip
 """Colour class of each state."""
 
@@ -25,6 +25,11 @@ _HEADROOM_PARTS = (
 def slot_state(state: str) -> str:
     """Return a slot's state for display. In JSON, a slot without a confirmed cap is `missing`."""
     return "unenforced" if state == "missing" else state
+
+
+def state_of_slot(slot: Mapping[str, Any]) -> str:
+    """As `slot_state`, but a node in shadow mode is `observing`."""
+    return "observing" if slot.get("is_observing") else slot_state(str(slot.get("state") or "-"))
 
 
 def headroom_parts(domain: Mapping[str, Any]) -> list[tuple[str, int, str]]:

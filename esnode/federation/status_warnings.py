@@ -19,6 +19,7 @@ from esnode.federation.condition_flags import (
 )
 from esnode.federation.freeze_status import freeze_warnings
 from esnode.federation.status_rows import LIVE_STATES, STALE_SECONDS, NodeRow, RackRow, rack_state
+from esnode.power.shadow import is_observing
 from esnode.readings.codes import WarningCode, warning_code_of
 from esnode.readings.schemas.cluster import ClusterWarning
 
@@ -157,6 +158,8 @@ def _rack_warnings(
         if power.grade == "C":
             where = f"`esnode power status --rack {rack.rack}`"
             text = f"power budget NOT enforced on every node; see {where}"
+            if count := sum(is_observing(r.state) for r in rows if r.rack == rack.rack and r.state):
+                text = f"power budget not enforced: shadow mode on {count} node(s); see {where}"
             yield _warning(WarningCode.RACK_UNPROTECTED, "warning", rack.rack, text, uncapped_age)
 
 

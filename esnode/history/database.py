@@ -78,7 +78,7 @@ def connect(folder: Path, *, create: bool = False) -> sqlite3.Connection:
         (version,) = db.execute("PRAGMA user_version").fetchone()
         if version > FORMAT_VERSION:
             raise HistoryError(
-                f"format {version} is from a newer esnode; upgrade, or change local_tsdb_path"
+                f"format {version} is from a newer esnode; upgrade, or move this directory away"
             )
         if create and not version:
             db.executescript(_SCHEMA)

@@ -16,6 +16,7 @@ from cluster.rack.rows import AccountReport
 from cluster.rack.units import PowerDomainId
 from esnode.power.meters.rack_total import RackNode
 from esnode.power.offline import OfflineHost
+from esnode.power.shadow import is_observing
 from esnode.power.status import PeerPowerReport, RowFact
 
 Rows = list[tuple[PowerDomainId, AccountReport]]
@@ -129,6 +130,7 @@ class RackStateCache:
                 supports_layout_changes=state.supports_layout_changes,
                 acknowledged_changes=state.acknowledged_changes,
                 budget_control=state.budget_control,
+                is_observing=is_observing(state),
                 has_left=node_id in self._departed,
                 reading_age_seconds=0.0
                 if state.is_power_draw_estimated

@@ -69,6 +69,8 @@ class PeerPowerReport:
     """How old the meter's reading was when the node reported it."""
     has_left: bool = False
     """The node has left the cluster, or was removed."""
+    is_observing: bool = False
+    """The node is in shadow mode."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -23,6 +23,7 @@ from cluster.rack.regulator import BudgetControl
 from cluster.rack.units import SHARES_TOTAL, PowerDomainId, watts_of
 from esnode.power.guarantee import Guarantee, current_guarantee
 from esnode.power.headroom import describe_headroom, live_reports, unclaimed_watts
+from esnode.power.shadow import OBSERVING_REASON, is_shadow, shadow_reason
 from esnode.power.status import (
     SCHEMA,
     BudgetConsumers,
@@ -96,7 +97,8 @@ def describe_domain(known: PowerStatus, currency: PowerDomainId) -> DomainStatus
     document: DomainStatus = {
         "currency": currency,
         "grade": graded.grade,
-        "grade_reason": grade_reason(graded),
+        "grade_reason": shadow_reason(slots) if is_shadow(graded, slots) else grade_reason(graded),
+        "is_shadow": is_shadow(graded, slots),
         "missing_slots": list(graded.missing),
         "outside_nodes": list(graded.outside),
         "budget_watts": config.budget_watts,
@@ -332,6 +334,7 @@ def _describe_slot(
     if config.peak_watts and not is_fixed:
         reason = "; ".join(filter(None, (reason, _peak_note(state, control))))
     cap = whole(report.cap_watts) if report is not None and is_fresh else None
+    is_observing = state == "missing" and report is not None and is_fresh and report.is_observing
     return {
         "slot": slot.name,
         "node": None if report is None else report.name,
@@ -350,7 +353,8 @@ def _describe_slot(
         "epoch": None if fact is None else list(fact.row.epoch),
         "is_behind": slot.name in graded.late,
         "age_seconds": None if fact is None else round(fact.age_seconds, 1),
-        "why": reason,
+        "why": OBSERVING_REASON if is_observing else reason,
+        "is_observing": is_observing,
         "budget_control": control and control.value,
     }
 

@@ -16,6 +16,7 @@ from cluster.rack.limit_schedule import rack_limits
 from cluster.rack.model import NodeState
 from cluster.rack.units import PowerDomainId
 from esnode.power.meters.rack_total import RackNode, RackTotalTracker
+from esnode.power.shadow import is_observing
 from esnode.power.status import PeerPowerReport, PowerStatus, RowFact
 from esnode.power.status_rack import describe_domain
 from esnode.runtime.documents import Document
@@ -67,6 +68,7 @@ def describe_remote_rack_power(
                 cap_watts=node.state.power_cap_watts,
                 age_seconds=node.age_seconds,
                 is_unset=node.state.is_power_unset,
+                is_observing=is_observing(node.state),
                 supports_layout_changes=node.state.supports_layout_changes,
                 acknowledged_changes=node.state.acknowledged_changes,
                 budget_control=node.state.budget_control,

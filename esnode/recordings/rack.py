@@ -220,8 +220,8 @@ class RecordedRack:
         yield from self._series.warnings
         if guessed := [m or "unknown" for m, one in self._ranges.items() if one.basis == "guessed"]:
             yield (
-                f"The limits of GPU model {shortened_list(sorted(guessed))} are guessed from the highest "
-                "reading. Pass --gpu-min and --gpu-max, from `nvidia-smi -q -d POWER`."
+                f"The limits of GPU model {shortened_list(sorted(guessed))} are guessed from the "
+                "highest reading. Pass --gpu-min and --gpu-max, from `nvidia-smi -q -d POWER`."
             )
         if self._interval_ms > _SLOW_INTERVAL_MS:
             yield f"Samples are {self._interval_ms / 1000:.0f} s apart, which hides bursts."
@@ -235,7 +235,8 @@ class RecordedRack:
             if min(len(gpu.draws) for gpu in node.gpus.values())
             < _COVERAGE_RATIO_MIN * len(self._instants) - 1
         ]:
-            yield f"Gaps in the data of {shortened_list(sparse)} were filled with readings from other times."
+            names = shortened_list(sparse)
+            yield f"Gaps in the data of {names} were filled with readings from other times."
         sizes: Mapping[int, int] = Counter(len(node.gpus) for node in self._nodes.values())
         if len(sizes) > 1:
             yield f"The nodes have {_span(list(sizes))} GPUs. Check that no GPU is missing."

@@ -324,14 +324,22 @@ def _confirm(
     peak_watts: int | None,
     progress: Callable[[dict[str, Any]], tuple[bool, str]],
 ) -> bool:
-    """Wait until the nodes enforce a budget, and check that it is still this one."""
+    """Wait until the nodes enforce a budget, and check that it is still this one.
+
+    Nodes in shadow mode are not waited for, and the result is then False.
+    """
+    is_shadow = False
 
     def check() -> tuple[bool, str]:
+        nonlocal is_shadow
         power = read_domain_power(run.session, context, domain_id)
         is_done, line = progress(power)
-        for domain in power["currencies"] if is_done else ():
-            if domain["currency"] == domain_id and domain["grade"] == "C":
-                return False, domain["grade_reason"]
+        domain = {one["currency"]: one for one in power["currencies"]}.get(domain_id, {})
+        is_shadow = _is_observed(domain, watts, peak_watts)
+        if is_shadow:
+            return True, domain["grade_reason"]
+        if is_done and domain.get("grade") == "C":
+            return False, domain["grade_reason"]
         return is_done, line
 
     option = f" --rack {domain_id.removeprefix('rack:')}" if domain_id.startswith("rack:") else ""
@@ -339,7 +347,21 @@ def _confirm(
     if not run.confirm(check, failure, f"see `esnode power status{option}`"):
         return False
     _check_current(run.session.read_log(), domain_id, watts, peak_watts)
-    return True
+    if is_shadow:
+        run.session.note(
+            f"`esnode power status{option}` and `esnode report` predict the budget's effect. To "
+            'enforce it, restart each agent with power_control = "enforce"'
+        )
+    return not is_shadow
+
+
+def _is_observed(domain: Mapping[str, Any], watts: int, peak_watts: int | None) -> bool:
+    """Whether every node that is not in shadow mode has applied this budget."""
+    return (
+        bool(domain.get("is_shadow"))
+        and (domain["budget_watts"], domain["peak_watts"]) == (watts, peak_watts)
+        and not any(slot["is_behind"] for slot in domain["slots"])
+    )
 
 
 def _check_current(

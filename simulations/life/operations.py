@@ -365,6 +365,13 @@ def switch_mode(life: Cluster, node: str) -> None:
     life.start(server)
 
 
+@operation("modes", 1, node=_NODES)
+def predict(life: Cluster, node: str) -> None:
+    """Read what shadow mode predicts from the demand records, which must not crash."""
+    for command in ("power status", "report", "power capacity --add 0"):
+        life.run(life.running(node), command)
+
+
 # Jobs
 
 

@@ -176,6 +176,8 @@ class Server:
             agent.tasks.start_soon(agent.terminate)
             self.loop.call(self._exited.wait)
             self.agent = None
+            if demand := agent.insights.demand:
+                demand.close()  # a process's exit releases its lock
             if self._note_recording():
                 self.recorded_joules = self.hardware.joules
 

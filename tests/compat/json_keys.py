@@ -77,6 +77,7 @@ class Documents:
         path = route.format(job=self._job, rack="r01", node=node, text=1, limit=self._rack.limit)
         query = {
             "/v1/history": "?metric=esnode_gpu_power_limit_watts",
+            "/v1/demand": "?metric=esnode_gpu_power_limit_watts",
             "/v1/control/audit": "?about=thermal",
             "/v1/control/jobs/locate": "?job=counter",
             "/v1/cluster/recovery-plan": f"?nodes={node}",

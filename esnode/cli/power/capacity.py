@@ -2,7 +2,6 @@
 
 import json
 from typing import TYPE_CHECKING, Any
-from urllib.parse import quote
 
 import click
 from click.core import ParameterSource
@@ -16,7 +15,6 @@ from esnode.cli.power.client import watts_option
 from esnode.cli.shared.context import EXIT_DEGRADED, EXIT_USAGE, fail
 from esnode.cli.shared.html_output import with_html, write_html
 from esnode.cli.shared.options import (
-    control_endpoint,
     exits_on_error,
     parsing_response,
     query_endpoint,
@@ -29,7 +27,6 @@ if TYPE_CHECKING:
     from collections.abc import Callable, Sequence
 
     from cluster.rack.ledger.layout import Layout
-    from esnode.client import AgentEndpoint
     from esnode.power.admin.inventory import InventoryNode
 
 
@@ -72,7 +69,8 @@ def capacity(
     """Predict the speed and total work of RACK with more nodes or another budget.
 
     Compares esnode with static equal caps, and changes nothing. Replays the GPU demand that the
-    rack's nodes have recorded (enable_local_tsdb), or their present demand if they have no history.
+    rack's nodes have recorded (in shadow mode, under a budget, or with enable_local_tsdb), or else
+    their present demand.
     RACK defaults to this node's rack. With --prometheus or --file, no agent is needed.
 
     \b
@@ -122,20 +120,24 @@ def _describe_rack(
     """Read the demand from the rack's agents, and return the capacity document."""
     from esnode.cli.power.capacity_report import describe_capacity
     from esnode.cli.power.demand_reader import read_demand
+    from esnode.cli.power.rack_reader import layout_of, read_domain, relay_endpoint
     from esnode.client import request_document
     from esnode.power.admin.inventory import read_machines
     from esnode.power.capacity.rack import node_slots
 
     endpoint = query_endpoint(ctx)
-    socket = None if (ctx.find_root().obj or {}).get("agent_url") else control_endpoint(ctx)
+    socket = relay_endpoint(ctx)
     cluster = request_document(endpoint, "/v1/cluster", schema="esnode.cluster_status/")
     with parsing_response(endpoint.shown):
         machines, own = read_machines(cluster), str(cluster["asked"]["rack"])
         rack = (rack or own).removeprefix("rack:")
         if rack not in (racks := sorted({node.rack for node in machines})):
             fail(f"unknown rack {rack}; known racks: {', '.join(racks)}", code=EXIT_USAGE)
-        domain = _read_domain(endpoint, rack, is_own=rack == own)
-        layout = _layout_of(domain) if domain else _proposed_layout(rack, machines)
+        domain, has_budget = read_domain(endpoint, rack, is_own=rack == own)
+        if has_budget and domain is None:
+            advice = "see `esnode cluster status`"
+            fail(f"no node of rack {rack} responded; {advice}", code=EXIT_DEGRADED)
+        layout = layout_of(domain) if domain else _proposed_layout(rack, machines)
         problem = domain["grade_reason"] if domain and domain["grade"] == "C" else None
         if watts is None:
             if domain is None:
@@ -157,39 +159,6 @@ def _describe_rack(
     return describe_capacity(
         rack, layout, watts, peak_watts, readings, added, problem, on_progress=on_progress
     )
-
-
-def _read_domain(endpoint: "AgentEndpoint", rack: str, *, is_own: bool) -> dict[str, Any] | None:
-    """Return the rack's entry of the power status; None if the rack has no budget."""
-    from esnode.client import request_document
-
-    path = "/v1/power" if is_own else f"/v1/racks/{quote(rack)}/power"
-    power = request_document(endpoint, path, schema="esnode.power")
-    found = next(
-        (domain for domain in power["currencies"] if domain["currency"] == f"rack:{rack}"), None
-    )
-    if found is None and power.get("is_governed"):
-        fail(f"no node of rack {rack} responded; see `esnode cluster status`", code=EXIT_DEGRADED)
-    return found
-
-
-def _layout_of(domain: dict[str, Any]) -> "Layout":
-    from cluster.base.ids import NodeId
-    from cluster.rack.ledger.commands import MILLION, Slot
-    from cluster.rack.ledger.layout import Layout
-
-    slots = (
-        Slot(
-            name=slot["slot"],
-            floor_watts=slot["floor_watts"],
-            is_static=slot["is_static"],
-            node_id=NodeId.parse(slot["node_id"])
-            if slot["node_id"] and slot["state"] != "off"
-            else None,
-        )
-        for slot in domain["slots"]
-    )
-    return Layout(margin_ppm=round(domain["margin_ratio"] * MILLION), slots=tuple(slots))
 
 
 def _proposed_layout(rack: str, machines: "Sequence[InventoryNode]") -> "Layout":

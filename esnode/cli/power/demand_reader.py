@@ -12,8 +12,17 @@ from cluster.base.structs import dataclass
 from esnode.cli.shared.options import parsing_response
 from esnode.client import AgentEndpoint, AgentRefused, AgentUnreachable, request_document
 from esnode.power.admin.inventory import InventoryNode
-from esnode.power.capacity.demand import GpuSample, demand_steps, fit_meter
+from esnode.power.capacity.demand import FOLLOWED_RATIO, GpuSample, demand_steps, fit_meter
 from esnode.power.capacity.model import GpuDemand, MeterLine, NodeDemand
+from esnode.power.capacity.record import (
+    DRAW,
+    JOB,
+    LIMIT,
+    NODE_DRAW,
+    OBSERVING,
+    THROTTLE,
+    job_checksum,
+)
 from esnode.power.capacity.sampling import (
     WINDOW_MS,
     Recording,
@@ -22,11 +31,10 @@ from esnode.power.capacity.sampling import (
     resample,
 )
 
-_DRAW, _LIMIT = "esnode_gpu_power_watts", "esnode_gpu_power_limit_watts"
-_THROTTLE = "esnode_gpu_clocks_event_reason"
-_METER, _JOB = "esnode_node_power_watts", "esnode_gpu_job_info"
-_METRICS = f'{_METER},{_JOB},{_DRAW},{_LIMIT},{_THROTTLE}{{reason="sw_power_cap"}}'
-_ALWAYS_RECORDED = "esnode_agent_build_info"
+_JOB_INFO = "esnode_gpu_job_info"
+_METRICS = f'{NODE_DRAW},{_JOB_INFO},{JOB},{DRAW},{LIMIT},{THROTTLE}{{reason="sw_power_cap"}}'
+_HISTORY, _DEMAND = "/v1/history", "/v1/demand"
+_ALWAYS_RECORDED = {_HISTORY: "esnode_agent_build_info", _DEMAND: OBSERVING}
 _HISTORY_TIMEOUT_SECONDS = 60.0
 _THREADS = 8
 
@@ -61,6 +69,7 @@ class _Node:
     """The node's recorded draw."""
     error: str = ""
     history_error: str = "no history in this period"
+    route: str = _HISTORY
 
 
 def read_demand(
@@ -75,7 +84,7 @@ def read_demand(
         list(pool.map(_read_present, nodes))
         readable = [node for node in nodes if node.gpus]
         if period_ms is not None:
-            covered = pool.map(lambda node: _recorded_times(node, *period_ms), readable)
+            covered = pool.map(lambda node: _choose_record(node, *period_ms), readable)
             times = dict(zip(map(id, readable), covered, strict=True))
             windows = choose_windows(at for found in times.values() for at in found)
             recorders = [node for node in readable if times[id(node)]]
@@ -123,7 +132,7 @@ def _history(node: _Node, metric: str, from_ms: int, to_ms: int, points: int = 0
     query = urlencode({"metric": metric, "from": from_ms, "to": to_ms, "points": points})
     try:
         document = node.get(
-            f"/v1/history?{query}",
+            f"{node.route}?{query}",
             schema="esnode.history/",
             timeout_seconds=_HISTORY_TIMEOUT_SECONDS,
         )
@@ -134,12 +143,31 @@ def _history(node: _Node, metric: str, from_ms: int, to_ms: int, points: int = 0
     return list(document["series"])
 
 
+def _choose_record(node: _Node, from_ms: int, to_ms: int) -> list[int]:
+    """Select the demand record unless the history covers as much, and return its times."""
+    node.route, no_error = _DEMAND, node.history_error
+    demand = _recorded_times(node, from_ms, to_ms)
+    is_recording = node.history_error == no_error
+    node.route, node.history_error = _HISTORY, no_error
+    history = _recorded_times(node, from_ms, to_ms)
+    if is_recording:
+        node.history_error = no_error
+    if not demand or (history and _span_ms(history) + WINDOW_MS >= _span_ms(demand)):
+        return history
+    node.route = _DEMAND
+    return demand
+
+
+def _span_ms(times: Sequence[int]) -> int:
+    return max(times) - min(times)
+
+
 def _recorded_times(node: _Node, from_ms: int, to_ms: int) -> list[int]:
     """Return times at which the node was recording. The second pass refines the first."""
     times = [from_ms]
     try:
         for _ in range(2):
-            series = _history(node, _ALWAYS_RECORDED, min(times), to_ms, points=2000)
+            series = _history(node, _ALWAYS_RECORDED[node.route], min(times), to_ms, points=2000)
             if not (times := [at for one in series for at, _ in one["points"]]):
                 break
     except (AgentRefused, AgentUnreachable):
@@ -155,13 +183,15 @@ def _read_windows(node: _Node, windows: Sequence[int]) -> None:
             for history in _history(node, _METRICS, start_ms, start_ms + WINDOW_MS - 1):
                 key = history["name"], history["labels"].get("uuid", "")
                 values.setdefault(key, {}).update(history["points"])
-                if history["name"] == _JOB:
+                if history["name"] == JOB:
+                    jobs |= {(key[1], at): f"{job:.0f}" for at, job in history["points"]}
+                elif history["name"] == _JOB_INFO:
                     job = _job_key(node.machine, history["labels"])
                     jobs |= {(key[1], at): job for at, _ in history["points"]}
-        node.metered = values.get((_METER, ""), {})
+        node.metered = values.get((NODE_DRAW, ""), {})
         for gpu in node.gpus:
             draws, limits, throttles = (
-                values.get((name, gpu["device"]), {}) for name in (_DRAW, _LIMIT, _THROTTLE)
+                values.get((name, gpu["device"]), {}) for name in (DRAW, LIMIT, THROTTLE)
             )
             node.recording[gpu["device"]] = {
                 at: GpuSample(
@@ -175,11 +205,8 @@ def _read_windows(node: _Node, windows: Sequence[int]) -> None:
 
 
 def _job_key(machine: InventoryNode, labels: Mapping[str, str]) -> str:
-    """Identify a job within the rack. A systemd unit may run unrelated work on each GPU."""
-    kind, job = labels.get("kind"), labels.get("job_id", "")
-    if kind in ("slurm", "hpc"):
-        return job
-    return "" if kind == "systemd" else f"{machine.name}/{kind}/{job}/{labels.get('pod', '')}"
+    parts = (labels.get(name, "") for name in ("kind", "job_id", "pod"))
+    return str(job_checksum(machine.name, *parts) or "")
 
 
 def _meter_line(node: _Node) -> MeterLine | None:
@@ -198,6 +225,7 @@ def _reading(node: _Node, instants: Sequence[int]) -> NodeReading:
     if node.error:
         return NodeReading(name=node.machine.name, reason=node.error)
     gpus, capped = [], 0
+    followed = FOLLOWED_RATIO if node.route == _DEMAND else 0.0
     for gpu in node.gpus:
         highest = gpu["maximum_watts"]
         if (limit := gpu.get("limit_watts")) and (original := gpu.get("original_watts")):
@@ -206,11 +234,12 @@ def _reading(node: _Node, instants: Sequence[int]) -> NodeReading:
         present = GpuSample(gpu["draw_watts"], gpu.get("limit_watts") or highest)
         samples = resample(node.recording.get(gpu["device"]) or {0: present}, instants)
         capped += sum(sample.is_capped(highest) for sample in samples)
+        uncapped = gpu.get("uncapped_draw_watts")
         gpus.append(
             GpuDemand(
                 lowest_watts=gpu["minimum_watts"],
                 highest_watts=highest,
-                steps=demand_steps(samples, instants, highest, gpu.get("uncapped_draw_watts")),
+                steps=demand_steps(samples, instants, highest, uncapped, followed_ratio=followed),
             )
         )
     times = [at for samples in node.recording.values() for at in samples]

@@ -22,13 +22,15 @@ from esnode.display.cluster_text import (
 from esnode.display.columns import ALWAYS, Column, Row
 from esnode.display.freeze import freeze_line
 from esnode.display.limits import limit_facts
-from esnode.display.power import GRADE_WORDS, STATE_WORDS, headroom_parts, slot_state
+from esnode.display.power import GRADE_WORDS, STATE_WORDS, headroom_parts, state_of_slot
 from esnode.display.table import TableStyle, lay_out, with_left_out
 from esnode.readings.schemas.power import DomainStatus, NodePowerStatus
 
 UNSURE_STATES = ("starting", "unavailable")
 """States in which a node does not know whether its rack has a budget."""
 _NO_BUDGET = "has no power budget, so no rack cap applies."
+_MIXED = "while the rack draws more than its budget, only the capped nodes are throttled"
+_LEDGER_COLUMNS = ("SHARE", "DEMAND", "PRIO(0=TOP)", "AGE")
 EMPTY_WORDS = {"static": "static load", "empty": "empty"}
 
 
@@ -73,6 +75,7 @@ def _own(document: NodePowerStatus, style: TableStyle) -> str:
         bound = "at most " if cap.get("draw_source") == "bound" else ""
         is_uncapped = in_force == UNKNOWN and state != "enforcing"
         against = ", no confirmed cap" if is_uncapped else f" of {in_force}"
+        against = ", uncapped" if state == "observing" and gate["is_open"] else against
         parts.append(f"draws {bound}{draw}{against}{reason}")
         parts.append(
             "jobs may start"
@@ -97,6 +100,9 @@ def _summary(domain: DomainStatus, style: TableStyle, meter: Mapping[str, Any] |
     """Render the budget and totals of a power domain."""
     grade = str(domain["grade"])
     shown = style.paint(f"grade {grade}", GRADE_WORDS.get(grade, "warning"))
+    if domain.get("is_shadow"):
+        shown = style.paint(f"grade {grade}", "warning")
+    observed = {slot["slot"] for slot in domain["slots"] if slot.get("is_observing")}
     budget, draw = figure(domain["budget_watts"]), figure(domain["draw_watts"])
     slots = domain["slots"]
     telling = [slot for slot in slots if slot["state"] not in ("empty", "off", "static")]
@@ -157,8 +163,10 @@ def _summary(domain: DomainStatus, style: TableStyle, meter: Mapping[str, Any] |
             "reserved by unreachable nodes",
         ),
     ]
-    lines = [head, figures(facts, right=(), indent=" ")]
-    missing = [cell_text(name) for name in domain.get("missing_slots") or ()]
+    if domain.get("is_shadow"):  # without caps, nothing is reserved or usable
+        facts = [one for one in facts if one[0] not in ("caps", "blocked") and one[0][0] != " "]
+    lines = [head, figures([*facts, *_prediction(domain)], right=(), indent=" ")]
+    missing = [cell_text(one) for one in domain.get("missing_slots") or () if one not in observed]
     missing += [f"a slot for {cell_text(name)}" for name in domain.get("outside_nodes") or ()]
     if missing:
         lines.append(f" no cap    {', '.join(missing)}")
@@ -168,7 +176,18 @@ def _summary(domain: DomainStatus, style: TableStyle, meter: Mapping[str, Any] |
             " change    decommissioning in progress"
             + (f"; waiting for acknowledgement from {absent}" if absent else "")
         )
+    if observed and any(slot["state"] == "enforcing" for slot in slots):
+        lines.append(f" note      {_MIXED}")
     return "\n".join(lines)
+
+
+def _prediction(domain: Mapping[str, Any]) -> list[tuple[str, str, str]]:
+    """Return the predicted slowdown of a rack in shadow mode."""
+    predicted = domain.get("prediction") or {}
+    if (slowdown := predicted.get("slowdown_ratio")) is None:
+        return []
+    static = percent(predicted["static_slowdown_ratio"])
+    return [("slowdown", f"{percent(slowdown)} %", f"predicted; {static} % with static caps")]
 
 
 def _draw(draw: float | None, budget: float | None, style: TableStyle, *, is_part: bool) -> str:
@@ -223,7 +242,7 @@ def _share(row: Row) -> float | None:
 
 
 def _state(row: Row) -> str:
-    state = slot_state(cell_text(row.get("state")))
+    state = cell_text(state_of_slot(row))
     return f"{state}, behind" if row.get("is_behind") is True else state
 
 
@@ -247,8 +266,13 @@ def _slots(domain: DomainStatus, style: TableStyle) -> str:
         units=style.units,
         paint=lambda text, word: style.paint(text, STATE_WORDS.get(word.partition(",")[0], word)),
     )
-    table = with_left_out(lay_out(domain["slots"], SLOT_COLUMNS, painted), style)
-    return "\n".join((table, *_reasons(domain["slots"])))
+    columns, notes = list(SLOT_COLUMNS), _reasons(domain["slots"])
+    if "prediction" in domain:
+        columns.insert(4, _watts_column("PREDICTED", "predicted_cap_watts", keeps=18))
+        notes.append(" PREDICTED: the cap at the present load, if every node enforced the budget")
+    if not any(slot.get("share_watts") for slot in domain["slots"]) and domain.get("is_shadow"):
+        columns = [column for column in columns if column.name not in _LEDGER_COLUMNS]
+    return "\n".join((with_left_out(lay_out(domain["slots"], columns, painted), style), *notes))
 
 
 def _reasons(slots: Sequence[Row]) -> list[str]:

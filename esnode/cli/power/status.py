@@ -4,7 +4,6 @@ import json
 import sys
 import time
 from collections.abc import Callable
-from functools import partial
 from typing import TYPE_CHECKING, Any, cast
 from urllib.parse import quote
 
@@ -51,7 +50,8 @@ def status(
     """Show the budget, caps, draw and slots of RACK; the default is this agent's rack.
 
     Watts are whole-node inlet power. `-` means unknown, `~` a partial sum. Grades: A enforced and
-    metered, B enforced and modelled, C not enforced (the affected slots are listed).
+    metered, B enforced and modelled, C not enforced (the affected slots are listed). In shadow
+    mode, the grade is C, and the caps that would apply are predicted.
 
     \b
     esnode power status
@@ -65,7 +65,17 @@ def status(
         raise click.UsageError("pass either RACK or --rack")
     paint = colored if wants_color(ctx) else plain
     endpoint = query_endpoint(ctx)
-    read = partial(_read_rack, endpoint, rack or rack_id or None)
+
+    def read() -> dict[str, Any]:
+        document = _read_rack(endpoint, rack or rack_id or None)
+        with parsing_response(endpoint.shown):
+            power = document["rack"].get("power") or {} if "asked_rack" in document else document
+            for domain in power.get("currencies") or ():
+                if any(slot.get("is_observing") for slot in domain["slots"]):
+                    from esnode.cli.power.shadow import add_predicted_caps
+
+                    add_predicted_caps(ctx, endpoint, domain)
+        return document
 
     def show(document: dict[str, Any]) -> str:
         style = TableStyle(width=terminal_width(), units=Units(units), paint=paint)

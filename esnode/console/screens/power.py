@@ -21,7 +21,7 @@ from esnode.display import fields
 from esnode.display.cluster_text import find, quantity
 from esnode.display.columns import ALWAYS, Column, Row
 from esnode.display.limits import limit_facts
-from esnode.display.power import GRADE_WORDS, STATE_WORDS, headroom_parts, slot_state
+from esnode.display.power import GRADE_WORDS, STATE_WORDS, headroom_parts, state_of_slot
 from esnode.display.text import number
 from esnode.readings.schemas.power import DomainStatus, SlotStatus
 
@@ -178,7 +178,7 @@ def _nodes(view: View, rack: str, notes: list[str]) -> Iterator[Document]:
             "demand": slot.get("demand_watts"),
             "scale": watts_of(node, "highest") or watts_of(node, "limit"),
             "set_by": "rack share" if slot else None,
-            "state": slot_state(slot["state"]) if slot and is_live else node["state"],
+            "state": state_of_slot(slot) if slot and is_live else node["state"],
             "why": slot.get("why"),
             "style": style,
         }

@@ -12,6 +12,9 @@ from esnode.power.capacity.model import DemandStep, MeterLine
 
 BUSY_RATIO = 0.9
 """Assumed demand of a capped GPU that was never seen uncapped, as a part of its maximum limit."""
+FOLLOWED_RATIO = 0.3
+"""For samples 5 s apart and an agent that needs 3.5 s to raise a limit. Fitted to real agents on
+the trace single-gpu-serving, with `tests.benchmarks.shadow_mode`."""
 _AT_LIMIT_RATIO = 0.97
 _ASSUMPTION_WEIGHT = 3
 """How many uncapped samples the assumption counts as."""
@@ -67,13 +70,20 @@ def demand_steps(
     highest_watts: float,
     assumed_watts: float | None = None,
     interval_ms: int = 0,
+    *,
+    followed_ratio: float = 0.0,
 ) -> list[DemandStep]:
-    """Turn a GPU's samples, at ascending times and `interval_ms` apart, into model input."""
+    """Turn a GPU's samples, at ascending times and `interval_ms` apart, into model input.
+
+    `followed_ratio` is the part of a rise that the limit has followed by the next sample.
+    """
     memory_ms = max(_MEMORY_MS, 3 * interval_ms // 2)  # at least the previous sample
     demand, steps = estimate_demand(samples, highest_watts, assumed_watts), []
     for at, (watts, sample) in enumerate(zip(demand, samples, strict=True)):
         earlier = demand[bisect_left(times_ms, times_ms[at] - memory_ms) : at]
-        steps.append(DemandStep(watts, max(earlier, default=watts), sample.job))
+        expected = max(earlier, default=watts)
+        expected += followed_ratio * max(0.0, watts - expected)
+        steps.append(DemandStep(watts, expected, sample.job))
     return steps
 
 

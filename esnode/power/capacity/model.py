@@ -1,6 +1,7 @@
 """Replays per-GPU demand against a rack's slots and budget."""
 
 from collections.abc import Sequence
+from itertools import islice
 from math import inf
 from statistics import fmean
 from typing import NamedTuple
@@ -88,10 +89,9 @@ def predict(
     """
     gpus = [gpu for node in nodes for gpu in node.gpus]
     bases = [_limit_at_floor(node, gpu) for node in nodes for gpu in node.gpus]
-    node_range = sum(node.highest_watts - node.lowest_watts for node in nodes if node.gpus)
-    if node_range <= 0:
+    if all(node.highest_watts <= node.lowest_watts for node in nodes if node.gpus):
         return Prediction(speed_ratio=None, gpu_watts=None)
-    pool = shared_watts * sum(node.gpu_range_watts for node in nodes) / node_range
+    pool = shared_watts * _gpu_watts_ratio(nodes)
     meters = [node.meter for node in nodes if node.meter]
     metered_pool = metered_watts - sum(meter.base_watts for meter in meters)
     metered_pool /= fmean(meter.slope for meter in meters) if meters else 1.0
@@ -117,6 +117,23 @@ def predict(
     if not demanded:
         return Prediction(speed_ratio=None, gpu_watts=None)
     return Prediction(speed_ratio=done / demanded, gpu_watts=drawn / demanded)
+
+
+def predict_caps(nodes: Sequence[NodeDemand], shared_watts: float) -> list[float]:
+    """Return each node's cap at the last step of the demand, as `predict` allocates."""
+    gpus = [gpu for node in nodes for gpu in node.gpus]
+    bases = [_limit_at_floor(node, gpu) for node in nodes for gpu in node.gpus]
+    if not (ratio := _gpu_watts_ratio(nodes)):
+        return [node.floor_watts for node in nodes]
+    limits = _allocate(gpus, bases, [gpu.steps[-1] for gpu in gpus], shared_watts * ratio)
+    raises = (limit - base for limit, base in zip(limits, bases, strict=True))
+    return [node.floor_watts + sum(islice(raises, len(node.gpus))) / ratio for node in nodes]
+
+
+def _gpu_watts_ratio(nodes: Sequence[NodeDemand]) -> float:
+    """Return the GPU watts that one watt of cap buys; 0 if no cap can move."""
+    node_range = sum(node.highest_watts - node.lowest_watts for node in nodes if node.gpus)
+    return sum(node.gpu_range_watts for node in nodes) / node_range if node_range > 0 else 0.0
 
 
 def _allocate(

@@ -11,7 +11,7 @@ from cluster.base.structs import replace
 from cluster.rack.ledger.commands import Slot
 from cluster.rack.ledger.layout import Layout
 from esnode.power.capacity.demand import typical_meter
-from esnode.power.capacity.model import DemandStep, NodeDemand, Prediction, predict
+from esnode.power.capacity.model import DemandStep, NodeDemand, Prediction, predict, predict_caps
 
 Demands = Mapping[NodeId, NodeDemand]
 
@@ -80,11 +80,7 @@ def predict_rack(
     those at which a fully busy rack meters its budget.
     """
     slots = node_slots(layout)
-    known = [
-        replace(demands[slot.node_id], floor_watts=slot.floor_watts)
-        for slot in slots
-        if slot.node_id is not None and slot.node_id in demands
-    ]
+    known = list(_known_nodes(layout, demands).values())
     grown, part = with_room_for(layout, added), len(known) / (len(slots) + added)
     if peak_watts is None or not is_metered(demands):
         shared_watts = max(0, spare_watts(layout, budget_watts, added))
@@ -94,6 +90,25 @@ def predict_rack(
     metered_watts = max(0, grown.spare_watts(budget_watts) + floors)
     shared_watts = max(0, spare_watts(layout, peak_watts, added))
     return predict(known, part * shared_watts, part * metered_watts, is_static=is_static)
+
+
+def predict_rack_caps(
+    layout: Layout, budget_watts: int, demands: Demands, peak_watts: int | None = None
+) -> dict[str, int]:
+    """Return the cap of each known node, by slot. A peak counts only if `is_metered`."""
+    known = _known_nodes(layout, demands)
+    bound_watts = peak_watts if peak_watts and is_metered(demands) else budget_watts
+    shared_watts = max(0, layout.spare_watts(bound_watts)) * len(known) / len(node_slots(layout))
+    caps = predict_caps(list(known.values()), shared_watts)
+    return {name: int(cap) for name, cap in zip(known, caps, strict=True)}
+
+
+def _known_nodes(layout: Layout, demands: Demands) -> dict[str, NodeDemand]:
+    return {
+        slot.name: replace(demands[slot.node_id], floor_watts=slot.floor_watts)
+        for slot in node_slots(layout)
+        if slot.node_id is not None and slot.node_id in demands
+    }
 
 
 def spare_watts(layout: Layout, budget_watts: int, added: int) -> int:

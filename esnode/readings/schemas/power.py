@@ -99,6 +99,7 @@ class SlotStatus(TypedDict):
     age_seconds: float | None
     why: str
     budget_control: NotRequired[str | None]
+    is_observing: NotRequired[bool]
 
 
 class DomainStatus(TypedDict):
@@ -107,6 +108,7 @@ class DomainStatus(TypedDict):
     currency: str
     grade: str
     grade_reason: str
+    is_shadow: NotRequired[bool]
     missing_slots: list[str]
     outside_nodes: list[str]
     budget_watts: int

@@ -30,7 +30,7 @@ class Rack(PowerRack):
 
 @pytest.fixture(scope="module")
 def rack(tmp_path_factory):
-    flags = ("--scrape-interval=1s", "--jobs-from-peers=all")
+    flags = ("--scrape-interval=1s", "--jobs-from-peers=all", "--power-demand-retention-days=0")
     with ExitStack() as stack:
         rack = Rack(tmp_path_factory.mktemp("capacity"), stack, flags=flags)
         rack.form()

@@ -49,6 +49,12 @@ def test_demand_is_between_the_draw_and_the_maximum(samples):
         assert sample.draw_watts <= demand <= 700
 
 
+def test_limit_follows_a_part_of_a_rise_and_none_of_a_fall():
+    samples = [GpuSample(watts, 700) for watts in (100, 600, 200)]
+    steps = demand_steps(samples, [0, 5000, 10_000], 700, followed_ratio=0.3)
+    assert [step.expected_watts for step in steps] == [100, 250, 600]
+
+
 def test_equal_nodes_split_the_shared_power_after_supply_losses():
     prediction = predict([node(700), node(700)], 500)
     assert prediction.gpu_watts == pytest.approx(400)

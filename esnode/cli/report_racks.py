@@ -1,0 +1,161 @@
+"""The parts of `esnode report` that come from the nodes' demand records."""
+
+from collections.abc import Iterator, Mapping, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
+from functools import cached_property, partial
+from typing import TYPE_CHECKING, Any
+from urllib.parse import urlencode
+
+import click
+
+from esnode.accounting.report import RackPrediction
+from esnode.cli.power.demand_reader import node_reader
+from esnode.cli.power.rack_reader import read_domain, relay_endpoint
+from esnode.cli.power.shadow import predict_period
+from esnode.cli.shared.options import note
+from esnode.cli.shared.since import parse_since
+from esnode.cli.shared.text import progress_line
+from esnode.client import AgentEndpoint, AgentRefused, AgentUnreachable, request_document
+from esnode.inputs.errors import shortened_list
+from esnode.power.admin.inventory import InventoryNode, read_machines
+from esnode.power.capacity import record
+from esnode.power.capacity.timeline import RackTimeline, rack_timeline
+from esnode.power.shadow import OBSERVING_FLAG
+from esnode.sdk._text import budget_text
+
+if TYPE_CHECKING:
+    from esnode.display.html_page import Page
+
+_CHARTS_MAX = 12
+_POINTS_COUNT = 400
+_STEP_MS_MIN = 10_000
+"""Two samples of the record, so that jitter leaves no gap."""
+_TIMEOUT_SECONDS = 60.0
+_THREADS = 8
+
+
+class ReportRacks:
+    """The racks of a report's cluster, in the report's period."""
+
+    def __init__(
+        self, ctx: click.Context, endpoint: AgentEndpoint, report: Mapping[str, Any]
+    ) -> None:
+        self._ctx, self._endpoint = ctx, endpoint
+        oldest = min(filter(None, (node["recorded_since"] for node in report["nodes"])), default="")
+        self._since_ms, self._until_ms, self._oldest_ms = (
+            int(1000 * parse_since(text))
+            for text in (report["since"], report["until"], oldest or report["since"])
+        )
+
+    @cached_property
+    def _cluster(self) -> Mapping[str, Any]:
+        try:
+            return request_document(self._endpoint, "/v1/cluster", schema="esnode.cluster_status/")
+        except (AgentRefused, AgentUnreachable):  # not in a cluster
+            return {"nodes": []}
+
+    def _domain(self, rack: str) -> dict[str, Any] | None:
+        try:
+            is_own = rack == self._cluster["asked"]["rack"]
+            return read_domain(self._endpoint, rack, is_own=is_own)[0]
+        except (AgentRefused, AgentUnreachable) as error:
+            note(f"note: the budget of rack {rack} cannot be read: {error}")
+            return None
+
+    def predictions(self) -> list[RackPrediction]:
+        """Predict each rack that has a budget and a node in shadow mode."""
+        racks = {one["rack"] for one in self._cluster["nodes"] if OBSERVING_FLAG in one["flags"]}
+        predictions = []
+        with progress_line() as show:
+            for rack in sorted(racks):
+                show(f"predicting rack {rack}")
+                if domain := self._domain(rack):
+                    predictions.append(
+                        predict_period(
+                            self._endpoint, relay_endpoint(self._ctx), read_machines(self._cluster),
+                            domain, (self._since_ms, self._until_ms),
+                        )
+                    )  # fmt: skip
+        return predictions
+
+    def add_charts(self, page: "Page") -> None:
+        """Chart the recorded draw of each rack that has a budget."""
+        from esnode.display import html_page as html
+
+        racks = [
+            one["id"]
+            for one in self._cluster.get("racks", ())
+            if one["power"]["budget_watts"]["value"] is not None
+        ]
+        for rack in racks[:_CHARTS_MAX]:
+            if (domain := self._domain(rack)) is None:
+                continue
+            timeline, notes = self._read_timeline(domain)
+            series = {
+                "Draw": (html.BLUE, timeline.draw),
+                "Draw of only some nodes": (html.PALE_BLUE, timeline.partial_draw),
+                "Budget or limit": (html.RED, timeline.budget),
+                "Budget in shadow mode, not enforced": (html.GREY, timeline.observed_budget),
+            }
+            chart = html.power_chart(
+                {name: one for name, one in series.items() if any(w for _, w in one[1])}
+            )
+            text = html.paragraphs(notes if chart else ["No draw is recorded in this period."])
+            page.add(f"Draw of rack {rack} against its budget", chart, text)
+        if left_out := racks[_CHARTS_MAX:]:
+            page.add("Other racks", html.paragraphs([f"Not charted: {shortened_list(left_out)}."]))
+
+    def _read_timeline(self, domain: Mapping[str, Any]) -> tuple[RackTimeline, list[str]]:
+        slots = [slot for slot in domain["slots"] if slot["state"] not in ("empty", "off")]
+        node_ids = {slot["node_id"] for slot in slots if slot["node_id"]}
+        nodes = [one for one in read_machines(self._cluster) if one.node_id.hex() in node_ids]
+        static_watts = sum(slot["floor_watts"] for slot in slots if not slot["node_id"])
+        from_ms = min(max(self._since_ms, self._oldest_ms), self._until_ms)
+        with ThreadPoolExecutor(_THREADS) as pool:
+            read = partial(self._read_record, relay_endpoint(self._ctx), from_ms)
+            records = list(pool.map(read, nodes))
+        timeline = rack_timeline(list(filter(None, records)), len(node_ids), static_watts)
+        notes = [f"Each point is a mean over {timeline.step_ms / 1000:,.0f} s; a gap is unknown."]
+        if static_watts:
+            notes.append(f"Static loads count at their maximum of {static_watts:,} W.")
+        if timeline.is_estimated:
+            notes.append("The draw of nodes without a power meter is estimated.")
+        if unread := [node.name for node, one in zip(nodes, records, strict=True) if not one]:
+            notes.append(f"The record of {shortened_list(unread)} could not be read.")
+        return timeline, notes
+
+    def _read_record(
+        self, socket: AgentEndpoint | None, from_ms: int, node: InventoryNode
+    ) -> dict[str, Any] | None:
+        names = record.NODE_DRAW, record.NODE_ESTIMATE, record.BUDGET, record.OBSERVING
+        query = {"metric": ",".join(names), "from": from_ms, "to": self._until_ms}
+        query |= {"points": _POINTS_COUNT, "step": _STEP_MS_MIN}
+        with suppress(AgentRefused, AgentUnreachable):
+            return node_reader(self._endpoint, socket, node)(
+                f"/v1/demand?{urlencode(query)}",
+                schema="esnode.history/",
+                timeout_seconds=_TIMEOUT_SECONDS,
+            )
+        return None
+
+
+def prediction_lines(report: Mapping[str, Any]) -> Iterator[str]:
+    """Describe the report's predictions."""
+    predictions: Sequence[RackPrediction] = report.get("predictions", ())
+    for one in predictions:
+        head = f"PREDICTED for rack {one['rack']}, which is in shadow mode:"
+        slowdown, static = one["slowdown_ratio"], one["static_slowdown_ratio"]
+        if slowdown is None or static is None:
+            yield f"{head} nothing, because no GPU work is recorded in this period."
+            continue
+        gain = "" if one["gained_ratio"] is None else f": {one['gained_ratio']:+.1%} work"
+        yield (
+            f"{head} enforcing {budget_text(one['budget_watts'], one['peak_watts'])} would have "
+            f"slowed work by {slowdown:.0%}, against {static:.0%} with static equal caps{gain}."
+        )
+        yield f"This replays the demand from {one['recorded_since']} to {one['recorded_until']}."
+        if names := one["assumed_nodes"]:
+            yield f"Average demand is assumed for {shortened_list(names)}: no record was read."
+        if names := one["estimated_nodes"]:
+            yield f"Demand is estimated where the draw was capped: {shortened_list(names)}."

@@ -1,0 +1,82 @@
+"""The demand record: the few series from which `power capacity` and `report` predict.
+
+It is a second history in the state directory, so it has that format, its limits and its recovery.
+"""
+
+from collections.abc import Callable, Iterator
+from pathlib import Path
+
+from cluster.base.structs import replace
+from cluster.rack.limit_schedule import levels
+from esnode.config import Config
+from esnode.history.recorder import Recorder
+from esnode.history.series import series_key
+from esnode.power.capacity import record
+from esnode.power.controller import PowerController
+from esnode.readings.gpu import SW_POWER_CAP
+from esnode.readings.snapshot import Snapshot
+
+FOLDER = "demand"
+_INTERVAL_SECONDS_MIN = 5.0
+_DISK_MIB_MAX = 128
+
+
+class DemandRecorder(Recorder):
+    """Records while the node is in shadow mode, or its rack has a budget."""
+
+    def __init__(
+        self,
+        state_folder: Path,
+        config: Config,
+        power: PowerController,
+        latest: Callable[[], tuple[float, Snapshot]],
+    ) -> None:
+        """`latest` returns the Unix time and snapshot of the newest tick."""
+        limits = replace(
+            config,
+            scrape_interval=max(_INTERVAL_SECONDS_MIN, config.scrape_interval),
+            local_tsdb_retention_hours=24 * config.power_demand_retention_days,
+            local_tsdb_max_disk_mb=_DISK_MIB_MAX,
+        )
+        super().__init__(state_folder / FOLDER, limits, lambda: self._exposition(*latest()))
+        self._deps, self._is_observing = power.deps, config.power_control == "observe"
+
+    def observe(self, snapshot: Snapshot) -> None:
+        """Wake the writer if a sample is due. In shadow mode, a failed write is an alarm."""
+        if self._is_observing or self._deps.rack_state.rack_config is not None:
+            super().observe(snapshot)
+        if self._is_observing and (error := self.stats().error):
+            self._deps.alarm(f"demand is not being recorded: {error}", is_standing=True)
+
+    def _exposition(self, unix_seconds: float, snapshot: Snapshot) -> tuple[float, bytes]:
+        samples = (*self._rack_samples(unix_seconds), *_node_samples(snapshot))
+        # Whole watts compress far better.
+        lines = (f"{key} {value:.0f}\n" for key, value in samples if value is not None)
+        return unix_seconds, "".join(lines).encode()
+
+    def _rack_samples(self, now: float) -> Iterator[tuple[str, float | None]]:
+        yield record.OBSERVING, self._is_observing
+        if (config := self._deps.rack_state.rack_config) is not None:
+            limits = levels(self._deps.rack_state.limits, config.budget_watts, now, now)
+            yield record.BUDGET, min([config.budget_watts, *limits.values()])
+
+
+def _node_samples(snapshot: Snapshot) -> Iterator[tuple[str, float | None]]:
+    if (node := snapshot.power.node) is not None:
+        yield record.NODE_ESTIMATE if node.is_estimated else record.NODE_DRAW, node.power_watts
+    node_key = min((gpu.uuid for gpu in snapshot.gpus), default="")
+    jobs = {
+        job.uuid: checksum
+        for job in snapshot.gpu_jobs.jobs
+        if (checksum := record.job_checksum(node_key, job.kind, job.job_id, job.pod))
+    }
+    for gpu in snapshot.gpus:
+        if (reading := gpu.reading) is None:
+            continue
+        labels, reasons = {"uuid": gpu.uuid}, reading.throttle_reasons
+        yield series_key(record.DRAW, labels), reading.power_watts
+        yield series_key(record.LIMIT, labels), reading.power_limit_enforced_watts
+        if reasons is not None:
+            key = series_key(record.THROTTLE, {**labels, "reason": SW_POWER_CAP})
+            yield key, SW_POWER_CAP in reasons
+        yield series_key(record.JOB, labels), jobs.get(gpu.uuid)
