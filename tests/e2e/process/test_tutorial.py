@@ -1,31 +1,88 @@
-"""Runs the pages that continue from the quick start, on its rack."""
+"""Runs the tutorial, and the migration example on its rack."""
 
 import re
+import shlex
 
 import pytest
 
+from tests.support.harness.agents import REPOSITORY
 from tests.support.harness.manual import bash_blocks, run_script
 
 pytestmark = pytest.mark.process
 
-# These commands exit 1 if a busy host delays a node's answer or leaves a gap in a record.
-STOP_ON_ERROR = r"""
-read_only='^1 esnode (status|jobs|report|cluster events|power status|power limit report)( |$)'
-trap '[[ "$? $BASH_COMMAND" =~ $read_only ]] || exit 1' ERR
+# A busy host can delay any node's answer, so a command that is safe to repeat is repeated until it
+# gives its documented result. Every other command must succeed at once.
+PRELUDE = r"""
+trap 'echo "failed: $BASH_COMMAND"; exit 1' ERR
+expect() {    # EXIT_CODES PATTERN COMMAND
+    local deadline=$((SECONDS + 240)) output code
+    while true; do
+        code=0
+        output=$(eval "$3" 2>&1) || code=$?
+        [[ $1 == *$code* ]] && grep -Pzq "$2" <<< "$output" && break
+        ((SECONDS < deadline)) || { echo "$output"; echo "exit code $code, expected $2"; exit 1; }
+        sleep 1
+    done
+    printf '[%s s] $ %s\n%s\n' "$SECONDS" "$3" "$output"
+}
 """
+TUTORIAL = (
+    ("power capacity", "0", r"esnode is 3\d points faster than static caps"),
+    ("power status", "1", r"(?s)grade C: shadow mode: .*u01 +n1 +\S+ +- +2\.2\dk +1\.31k +observ"),
+    (
+        "report",
+        "0",
+        r"PREDICTED for rack r01.* enforcing 5,000 W would have slowed work by [12]?\d%",
+    ),
+    ("power gate", "0", ""),
+    # A stalled agent may leave a figure unmeasured.
+    ("power calibrate", "01", r"Settings, with a margin of 5%"),
+    ("power status", "1", r"shadow mode on n1, n2: 1/3 nodes are capped"),
+    ("power status", "0", r"(?s)grade A: enforced and metered.*u01 +n1 +\S+ +2\.\d\dk +[89]\d\d "),
+    ("jobs", "0", r"(?s)(?=.*train +n1 +running[^\n]* [78]\d%).*tune +n2 +running[^\n]* [78]\d%"),
+    ("power status", "0", r"peak +6\.00 kW +caps stay within the peak"),
+    ("why", "0", r"Power limits make train [45]\d% slower now"),
+    # A stalled agent leaves a gap in the limit's record for good.
+    ("power limit report", "01", r"r01 .* 4\.40 kW"),
+    ("cluster events", "0", ""),
+    ("report", "0", r"(?s)tune +esnode .*Estimated work under rack budgets"),
+    ("cluster freeze", "0", ""),
+    ("power status", "0", r"of 1\.6\d kW \(frozen at its equal part"),
+    ("cluster unfreeze", "0", ""),
+)
+"""Each repeatable command in order, with its exit codes and a pattern from the page's output."""
+MIGRATION = (
+    ("job migrate counter --dry-run", "0", r"\nn\d +[\d.-]+ +eligible"),
+    ("job logs", "0", r"\d"),
+)
 
 
-def test_tutorial_and_migration_example_run_after_the_quick_start(tmp_path, capfd):
-    *setup, clean_up = bash_blocks("quickstart.md")
-    pages = (*bash_blocks("tutorial.md"), *bash_blocks("operating/job-migration.md"))
-    script = "".join((STOP_ON_ERROR, *setup, *pages, clean_up))
+def with_retries(blocks, results):
+    """Wrap the lines that `results` describe. None of their commands may run unwrapped."""
+    commands, pending = tuple(f"esnode {command}" for command, _, _ in results), list(results)
+    for line in "".join(blocks).splitlines():
+        if line.startswith(commands):
+            command, codes, pattern = pending.pop(0)
+            assert line.startswith(f"esnode {command}")
+            yield shlex.join(["expect", codes, pattern, line])
+        else:
+            yield line
+    assert not pending
 
-    assert run_script(script, tmp_path, timeout_seconds=900) == 0
 
-    output = capfd.readouterr().out
+def test_tutorial_and_migration_example_give_the_documented_results(tmp_path, capfd):
+    page = (REPOSITORY / "docs/tutorial.md").read_text(encoding="utf-8")
+    assert [pattern for _, _, pattern in TUTORIAL if not re.search(pattern, page)] == []
+    *steps, clean_up = bash_blocks("tutorial.md")
+    migration = with_retries(bash_blocks("operating/job-migration.md"), MIGRATION)
+    script = "\n".join((PRELUDE, *with_retries(steps, TUTORIAL), *migration, clean_up))
+
+    code = run_script(script, tmp_path, timeout_seconds=900)
+
+    output = "".join(capfd.readouterr())
     print(output)  # for the failure report
+    assert code == 0
     assert re.search(r"shared +920 W", output)
     assert "4,400 W for rack r01" in output
-    assert "Power limits make train" in output
-    assert re.search(r"^tune +esnode ", output, re.MULTILINE)
     assert re.search(r"\(counter\) migrated to n\d", output)
+    assert not list(tmp_path.glob("tmp.*"))
