@@ -336,6 +336,9 @@ def _confirm(
         is_done, line = progress(power)
         domain = {one["currency"]: one for one in power["currencies"]}.get(domain_id, {})
         is_shadow = _is_observed(domain, watts, peak_watts)
+        if is_shadow and any(slot["state"] == "enforcing" for slot in domain["slots"]):
+            count = line.partition(";")[0]
+            return True, f"{count}; the others are in shadow mode, so the rack is unprotected"
         if is_shadow:
             return True, domain["grade_reason"]
         if is_done and domain.get("grade") == "C":

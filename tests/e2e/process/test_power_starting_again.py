@@ -1,14 +1,30 @@
 """Real agents: from observing to enforcing, and out of a quarantine of the whole rack."""
 
+import json
 from contextlib import ExitStack
 
 import pytest
 
-from tests.support.harness.agents import wait_until
+from tests.support.harness.agents import run_esnode, wait_until
+from tests.support.harness.html_pages import read_page
 from tests.support.harness.power_racks import PowerRack
 
 pytestmark = pytest.mark.process
 NAMES = ("gpu-01", "gpu-02")
+
+
+def has_shadow_report(rack):
+    path = rack.folder / "report.html"
+    words = f"--state-dir={rack.state_dir(NAMES[0])}", "report", "--json", f"--html={path}"
+    done = run_esnode(rack.folder, *words, timeout_seconds=120)
+    if done.returncode:
+        return False
+    texts = read_page(path.read_text()).texts
+    return (
+        any(one["slowdown_ratio"] is not None for one in json.loads(done.stdout)["predictions"])
+        and any(text.startswith("PREDICTED for rack r01") for text in texts)
+        and {"Draw", "Budget in shadow mode, not enforced"} <= set(texts)
+    )
 
 
 def test_rack_reaches_grade_a_after_observing_and_after_a_reset(tmp_path, monkeypatch):
@@ -33,6 +49,9 @@ def test_rack_reaches_grade_a_after_observing_and_after_a_reset(tmp_path, monkey
             rack.form()
         rack.run("power", "budget", "set", "r01", "3500W", "--yes", "--wait=0s")
         wait_for("observing", "C")
+        rack.load("gpu-01", 1.0)
+        wait_until(lambda: has_shadow_report(rack), seconds=120, why="a prediction and its chart")
+        rack.load("gpu-01", 0.0)
 
         for name in NAMES:
             rack.agents.pop(name).end()
