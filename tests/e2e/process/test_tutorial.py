@@ -38,16 +38,17 @@ TUTORIAL = (
     # A stalled agent may leave a figure unmeasured.
     ("power calibrate", "01", r"Settings, with a margin of 5%"),
     ("power status", "1", r"shadow mode on n1, n2: 1/3 nodes are capped"),
-    ("power status", "0", r"(?s)grade A: enforced and metered.*u01 +n1 +\S+ +2\.\d\dk +[89]\d\d "),
+    # A stall can also raise an alarm that lasts for minutes, and with it exit code 1.
+    ("power status", "01", r"(?s)grade A: enforced and metered.*u01 +n1 +\S+ +2\.\d\dk +[89]\d\d "),
     ("jobs", "0", r"(?s)(?=.*train +n1 +running[^\n]* [78]\d%).*tune +n2 +running[^\n]* [78]\d%"),
-    ("power status", "0", r"peak +6\.00 kW +caps stay within the peak"),
+    ("power status", "01", r"peak +6\.00 kW +caps stay within the peak"),
     ("why", "0", r"Power limits make train [45]\d% slower now"),
     # A stalled agent leaves a gap in the limit's record for good.
     ("power limit report", "01", r"r01 .* 4\.40 kW"),
     ("cluster events", "0", ""),
     ("report", "0", r"(?s)tune +esnode .*Estimated work under rack budgets"),
     ("cluster freeze", "0", ""),
-    ("power status", "0", r"of 1\.6\d kW \(frozen at its equal part"),
+    ("power status", "01", r"of 1\.6\d kW \(frozen at its equal part"),
     ("cluster unfreeze", "0", ""),
 )
 """Each repeatable command in order, with its exit codes and a pattern from the page's output."""
