@@ -41,6 +41,7 @@ nav:
   - Power:
       - How rack power works: operating/power.md
       - Managing a budget: operating/power-tasks.md
+      - Rows and feeds: operating/rows.md
       - Status and troubleshooting: operating/power-troubleshooting.md
       - Power allocation: operating/allocation.md
       - Continuous budget and peak: operating/peak.md

@@ -5,6 +5,7 @@ lowest wins, so their order does not matter. They therefore cannot fork or block
 may be signed on both sides of a partition, and can be discarded. Agents before 0.3.0 skip them.
 """
 
+import zlib
 from collections import defaultdict
 from collections.abc import Iterable, Mapping
 from dataclasses import field
@@ -30,6 +31,7 @@ RAMP_SECONDS_MAX = 6 * 3600
 _LIMIT, _CANCEL = "limit-add", "limit-cancel"
 _RACKS_MAX = 1000
 _PERIODS_MAX = 64
+_DOMAIN_CHARACTERS_MAX = 40
 _NUMBER_MAX = 2**40
 _ID_CHARACTERS = 8
 
@@ -52,6 +54,7 @@ class LimitAdded:
     """Lowers the budgets of racks for a while."""
 
     rack_watts: tuple[tuple[RackId, int], ...]
+    """By rack, or by the full name of another power domain, such as ``row:a``."""
     periods: tuple[Period, ...]
     ramp_seconds: int = 0
     reason: str = ""
@@ -107,12 +110,14 @@ def encode_limit_command(command: LimitAdded | LimitCancelled) -> OpaqueCommand:
         )
         return OpaqueCommand(kind=_CANCEL, body=encode_document((command.limit_hash, *end)))
     fields: list[Value] = [
-        command.rack_watts,
+        tuple((_wire_name(name), watts) for name, watts in command.rack_watts),
         command.periods,
         command.ramp_seconds,
         command.reason,
     ]
-    if command.is_mean:
+    if domains := tuple(name for name, _ in command.rack_watts if ":" in name):
+        fields += [command.is_mean, domains]
+    elif command.is_mean:
         fields.append(True)
     statement = OpaqueCommand(kind=_LIMIT, body=encode_document(fields))
     decode_limit_command(statement)
@@ -129,8 +134,11 @@ def decode_limit_command(statement: OperatorStatement) -> LimitAdded | LimitCanc
                     raise Malformed(
                         f"a limit has 1 to {_RACKS_MAX} racks and 1 to {_PERIODS_MAX} periods"
                     )
+                domains = _read_domains(rest[1] if len(rest) > 1 else ())
                 return LimitAdded(
-                    rack_watts=tuple(map(_read_rack, racks)),
+                    rack_watts=tuple(
+                        (domains.get(name, name), watts) for name, watts in map(_read_rack, racks)
+                    ),
                     periods=tuple(map(_read_period, periods)),
                     ramp_seconds=read_number(ramp, RAMP_SECONDS_MAX),
                     reason=read_printable(reason, NOTE_CHARACTERS_MAX),
@@ -179,6 +187,18 @@ def retain_limit_records(records: Iterable[SignedRecord]) -> tuple[SignedRecord,
 
 def _highest(ranked: Mapping[OperatorId, list[tuple[int, bytes]]]) -> set[bytes]:
     return {key for entries in ranked.values() for _, key in sorted(entries)[-LIMITS_PER_KEY_MAX:]}
+
+
+def _wire_name(name: str) -> str:
+    """Return a rack's name, or a stand-in for another domain that older agents accept and relay."""
+    return f"domain-{zlib.crc32(name.encode()):08x}" if ":" in name else name
+
+
+def _read_domains(value: Value) -> dict[str, RackId]:
+    """Return the full names of domains by their stand-ins. Skips a field of another type."""
+    texts = value if isinstance(value, tuple) else ()
+    names = (read_printable(text, _DOMAIN_CHARACTERS_MAX) for text in texts)
+    return {_wire_name(name): RackId(name) for name in names}
 
 
 def _read_rack(value: Value) -> tuple[RackId, int]:

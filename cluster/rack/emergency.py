@@ -108,8 +108,12 @@ class _Report:
 class EmergencyThrottle:
     """The emergency throttle state of one node."""
 
-    def __init__(self, own_id: NodeId, *, first_stamp: int, rng: Random) -> None:
+    def __init__(
+        self, own_id: NodeId, *, first_stamp: int, rng: Random, noun: str = "rack"
+    ) -> None:
+        """`noun` names the power domain in messages."""
         self._own_id = own_id
+        self._noun = noun
         self._stamp = first_stamp
         self._rng = rng
         self._reports: dict[NodeId, _Report] = {}
@@ -147,7 +151,7 @@ class EmergencyThrottle:
             return []
         if self._raised_at is not None and now - age_seconds < self._raised_at + REPEAT_SECONDS:
             return []
-        reason = f"the rack draws {watts:.0f} W of {budget_total_watts} W"
+        reason = f"the {self._noun} draws {watts:.0f} W of {budget_total_watts} W"
         cut_parts = self._deeper_cut(excess, budget_watts)
         return self._request(cut_parts, reason, now, is_only_reader=is_only_reader)
 
@@ -206,7 +210,7 @@ class EmergencyThrottle:
         if message.witness == self._own_id:
             return []
         return self._apply_report(
-            message, f"{message.witness.short} measured the rack over budget", now
+            message, f"{message.witness.short} measured the {self._noun} over budget", now
         )
 
     def advance(self, now: float) -> list[Effect]:
@@ -289,8 +293,8 @@ class EmergencyThrottle:
         self._is_alone_over = True
         who = "this node" if witness == self._own_id else witness.short
         line = (
-            f"only {who} has reported the rack over budget for {ALONE_SECONDS_MAX:.0f} s; its "
-            "unconfirmed reports are temporarily ignored; check the rack's actual draw"
+            f"only {who} has reported the {self._noun} over budget for {ALONE_SECONDS_MAX:.0f} s; "
+            f"its unconfirmed reports are temporarily ignored; check the {self._noun}'s actual draw"
         )
         return False, [UnconfirmedOverload(line=line)]
 

@@ -113,6 +113,8 @@ class NodeState:
     conditions: tuple[Condition, ...] = ()
     """As many as fit. Agents before 0.3.0 send only `flags`."""
     omitted_condition_count: int = 0
+    supports_nested_domains: bool = False
+    """Whether the agent treats a row or feed as it treats its rack, and reads rack reports."""
 
     def gpu_mean(self, values: "tuple[float | None, ...]") -> float | None:
         """The mean of one value over the GPUs that have it."""

@@ -1,6 +1,7 @@
 """The I/O-free state machine that combines ledgers, rebalancing, throttling and the actuator.
 
 A node has one ledger per power domain (rack, feed, row); its cap is the lowest that they allow.
+It asks each domain only for what the others let it use, so that no watts are stranded.
 """
 
 import random
@@ -13,10 +14,13 @@ from cluster.base.structs import replace
 from cluster.rack import actuator as hardware
 from cluster.rack.actuator import Actuator
 from cluster.rack.continuous_budget import scaled_demand
+from cluster.rack.domain_ids import domain_argument
 from cluster.rack.ledger.closing_statements import PublicKeyOf
 from cluster.rack.ledger.domain_config import DomainConfig
 from cluster.rack.ledger.ledger import Ledger
 from cluster.rack.ledger.messages import AccountUpdate, Message, OverloadReport, RollbackQuery
+from cluster.rack.ledger.nesting import contained_racks
+from cluster.rack.ledger.rack_report import NodeLoad, RackReport, ReportedNode
 from cluster.rack.ledger.state import BudgetTaken, Credited, LedgerState, Opened, Switched
 from cluster.rack.limit_enforcer import LimitCompliance
 from cluster.rack.limit_schedule import RackLimit
@@ -71,7 +75,8 @@ class RackPower:
         self._domains: dict[PowerDomainId, PowerDomain] = {}
         self._demand = NO_DEMAND
         self._constraint: Constraint | None = None
-        self._is_parked = False
+        self._required: list[PowerDomainId] = []
+        """The domains that apply to every machine in the rack, member or not."""
         self._retired_from: PowerDomainId | None = None
         self._reason = ""
         self._tick_seconds: float | None = None
@@ -79,17 +84,24 @@ class RackPower:
         self._is_refused = False
         self._was_refusing = False
         """Whether the ledgers must be notified of a failure to lower the cap."""
-        self._reported_demand_watts = 0
-        """The demand in the last urgent announcement."""
+        self._reported_demand_watts: dict[PowerDomainId, int] = {}
+        """The demand in each domain's last urgent announcement."""
         self._effects: list[Effect] = []
         self._decide_delay_seconds = decide_seconds
         self._regulator = MeanRegulator()
         self._floor_watts = 0
         self._floor_covered_seconds = inf
-        self._reported = NO_DEMAND
+        self._reported: dict[PowerDomainId, PowerDemand] = {}
         """The demand as peers see it; under a peak it includes the allowance that it needs."""
         self.older_peers: Collection[NodeId] = ()
         """Members whose agents ignore a peak. The driver keeps this current."""
+        self._racks: Mapping[NodeId, str] = {}
+
+    def set_racks(self, racks: Mapping[NodeId, str]) -> None:
+        """Set each node's rack. Call before `apply_configs` if a domain may span racks."""
+        self._racks = racks
+        for domain in self._domains.values():
+            domain.exchange.racks = racks
 
     def start(self, now: float) -> list[Effect]:
         """Start a new incarnation of each persisted ledger."""
@@ -115,6 +127,11 @@ class RackPower:
             domain.repeat_metered_cut(now)
         if isinstance(message, OverloadReport):
             domain.handle_overload(sender, message, now)
+        elif isinstance(message, RackReport):
+            was_asking = domain.ledger.is_asking
+            domain.handle_rack_report(sender, message, now)
+            if was_asking:
+                domain.enforce_limits(now)
         else:
             was_asking = domain.ledger.is_asking
             domain.take(domain.ledger.receive(sender, message, now))
@@ -137,8 +154,10 @@ class RackPower:
             if self._decide_seconds is None:  # otherwise rebalancing is already scheduled
                 self._trade(now)
             for domain in self._domains.values():
-                domain.cover(now)
+                domain.cover(now, is_nested=self._is_nested)
                 domain.divide_budget(self.older_peers, now)
+                if self._is_nested:
+                    domain.acknowledge_covered(self._actuator.bound_watts(now), now)
             self._check_floor(now)
         self._queue_hardware_effects(self._actuator.advance(now))
         return self._settle(now)
@@ -169,6 +188,19 @@ class RackPower:
         )
 
     @property
+    def domain_ids(self) -> Collection[PowerDomainId]:
+        """The domains in which this node has a ledger."""
+        return self._domains.keys()
+
+    def binding_domain(self, now: float) -> PowerDomainId | None:
+        """Return the domain that allows this node the lowest cap, or has not admitted it."""
+        caps = [
+            (self._busy_cap_watts(domain, domain.ceiling_watts(self._demand), now), domain_id)
+            for domain_id, domain in self._domains.items()
+        ]
+        return self._unlisted_in or (min(caps)[1] if caps else None)
+
+    @property
     def is_short(self) -> bool:
         """Whether any node in the rack has unmet demand."""
         return any(domain.is_short for domain in self._domains.values())
@@ -176,14 +208,11 @@ class RackPower:
     def fair_watts(self, now: float) -> float | None:
         """Return the cap that a fully busy node would get here; None if no node is short."""
         weight = replace(self._demand, gain_ratio=1.0).weight
-        caps = []
-        for domain in self._domains.values():
-            if domain.level_watts is not None:
-                caps.append(round(domain.level_watts * weight))
-                if domain is self._regulated_domain:
-                    allowance = int(domain.allowance_ratio * (self._floor_watts + caps[-1]))
-                    slack = self._regulator.busy_slack_watts(allowance, now)
-                    caps.append(max(0, allowance + slack - self._floor_watts))
+        caps = (
+            self._busy_cap_watts(domain, round(domain.level_watts * weight), now)
+            for domain in self._domains.values()
+            if domain.level_watts is not None
+        )
         return min(caps, default=None)
 
     def budget_control(self, now: float) -> BudgetControl:
@@ -205,8 +234,16 @@ class RackPower:
     @property
     def limit_compliance(self) -> LimitCompliance | None:
         """What is known about the rack's caps under a temporary limit; None without one."""
-        domain = self._domains.get(self._rack_domain_id)
-        return None if domain is None else domain.limits.compliance
+        return self.limit_compliances.get(self._rack_domain_id)
+
+    @property
+    def limit_compliances(self) -> dict[PowerDomainId, LimitCompliance]:
+        """What is known about the caps of each domain that is under a temporary limit."""
+        return {
+            domain_id: domain.limits.compliance
+            for domain_id, domain in self._domains.items()
+            if domain.limits.compliance is not None
+        }
 
     @property
     def quarantined(self) -> list[PowerDomainId]:
@@ -228,8 +265,30 @@ class RackPower:
         return tuple(
             acknowledgement
             for domain in self._domains.values()
-            for acknowledgement in domain.ledger.acknowledged
+            for acknowledgement in (
+                domain.covered_changes if self._is_nested else domain.ledger.acknowledged
+            )
         )
+
+    @property
+    def _is_nested(self) -> bool:
+        """Whether the node is in a domain other than its rack."""
+        return any(not domain.is_rack for domain in self._domains.values())
+
+    def report_rack(
+        self, loads: Mapping[NodeId, NodeLoad], metered: MeteredDraw | None, now: float
+    ) -> list[Effect]:
+        """Report the rack's nodes and meters to the other racks of each domain, once a second."""
+        for domain in self._domains.values():
+            domain.report_rack(loads, metered, now)
+        return self._settle(now)
+
+    def reported_nodes(
+        self, sender: NodeId, domain_id: PowerDomainId, report: RackReport
+    ) -> list[ReportedNode]:
+        """Return the nodes of a rack report for which its sender may speak."""
+        domain = self._domains.get(domain_id)
+        return [] if domain is None else domain.exchange.nodes_of(sender, report)
 
     def row_of(self, currency: PowerDomainId, node_id: NodeId) -> AccountReport | None:
         """Return a member's latest account report, regardless of age."""
@@ -265,7 +324,12 @@ class RackPower:
     ) -> list[Effect]:
         """Apply domain configurations. No retirement is signed until `are_kept` (durable)."""
         was_outside = self._is_outside
-        self._is_parked = self._rack_domain_id in charters
+        rack = domain_argument(self._rack_domain_id)
+        self._required = [
+            domain_id
+            for domain_id, config in charters.items()
+            if domain_id == self._rack_domain_id or rack in contained_racks(config, self._racks)
+        ]
         for domain_id, config in charters.items():
             if domain_id not in self._domains:
                 if not _includes_node(config, self._own):
@@ -275,19 +339,29 @@ class RackPower:
                 self._retired_from = domain_id
             self._domains[domain_id].apply_config(config, now, is_kept=are_kept)
             self._domains[domain_id].divide_budget(self.older_peers, now)
-            if domain_id == self._rack_domain_id:
-                floors = (slot.floor_watts for slot in config.slots if slot.node_id == self._own)
-                self._floor_watts = next(floors, 0)
-        is_changed = was_outside != self._is_outside and (was_outside or self._retired_from)
+        slots = (slot for config in charters.values() for slot in config.slots)
+        floors = (slot.floor_watts for slot in slots if slot.node_id == self._own)
+        self._floor_watts = min(floors, default=0)
+        is_changed = was_outside != self._is_outside and (
+            was_outside or self._retired_from or self._unlisted_in != self._rack_domain_id
+        )
         if is_changed and self._actuator.view(now).is_gate_open:
-            self._queue_hardware_effects([hardware.GateOpened()])  # closes it for a retired node
+            self._queue_hardware_effects([hardware.GateOpened()])  # closes it for a parked node
         return self._settle(now)
 
     def apply_limits(
-        self, limits: Sequence[RackLimit], unix_seconds: float, now: float
+        self,
+        limits: Sequence[RackLimit],
+        unix_seconds: float,
+        now: float,
+        *,
+        domain_id: PowerDomainId | None = None,
     ) -> list[Effect]:
-        """Apply the rack's temporary limits. Call after `apply_configs`, and every second."""
-        domain = self._domains.get(self._rack_domain_id)
+        """Apply a domain's temporary limits, by default the rack's.
+
+        Call after `apply_configs`, and every second.
+        """
+        domain = self._domains.get(domain_id or self._rack_domain_id)
         if domain is None:
             return []
         domain.limits.set_limits(limits, unix_seconds, now)
@@ -323,27 +397,50 @@ class RackPower:
         return self._settle(now)
 
     def _report_demand(self, now: float) -> None:
-        wants, regulated = self._demand, self._regulated_domain
-        reported = wants
-        if regulated is not None:
-            allowance = self._allowance_watts() or 0
-            reported = scaled_demand(
-                wants,
-                floor_watts=self._floor_watts,
-                slack_watts=self._regulator.slack_watts(allowance, now),
-                busy_slack_watts=self._regulator.busy_slack_watts(allowance, now),
-                ratio=regulated.allowance_ratio,
-            )
-        step = abs(reported.demand_watts - self._reported_demand_watts)
-        is_urgent = step > deadband_watts(reported) or reported.weight != self._reported.weight
-        self._reported = reported
-        for domain in self._domains.values():
-            domain.ledger.want(reported if domain is regulated else wants)
-            if is_urgent:
+        for domain_id, domain in self._domains.items():
+            reported = self._usable_demand(domain, now)
+            if domain.is_regulated:
+                allowance = self._allowance_watts() or 0
+                reported = scaled_demand(
+                    reported,
+                    floor_watts=self._floor_watts,
+                    slack_watts=self._regulator.slack_watts(allowance, now),
+                    busy_slack_watts=self._regulator.busy_slack_watts(allowance, now),
+                    ratio=domain.allowance_ratio,
+                )
+            step = abs(reported.demand_watts - self._reported_demand_watts.get(domain_id, 0))
+            before = self._reported.get(domain_id, NO_DEMAND)
+            self._reported[domain_id] = reported
+            domain.ledger.want(reported)
+            if step > deadband_watts(reported) or reported.weight != before.weight:
                 domain.announce(now, is_urgent=True)
-        if is_urgent:
-            self._reported_demand_watts = reported.demand_watts
-            self._decide_soon(now)
+                self._reported_demand_watts[domain_id] = reported.demand_watts
+                self._decide_soon(now)
+
+    def _usable_demand(self, domain: PowerDomain, now: float) -> PowerDemand:
+        """Return the demand, less what the node's other domains would not let it use."""
+        wants = self._demand
+        caps = [
+            self._busy_cap_watts(other, watts, now)
+            for other in self._domains.values()
+            if other is not domain and (watts := other.usable_watts(wants)) is not None
+        ]
+        if not caps:
+            return wants
+        most = max(wants.minimum_watts, min(caps))
+        return replace(
+            wants,
+            demand_watts=min(wants.demand_watts, most),
+            maximum_watts=min(wants.maximum_watts, most),
+        )
+
+    def _busy_cap_watts(self, domain: PowerDomain, share_watts: int, now: float) -> int:
+        """Return the cap that shares of this value give a busy node."""
+        if not domain.is_regulated:
+            return share_watts
+        allowance = int(domain.allowance_ratio * (self._floor_watts + share_watts))
+        slack = self._regulator.busy_slack_watts(allowance, now)
+        return min(share_watts, max(0, allowance + slack - self._floor_watts))
 
     def node_metered(
         self, draw_watts: float | None, now: float, *, reserve_watts: int = 0
@@ -366,18 +463,22 @@ class RackPower:
 
         The ledger clears its refusal flag as soon as no transfer needs a lower cap.
         """
-        if not self._actuator.is_refusing or (domain := self._regulated_domain) is None:
+        if not self._actuator.is_refusing or self._regulated_domain is None:
             return
         bound = self._actuator.bound_watts(now)
         if bound is None or self._actuator.is_lower_wanted(bound):
-            domain.take(domain.ledger.refused(now))
+            for domain in self._domains.values():
+                if domain.is_regulated:
+                    domain.take(domain.ledger.refused(now))
 
     def _check_floor(self, now: float) -> None:
         """Note whether the allowance covers the floor. That matters only without a meter."""
-        allowance = self._allowance_watts()
+        domain = self._regulated_domain
         if (
-            allowance is None
-            or allowance + deadband_watts(self._reported) >= self._floor_watts
+            domain is None
+            or domain.allowance_watts(self._floor_watts, self._demand)
+            + deadband_watts(self._reported.get(domain.domain_id, NO_DEMAND))
+            >= self._floor_watts
             or self._regulator.control(now) is not BudgetControl.CAP
         ):
             self._floor_covered_seconds = now
@@ -385,9 +486,11 @@ class RackPower:
 
     @property
     def _regulated_domain(self) -> PowerDomain | None:
-        """The rack's domain, if feedback holds its mean draw."""
-        domain = self._domains.get(self._rack_domain_id)
-        return domain if domain is not None and domain.is_regulated else None
+        """Of the domains whose mean draw feedback holds, the one that allows this node least."""
+        regulated = [domain for domain in self._domains.values() if domain.is_regulated]
+        if len(regulated) < 2:
+            return regulated[0] if regulated else None
+        return min(regulated, key=lambda one: one.allowance_watts(self._floor_watts, self._demand))
 
     def _allowance_watts(self) -> int | None:
         """Return this node's part of the continuous budget, at the inlet; None without a peak."""
@@ -476,16 +579,17 @@ class RackPower:
             (domain.ceiling_watts(self._demand), domain.cap_reason)
             for domain in self._domains.values()
         ]
-        if (allowance := self._allowance_watts()) is not None:
+        if (regulated := self._regulated_domain) is not None:
+            allowance = regulated.allowance_watts(self._floor_watts, self._demand)
             cap = allowance + self._regulator.slack_watts(allowance, now)
-            is_limited = self._domains[self._rack_domain_id].limits.mean_watts is not None
+            is_limited = regulated.limits.mean_watts is not None
             bound = "temporary mean limit" if is_limited else "continuous budget"
-            reason = f"the {bound} of {self._rack_domain_id}"
+            reason = f"the {bound} of {regulated.domain_id}"
             claims.append((max(0, cap - self._floor_watts), reason))
         if self._retired_from:
             claims.append((0, f"retired from {self._retired_from}"))
         elif self._is_outside:
-            claims.append((0, f"it has no slot in {self._rack_domain_id}"))
+            claims.append((0, f"it has no slot in {self._unlisted_in}"))
         if self._constraint is not None:
             claims.append((self._constraint.watts, self._constraint.reason))
         if any(domain.ledger.is_asking for domain in self._domains.values()):
@@ -503,9 +607,18 @@ class RackPower:
 
     @property
     def _is_outside(self) -> bool:
-        """Whether the rack has a budget that does not include this node, or no longer does."""
-        is_unlisted = self._is_parked and self._rack_domain_id not in self._domains
-        return is_unlisted or self._retired_from is not None
+        """Whether a budget covers the rack but does not include this node, or no longer does."""
+        return self._unlisted_in is not None or self._retired_from is not None
+
+    @property
+    def _unlisted_in(self) -> PowerDomainId | None:
+        """A domain that covers the rack and has not admitted this node; the rack's comes first."""
+        unlisted = [one for one in self._required if one not in self._domains]
+        return (
+            self._rack_domain_id
+            if self._rack_domain_id in unlisted
+            else min(unlisted, default=None)
+        )
 
     def _queue_hardware_effects(self, effects: Iterable[hardware.Effect]) -> None:
         for effect in effects:
@@ -522,7 +635,7 @@ class RackPower:
                     )
                     self._effects.append(hardware.GateClosed(reason=reason))
                 case hardware.GateOpened() if self._is_outside:
-                    reason = f"this node has no slot in {self._rack_domain_id}: its draw is not "
+                    reason = f"this node has no slot in {self._unlisted_in}: its draw is not "
                     reason += "covered by the budget; run `esnode power join`"
                     self._effects.append(hardware.GateClosed(reason=reason))
                 case _:
@@ -534,6 +647,8 @@ class RackPower:
         )
         ledger = self._open_ledger(state)
         ledger.want(self._demand)
+        self._reported[domain_id] = self._demand
+        self._reported_demand_watts[domain_id] = self._demand.demand_watts
         domain = PowerDomain(
             domain_id,
             ledger,
@@ -542,6 +657,7 @@ class RackPower:
             now=now,
             settle_seconds=self._actuator.settle_seconds,
         )
+        domain.exchange.racks = self._racks
         self._domains[domain_id] = domain
         domain.take(ledger.start(now))
 
@@ -562,6 +678,8 @@ class RackPower:
     def _trade(self, now: float) -> None:
         for domain in self._domains.values():
             domain.trade(now, settle_seconds=self._actuator.settle_seconds)
+        if len(self._domains) > 1:
+            self._report_demand(now)  # what each domain lets this node use may have changed
 
 
 def _includes_node(config: DomainConfig, local_id: NodeId) -> bool:

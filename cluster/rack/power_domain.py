@@ -2,13 +2,14 @@
 
 import math
 import random
-from collections import Counter
-from collections.abc import Container, Iterable
+from collections import Counter, deque
+from collections.abc import Container, Iterable, Mapping
 
 from cluster.base.ids import NodeId
 from cluster.base.structs import replace
 from cluster.rack.conservation import ConservationMonitor
 from cluster.rack.continuous_budget import OverloadWindow, allowance_ratio
+from cluster.rack.domain_ids import domain_kind, is_rack_domain
 from cluster.rack.emergency import (
     MEASURED_RATIO_MAX,
     BroadcastEmergency,
@@ -23,6 +24,7 @@ from cluster.rack.ledger.account import Effect as LedgerEffect
 from cluster.rack.ledger.domain_config import DomainConfig
 from cluster.rack.ledger.ledger import Ledger
 from cluster.rack.ledger.messages import AccountUpdate, OverloadReport
+from cluster.rack.ledger.rack_report import NodeLoad, RackReport
 from cluster.rack.limit_enforcer import LimitEnforcer
 from cluster.rack.meter import MeteredDraw
 from cluster.rack.power_effects import (
@@ -32,7 +34,8 @@ from cluster.rack.power_effects import (
     PowerAlarm,
     SendMessage,
 )
-from cluster.rack.rebalancing import GRACE_SECONDS, Rebalancer, holdings
+from cluster.rack.rack_exchange import RELAY_SECONDS, RackExchange
+from cluster.rack.rebalancing import GRACE_SECONDS, Rebalancer, deadband_watts, holdings
 from cluster.rack.rows import PRIORITY_WEIGHTS, AccountReport, PowerDemand
 from cluster.rack.units import PowerDomainId, watts_of
 
@@ -77,14 +80,21 @@ class PowerDomain:
         self.domain_id = currency
         self.ledger = ledger
         self.rebalancer = Rebalancer()
+        self.is_rack = is_rack_domain(currency)
+        self.exchange = RackExchange(ledger.state.node_id, self.rebalancer)
+        self._relay_seconds = 0.0
+        """How much later than the rack's own reports those of other racks arrive."""
+        self._readings: deque[tuple[float, float]] = deque()
         self.limits = LimitEnforcer(self.rebalancer, settle_seconds)
         self._applied_limit: tuple[int | None, int | None] = (None, None)
         self._reported_limit_watts: int | None = None
         self.config: DomainConfig | None = None
         self.cover_watts = 0
+        self.covered_changes: tuple[str, ...] = ()
         self.is_short = False
         self.level_watts: float | None = None
         """The allocation per unit of weight of the nodes that are short; None if none is."""
+        self._target_watts = 0
         self.allowance_ratio = 1.0
         """Under a peak: the node's part of the continuous budget, divided by its highest cap."""
         self.budget_ratio = 1.0
@@ -96,12 +106,14 @@ class PowerDomain:
         self._reported, self._metered = OverloadWindow(), OverloadWindow()
         own = ledger.state
         self.emergency = EmergencyThrottle(
-            own.node_id, first_stamp=own.incarnation + 1 << 32, rng=rng
+            own.node_id, first_stamp=own.incarnation + 1 << 32, rng=rng, noun=domain_kind(currency)
         )
         self._effects = effects
         self._rng = rng
         self._version_seconds = now
         """When the newest budget arrived."""
+        self._is_resumed = False
+        """Whether this node had complied with the newest budget before it restarted."""
         self._announced_seconds = now - ANNOUNCE_SECONDS
         self._announce_due_seconds: float | None = None
         self._alarmed: dict[str, None] = {}
@@ -147,9 +159,14 @@ class PowerDomain:
                 case UnconfirmedOverload(line=line):
                     self._effects.append(PowerAlarm(line=f"{self.domain_id}: {line}"))
 
-    def _send(self, message: AccountUpdate | OverloadReport, copies: int) -> None:
+    def _send(
+        self, message: AccountUpdate | OverloadReport, copies: int, *, is_relayed: bool = False
+    ) -> None:
+        """Send to all members or, if `is_relayed`, to those that no rack report reaches."""
         state = self.ledger.state
         others = tuple(entry for entry in state.members if entry != state.node_id)
+        if is_relayed and not self.is_rack:
+            others = tuple(entry for entry in others if not self.exchange.is_reached(entry))
         if others:
             self._effects.append(
                 SendMessage(to=others, currency=self.domain_id, message=message, copies=copies)
@@ -172,6 +189,7 @@ class PowerDomain:
         """Apply the domain configuration."""
         if self.config is None or charter.version != self.config.version:
             self._version_seconds = now
+            self._is_resumed = self.config is None and charter.version == self.ledger.state.complied
             self._note_planned_cut(charter, now)
         self.config = charter
         self.take(self.ledger.apply_config(charter, now, is_kept=is_kept))
@@ -198,7 +216,7 @@ class PowerDomain:
         limit = None if version is self.ledger.state.complied else version.watts
         if limit != self._reported_limit_watts:
             self._reported_limit_watts = limit
-            self.announce(now, is_urgent=True)
+            self.announce(now, is_urgent=True, is_relayed=False)
 
     @property
     def is_regulated(self) -> bool:
@@ -241,6 +259,29 @@ class PowerDomain:
             self._conservation.record_report(row, now)
         return is_new
 
+    def report_rack(
+        self, loads: Mapping[NodeId, NodeLoad], metered: MeteredDraw | None, now: float
+    ) -> None:
+        """Report this rack to the members in other racks."""
+        if self.is_rack or (row := self.ledger.row(now)) is None:
+            return
+        members = self.ledger.state.members
+        is_spread = any(map(self.exchange.is_remote, members))
+        self._relay_seconds = RELAY_SECONDS if is_spread else 0.0
+        for to, report in self.exchange.reports(row, members, loads, metered, now):
+            self._effects.append(SendMessage(to=to, currency=self.domain_id, message=report))
+
+    def handle_rack_report(self, sender: NodeId, report: RackReport, now: float) -> None:
+        """Handle another rack's report."""
+        for node in self.exchange.nodes_of(sender, report):
+            if (row := self.exchange.record(node, now)) is None:
+                continue
+            self._conservation.record_report(row, now - node.row_age_seconds)
+            if node.row is not None and self.rebalancer.is_alive(node.node_id, now):
+                # Only a node itself may testify to incarnations and credits.
+                self.ledger.handle_report(replace(row, stamp=0, credits=()), now)
+        self.take(self.ledger.advance(now))
+
     def handle_overload(self, witness: NodeId, excess: OverloadReport, now: float) -> None:
         """Handle an overload report, if it comes from a designated meter reader."""
         if witness in self._readers(now):
@@ -271,6 +312,8 @@ class PowerDomain:
         config = self.config
         if config is None or watts is None or self._is_planned_excess(config, watts, now):
             return
+        if self._relay_seconds:
+            watts = self._lasting_watts(watts, now)
         watts, limit_watts = self._reported.compare(config, watts, now)
         self._queue_emergency_effects(
             self.emergency.measured(
@@ -282,6 +325,14 @@ class PowerDomain:
                 is_only_reader=len(self._readers(now)) == 1,
             )
         )
+
+    def _lasting_watts(self, watts: float, now: float) -> float:
+        """Return the lowest recent sum. Watts that move between racks briefly count in both."""
+        readings = self._readings
+        readings.append((now, watts))
+        while len(readings) > 1 and now - readings[1][0] >= self._relay_seconds:
+            readings.popleft()
+        return min(value for _, value in readings)
 
     def metered(self, draw: MeteredDraw | None, now: float) -> None:
         """Handle the result of the rack's independent meters. Only witnesses broadcast a cut."""
@@ -371,6 +422,10 @@ class PowerDomain:
         self.level_watts = self.rebalancer.level_watts(
             row, members, budget, now, last_in=state.last_in
         )
+        if self.level_watts is not None:
+            self._target_watts = self.rebalancer.target_watts(
+                row, members, budget, now, last_in=state.last_in
+            )
         if row.is_refusing and self._rng.random() > PROBE_RATIO:
             return
         least = now - GROWING_RATIO * settle_seconds
@@ -395,6 +450,16 @@ class PowerDomain:
                     self._transfer_started_seconds[transfer.to] = now
                 self.announce_soon(now)
 
+    def usable_watts(self, wants: PowerDemand) -> int | None:
+        """Return the most that this domain would give the node; None if it meets all demand.
+
+        The deadband on top lets the node's other domains follow when this one gives more.
+        """
+        if self.level_watts is None or wants.is_fixed:
+            return None
+        watts = max(self._target_watts, round(self.level_watts * wants.weight))
+        return max(wants.minimum_watts, watts) + deadband_watts(wants)
+
     def find_short(self, now: float) -> None:
         """Update whether any member has unmet demand."""
         state, row = self.ledger.state, self.ledger.row(now)
@@ -416,25 +481,39 @@ class PowerDomain:
             )
             self._effects.append(PowerAlarm(line=f"{self.domain_id}: {line}"))
 
-    def cover(self, now: float) -> None:
-        """Lower the local cap to compensate for nodes that have not confirmed a budget cut."""
-        row = self.ledger.row(now)
-        if self.config is None or row is None:
-            return
-        if self.limits.is_covering:
-            self.cover_watts = 0
-            return
-        state = self.ledger.state
-        watts = self.rebalancer.coverage(
-            row,
-            state.members,
-            self.config.budgets,
-            now - self._version_seconds - max(0.0, self._settle_seconds - COVER_SETTLE_SECONDS),
-            now,
-            last_in=state.last_in,
-        )
+    def cover(self, now: float, *, is_nested: bool = False) -> None:
+        """Lower the local cap to compensate for nodes that have not confirmed a budget cut.
+
+        If `is_nested`, a committed change may rely on the coverage, so no grace period ends it.
+        """
+        late_seconds = max(0.0, self._settle_seconds - COVER_SETTLE_SECONDS)
+        late_seconds += self._relay_seconds
+        watts = self._coverage(now - self._version_seconds - late_seconds, now)
+        if is_nested and (watts < self.cover_watts or self._is_resumed):
+            needed = self._coverage(math.inf, now)
+            watts = needed if self._is_resumed else max(watts, min(self.cover_watts, needed))
         if watts == 0 or watts > self.cover_watts or self.cover_watts - watts > COVER_WATTS_MIN:
             self.cover_watts = watts
+
+    def _coverage(self, known_for_seconds: float, now: float) -> int:
+        row, state = self.ledger.row(now), self.ledger.state
+        if self.config is None or row is None or self.limits.is_covering:
+            return 0
+        return self.rebalancer.coverage(
+            row, state.members, self.config.budgets, known_for_seconds, now, last_in=state.last_in
+        )
+
+    def acknowledge_covered(self, bound_watts: int | None, now: float) -> None:
+        """Acknowledge changes once the cap also covers every member that has not confirmed them.
+
+        The operator may then commit a change without the members that are down.
+        """
+        ledger = self.ledger
+        if self.covered_changes == ledger.acknowledged or bound_watts is None:
+            return
+        cover_watts = self._coverage(math.inf, now)
+        if cover_watts <= self.cover_watts and bound_watts <= ledger.allowance_watts - cover_watts:
+            self.covered_changes = ledger.acknowledged
 
     def divide_budget(self, older_peers: Container[NodeId], now: float) -> None:
         """Update `allowance_ratio`. Silent, refusing and older nodes count at their caps."""
@@ -448,8 +527,12 @@ class PowerDomain:
         minima = sum(row.wants.minimum_watts for row in rows.values())
         is_overcommitted = minima > watts_of(sum(regulating.values()), config.version.watts)
         self._lowest_watts = own.wants.minimum_watts if is_overcommitted else None
-        if now - self._started_seconds < GRACE_SECONDS:  # peers have had no time to report
+        grace_seconds = GRACE_SECONDS + self._relay_seconds
+        if now - self._started_seconds < grace_seconds:  # peers have had no time to report
             regulating = dict.fromkeys(config.holders, 0)
+        elif not self.is_rack:
+            is_older = self.exchange.is_older
+            regulating = {node: held for node, held in regulating.items() if not is_older(node)}
         regulating = {node: held for node, held in regulating.items() if node not in older_peers}
         ratio = allowance_ratio(config, regulating, mean_watts)
         self.budget_ratio = ratio if mean_watts is None else allowance_ratio(config, regulating)
@@ -461,14 +544,14 @@ class PowerDomain:
         if self._announce_due_seconds is None:
             self._announce_due_seconds = max(now, self._announced_seconds + ANNOUNCE_SECONDS)
 
-    def announce(self, now: float, *, is_urgent: bool = False) -> None:
-        """Send the account report to all members."""
+    def announce(self, now: float, *, is_urgent: bool = False, is_relayed: bool = True) -> None:
+        """Send the account report to all members; if `is_relayed`, other racks get it later."""
         self._announce_due_seconds = None
         self._announced_seconds = now
         row = self.ledger.row(now)
         if row is not None:
             update = AccountUpdate(row=row, is_urgent=is_urgent)
-            self._send(update, URGENT_COPIES if is_urgent else 1)
+            self._send(update, URGENT_COPIES if is_urgent else 1, is_relayed=is_relayed)
 
 
 def row_of(message: object) -> AccountReport | None:

@@ -110,7 +110,7 @@ class PowerView:
     is_short: bool
     """Whether any node in the rack has unmet demand."""
     is_parked: bool
-    """Whether the rack has a budget that does not include this node."""
+    """Whether a budget covers the rack but does not include this node."""
     budget_control: BudgetControl = BudgetControl.CAP
     allowance_watts: int | None = None
     """Under a peak: the mean draw that this node may have, including its floor."""

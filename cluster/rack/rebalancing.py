@@ -106,6 +106,10 @@ class Rebalancer:
         self._received_at[row.node_id] = now
         return True
 
+    def refresh(self, node_id: NodeId, now: float) -> None:
+        """Note that a node's stored report was still current at this time."""
+        self._received_at[node_id] = max(now, self._received_at[node_id])
+
     def forget(self, node_id: NodeId) -> None:
         """Discard a retired node's report."""
         self._rows.pop(node_id, None)
@@ -206,6 +210,19 @@ class Rebalancer:
             < min(row.demand.demand_watts, row.demand.maximum_watts)
         ]
         return sum(one for one, _ in short) / sum(one for _, one in short) if short else None
+
+    def target_watts(
+        self,
+        own_row: AccountReport,
+        members: Sequence[NodeId],
+        budget_watts: int,
+        now: float,
+        *,
+        last_in: Mapping[NodeId, int],
+    ) -> int:
+        """Return the local node's target."""
+        aims = self._survey(own_row, members, budget_watts, now, last_in).aims
+        return watts_of(aims[own_row.node_id], budget_watts)
 
     def _survey(
         self,

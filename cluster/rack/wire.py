@@ -97,10 +97,11 @@ def encode_node_state(state: NodeState) -> bytes:
         tuple(map(_encode_meter, state.meters[:RACK_METERS_MAX])),
         _CONTROLS.get(state.budget_control),
     )
+    conditions, last = None, _trim_defaults((state.supports_nested_domains,))
     if state.conditions or state.omitted_condition_count:
-        free_bytes = STATE_BYTES_MAX - len(encode_document((*fields, *later)))
-        later += (encode_conditions(state.conditions, state.omitted_condition_count, free_bytes),)
-    return encode_document((*fields, *_trim_defaults(later)))
+        free_bytes = STATE_BYTES_MAX - len(encode_document((*fields, *later, *last)))
+        conditions = encode_conditions(state.conditions, state.omitted_condition_count, free_bytes)
+    return encode_document((*fields, *_trim_defaults((*later, conditions, *last))))
 
 
 def decode_node_state(data: bytes) -> NodeState:
@@ -139,7 +140,12 @@ def decode_node_state(data: bytes) -> NodeState:
         budget_control=_decode_control(later.next()),
     )
     conditions, omitted_count = decode_conditions(later.next())
-    return replace(state, conditions=conditions, omitted_condition_count=omitted_count)
+    return replace(
+        state,
+        conditions=conditions,
+        omitted_condition_count=omitted_count,
+        supports_nested_domains=later.truth(),
+    )
 
 
 def encode_rack_state(state: RackState) -> bytes:

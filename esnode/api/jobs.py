@@ -169,14 +169,20 @@ def add_job_controls(app: App, workloads: WorkloadManager) -> None:
         )
 
 
-def describe_power_cap(workloads: WorkloadManager, job: Job) -> dict[str, int] | None:
+def describe_power_cap(workloads: WorkloadManager, job: Job) -> dict[str, int | str] | None:
     """Describe the node's power shortfall, if it slows this job."""
     uses_gpus = job.is_live and job.spec is not None and job.spec.gpu_count
     shortfall = workloads.deps.power_shortfall() if uses_gpus else None
     if shortfall is None or (job.gpus and all(map(workloads.deps.is_own_limit_binding, job.gpus))):
         return None
     demand, cap = shortfall
-    document = {"demand_watts": demand, "cap_watts": cap, "missing_watts": demand - cap}
+    document: dict[str, int | str] = {
+        "demand_watts": demand,
+        "cap_watts": cap,
+        "missing_watts": demand - cap,
+    }
+    if domain := workloads.deps.binding_domain():
+        document["domain"] = domain
     if throttle := workloads.deps.throttle_watts():
         document["throttle_watts"] = throttle
     return document

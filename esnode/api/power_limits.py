@@ -4,6 +4,7 @@ import re
 
 import msgspec
 
+from cluster.rack.domain_ids import domain_id_of
 from cluster.rack.ledger.domain_config import domain_configs_of
 from esnode.api.responses import error_response, json_response
 from esnode.api.web import App, Request, Response
@@ -24,7 +25,9 @@ def add_limit_routes(app: App, cluster: ClusterService, recorder: LimitRecorder)
         budgeted = domain_configs_of(roster.log)
         for limit in document["limits"]:
             racks = () if limit["state"] in OVER else limit["rack_watts"]
-            limit["unenforced_racks"] = [rack for rack in racks if f"rack:{rack}" not in budgeted]
+            limit["unenforced_racks"] = [
+                rack for rack in racks if domain_id_of(rack) not in budgeted
+            ]
         return json_response(document)
 
     @app.get("/v1/power/limits/{limit}")

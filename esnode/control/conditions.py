@@ -11,6 +11,7 @@ from itertools import chain
 from cluster._compat import FieldAlias
 from cluster.base.structs import dataclass, replace
 from cluster.rack.conditions import GATE_CLOSED_PREFIX, KIND_TRAITS, Condition, ConditionKind
+from cluster.rack.domain_ids import domain_argument, rack_domain_id
 from cluster.rack.migration.policy import NodeConditions
 from cluster.rack.regulator import BudgetControl
 from esnode.control.cooling.monitor import ThermalMonitor
@@ -108,7 +109,7 @@ class ConditionMonitor:
             code, text = (began, active[kind]) if kind in active else (ended, end_text)
             domain = None
             if kind == ConditionKind.RACK_OVER_BUDGET and (node := self.peers.own()):
-                domain = f"rack:{node.rack}"
+                domain = rack_domain_id(node.rack)
                 # Agents before 0.4.0 merge the reports of a rack's nodes by this prefix.
                 text = f"{domain}: {'overload began: ' if kind in active else ''}{text}"
             self.emit(EventMessage(text, code, domain))
@@ -172,7 +173,7 @@ class ConditionMonitor:
         for domain_id in governor.power.quarantined:
             message = (
                 "Held at its floor, because its power ledger is quarantined: run `esnode power "
-                f"reset {domain_id.removeprefix('rack:')}`"
+                f"reset {domain_argument(domain_id)}`"
             )
             yield Condition.of(ConditionKind.POWER_QUARANTINED, message)
         if governor.power.budget_control(self.power.deps.clock()) is BudgetControl.EXCEEDED:

@@ -19,7 +19,7 @@ from esnode.control.priority_throttling import PriorityThrottler
 from esnode.power.controller import PowerController
 from esnode.power.dependencies import NoPowerHardware
 from esnode.power.headroom import spare_watts
-from esnode.power.view import power_status_of, throttle_watts_of
+from esnode.power.view import binding_domain_of, power_status_of, throttle_watts_of
 from esnode.runtime.clock import unix_seconds
 from esnode.telemetry.registry import Hardware
 from esnode.workloads.adapters import Adapter
@@ -76,6 +76,7 @@ def make_workloads(
         read_boot_id=power.deps.read_boot_id,
         why_left_on_gpus=GpuContexts(hardware.another_driver).why_left,
         tell=tell,
+        binding_domain=partial(binding_domain_of, power),
         throttle_watts=partial(throttle_watts_of, power),
         describe_own_limit=describe_own_limit,
         is_own_limit_binding=is_own_limit_binding,

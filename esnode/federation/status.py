@@ -10,9 +10,11 @@ from cluster.base.ids import NodeId, RackId
 from cluster.base.structs import dataclass, replace
 from cluster.identity.chains import NodeIdentity
 from cluster.membership.peer import PeerView
+from cluster.rack.domain_ids import rack_domain_id
 from cluster.rack.model import JobCounts, NodeState, RackBudgetSummary, RackState, Total
 from cluster.rack.summary import add_jobs
 from esnode.federation.freeze_status import describe_freeze
+from esnode.federation.status_domains import binding_budget_watts, domain_summary, usable_watts
 from esnode.federation.status_rows import (
     DEPARTED_STATES,
     LIVE_STATES,
@@ -32,6 +34,7 @@ from esnode.federation.status_warnings import ClusterFaults, find_warnings
 from esnode.power.headroom import unclaimed_watts
 from esnode.power.status import BudgetConsumers
 from esnode.readings.schemas.cluster import ClusterStatus, ClusterWarning
+from esnode.readings.schemas.power import DomainStatus
 from esnode.readings.totals import sum_if_complete
 from esnode.runtime.documents import Document
 from esnode.runtime.times import utc_text
@@ -73,6 +76,8 @@ class ClusterSnapshot:
     """Only racks that have a power budget."""
     caps_watts: Mapping[RackId, int] = field(repr=False, default_factory=dict)
     """Each rack's total as `esnode power status` shows it, static loads included, where known."""
+    domains: Sequence[DomainStatus] = field(repr=False, default=())
+    """The rows, feeds and other power domains that are not racks."""
     reported = FieldAlias[Mapping[NodeId, ReportedNodeState]]("told")
 
 
@@ -112,7 +117,14 @@ def describe_cluster(
     """Build the cluster status document, including other members' `views` if given."""
     rows = node_rows(known)
     racks = rack_rows(known, rows)
-    warnings = find_warnings(rows, racks, known.troubles, own=known.own)
+    warnings = find_warnings(rows, racks, known.troubles, own=known.own, domains=known.domains)
+    power = _sum_power([rack.state.power for rack in racks])
+    unclaimed = sum_if_complete([rack.unclaimed_watts for rack in racks])
+    budgets = {str(rack.rack): rack.state.power.budget_watts for rack in racks}
+    if (binding := binding_budget_watts(budgets, known.domains)) is not None:
+        stranded = max(domain["stranded_watts"] or 0 for domain in known.domains)
+        power = replace(power, budget_watts=binding, stranded_watts=stranded)
+        unclaimed = None  # racks of one domain would each count the same watts
     counts = tuple(sorted(Counter(row.status for row in rows).items()))
     document: ClusterStatus = {
         "schema": SCHEMA,
@@ -133,11 +145,11 @@ def describe_cluster(
             "power": describe_power(
                 _sum_totals([rack.state.power_draw_watts for rack in racks]),
                 _sum_totals([rack.state.power_cap_watts for rack in racks]),
-                _sum_power([rack.state.power for rack in racks]),
+                power,
                 counts,
                 away_count=sum(rack.away_count for rack in racks),
                 unmetered_watts=sum(rack.unmetered_watts for rack in racks),
-                unclaimed_watts=sum_if_complete([rack.unclaimed_watts for rack in racks]),
+                unclaimed_watts=unclaimed,
             ),
             "gpus": describe_gpus(
                 _sum_counts([rack.state.gpu_count for rack in racks]),
@@ -159,6 +171,8 @@ def describe_cluster(
         ],
         "warnings": warnings,
     }
+    if known.domains:
+        document["domains"] = list(map(domain_summary, known.domains))
     if views is not None:
         names = {row.node_id: row.name for row in rows}
         document["views"] = [_describe_other(view, names) for view in views]
@@ -277,7 +291,7 @@ def rack_rows(known: ClusterSnapshot, rows: Sequence[NodeRow]) -> list[RackRow]:
                 known_rack,
                 away_count=len(away),
                 unmetered_watts=slots.unmetered_watts,
-                unclaimed_watts=_unclaimed_watts(rack, here),
+                unclaimed_watts=usable_watts(rack, _unclaimed_watts(rack, here), known.domains),
                 is_overheating=any(row.is_overheating for row in here),
             )
         )
@@ -307,7 +321,7 @@ def _unclaimed_watts(rack: RackId, rows: Sequence[NodeRow]) -> int | None:
         report
         for state in states
         for domain, report in state.power_rows
-        if domain == f"rack:{rack}"
+        if domain == rack_domain_id(rack)
     )
 
 

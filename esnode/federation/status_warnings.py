@@ -18,10 +18,12 @@ from esnode.federation.condition_flags import (
     controller_advice,
 )
 from esnode.federation.freeze_status import freeze_warnings
+from esnode.federation.status_domains import domain_draw_watts
 from esnode.federation.status_rows import LIVE_STATES, STALE_SECONDS, NodeRow, RackRow, rack_state
 from esnode.power.shadow import is_observing
 from esnode.readings.codes import WarningCode, warning_code_of
 from esnode.readings.schemas.cluster import ClusterWarning
+from esnode.readings.schemas.power import DomainStatus
 
 KEY_CONTESTED = (
     "another machine is using this node's key (a cloned disk?): stop one of them, then have it "
@@ -57,13 +59,19 @@ class ClusterFaults:
 
 
 def find_warnings(
-    rows: Sequence[NodeRow], racks: Sequence[RackRow], troubles: ClusterFaults, *, own: NodeIdentity
+    rows: Sequence[NodeRow],
+    racks: Sequence[RackRow],
+    troubles: ClusterFaults,
+    *,
+    own: NodeIdentity,
+    domains: Sequence[DomainStatus] = (),
 ) -> list[ClusterWarning]:
     """Return all warnings, most severe first."""
     warnings = [
         *_local_warnings(troubles, own),
         *_rack_warnings(racks, rows, troubles.now_unix_seconds),
         *freeze_warnings(troubles.freezes, rows, troubles.now_unix_seconds),
+        *_domain_warnings(domains),
         *_node_warnings(rows),
         *_condition_warnings(rows, troubles.now_unix_seconds),
         *_name_warnings(rows, troubles),
@@ -161,6 +169,23 @@ def _rack_warnings(
             if count := sum(is_observing(r.state) for r in rows if r.rack == rack.rack and r.state):
                 text = f"power budget not enforced: shadow mode on {count} node(s); see {where}"
             yield _warning(WarningCode.RACK_UNPROTECTED, "warning", rack.rack, text, uncapped_age)
+
+
+def _domain_warnings(domains: Sequence[DomainStatus]) -> Iterator[ClusterWarning]:
+    for domain in domains:
+        name, peak, draw = domain["currency"], domain.get("peak_watts"), domain_draw_watts(domain)
+        bound, limit = "peak" if peak else "budget", peak or domain["budget_watts"]
+        if draw is not None and draw > limit:
+            text = f"draws {draw:,} W of a {bound} of {limit:,} W"
+            yield _warning(WarningCode.DOMAIN_OVER_BUDGET, "critical", name, text)
+        problems = [domain["grade_reason"]] if domain["grade"] == "C" else []
+        if domain.get("guarantee") == "peak":
+            problems.append(domain["guarantee_reason"])
+        if (in_force := domain.get("limit")) and in_force["is_met"] is False:
+            problems.append(f"temporary limit {in_force['id']} is not met: {in_force['cause']}")
+        if problems:
+            text = f"{problems[0]}; see `esnode power status {name}`"
+            yield _warning(WarningCode.DOMAIN_UNPROTECTED, "warning", name, text)
 
 
 def _node_warnings(rows: Sequence[NodeRow]) -> Iterator[ClusterWarning]:

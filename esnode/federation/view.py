@@ -19,6 +19,7 @@ from cluster.gossip.effects import MemberStatus
 from cluster.gossip.view import GossipView, MemberView
 from cluster.node.host import ClusterHost
 from cluster.node.member_state import state_of
+from cluster.rack.domain_ids import domain_argument, is_rack_domain
 from cluster.rack.freeze import active_freezes, freeze_of
 from cluster.rack.ledger.domain_config import domain_configs_of
 from cluster.rack.model import NodeState, RackState
@@ -39,7 +40,12 @@ from esnode.federation.status import (
 )
 from esnode.federation.status_warnings import ClusterFaults
 from esnode.power.status_rack import slots_of
-from esnode.power.status_remote import RemoteNodeReport, describe_remote_rack_power
+from esnode.power.status_remote import SCHEMA as POWER_SCHEMA
+from esnode.power.status_remote import (
+    RemoteNodeReport,
+    describe_nested_domains,
+    describe_remote_rack_power,
+)
 from esnode.readings.schemas.cluster import ClusterStatus
 from esnode.runtime.clock import unix_seconds
 from esnode.runtime.documents import Document
@@ -97,8 +103,13 @@ class ClusterView:
         return describe_one_rack(await self._know(), RackId(rack))
 
     async def power_document(self, rack: str) -> Document | None:
-        """Return a rack's reported power; None if the rack is unknown. May raise `NotInCluster`."""
+        """Return a rack's or other domain's power; None if unknown. May raise `NotInCluster`."""
         known = await self._know()
+        if domains := [one for one in known.domains if one["currency"].lower() == rack]:
+            return {
+                "schema": POWER_SCHEMA, "rack": rack, "is_answered": True, "rack_meter": None,
+                "is_governed": True, "currencies": domains,
+            }  # fmt: skip
         host = self._cluster.running()
         nodes = _reports_by_rack(known).get(RackId(rack))
         if nodes is None:
@@ -151,17 +162,18 @@ class ClusterView:
             now_unix_seconds=now,
             power=self._cluster.rack_power,
             slots={
-                RackId(domain_id.removeprefix("rack:")): slots_of(config)
+                RackId(domain_argument(domain_id)): slots_of(config)
                 for domain_id, config in configs.items()
-                if domain_id.startswith("rack:")
+                if is_rack_domain(domain_id)
             },
         )
-        caps_watts = {}
-        for rack, nodes in _reports_by_rack(known).items():
+        caps_watts, reports = {}, _reports_by_rack(known)
+        for rack, nodes in reports.items():
             budgets: Any = describe_remote_rack_power(rack, configs, nodes)["currencies"]
             if budgets and budgets[0]["caps_watts"] is not None:
                 caps_watts[rack] = budgets[0]["caps_watts"]
-        return replace(known, caps_watts=caps_watts)
+        domains = describe_nested_domains(configs, reports, host.peer.roster.limit_log.limits, now)
+        return replace(known, caps_watts=caps_watts, domains=domains)
 
     def _reported_states(
         self, host: ClusterHost, gossip: GossipView

@@ -14,6 +14,7 @@ from cluster.base.structs import replace
 from cluster.gossip.effects import Deliver, PersistEpoch
 from cluster.membership.peer import Effect, OperatorRecordAccepted
 from cluster.node.host import ClusterHost
+from cluster.rack.domain_ids import rack_domain_id
 from cluster.rack.ledger.state import LedgerState
 from cluster.rack.model import NodeState
 from cluster.rack.regulator import BudgetControl
@@ -30,7 +31,7 @@ from esnode.power.cap_writer import CapWriter
 from esnode.power.capacity.uncapped_draw import UncappedDraws
 from esnode.power.dependencies import MachineHardware, NoPowerHardware, PowerDependencies
 from esnode.power.devices import PowerDevices
-from esnode.power.governor import POWER_CHANNEL, PowerGovernor
+from esnode.power.governor import POWER_CHANNELS, PowerGovernor
 from esnode.power.ledger_store import LedgerUnusable
 from esnode.power.limit_manager import LimitManager
 from esnode.power.loads import gpus_without_persistence
@@ -137,7 +138,7 @@ class PowerController:
     def handle_effect(self, effect: Effect) -> None:
         """Handle a peer message, incarnation change or operator command."""
         if isinstance(effect, Deliver):
-            if effect.message.channel == POWER_CHANNEL and self.governor is not None:
+            if effect.message.channel in POWER_CHANNELS and self.governor is not None:
                 self.governor.handle_message(effect)
         elif isinstance(effect, PersistEpoch):
             if self.governor is not None:
@@ -222,6 +223,7 @@ class PowerController:
             self._with_bounds(state),
             is_power_unset=bool(self.unset_reason),
             supports_layout_changes=True,
+            supports_nested_domains=True,
             budget_control=governor.power.budget_control(now) if governor else BudgetControl.CAP,
             meters=self.deps.meters.reports,
         )
@@ -574,4 +576,4 @@ class PowerController:
 
 def rack_domain(host: ClusterHost | OfflineHost) -> PowerDomainId:
     """Return the power domain of this node's rack."""
-    return PowerDomainId(f"rack:{host.keys.identity.rack}")
+    return rack_domain_id(host.keys.identity.rack)

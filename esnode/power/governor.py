@@ -21,10 +21,13 @@ from cluster.gossip.messages import Application
 from cluster.identity.keyring import Ed25519Verifier
 from cluster.node.host import ClusterHost
 from cluster.rack.actuator import RAISE_WATTS_MIN, Actuator, GateClosed, GateOpened, HardwareRefused
+from cluster.rack.domain_ids import is_rack_domain
 from cluster.rack.equal_shares import static_watts
 from cluster.rack.freeze import Freeze, active_freezes, freeze_of
 from cluster.rack.ledger.messages import ClosingMessage, decode_message
+from cluster.rack.ledger.rack_report import RackReport
 from cluster.rack.ledger.state import LedgerState
+from cluster.rack.meter import MeteredDraw
 from cluster.rack.power import RackPower
 from cluster.rack.power_domain import row_of
 from cluster.rack.power_effects import (
@@ -52,6 +55,9 @@ from esnode.runtime.clock import unix_seconds
 
 POWER_CHANNEL = 1
 """Application channel for power messages."""
+_RACK_REPORT_CHANNEL = 2
+"""Older agents ignore this channel, but would count a rack report on theirs as malformed."""
+POWER_CHANNELS = (POWER_CHANNEL, _RACK_REPORT_CHANNEL)
 POLL_SECONDS = 0.2
 DECIDE_SECONDS = 0.4
 """Delay before rebalancing, so that the nodes of one job have all reported a change."""
@@ -261,13 +267,15 @@ class PowerGovernor:
         self._read_freeze()
         self._constrain()
         now = self._deps.clock()
+        self.power.set_racks(rack_state.racks)
         self._execute_all(self.power.apply_configs(rack_state.charters, now, are_kept=are_kept))
         self._apply_limits()
 
     def _apply_limits(self) -> None:
         time = unix_seconds()
-        limits = [one for one in self._deps.rack_state.limits if not one.is_over(time)]
-        self._execute_all(self.power.apply_limits(limits, time, self._deps.clock()))
+        for domain_id, known in self._deps.rack_state.domain_limits.items():
+            limits, now = [one for one in known if not one.is_over(time)], self._deps.clock()
+            self._execute_all(self.power.apply_limits(limits, time, now, domain_id=domain_id))
 
     async def _apply_persisted_records(self) -> None:
         """Allow signing once the operator records are durable. Budgets apply without waiting."""
@@ -289,6 +297,25 @@ class PowerGovernor:
             if row is not None and row.node_id == delivered.sender:
                 self._deps.rack_state.handle_report(domain_id, row, now)
             self._execute_all(self.power.receive(delivered.sender, domain_id, message, now))
+            if isinstance(message, RackReport):
+                self._record_rack_report(delivered.sender, domain_id, message, now)
+
+    def _record_rack_report(
+        self, sender: NodeId, domain_id: PowerDomainId, report: RackReport, now: float
+    ) -> None:
+        """Keep what the status and the measurement need from another rack's report."""
+        rack_state, roster = self._deps.rack_state, self._host.peer.roster
+        nodes = self.power.reported_nodes(sender, domain_id, report)
+        if nodes:
+            rack_state.record_remote_meter(rack_state.racks[sender], report, now)
+        for node in nodes:
+            node_id, identity = node.node_id, roster.identity_of(node.node_id)
+            name = node_id.short if identity is None else identity.name
+            row = self.power.row_of(domain_id, node_id)
+            rows = [] if row is None else [(domain_id, row)]
+            row_seconds = now - (self.power.row_age_seconds(domain_id, node_id, now) or 0.0)
+            rack_state.record_remote(node_id, name, node.load, rows, row_seconds, now)
+            self._fetch_missed_budgets(rows)
 
     @contextmanager
     def _guarded(self, sender: str) -> Iterator[None]:
@@ -314,13 +341,19 @@ class PowerGovernor:
                 self._execute_all(self.power.handle_reports([(domain_id, row)], now))
         self._fetch_missed_budgets(rows)
         self._apply_limits()
-        reading = rack_reading(deps.rack_state, self._domain_id, self._node_id, now)
+        metered = deps.meters.rack.draw() if deps.meters.rack else None
+        for domain_id in deps.rack_state.charters:
+            self._measure(domain_id, metered, now)
+        self._execute_all(self.power.metered(metered, now))
+        if not all(map(is_rack_domain, deps.rack_state.charters)):
+            self._execute_all(self.power.report_rack(deps.rack_state.loads(now), metered, now))
+
+    def _measure(self, domain_id: PowerDomainId, metered: MeteredDraw | None, now: float) -> None:
+        reading = rack_reading(self._deps.rack_state, domain_id, self._node_id, now, metered)
         if reading is not None:
             self._execute_all(
-                self.power.measured(self._domain_id, reading.watts, reading.age_seconds, now)
+                self.power.measured(domain_id, reading.watts, reading.age_seconds, now)
             )
-        total = deps.meters.rack
-        self._execute_all(self.power.metered(total.draw() if total else None, now))
 
     def _fetch_missed_budgets(self, rows: Rows) -> None:
         """Sync the operator log if a peer has a newer budget. The periodic sync can take 30 s."""
@@ -333,9 +366,9 @@ class PowerGovernor:
 
     @property
     def meter_problem(self) -> str:
-        """Why this node cannot use the rack's peak; empty if it can, or if there is none."""
-        config = self._deps.rack_state.charters.get(self._domain_id)
-        return self._link.meter.problem if config and config.peak_watts else ""
+        """Why this node cannot use a peak; empty if it can, or if there is none."""
+        configs = self._deps.rack_state.charters.values()
+        return self._link.meter.problem if any(config.peak_watts for config in configs) else ""
 
     def _execute_all(self, effects: list[Effect]) -> None:
         for effect in effects:
@@ -374,7 +407,8 @@ class PowerGovernor:
                     "the epoch cannot end; retire fewer nodes at a time, or report this as a bug"
                 )
             return
-        message = Application(channel=POWER_CHANNEL, priority=0, payload=payload)
+        channel = _RACK_REPORT_CHANNEL if isinstance(effect.message, RackReport) else POWER_CHANNEL
+        message = Application(channel=channel, priority=0, payload=payload)
         self._send_once(effect.to, message)
         if self._nursery is not None:
             for copy in range(1, effect.copies):

@@ -20,11 +20,11 @@ class Guarantee(StrEnum):
 
 
 def current_guarantee(
-    grade: str, slots: Sequence[SlotStatus], *, has_peak: bool
+    grade: str, slots: Sequence[SlotStatus], *, has_peak: bool, noun: str = "rack"
 ) -> tuple[Guarantee, str]:
     """Return the guarantee and its explanation."""
     if grade == "C":
-        return Guarantee.NONE, "nothing bounds the rack's draw"
+        return Guarantee.NONE, f"nothing bounds the {noun}'s draw"
     if not has_peak:
         return Guarantee.BUDGET, "caps stay within the budget at every instant"
     exceeding = [

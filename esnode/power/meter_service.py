@@ -9,9 +9,9 @@ import trio
 from cluster.base.ids import NodeId
 from cluster.base.structs import replace
 from cluster.node.host import ClusterHost
+from cluster.rack.domain_ids import rack_domain_id
 from cluster.rack.meter import MeterReport, MeterState
 from cluster.rack.model import NodeState
-from cluster.rack.units import PowerDomainId
 from esnode.metrics.model import MeterStats
 from esnode.power.metering import READERS
 from esnode.power.meters.cluster_draw import cluster_watts
@@ -120,7 +120,7 @@ class MeterService:
         own = self._own_state(snapshot, nodes.get(own_id))
         nodes[own_id] = RackNode(name=name, state=own, age_seconds=0.0)
         self._lower_peers = [node for node_id, node in nodes.items() if node_id < own_id]
-        config = rack_state.charters.get(PowerDomainId(f"rack:{rack}"))
+        config = rack_state.charters.get(rack_domain_id(rack))
         self.rack = self._tracker.update(nodes, config, now, name)
         self.pue = compute_pue(self.local, lambda: cluster_watts(host, nodes.values(), self.rack))
 
@@ -141,7 +141,7 @@ class MeterService:
             return stats if self.local else None
         return replace(
             stats,
-            currency=f"rack:{self._place[1]}",
+            currency=rack_domain_id(self._place[1]),
             is_rack_up=rack.state.is_up,
             rack_watts=rack.watts,
             unaccounted_watts=None if rack.nodes_missing_count else rack.unaccounted_watts,

@@ -9,12 +9,17 @@ from cluster.gossip.view import MemberView
 from cluster.node.host import ClusterHost
 from cluster.node.member_state import state_of
 from cluster.rack.conditions import GATE_CLOSED_PREFIX, ConditionKind
+from cluster.rack.domain_ids import domain_argument, is_rack_domain
 from cluster.rack.ledger.domain_config import DomainConfig, domain_configs_of
+from cluster.rack.ledger.nesting import contained_racks
+from cluster.rack.ledger.rack_report import NodeLoad, RackReport
 from cluster.rack.limit_schedule import RackLimit, rack_limits
+from cluster.rack.meter import AGE_SECONDS_MAX, MeteredDraw
 from cluster.rack.model import NodeState
 from cluster.rack.rows import AccountReport
 from cluster.rack.units import PowerDomainId
 from esnode.power.meters.rack_total import RackNode
+from esnode.power.node_racks import NodeRacks
 from esnode.power.offline import OfflineHost
 from esnode.power.shadow import is_observing
 from esnode.power.status import PeerPowerReport, RowFact
@@ -27,10 +32,17 @@ class RackStateCache:
 
     def __init__(self) -> None:
         self.charters: Mapping[PowerDomainId, DomainConfig] = {}
-        """The rack's domain and any others that include this node."""
+        """The rack's domain and any others that include this node or its rack."""
         self.rack_config: DomainConfig | None = None
         self.limits: tuple[RackLimit, ...] = ()
         """The rack's temporary limits, including those that are over."""
+        self.domain_limits: Mapping[PowerDomainId, tuple[RackLimit, ...]] = {}
+        """The same for each domain in `charters`."""
+        self.racks: Mapping[NodeId, str] = {}
+        """Each node's rack; empty while the cluster has only rack budgets."""
+        self._remote: dict[NodeId, tuple[str, NodeLoad, float]] = {}
+        """Name, load and its time, of the nodes that other racks have reported."""
+        self._remote_meters: dict[str, tuple[float, float]] = {}
         self.removed: frozenset[PowerDomainId] = frozenset()
         """Domains that would be in `charters` if their budget had not been removed."""
         self._rows: dict[tuple[PowerDomainId, NodeId], tuple[AccountReport, float]] = {}
@@ -44,20 +56,27 @@ class RackStateCache:
 
     def read_charters(self, host: ClusterHost | OfflineHost, rack_currency: PowerDomainId) -> None:
         """Rebuild the domain configurations from the operator log."""
-        local_id = host.keys.identity.node_id
+        identity, roster = host.keys.identity, host.peer.roster
+        configs = domain_configs_of(roster.log, include_removed=True)
+        is_flat = all(map(is_rack_domain, configs))
+        self.racks = {} if is_flat else NodeRacks(roster, configs.values())
         own = {
             domain_id: config
-            for domain_id, config in domain_configs_of(
-                host.peer.roster.log, include_removed=True
-            ).items()
-            if domain_id == rack_currency or local_id in nodes_of(config)
+            for domain_id, config in configs.items()
+            if domain_id == rack_currency
+            or identity.node_id in nodes_of(config)
+            or identity.rack in contained_racks(config, self.racks)
         }
         self.charters = {key: config for key, config in own.items() if not config.is_removed}
         self.removed = frozenset(own.keys() - self.charters.keys())
         # A row from before the removal would show an uncapped node as capped.
         self._rows = {key: row for key, row in self._rows.items() if key[0] not in self.removed}
         self.rack_config = self.charters.get(rack_currency)
-        self.limits = rack_limits(host.peer.roster.limit_log.limits, host.keys.identity.rack)
+        self.limits = rack_limits(roster.limit_log.limits, identity.rack)
+        self.domain_limits = {
+            domain_id: rack_limits(roster.limit_log.limits, domain_argument(domain_id))
+            for domain_id in self.charters
+        }
 
     def record_peer_states(self, host: ClusterHost, now: float) -> Rows:
         """Record rack peers' states and return the ledger rows of those that changed."""
@@ -96,6 +115,69 @@ class RackStateCache:
         self._rows[(currency, row.node_id)] = (row, now)
         return True
 
+    def record_remote(
+        self, node_id: NodeId, name: str, load: NodeLoad, rows: Rows, row_seconds: float, now: float
+    ) -> None:
+        """Record a node of another rack, with its ledger row as of `row_seconds`."""
+        self._remote[node_id] = name, load, now - load.age_seconds
+        for domain_id, row in rows:
+            if domain_id in self.charters:
+                self._rows[domain_id, node_id] = row, row_seconds
+
+    def record_remote_meter(self, rack: str, report: RackReport, now: float) -> None:
+        """Record the total of another rack's meters."""
+        if report.metered_watts is None:
+            self._remote_meters.pop(rack, None)
+        else:
+            self._remote_meters[rack] = report.metered_watts, now - report.metered_age_seconds
+
+    def remote_meters(self, now: float) -> dict[str, MeteredDraw]:
+        """Return the recent totals of other racks' meters."""
+        return {
+            rack: MeteredDraw(watts=watts, age_seconds=now - at)
+            for rack, (watts, at) in self._remote_meters.items()
+            if now - at <= AGE_SECONDS_MAX
+        }
+
+    def remote_reports(self, now: float) -> dict[NodeId, PeerPowerReport]:
+        """Return the power reports of the nodes in other racks."""
+        return {
+            node_id: PeerPowerReport(
+                name=name,
+                draw_watts=load.draw_watts,
+                is_draw_estimated=load.is_draw_estimated,
+                cap_watts=load.cap_watts,
+                age_seconds=max(0.0, now - at),
+                is_unset=load.is_unset,
+                is_observing=load.is_observing,
+                supports_layout_changes=load.supports_layout_changes,
+                supports_nested_domains=load.supports_nested_domains,
+                acknowledged_changes=load.acknowledged_changes,
+                budget_control=load.budget_control,
+                reading_age_seconds=load.reading_age_seconds,
+            )
+            for node_id, (name, load, at) in self._remote.items()
+        }
+
+    def loads(self, now: float) -> dict[NodeId, NodeLoad]:
+        """Return what the other racks need to know about this rack's nodes."""
+        return {
+            node_id: NodeLoad(
+                age_seconds=report.age_seconds or 0.0,
+                draw_watts=report.draw_watts,
+                reading_age_seconds=report.reading_age_seconds,
+                cap_watts=report.cap_watts,
+                is_draw_estimated=report.is_draw_estimated,
+                is_unset=report.is_unset,
+                is_observing=report.is_observing,
+                supports_layout_changes=report.supports_layout_changes,
+                supports_nested_domains=report.supports_nested_domains,
+                budget_control=report.budget_control,
+                acknowledged_changes=report.acknowledged_changes,
+            )
+            for node_id, report in self.peer_reports(now).items()
+        }
+
     def record_gate(self, node_id: NodeId, name: str, reason: str) -> None:
         """Record the gate of a node that cannot gossip; an empty reason means open."""
         self._closed_gates.pop(node_id, None)
@@ -128,6 +210,7 @@ class RackStateCache:
                 is_unset=state.is_power_unset,
                 gate_reason=_gate_reason(state),
                 supports_layout_changes=state.supports_layout_changes,
+                supports_nested_domains=state.supports_nested_domains,
                 acknowledged_changes=state.acknowledged_changes,
                 budget_control=state.budget_control,
                 is_observing=is_observing(state),
@@ -177,8 +260,10 @@ class RackStateCache:
     def forget(self) -> None:
         """Clear the cache when cluster membership restarts."""
         self.charters, self.rack_config, self.limits = {}, None, ()
-        self.removed = frozenset()
+        self.removed, self.domain_limits, self.racks = frozenset(), {}, {}
         self._rows.clear()
+        self._remote.clear()
+        self._remote_meters.clear()
         self._rack_peers.clear()
         self._states.clear()
         self._closed_gates.clear()

@@ -4,6 +4,7 @@ from collections import Counter
 from collections.abc import Callable, Mapping
 from typing import Literal
 
+from cluster.rack.domain_ids import domain_argument
 from cluster.rack.ledger.domain_config import DomainConfig
 from cluster.rack.units import PowerDomainId
 from esnode.metrics.model import RackPowerStats, Sample
@@ -53,7 +54,7 @@ def count_power(powering: PowerController) -> RackPowerStats | None:
         limits_watts=tuple(((name,), one["watts"]) for name, one in limits.items()),
         limits_met=tuple(((name,), one["is_met"]) for name, one in limits.items()),
         next_limits_watts=tuple(
-            ((name,), one["rack_watts"][status.rack]) for name, one in coming.items()
+            ((name,), one["rack_watts"][domain_argument(name)]) for name, one in coming.items()
         ),
         next_limits_start=tuple(
             ((name,), one["start_unix_seconds"]) for name, one in coming.items()

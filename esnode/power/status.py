@@ -71,6 +71,7 @@ class PeerPowerReport:
     """The node has left the cluster, or was removed."""
     is_observing: bool = False
     """The node is in shadow mode."""
+    supports_nested_domains: bool = False
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -141,6 +142,18 @@ class PowerStatus:
     reset_tokens: Mapping[PowerDomainId, str] = field(repr=False, default_factory=dict)
     """For each domain whose reset this node is ready for."""
     node_meter: NodeMeterStatus | None = None
+    remote_reports: Mapping[NodeId, PeerPowerReport] = field(repr=False, default_factory=dict)
+    """The nodes in other racks of this node's domains."""
+    remote_metered_watts: Mapping[str, float | None] = field(repr=False, default_factory=dict)
+    """The totals of those racks' meters."""
+    racks: Mapping[NodeId, str] = field(repr=False, default_factory=dict)
+    domain_limits: Mapping[PowerDomainId, tuple[RackLimit, ...]] = field(
+        repr=False, default_factory=dict
+    )
+    """Like `limits` and `limit_compliance`, for the domains above the rack."""
+    limit_compliances: Mapping[PowerDomainId, LimitCompliance] = field(
+        repr=False, default_factory=dict
+    )
     peer_reports = FieldAlias[Mapping[NodeId, PeerPowerReport]]("mates")
 
     def ledger(self, currency: PowerDomainId) -> LedgerView | None:

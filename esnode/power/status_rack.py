@@ -1,4 +1,4 @@
-"""The rack's part of the power status document: configuration and node reports by slot."""
+"""The power domains' part of the power status document: configuration and node reports by slot."""
 
 from collections.abc import Iterable, Mapping
 from typing import Any
@@ -6,6 +6,8 @@ from typing import Any
 from msgspec import to_builtins
 
 from cluster.base.ids import NodeId
+from cluster.base.structs import replace
+from cluster.rack.domain_ids import domain_argument, domain_kind, is_rack_domain, rack_domain_id
 from cluster.rack.enforcement_grade import (
     SILENT_SECONDS,
     EnforcementStatus,
@@ -16,9 +18,10 @@ from cluster.rack.ledger.commands import MILLION, Slot
 from cluster.rack.ledger.domain_config import DomainConfig
 from cluster.rack.ledger.layout import change_text
 from cluster.rack.ledger.ledger import LedgerView
+from cluster.rack.ledger.nesting import contained_racks
 from cluster.rack.ledger.state import NO_VERSION
 from cluster.rack.limit_schedule import levels
-from cluster.rack.rebalancing import ROW_ALIVE_SECONDS
+from cluster.rack.rebalancing import ROW_ALIVE_SECONDS, deadband_watts
 from cluster.rack.regulator import BudgetControl
 from cluster.rack.units import SHARES_TOTAL, PowerDomainId, watts_of
 from esnode.power.guarantee import Guarantee, current_guarantee
@@ -68,9 +71,29 @@ def describe_power(known: PowerStatus) -> NodePowerStatus:
     }
 
 
+def scoped_to(status: PowerStatus, config: DomainConfig) -> PowerStatus:
+    """Return the status with the node reports and the limits of one domain, not of the rack."""
+    if is_rack_domain(config.domain_id):
+        is_own = config.domain_id == rack_domain_id(status.rack)
+        return status if is_own else replace(status, limits=(), limit_compliance=None)
+    listed, racks = {slot.node_id for slot in config.slots}, contained_racks(config, status.racks)
+    return replace(
+        status,
+        mates={
+            node_id: report
+            for node_id, report in {**status.remote_reports, **status.peer_reports}.items()
+            if node_id in listed
+            or (status.racks.get(node_id) in racks and (report.age_seconds or 0) <= SILENT_SECONDS)
+        },
+        limits=status.domain_limits.get(config.domain_id, ()),
+        limit_compliance=status.limit_compliances.get(config.domain_id),
+    )
+
+
 def describe_domain(known: PowerStatus, currency: PowerDomainId) -> DomainStatus:
     """Return one power domain as JSON."""
-    config = known.charters[currency]
+    config, noun = known.charters[currency], domain_kind(currency)
+    known = scoped_to(known, config)
     ledger = known.ledger(currency)
     graded = grade(known, config)
     slots = [_describe_slot(known, config, slot, graded) for slot in config.slots]
@@ -87,7 +110,9 @@ def describe_domain(known: PowerStatus, currency: PowerDomainId) -> DomainStatus
     caps += [whole(report.cap_watts) for report in unslotted]
     epoch = None if ledger is None else ledger.epoch
     pending = _pending_changes(known, config)
-    guarantee, reason = current_guarantee(graded.grade, slots, has_peak=bool(config.peak_watts))
+    guarantee, reason = current_guarantee(
+        graded.grade, slots, has_peak=bool(config.peak_watts), noun=noun
+    )
     alarms = (
         *((reason,) if guarantee is Guarantee.PEAK else ()),
         *config.alarms,
@@ -97,7 +122,9 @@ def describe_domain(known: PowerStatus, currency: PowerDomainId) -> DomainStatus
     document: DomainStatus = {
         "currency": currency,
         "grade": graded.grade,
-        "grade_reason": shadow_reason(slots) if is_shadow(graded, slots) else grade_reason(graded),
+        "grade_reason": shadow_reason(slots)
+        if is_shadow(graded, slots)
+        else grade_reason(graded, noun),
         "is_shadow": is_shadow(graded, slots),
         "missing_slots": list(graded.missing),
         "outside_nodes": list(graded.outside),
@@ -114,7 +141,7 @@ def describe_domain(known: PowerStatus, currency: PowerDomainId) -> DomainStatus
         "closing": _closing(known, config, ledger),
         "caps_watts": None if None in caps else _total(caps),
         "draw_watts": _total([*draws, *draws_beside]) if draws else None,
-        "metered_watts": whole(_metered_watts(known, config)),
+        "metered_watts": whole(metered_watts(known, config)),
         "draw_known_count": len(draws),
         "stranded_watts": stranded_watts(known, config),
         "alarms": list(dict.fromkeys(alarms)),
@@ -127,8 +154,17 @@ def describe_domain(known: PowerStatus, currency: PowerDomainId) -> DomainStatus
             if _is_fresh(report)
         },
     }
-    unclaimed = unclaimed_watts(live_reports(known, currency))
-    limits, now = known.limits if currency == f"rack:{known.rack}" else (), known.unix_seconds
+    document["nesting_support"] = {
+        node_id.hex(): report.supports_nested_domains
+        for node_id, report in known.peer_reports.items()
+        if _is_fresh(report)
+    }
+    document["is_binding"] = _is_binding(known, config)
+    if not is_rack_domain(currency):
+        document["racks"] = sorted(contained_racks(config, known.racks))
+        document["alarms"] += _older_agent_alarms(known, config)
+    unclaimed = _usable_watts(known, currency)
+    limits, now = known.limits, known.unix_seconds
     described = (describe_limit(one.limit, now) for one in limits)
     document["limits"] = [one for one in described if one["state"] not in OVER]
     draw_watts, _ = rack_draw(config, known.peer_reports, document["metered_watts"])
@@ -140,6 +176,41 @@ def describe_domain(known: PowerStatus, currency: PowerDomainId) -> DomainStatus
     if limit["is_met"] is False:
         document["alarms"].append(f"temporary limit {limit['id']} is not met: {limit['cause']}")
     return document | {"headroom": None}  # its parts add up to the budget, not to the limit
+
+
+def _usable_watts(status: PowerStatus, domain_id: PowerDomainId) -> int | None:
+    """Return what new load can use. A rack's load must also fit the domains above it."""
+    own = unclaimed_watts(live_reports(status, domain_id))
+    if own is None or not is_rack_domain(domain_id):
+        return own
+    above = (
+        unclaimed_watts(live_reports(status, other))
+        for other, config in status.charters.items()
+        if status.rack in contained_racks(config, status.racks)
+    )
+    return min((own, *(watts for watts in above if watts is not None)))
+
+
+def _is_binding(status: PowerStatus, config: DomainConfig) -> bool:
+    """Whether the reachable members ask for more than they hold.
+
+    A node asks only for what its other domains allow, so this is the budget that holds it back.
+    """
+    rows, value = live_reports(status, config.domain_id), _share_value(status, config)
+    demands = [row.demand for row in rows]
+    asked = sum(min(one.demand_watts, one.maximum_watts) for one in demands)
+    held = sum(row.shares + sum(promise.shares for promise in row.promises) for row in rows)
+    return asked > watts_of(held, value) + max(map(deadband_watts, demands), default=0)
+
+
+def _older_agent_alarms(status: PowerStatus, config: DomainConfig) -> list[str]:
+    older = [
+        report.name
+        for node_id, report in status.peer_reports.items()
+        if node_id in config.holders and _is_fresh(report) and not report.supports_nested_domains
+    ]
+    line = "an older agent ignores this domain's throttle, peak and temporary limits"
+    return [f"upgrade {', '.join(older)}: {line}"] if older else []
 
 
 def rack_draw(
@@ -192,7 +263,7 @@ def _pending_line(domain_id: PowerDomainId, change: dict[str, Any]) -> str:
     waiting = f", waiting for {names}" if names else ""
     return (
         f"change pending ({change['description']}){waiting}. If its command has exited, run it "
-        f"again or run `esnode power slot cancel {domain_id.removeprefix('rack:')}`"
+        f"again or run `esnode power slot cancel {domain_argument(domain_id)}`"
     )
 
 
@@ -213,24 +284,30 @@ def slots_of(charter: DomainConfig) -> BudgetConsumers:
 
 
 def grade(known: PowerStatus, charter: DomainConfig) -> EnforcementStatus:
-    """Grade how well the rack's budget is enforced."""
+    """Grade how well a domain's budget is enforced."""
+    known = scoped_to(known, charter)
     return grade_enforcement(
         [_fact(known, charter, slot) for slot in charter.slots],
         charter.version,
         # List a node that rejoined with a new key only once.
         outside=tuple(dict.fromkeys(report.name for report in _outside(known, charter).values())),
-        is_rack_metered=_metered_watts(known, charter) is not None,
+        is_rack_metered=metered_watts(known, charter) is not None,
         is_below_floors=charter.layout.spare_watts(charter.budget_watts) < 0,
         limit_watts=charter.limit_watts,
     )
 
 
-def _metered_watts(status: PowerStatus, config: DomainConfig) -> float | None:
-    total = status.rack_meter
-    return total.watts if total and config.domain_id == f"rack:{status.rack}" else None
+def metered_watts(status: PowerStatus, config: DomainConfig) -> float | None:
+    """Return the total of the rack's meters, or of all racks' meters in a domain above them."""
+    own = status.rack_meter.watts if status.rack_meter else None
+    if is_rack_domain(config.domain_id):
+        return own if config.domain_id == rack_domain_id(status.rack) else None
+    by_rack = {**status.remote_metered_watts, status.rack: own}
+    totals = [by_rack.get(rack) for rack in contained_racks(config, status.racks)]
+    return sum(filter(None, totals)) if totals and None not in totals else None
 
 
-def grade_reason(graded: EnforcementStatus) -> str:
+def grade_reason(graded: EnforcementStatus, noun: str = "rack") -> str:
     """Explain the grade in one line."""
     reasons = []
     if graded.missing:
@@ -238,7 +315,7 @@ def grade_reason(graded: EnforcementStatus) -> str:
     if graded.outside:
         verb = "is" if len(graded.outside) == 1 else "are"
         reasons.append(
-            f"{', '.join(graded.outside)} {verb} not included in the rack's power budget"
+            f"{', '.join(graded.outside)} {verb} not included in the {noun}'s power budget"
         )
     if graded.is_below_floors:
         reasons.append("the budget minus its margin is below the sum of the slot floors")
@@ -281,8 +358,8 @@ def stranded_watts(known: PowerStatus, charter: DomainConfig) -> int | None:
 
 
 def _outside(status: PowerStatus, config: DomainConfig) -> dict[NodeId, PeerPowerReport]:
-    """Return this rack's reporting nodes that have no slot, including retired ones."""
-    if config.domain_id != f"rack:{status.rack}":
+    """Return the reporting nodes of the domain's racks that have no slot, or are retired."""
+    if is_rack_domain(config.domain_id) and config.domain_id != rack_domain_id(status.rack):
         return {}
     standing = {slot.node_id: not _is_retired(config, slot) for slot in config.slots}
     return {
@@ -361,10 +438,7 @@ def _describe_slot(
 
 def _share_value(status: PowerStatus, config: DomainConfig) -> int:
     """Return what all shares are worth now, under any temporary limit."""
-    limits, now = (
-        status.limits if config.domain_id == f"rack:{status.rack}" else (),
-        status.unix_seconds,
-    )
+    limits, now = status.limits, status.unix_seconds
     lowest = min(levels(limits, config.budget_watts, now, now).values(), default=None)
     return config.version.watts if lowest is None else config.layout.shared_watts(lowest)
 

@@ -3,7 +3,7 @@
 A rack without reports is shown as unknown, not as unprotected.
 """
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import field
 
 from msgspec import to_builtins
@@ -11,6 +11,7 @@ from msgspec import to_builtins
 from cluster.base.ids import NodeId, RackId
 from cluster.base.structs import dataclass
 from cluster.identity.limit_records import TemporaryLimit
+from cluster.rack.domain_ids import is_rack_domain, rack_domain_id
 from cluster.rack.ledger.domain_config import DomainConfig
 from cluster.rack.limit_schedule import rack_limits
 from cluster.rack.model import NodeState
@@ -19,6 +20,7 @@ from esnode.power.meters.rack_total import RackNode, RackTotalTracker
 from esnode.power.shadow import is_observing
 from esnode.power.status import PeerPowerReport, PowerStatus, RowFact
 from esnode.power.status_rack import describe_domain
+from esnode.readings.schemas.power import DomainStatus
 from esnode.runtime.documents import Document
 
 SCHEMA = "esnode.power_rack/1"
@@ -41,12 +43,59 @@ def describe_remote_rack_power(
     unix_seconds: float = 0.0,
 ) -> Document:
     """Describe another rack's power. No domain is listed until one of its nodes reports."""
-    domain_id = PowerDomainId(f"rack:{rack}")
+    domain_id = rack_domain_id(rack)
+    status = _rack_status(rack, charters, nodes, limits, unix_seconds)
+    return {
+        "schema": SCHEMA,
+        "rack": rack,
+        "is_answered": bool(nodes),
+        "rack_meter": to_builtins(status.rack_meter),
+        "is_governed": domain_id in charters,
+        "currencies": [describe_domain(status, domain_id)]
+        if nodes and domain_id in charters
+        else [],
+    }
+
+
+def describe_nested_domains(
+    configs: Mapping[PowerDomainId, DomainConfig],
+    racks: Mapping[RackId, Mapping[NodeId, RemoteNodeReport]],
+    limits: Sequence[TemporaryLimit],
+    unix_seconds: float,
+) -> list[DomainStatus]:
+    """Describe every domain that is not a rack, from the reports of all racks."""
+    if not (nested := [domain_id for domain_id in configs if not is_rack_domain(domain_id)]):
+        return []
+    parts = [_rack_status(rack, configs, nodes, (), unix_seconds) for rack, nodes in racks.items()]
+    status = PowerStatus(
+        state="",
+        detail="",
+        unix_seconds=unix_seconds,
+        charters=configs,
+        rows={key: row for part in parts for key, row in part.rows.items()},
+        mates={key: report for part in parts for key, report in part.peer_reports.items()},
+        racks={node_id: rack for rack, nodes in racks.items() for node_id in nodes},
+        remote_metered_watts={
+            part.rack: part.rack_meter.watts for part in parts if part.rack_meter
+        },
+        domain_limits={domain_id: rack_limits(limits, domain_id) for domain_id in nested},
+    )
+    return [describe_domain(status, domain_id) for domain_id in nested]
+
+
+def _rack_status(
+    rack: RackId,
+    charters: Mapping[PowerDomainId, DomainConfig],
+    nodes: Mapping[NodeId, RemoteNodeReport],
+    limits: Iterable[TemporaryLimit],
+    unix_seconds: float,
+) -> PowerStatus:
+    domain_id = rack_domain_id(rack)
     members = {
         node_id: RackNode(name=node.name, state=node.state, age_seconds=node.age_seconds)
         for node_id, node in nodes.items()
     }
-    status = PowerStatus(
+    return PowerStatus(
         rack_meter=RackTotalTracker().update(members, charters.get(domain_id), now=0.0),
         state="",
         detail="",
@@ -70,19 +119,10 @@ def describe_remote_rack_power(
                 is_unset=node.state.is_power_unset,
                 is_observing=is_observing(node.state),
                 supports_layout_changes=node.state.supports_layout_changes,
+                supports_nested_domains=node.state.supports_nested_domains,
                 acknowledged_changes=node.state.acknowledged_changes,
                 budget_control=node.state.budget_control,
             )
             for node_id, node in nodes.items()
         },
     )
-    return {
-        "schema": SCHEMA,
-        "rack": rack,
-        "is_answered": bool(nodes),
-        "rack_meter": to_builtins(status.rack_meter),
-        "is_governed": domain_id in charters,
-        "currencies": [describe_domain(status, domain_id)]
-        if nodes and domain_id in charters
-        else [],
-    }

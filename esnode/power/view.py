@@ -1,8 +1,13 @@
 """Read-only snapshots of the power controller, for status documents and metrics."""
 
+from collections.abc import Mapping
+
 from cluster.rack.actuator import ActuatorView
+from cluster.rack.domain_ids import is_rack_domain
+from cluster.rack.ledger.domain_config import DomainConfig
 from cluster.rack.model import RackBudgetSummary
 from cluster.rack.power_effects import PowerView
+from cluster.rack.units import PowerDomainId
 from esnode.power.controller import PowerController, rack_domain
 from esnode.power.dependencies import NoPowerHardware
 from esnode.power.status import DeviceFact, PowerStatus
@@ -14,6 +19,13 @@ def throttle_watts_of(controller: PowerController) -> int:
     """Return what the rack's emergency throttle withholds from this node's cap."""
     governor = controller.governor
     return 0 if governor is None else governor.power.view(controller.deps.clock()).throttle_watts
+
+
+def binding_domain_of(controller: PowerController) -> str:
+    """Return the domain that sets this node's cap, unless that is its rack."""
+    governor = controller.governor
+    domain_id = governor and governor.power.binding_domain(controller.deps.clock())
+    return "" if not domain_id or is_rack_domain(domain_id) else domain_id
 
 
 def power_status_of(powering: PowerController) -> PowerStatus:
@@ -50,7 +62,7 @@ def power_status_of(powering: PowerController) -> PowerStatus:
         settle_seen=None if devices is None else devices.draws.settling.seen,
         view=view,
         devices=() if devices is None else _device_facts(powering),
-        charters=deps.rack_state.charters,
+        charters=observable_configs(powering),
         rows=deps.rack_state.rows(now),
         mates=deps.rack_state.peer_reports(now),
         alarms=(*deps.alarms, *(() if error is None else (error,))),
@@ -61,12 +73,32 @@ def power_status_of(powering: PowerController) -> PowerStatus:
         pue=deps.meters.pue,
         limits=deps.rack_state.limits,
         limit_compliance=None if governor is None else governor.power.limit_compliance,
+        remote_reports=deps.rack_state.remote_reports(now),
+        remote_metered_watts={
+            rack: draw.watts for rack, draw in deps.rack_state.remote_meters(now).items()
+        },
+        racks=deps.rack_state.racks,
+        domain_limits=deps.rack_state.domain_limits,
+        limit_compliances={} if governor is None else governor.power.limit_compliances,
         unix_seconds=unix_seconds(),
         reset_tokens=powering.reset_tokens.issue(deps.rack_state.charters, view),
         node_meter=deps.demand_estimator.tracker.describe_meter(devices, now)
         if devices is not None and is_found
         else None,
     )
+
+
+def observable_configs(controller: PowerController) -> Mapping[PowerDomainId, DomainConfig]:
+    """Omit the domains that span racks and in which this node has no ledger: it gets no reports."""
+    rack_state = controller.deps.rack_state
+    ledgers = () if controller.governor is None else controller.governor.power.domain_ids
+    return {
+        domain_id: config
+        for domain_id, config in rack_state.charters.items()
+        if domain_id in ledgers
+        or is_rack_domain(domain_id)
+        or len(set(map(rack_state.racks.get, config.holders))) <= 1
+    }
 
 
 def rack_power_of(powering: PowerController) -> RackBudgetSummary:

@@ -6,6 +6,7 @@ from functools import partial
 from typing import Any
 
 from cluster.base.structs import replace
+from cluster.rack.domain_ids import domain_argument, is_rack_domain, rack_domain_id
 from cluster.rack.freeze import active_freezes, freeze_of
 from cluster.rack.ledger.commands import BudgetSet, PowerCommand
 from cluster.rack.ledger.domain_config import DomainConfig, domain_configs_of
@@ -113,7 +114,7 @@ def plan_budget(
     min_nodes: int,
 ) -> FirstBudgetPlan | BudgetChangePlan:
     """Plan a budget, which is created if the rack has none."""
-    name = rack.removeprefix("rack:")
+    name = domain_argument(rack)
     if watts == WATTS_MAX:
         raise InvalidRequest(f"{WATTS_MAX:,} W means no budget; use `esnode power budget remove`")
     context = fetch_context(session)
@@ -121,7 +122,7 @@ def plan_budget(
         check_peak_range(name, watts, peak_watts)
         context = poll_context(session, context, partial(_has_peak_reports, name))
     power = context.power if peak_watts is None else _rack_report(session, context, name)
-    if name in context.racks and f"rack:{name}" not in context.all_domain_configs:
+    if name in context.racks and rack_domain_id(name) not in context.all_domain_configs:
         return _plan_first_budget(session, context, name, watts, peak_watts, power, min_nodes)
     config = budgets.find_domain_config(rack, context.all_domain_configs, context.racks)
     cuts: list[str] = []
@@ -203,13 +204,17 @@ def _peak_notes(
 ) -> tuple[str, ...]:
     if peak_watts is None:
         return ()
+    support = power.get("peak_support", {})
+    if not is_rack_domain(domain_id):
+        found = (one for one in power["currencies"] if one["currency"] == domain_id)
+        support = next((one.get("nesting_support", {}) for one in found), {})
     return check_peak(
-        domain_id.removeprefix("rack:"),
+        domain_argument(domain_id),
         watts,
         peak_watts,
         config=context.all_domain_configs.get(domain_id),
         machines=context.machines,
-        support=power.get("peak_support", {}),
+        support=support,
     )
 
 
@@ -223,8 +228,10 @@ def _has_peak_reports(rack: str, context: PowerContext) -> bool:
 
 def _rack_report(session: Session, context: PowerContext, rack: str) -> dict[str, Any]:
     """Return the power document of a node of the rack: only those know its agents' features."""
-    if rack == context.power["rack"] or ":" in rack:
+    if rack == context.power["rack"]:
         return context.power
+    if ":" in rack:
+        return read_domain_power(session, context, PowerDomainId(rack))
     return read_first_power(session.endpoint, (one for one in context.machines if one.rack == rack))
 
 
@@ -242,7 +249,7 @@ def _plan_first_budget(
     def reporting(now: PowerContext) -> list[InventoryNode]:
         return [node for node in now.machines if node.rack == rack and node.is_reporting]
 
-    peak_notes = _peak_notes(context, PowerDomainId(f"rack:{rack}"), watts, peak_watts, power)
+    peak_notes = _peak_notes(context, rack_domain_id(rack), watts, peak_watts, power)
     if (count := len(reporting(context))) < min_nodes:
         raise Rejected(
             f"only {count} of {min_nodes} nodes of rack {rack} are reporting; retry when "
@@ -295,13 +302,13 @@ def plan_budget_removal(session: Session, rack: str) -> BudgetRemovalPlan:
     )
     if config.is_removed:
         return plan(steps=(), command=None)
-    name = config.domain_id.removeprefix("rack:")
+    name = domain_argument(config.domain_id)
     if name != config.domain_id and freeze_of(active_freezes(context.log.log), name):
         raise Rejected(
             f"{name} is frozen, and removing its budget would raise its GPU limits; run `esnode "
             f"cluster unfreeze --rack {name}` first"
         )
-    power = _rack_report(session, context, rack.removeprefix("rack:"))
+    power = _rack_report(session, context, domain_argument(rack))
     command, notes = plan_removal(
         config,
         machines=context.machines,
@@ -345,7 +352,7 @@ def _confirm(
             return False, domain["grade_reason"]
         return is_done, line
 
-    option = f" --rack {domain_id.removeprefix('rack:')}" if domain_id.startswith("rack:") else ""
+    option = f" --rack {domain_argument(domain_id)}" if is_rack_domain(domain_id) else ""
     failure = "the budget is signed, but its enforcement is not confirmed yet"
     if not run.confirm(check, failure, f"see `esnode power status{option}`"):
         return False

@@ -4,6 +4,7 @@ import time
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import field
 from typing import TYPE_CHECKING, Any
+from urllib.parse import quote
 
 from cluster._compat import FieldAlias
 from cluster.base.structs import base_dataclass
@@ -117,7 +118,9 @@ def read_rack_power(endpoint: "AgentEndpoint", rack: str, local_rack: str) -> di
     if rack == local_rack:
         return read_power(endpoint)
     try:
-        return request_document(endpoint, f"/v1/racks/{rack}/power", schema="esnode.power_rack/")
+        return request_document(
+            endpoint, f"/v1/racks/{quote(rack)}/power", schema="esnode.power_rack/"
+        )
     except AgentRefused as error:
         if error.status != 404:
             raise
@@ -158,7 +161,10 @@ def read_domain_power(
     members = [node for node in context.machines if config and node.node_id in config.holders]
     if not members or any(domain.currency == domain_id for domain in context.domains):
         return read_power(session.endpoint)
-    return read_first_power(session.endpoint, members)
+    power = read_first_power(session.endpoint, members)
+    if any(domain["currency"] == domain_id for domain in power["currencies"]):
+        return power
+    return read_rack_power(session.endpoint, domain_id, "")  # that node keeps no ledger
 
 
 def fetch_context(session: Session) -> PowerContext:
@@ -198,3 +204,41 @@ def poll_context(
         time.sleep(POLL_SECONDS)
         context = fetch_context(session)
     return context
+
+
+def member_state(
+    session: Session, context: PowerContext, config: "DomainConfig"
+) -> "InventoryDomain":
+    """Return a domain's state from this node if it is a member, or else from another member."""
+    from cluster.base.structs import replace
+    from cluster.rack.domain_ids import is_rack_domain
+    from esnode.power.admin.inventory import find_domain, read_domains
+
+    known = _state_at_member(session, context, config)
+    if is_rack_domain(config.domain_id) or known.layout_support is None:
+        return known
+    # Members hear nothing of a newcomer in a rack that has no member.
+    power = read_rack_power(session.endpoint, config.domain_id, "")
+    whole = find_domain(read_domains(power), config.domain_id)
+    support = {} if whole is None else whole.layout_support or {}
+    return replace(known, layout_support={**support, **known.layout_support})
+
+
+def _state_at_member(
+    session: Session, context: PowerContext, config: "DomainConfig"
+) -> "InventoryDomain":
+    from esnode.power.admin.errors import PowerCommandError
+    from esnode.power.admin.inventory import find_domain, read_domains
+
+    known = find_domain(context.domains, config.domain_id)
+    if known is not None and known.epoch is not None:
+        return known
+    for node in context.machines:
+        if node.is_reporting and not node.is_asked and config.has_slot(node.node_id):
+            power = read_first_power(session.endpoint, [node])
+            known = find_domain(read_domains(power), config.domain_id)
+            if known is not None and known.epoch is not None:
+                return known
+    raise PowerCommandError(
+        f"no member of {config.domain_id} responds; if none will, see `esnode power reset --help`"
+    )

@@ -3,6 +3,7 @@
 from collections.abc import Collection, Mapping
 from typing import cast
 
+from cluster.rack.domain_ids import domain_id_of
 from esnode import client
 from esnode.client import AgentEndpoint
 from esnode.inputs.errors import shortened
@@ -41,12 +42,12 @@ class Compliance:
         """Read the racks that are not within the limit yet."""
         local = read_power(self._endpoint)
         for rack, watts in list(self._waiting.items()):
-            power = (
-                local
-                if rack == local["rack"]
-                else read_rack_power(self._endpoint, rack, local["rack"])
-            )
-            domains = (one for one in power["currencies"] if one["currency"] == f"rack:{rack}")
+            domain_id, power = domain_id_of(rack), local
+            if rack != local["rack"] and all(
+                one["currency"] != domain_id for one in local["currencies"]
+            ):
+                power = read_rack_power(self._endpoint, rack, local["rack"])
+            domains = (one for one in power["currencies"] if one["currency"] == domain_id)
             in_force = next((one.get("limit") for one in domains), None)
             if in_force and in_force["watts"] <= watts and in_force["is_met"]:
                 del self._waiting[rack]

@@ -4,8 +4,10 @@ from collections.abc import Collection, Iterator, Sequence
 from math import ceil
 
 from cluster.identity.limit_records import LimitAdded
+from cluster.rack.domain_ids import is_rack_domain
 from cluster.rack.regulator import SLACK_RATIO_MAX
 from esnode.power.admin.inventory import InventoryNode
+from esnode.power.admin.nested_domains import racks_in
 from esnode.power.admin.quantities import percent_text, watts_text
 from esnode.power.curtailment.plan import RackTarget
 from esnode.power.status_limits import OVER
@@ -20,8 +22,26 @@ def _unmetered(context: PowerContext) -> list[InventoryNode]:
 
 
 def metered_racks(context: PowerContext) -> set[str]:
-    """Return the racks in which every node reports a metered draw."""
-    return {node.rack for node in context.machines} - {node.rack for node in _unmetered(context)}
+    """Return the racks and other domains in which every node reports a metered draw."""
+    unmetered = _unmetered(context)
+    ids = {node.node_id for node in unmetered}
+    return {node.rack for node in context.machines} - {node.rack for node in unmetered} | {
+        domain_id
+        for domain_id, config in context.domain_configs.items()
+        if not is_rack_domain(domain_id) and ids.isdisjoint(config.holders)
+    }
+
+
+def tighter_domain_notes(context: PowerContext, targets: Sequence[RackTarget]) -> Iterator[str]:
+    """Name the domains that allow less than their racks, since a cut of racks starts higher."""
+    budgets = {one.rack: one.config.budget_watts for one in targets}
+    for domain_id, config in context.domain_configs.items():
+        racks = racks_in(config, context.machines)
+        if sum(budgets.get(rack, 0) for rack in racks) > config.budget_watts:
+            yield (
+                f"{domain_id} already holds its racks to {watts_text(config.budget_watts)}, so "
+                f"their draw falls less than shown; to cut from there, limit {domain_id} instead"
+            )
 
 
 def shortfalls(
@@ -75,7 +95,9 @@ def limit_notes(
             )
     else:
         yield "the limit bounds each minute's mean; the draw can exceed it for seconds"
-        if names := [one.name for one in _unmetered(context) if one.rack in racks]:
+        holders = {node_id for one in targets for node_id in one.config.holders}
+        unmetered = _unmetered(context)
+        if names := [one.name for one in unmetered if one.rack in racks or one.node_id in holders]:
             yield f"without a meter reading, {sentence_list(names)} will bound caps instead"
         if any(one.watts < one.reachable_watts for one in targets):
             yield "the limit is below the floors, and holds only if the nodes draw less than those"

@@ -23,6 +23,7 @@ from cluster.identity.limit_records import (
     limit_id,
 )
 from cluster.identity.operator_records import NOTE_CHARACTERS_MAX, SignedRecord
+from cluster.rack.domain_ids import domain_argument
 from esnode.power.admin.budgets import find_domain_config
 from esnode.power.curtailment.periods import cut_periods, plan_periods
 from esnode.power.curtailment.plan import RackTarget, divide_limit, target_watts
@@ -31,7 +32,7 @@ from esnode.runtime.times import utc_text
 from esnode.sdk._context import PowerContext, fetch_context
 from esnode.sdk._errors import Incomplete, InvalidRequest, NotAllowed, Rejected
 from esnode.sdk._limit_status import Compliance, find_limit
-from esnode.sdk._limit_warnings import limit_notes, metered_racks, shortfalls
+from esnode.sdk._limit_warnings import limit_notes, metered_racks, shortfalls, tighter_domain_notes
 from esnode.sdk._log import VerifiedLog, check_limit_allowed, limit_records, log_heads
 from esnode.sdk._plan import Plan, Run
 from esnode.sdk._session import Session
@@ -148,6 +149,8 @@ def plan_limit(
     regulated = metered_racks(context) if is_mean else ()
     problems = shortfalls(targets, unlimited, is_total=racks is None, regulated=regulated)
     notes = tuple(limit_notes(session, context, targets, terms))
+    if racks is None:
+        notes += tuple(tighter_domain_notes(context, targets))
     begin, end = utc_text(terms.periods[0].start_unix_seconds), utc_text(terms.end_unix_seconds)
     period = f"from {begin} until {end}"
     return LimitPlan(
@@ -204,9 +207,9 @@ def _targets(
     target: int | Fraction,
 ) -> tuple[list[RackTarget], list[str]]:
     """Return each rack's limit, and the racks that a total leaves out for lack of a budget."""
-    names = dict.fromkeys(name.removeprefix("rack:") for text in racks for name in text.split(","))
-    if other := next((name for name in names if ":" in name), None):
-        raise InvalidRequest(f"{other} is not a rack; limit the racks that it feeds")
+    names = dict.fromkeys(domain_argument(name) for text in racks for name in text.split(","))
+    if len(names) > 1 and (other := next((name for name in names if ":" in name), None)):
+        raise InvalidRequest(f"{other} is not a rack, and needs a limit of its own; add it alone")
     if names:
         configs = [find_domain_config(one, context.domain_configs, context.racks) for one in names]
         return [RackTarget(one, target_watts(one.budget_watts, target)) for one in configs], []

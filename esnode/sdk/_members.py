@@ -1,24 +1,33 @@
 """Adds nodes to a power domain, and retires them from it."""
 
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any
 
+from cluster.rack.domain_ids import is_rack_domain, rack_domain_id
 from cluster.rack.ledger.commands import ChangePrepared, JoinCommand, Slot
 from cluster.rack.ledger.domain_config import DomainConfig
 from esnode.inputs.names import fold_name
 from esnode.power.admin import memberships
 from esnode.power.admin.budgets import find_domain_config
-from esnode.power.admin.inventory import InventoryNode
+from esnode.power.admin.inventory import InventoryDomain, InventoryNode
 from esnode.power.admin.layout_changes import floor_for, slot_name
 from esnode.power.admin.memberships import RetirePlan, SlotAssignment
+from esnode.power.admin.nested_domains import domains_above, slot_name_above
 from esnode.power.admin.node_lookup import find_machine
-from esnode.sdk._context import PowerContext, fetch_context, poll_context, read_power
+from esnode.sdk._context import (
+    PowerContext,
+    fetch_context,
+    member_state,
+    poll_context,
+    read_domain_power,
+    read_power,
+)
 from esnode.sdk._errors import InvalidRequest
 from esnode.sdk._log import log_heads
 from esnode.sdk._plan import Plan, Run
 from esnode.sdk._session import Session
-from esnode.sdk._slots import LayoutPlan, apply_change, plan_layout
+from esnode.sdk._slots import LayoutPlan, apply_change, configs_above, plan_layout
 from esnode.sdk._text import reserved_floor_hint
 
 
@@ -31,21 +40,40 @@ class JoinPlan(Plan):
     command: JoinCommand
     layout: LayoutPlan | None
     notes: tuple[str, ...]
+    above: tuple["JoinPlan", ...] = ()
+    """The joins that come first. The node stays parked until the last one."""
 
     def _execute(self, run: Run) -> bool:
-        context, command, machine = self.context, self.command, self.machine
-        if self.layout is not None and not run.accepted_record("join", run.session.read_log()):
-            apply_change(run, context, self.layout.effect.change, is_last=False)
+        context, node_id, name = self.context, str(self.machine.node_id), self.machine.name
+        for plan in self.above:
+            plan._sign(run, context, is_last=False)
             context = fetch_context(run.session)
-            config = find_domain_config(command.domain_id, context.domain_configs, context.racks)
-            command = _join_command(context, config, machine, command.slot)
-        run.append_power("join", command, context)
-        domain_id, node_id, name = command.domain_id, str(machine.node_id), machine.name
+        self._sign(run, context, is_last=True)
+
+        def check() -> tuple[bool, str]:
+            for plan in (*self.above, self):
+                power = read_domain_power(run.session, context, plan.command.domain_id)
+                is_done, line = join_progress(power, plan.command.domain_id, node_id, name)
+                if not is_done:
+                    break
+            return is_done, line
+
         return run.confirm(
-            lambda: join_progress(read_power(run.session.endpoint), domain_id, node_id, name),
-            f"{name} does not enforce a cap yet",
-            f"`esnode power explain {name}` says why",
+            check, f"{name} does not enforce a cap yet", f"`esnode power explain {name}` says why"
         )
+
+    def _sign(self, run: Run, context: PowerContext, *, is_last: bool) -> None:
+        session, command, step = run.session, self.command, f"join {self.command.domain_id}"
+        if run.accepted_record(step, session.read_log()):
+            return
+        if self.layout is not None:
+            effect = self.layout.effect
+            apply_change(run, context, effect.change, is_last=False, covered=effect.covered)
+            context = fetch_context(session)
+        if context is not self.context:
+            config = find_domain_config(command.domain_id, context.domain_configs, context.racks)
+            command = _join_command(session, context, config, self.machine, command.slot)
+        run.append_power(step, command, context, is_last=is_last)
 
 
 @dataclass(frozen=True, kw_only=True, eq=False, repr=False)
@@ -74,18 +102,59 @@ class RetirementPlan(Plan):
 def plan_join(
     session: Session, node: str, slot: str, floor_watts: int | None, domain: str | None
 ) -> JoinPlan:
-    """Plan a node's entry into a power domain, by default its rack."""
+    """Plan a node's entry into one domain or, by default, its rack and every domain above."""
     context = fetch_context(session)
     machine = find_machine(context.machines, node)
-    config = find_domain_config(domain or machine.rack, context.domain_configs, context.racks)
-    slot = slot_name(config, slot)
-    if config.layout.slot(slot) is None or config.changed_layout is not None:
-        context = poll_context(session, context, lambda now: _has_reported(now, config, node))
-        machine, config = (
-            find_machine(context.machines, node),
-            context.domain_configs[config.domain_id],
+    above = domains_above(machine.rack, context.domain_configs.values(), context.machines)
+    above = [] if domain else [one for one in above if not one.has_slot(machine.node_id)]
+    rack = context.domain_configs.get(rack_domain_id(machine.rack))
+    places = []
+    if not above or (rack is not None and not rack.has_slot(machine.node_id)):
+        config = find_domain_config(domain or machine.rack, context.domain_configs, context.racks)
+        places.append((config, slot_name(config, slot)))
+    if above and rack is not None:
+        held = (one.name for one in rack.slots if one.node_id == machine.node_id)
+        slot = next(held, slot_name(rack, slot))
+        if (reserved := rack.layout.slot(slot)) and reserved.floor_watts >= (
+            machine.lowest_watts or 0
+        ):
+            floor_watts = floor_watts or reserved.floor_watts
+    places[:0] = [
+        (one, slot_name(one, slot_name_above(machine.rack, slot.strip()))) for one in above
+    ]
+    if waiting := [one for one, name in places if one.changed_layout or not one.layout.slot(name)]:
+        context = poll_context(
+            session,
+            context,
+            lambda now: all(has_reported(session, now, one, node) for one in waiting),
         )
-    command = _join_command(context, config, machine, slot, creates_slot=True)
+        machine = find_machine(context.machines, node)
+    # The rack's errors come first, since the operator named the rack's slot.
+    last, *others = (
+        plan_one_join(
+            session, context, context.domain_configs[one.domain_id], machine, name, floor_watts
+        )
+        for one, name in reversed(places)
+    )
+    plans = (*reversed(others), last)
+    return replace(
+        last,
+        steps=tuple(step for plan in plans for step in plan.steps),
+        warnings=tuple(dict.fromkeys(line for plan in plans for line in plan.warnings)),
+        above=plans[:-1],
+    )
+
+
+def plan_one_join(
+    session: Session,
+    context: PowerContext,
+    config: DomainConfig,
+    machine: InventoryNode,
+    slot: str,
+    floor_watts: int | None,
+) -> JoinPlan:
+    """Plan a node's entry into one domain."""
+    command = _join_command(session, context, config, machine, slot, creates_slot=True)
     existing, layout, notes = config.layout.slot(slot), None, []
     if existing is None or floor_watts not in (None, existing.floor_watts):
         new = Slot(name=slot, floor_watts=floor_for(machine, floor_watts))
@@ -149,6 +218,12 @@ def plan_retirement(
         for old in config.slots
         if old.node_id == machine.node_id and old.name not in newcomers.values()
     )
+    notes += tuple(
+        f"{machine.name} keeps its watts in {above.domain_id}; `esnode cluster recover "
+        f"{machine.name} --powered-off` frees them at every level"
+        for above in configs_above(context, config)
+        if machine.node_id in above.holders
+    )
     return RetirementPlan(
         steps=(f"retire {machine.name} from {config.domain_id}",),
         warnings=(*context.warnings, *effect.notes, *notes),
@@ -161,16 +236,24 @@ def plan_retirement(
     )
 
 
-def _has_reported(context: PowerContext, config: DomainConfig, node: str) -> bool:
+def _known(session: Session, context: PowerContext, config: DomainConfig) -> InventoryDomain:
+    """Return a domain's state. No one agent need be a member of a rack and all domains above."""
+    if is_rack_domain(config.domain_id) and not configs_above(context, config):
+        return context.member_domain(config.domain_id)
+    return member_state(session, context, config)
+
+
+def has_reported(session: Session, context: PowerContext, config: DomainConfig, node: str) -> bool:
     """Whether the agent has the node's first report, or waiting for it would be pointless."""
     machine = find_machine(context.machines, node)
-    support = context.member_domain(config.domain_id).layout_support
+    support = _known(session, context, config).layout_support
     if support is None or not machine.is_reporting:
         return True
     return machine.node_id in support and machine.lowest_watts is not None
 
 
 def _join_command(
+    session: Session,
     context: PowerContext,
     config: DomainConfig,
     machine: InventoryNode,
@@ -182,7 +265,7 @@ def _join_command(
     return memberships.plan_join(
         config,
         SlotAssignment(machine=machine, slot=slot),
-        known=context.member_domain(config.domain_id),
+        known=_known(session, context, config),
         machines=context.machines,
         creates_slot=creates_slot,
     )

@@ -15,6 +15,7 @@ from esnode.sdk._session import Session
 if TYPE_CHECKING:
     from esnode.sdk._agent import Agent
     from esnode.sdk._budgets import BudgetChangePlan, BudgetRemovalPlan, FirstBudgetPlan
+    from esnode.sdk._domain_growth import DomainGrowthPlan
     from esnode.sdk._drains import DrainPlan
     from esnode.sdk._freeze import FreezePlan
     from esnode.sdk._job_control import JobPlan, ResumePlan, StopPlan
@@ -139,6 +140,42 @@ class Operator:
         )
 
     @translated()
+    def plan_domain(
+        self,
+        domain: str,
+        racks: str | Sequence[str],
+        watts: int,
+        *,
+        peak_watts: int | None = None,
+        if_changed: bool = True,
+        keep_cut: bool = False,
+    ) -> "FirstBudgetPlan | BudgetChangePlan | DomainGrowthPlan":
+        """Plan a budget that several racks share: a row, a feed or a site.
+
+        A new domain gets every slot and static load of the racks, which need budgets of their own.
+        An existing domain gets the budget, and the racks and nodes that it lacks.
+
+        Args:
+            domain: ``KIND:NAME``, e.g. ``row:a``.
+            racks: the racks. A rack can be in several domains.
+            watts: the budget.
+            peak_watts: as for `plan_budget`.
+            if_changed: as for `plan_budget`.
+            keep_cut: as for `plan_budget`.
+        """
+        from esnode.sdk._domains import plan_domain
+
+        return plan_domain(
+            self._session,
+            domain,
+            _names(racks),
+            _watts("watts", watts),
+            peak_watts=None if peak_watts is None else _watts("peak_watts", peak_watts),
+            if_changed=if_changed,
+            keep_cut=keep_cut,
+        )
+
+    @translated()
     def plan_budget_removal(self, rack: str) -> "BudgetRemovalPlan":
         """Plan the removal of a rack's budget. Nothing then protects its breaker."""
         from esnode.sdk._budgets import plan_budget_removal
@@ -205,9 +242,10 @@ class Operator:
     def plan_join(
         self, node: str, slot: str, *, floor_watts: int | None = None, domain: str | None = None
     ) -> "JoinPlan":
-        """Plan to add a node to its rack's budget, or to `domain`; the slot is created if needed.
+        """Plan to add a node to its rack's budget and every domain above, or only to `domain`.
 
-        The agent must be a member of that budget.
+        The slot is created if needed. For a rack that is in no other domain, the agent must be a
+        member of its budget.
         """
         from esnode.sdk._members import plan_join
 
@@ -232,8 +270,8 @@ class Operator:
         """Plan a temporary limit. `apply` waits until it is met, unless it starts later.
 
         Args:
-            racks: the racks, each of which gets the limit. None limits the total of all racks of
-                the key.
+            racks: the racks, each of which gets the limit, or one other domain such as ``row:a``.
+                None limits the total of all racks of the key.
             watts: the limit.
             reason: shown in the status and the timeline.
             reduce_ratio: instead of `watts`: the part of the budget to shed, e.g. 0.3.

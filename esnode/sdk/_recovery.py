@@ -11,6 +11,7 @@ from typing import Any
 from cluster.base.ids import NodeId, parse_node_name
 from cluster.base.structs import dataclass
 from cluster.identity.operator_records import NameForgotten, NodeRemoved, OpaqueCommand
+from cluster.rack.domain_ids import rack_domain_id
 from cluster.rack.migration.commands import TEXT_CHARACTERS_MAX, Reclaim, encode_workload_command
 from esnode import client
 from esnode.client import AgentRefused
@@ -288,7 +289,8 @@ def _replacement(context: PowerContext, dead: KnownNode, text: str | None) -> In
         and any(
             not config.has_slot(node.node_id)
             for config in configs
-            if config.domain_id == f"rack:{node.rack}" and config.has_slot(NodeId.parse(dead.id))
+            if config.domain_id == rack_domain_id(node.rack)
+            and config.has_slot(NodeId.parse(dead.id))
         )
     ]
     return namesakes[0] if len(namesakes) == 1 else None

@@ -10,10 +10,10 @@ from cluster.rack.ledger.commands import JoinCommand, RetireCommand
 from cluster.rack.ledger.domain_config import DomainConfig
 from cluster.rack.units import PowerDomainId
 from esnode.power.admin.errors import PowerCommandError
-from esnode.power.admin.inventory import InventoryDomain, InventoryNode, find_domain, read_domains
+from esnode.power.admin.inventory import InventoryNode
 from esnode.power.admin.memberships import SlotAssignment, plan_join, plan_retire
 from esnode.runtime.clock import monotonic_seconds
-from esnode.sdk._context import PowerContext, fetch_context, read_first_power
+from esnode.sdk._context import PowerContext, fetch_context, member_state
 from esnode.sdk._plan import Run
 from esnode.sdk._progress import POLL_SECONDS
 from esnode.sdk._session import Session
@@ -101,7 +101,7 @@ def recover_power(
     def check(step: PowerRecovery) -> None:
         context = fetch_context(session)
         config = context.domain_configs[step.domain_id]
-        known = _domain_state(session, context, config)
+        known = member_state(session, context, config)
         if known.epoch is None or step.node_id in config.members_of(known.epoch):
             absent = ", ".join(known.absent) or "the remaining nodes"
             raise PowerCommandError(f"{step.domain_id} waits for an acknowledgement from {absent}")
@@ -139,7 +139,7 @@ def _is_closing(
     if not _is_retired(config, node_id):
         return False
     try:
-        epoch = _domain_state(session, context, config).epoch
+        epoch = member_state(session, context, config).epoch
     except PowerCommandError:
         return False
     return epoch is not None and node_id in config.members_of(epoch)
@@ -154,7 +154,7 @@ def _next_command(
         new = None  # another run has given the slot away
     if _is_retired(config, step.node_id) and new is None:
         return None
-    known = _domain_state(session, context, config)
+    known = member_state(session, context, config)
     if new is not None and _is_retired(config, step.node_id):
         return plan_join(config, new, known=known, machines=context.machines)
     # The status omits a node whose name was released.
@@ -168,19 +168,3 @@ def _next_command(
         machines=context.machines,
         is_insisting=bool(step.off - {step.node_id}),
     ).decree
-
-
-def _domain_state(session: Session, context: PowerContext, config: DomainConfig) -> InventoryDomain:
-    """Return a domain's state from this node if it is a member, or else from another member."""
-    known = find_domain(context.domains, config.domain_id)
-    if known is not None and known.epoch is not None:
-        return known
-    for node in context.machines:
-        if node.is_reporting and not node.is_asked and config.has_slot(node.node_id):
-            power = read_first_power(session.endpoint, [node])
-            known = find_domain(read_domains(power), config.domain_id)
-            if known is not None and known.epoch is not None:
-                return known
-    raise PowerCommandError(
-        f"no member of {config.domain_id} responds; if none will, see `esnode power reset --help`"
-    )

@@ -1,10 +1,16 @@
-"""Changes a rack's slots or margin: prepare, wait for every node, commit."""
+"""Changes a rack's slots or margin: prepare, wait for every node, commit.
 
-from dataclasses import dataclass
+The domains above a rack have the same slots, and change first.
+"""
+
+from collections.abc import Collection
+from dataclasses import dataclass, replace
 from fractions import Fraction
 from typing import Any
 
 from cluster.base.ids import NodeId
+from cluster.base.structs import replace as replace_fields
+from cluster.rack.domain_ids import domain_argument, domain_kind, is_rack_domain
 from cluster.rack.ledger.commands import MILLION, ChangeFinished, ChangePrepared, Slot
 from cluster.rack.ledger.domain_config import DomainConfig
 from cluster.rack.ledger.layout import change_text
@@ -22,6 +28,7 @@ from esnode.power.admin.layout_changes import (
     rack_argument,
     slot_name,
 )
+from esnode.power.admin.nested_domains import domains_above, nested_change
 from esnode.power.admin.node_lookup import check_rack, find_machine
 from esnode.sdk._context import PowerContext, fetch_context, read_domain_power
 from esnode.sdk._errors import InvalidRequest, LogChanged, Rejected, TimedOut, parsing_response
@@ -38,9 +45,15 @@ class LayoutPlan(Plan):
     context: PowerContext
     config: DomainConfig
     effect: ChangePlan
+    above: tuple[ChangePlan, ...] = ()
+    """The same change in the domains that contain the rack."""
 
     def _execute(self, run: Run) -> bool:
-        apply_change(run, self.context, self.effect.change)
+        context = self.context
+        for effect in self.above:
+            apply_change(run, context, effect.change, is_last=False, covered=effect.covered)
+            context = fetch_context(run.session)
+        apply_change(run, context, self.effect.change, covered=self.effect.covered)
         return True
 
 
@@ -80,7 +93,9 @@ def plan_slot(
         raise InvalidRequest(f"slot {name} exists, and only a new static slot can name a node")
     else:
         slot = _resized_slot(context, config, name, watts, is_static=is_static)
-    return plan_layout(session, context, ChangePrepared(currency=config.domain_id, slots=(slot,)))
+    return _plan_everywhere(
+        session, context, ChangePrepared(currency=config.domain_id, slots=(slot,))
+    )
 
 
 def _static_node(
@@ -113,7 +128,7 @@ def plan_slot_removal(session: Session, rack: str, name: str) -> LayoutPlan:
     context, config = _fetch_config(session, rack)
     found = find_slot(config, name)
     check_removable(config, found, context.machines)
-    return plan_layout(
+    return _plan_everywhere(
         session, context, ChangePrepared(currency=config.domain_id, removed=(found.name,))
     )
 
@@ -147,11 +162,41 @@ def _fetch_config(session: Session, rack: str) -> tuple[PowerContext, DomainConf
     return context, find_domain_config(rack, context.domain_configs, context.racks)
 
 
+def configs_above(context: PowerContext, config: DomainConfig) -> list[DomainConfig]:
+    """Return the domains that contain a rack; none for any other domain."""
+    rack = domain_argument(config.domain_id)
+    return domains_above(rack, context.domain_configs.values(), context.machines)
+
+
+def _plan_everywhere(session: Session, context: PowerContext, change: ChangePrepared) -> LayoutPlan:
+    """Validate a change to slots in a rack and in every domain above it."""
+    plan, above = plan_layout(session, context, change), []
+    for config in configs_above(context, plan.config):
+        if (nested := nested_change(config, plan.config, change)) is not None:
+            for name in nested.removed:
+                check_removable(config, find_slot(config, name), context.machines)
+            above.append(plan_layout(session, context, nested))
+    notes = [
+        f"{one.config.domain_id} changes too: {change_text(one.effect.change)}" for one in above
+    ]
+    notes += [line for one in above for line in one.effect.notes]
+    return replace(
+        plan,
+        steps=(*(step for one in above for step in one.steps), *plan.steps),
+        warnings=tuple(dict.fromkeys(line for one in (*above, plan) for line in one.warnings)),
+        effect=replace_fields(plan.effect, notes=(*plan.effect.notes, *notes)),
+        above=tuple(one.effect for one in above),
+    )
+
+
 def plan_layout(session: Session, context: PowerContext, change: ChangePrepared) -> LayoutPlan:
     """Validate a change. If it is pending already, the plan finishes it."""
     config = context.domain_configs[change.domain_id]
     known = fetch_domain(session, context, config.domain_id)
-    effect = plan_change(config, change, known=known, machines=context.machines)
+    is_nested = not is_rack_domain(config.domain_id) or bool(configs_above(context, config))
+    effect = plan_change(
+        config, change, known=known, machines=context.machines, is_nested=is_nested
+    )
     steps = [
         f"lower the caps of {config.domain_id} for the change: {change_text(change)}",
         "commit the change when every node has acknowledged it",
@@ -170,8 +215,8 @@ def plan_layout(session: Session, context: PowerContext, change: ChangePrepared)
 def fetch_domain(
     session: Session, context: PowerContext, domain_id: PowerDomainId
 ) -> InventoryDomain:
-    """Return the state of a local power domain or of any rack."""
-    if not domain_id.startswith("rack:") or find_domain(context.domains, domain_id):
+    """Return the state of any power domain."""
+    if find_domain(context.domains, domain_id):
         return context.member_domain(domain_id)
     power = read_domain_power(session, context, domain_id)
     with parsing_response(session.endpoint.shown):
@@ -179,25 +224,31 @@ def fetch_domain(
     if domain is None:
         raise Rejected(
             f"no node of {domain_id} answers, and every node must acknowledge the change; check "
-            "`esnode cluster status`, or run the command on a node of that rack"
+            f"`esnode cluster status`, or run the command on a node of that "
+            f"{domain_kind(domain_id)}"
         )
     return domain
 
 
 def apply_change(
-    run: Run, context: PowerContext, change: ChangePrepared, *, is_last: bool = True
+    run: Run,
+    context: PowerContext,
+    change: ChangePrepared,
+    *,
+    is_last: bool = True,
+    covered: Collection[str] = (),
 ) -> None:
-    """Apply a validated change, or resume it if it is pending."""
+    """Apply a validated change, or resume it if it is pending. It does not wait for `covered`."""
     session, domain_id = run.session, change.domain_id
-    if run.accepted_record("commit", session.read_log()):
+    if run.accepted_record(f"commit {domain_id}", session.read_log()):
         return
     if change not in context.domain_configs[domain_id].layout.pending.values():
-        run.append_power("prepare", change, context, is_last=False)
+        run.append_power(f"prepare {domain_id}", change, context, is_last=False)
         context = fetch_context(session)
     change_id = _pending_id(context, change)
 
     def check() -> tuple[bool, str]:
-        return _progress(read_domain_power(session, context, domain_id), change_id)
+        return _progress(read_domain_power(session, context, domain_id), change_id, covered)
 
     run.poll(check, run.step_timeout_seconds)
     context = fetch_context(session)
@@ -211,7 +262,7 @@ def apply_change(
         )
     check_room(config, change)
     commit = ChangeFinished(currency=domain_id, change_id=change_id, is_committed=True)
-    run.append_power("commit", commit, context, is_last=is_last)
+    run.append_power(f"commit {domain_id}", commit, context, is_last=is_last)
 
 
 def _pending_id(context: PowerContext, change: ChangePrepared) -> str:
@@ -227,12 +278,12 @@ def _pending_id(context: PowerContext, change: ChangePrepared) -> str:
     return change_id
 
 
-def _progress(power: dict[str, Any], change_id: str) -> tuple[bool, str]:
+def _progress(power: dict[str, Any], change_id: str, covered: Collection[str]) -> tuple[bool, str]:
     for domain in power["currencies"]:
         for change in domain.get("pending_changes", ()):
             if change["id"] != change_id:
                 continue
-            if change["waiting_for"]:
-                return False, f"waiting for {', '.join(change['waiting_for'])} to acknowledge"
+            if names := [name for name in change["waiting_for"] if name not in covered]:
+                return False, f"waiting for {', '.join(names)} to acknowledge"
             return True, "all nodes acknowledged the change"
     return False, "waiting for the rack to report the change"

@@ -58,6 +58,8 @@ class WorkloadDependencies:
     """The node's demand and its cap in watts, while the rack budget keeps the cap below demand."""
     wait_for_backup: Callable[[Job], Awaitable[None]] = _skip_backup
     """Returns once a peer holds the job's spec, or the first attempt to find a peer has failed."""
+    binding_domain: Callable[[], str] = lambda: ""
+    """The row or feed that holds the node's cap lower than its rack does; otherwise empty."""
     throttle_watts: Callable[[], int] = lambda: 0
     """What the rack's emergency throttle withholds from the node's cap."""
     describe_own_limit: Callable[[Job], str] = lambda job: ""

@@ -14,6 +14,7 @@ from cluster.base.ids import NodeId
 from cluster.base.signatures import SIGNATURE_BYTES
 from cluster.base.structs import base_dataclass, dataclass
 from cluster.rack.ledger.commands import read_domain_id, read_epoch
+from cluster.rack.ledger.rack_report import RackReport, decode_rack_report, encode_rack_report
 from cluster.rack.ledger.row_wire import decode_row, encode_row, read_number, read_shares
 from cluster.rack.rows import AccountReport
 from cluster.rack.units import Epoch, PowerDomainId
@@ -160,6 +161,7 @@ Message: TypeAlias = (
     | RollbackQuery
     | RollbackResponse
     | OverloadReport
+    | RackReport
 )
 
 
@@ -193,6 +195,8 @@ def _encode(message: Message) -> Document:
             return "recall", *fields, encode_row(message.row)
         case OverloadReport(stamp=stamp, cut_ppm=cut_ppm):
             return "excess", stamp, cut_ppm
+        case RackReport():
+            return "rack", *encode_rack_report(message)
 
 
 def decode_message(data: bytes) -> tuple[PowerDomainId, Message]:
@@ -236,6 +240,8 @@ def _decode(document: Document) -> Message:
             )
         case "excess", stamp, cut_ppm:
             return OverloadReport(stamp=read_number(stamp), cut_ppm=read_number(cut_ppm))
+        case "rack", *report:
+            return decode_rack_report(tuple(report))
         case _:
             raise Malformed("unsupported power ledger message")
 

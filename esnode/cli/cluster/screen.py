@@ -6,7 +6,7 @@ from dataclasses import field
 
 from cluster._compat import FieldAlias
 from cluster.base.structs import dataclass
-from esnode.cli.shared.text import UNKNOWN, at_width
+from esnode.cli.shared.text import UNKNOWN, at_width, table
 from esnode.display.cluster_text import (
     cell_text,
     count,
@@ -22,8 +22,14 @@ from esnode.display.columns import NODE_COLUMNS, RACK_COLUMNS, Column, Row
 from esnode.display.filter import Condition, SortOrder, sort_rows
 from esnode.display.freeze import freeze_line
 from esnode.display.table import TableStyle, choose_columns, lay_out, with_left_out
-from esnode.readings.schemas.cluster import ClusterStatus, ClusterSummary, ClusterWarning
+from esnode.readings.schemas.cluster import (
+    ClusterStatus,
+    ClusterSummary,
+    ClusterWarning,
+    DomainSummary,
+)
 
+_RACKS_SHOWN_MAX = 4
 STATES = ("alive", "degraded", "suspect", "failed", "left", "removed")
 _INDENT = " " * len(" power  ")
 _SEVERITIES = {"critical": 0, "warning": 1, "info": 2}
@@ -53,6 +59,8 @@ def render(document: ClusterStatus, wish: StatusOptions) -> str:
     if "summary" in wish.parts:
         blocks.append(summary(document, wish.style))
     is_filtered = wish.condition is not None  # an empty result is then reported
+    if "racks" in wish.parts and document.get("domains") and not is_filtered:
+        blocks.append(_domains(document["domains"], wish.style))
     if "racks" in wish.parts and (document["racks"] or (is_filtered and len(wish.parts) == 1)):
         is_asked = wish.parts == ("racks",)
         blocks.append(table_of(document["racks"], RACK_COLUMNS, wish, is_asked=is_asked))
@@ -63,6 +71,27 @@ def render(document: ClusterStatus, wish: StatusOptions) -> str:
     if "summary" in wish.parts or document["warnings"]:
         blocks.append(warnings(document["warnings"], wish.style))
     return "\n\n".join(block for block in blocks if block)
+
+
+def _domains(domains: Sequence[DomainSummary], style: TableStyle) -> str:
+    """Render the rows, feeds and other budgets above racks."""
+
+    def cells(domain: DomainSummary) -> list[str]:
+        is_part = domain["draw_watts"] is not None and not domain["is_draw_complete"]
+        watts = [domain["draw_watts"], domain["caps_watts"], domain["budget_watts"]]
+        draw, caps, budget = (long_watts(one, style.units) for one in watts)
+        notes = ["holds nodes back"] if domain["is_binding"] else []
+        if limit := domain["limit_watts"]:
+            notes.append(f"limited to {long_watts(limit, style.units)}")
+        racks = domain["racks"]
+        names = ",".join(racks) if len(racks) <= _RACKS_SHOWN_MAX else f"{len(racks)} racks"
+        return [
+            cell_text(domain["id"]), cell_text(names) or UNKNOWN, "~" * is_part + draw, caps,
+            budget, cell_text(domain["grade"]), "; ".join(notes),
+        ]  # fmt: skip
+
+    head = ["DOMAIN", "RACKS", "DRAW", "CAPS", "BUDGET", "GRADE", "NOTE"]
+    return table(head, list(map(cells, domains)), right=(2, 3, 4))
 
 
 def selected_rows(rows: Sequence[Row], wish: StatusOptions) -> list[Row]:
@@ -80,8 +109,8 @@ def table_of(
     chosen = choose_columns(columns, wish.columns if is_asked else None, is_wide=wish.is_wide)
     if not shown:
         return "(no rows match --filter)"
-    table = lay_out(shown, chosen, wish.style, is_fixed=is_asked and wish.columns is not None)
-    return with_left_out(table, wish.style)
+    laid_out = lay_out(shown, chosen, wish.style, is_fixed=is_asked and wish.columns is not None)
+    return with_left_out(laid_out, wish.style)
 
 
 def summary(document: ClusterStatus, look: TableStyle) -> str:

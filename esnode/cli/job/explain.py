@@ -75,17 +75,22 @@ def explain(ctx: click.Context, job: str, socket_path: str | None, *, as_json: b
         echo(line)
 
 
-def power_cap_line(cap: dict[str, int]) -> str:
+def power_cap_line(cap: dict[str, Any]) -> str:
     """Describe the power shortfall of a job's node."""
+    domain = cap.get("domain")
     if throttle := cap.get("throttle_watts"):
+        throttle_name = (
+            f"the emergency throttle of {domain}" if domain else "the rack's emergency throttle"
+        )
         return (
-            f"Power-capped by the rack's emergency throttle, which withholds {throttle:,} W: the "
+            f"Power-capped by {throttle_name}, which withholds {throttle:,} W: the "
             f"node's cap is {cap['cap_watts']:,} W, its demand {cap['demand_watts']:,} W "
             f"({cap['missing_watts']:,} W short). The throttle ends by itself after the overload; "
             "`esnode cluster alerts` names the cause."
         )
+    budget = f"the budget of {domain}" if domain else "the rack budget"
     return (
-        f"Power-capped by the rack budget: the node's cap is {cap['cap_watts']:,} W, its demand "
+        f"Power-capped by {budget}: the node's cap is {cap['cap_watts']:,} W, its demand "
         f"{cap['demand_watts']:,} W ({cap['missing_watts']:,} W short). See `esnode power status`."
     )
 

@@ -6,6 +6,7 @@ import click
 
 from esnode.cli.cluster.admission import with_signing_options
 from esnode.cli.cluster.status import seconds_of
+from esnode.cli.power.changes import TIMEOUT
 from esnode.cli.power.client import watts_option, with_wait
 from esnode.cli.shared.context import EXIT_USAGE, fail
 from esnode.cli.shared.groups import CommandGroup
@@ -51,6 +52,7 @@ def budget() -> None:
     help="Let caps total this much, and hold the mean draw of every minute within the budget. "
     "`breaker` means the full rating of --breaker.",
 )
+@click.option("--racks", metavar="RACK,...", help="All racks of a row, feed or site.")
 @click.option("--dry-run", is_flag=True, help="Preview only; change nothing.")
 @click.option("--if-changed", is_flag=True, help="Sign nothing if the budget has this value.")
 @click.option(
@@ -86,6 +88,7 @@ def set_(
     power_factor: str | None = None,
     keep_cut: bool = False,
     breaker_factor: str | None = None,
+    racks: str | None = None,
     **keys: str | None,
 ) -> None:
     """Set the power budget of RACK to WATTS, e.g. 52000 or 52kW.
@@ -101,18 +104,20 @@ def set_(
     With --breaker, --volts and --phases, the budget is 80% of the breaker's rating, or
     --breaker-factor of it. The preview shows the arithmetic.
 
-    RACK is a rack, or the full name of another power domain that `esnode power create` has
-    created, e.g. feed-a:r01.
+    RACK is a rack, or the full name of another power domain, e.g. row:a. With --racks, such a
+    domain is created from racks that have budgets, or extended by them.
 
     \b
     esnode power budget set r01 48kW
     esnode power budget set r01 48kW --dry-run
     esnode power budget set r01 32kW --peak 40kW
     esnode power budget set r01 --breaker 60A --volts 208 --phases 3
+    esnode power budget set row:a 90kW --racks r01,r02
     """
     from esnode.cli.power.previews import preview_budget, preview_genesis, preview_restored_budget
     from esnode.cli.power.slowdown import budget_slowdown, genesis_slowdown
-    from esnode.sdk._budgets import FirstBudgetPlan
+    from esnode.sdk._budgets import BudgetChangePlan, FirstBudgetPlan
+    from esnode.sdk._domain_growth import DomainGrowthPlan
 
     circuit = _read_circuit(watts, breaker, volts, phases, power_factor, breaker_factor)
     requested_watts = circuit.continuous_watts if circuit else watts_option("WATTS", watts or "")
@@ -122,22 +127,31 @@ def set_(
     operator = open_operator(ctx, keys)
     if not dry_run:
         operator.require_permission(rack)
-    plan = operator.plan_budget(
-        rack,
-        requested_watts,
-        peak_watts=peak_watts,
-        if_changed=if_changed,
-        keep_cut=keep_cut,
-        min_nodes=min_nodes,
-    )
+    plan: FirstBudgetPlan | BudgetChangePlan | DomainGrowthPlan
+    if racks is None:
+        plan = operator.plan_budget(
+            rack, requested_watts, peak_watts=peak_watts, if_changed=if_changed, keep_cut=keep_cut,
+            min_nodes=min_nodes,
+        )  # fmt: skip
+    elif min_nodes:
+        fail("--min-nodes applies to a rack's first budget, not to --racks", code=EXIT_USAGE)
+    else:
+        plan = operator.plan_domain(
+            rack, racks, requested_watts, peak_watts=peak_watts, if_changed=if_changed,
+            keep_cut=keep_cut,
+        )  # fmt: skip
     endpoint, context = operator.agent.endpoint, plan.context
     if isinstance(plan, FirstBudgetPlan):
         name = rack.removeprefix("rack:")
         slowdown = genesis_slowdown(endpoint, context.machines, plan.effect, peak_watts)
         echo(preview_genesis(plan.effect, slowdown, peak_watts), err=is_stderr)
-        command = f"esnode power slot add {name} NAME --static W"
+        command = f"esnode power slot add {name if racks is None else 'RACK'} NAME --static W"
         note(f"note: add switches and other loads with `{command}`")
-        question = f"Create a budget of {budget_text(requested_watts, peak_watts)} for rack {name}?"
+        subject = f"rack {name}" if racks is None else name
+        question = f"Create a budget of {budget_text(requested_watts, peak_watts)} for {subject}?"
+    elif isinstance(plan, DomainGrowthPlan):
+        echo(str(plan), err=is_stderr)
+        question = f"Extend {plan.domain_id}?"
     else:
         config, text = plan.config, budget_text(plan.watts, plan.peak_watts)
         if plan.effect is None:
@@ -154,7 +168,10 @@ def set_(
         question = f"Set the budget of {config.domain_id} to {text}{parks}?"
     if not dry_run:
         confirm(question, is_sure=is_sure)
-        apply_plan(operator, plan, as_json=as_json, wait_seconds=seconds_of("--wait", wait))
+        wait_seconds, step_seconds = seconds_of("--wait", wait), seconds_of("--timeout", TIMEOUT)
+        apply_plan(
+            operator, plan, as_json=as_json, wait_seconds=wait_seconds, step_seconds=step_seconds
+        )
 
 
 @budget.command()

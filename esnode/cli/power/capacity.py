@@ -70,7 +70,7 @@ def capacity(
 
     Compares esnode with static equal caps, and changes nothing. Replays the GPU demand that the
     rack's nodes have recorded (in shadow mode, under a budget, or with enable_local_tsdb), or else
-    their present demand.
+    their present demand. RACK can also be a row or feed.
     RACK defaults to this node's rack. With --prometheus or --file, no agent is needed.
 
     \b
@@ -118,6 +118,7 @@ def _describe_rack(
     on_progress: "Callable[[str], None]",
 ) -> dict[str, Any]:
     """Read the demand from the rack's agents, and return the capacity document."""
+    from esnode.cli.power.capacity_domains import within_domains
     from esnode.cli.power.capacity_report import describe_capacity
     from esnode.cli.power.demand_reader import read_demand
     from esnode.cli.power.rack_reader import layout_of, read_domain, relay_endpoint
@@ -131,7 +132,9 @@ def _describe_rack(
     with parsing_response(endpoint.shown):
         machines, own = read_machines(cluster), str(cluster["asked"]["rack"])
         rack = (rack or own).removeprefix("rack:")
-        if rack not in (racks := sorted({node.rack for node in machines})):
+        domains = cluster.get("domains", ())
+        racks = sorted({node.rack for node in machines}) + [one["id"] for one in domains]
+        if rack not in racks:
             fail(f"unknown rack {rack}; known racks: {', '.join(racks)}", code=EXIT_USAGE)
         domain, has_budget = read_domain(endpoint, rack, is_own=rack == own)
         if has_budget and domain is None:
@@ -143,6 +146,7 @@ def _describe_rack(
             if domain is None:
                 fail(f"rack {rack} has no power budget; pass --budget WATTS", code=EXIT_USAGE)
             watts, peak_watts = int(domain["budget_watts"]), peak_watts or domain.get("peak_watts")
+            watts, peak_watts = within_domains(rack, watts, peak_watts, layout, cluster)
         _check_peak(watts, peak_watts)
         slot_node_ids = {slot.node_id for slot in node_slots(layout)}
         members = [node for node in machines if node.node_id in slot_node_ids]

@@ -95,6 +95,7 @@ def capacity_page(document: Mapping[str, Any]) -> "Page":
 
 def _subject(document: Mapping[str, Any]) -> str:
     name = f"rack {document['rack']}" if document["rack"] else "the recorded nodes"
+    name = document["rack"] if ":" in name else name
     peak = f", peak {document['peak_watts']:,} W" if document["peak_watts"] else ""
     return f"{name} at {document['budget_watts']:,} W{peak}"
 

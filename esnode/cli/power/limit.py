@@ -80,7 +80,7 @@ def add(
     is_mean: bool = False,
     **keys: str | None,
 ) -> None:
-    """Limit the power of racks for a period.
+    """Limit the power of racks, or of one row or feed, for a period.
 
     With --all, the total is divided over the racks in proportion to their budgets above the floors.
     A time of day needs a zone: '17:00 Europe/Berlin', 2027-01-15T17:00Z. +30m means in 30 minutes.
@@ -90,6 +90,7 @@ def add(
 
     \b
     esnode power limit add r01 --to 12kW --for 2h --reason "feed B repair"
+    esnode power limit add row:a --reduce 30% --for 2h --reason "UPS on battery"
     esnode power limit add r01 --reduce 15% --mean --for 3h --reason "demand response"
     esnode power limit add --all --reduce 30% --from +15m --for 3h --ramp 5m --reason "grid event"
     esnode power limit add --all --reduce 20% --from "17:00 Europe/Berlin" --until 20:00 \\

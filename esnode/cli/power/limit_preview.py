@@ -29,7 +29,7 @@ def preview_limit(
 ) -> str:
     """Show each rack's limit and the schedule. Only `predicts` reads other nodes."""
     head = ["RACK", "BUDGET", "DRAWS NOW", "LIMIT", "CUT"]
-    draws = [_draw_watts(context, one.rack) for one in targets]
+    draws = [_draw_watts(context, one) for one in targets]
     rows = [
         _cells(one.rack, one.config.budget_watts, draw, one.watts)
         for one, draw in zip(targets, draws, strict=True)
@@ -61,8 +61,11 @@ def _cells(name: str, budget: int, draw: float | None, watts: int) -> list[str]:
     return [name, whole_watts(budget), whole_watts(draw), whole_watts(watts), cut]
 
 
-def _draw_watts(context: PowerContext, rack: str) -> float | None:
-    draws = [node.draw_watts for node in context.machines if node.rack == rack]
+def _draw_watts(context: PowerContext, target: RackTarget) -> float | None:
+    rack, holders = target.rack, target.config.holders
+    draws = [
+        node.draw_watts for node in context.machines if node.rack == rack or node.node_id in holders
+    ]
     return None if not draws or None in draws else sum(filter(None, draws))
 
 

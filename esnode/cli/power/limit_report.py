@@ -134,11 +134,16 @@ def _read_rack(
 
     from esnode.cli.power.demand_reader import node_reader
     from esnode.client import AgentRefused, AgentUnreachable
+    from esnode.power.admin.inventory import read_domains
     from esnode.power.curtailment.occurrence import Occurrence, report_rack
     from esnode.runtime.clock import unix_seconds
+    from esnode.sdk._context import read_rack_power
 
     records, problems = [], []
     nodes = [node for node in machines if node.rack == rack]
+    if ":" in rack:
+        domains = read_domains(read_rack_power(endpoint, rack, ""))
+        nodes = [node for node in machines if any(one.slot_of(node.node_id) for one in domains)]
     for node in sorted(nodes, key=lambda node: not node.is_reporting)[:_WITNESSES_MAX]:
         try:
             asked = unix_seconds() - _CLOCK_ERROR_SECONDS_MAX

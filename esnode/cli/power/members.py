@@ -25,7 +25,7 @@ from esnode.cli.shared.text import echo
     "--currency",
     "currency",
     metavar="NAME",
-    help="Power domain; default: the node's rack.",
+    help="Only this power domain; default: the node's rack and every domain above.",
 )
 @with_signing_options
 @with_yes
@@ -50,7 +50,8 @@ def join(
 
     For a new slot, the other nodes first lower their caps to make room for its floor. If the budget
     is too small, nothing changes and the error names the missing watts. The node starts at its
-    floor and receives more power from its peers within seconds.
+    floor and receives more power from its peers within seconds. It also joins every row or feed
+    that contains its rack, and stays parked until it is in all of them.
 
     \b
     esnode power join gpu-17 --slot u07
@@ -62,6 +63,10 @@ def join(
     operator = open_operator(ctx, keys)
     plan = operator.plan_join(node, slot, floor_watts=floor_watts, domain=currency)
     context, layout = plan.context, plan.layout
+    for above in plan.above:
+        echo(preview_join(above.command, plan.machine.name), err=as_json or not dry_run)
+        for line in above.warnings:
+            note(f"! {line}")
     if layout is not None:
         slowdown = change_slowdown(
             operator.agent.endpoint, context.machines, layout.config, layout.effect

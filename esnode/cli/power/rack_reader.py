@@ -7,6 +7,7 @@ from urllib.parse import quote
 import click
 
 from cluster.base.ids import NodeId
+from cluster.rack.domain_ids import domain_id_of
 from cluster.rack.ledger.commands import MILLION, Slot
 from cluster.rack.ledger.layout import Layout
 from esnode.cli.shared.options import control_endpoint
@@ -24,7 +25,9 @@ def read_domain(
     """Return the rack's entry of the power status if there is one, and whether it has a budget."""
     path = "/v1/power" if is_own else f"/v1/racks/{quote(rack)}/power"
     power = request_document(endpoint, path, schema="esnode.power")
-    found = next((one for one in power["currencies"] if one["currency"] == f"rack:{rack}"), None)
+    found = next(
+        (one for one in power["currencies"] if one["currency"] == domain_id_of(rack)), None
+    )
     return found, found is not None or bool(power.get("is_governed"))
 
 

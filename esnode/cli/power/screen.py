@@ -38,7 +38,8 @@ def render(document: NodePowerStatus, look: TableStyle, *, has_gpus: bool = Fals
     """Render the power status screen."""
     blocks = [_own(document, look), freeze_line(document.get("freeze"))]
     for domain in document["currencies"]:
-        blocks += [_summary(domain, look, document.get("rack_meter")), _slots(domain, look)]
+        meter = document.get("rack_meter") if domain["currency"].startswith("rack:") else None
+        blocks += [_summary(domain, look, meter), _slots(domain, look)]
     blocks.append(render_meters(document, look))
     if has_gpus:
         blocks += [_devices(document["devices"], look), _settle(document.get("cap") or {})]
@@ -340,7 +341,8 @@ def render_other_rack(rack: Mapping[str, Any], asked: str, look: TableStyle) -> 
     name = cell_text(rack["id"])
     power = rack.get("power") or {}
     if power.get("currencies"):
-        blocks = [f"RACK {name}, as reported to rack {cell_text(asked)}"]
+        subject = name if ":" in name else f"RACK {name}"
+        blocks = [f"{subject}, as reported to rack {cell_text(asked)}"]
         blocks.append(freeze_line(power.get("freeze")))
         for domain in power["currencies"]:
             blocks += [_summary(domain, look, power.get("rack_meter")), _slots(domain, look)]

@@ -49,6 +49,8 @@ def status(
 ) -> None:
     """Show the budget, caps, draw and slots of RACK; the default is this agent's rack.
 
+    RACK can also be a row or feed, such as row:a.
+
     Watts are whole-node inlet power. `-` means unknown, `~` a partial sum. Grades: A enforced and
     metered, B enforced and modelled, C not enforced (the affected slots are listed). In shadow
     mode, the grade is C, and the caps that would apply are predicted.
@@ -123,9 +125,20 @@ def _read_rack(endpoint: "AgentEndpoint", rack: str | None) -> dict[str, Any]:
         asked = str(document["asked"]["rack"])
         if asked == rack:
             return read_power(endpoint)
+        domains = document.get("domains", ())
+        if found := next((entry for entry in domains if entry["id"] == rack), None):
+            path = f"/v1/racks/{quote(rack)}/power"
+            power = request_document(endpoint, path, schema="esnode.power_rack/")
+            return {
+                "schema": power["schema"],
+                "asked_rack": asked,
+                "rack": found | {"power": power},
+            }
         rack_row = next((entry for entry in document["racks"] if entry["id"] == rack), None)
         if rack_row is None:
-            choices = ", ".join(str(entry["id"]) for entry in document["racks"]) or "none"
+            choices = (
+                ", ".join(str(entry["id"]) for entry in (*document["racks"], *domains)) or "none"
+            )
             fail(f"unknown rack {rack}; known racks: {choices}", code=EXIT_USAGE)
         shown = {"schema": "esnode.power_rack/1", "asked_rack": asked, "rack": rack_row}
     try:

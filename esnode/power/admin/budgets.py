@@ -6,6 +6,7 @@ from math import ceil
 from cluster._compat import FieldAlias
 from cluster.base.ids import NodeId
 from cluster.base.structs import dataclass
+from cluster.rack.domain_ids import domain_argument, domain_id_of, is_rack_domain, rack_domain_id
 from cluster.rack.fair_share import parked
 from cluster.rack.ledger.commands import MILLION, BudgetSet, Slot
 from cluster.rack.ledger.domain_config import DomainConfig
@@ -60,16 +61,16 @@ def find_domain_config(
     Raises:
         PowerCommandError: the rack is unknown or has no budget.
     """
-    domain_id = PowerDomainId(text if ":" in text else f"rack:{text}")
+    domain_id = domain_id_of(text)
     config = charters.get(domain_id)
     if config is not None:
         return config
     rack = rack_of(domain_id)
-    if domain_id != f"rack:{rack}":
+    if not is_rack_domain(domain_id):
         raise PowerCommandError(
-            f"{domain_id} has no budget yet. Only a rack's budget is created by name. For another "
-            f'power domain, write a file with currency = "{domain_id}" and its slots, and run '
-            "`esnode power create --file FILE`"
+            f"{domain_id} has no budget yet. To create it from whole racks, add --racks to the "
+            f'command that sets its budget. Otherwise write a file with currency = "{domain_id}" '
+            "and its slots, and run `esnode power create --file FILE`"
         )
     if rack not in racks:
         choices = ", ".join(sorted(racks)) or "none"
@@ -248,7 +249,7 @@ def _notes(
             notes.append(
                 f"{name} cannot be capped below {watts_text(needed)}, more than its slot's floor, "
                 "so a tight budget parks it and is not enforced; run `esnode power slot set "
-                f"{config.domain_id.removeprefix('rack:')} {change.slot} --floor {needed}`"
+                f"{domain_argument(config.domain_id)} {change.slot} --floor {needed}`"
             )
     if config.is_removed:
         return notes + _outsider_notes(config, machines)
@@ -265,7 +266,7 @@ def _outsider_notes(config: DomainConfig, machines: Sequence[InventoryNode]) -> 
     return [
         f"{node.name} has no slot and is parked until `esnode power join {node.name}`"
         for node in machines
-        if config.domain_id == f"rack:{node.rack}" and not config.has_slot(node.node_id)
+        if config.domain_id == rack_domain_id(node.rack) and not config.has_slot(node.node_id)
     ]
 
 

@@ -4,6 +4,7 @@ from collections.abc import Iterable, Iterator
 
 from cluster.identity.chains import OperatorIdentity
 from cluster.identity.operator_log import OperatorLog
+from cluster.rack.domain_ids import domain_argument
 from cluster.rack.ledger.commands import BudgetSet, GenesisCommand, power_command_of
 from cluster.rack.ledger.domain_config import DomainConfig
 from cluster.rack.units import WATTS_MAX
@@ -35,7 +36,7 @@ def cut_advice(config: DomainConfig, watts: int, peak_watts: int | None) -> str:
     peak = "" if peak_watts is None else f" --peak {peak_watts}"
     return (
         f"the budget or peak of {config.domain_id} was lowered, and is not raised automatically. "
-        f"To raise it, run `esnode power budget set {config.domain_id.removeprefix('rack:')} "
+        f"To raise it, run `esnode power budget set {domain_argument(config.domain_id)} "
         f"{watts}{peak}`"
     )
 

@@ -5,6 +5,7 @@ from dataclasses import field
 
 from cluster.base.ids import parse_rack
 from cluster.base.structs import dataclass
+from cluster.rack.domain_ids import rack_domain_id
 from cluster.rack.ledger.commands import NAME_CHARACTERS_MAX, SLOTS_MAX
 from cluster.rack.units import WATTS_MAX, PowerDomainId
 from esnode.inputs.errors import BadValue, first_errors, shortened
@@ -29,7 +30,7 @@ class DeclaredRack:
     @property
     def domain_id(self) -> PowerDomainId:
         """The rack's power domain."""
-        return PowerDomainId(f"rack:{self.rack}")
+        return rack_domain_id(self.rack)
 
 
 def read_declared_racks(document: Mapping[str, object]) -> tuple[DeclaredRack, ...]:

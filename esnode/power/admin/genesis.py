@@ -9,6 +9,7 @@ from cluster.base.errors import Malformed
 from cluster.base.ids import NodeId
 from cluster.base.structs import dataclass
 from cluster.identity.operator_records import BODY_BYTES_MAX
+from cluster.rack.domain_ids import domain_argument, is_rack_domain
 from cluster.rack.fair_share import split
 from cluster.rack.ledger.commands import (
     MILLION,
@@ -123,7 +124,7 @@ def check_new(
     if currency in charters and charters[currency].is_removed:
         raise PowerCommandError(
             f"the budget of {currency} was removed, but its slots remain. Restore it with "
-            f"`esnode power budget set {currency.removeprefix('rack:')} WATTS`"
+            f"`esnode power budget set {domain_argument(currency)} WATTS`"
         )
     if currency in charters:
         budget = watts_text(charters[currency].budget_watts)
@@ -131,7 +132,7 @@ def check_new(
             f"{currency} already has a power budget ({budget}). Change it with "
             "`esnode power budget set`, `slot`, `margin`, `join` or `retire`"
         )
-    if currency.startswith("rack:") and rack_of(currency) not in racks:
+    if is_rack_domain(currency) and rack_of(currency) not in racks:
         choices = ", ".join(sorted(racks)) or "none"
         raise PowerCommandError(
             f"unknown rack {rack_of(currency)}; known racks: {choices}", is_usage=True

@@ -77,6 +77,8 @@ class InventoryDomain:
     layout_support: Mapping[NodeId, bool] | None = None
     """For each reporting node: whether its agent supports changes to slots and margin. None if
     the queried agent is itself too old."""
+    nesting_support: Mapping[NodeId, bool] | None = None
+    """The same for domains above the rack."""
 
     def slot_of(self, node_id: NodeId) -> InventorySlot | None:
         """Return the node's slot, if any."""
@@ -123,6 +125,7 @@ def read_domains(power: Document) -> tuple[InventoryDomain, ...]:
             slots=tuple(_slot(slot) for slot in domain["slots"]),
             absent=tuple(str(name) for name in find(domain, "closing", "absent") or ()),
             layout_support=_layout_support(domain.get("layout_support")),
+            nesting_support=_layout_support(domain.get("nesting_support")),
         )
         for domain in power["currencies"]
     )

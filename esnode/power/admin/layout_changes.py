@@ -1,10 +1,12 @@
 """Validates changes to the slots and margin of a rack, and previews their effect on caps."""
 
 import math
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 
 from cluster.base.errors import Malformed
+from cluster.base.ids import NodeId
 from cluster.base.structs import dataclass, replace
+from cluster.rack.domain_ids import domain_argument
 from cluster.rack.ledger.commands import (
     MILLION,
     SLOTS_MAX,
@@ -36,6 +38,8 @@ class ChangePlan:
     parked: tuple[str, ...]
     notes: tuple[str, ...]
     peak_watts: int | None = None
+    covered: tuple[str, ...] = ()
+    """The nodes that are down and need not acknowledge, by name and by short ID."""
 
 
 def plan_change(
@@ -44,8 +48,12 @@ def plan_change(
     *,
     known: InventoryDomain,
     machines: Sequence[InventoryNode],
+    is_nested: bool = False,
 ) -> ChangePlan:
     """Check a change against the state of the rack.
+
+    If `is_nested`, the domain is above racks or in such a domain, and its nodes cover for any that
+    are down.
 
     Raises:
         PowerCommandError: the change is invalid or does not fit, or a node cannot acknowledge it.
@@ -56,7 +64,8 @@ def plan_change(
         raise PowerCommandError(str(error), is_usage=True) from None
     if change not in charter.layout.pending.values():
         check_no_pending_change(charter)
-    raise_if_any(_node_problems(charter, known, machines))
+    covered = _coverable(charter, change, known, machines) if is_nested else {}
+    raise_if_any(_node_problems(charter, known, machines, covered))
     before = replace(charter.layout, pending={})
     after = before.applying(change)
     if len(after.slots) > SLOTS_MAX:
@@ -70,6 +79,11 @@ def plan_change(
     floors = {slot.name: slot.floor_watts for slot in after.slots}
     caps = tuple(_with_floor(cap, floors[cap.slot]) for cap in cap_changes(charter, shared, known))
     notes = []
+    if covered:
+        notes.append(
+            f"{', '.join(covered.values())}: down; the other nodes of {charter.domain_id} lower "
+            "their caps further to compensate"
+        )
     if change.margin_ppm is not None and change.margin_ppm <= (1 - EMERGENCY_RATIO) * MILLION:
         notes.append(
             f"emergency throttling starts at {EMERGENCY_RATIO:.1%} of the budget; "
@@ -84,7 +98,31 @@ def plan_change(
         caps=caps,
         parked=parked_slots(caps, shared, known),
         notes=tuple(notes),
+        covered=(*covered.values(), *(node_id.short for node_id in covered)),
     )
+
+
+def _coverable(
+    config: DomainConfig,
+    change: ChangePrepared,
+    known: InventoryDomain,
+    machines: Sequence[InventoryNode],
+) -> dict[NodeId, str]:
+    """Return the names of the holders that are down, if the change is safe without them.
+
+    The others acknowledge only once they cover for such a node's shares, but not for its floor.
+    """
+    by_id, support = {node.node_id: node for node in machines}, known.nesting_support or {}
+    up = {node_id for node_id in config.holders if node_id in by_id and by_id[node_id].is_reporting}
+    if not up or not all(map(support.get, up)):
+        return {}
+    changed = {slot.name for slot in change.slots}
+    return {
+        node_id: by_id[node_id].name if node_id in by_id else node_id.short
+        for slot in config.slots
+        if (node_id := slot.node_id) is not None and slot.name not in changed
+        if node_id in config.holders and node_id not in up
+    }
 
 
 def check_no_pending_change(charter: DomainConfig) -> None:
@@ -126,8 +164,13 @@ def support_problems(machine: InventoryNode, known: InventoryDomain) -> list[str
     if known.layout_support is None and not machine.is_asked:
         return []  # the local agent is too old to tell, and is reported itself
     is_supported = known.layout_support is not None and known.layout_support.get(machine.node_id)
-    if is_supported is None or not machine.is_reporting:
+    if not machine.is_reporting:
         return [_not_reporting(machine.name)]
+    if is_supported is None:
+        return [
+            f"{machine.name} is {machine.state}, but is not reporting its power state in "
+            f"{known.currency}. Retry in a few seconds, or check `esnode power status` there"
+        ]
     if not is_supported:
         return [
             f"{machine.name} runs an older esnode agent that ignores changes to slots and margin. "
@@ -194,13 +237,17 @@ def check_removable(charter: DomainConfig, slot: Slot, machines: Sequence[Invent
 
 def rack_argument(charter: DomainConfig) -> str:
     """The RACK argument that selects this budget on the command line."""
-    return charter.domain_id.removeprefix("rack:")
+    return domain_argument(charter.domain_id)
 
 
 def _node_problems(
-    config: DomainConfig, known: InventoryDomain, machines: Sequence[InventoryNode]
+    config: DomainConfig,
+    known: InventoryDomain,
+    machines: Sequence[InventoryNode],
+    covered: Collection[NodeId],
 ) -> list[str]:
-    holders, listed = config.holders, {node.node_id for node in machines}
+    holders = [node_id for node_id in config.holders if node_id not in covered]
+    listed = {node.node_id for node in machines}
     lines = [_not_reporting(node_id.short) for node_id in holders if node_id not in listed]
     for machine in machines:
         is_in_rack = machine.rack == rack_of(config.domain_id) and machine.is_reporting

@@ -1,4 +1,4 @@
-"""Validates a peak for a rack's budget."""
+"""Validates a peak for a power domain's budget."""
 
 from collections.abc import Mapping, Sequence
 
@@ -24,8 +24,6 @@ def check_peak_margin(rack: str, margin_ppm: int) -> None:
 
 def check_peak_range(rack: str, budget_watts: int, peak_watts: int) -> None:
     """Refuse a peak that is invalid whatever the rack's state."""
-    if ":" in rack:
-        raise PowerCommandError(f"--peak applies to racks only, not to {rack}", is_usage=True)
     if not budget_watts < peak_watts <= WATTS_MAX:
         raise PowerCommandError(
             f"--peak {watts_text(peak_watts)} must be above the budget of "
@@ -43,7 +41,7 @@ def check_peak(
     machines: Sequence[InventoryNode],
     support: Mapping[str, bool],
 ) -> tuple[str, ...]:
-    """Return the notes for the preview. `support` has the reporting nodes of this node's rack.
+    """Return the notes for the preview. `support` has the domain's reporting nodes.
 
     Raises:
         PowerCommandError: the peak is invalid, or an agent may be unable to hold the budget.
@@ -52,7 +50,7 @@ def check_peak(
     nodes = [
         node
         for node in machines
-        if node.rack == rack and (node.is_reporting or (config and node.node_id in config.holders))
+        if (node.rack == rack and node.is_reporting) or (config and node.node_id in config.holders)
     ]
     if older := [node.name for node in nodes if support.get(node.node_id.hex()) is False]:
         raise PowerCommandError(
@@ -61,9 +59,10 @@ def check_peak(
     # A rack that already has a peak must be able to lower it while a node is down.
     unknown = [node.name for node in nodes if node.node_id.hex() not in support]
     if unknown and (config is None or config.peak_watts is None):
+        place = rack if ":" in rack else f"rack {rack}"
         raise PowerCommandError(
             f"cannot verify that {', '.join(unknown)} can hold a peak: run this command on an "
-            f"upgraded node of rack {rack}, while all its nodes are reporting"
+            f"upgraded node of {place}, while all its nodes are reporting"
         )
     if config is not None:
         pending = (change.margin_ppm for change in config.layout.pending.values())

@@ -8,6 +8,7 @@ from collections.abc import Sequence
 
 from cluster._compat import FieldAlias
 from cluster.base.structs import dataclass
+from cluster.rack.domain_ids import rack_domain_id
 from esnode.power.admin.errors import PowerCommandError
 from esnode.power.admin.genesis_file import MARGIN_PPM_DEFAULT, RackSpec, SlotSpec
 from esnode.power.admin.inventory import MEMBER_STATES, Document, InventoryNode, find, integer_of
@@ -101,7 +102,7 @@ def propose(
     )
     budget, reason = _budget(slots, budget_watts)
     spec = RackSpec(
-        currency=f"rack:{rack}",
+        currency=rack_domain_id(rack),
         budget_watts=budget,
         margin_ppm=MARGIN_PPM_DEFAULT,
         slots=tuple(device.slot for device in slots),

@@ -8,6 +8,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from itertools import count, islice
 
 from cluster.base.ids import NodeId
+from cluster.rack.domain_ids import domain_argument
 from cluster.rack.ledger.claims import claim_slot, claimant_of
 from cluster.rack.ledger.commands import (
     ChangeFinished,
@@ -129,7 +130,7 @@ def _finish(
         texts = "; ".join(map(change_text, config.layout.pending.values()))
         raise PowerCommandError(
             f"concurrent changes are pending ({texts}). When every node is reachable, run `esnode "
-            f"power slot cancel {config.domain_id.removeprefix('rack:')}` for each"
+            f"power slot cancel {domain_argument(config.domain_id)}` for each"
         )
     claimant = claimant_of(change)
     commit = ChangeFinished(currency=config.domain_id, change_id=change_id, is_committed=True)
@@ -159,7 +160,7 @@ def _join(
     if not node.is_reporting:
         raise PowerCommandError(
             f"slot {claim.slots[0].name} is claimed for {node.name}, which is not reporting. If it "
-            f"is gone, run `esnode power slot cancel {config.domain_id.removeprefix('rack:')}`"
+            f"is gone, run `esnode power slot cancel {domain_argument(config.domain_id)}`"
         )
     assignment = SlotAssignment(machine=node, slot=claim.slots[0].name)
     return plan_join(config, assignment, known=known, machines=machines)

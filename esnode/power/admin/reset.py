@@ -3,6 +3,7 @@
 from collections.abc import Collection, Mapping, Sequence
 
 from cluster.base.ids import NodeId
+from cluster.rack.domain_ids import rack_domain_id
 from cluster.rack.ledger.commands import RetireCommand
 from cluster.rack.ledger.domain_config import DomainConfig
 from cluster.rack.units import FIRST_EPOCH, Epoch
@@ -59,7 +60,7 @@ def _successors(
     added = []
     for node in machines:
         is_new = not config.has_slot(node.node_id) and node.node_id not in retired
-        if is_new and node.is_reporting and config.domain_id == f"rack:{node.rack}":
+        if is_new and node.is_reporting and config.domain_id == rack_domain_id(node.rack):
             fitting = (slot for slot in free if (node.lowest_watts or 0) <= slot.floor_watts)
             if slot := next(fitting, None):
                 free.remove(slot)

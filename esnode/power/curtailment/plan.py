@@ -4,6 +4,7 @@ from collections.abc import Sequence
 from fractions import Fraction
 from typing import NamedTuple
 
+from cluster.rack.domain_ids import domain_argument
 from cluster.rack.fair_share import split
 from cluster.rack.ledger.domain_config import DomainConfig
 
@@ -16,8 +17,8 @@ class RackTarget(NamedTuple):
 
     @property
     def rack(self) -> str:
-        """The rack's name."""
-        return self.config.domain_id.removeprefix("rack:")
+        """The rack's name, or the full name of another domain."""
+        return domain_argument(self.config.domain_id)
 
     @property
     def reachable_watts(self) -> int:

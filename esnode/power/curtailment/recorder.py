@@ -1,6 +1,7 @@
 """Records the rack's draw during temporary limits, so that compliance can be shown afterwards.
 
-Every node of the rack records what it sees, in `STATE_DIR/power/limits/ID-START.json`.
+Every node of the rack records what it sees, in `STATE_DIR/power/limits/ID-START.json`. A row or
+other domain has a recorder of its own; its limits name nothing else, so file names do not collide.
 """
 
 from collections import deque
@@ -14,13 +15,15 @@ import trio
 
 from cluster.base.files import atomic_write
 from cluster.rack.conditions import Condition, ConditionKind
+from cluster.rack.domain_ids import domain_argument, domain_kind, is_rack_domain
 from cluster.rack.ledger.domain_config import DomainConfig
 from cluster.rack.limit_schedule import RackLimit, Window, current_window
+from cluster.rack.units import PowerDomainId
 from esnode.power.controller import PowerController
 from esnode.power.curtailment.occurrence import MinuteMean, Occurrence, Point
 from esnode.power.status_limits import describe_limit, judge_limit, judge_mean_limit
-from esnode.power.status_rack import describe_domain, rack_draw
-from esnode.power.view import power_status_of
+from esnode.power.status_rack import describe_domain, metered_watts, rack_draw, scoped_to
+from esnode.power.view import observable_configs, power_status_of
 from esnode.readings.codes import EventCode, EventMessage
 from esnode.runtime.clock import unix_seconds
 from esnode.runtime.times import utc_text
@@ -42,7 +45,15 @@ _SOURCES = ("", "rack meter", "node meters", "estimate")
 class LimitRecorder:
     """Samples the rack once a second during a limit, and keeps a baseline between limits."""
 
-    def __init__(self, power: PowerController, emit: Callable[[str], None]) -> None:
+    def __init__(
+        self,
+        power: PowerController,
+        emit: Callable[[str], None],
+        domain_id: PowerDomainId | None = None,
+    ) -> None:
+        """Record one domain above the rack or, by default, the rack and all those domains."""
+        self._domain_id = domain_id
+        self._nested: dict[PowerDomainId, LimitRecorder] = {}
         self._power = power
         self._emit = emit
         self._folder = power.deps.ledger_store.folder / "limits"
@@ -58,51 +69,67 @@ class LimitRecorder:
         clock, written = self._power.deps.clock, 0.0
         while True:
             await trio.sleep(1.0)
-            before = dict(self._open)
-            await self._sample(unix_seconds())
-            is_due = before.keys() != self._open.keys() or clock() - written >= _WRITE_SECONDS
-            if is_due and (changed := before | self._open):
+            before = self._all_open()
+            for domain_id in self._power.deps.rack_state.charters:
+                if not is_rack_domain(domain_id) and domain_id not in self._nested:
+                    self._nested[domain_id] = LimitRecorder(self._power, self._emit, domain_id)
+            for recorder in (self, *self._nested.values()):
+                await recorder._sample(unix_seconds())
+            after = self._all_open()
+            is_due = before.keys() != after.keys() or clock() - written >= _WRITE_SECONDS
+            if is_due and (changed := before | after):
                 written = clock()
                 files = {name: msgspec.json.encode(record) for name, record in changed.items()}
                 await trio.to_thread.run_sync(self._write, files, abandon_on_cancel=True)
 
+    def _all_open(self) -> dict[str, Occurrence]:
+        recorders = (self, *self._nested.values())
+        return {name: record for one in recorders for name, record in one._open.items()}
+
     def conditions(self) -> Iterator[Condition]:
-        """Yield the limit in force, and whether the rack fails to meet it."""
+        """Yield each limit in force, and whether its domain fails to meet it."""
+        for recorder in self._nested.values():
+            yield from recorder.conditions()
         if (limit := self._in_force) is None:
             return
+        noun = domain_kind(self._domain_id) if self._domain_id else "rack"
         text = f"temporary limit {limit['id']} of {limit['watts']:,} W"
         if self._power.deps.clock() - self._met_seconds > _UNMET_SECONDS:
-            message = f"The rack does not meet {text}: {limit['cause']}"
+            message = f"The {noun} does not meet {text}: {limit['cause']}"
             yield Condition.of(ConditionKind.POWER_LIMIT_UNMET, message, limit["id"])
-        yield Condition.of(ConditionKind.POWER_LIMIT, f"The rack has {text} in force", limit["id"])
+        yield Condition.of(
+            ConditionKind.POWER_LIMIT, f"The {noun} has {text} in force", limit["id"]
+        )
 
     async def occurrences(self, limit_id: str) -> list[Occurrence]:
         """Return the records of a limit, oldest first."""
         stored = await trio.to_thread.run_sync(self._read, f"{limit_id}-*", abandon_on_cancel=True)
-        records = (stored | self._open).items()
+        records = (stored | self._all_open()).items()
         return [record for _, record in sorted(records) if record.id == limit_id]
 
     async def _sample(self, now: float) -> None:
         deps = self._power.deps
-        config = deps.rack_state.rack_config
-        due = [] if config is None else list(_due(deps.rack_state.limits, now))
+        config, limits = deps.rack_state.rack_config, deps.rack_state.limits
+        if self._domain_id is not None:
+            config = observable_configs(self._power).get(self._domain_id)
+            limits = deps.rack_state.domain_limits.get(self._domain_id, ())
+        due = [] if config is None else list(_due(limits, now))
         if self._in_force is None or self._in_force["is_met"] is not False:
             self._met_seconds = deps.clock()
         self._in_force, previous, self._open = None, self._open, self._open if due else {}
         if config is not None:
-            known = {one.limit.id for one in deps.rack_state.limits}
+            known = {one.limit.id for one in limits}
             for lifted in (record for record in previous.values() if record.id not in known):
                 lifted.end_unix_seconds = min(lifted.end_unix_seconds, int(now))
         if config is None or not (due or int(now) % _BASELINE_STEP_SECONDS == 0):
             return
-        reports, meter = deps.rack_state.peer_reports(deps.clock()), deps.meters.rack
-        draw, source = rack_draw(config, reports, meter.watts if meter else None)
+        draw, source = self._draw(config)
         if not due:
             self._phases = {}
             if draw is not None:
                 self._baseline.append(Point(int(now), config.budget_watts, draw))
             return
-        status = power_status_of(self._power)
+        status = scoped_to(power_status_of(self._power), config)
         domain = describe_domain(status, config.domain_id)
         self._in_force = domain.get("limit")
         current = {}
@@ -124,6 +151,14 @@ class LimitRecorder:
         self._means = {name: mean for name, mean in self._means.items() if name in current}
         self._phases = {key: self._phases[key] for key in (one.limit.id for one, _ in due)}
 
+    def _draw(self, config: DomainConfig) -> tuple[int | None, str]:
+        deps = self._power.deps
+        if self._domain_id is not None:
+            status = scoped_to(power_status_of(self._power), config)
+            return rack_draw(config, status.peer_reports, metered_watts(status, config))
+        reports, meter = deps.rack_state.peer_reports(deps.clock()), deps.meters.rack
+        return rack_draw(config, reports, meter.watts if meter else None)
+
     async def _begin(
         self, name: str, one: RackLimit, window: Window, config: DomainConfig
     ) -> Occurrence:
@@ -135,7 +170,7 @@ class LimitRecorder:
         draws = [point.draw_watts or 0 for point in self._baseline]
         record = Occurrence(
             id=one.limit.id,
-            rack=config.domain_id.removeprefix("rack:"),
+            rack=domain_argument(config.domain_id),
             start_unix_seconds=window.start,
             end_unix_seconds=window.end,
             limit_watts=min(one.watts, config.budget_watts),
@@ -152,7 +187,7 @@ class LimitRecorder:
         is_active = record.start_unix_seconds <= now <= record.end_unix_seconds
         phase, before = "active" if is_active else "", self._phases.get(record.id)
         self._phases[record.id] = phase
-        name = f"temporary limit {record.id} of rack {record.rack}"
+        name = f"temporary limit {record.id} of {self._domain_id or f'rack {record.rack}'}"
         change = f"{record.id} {record.rack}"
         if is_active and before != phase:
             until = utc_text(record.end_unix_seconds)

@@ -132,6 +132,21 @@ class Alert(TypedDict):
     next_step: str | None
 
 
+class DomainSummary(TypedDict):
+    """A row, feed or other power domain that is not a rack."""
+
+    id: str
+    racks: list[str]
+    budget_watts: int
+    peak_watts: int | None
+    limit_watts: int | None
+    draw_watts: int | None
+    is_draw_complete: bool
+    caps_watts: int | None
+    grade: str
+    is_binding: bool
+
+
 class ClusterStatus(TypedDict):
     """The whole document. `views` needs `?view=all`."""
 
@@ -144,3 +159,4 @@ class ClusterStatus(TypedDict):
     waiting: list[TableRow]
     warnings: list[ClusterWarning]
     views: NotRequired[list[TableRow]]
+    domains: NotRequired[list[DomainSummary]]

@@ -135,6 +135,9 @@ class DomainStatus(TypedDict):
     headroom: NotRequired[TableRow | None]
     limit: NotRequired[LimitInForce | None]
     limits: NotRequired[list[LimitDocument]]
+    is_binding: NotRequired[bool]
+    racks: NotRequired[list[str]]
+    nesting_support: NotRequired[dict[str, bool]]
 
 
 class NodePowerStatus(TypedDict):

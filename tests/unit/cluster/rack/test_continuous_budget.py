@@ -107,7 +107,7 @@ def test_node_that_cannot_lower_its_draw_reports_it():
     [
         ("r00", {A.hex(): True, B.hex(): False}, "upgrade b first"),
         ("r00", {A.hex(): True}, "cannot verify that b"),
-        ("feed-a:r00", {}, "racks only"),
+        ("feed-a:r00", {A.hex(): True, B.hex(): False}, "upgrade b first"),
     ],
 )
 def test_peak_is_refused_unless_every_agent_supports_it(rack, support, message):

@@ -38,6 +38,7 @@ def test_empty_node_state_has_no_values() -> None:
         "supports_layout_changes": False,
         "degradation_score": 0,
         "omitted_condition_count": 0,
+        "supports_nested_domains": False,
     }
 
 

@@ -1,0 +1,73 @@
+"""Rows, feeds and other domains above racks, in the cluster status document."""
+
+from collections.abc import Mapping, Sequence
+from math import inf
+
+from esnode.readings.schemas.cluster import DomainSummary
+from esnode.readings.schemas.power import DomainStatus
+
+
+def domain_draw_watts(domain: DomainStatus) -> int | None:
+    """Return the metered draw, or else that of the reporting nodes plus the static loads."""
+    if domain["metered_watts"] is not None or domain["draw_watts"] is None:
+        return domain["metered_watts"]
+    unread = (slot for slot in domain["slots"] if slot["is_static"] and slot["draw_watts"] is None)
+    return domain["draw_watts"] + sum(slot["floor_watts"] for slot in unread)
+
+
+def domain_summary(domain: DomainStatus) -> DomainSummary:
+    """Return a domain's totals, without its slots."""
+    nodes = [slot for slot in domain["slots"] if slot["state"] not in ("static", "empty", "off")]
+    limit = domain.get("limit")
+    return {
+        "id": domain["currency"],
+        "racks": domain["racks"],
+        "budget_watts": domain["budget_watts"],
+        "peak_watts": domain["peak_watts"],
+        "limit_watts": limit["watts"] if limit else None,
+        "draw_watts": domain_draw_watts(domain),
+        "is_draw_complete": domain["metered_watts"] is not None
+        or all(slot["draw_watts"] is not None for slot in nodes),
+        "caps_watts": domain["caps_watts"],
+        "grade": domain["grade"],
+        "is_binding": domain["is_binding"],
+    }
+
+
+def usable_watts(rack: str, own_watts: int | None, domains: Sequence[DomainStatus]) -> int | None:
+    """Return what new load in a rack can use, given what the rack itself has unclaimed."""
+    parts = [own_watts]
+    parts += [
+        (domain.get("headroom") or {}).get("usable_watts")
+        for domain in domains
+        if rack in domain["racks"]
+    ]
+    known = [watts for watts in parts if watts is not None]
+    return min(known) if len(known) == len(parts) else None
+
+
+def binding_budget_watts(
+    racks: Mapping[str, float | None], domains: Sequence[DomainStatus]
+) -> float | None:
+    """Return what the cluster may draw, if its domains allow less than the sum of its racks.
+
+    Domains may overlap, so this is the lowest of several covers of the racks: those that start
+    with each domain, and then add disjoint domains of its size or smaller.
+    """
+    own = {rack: inf if watts is None else watts for rack, watts in racks.items()}
+    ordered = sorted(
+        (domain for domain in domains if domain["racks"]), key=lambda one: -len(one["racks"])
+    )
+    totals = []
+    for first in ordered:
+        left, total = dict(own), 0.0
+        for domain in (
+            first,
+            *(one for one in ordered if len(one["racks"]) <= len(first["racks"])),
+        ):
+            inside = [rack for rack in domain["racks"] if rack in own]
+            if inside and all(rack in left for rack in inside):
+                total += min(domain["budget_watts"], sum(map(left.pop, inside)))
+        totals.append(total + sum(left.values()))
+    lowest = min(totals, default=inf)
+    return lowest if lowest < sum(own.values()) else None

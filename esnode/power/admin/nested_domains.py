@@ -1,0 +1,98 @@
+"""Derives the slots of a row, feed or site from those of its racks."""
+
+import re
+from collections.abc import Iterable, Sequence
+
+from cluster.base.structs import replace
+from cluster.rack.domain_ids import domain_argument, is_rack_domain
+from cluster.rack.ledger.commands import NAME_CHARACTERS_MAX, SLOTS_MAX, ChangePrepared
+from cluster.rack.ledger.domain_config import DomainConfig
+from cluster.rack.ledger.nesting import contained_racks, nested_slot_name
+from esnode.inputs.errors import shortened
+from esnode.power.admin.errors import PowerCommandError
+from esnode.power.admin.genesis_file import RackSpec, SlotSpec
+from esnode.power.admin.inventory import InventoryNode
+from esnode.power.admin.layout_changes import check_no_pending_change
+
+
+def racks_in(config: DomainConfig, machines: Iterable[InventoryNode]) -> frozenset[str]:
+    """Return the racks that a domain above racks contains."""
+    return contained_racks(config, {node.node_id: node.rack for node in machines})
+
+
+def domains_above(
+    rack: str, configs: Iterable[DomainConfig], machines: Sequence[InventoryNode]
+) -> list[DomainConfig]:
+    """Return the domains that contain a rack."""
+    return [config for config in configs if rack in racks_in(config, machines)]
+
+
+def check_domain_name(name: str) -> None:
+    """Refuse a name that cannot be used for a new domain above racks."""
+    is_valid = re.fullmatch("[a-z0-9-]+:[a-z0-9-]+", name) and len(name) <= NAME_CHARACTERS_MAX
+    if not is_valid or is_rack_domain(name):
+        raise PowerCommandError(
+            f"{shortened(name)!r} cannot name a domain of racks. Use KIND:NAME, such as row:a or "
+            f"feed:b, with at most {NAME_CHARACTERS_MAX} lower-case letters, digits and hyphens",
+            is_usage=True,
+        )
+
+
+def nested_spec(domain_id: str, budget_watts: int, racks: Sequence[DomainConfig]) -> RackSpec:
+    """Return a domain with every slot and static load of these racks, and their largest margin."""
+    slots = [slot for config in racks for slot in nested_slots(config)]
+    if len(slots) > SLOTS_MAX:
+        raise PowerCommandError(
+            f"these racks have {len(slots)} slots, and a power domain can have {SLOTS_MAX}. Divide "
+            "the budget among several smaller domains"
+        )
+    return RackSpec(
+        currency=domain_id,
+        budget_watts=budget_watts,
+        margin_ppm=max(config.layout.margin_ppm for config in racks),
+        slots=tuple(slots),
+    )
+
+
+def nested_slots(rack: DomainConfig) -> list[SlotSpec]:
+    """Return a rack's slots as a domain above it has them. A retired node's slot is empty."""
+    check_no_pending_change(rack)
+    return [
+        SlotSpec(
+            name=slot_name_above(domain_argument(rack.domain_id), slot.name),
+            node=slot.node_id.hex()
+            if slot.node_id and (slot.is_static or slot.node_id in rack.holders)
+            else None,
+            floor_watts=slot.floor_watts,
+            is_static=slot.is_static,
+        )
+        for slot in rack.slots
+    ]
+
+
+def slot_name_above(rack: str, slot: str) -> str:
+    """Return the name of a rack's slot in the domains above; raises if that is too long."""
+    name = nested_slot_name(rack, slot)
+    if len(name) > NAME_CHARACTERS_MAX:
+        raise PowerCommandError(
+            f"{name} is too long for a slot of a row or feed: rack and slot together can have "
+            f"{NAME_CHARACTERS_MAX - 1} characters. Use a shorter slot name"
+        )
+    return name
+
+
+def nested_change(
+    above: DomainConfig, rack: DomainConfig, change: ChangePrepared
+) -> ChangePrepared | None:
+    """Return what a change to a rack's slots requires of a domain above; None if nothing."""
+    name, slots = domain_argument(rack.domain_id), []
+    for slot in change.slots:
+        nested = above.layout.slot(nested_slot_name(name, slot.name))
+        is_new = nested is None and rack.layout.slot(slot.name) is None
+        if is_new or (nested is not None and nested.floor_watts != slot.floor_watts):
+            slots.append(replace(slot, name=slot_name_above(name, slot.name)))
+    names = (nested_slot_name(name, slot) for slot in change.removed)
+    removed = tuple(slot for slot in names if above.layout.slot(slot) is not None)
+    if not slots and not removed:
+        return None
+    return ChangePrepared(currency=above.domain_id, slots=tuple(slots), removed=removed)

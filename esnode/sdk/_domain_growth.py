@@ -1,0 +1,134 @@
+"""Adds racks to a row, feed or site: first their slots, then each of their nodes."""
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+
+from cluster.base.ids import NodeId
+from cluster.base.structs import replace
+from cluster.rack.domain_ids import domain_argument
+from cluster.rack.ledger.commands import ChangePrepared, Slot
+from cluster.rack.ledger.domain_config import DomainConfig
+from cluster.rack.units import PowerDomainId
+from esnode.power.admin.inventory import InventoryNode
+from esnode.power.admin.layout_changes import ChangePlan
+from esnode.power.admin.nested_domains import nested_slots, racks_in
+from esnode.sdk._budgets import BudgetChangePlan
+from esnode.sdk._context import PowerContext, fetch_context, poll_context, read_domain_power
+from esnode.sdk._errors import Rejected
+from esnode.sdk._log import log_heads
+from esnode.sdk._members import has_reported, join_progress, plan_one_join
+from esnode.sdk._plan import Plan, Run
+from esnode.sdk._session import Session
+from esnode.sdk._slots import apply_change, plan_layout
+
+
+@dataclass(frozen=True, kw_only=True, eq=False, repr=False)
+class DomainGrowthPlan(Plan):
+    """New racks for a domain. Their nodes are parked between the two steps."""
+
+    context: PowerContext
+    domain_id: PowerDomainId
+    budget: BudgetChangePlan
+    effect: ChangePlan | None
+    """None if the slots exist already."""
+    joins: tuple[tuple[InventoryNode, str], ...]
+    """Each node with its slot."""
+
+    def _execute(self, run: Run) -> bool:
+        session, context, domain_id = run.session, self.context, self.domain_id
+        if self.budget.effect is not None:
+            run.append_power("budget", self.budget.effect.command, context, is_last=False)
+            context = fetch_context(session)
+        if self.effect is not None:
+            change, covered = self.effect.change, self.effect.covered
+            apply_change(run, context, change, is_last=not self.joins, covered=covered)
+        for machine, slot in self.joins:
+            self._join(run, machine, slot, is_last=machine is self.joins[-1][0])
+
+        def check() -> tuple[bool, str]:
+            power = read_domain_power(session, context, domain_id)
+            states = (
+                join_progress(power, domain_id, str(one.node_id), one.name) for one, _ in self.joins
+            )
+            return next(
+                (one for one in states if not one[0]), (True, "every new node enforces a cap")
+            )
+
+        failure = "the racks are added, but not all of their nodes enforce a cap yet"
+        return run.confirm(check, failure, f"see `esnode power status {domain_id}`")
+
+    def _join(self, run: Run, machine: InventoryNode, slot: str, *, is_last: bool) -> None:
+        session, domain_id = run.session, self.domain_id
+        context = poll_context(
+            session,
+            fetch_context(session),
+            lambda now: has_reported(
+                session, now, now.domain_configs[domain_id], machine.node_id.hex()
+            ),
+        )
+        config = context.domain_configs[domain_id]
+        if not config.has_slot(machine.node_id):
+            command = plan_one_join(session, context, config, machine, slot, None).command
+            run.append_power(f"join {machine.node_id}", command, context, is_last=is_last)
+
+
+def plan_growth(
+    session: Session, budget: BudgetChangePlan, racks: Sequence[DomainConfig]
+) -> DomainGrowthPlan | BudgetChangePlan:
+    """Extend the change of a domain's budget by the racks and nodes that it lacks, if any."""
+    context, config = budget.context, budget.config
+    present, machines = racks_in(config, context.machines), context.machines
+    slots, joins = [], []
+    for rack in racks:
+        is_new = domain_argument(rack.domain_id) not in present
+        for slot in nested_slots(rack) if is_new or not rack.layout.pending else ():
+            node_id = None if slot.node is None else NodeId.parse(slot.node)
+            if is_new:
+                owner = node_id if slot.is_static else None
+                slots.append(
+                    Slot(
+                        name=slot.name,
+                        floor_watts=slot.floor_watts,
+                        node_id=owner,
+                        is_static=slot.is_static,
+                    )
+                )
+            if node_id is None or slot.is_static or config.has_slot(node_id):
+                continue
+            machine = next((one for one in machines if one.node_id == node_id), None)
+            is_up = machine is not None and machine.is_reporting
+            if is_new and not is_up:
+                raise Rejected(
+                    f"{context.names.get(node_id, node_id.short)} of {rack.domain_id} is down, and "
+                    f"would run outside {config.domain_id}. Start its agent, or recover it first"
+                )
+            if machine is not None and is_up and (is_new or config.layout.slot(slot.name)):
+                joins.append((machine, slot.name))
+    if not slots and not joins:
+        return budget
+    if config.is_removed:
+        raise Rejected(f"{config.domain_id} has no budget; set one without --racks first")
+    layout = None
+    if slots:
+        changed = replace(config, budget_watts=budget.watts, peak_watts=budget.peak_watts)
+        assumed = replace(context, charters={**context.domain_configs, config.domain_id: changed})
+        layout = plan_layout(
+            session, assumed, ChangePrepared(currency=config.domain_id, slots=tuple(slots))
+        )
+    parked = "the new nodes are parked for a few seconds, and start at their floors"
+    return DomainGrowthPlan(
+        steps=(
+            *budget.steps,
+            *(layout.steps if layout else ()),
+            *(f"add {node.name} to slot {slot} of {config.domain_id}" for node, slot in joins),
+        ),
+        warnings=tuple(
+            dict.fromkeys((*budget.warnings, *(layout.warnings if layout else ()), parked))
+        ),
+        log_heads=log_heads(context.log),
+        context=context,
+        domain_id=config.domain_id,
+        budget=budget,
+        effect=layout.effect if layout else None,
+        joins=tuple(joins),
+    )
