@@ -35,7 +35,7 @@ class PowerChaos:
         site, chance = self.site, self.site.chance
         end = SECONDS - CALM_SECONDS
         site.until_seconds = end
-        self._plan_faults(end)
+        self.plan_faults(end)
         for _ in range(chance.randint(1, 3)):
             site.world.at(chance.uniform(5, end - 40), site.partition)
         for _ in range(3):
@@ -91,7 +91,8 @@ class PowerChaos:
             node.machine.demand_watts = int(ratio * node.machine.maximum_watts)
             node.push_wants()
 
-    def _plan_faults(self, end: float) -> None:
+    def plan_faults(self, end: float) -> None:
+        """Schedule crashes, reboots, stuck hardware and demand changes until `end`."""
         chance = self.site.chance
         at_seconds = chance.expovariate(1 / FAULT_EVERY_SECONDS)
         while at_seconds <= end:

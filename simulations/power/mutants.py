@@ -14,6 +14,7 @@ from cluster.rack.power import RackPower
 from cluster.rack.power_effects import Effect as PowerEffect
 from cluster.rack.units import PowerDomainId
 from simulations.power.baselines import FormulaPower, LeasePower
+from simulations.power.nested_site import NestedSite
 from simulations.power.runs import PEAK_RATIO, MakeSite
 from simulations.power.site import Site
 
@@ -117,6 +118,14 @@ class _TrustingPower(RackPower):
     def _begin(self, domain_id: PowerDomainId, now: float) -> None:
         super()._begin(domain_id, now)
         self._domains[domain_id]._started_seconds = inf  # the grace after a start never ends
+
+
+class _UnparkedPower(RackPower):
+    """Runs under its rack's budget before the domains above have admitted it."""
+
+    @property
+    def _unlisted_in(self) -> PowerDomainId | None:
+        return None if self._rack_domain_id in self._domains else super()._unlisted_in
 
 
 class _MeterlessPower(RackPower):
@@ -237,6 +246,11 @@ MUTANTS: Mapping[str, Mutant] = {
             name="lost-meter-reads-zero",
             summary="under a peak, a node without a meter keeps raising its cap",
             make=partial(Site, make=_MeterlessPower, peak_ratio=PEAK_RATIO),
+        ),
+        Mutant(
+            name="run-outside-the-row",
+            summary="a node that joined its rack runs before its row and feed admit it",
+            make=partial(NestedSite, make=_UnparkedPower),
         ),
         Mutant(
             name="no-boot-gate",

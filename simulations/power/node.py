@@ -1,14 +1,16 @@
 """Drives the real `RackPower` with a simulated disk, machine and network."""
 
 import random
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from typing import Protocol
 
 from cluster.base.ids import NodeId
 from cluster.base.signatures import Signer, Verifier
 from cluster.base.structs import dataclass
 from cluster.rack.actuator import Actuator, GateClosed, GateOpened, HardwareRefused
+from cluster.rack.domain_ids import rack_domain_id
 from cluster.rack.ledger.messages import Message
+from cluster.rack.ledger.rack_report import NodeLoad
 from cluster.rack.ledger.state import (
     BudgetTaken,
     Credited,
@@ -120,6 +122,8 @@ class PowerNode:
         """Virtual time is the true Unix time, and this is the node's offset from it."""
         self.rows: dict[tuple[PowerDomainId, NodeId], AccountReport] = {}
         self.peers: Callable[[], list[NodeId]] = list
+        self.racks: Mapping[NodeId, str] = {}
+        """Each node's rack; empty if there is only one."""
         self._signer, self._verifier = signer, verifier
         self._world, self._network, self._desk, self._chance = world, network, desk, chance
         self._public_key_of = public_key_of
@@ -145,8 +149,12 @@ class PowerNode:
         """Start the agent from its persisted state."""
         self._start(self.records_persisted_count)
 
+    @property
+    def _rack_domain_id(self) -> PowerDomainId:
+        return rack_domain_id(self.racks[self.node_id]) if self.racks else CURRENCY
+
     def _floor_offset(self, records_count: int) -> int:
-        config = self._desk.charters(records_count, self.unheard_record).get(CURRENCY)
+        config = self._desk.charters(records_count, self.unheard_record).get(self._rack_domain_id)
         return 0 if config is None else floor_offset_watts(config, self.node_id)
 
     def _above_floor(self, watts: int) -> int:
@@ -170,7 +178,7 @@ class PowerNode:
         )
         self.power = self._make(
             own=self.node_id,
-            rack_currency=CURRENCY,
+            rack_currency=self._rack_domain_id,
             books=books,
             may_found=True,
             actuator=actuator,
@@ -179,6 +187,7 @@ class PowerNode:
             public_key_of=self._public_key_of,
             rng=random.Random(self._chance.getrandbits(64)),
         )
+        self.power.set_racks(self.racks)
         self._attach(self.power, actuator)
         self.records_count = records_count
         self.receive_records(self.records_count, is_new=True)
@@ -225,10 +234,12 @@ class PowerNode:
             )
             self._carry_out(self.power.want(wants, self.now))
 
-    def read_meter(self, rack_watts: float, age_seconds: float) -> None:
+    def read_meter(
+        self, rack_watts: float, age_seconds: float, domain_id: PowerDomainId = CURRENCY
+    ) -> None:
         """Handle a rack meter reading, which includes floors."""
         if self.power is not None:
-            effects = self.power.measured(CURRENCY, rack_watts, age_seconds, self.now)
+            effects = self.power.measured(domain_id, rack_watts, age_seconds, self.now)
             self._carry_out(effects)
 
     def receive_records(self, count: int, *, is_new: bool = False) -> None:
@@ -338,13 +349,26 @@ class PowerNode:
         self._poll_limit()
         self._read_own_meter()
         self._apply_limits()
-        if self.power is not None:
+        if self.power is not None and self.racks:
+            self._gossip_by_rack(self.power)
+        elif self.power is not None:
             received_rows = [(domain_id, row) for (domain_id, _), row in self.rows.items()]
             rows = (*self.power.rows(self.now), *received_rows)
             gossip = RowGossip(rows, self.records_count, self.limits if self.relays_limits else ())
             for peer in self._some_peers(FANOUT):
                 self._send(peer, gossip)
         self._later(GOSSIP_SECONDS, self._gossip)
+
+    def _gossip_by_rack(self, power: RackPower) -> None:
+        """As an agent does, send rows only to rack peers, and report the rack to the others."""
+        rack = [peer for peer in self.peers() if self.racks[peer] == self.racks[self.node_id]]
+        gossip = RowGossip(power.rows(self.now), self.records_count)
+        for peer in rack:
+            self._send(peer, gossip)
+        for peer in self._some_peers(1):
+            self._send(peer, RowGossip((), self.records_count))
+        loads = dict.fromkeys((self.node_id, *rack), NodeLoad())
+        self._carry_out(power.report_rack(loads, None, self.now))
 
     @property
     def is_quarantined(self) -> bool:

@@ -16,6 +16,7 @@ from simulations.power.measure import (
     missing_watts,
     unserved_watts,
 )
+from simulations.power.nested_site import NestedSite, play_nested_chaos
 from simulations.power.node import SETTLE_SECONDS, PowerNode
 from simulations.power.operator import FEED, FLOOR_WATTS
 from simulations.power.outcome import Figure, Outcome
@@ -75,6 +76,8 @@ def run_chaos(run: Run, *, is_heavy: bool = False) -> Played:
         step_crash_ratio=STEP_CRASH_RATIO,
         empty_slots=1,
     )
+    if isinstance(site, NestedSite):
+        return site, play_nested_chaos(site)
     chaos = PowerChaos(site, is_heavy=is_heavy)
     chaos.play()
     budget = site.operator.rack_config.version.watts
@@ -99,6 +102,11 @@ def run_chaos(run: Run, *, is_heavy: bool = False) -> Played:
 def run_overlap(run: Run) -> Played:
     """Run chaos with three permanent failures whose retirements overlap."""
     return run_chaos(run, is_heavy=True)
+
+
+def run_site_chaos(run: Run) -> Played:
+    """Run chaos in racks under rows, overlapping feeds and a site, and check every level."""
+    return run_chaos(replace(run, make=NestedSite) if run.make is Site else run)
 
 
 def run_mixed(run: Run) -> Played:
@@ -404,6 +412,7 @@ SCENARIOS: Mapping[str, Scenario] = {
         ("partition", run_partition),
         ("emergency", run_emergency),
         ("set-back", run_rollback),
+        ("chaos-site", run_site_chaos),
         ("mixed", run_mixed),
         ("two-operators", run_two_operators),
         ("two-feeds", run_two_feeds),

@@ -1,7 +1,7 @@
 """A simulated rack with fault injection, deterministic for a given seed."""
 
 from collections import Counter, deque
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 
 from cluster.base.ids import NodeId
 from cluster.base.signatures import KeyedHashKeyring, Signer
@@ -97,9 +97,7 @@ class Site:
         self.dynamic_watts = int(BUDGET_RATIO * sum(kinds))
         floors = FLOOR_WATTS * count + static_watts
         feed_watts = None if feed_ratio is None else int(feed_ratio * self.dynamic_watts) + floors
-        self.operator = SimulatedOperator(
-            self.dynamic_watts + floors, slots, static_watts=static_watts, feed_watts=feed_watts
-        )
+        self.operator = self._make_operator(slots, static_watts, feed_watts)
         self._peak_ratio = peak_ratio
         if peak_ratio is not None:
             self._sign_budget(self.dynamic_watts, CURRENCY)
@@ -116,6 +114,16 @@ class Site:
         self._fill(signers, slots)
         for node in self.nodes.values():
             node.start()
+
+    def _make_operator(
+        self, slots: Mapping[str, NodeId | None], static_watts: int, feed_watts: int | None
+    ) -> SimulatedOperator:
+        watts = self.dynamic_watts + FLOOR_WATTS * len(slots) + static_watts
+        return SimulatedOperator(watts, slots, static_watts=static_watts, feed_watts=feed_watts)
+
+    def _checkers_of(self, machine: Machine) -> Iterable[Checker]:
+        """Return the checkers of the domains from which a machine draws."""
+        return self.checkers.values()
 
     def _fill(self, signers: Sequence[Signer], slots: Iterable[str]) -> None:
         """Place the initial members in their slots with random demand."""
@@ -155,7 +163,7 @@ class Site:
         )
         self._public_keys[node.node_id] = signer.public_key
         self.nodes[node.node_id] = node
-        for checker in self.checkers.values():
+        for checker in self._checkers_of(machine):
             checker.add(node)
         node.peers = lambda: self._others(node)
         return node
@@ -171,7 +179,7 @@ class Site:
         self.checkers[domain_id].on_disk(node, entry)
 
     def _machine_changed(self, machine: Machine) -> None:
-        for checker in self.checkers.values():
+        for checker in self._checkers_of(machine):
             checker.machine_changed(machine)
 
     def _budgets_changed(self) -> None:

@@ -1,8 +1,8 @@
-"""A rack of `TraceNode`s on a healthy network."""
+"""A rack or a site of `TraceNode`s on a healthy network."""
 
 import zlib
 from collections import Counter
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 
 from cluster.base.ids import NodeId
@@ -18,9 +18,10 @@ from esnode.power.governor import DECIDE_SECONDS
 from esnode.power.limits.supply import round_up
 from esnode.power.uncapped_load import EFFICIENCY, REST_BASE_WATTS, REST_PER_GPU_WATTS
 from simulations.power.machine import Machine
-from simulations.power.node import Datagram
-from simulations.power.operator import CURRENCY, FLOOR_WATTS, SimulatedOperator, rack_limit
+from simulations.power.node import Datagram, RowGossip
+from simulations.power.operator import FLOOR_WATTS, SimulatedOperator, rack_limit
 from simulations.power.site import LATENCY_SECONDS
+from simulations.power.site_operator import Domain, SiteOperator
 from simulations.power.trace_node import TraceGpus, TraceNode
 from simulations.world import World
 
@@ -48,6 +49,7 @@ class TraceRack:
         self.world = World(seed)
         self._trace, self._columns = trace, trace.nodes
         self._chance = self.world.chance("network")
+        self._last_sent: tuple[object, Datagram] = None, RowGossip((), 0)
         keys = KeyedHashKeyring()
         signers = {name: keys.new_signer(self._chance.randbytes) for name in self._columns}
         public_keys = {
@@ -55,16 +57,15 @@ class TraceRack:
             for signer in signers.values()
         }
         gpus = len(trace.columns) // len(self._columns)
-        self.operator = operator = SimulatedOperator(
-            budget_watts,
-            {f"u{index:02}": node_id for index, node_id in enumerate(public_keys)},
-            floor_watts=round_up(node_watts(gpus, H100.limit_min_watts)),
-            margin_ppm=MARGIN_PPM_DEFAULT,
+        slots = {f"u{index:02}": node_id for index, node_id in enumerate(public_keys)}
+        self._racks: dict[NodeId, str] = {}
+        self.operator = operator = self._make_operator(
+            budget_watts, slots, round_up(node_watts(gpus, H100.limit_min_watts))
         )
         if peak_watts is not None:
             operator.set_budget(budget_watts, peak_watts=peak_watts)
         self.nodes: dict[NodeId, TraceNode] = {}
-        for (name, signer), slot in zip(signers.items(), operator.slots, strict=True):
+        for (name, signer), slot in zip(signers.items(), slots, strict=True):
             chance = self.world.chance(f"node {slot}")
             machine = Machine(self.world, chance, on_change=lambda _: None)
             machine.become(2 * round_up(node_watts(gpus, H100.limit_max_watts)) - FLOOR_WATTS)
@@ -86,7 +87,7 @@ class TraceRack:
             node.gpus = TraceGpus(
                 self.world, gpus, demand, sensors, self.world.chance(f"sensors {slot}")
             )
-            node.gang = self._gang(name)
+            node.gang, node.racks = self._gang(name), self._racks
             node.peers = partial(
                 list, [node_id for node_id in public_keys if node_id != node.node_id]
             )
@@ -96,12 +97,21 @@ class TraceRack:
             node.start()
         self.world.after(1.0, self._report_draw)
 
+    def _make_operator(
+        self, budget_watts: int, slots: Mapping[str, NodeId], floor_watts: int
+    ) -> SimulatedOperator:
+        return SimulatedOperator(
+            budget_watts, slots, floor_watts=floor_watts, margin_ppm=MARGIN_PPM_DEFAULT
+        )
+
     def _report_draw(self) -> None:
         """Give the nodes the sum of their estimated draws, for emergency throttling."""
-        draws = [node.draw_watts for node in self.nodes.values() if node.is_up]
-        for node in self.nodes.values():
-            if node.power is not None and node.power.is_witness(CURRENCY, node.now):
-                self.world.after(1.0, node.read_meter, sum(filter(None, draws)), 1.0)
+        for domain_id, config in self.operator.charters(self.operator.count).items():
+            nodes = [self.nodes[node_id] for node_id in config.holders]
+            watts = sum(filter(None, (node.draw_watts for node in nodes if node.is_up)))
+            for node in nodes:
+                if node.power is not None and node.power.is_witness(domain_id, node.now):
+                    self.world.after(1.0, node.read_meter, watts, 1.0, domain_id)
         self.world.after(1.0, self._report_draw)
 
     def _demand(self, columns: Sequence[int]) -> list[float]:
@@ -133,7 +143,9 @@ class TraceRack:
     def send(self, sender: NodeId, to: NodeId, datagram: Datagram) -> None:
         """Deliver a datagram, through the wire format."""
         if isinstance(datagram, tuple):
-            datagram = decode_message(encode_message(*datagram))
+            if datagram[1] is not self._last_sent[0]:  # one message goes to many nodes
+                self._last_sent = datagram[1], decode_message(encode_message(*datagram))
+            datagram = self._last_sent[1]
         delay = self._chance.uniform(*LATENCY_SECONDS)
         self.world.after(delay, self.nodes[to].receive, sender, datagram)
 
@@ -152,3 +164,31 @@ class TraceRack:
             rows.append(row)
             progress(elapsed)
         return rows
+
+
+class TraceSite(TraceRack):
+    """Plays a trace whose nodes are in several racks."""
+
+    def __init__(
+        self,
+        trace: DemandTrace,
+        domains: Sequence[Domain],
+        nodes: Mapping[str, Sequence[str]],
+        *,
+        seed: int = 1,
+    ) -> None:
+        """`nodes` has the names of each rack's nodes."""
+        self._domains, self._placement = domains, nodes
+        super().__init__(trace, 0, seed=seed)
+
+    def _make_operator(
+        self, budget_watts: int, slots: Mapping[str, NodeId], floor_watts: int
+    ) -> SimulatedOperator:
+        by_name = dict(zip(self._columns, slots.items(), strict=True))
+        racks = {
+            rack: dict(by_name[one] for one in names) for rack, names in self._placement.items()
+        }
+        self._racks.update((node, rack) for rack, some in racks.items() for node in some.values())
+        return SiteOperator(
+            self._domains, racks, floor_watts=floor_watts, margin_ppm=MARGIN_PPM_DEFAULT
+        )

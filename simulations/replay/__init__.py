@@ -7,10 +7,11 @@ from pathlib import Path
 
 from esnode.inputs.errors import BadDocument
 from simulations.driver import OK, USAGE, Parser, emit
-from simulations.replay import demand, node_faults, power_curves, telemetry
+from simulations.replay import demand, node_faults, power_curves, site, telemetry
 
 REPLAYS = {
     "demand": demand,
+    "site": site,
     "power-curves": power_curves,
     "telemetry": telemetry,
     "node-faults": node_faults,

@@ -22,6 +22,8 @@ from simulations.driver import Progress
 from simulations.power.trace_rack import TraceRack, node_watts
 from simulations.replay import demand_score as score
 
+_SHAPE = f"a rack has at most {SLOTS_MAX} nodes, all with the same number of GPUs"
+
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
     """Add the options of this replay."""
@@ -37,6 +39,12 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         "also step, gpu-mean, flicker and fans (docs/operating/simulated.md)",
     )
     option("--mean-limit", type=_watts, metavar="WATTS", help="a temporary limit on the mean draw")
+    add_output_arguments(parser)
+
+
+def add_output_arguments(parser: argparse.ArgumentParser) -> None:
+    """Add the options that every replay of a demand trace has."""
+    option = parser.add_argument
     option("--limits", type=_output, metavar="OUT.csv", help="write the limits in force, like FILE")
     option("--seed", type=int, default=1)
 
@@ -44,8 +52,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
 def replay(options: argparse.Namespace) -> dict[str, object]:
     """Replay the file under the budget."""
     trace = read_demand_trace(options.file)
-    if options.limits is not None and options.limits.resolve() == options.file.resolve():
-        raise BadDocument("--limits would overwrite this trace; name another file")
+    check_output(options.limits, options.file)
     progress = Progress("replay")
     result, limits = evaluate(
         trace,
@@ -56,12 +63,25 @@ def replay(options: argparse.Namespace) -> dict[str, object]:
         sensors=getattr(options, "meter", IDEAL),
         mean_limit_watts=getattr(options, "mean_limit", None),
     )
-    if options.limits is not None:
-        try:
-            write_demand_trace(options.limits, trace, limits)
-        except OSError as error:
-            raise BadDocument(f"cannot write {options.limits}: {error.strerror}") from None
+    write_limits(options.limits, trace, limits)
     return result
+
+
+def check_output(path: Path | None, trace: Path, *others: Path) -> None:
+    """Refuse to write the limits over an input."""
+    for source in (trace, *others):
+        if path is not None and path.resolve() == source.resolve():
+            name = "this trace" if source is trace else source
+            raise BadDocument(f"--limits would overwrite {name}; name another file")
+
+
+def write_limits(path: Path | None, trace: DemandTrace, limits: list[list[int]]) -> None:
+    """Write the limits in the format of the trace, if a file is named."""
+    if path is not None:
+        try:
+            write_demand_trace(path, trace, limits)
+        except OSError as error:
+            raise BadDocument(f"cannot write {path}: {error.strerror}") from None
 
 
 def evaluate(
@@ -111,16 +131,28 @@ def evaluate(
     }, limits
 
 
-def _check(trace: DemandTrace, budget_watts: int, peak_watts: int | None) -> None:
-    sizes = sorted({len(columns) for columns in trace.nodes.values()})
-    if len(sizes) > 1 or len(trace.nodes) > SLOTS_MAX:
-        raise BadDocument(f"a rack has at most {SLOTS_MAX} nodes, all with the same number of GPUs")
+def check_trace(trace: DemandTrace) -> None:
+    """Raise `BadDocument` if the simulator cannot play a trace."""
+    if len({len(columns) for columns in trace.nodes.values()}) > 1:
+        raise BadDocument(_SHAPE)
     if trace.seconds[-1] - trace.seconds[0] < score.WARM_UP_SECONDS:
         raise BadDocument(f"must last longer than the warm-up of {score.WARM_UP_SECONDS:g} s")
     if trace.seconds[-1] - trace.seconds[0] > 7 * 86_400:
         raise BadDocument("lasts more than 7 days; the first column must be in seconds")
-    floors = len(trace.nodes) * math.ceil(node_watts(sizes[0], H100.limit_min_watts))
-    lowest = math.ceil(floors * MILLION / (MILLION - MARGIN_PPM_DEFAULT))
+
+
+def lowest_budget_watts(trace: DemandTrace, nodes_count: int) -> int:
+    """Return the budget that covers the floors and the margin of so many of a trace's nodes."""
+    gpus = len(trace.columns) // len(trace.nodes)
+    floors = nodes_count * math.ceil(node_watts(gpus, H100.limit_min_watts))
+    return math.ceil(floors * MILLION / (MILLION - MARGIN_PPM_DEFAULT))
+
+
+def _check(trace: DemandTrace, budget_watts: int, peak_watts: int | None) -> None:
+    if len(trace.nodes) > SLOTS_MAX:
+        raise BadDocument(_SHAPE)
+    check_trace(trace)
+    lowest = lowest_budget_watts(trace, len(trace.nodes))
     if budget_watts < lowest:
         raise BadDocument(f"its {len(trace.nodes)} nodes need a --budget of at least {lowest} W")
     if peak_watts is not None and peak_watts <= budget_watts:

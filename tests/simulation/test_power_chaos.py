@@ -62,7 +62,7 @@ def test_the_chaos_run_commits_layout_changes():
     assert sum(run.figures["changes_committed_total"] for run in runs) >= 9
 
 
-SLOWLY_CAUGHT = ("refund-on-time-out", "send-before-persist")
+SLOWLY_CAUGHT = ("refund-on-time-out", "send-before-persist", "run-outside-the-row")
 
 
 @pytest.mark.parametrize(

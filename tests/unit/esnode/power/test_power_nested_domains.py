@@ -1,0 +1,79 @@
+"""The draw and the totals of domains above racks."""
+
+from typing import Any
+
+import pytest
+
+from cluster.base.ids import NodeId
+from cluster.rack.ledger.rack_report import NodeLoad, RackReport
+from cluster.rack.meter import MeteredDraw
+from cluster.rack.model import NodeState
+from cluster.rack.rows import AccountReport, PowerDemand
+from cluster.rack.units import FIRST_EPOCH, BudgetVersion, PowerDomainId
+from esnode.cli.job.explain import power_cap_line
+from esnode.federation.status_domains import binding_budget_watts
+from esnode.power.metering import rack_reading
+from esnode.power.rack_state import RackStateCache
+from simulations.power.site_operator import Domain, SiteOperator, rack_domain
+
+A, B = NodeId(b"a" * 16), NodeId(b"b" * 16)
+ROW = PowerDomainId("row:a")
+
+
+def row_of(node_id: NodeId) -> AccountReport:
+    return AccountReport(
+        node_id=node_id, stamp=1, epoch=FIRST_EPOCH, shares=1,
+        version=BudgetVersion(sequence=1, watts=1),
+        wants=PowerDemand(demand_watts=0, maximum_watts=4000),
+    )  # fmt: skip
+
+
+@pytest.mark.parametrize(
+    ("own_watts", "remote_watts", "expected"),
+    [(None, None, 7000), (3500, None, 7500), (3500, 4200, 7700), (100, 4200, 7200)],
+)
+def test_row_draw_takes_the_higher_of_each_racks_meter_and_nodes(
+    own_watts: int | None, remote_watts: int | None, expected: int
+) -> None:
+    domains = [
+        rack_domain("r00", 9000),
+        rack_domain("r01", 9000),
+        Domain(ROW, ("r00", "r01"), 9000),
+    ]
+    operator = SiteOperator(domains, {"r00": {"u1": A}, "r01": {"u2": B}})
+    cache = RackStateCache()
+    cache.charters, cache.racks = {ROW: operator.domain_config(ROW)}, {A: "r00", B: "r01"}
+    own = NodeState(agent_version="1", power_draw_watts=3000, power_rows=((ROW, row_of(A)),))
+    cache.record_local_state("a", A, own, 0.0)
+    cache.record_remote(B, "b", NodeLoad(draw_watts=4000), [(ROW, row_of(B))], 0.0, 0.0)
+    cache.record_remote_meter("r01", RackReport(nodes=(), metered_watts=remote_watts), 0.0)
+
+    reading = rack_reading(cache, ROW, A, 1.0, MeteredDraw(watts=own_watts))
+
+    assert reading is not None
+    assert reading.watts == expected
+
+
+@pytest.mark.parametrize(
+    ("budgets", "expected"),
+    [
+        ({}, None),
+        ({"ab": 25}, None),
+        ({"ab": 15}, 35),
+        ({"ab": 15, "cd": 14, "abcd": 33}, 29),
+        ({"ab": 15, "cd": 14, "abcd": 28}, 28),
+        ({"ab": 19, "cd": 19, "ac": 12, "bd": 13}, 25),
+    ],
+)
+def test_cluster_budget_is_the_tightest_cover_of_its_racks(
+    budgets: dict[str, int], expected: int | None
+) -> None:
+    domains: Any = [{"racks": list(racks), "budget_watts": one} for racks, one in budgets.items()]
+
+    assert binding_budget_watts(dict.fromkeys("abcd", 10), domains) == expected
+
+
+def test_why_names_the_domain_that_binds() -> None:
+    cap = {"cap_watts": 700, "demand_watts": 1000, "missing_watts": 300, "domain": "row:a"}
+
+    assert power_cap_line(cap).startswith("Power-capped by the budget of row:a")
