@@ -12,6 +12,8 @@ from esnode.recordings.series import WINDOWS_MAX, SeriesSet
 from esnode.runtime.times import utc_text
 
 _PROBES_MAX = 2000
+_PROBES_PER_QUERY = 50
+"""For `timestamp`, Prometheus scans a query's whole range again at every step."""
 _PROBE_MS_MIN = 15_000
 _LOOKBACK_MS = 300_000
 """An instant query finds a sample this old, unless the server is configured otherwise."""
@@ -62,7 +64,9 @@ def _sample_times(api: PrometheusApi, draws: str, start_ms: int, end_ms: int) ->
     step_ms = max(_PROBE_MS_MIN, (end_ms - start_ms) // _PROBES_MAX)
     first_ms = end_ms - (end_ms - start_ms) // step_ms * step_ms
     newest = f"max(timestamp({draws}))"
-    probes = api.evaluate(newest, first_ms, end_ms, step_ms)
+    probes, span_ms = [], _PROBES_PER_QUERY * step_ms
+    for at in range(first_ms, end_ms + 1, span_ms):
+        probes += api.evaluate(newest, at, min(end_ms, at + span_ms - step_ms), step_ms)
     if len(probes) < WINDOWS_MAX and step_ms > _LOOKBACK_MS:
         # Short recordings lie between the probes. This query reads every sample, but there are few.
         counts = f"count(count_over_time({draws}[{step_ms}ms]))"

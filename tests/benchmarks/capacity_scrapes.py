@@ -14,6 +14,8 @@ import tempfile
 from pathlib import Path
 from statistics import fmean
 
+import psutil
+
 from cluster.rack.ledger.commands import Slot
 from cluster.rack.ledger.layout import Layout
 from esnode.drivers.simulated.demand_traces import read_demand_trace
@@ -88,21 +90,28 @@ def scrapes(nodes, days):
             yield "DCGM_FI_DEV_POWER_USAGE", labels, zip(times, draws, strict=True)
 
 
+def measure(folder, nodes):
+    """Return a line with the cost of one command, to itself and to the server."""
+    with prometheus_in(folder, "--storage.tsdb.retention.time=1y") as server:
+        (prometheus,) = psutil.Process().children()
+        before = sum(prometheus.cpu_times()[:2])
+        words = [f"--prometheus=127.0.0.1:{server.port}", f"--budget={6250 * nodes}"]
+        command = esnode_command("power", "capacity", "--since=30d", *words)
+        with subprocess.Popen(command, stdout=subprocess.DEVNULL) as process:
+            _, status, usage = os.wait4(process.pid, 0)
+        assert status == 0
+        return (
+            f"{usage.ru_utime + usage.ru_stime:.1f} s of CPU, {usage.ru_maxrss / 1024:.0f} MiB; "
+            f"Prometheus {sum(prometheus.cpu_times()[:2]) - before:.1f} s of CPU"
+        )
+
+
 def cost(options):
     for nodes in map(int, options.nodes.split(",")):
         with tempfile.TemporaryDirectory() as name:
             backfill(Path(name), scrapes(nodes, options.days))
-            with prometheus_in(Path(name), "--storage.tsdb.retention.time=1y") as server:
-                words = [f"--prometheus=127.0.0.1:{server.port}", f"--budget={6250 * nodes}"]
-                command = esnode_command("power", "capacity", "--since=30d", *words)
-                with subprocess.Popen(command, stdout=subprocess.DEVNULL) as process:
-                    _, status, usage = os.wait4(process.pid, 0)
-        assert status == 0
-        print(
-            f"{8 * nodes} GPUs, {options.days:g} days: {usage.ru_utime + usage.ru_stime:.1f} s of "
-            f"CPU, {usage.ru_maxrss / 1024:.0f} MiB",
-            flush=True,
-        )
+            line = measure(Path(name), nodes)
+        print(f"{8 * nodes} GPUs, {options.days:g} days: {line}", flush=True)
 
 
 def main():

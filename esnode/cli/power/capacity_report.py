@@ -13,6 +13,7 @@ from esnode.power.capacity.rack import (
     is_metered,
     node_slots,
     predict_rack,
+    thinned,
     uncapped_watts,
     with_room_for,
 )
@@ -38,6 +39,7 @@ def describe_capacity(
     demands = {node_id: count.demand for node_id, count in readings.items() if count.demand}
     instants_ms = max((reading.instants_ms for reading in readings.values()), key=len)
     draws = list(zip(instants_ms, uncapped_watts(layout, demands), strict=False))
+    demands = dict(thinned(demands))
     is_idle = predict_rack(layout, budget_watts, demands).speed_ratio is None
     if is_idle:
         demands = dict(at_full_load(demands))

@@ -12,8 +12,13 @@ from cluster.rack.ledger.commands import Slot
 from cluster.rack.ledger.layout import Layout
 from esnode.power.capacity.demand import typical_meter
 from esnode.power.capacity.model import DemandStep, NodeDemand, Prediction, predict, predict_caps
+from esnode.power.capacity.sampling import spread
 
 Demands = Mapping[NodeId, NodeDemand]
+
+_GPU_STEPS_MAX = 64_000
+_STEPS_MIN = 96
+"""Two of each sampled window."""
 
 
 def node_slots(layout: Layout) -> list[Slot]:
@@ -43,6 +48,18 @@ def at_full_load(demands: Demands) -> Demands:
                 replace(gpu, steps=(DemandStep(gpu.highest_watts, gpu.highest_watts),))
                 for gpu in node.gpus
             ),
+        )
+        for node_id, node in demands.items()
+    }
+
+
+def thinned(demands: Demands) -> Demands:
+    """Return evenly spaced steps of a large rack's demand, to bound the time of a prediction."""
+    gpu_count = sum(len(node.gpus) for node in demands.values())
+    count = max(_STEPS_MIN, _GPU_STEPS_MAX // max(1, gpu_count))
+    return {
+        node_id: replace(
+            node, gpus=tuple(replace(gpu, steps=spread(gpu.steps, count)) for gpu in node.gpus)
         )
         for node_id, node in demands.items()
     }

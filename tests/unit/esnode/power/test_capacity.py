@@ -1,5 +1,7 @@
 """The capacity model: demand under a cap, sampling of history, and the prediction."""
 
+import random
+
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
@@ -13,7 +15,7 @@ from esnode.cli.power.demand_reader import NodeReading, _job_key
 from esnode.power.admin.inventory import InventoryNode
 from esnode.power.capacity.demand import GpuSample, demand_steps, estimate_demand, fit_meter
 from esnode.power.capacity.model import DemandStep, GpuDemand, MeterLine, NodeDemand, predict
-from esnode.power.capacity.rack import predict_rack, with_room_for
+from esnode.power.capacity.rack import predict_rack, thinned, with_room_for
 from esnode.power.capacity.sampling import WINDOW_MS, choose_instants, choose_windows, resample
 from tests.support.builders.cluster_known import node_id
 
@@ -53,6 +55,22 @@ def test_limit_follows_a_part_of_a_rise_and_none_of_a_fall():
     samples = [GpuSample(watts, 700) for watts in (100, 600, 200)]
     steps = demand_steps(samples, [0, 5000, 10_000], 700, followed_ratio=0.3)
     assert [step.expected_watts for step in steps] == [100, 250, 600]
+
+
+def test_thinning_bounds_a_large_rack_and_keeps_its_prediction():
+    rng = random.Random(1)
+    levels = [[rng.choice((80, 400, 650)) for _ in range(48)] for _ in range(20)]
+    nodes = [node(*(watts for watts in one for _ in range(8))) for one in levels]
+    large = {node_id(at): replace(one, gpus=one.gpus * 32) for at, one in enumerate(nodes)}
+
+    steps = [one.gpus[0].steps for one in thinned(large).values()]
+    sample = [node(*(step.watts for step in one)) for one in steps]
+
+    assert {len(one) for one in steps} == {100}
+    assert predict(sample, 3000).speed_ratio == pytest.approx(
+        predict(nodes, 3000).speed_ratio, abs=0.01
+    )
+    assert len(thinned({node_id(1): nodes[0]})[node_id(1)].gpus[0].steps) == 384
 
 
 def test_equal_nodes_split_the_shared_power_after_supply_losses():
