@@ -42,6 +42,7 @@ nav:
       - How rack power works: operating/power.md
       - Managing a budget: operating/power-tasks.md
       - Rows and feeds: operating/rows.md
+      - The site file: operating/site-file.md
       - Status and troubleshooting: operating/power-troubleshooting.md
       - Power allocation: operating/allocation.md
       - Continuous budget and peak: operating/peak.md

@@ -29,7 +29,7 @@ from esnode.metrics.aliases_system import NOT_SERVED
 from esnode.policy.schema import json_schema
 from esnode.readings.codes import EventCode, ReasonCode, warning_meanings
 from esnode.readings.schemas.cluster import ClusterStatus
-from esnode.readings.schemas.power import NodePowerStatus
+from esnode.readings.schemas.power import NodePowerStatus, SitePlanDocument
 from esnode.readings.schemas.status import NodeStatus
 from esnode.workloads import spec
 from esnode.workloads.spec_parser import plain_value
@@ -201,6 +201,7 @@ DOCUMENTS = {
     "Node status": ("esnode.status/1", NodeStatus),
     "Cluster status": ("esnode.cluster_status/1", ClusterStatus),
     "Power status": ("esnode.power/1", NodePowerStatus),
+    "Site plan": ("esnode.site_plan/1", SitePlanDocument),
     "Usage report": ("esnode.report/1", Report),
 }
 

@@ -16,6 +16,7 @@ from cluster.identity.operator_records import (
     OperatorAdded,
     SignedRecord,
 )
+from cluster.rack.declarations import DECLARATION_KIND, decode_declaration
 from cluster.rack.freeze import FREEZE_KIND, FreezeCommand, decode_freeze_command
 from cluster.rack.ledger.commands import (
     KINDS,
@@ -88,6 +89,8 @@ def _describe_statement(signed: SignedRecord, call: NodeNameLookup) -> str:
             return _describe_job_command(kind, body, call)
         case OpaqueCommand(kind=kind, body=body) if kind == FREEZE_KIND:
             return _describe_freeze_command(body)
+        case OpaqueCommand(kind=kind, body=body) if kind == DECLARATION_KIND:
+            return _describe_declaration(body)
         case OpaqueCommand(kind=profile_records.KIND, body=body):
             return profile_records.describe_profile_record(body)
         case OpaqueCommand(kind=kind):
@@ -123,6 +126,17 @@ def _describe_power_command(kind: str, body: bytes, call: NodeNameLookup) -> str
             return f"change to {domain_id} prepared: {change_text(command)}"
         case ChangeFinished(currency=domain_id, is_committed=is_committed):
             return f"change to {domain_id} {'committed' if is_committed else 'cancelled'}"
+
+
+def _describe_declaration(body: bytes) -> str:
+    try:
+        one = decode_declaration(body)
+    except Malformed as error:
+        return f"malformed {DECLARATION_KIND}, ignored ({error})"
+    if not one.budget_watts:
+        return f"{one.domain_id} is no longer divided"
+    parts = f", divided among {len(one.parts)} parts" if one.parts else ""
+    return f"the site file gives {one.domain_id} {one.budget_watts:,} W{parts}"
 
 
 def _describe_freeze_command(body: bytes) -> str:

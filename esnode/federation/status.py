@@ -10,11 +10,18 @@ from cluster.base.ids import NodeId, RackId
 from cluster.base.structs import dataclass, replace
 from cluster.identity.chains import NodeIdentity
 from cluster.membership.peer import PeerView
+from cluster.rack.declarations import Declaration
 from cluster.rack.domain_ids import rack_domain_id
 from cluster.rack.model import JobCounts, NodeState, RackBudgetSummary, RackState, Total
 from cluster.rack.summary import add_jobs
+from cluster.rack.units import PowerDomainId
 from esnode.federation.freeze_status import describe_freeze
-from esnode.federation.status_domains import binding_budget_watts, domain_summary, usable_watts
+from esnode.federation.status_domains import (
+    binding_budget_watts,
+    divided_summaries,
+    domain_summary,
+    usable_watts,
+)
 from esnode.federation.status_rows import (
     DEPARTED_STATES,
     LIVE_STATES,
@@ -78,6 +85,8 @@ class ClusterSnapshot:
     """Each rack's total as `esnode power status` shows it, static loads included, where known."""
     domains: Sequence[DomainStatus] = field(repr=False, default=())
     """The rows, feeds and other power domains that are not racks."""
+    rack_domains: Mapping[RackId, DomainStatus] = field(repr=False, default_factory=dict)
+    divided: dict[PowerDomainId, Declaration] = field(repr=False, default_factory=dict)
     reported = FieldAlias[Mapping[NodeId, ReportedNodeState]]("told")
 
 
@@ -171,8 +180,12 @@ def describe_cluster(
         ],
         "warnings": warnings,
     }
-    if known.domains:
-        document["domains"] = list(map(domain_summary, known.domains))
+    summaries = {str(rack): domain_summary(one) for rack, one in known.rack_domains.items()}
+    for rack in (one for one in document["racks"] if one["id"] in summaries):
+        rack["domain"] = summaries[rack["id"]]
+    above = list(map(domain_summary, known.domains))
+    if above := [*divided_summaries(known.divided, [*above, *summaries.values()]), *above]:
+        document["domains"] = above
     if views is not None:
         names = {row.node_id: row.name for row in rows}
         document["views"] = [_describe_other(view, names) for view in views]

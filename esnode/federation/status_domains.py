@@ -1,10 +1,14 @@
 """Rows, feeds and other domains above racks, in the cluster status document."""
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from math import inf
 
+from cluster.rack.declarations import Declaration, leaves_of
+from cluster.rack.domain_ids import domain_argument
+from cluster.rack.units import PowerDomainId
 from esnode.readings.schemas.cluster import DomainSummary
 from esnode.readings.schemas.power import DomainStatus
+from esnode.readings.totals import sum_if_complete
 
 
 def domain_draw_watts(domain: DomainStatus) -> int | None:
@@ -21,7 +25,7 @@ def domain_summary(domain: DomainStatus) -> DomainSummary:
     limit = domain.get("limit")
     return {
         "id": domain["currency"],
-        "racks": domain["racks"],
+        "racks": domain.get("racks", [domain_argument(domain["currency"])]),
         "budget_watts": domain["budget_watts"],
         "peak_watts": domain["peak_watts"],
         "limit_watts": limit["watts"] if limit else None,
@@ -31,7 +35,41 @@ def domain_summary(domain: DomainStatus) -> DomainSummary:
         "caps_watts": domain["caps_watts"],
         "grade": domain["grade"],
         "is_binding": domain["is_binding"],
+        "is_shadow": domain["is_shadow"],
     }
+
+
+def divided_summaries(
+    divided: dict[PowerDomainId, Declaration], summaries: Iterable[DomainSummary]
+) -> list[DomainSummary]:
+    """Return each divided domain as the sum of its ledgers. It has grade C if they exceed it."""
+    known = {one["id"]: one for one in summaries}
+
+    def summary(whole: Declaration) -> DomainSummary:
+        leaves = leaves_of(whole.domain_id, divided)
+        parts = [known[one] for one in leaves if one in known]
+        draws = [one["draw_watts"] for one in parts if one["draw_watts"] is not None]
+        budgets = sum(one["budget_watts"] for one in parts)
+        peaks = sum(one["peak_watts"] or one["budget_watts"] for one in parts)
+        is_whole = len(parts) == len(leaves)
+        is_bounded = is_whole and budgets <= whole.budget_watts and peaks <= whole.limit_watts
+        caps = sum_if_complete([one["caps_watts"] for one in parts]) if is_whole else None
+        return {
+            "id": whole.domain_id,
+            "racks": sorted({rack for one in parts for rack in one["racks"]}),
+            "budget_watts": whole.budget_watts,
+            "peak_watts": whole.peak_watts,
+            "limit_watts": None,
+            "draw_watts": sum(draws) if draws else None,
+            "is_draw_complete": is_whole and all(one["is_draw_complete"] for one in parts),
+            "caps_watts": None if caps is None else round(caps),
+            "grade": max(one["grade"] for one in parts) if is_bounded and parts else "C",
+            "is_binding": False,
+            "is_shadow": is_bounded and any(one["is_shadow"] for one in parts),
+            "parts": list(whole.parts),
+        }
+
+    return list(map(summary, divided.values()))
 
 
 def usable_watts(rack: str, own_watts: int | None, domains: Sequence[DomainStatus]) -> int | None:

@@ -19,6 +19,7 @@ from cluster.gossip.effects import MemberStatus
 from cluster.gossip.view import GossipView, MemberView
 from cluster.node.host import ClusterHost
 from cluster.node.member_state import state_of
+from cluster.rack.declarations import divided_domains
 from cluster.rack.domain_ids import domain_argument, is_rack_domain
 from cluster.rack.freeze import active_freezes, freeze_of
 from cluster.rack.ledger.domain_config import domain_configs_of
@@ -167,13 +168,21 @@ class ClusterView:
                 if is_rack_domain(domain_id)
             },
         )
-        caps_watts, reports = {}, _reports_by_rack(known)
+        caps_watts, racks, reports = {}, {}, _reports_by_rack(known)
+        limits = host.peer.roster.limit_log.limits
         for rack, nodes in reports.items():
-            budgets: Any = describe_remote_rack_power(rack, configs, nodes)["currencies"]
+            power = describe_remote_rack_power(rack, configs, nodes, limits, now)
+            budgets: Any = power["currencies"]
+            racks.update({rack: budgets[0]} if budgets else {})
             if budgets and budgets[0]["caps_watts"] is not None:
                 caps_watts[rack] = budgets[0]["caps_watts"]
-        domains = describe_nested_domains(configs, reports, host.peer.roster.limit_log.limits, now)
-        return replace(known, caps_watts=caps_watts, domains=domains)
+        return replace(
+            known,
+            caps_watts=caps_watts,
+            domains=describe_nested_domains(configs, reports, limits, now),
+            rack_domains=racks,
+            divided=divided_domains(host.peer.roster.log.records),
+        )
 
     def _reported_states(
         self, host: ClusterHost, gossip: GossipView

@@ -48,7 +48,11 @@ def read_file(path: str | Path, bytes_max: int = FILE_BYTES_MAX, *, streams: boo
 
 def load_document(path: str | Path, *, verbatim: Collection[str] = ()) -> object:
     """Load TOML, YAML or JSON, chosen by the file's extension or else by its first statement."""
-    text = read_file(path)
+    return parse_document(read_file(path), path, verbatim=verbatim)
+
+
+def parse_document(text: str, path: str | Path, *, verbatim: Collection[str] = ()) -> object:
+    """Parse the text of a file, as `load_document` does."""
     suffix = Path(path).suffix.lower()
     if suffix == ".json":
         return parse_json(text)

@@ -6,6 +6,7 @@ from functools import partial
 from typing import Any
 
 from cluster.base.structs import replace
+from cluster.rack.declarations import Declaration
 from cluster.rack.domain_ids import domain_argument, is_rack_domain, rack_domain_id
 from cluster.rack.freeze import active_freezes, freeze_of
 from cluster.rack.ledger.commands import BudgetSet, PowerCommand
@@ -20,6 +21,7 @@ from esnode.power.admin.inventory import InventoryNode, find_domain, read_domain
 from esnode.power.admin.peaks import check_peak, check_peak_range
 from esnode.power.admin.proposal import propose, read_local_bounds
 from esnode.power.admin.removal import plan_removal
+from esnode.power.site.divisions import check_divisions
 from esnode.sdk._context import (
     PowerContext,
     fetch_context,
@@ -114,10 +116,11 @@ def plan_budget(
     min_nodes: int,
 ) -> FirstBudgetPlan | BudgetChangePlan:
     """Plan a budget, which is created if the rack has none."""
-    name = domain_argument(rack)
     if watts == WATTS_MAX:
         raise InvalidRequest(f"{WATTS_MAX:,} W means no budget; use `esnode power budget remove`")
     context = fetch_context(session)
+    rack = _ledger_name(context, rack)
+    name = domain_argument(rack)
     if peak_watts is not None:
         check_peak_range(name, watts, peak_watts)
         context = poll_context(session, context, partial(_has_peak_reports, name))
@@ -183,6 +186,7 @@ def next_budget(
     is_same = (config.budget_watts, config.peak_watts) == (watts, peak_watts)
     if is_same and (on_cut is not None or (if_changed and not context.other_ends)):
         return None
+    _check_divisions(context, config, watts, peak_watts)
     peak_notes = _peak_notes(context, config.domain_id, watts, peak_watts, power)
     effect = budgets.plan_budget(
         config,
@@ -193,6 +197,24 @@ def next_budget(
         peak_watts=peak_watts,
     )
     return replace(effect, notes=(*effect.notes, *peak_notes))
+
+
+def _ledger_name(context: PowerContext, text: str) -> str:
+    """Resolve a name from the site file. A divided domain has no budget record of its own."""
+    name = context.domain_name(text)
+    if name in context.divided_domains:
+        raise Rejected(
+            f"{text} is divided among its parts; change it with `esnode power site apply`, or cut "
+            "it for a while with `esnode power limit add`"
+        )
+    return name
+
+
+def _check_divisions(
+    context: PowerContext, config: DomainConfig, watts: int, peak_watts: int | None
+) -> None:
+    part = Declaration(domain_id=config.domain_id, budget_watts=watts, peak_watts=peak_watts)
+    check_divisions(part, context.domain_configs, context.divided_domains)
 
 
 def _peak_notes(
@@ -296,12 +318,14 @@ def plan_custom_budget(
 def plan_budget_removal(session: Session, rack: str) -> BudgetRemovalPlan:
     """Plan the removal of a budget."""
     context = fetch_context(session)
+    rack = _ledger_name(context, rack)
     config = budgets.find_domain_config(rack, context.all_domain_configs, context.racks)
     plan = partial(
         BudgetRemovalPlan, log_heads=log_heads(context.log), context=context, config=config
     )
     if config.is_removed:
         return plan(steps=(), command=None)
+    _check_divisions(context, config, WATTS_MAX, None)
     name = domain_argument(config.domain_id)
     if name != config.domain_id and freeze_of(active_freezes(context.log.log), name):
         raise Rejected(

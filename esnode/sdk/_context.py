@@ -15,6 +15,7 @@ from esnode.sdk._session import Session
 
 if TYPE_CHECKING:
     from cluster.base.ids import NodeId
+    from cluster.rack.declarations import Declaration
     from cluster.rack.ledger.domain_config import DomainConfig
     from cluster.rack.units import PowerDomainId
     from esnode.client import AgentEndpoint
@@ -47,6 +48,13 @@ class PowerContext:
         return {**self.domain_configs, **self.removed_configs}
 
     @property
+    def divided_domains(self) -> "dict[PowerDomainId, Declaration]":
+        """The domains that are too large for a ledger."""
+        from cluster.rack.declarations import divided_domains
+
+        return divided_domains(self.log.log.records)
+
+    @property
     def racks(self) -> tuple[str, ...]:
         """The racks that have nodes."""
         return tuple(dict.fromkeys(node.rack for node in self.machines))
@@ -76,6 +84,13 @@ class PowerContext:
     def warnings(self) -> tuple[str, ...]:
         """One line for each fork of the log."""
         return tuple(fork.line for fork in self.log.log.forks)
+
+    def domain_name(self, text: str) -> str:
+        """Return the ID of the domain that the site file calls `text`; else `text` unchanged."""
+        from esnode.power.site.names import resolve_name
+
+        domain_ids = (*self.all_domain_configs, *self.divided_domains)
+        return resolve_name(text, self.rack_domains, domain_ids)
 
     def member_domain(self, domain_id: "PowerDomainId") -> "InventoryDomain":
         """Return the state of a power domain of which the agent is a member."""

@@ -27,6 +27,7 @@ from cluster.rack.domain_ids import domain_argument
 from esnode.power.admin.budgets import find_domain_config
 from esnode.power.curtailment.periods import cut_periods, plan_periods
 from esnode.power.curtailment.plan import RackTarget, divide_limit, target_watts
+from esnode.power.site.divisions import leaf_budgets, top_budgets
 from esnode.runtime.clock import unix_seconds
 from esnode.runtime.times import utc_text
 from esnode.sdk._context import PowerContext, fetch_context
@@ -207,9 +208,14 @@ def _targets(
     target: int | Fraction,
 ) -> tuple[list[RackTarget], list[str]]:
     """Return each rack's limit, and the racks that a total leaves out for lack of a budget."""
-    names = dict.fromkeys(domain_argument(name) for text in racks for name in text.split(","))
+    texts = (name for text in racks for name in text.split(","))
+    names = dict.fromkeys(domain_argument(context.domain_name(name)) for name in texts)
     if len(names) > 1 and (other := next((name for name in names if ":" in name), None)):
         raise InvalidRequest(f"{other} is not a rack, and needs a limit of its own; add it alone")
+    divided = context.divided_domains
+    if whole := next((one for key, one in divided.items() if key in names), None):
+        parts = leaf_budgets(whole.domain_id, context.domain_configs, divided)
+        return divide_limit(parts, target_watts(whole.budget_watts, target)), []
     if names:
         configs = [find_domain_config(one, context.domain_configs, context.racks) for one in names]
         return [RackTarget(one, target_watts(one.budget_watts, target)) for one in configs], []
@@ -223,7 +229,10 @@ def _targets(
         raise Rejected(
             "no rack of this key has a power budget; create one with `esnode power budget set`"
         )
-    targets = divide_limit([config for config in budgeted.values() if config], target)
+    configs = [config for config in budgeted.values() if config]
+    if own is None or not own.operator.permissions.racks:
+        configs = top_budgets(context.domain_configs, context.machines)
+    targets = divide_limit(configs, target)
     return targets, [rack for rack, config in budgeted.items() if config is None]
 
 

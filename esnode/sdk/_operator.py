@@ -25,6 +25,7 @@ if TYPE_CHECKING:
     from esnode.sdk._outcome import Outcome
     from esnode.sdk._plan import Plan
     from esnode.sdk._recovery import RecoveryPlan
+    from esnode.sdk._site import SitePlan
     from esnode.sdk._slots import CancellationPlan, LayoutPlan
     from esnode.sdk.documents import JobStatus
     from esnode.workloads.spec import JobSpec
@@ -174,6 +175,32 @@ class Operator:
             if_changed=if_changed,
             keep_cut=keep_cut,
         )
+
+    @translated()
+    def plan_site(
+        self, file: str | os.PathLike[str], *, undo_cuts: bool = False, prune: bool = False
+    ) -> "SitePlan":
+        """Plan the changes that make every budget match a site file. It lowers before it raises.
+
+        Args:
+            file: TOML, YAML or JSON; see docs/operating/site-file.md.
+            undo_cuts: also raise a budget that another command has lowered.
+            prune: remove the domains above racks that the file lacks.
+        """
+        from esnode.power.site.file import load_site
+        from esnode.sdk._site import plan_site
+
+        site = load_site(os.fspath(file))
+        return plan_site(self._session, site, undo_cuts=undo_cuts, prune=prune)
+
+    @translated()
+    def export_site(self) -> str:
+        """Return the present budgets as the text of a site file."""
+        from esnode.power.site.export import site_text
+        from esnode.sdk._context import fetch_context
+
+        context = fetch_context(self._session)
+        return site_text(context.domain_configs, context.divided_domains, context.machines)
 
     @translated()
     def plan_budget_removal(self, rack: str) -> "BudgetRemovalPlan":

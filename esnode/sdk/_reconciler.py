@@ -5,28 +5,35 @@ from pathlib import Path
 
 from cluster.base.errors import Malformed
 from cluster.identity.operator_records import read_signed_record
+from cluster.rack.domain_ids import is_rack_domain
 from cluster.rack.ledger.commands import GenesisCommand, PowerCommand
 from esnode.client import AgentForbids, AgentRefused, AgentUnreachable
 from esnode.power.admin.declared import DeclaredRack
 from esnode.power.admin.errors import PowerCommandError
 from esnode.power.admin.inventory import find_domain, read_domains
 from esnode.power.admin.reserved_slots import next_slot_command, plan_first_budget
+from esnode.power.site.file import Site
 from esnode.sdk._budgets import next_budget
 from esnode.sdk._context import PowerContext, fetch_context, read_first_power, read_node_power
-from esnode.sdk._errors import InvalidRequest
+from esnode.sdk._errors import EsnodeError, InvalidRequest, Rejected, translated
 from esnode.sdk._log import last_record, post_records
 from esnode.sdk._plan import Run
 from esnode.sdk._session import Session
+from esnode.sdk._site import next_nested_plan
 
 _REGISTRATION = "registration"
 """In the key directory: the first record of a new cluster's log, which registers the key."""
+_DOMAIN_SECONDS = 60.0
+"""How long a change above racks may wait for nodes, while no rack is checked."""
 
 
 class Reconciler:
     """Signs one record at a time, and reports each rack's state when it changes."""
 
-    def __init__(self, session: Session, racks: Sequence[DeclaredRack]) -> None:
-        self._session, self._racks = session, racks
+    def __init__(
+        self, session: Session, racks: Sequence[DeclaredRack], site: Site | None = None
+    ) -> None:
+        self._session, self._racks, self._site = session, racks, site
         self._heads: set[bytes] | None = None
         self._first_shares: dict[str, object] = {}
         """By rack: the nodes that its first budget would have had in the previous pass."""
@@ -69,7 +76,27 @@ class Reconciler:
             Run(self._session, 0).append_power("record", command, context)
             self._reported.pop(rack.rack, None)
             context, is_signed = fetch_context(self._session), True
-        return is_signed
+        return is_signed or self._step_domains(context)
+
+    def _step_domains(self, context: PowerContext) -> bool:
+        """Apply the domains above racks, once every rack has a budget."""
+        site = self._site
+        if site is None or all(map(is_rack_domain, site)):
+            return False
+        run = Run(self._session, _DOMAIN_SECONDS)
+        try:
+            with translated():
+                if any(rack.domain_id not in context.domain_configs for rack in self._racks):
+                    raise Rejected("waiting for every rack to have a budget")
+                plan = next_nested_plan(self._session, context, site)
+                if plan.steps:
+                    self._reported.pop("domains", None)
+                    run.execute(plan)
+                else:
+                    self._report("domains", "; ".join(("as declared", *plan.warnings)))
+        except EsnodeError as error:
+            self._report("domains", str(error))
+        return bool(run.records)
 
     def _next_command(
         self, context: PowerContext, rack: DeclaredRack, problems: list[str]

@@ -156,13 +156,13 @@ def test_site_replay_gains_over_fixed_racks(tmp_path: Path, capsys) -> None:
 @pytest.mark.parametrize(
     ("text", "message"),
     [
-        (ROW, "has no [racks.NAME] table"),
-        ("racks = 3", "racks must be tables"),
+        (ROW, "has no racks"),
+        ("racks = 3", "racks must be named tables"),
         (RACKS.replace('"n3"', '"n0"'), "node n0 must be in the trace, and in exactly one rack"),
-        (RACKS + ROW.replace('"b"', '"row"'), "row contains itself"),
-        (RACKS + ROW.replace('"b"', '"c"'), "row contains c, which is unknown"),
-        (RACKS + ROW + "peak = 5", "the peak of row must be above its budget"),
-        (RACKS + ROW.replace("budget", "watts"), "row needs a budget"),
+        (RACKS + ROW.replace('"b"', '"row"'), "row: is inside itself"),
+        (RACKS + ROW.replace('"b"', '"c"'), "row: contains c, which has no table"),
+        (RACKS + ROW + "peak = 5", "row: peak must be above budget"),
+        (RACKS + ROW.replace("budget", "watts"), "row: unknown key 'watts'"),
         (RACKS + ROW.replace(str(4 * NODE_WATTS), "100"), "row needs a budget of at least"),
     ],
 )

@@ -10,6 +10,7 @@ COMMANDS = {
     "genesis": "esnode.cli.power.genesis:genesis",
     "budget": "esnode.cli.power.budget:budget",
     "limit": "esnode.cli.power.limit:limit",
+    "site": "esnode.cli.power.site:site",
     "join": "esnode.cli.power.members:join",
     "retire": "esnode.cli.power.members:retire",
     "reset": "esnode.cli.power.reset:reset",
@@ -30,6 +31,7 @@ SUMMARIES = {
     "genesis": "Alias for create.",
     "budget": "Create, change or remove the power budget of a rack.",
     "limit": "Lower rack budgets for a while: a grid event, a tariff, a UPS on battery.",
+    "site": "Keep the budgets of all racks, rows and feeds in one file.",
     "join": "Add a node to its rack's budget, creating the slot if needed.",
     "retire": "Decommission a powered-off node and redistribute its power.",
     "reset": "Give a rack new ledgers, after its nodes were quarantined or lost.",
@@ -46,7 +48,7 @@ SUMMARIES = {
 
 _SECTIONS = {
     "Inspect": ("status", "explain", "capacity"),
-    "Set the power": ("budget", "limit", "create", "reconcile"),
+    "Set the power": ("budget", "limit", "site", "create", "reconcile"),
     "Change the rack": ("join", "slot", "margin", "reset"),
     "On each node": ("gate", "calibrate", "meter"),
 }

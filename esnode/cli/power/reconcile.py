@@ -4,16 +4,19 @@ import time
 
 import click
 
+from cluster.rack.domain_ids import is_rack_domain
 from esnode.cli.cluster.admission import operator_session
 from esnode.cli.cluster.status import seconds_of
 from esnode.cli.shared.context import EXIT_USAGE, fail
 from esnode.cli.shared.options import exits_on_error, with_operator_folder, with_socket
 from esnode.cli.shared.text import echo
 from esnode.inputs.errors import BadDocument
-from esnode.inputs.files import load_document
+from esnode.inputs.files import parse_document, read_file
 from esnode.power.admin.declared import DeclaredRack, read_declared_racks
+from esnode.power.site.file import Site, SiteDomain, declared_racks, is_site_document, parse_site
 from esnode.sdk._progress import Progress
 from esnode.sdk._reconciler import Reconciler
+from esnode.sdk._text import budget_text
 
 _QUICK_PASSES, _QUICK_SECONDS = 10, 1.0
 """Passes that follow a signature at a short interval, because most changes take several records."""
@@ -39,30 +42,35 @@ def reconcile(
     does not depend on it.
 
     \b
-    FILE is YAML, TOML or JSON:
+    FILE is a site file (`esnode power site`) with `nodes` for each rack, or racks alone:
       r01: {power: 20kW, nodes: 4, peak: 25kW, static: {switch: 400W}}
     esnode power reconcile racks.yaml
     """
-    racks, seconds = _load(file), max(seconds_of("--interval", interval), _QUICK_SECONDS)
+    (racks, site), seconds = _load(file), max(seconds_of("--interval", interval), _QUICK_SECONDS)
     if dry_run:
-        echo("\n".join(map(_describe, racks)))
+        above = (one for one in (site or {}).values() if not is_rack_domain(one.domain_id))
+        echo("\n".join([*map(_describe, racks), *map(_describe_domain, above)]))
         return
     session = operator_session(ctx, keys["operator_dir"], keys["cluster_name"], keys["socket_path"])
     session.on_progress = _print
-    reconciler, quick_passes = Reconciler(session, racks), 1
+    reconciler, quick_passes = Reconciler(session, racks, site), 1
     while True:
         quick_passes = _QUICK_PASSES if reconciler.step() else quick_passes - 1
         time.sleep(_QUICK_SECONDS if quick_passes >= 0 else seconds)
 
 
-def _load(file: str) -> tuple[DeclaredRack, ...]:
+def _load(file: str) -> tuple[tuple[DeclaredRack, ...], Site | None]:
     try:
-        document = load_document(file)
+        text = read_file(file)
+        document = parse_document(text, file)
+        if is_site_document(document):
+            site = parse_site(text, file)
+            return declared_racks(site), site
     except BadDocument as error:
         fail(f"{file}: {error}", code=EXIT_USAGE)
     if not isinstance(document, dict):
         fail(f"{file}: expected racks, e.g. r01: {{power: 20kW, nodes: 3}}", code=EXIT_USAGE)
-    return read_declared_racks(document)
+    return read_declared_racks(document), None
 
 
 def _describe(rack: DeclaredRack) -> str:
@@ -70,6 +78,11 @@ def _describe(rack: DeclaredRack) -> str:
     parts += [f"peak {rack.peak_watts:,} W"] if rack.peak_watts else []
     parts += [f"{name} {watts:,} W" for name, watts in sorted(rack.static_watts.items())]
     return f"{rack.rack}: {'; '.join(parts)}"
+
+
+def _describe_domain(domain: SiteDomain) -> str:
+    budget = budget_text(domain.budget_watts, domain.peak_watts)
+    return f"{domain.name}: budget {budget}; {', '.join(domain.racks or domain.nodes)}"
 
 
 def _print(progress: Progress) -> None:

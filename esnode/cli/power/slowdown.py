@@ -4,7 +4,6 @@ from collections.abc import Sequence
 from typing import NamedTuple
 
 from cluster.base.ids import NodeId
-from cluster.base.structs import replace
 from cluster.rack.ledger.domain_config import DomainConfig
 from cluster.rack.ledger.layout import Layout
 from esnode.cli.power.demand_reader import NodeReading, read_demand
@@ -24,6 +23,7 @@ from esnode.power.capacity.rack import (
     node_slots,
     predict_rack,
 )
+from esnode.power.site.changes import occupied_layout
 
 
 class _Setting(NamedTuple):
@@ -52,7 +52,7 @@ def budget_slowdown(
     plan: BudgetPlan,
 ) -> str:
     """Describe the effect of a new budget."""
-    layout = _occupied(config.layout, config)
+    layout = occupied_layout(config)
     before = _Setting(layout, config.budget_watts, config.peak_watts)
     after = _Setting(layout, plan.new_watts, plan.command.peak_watts)
     return _describe(socket, machines, None if config.is_removed else before, after)
@@ -63,7 +63,7 @@ def change_slowdown(
 ) -> str:
     """Describe the effect of a change to slots or margin."""
     before, after = (
-        _Setting(_occupied(layout, config), plan.budget_watts, config.peak_watts)
+        _Setting(occupied_layout(config, layout), plan.budget_watts, config.peak_watts)
         for layout in (plan.before, plan.after)
     )
     return _describe(socket, machines, before, after)
@@ -78,7 +78,7 @@ def limit_slowdown(
     is_mean: bool = False,
 ) -> list[str]:
     """Return the watts per GPU and the slowdown of the present load under a temporary limit."""
-    layout = _occupied(config.layout, config)
+    layout = occupied_layout(config)
     present = _demands(_read(socket, machines, layout))
     if not any(node.gpus for node in present.values()):
         return [UNKNOWN, UNKNOWN]
@@ -88,6 +88,24 @@ def limit_slowdown(
         limited = _Setting(layout, min(watts, config.budget_watts), peak_watts)
     before = _Setting(layout, config.budget_watts, config.peak_watts)
     return _compared(before, limited, present, is_full=False)
+
+
+def present_slowdowns(
+    socket: AgentEndpoint,
+    machines: Sequence[InventoryNode],
+    layout: Layout,
+    budgets: Sequence[tuple[int, int | None] | None],
+) -> list[float | None]:
+    """Return the slowdown of the present load under each budget and peak; None if unknown."""
+    present = _demands(_read(socket, machines, layout))
+    is_known = any(node.gpus for node in present.values())
+    speeds = (
+        _predict(_Setting(layout, *budget), present, is_full=False).speed_ratio
+        if budget and is_known and budget[0] >= layout.lowest_budget_watts
+        else None
+        for budget in budgets
+    )
+    return [None if speed is None else round(1 - speed, 3) for speed in speeds]
 
 
 def _read(
@@ -104,13 +122,6 @@ def _demands(readings: dict[NodeId, NodeReading]) -> Demands:
 def _compared(before: _Setting, after: _Setting, demands: Demands, *, is_full: bool) -> list[str]:
     old, new = (_cells(_predict(setting, demands, is_full)) for setting in (before, after))
     return [b if a == b else f"{b} (was {a})" for a, b in zip(old, new, strict=True)]
-
-
-def _occupied(layout: Layout, config: DomainConfig) -> Layout:
-    """Put each slot's present node into it. A layout names only the nodes of the genesis."""
-    nodes = {slot.name: slot.node_id for slot in config.slots if slot.node_id in config.holders}
-    slots = tuple(replace(slot, node_id=nodes.get(slot.name)) for slot in layout.slots)
-    return replace(layout, slots=slots)
 
 
 def _describe(

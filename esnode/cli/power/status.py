@@ -117,6 +117,7 @@ def exit_code(document: dict[str, Any]) -> int:
 def _read_rack(endpoint: "AgentEndpoint", rack: str | None) -> dict[str, Any]:
     """Fetch the power document of the local rack, or the totals and slots of another."""
     from esnode.client import AgentRefused, request_document
+    from esnode.power.site.names import resolve_name
 
     if rack is None:
         return read_power(endpoint)
@@ -126,6 +127,10 @@ def _read_rack(endpoint: "AgentEndpoint", rack: str | None) -> dict[str, Any]:
         if asked == rack:
             return read_power(endpoint)
         domains = document.get("domains", ())
+        racks, ids = ([entry["id"] for entry in some] for some in (document["racks"], domains))
+        rack = resolve_name(rack, racks, ids)
+        if any(entry["id"] == rack and entry.get("parts") for entry in domains):
+            fail(f"{rack} is divided; see `esnode power site status {rack}`", code=EXIT_USAGE)
         if found := next((entry for entry in domains if entry["id"] == rack), None):
             path = f"/v1/racks/{quote(rack)}/power"
             power = request_document(endpoint, path, schema="esnode.power_rack/")

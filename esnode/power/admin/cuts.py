@@ -4,6 +4,7 @@ from collections.abc import Iterable, Iterator
 
 from cluster.identity.chains import OperatorIdentity
 from cluster.identity.operator_log import OperatorLog
+from cluster.rack.declarations import declaration_of
 from cluster.rack.domain_ids import domain_argument
 from cluster.rack.ledger.commands import BudgetSet, GenesisCommand, power_command_of
 from cluster.rack.ledger.domain_config import DomainConfig
@@ -21,7 +22,8 @@ def within_cut(
     """Return the budget and peak, lowered to those of a cut that is still in force.
 
     A cut lasts until someone restores the earlier value. The signer's own records are no cuts if
-    its key is restricted; an admin key may be shared with a person.
+    its key is restricted; an admin key may be shared with a person. Nor is a budget that was
+    declared just before, as `esnode power site apply` does.
     """
     history = list(_history(config, log, signer))
     budget = min(watts, _ceiling((budget, is_own) for budget, _, is_own in history))
@@ -54,18 +56,23 @@ def _ceiling(history: Iterable[tuple[int, bool]]) -> int:
 def _history(
     config: DomainConfig, log: OperatorLog, signer: OperatorIdentity | None
 ) -> Iterator[tuple[int, int, bool]]:
-    """Yield each budget, the limit on its caps, and whether the signer set it."""
+    """Yield each budget, the limit on its caps, and whether the signer set or a file planned it."""
     own = {
         operator_id
         for operator_id, operator in log.operators.items()
         if signer is not None and operator.name == signer.name  # also the keys that it replaced
         if operator.permissions.is_restricted
     }
+    declared = None
     for signed in log.records:
+        if (one := declaration_of(signed)) and one.domain_id == config.domain_id:
+            declared = one.budget_watts, one.peak_watts
         if (command := power_command_of(signed)) is None:
             continue
         if command.domain_id != config.domain_id:
             continue
         if isinstance(command, GenesisCommand | BudgetSet) and command.budget_watts != WATTS_MAX:
             peak = command.peak_watts if isinstance(command, BudgetSet) else None
-            yield command.budget_watts, peak or command.budget_watts, signed.record.signed_by in own
+            is_own = signed.record.signed_by in own or declared == (command.budget_watts, peak)
+            declared = None
+            yield command.budget_watts, peak or command.budget_watts, is_own

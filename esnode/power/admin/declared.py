@@ -57,11 +57,24 @@ def _read_rack(name: str, table: object) -> DeclaredRack:
         raise BadValue("needs power and nodes, e.g. {power: 20kW, nodes: 3}")
     if unknown := [key for key in table if key not in _KEYS]:
         raise BadValue(f"unknown key {shortened(str(unknown[0]))!r}; use {', '.join(_KEYS)}")
+    nodes, loads = read_node_count(table["nodes"]), read_static_loads(table.get("static"))
+    budget, peak = read_budget("power", table["power"], table.get("peak"))
+    return DeclaredRack(
+        rack=name, budget_watts=budget, nodes=nodes, peak_watts=peak, static_watts=loads
+    )
+
+
+def read_node_count(value: object) -> int:
+    """Parse a rack's number of nodes, or raise `BadValue`."""
     counts = {str(count): count for count in range(1, SLOTS_MAX + 1)}
-    nodes = counts.get(str(table["nodes"]).strip().removesuffix(".0"))
-    static = table.get("static") or {}
-    if nodes is None:
+    if (nodes := counts.get(str(value).strip().removesuffix(".0"))) is None:
         raise BadValue(f"nodes must be a whole number from 1 to {SLOTS_MAX}")
+    return nodes
+
+
+def read_static_loads(value: object) -> dict[str, int]:
+    """Parse watts by name, or raise `BadValue`."""
+    static = value or {}
     if not isinstance(static, Mapping) or not all(
         0 < len(str(load).strip()) <= NAME_CHARACTERS_MAX for load in static
     ):
@@ -69,14 +82,15 @@ def _read_rack(name: str, table: object) -> DeclaredRack:
             f"static maps names of up to {NAME_CHARACTERS_MAX} characters to watts, e.g. "
             "{switch: 400W}"
         )
-    budget = _watts("power", table["power"])
-    peak = None if table.get("peak") is None else _watts("peak", table["peak"])
-    if peak is not None and peak <= budget:
-        raise BadValue("peak must be above power")
-    loads = {str(load).strip(): _watts(f"static.{load}", watts) for load, watts in static.items()}
-    return DeclaredRack(
-        rack=name, budget_watts=budget, nodes=nodes, peak_watts=peak, static_watts=loads
-    )
+    return {str(load).strip(): _watts(f"static.{load}", watts) for load, watts in static.items()}
+
+
+def read_budget(key: str, budget: object, peak: object) -> tuple[int, int | None]:
+    """Parse a budget, which `key` names, and its optional peak, or raise `BadValue`."""
+    watts, peak_watts = _watts(key, budget), None if peak is None else _watts("peak", peak)
+    if peak_watts is not None and peak_watts <= watts:
+        raise BadValue(f"peak must be above {key}")
+    return watts, peak_watts
 
 
 def _watts(key: str, value: object) -> int:

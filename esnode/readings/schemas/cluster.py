@@ -83,6 +83,8 @@ class RackStatus(GroupTotals):
     source: str
     age_seconds: float | None
     temperature_max_celsius: Quantity
+    domain: NotRequired["DomainSummary"]
+    """The rack's own budget, if it has one."""
 
 
 class FreezeStatus(TypedDict):
@@ -132,12 +134,9 @@ class Alert(TypedDict):
     next_step: str | None
 
 
-class DomainSummary(TypedDict):
-    """A row, feed or other power domain that is not a rack."""
-
+class _DomainTotals(TypedDict):
     id: str
     racks: list[str]
-    budget_watts: int
     peak_watts: int | None
     limit_watts: int | None
     draw_watts: int | None
@@ -145,6 +144,22 @@ class DomainSummary(TypedDict):
     caps_watts: int | None
     grade: str
     is_binding: bool
+    is_shadow: NotRequired[bool]
+    parts: NotRequired[list[str]]
+    """Present if the domain has no ledger, and its budget is divided among these domains."""
+
+
+class DomainSummary(_DomainTotals):
+    """The totals of a power domain: a rack, a row, a feed or the site."""
+
+    budget_watts: int
+
+
+class SiteRow(_DomainTotals):
+    """A domain in the tree of `esnode power site status`. A rack may have no budget."""
+
+    budget_watts: int | None
+    depth: int
 
 
 class ClusterStatus(TypedDict):

@@ -160,3 +160,28 @@ class NodePowerStatus(TypedDict):
     peak_support: NotRequired[dict[str, bool]]
     freeze: NotRequired[FreezeStatus]
     """Present while the node's rack is frozen."""
+
+
+class SiteStep(TypedDict):
+    """One change of a site plan."""
+
+    action: str
+    """create-rack, lower, static-load, create-domain, divide, raise, change-racks or remove."""
+    domain: str
+    line: str
+    budget_watts: int | None
+    peak_watts: int | None
+    nodes: list[str]
+    """The nodes that acknowledge the change."""
+    unreachable_nodes: list[str]
+    slowdown_before_ratio: float | None
+    slowdown_ratio: float | None
+    """Predicted for the present load under this budget alone."""
+
+
+class SitePlanDocument(TypedDict):
+    """What `esnode power site apply` would do, in order."""
+
+    schema: str
+    steps: list[SiteStep]
+    warnings: list[str]

@@ -1,0 +1,95 @@
+"""Records of what the site file declares, and their stable encoding in the operator log.
+
+A declaration with parts describes a *divided* domain: one that is too large for a ledger, and whose
+bound holds because the budgets of its parts total no more than its own. No agent enforces it.
+
+A declaration without parts ends such a division, and marks the domain's next budget as planned, so
+that it is not mistaken for an emergency cut. Agents before 0.4.0 store and relay the record unread.
+"""
+
+from collections.abc import Iterable
+
+from cluster.base.codec import decode_document, encode_document
+from cluster.base.errors import Malformed
+from cluster.base.fields import read_array, read_number, read_printable
+from cluster.base.structs import dataclass
+from cluster.identity.operator_records import OpaqueCommand, SignedRecord
+from cluster.rack.ledger.commands import NAME_CHARACTERS_MAX
+from cluster.rack.units import WATTS_MAX, PowerDomainId
+
+DECLARATION_KIND = "power-declaration"
+"""The prefix, and a first field that names the domain, admit keys that are for one rack."""
+PARTS_MAX = 200
+_ID_CHARACTERS_MAX = 2 * NAME_CHARACTERS_MAX
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Declaration:
+    """The budget that the site file gives a domain."""
+
+    domain_id: PowerDomainId
+    budget_watts: int
+    peak_watts: int | None = None
+    parts: tuple[PowerDomainId, ...] = ()
+
+    @property
+    def limit_watts(self) -> int:
+        """What the caps may total, including the margin."""
+        return self.peak_watts or self.budget_watts
+
+
+def encode_declaration(declaration: Declaration) -> OpaqueCommand:
+    """Return the statement that an operator signs."""
+    one = declaration
+    fields = (one.domain_id, one.budget_watts, one.peak_watts, one.parts)
+    return OpaqueCommand(kind=DECLARATION_KIND, body=encode_document(fields))
+
+
+def decode_declaration(body: bytes) -> Declaration:
+    """Decode the body of a record, or raise `Malformed`. Extra fields are ignored."""
+    match decode_document(body):
+        case (name, watts, peak, parts, *_):
+            ids = (
+                PowerDomainId(read_printable(one, _ID_CHARACTERS_MAX))
+                for one in (name, *read_array(parts, PARTS_MAX))
+            )
+            return Declaration(
+                domain_id=next(ids),
+                budget_watts=read_number(watts, WATTS_MAX),
+                peak_watts=None if peak is None else read_number(peak, WATTS_MAX),
+                parts=tuple(ids),
+            )
+        case _:
+            raise Malformed("invalid declaration record")
+
+
+def declaration_of(signed: SignedRecord) -> Declaration | None:
+    """Return a record's declaration; None for any other record, and for a malformed one."""
+    statement = signed.record.statement
+    if not isinstance(statement, OpaqueCommand) or statement.kind != DECLARATION_KIND:
+        return None
+    try:
+        return decode_declaration(statement.body)
+    except Malformed:
+        return None
+
+
+def divided_domains(records: Iterable[SignedRecord]) -> dict[PowerDomainId, Declaration]:
+    """Return the divided domains, given valid records in log order."""
+    latest = {one.domain_id: one for one in map(declaration_of, records) if one is not None}
+    return {domain_id: one for domain_id, one in latest.items() if one.parts}
+
+
+def leaves_of(
+    domain_id: PowerDomainId, divided: dict[PowerDomainId, Declaration]
+) -> list[PowerDomainId]:
+    """Return the domains with a ledger that make up a domain."""
+    seen, waiting, leaves = {domain_id}, [domain_id], []
+    while waiting:
+        one = waiting.pop()
+        if one not in divided:
+            leaves.append(one)
+            continue
+        waiting += [part for part in divided[one].parts if part not in seen]
+        seen.update(divided[one].parts)
+    return sorted(leaves)

@@ -1,0 +1,80 @@
+"""The preview of `esnode power site plan` and `apply`."""
+
+from typing import TYPE_CHECKING
+
+from esnode.cli.power.slowdown import present_slowdowns
+from esnode.cli.shared.text import UNKNOWN, table
+from esnode.client import AgentEndpoint
+from esnode.display.cluster_text import cell_text
+from esnode.power.site.changes import SiteChange
+from esnode.readings.schemas.power import SitePlanDocument, SiteStep
+from esnode.sdk._text import sentence_list
+
+if TYPE_CHECKING:
+    from esnode.sdk._site import SitePlan
+
+_NAMES_MAX = 6
+
+
+def plan_document(socket: AgentEndpoint, plan: "SitePlan") -> SitePlanDocument:
+    """Describe each step, with its effect on the present load."""
+    machines = {node.node_id: node for node in plan.context.machines}
+
+    def step(line: str, change: SiteChange) -> SiteStep:
+        slots = () if change.layout is None else change.layout.slots
+        nodes = [machines[one.node_id] for one in slots if one.node_id in machines]
+        before = after = None
+        if change.layout is not None and change.after is not None:
+            before, after = present_slowdowns(
+                socket, nodes, change.layout, (change.before, change.after)
+            )
+        return {
+            "action": change.action.name.lower().replace("_", "-"),
+            "domain": change.domain_id,
+            "line": line,
+            "budget_watts": change.after and change.after.watts,
+            "peak_watts": change.after and change.after.peak_watts,
+            "nodes": [node.name for node in nodes],
+            "unreachable_nodes": [node.name for node in nodes if not node.is_reporting],
+            "slowdown_before_ratio": before,
+            "slowdown_ratio": after,
+        }
+
+    return {
+        "schema": "esnode.site_plan/1",
+        "steps": list(map(step, plan.steps, plan.changes)),
+        "warnings": list(plan.warnings),
+    }
+
+
+def render_plan(document: SitePlanDocument) -> str:
+    """Render the steps in order, then the warnings."""
+    steps, lines = document["steps"], ["Nothing to change."]
+    if steps:
+        rows = [
+            [str(number), cell_text(one["line"]), _acknowledgers(one), _slowdown(one)]
+            for number, one in enumerate(steps, 1)
+        ]
+        lines = [table(["STEP", "CHANGE", "ACKNOWLEDGED BY", "SLOWDOWN"], rows)]
+    if any(one["slowdown_ratio"] is not None for one in steps):
+        lines.append("SLOWDOWN is predicted for the present load, under each budget alone.")
+    if down := sorted({name for one in steps for name in one["unreachable_nodes"]}):
+        more = [f"{len(down) - _NAMES_MAX} more"] * (len(down) > _NAMES_MAX)
+        lines.append(
+            f"! not reachable: {sentence_list([*down[:_NAMES_MAX], *more])}. The other nodes lower "
+            "their caps to compensate"
+        )
+    return "\n".join([*lines, *(f"! {line}" for line in document["warnings"])])
+
+
+def _acknowledgers(step: SiteStep) -> str:
+    names = step["nodes"]
+    return (", ".join(names) if len(names) <= 2 else f"{len(names)} nodes") or UNKNOWN
+
+
+def _slowdown(step: SiteStep) -> str:
+    before, after = (
+        UNKNOWN if ratio is None else f"{100 * ratio:.0f} %"
+        for ratio in (step["slowdown_before_ratio"], step["slowdown_ratio"])
+    )
+    return after if before in (after, UNKNOWN) else f"{after} (was {before})"

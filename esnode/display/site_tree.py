@@ -1,0 +1,98 @@
+"""The tree of power domains, from the cluster status."""
+
+from collections.abc import Iterator, Mapping, Sequence
+from typing import Any
+
+from cluster.rack.domain_ids import rack_domain_id
+from esnode.display.cluster_text import cell_text, long_watts, whole_figure
+from esnode.display.text import UNKNOWN, table
+from esnode.inputs.errors import BadValue, shortened
+from esnode.inputs.names import fold_name
+from esnode.power.site.names import domain_id_in_file, name_in_file
+from esnode.power.site.nesting import infer_parts
+from esnode.readings.schemas.cluster import DomainSummary, SiteRow
+
+_DEPTH_MAX = 16
+
+
+def site_rows(cluster: Mapping[str, Any], top: str | None = None) -> list[SiteRow]:
+    """Return each domain, followed by its parts. Raises `BadValue` if `top` is unknown.
+
+    Racks are listed once: a feed across rows that are shown already has no rows below it.
+    """
+    above: dict[str, DomainSummary] = {one["id"]: one for one in cluster.get("domains", ())}
+    racks_of = {key: one["racks"] for key, one in above.items()}
+    parts = {key: one.get("parts") or infer_parts(key, racks_of) for key, one in above.items()}
+    known: dict[str, Any] = above | {
+        rack_domain_id(one["id"]): _rack(one) for one in cluster["racks"]
+    }
+    inner = {part for some in parts.values() for part in some}
+    tops = sorted(known.keys() - inner, key=lambda key: (-len(known[key]["racks"]), key))
+    shown: set[str] = set()
+
+    def rows(key: str, depth: int) -> Iterator[SiteRow]:
+        shown.add(key)
+        yield known[key] | {"depth": depth}
+        for part in parts.get(key, ()) if depth < _DEPTH_MAX else ():
+            if part in known and part not in shown:
+                yield from rows(part, depth + 1)
+
+    return [row for key in (tops if top is None else [_find(top, known)]) for row in rows(key, 0)]
+
+
+def _find(text: str, known: Mapping[str, object]) -> str:
+    name = fold_name(text)
+    for key in (text, rack_domain_id(name), domain_id_in_file(name)):
+        if key in known:
+            return key
+    names = shortened(", ".join(map(name_in_file, known)), 200)
+    raise BadValue(f"unknown rack or domain {shortened(text)!r}; there are {names}")
+
+
+def _rack(rack: Mapping[str, Any]) -> Any:
+    """Without a budget, or from an older agent, a rack has only its totals."""
+    power = rack["power"]
+    return rack.get("domain") or {
+        "id": rack_domain_id(rack["id"]),
+        "racks": [rack["id"]],
+        "budget_watts": power["budget_watts"]["value"],
+        "peak_watts": None,
+        "limit_watts": None,
+        "draw_watts": power["draw_watts"]["value"],
+        "is_draw_complete": whole_figure(power["draw_watts"]) is not None,
+        "caps_watts": power["cap_watts"]["value"],
+        "grade": power["grade"] or "",
+        "is_binding": False,
+    }
+
+
+def is_in_trouble(row: SiteRow) -> bool:
+    """Whether a budget is exceeded or not enforced."""
+    bound = row["peak_watts"] or row["budget_watts"]
+    return row["grade"] == "C" or (bound is not None and (row["draw_watts"] or 0) > bound)
+
+
+def render_tree(rows: Sequence[SiteRow]) -> str:
+    """Render the rows as an indented table."""
+    head = ["DOMAIN", "DRAW", "CAPS", "BUDGET", "GRADE", "NOTE"]
+    return table(head, list(map(_cells, rows)), right=(1, 2, 3))
+
+
+def _cells(row: SiteRow) -> list[str]:
+    notes = ["holds nodes back"] if row["is_binding"] else []
+    notes += ["divided"] if row.get("parts") else []
+    notes += ["shadow mode"] if row.get("is_shadow") else []
+    notes += ["no budget"] if row["budget_watts"] is None else []
+    if row["peak_watts"]:
+        notes.append(f"peak {long_watts(row['peak_watts'])}")
+    if row["limit_watts"]:
+        notes.append(f"limited to {long_watts(row['limit_watts'])}")
+    is_partial = row["draw_watts"] is not None and not row["is_draw_complete"]
+    return [
+        "  " * row["depth"] + cell_text(name_in_file(row["id"])),
+        "~" * is_partial + long_watts(row["draw_watts"]),
+        long_watts(row["caps_watts"]),
+        long_watts(row["budget_watts"]),
+        cell_text(row["grade"]) or UNKNOWN,
+        "; ".join(notes),
+    ]

@@ -1,0 +1,79 @@
+"""Writes the cluster's budgets as a site file."""
+
+import json
+import re
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+
+from cluster.rack.declarations import Declaration, leaves_of
+from cluster.rack.domain_ids import domain_argument, is_rack_domain
+from cluster.rack.ledger.domain_config import DomainConfig
+from cluster.rack.units import PowerDomainId
+from esnode.power.admin.inventory import InventoryNode
+from esnode.power.admin.nested_domains import racks_in
+from esnode.power.site.names import name_in_file
+from esnode.power.site.nesting import infer_parts
+
+
+def site_text(
+    configs: Mapping[PowerDomainId, DomainConfig],
+    divided: dict[PowerDomainId, Declaration],
+    machines: Sequence[InventoryNode],
+) -> str:
+    """Return TOML that changes nothing when it is applied. Racks without a budget are comments."""
+    racks = {domain_argument(key): one for key, one in configs.items() if is_rack_domain(key)}
+    above = {key: one for key, one in configs.items() if not is_rack_domain(key)}
+    racks_of: dict[str, frozenset[str]] = {}
+    for domain_id, config in above.items():
+        inside = racks_in(config, machines)
+        racks_of[domain_id] = inside if inside <= racks.keys() else frozenset()
+
+    def name(domain_id: str) -> str:
+        short = name_in_file(domain_id)
+        return domain_id if short in ambiguous else short
+
+    ambiguous = racks.keys() & map(name_in_file, (*above, *divided))
+    tables = [
+        _table("domains", name(key), one, contains=_list(map(name, one.parts)))
+        for key, one in sorted(divided.items(), key=lambda it: -len(leaves_of(it[0], divided)))
+    ]
+    for key, config in sorted(above.items(), key=lambda it: (-len(racks_of[it[0]]), it[0])):
+        if racks_of[key]:
+            members = {"contains": _list(map(name, infer_parts(key, racks_of)))}
+        else:
+            names = {node.node_id: node.name for node in machines}
+            members = {"nodes": _list(names.get(one, one.hex()) for one in config.holders)}
+        tables.append(_table("domains", name(key), config, **members))
+    tables += [_table("racks", rack, one, **dict(_slots(one))) for rack, one in racks.items()]
+    tables += [
+        f'# [racks.{rack}]\n# budget = "? kW"  # this rack has no budget yet'
+        for rack in sorted({node.rack for node in machines} - racks.keys())
+    ]
+    return "\n\n".join(tables) + "\n"
+
+
+def _slots(config: DomainConfig) -> Iterator[tuple[str, str]]:
+    if count := sum(not slot.is_static for slot in config.slots):
+        yield "nodes", str(count)
+    static = (slot for slot in config.slots if slot.is_static)
+    if loads := [f"{_key(slot.name)} = {_watts(slot.floor_watts)}" for slot in static]:
+        yield "static", f"{{ {', '.join(loads)} }}"
+
+
+def _table(section: str, name: str, budget: DomainConfig | Declaration, **more: str) -> str:
+    values = {"budget": _watts(budget.budget_watts)}
+    if budget.peak_watts is not None:
+        values["peak"] = _watts(budget.peak_watts)
+    lines = (f"{key} = {value}" for key, value in (values | more).items())
+    return "\n".join([f"[{section}.{_key(name)}]", *lines])
+
+
+def _key(name: str) -> str:
+    return name if re.fullmatch(r"[A-Za-z0-9_-]+", name) else json.dumps(name, ensure_ascii=False)
+
+
+def _list(names: Iterable[str]) -> str:
+    return json.dumps(list(names), ensure_ascii=False)
+
+
+def _watts(watts: int) -> str:
+    return f'"{watts // 1000} kW"' if watts and watts % 1000 == 0 else f'"{watts} W"'

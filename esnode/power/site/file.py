@@ -1,0 +1,259 @@
+"""Parses the site file. Every error names the line of its table."""
+
+import re
+from collections.abc import Iterable, Iterator, Mapping
+from dataclasses import field
+from graphlib import CycleError, TopologicalSorter
+from pathlib import Path
+
+from cluster.base.ids import parse_rack
+from cluster.base.structs import dataclass, replace
+from cluster.rack.domain_ids import domain_argument, is_rack_domain, rack_domain_id
+from cluster.rack.units import PowerDomainId
+from esnode.inputs.errors import BadDocument, BadValue, first_errors, shortened
+from esnode.inputs.files import parse_document, read_file
+from esnode.inputs.names import fold_name, parse_name
+from esnode.inputs.scalars import scalar_text
+from esnode.power.admin.declared import (
+    DeclaredRack,
+    read_budget,
+    read_node_count,
+    read_static_loads,
+)
+from esnode.power.admin.errors import PowerCommandError, raise_if_any
+from esnode.power.site.names import domain_id_in_file
+
+_KEYS = {
+    "racks": ("budget", "peak", "nodes", "static"),
+    "domains": ("budget", "peak", "contains", "nodes"),
+}
+_SYNONYMS = {"power": "budget", "racks": "contains", "rack": "racks", "domain": "domains"}
+_EXAMPLE = 'write tables such as [racks.r01], each with budget = "44 kW"'
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class SiteDomain:
+    """A rack, or a domain above racks."""
+
+    name: str
+    """As the file has it."""
+    domain_id: PowerDomainId
+    place: str
+    """The file and line of its table, for messages."""
+    budget_watts: int
+    peak_watts: int | None = None
+    parts: tuple[PowerDomainId, ...] = ()
+    racks: tuple[str, ...] = ()
+    """Sorted. Empty for a domain that lists nodes instead."""
+    nodes: tuple[str, ...] = ()
+    node_count: int | None = None
+    static_watts: Mapping[str, int] = field(default_factory=dict)
+
+    @property
+    def limit_watts(self) -> int:
+        """What the caps may total, including the margin."""
+        return self.peak_watts or self.budget_watts
+
+    def problem(self, text: str) -> str:
+        """Return a message about this table."""
+        return f"{self.place}: {shortened(self.name)}: {text}"
+
+
+Site = Mapping[PowerDomainId, SiteDomain]
+"""The racks in the file's order, then each other domain after its parts."""
+
+
+def is_site_document(document: object) -> bool:
+    """Whether a document has the site file's sections, as opposed to racks at its top level."""
+    return isinstance(document, Mapping) and any(
+        str(key).lower() in _KEYS and _is_section(value) for key, value in document.items()
+    )
+
+
+def _is_section(value: object) -> bool:
+    return isinstance(value, Mapping) and all(isinstance(one, Mapping) for one in value.values())
+
+
+def load_site(path: str | Path) -> Site:
+    """Read a TOML, YAML or JSON file, or raise `PowerCommandError`."""
+    try:
+        return parse_site(read_file(path), path)
+    except BadDocument as error:
+        raise PowerCommandError(f"{path}: {error}", is_usage=True) from None
+
+
+def parse_site(text: str, path: str | Path) -> Site:
+    """Parse a file's text. Raises `BadDocument`, or `PowerCommandError` with a line per table."""
+    tables = list(_tables(parse_document(text, path)))
+    lines = _table_lines(text)
+    domains: dict[PowerDomainId, SiteDomain] = {}
+    contents: dict[PowerDomainId, tuple[str, ...]] = {}
+    errors: list[str] = []
+    for section, name, table in tables:
+        line = lines.get(fold_name(name))
+        place = str(path) if line is None else f"{path}: line {line}"
+        try:
+            domain, parts = _read_table(section, name, place, table)
+            if (twin := domains.setdefault(domain.domain_id, domain)) is not domain:
+                raise BadValue(f"is another spelling of {shortened(twin.name)}; remove one")
+            contents[domain.domain_id] = parts
+        except BadValue as error:
+            errors.append(f"{place}: {shortened(name)}: {error}")
+    raise_if_any(first_errors(errors), is_usage=True)
+    return _link(domains, contents)
+
+
+def declared_racks(site: Site) -> tuple[DeclaredRack, ...]:
+    """Return the racks for `esnode power reconcile`, which reserves their slots."""
+    racks = [one for one in site.values() if is_rack_domain(one.domain_id)]
+    missing = "needs its number of nodes, such as nodes = 4"
+    errors = (rack.problem(missing) for rack in racks if rack.node_count is None)
+    raise_if_any(first_errors(errors), is_usage=True)
+    return tuple(
+        DeclaredRack(
+            rack=rack.racks[0],
+            budget_watts=rack.budget_watts,
+            nodes=rack.node_count or 0,
+            peak_watts=rack.peak_watts,
+            static_watts=rack.static_watts,
+        )
+        for rack in racks
+    )
+
+
+def _tables(document: object) -> Iterator[tuple[str, str, object]]:
+    if not isinstance(document, Mapping):
+        raise BadDocument(f"has no racks; {_EXAMPLE}")
+    sections = {key: fold_name(str(key)) for key in document}
+    sections = {
+        key: one if one in _KEYS else _SYNONYMS.get(one, one) for key, one in sections.items()
+    }
+    for key, section in sections.items():
+        if section not in _KEYS:
+            raise BadDocument(f"has the unknown section {shortened(str(key))!r}; {_EXAMPLE}")
+        if not isinstance(tables := document[key] or {}, Mapping):
+            raise BadDocument(f"{section} must be named tables; {_EXAMPLE}")
+        yield from ((section, str(name), table) for name, table in tables.items())
+    if not any(document[key] for key, section in sections.items() if section == "racks"):
+        raise BadDocument(f"has no racks; {_EXAMPLE}")
+
+
+def _table_lines(text: str) -> dict[str, int]:
+    """Return where each name first stands as a table header or a key."""
+    name = r"""(?:"([^"\n]+)"|'([^'\n]+)'|([\w-]+))"""
+    heading = rf"(?:\[ *)?(?:\w+ *\. *)?{name} *(?:\]|=|:(?!\w))"
+    lines: dict[str, int] = {}
+    for number, line in enumerate(text.split("\n"), 1):
+        if match := re.match(heading, line.strip()[:200]):
+            lines.setdefault(fold_name(match[1] or match[2] or match[3]), number)
+    return lines
+
+
+def _read_table(
+    section: str, name: str, place: str, table: object
+) -> tuple[SiteDomain, tuple[str, ...]]:
+    """Return a domain without its links, and the names of its parts."""
+    values = _values(table, _KEYS[section])
+    budget, peak = read_budget("budget", values["budget"], values.get("peak"))
+    is_rack, nodes = section == "racks", values.get("nodes")
+    is_counted = is_rack and nodes is not None and not isinstance(nodes, list)
+    listed = () if is_counted or nodes is None else _names("nodes", nodes)
+    domain = SiteDomain(
+        name=name,
+        domain_id=_rack_id(name) if is_rack else _domain_id(name),
+        place=place,
+        budget_watts=budget,
+        peak_watts=peak,
+        nodes=listed,
+        node_count=read_node_count(nodes) if is_counted else len(listed) or None,
+        static_watts=read_static_loads(values.get("static")),
+    )
+    if not is_rack and ("contains" in values) == ("nodes" in values):
+        raise BadValue('needs one list of its racks or domains, such as contains = ["r01", "r02"]')
+    return domain, _names("contains", values["contains"]) if "contains" in values else ()
+
+
+def _values(table: object, keys: tuple[str, ...]) -> dict[str, object]:
+    values: dict[str, object] = {}
+    for written, value in table.items() if isinstance(table, Mapping) else ():
+        key = _SYNONYMS.get(fold_name(str(written)), fold_name(str(written)))
+        if key == "meters":
+            raise BadValue("meters are not set here; add them to the agents' [[drivers]] tables")
+        if key not in keys:
+            raise BadValue(f"unknown key {shortened(str(written))!r}; use {', '.join(keys)}")
+        if key in values:
+            raise BadValue(f"sets {key} twice; remove {shortened(str(written))}")
+        values[key] = value
+    if "budget" not in values:
+        raise BadValue('needs a budget, such as budget = "44 kW"')
+    return values
+
+
+def _rack_id(name: str) -> PowerDomainId:
+    return rack_domain_id(parse_name(domain_argument(fold_name(name)), parse_rack))
+
+
+def _domain_id(name: str) -> PowerDomainId:
+    """A full ID keeps its case, because a domain from a list of nodes may have any."""
+    domain_id = domain_id_in_file(name.strip() if ":" in name else fold_name(name))
+    if is_rack_domain(domain_id):
+        raise BadValue("would be a rack's ID; move it to [racks], or name it like row-a")
+    return domain_id
+
+
+def _names(key: str, value: object) -> tuple[str, ...]:
+    items = value.split(",") if isinstance(value, str) else value
+    texts = [scalar_text(item) for item in items] if isinstance(items, list) else []
+    names = tuple(text.strip() for text in texts if text and text.strip())
+    if not names or None in texts:
+        raise BadValue(f'{key} must be a list of names, such as ["r01", "r02"]')
+    return names
+
+
+def _link(
+    domains: Mapping[PowerDomainId, SiteDomain], contents: Mapping[PowerDomainId, Iterable[str]]
+) -> Site:
+    errors: list[str] = []
+    parts: dict[PowerDomainId, list[PowerDomainId]] = {domain_id: [] for domain_id in domains}
+    for domain_id, names in contents.items():
+        for name in names:
+            try:
+                part = _find(name, domains)
+                if part in parts[domain_id]:
+                    raise BadValue(f"contains {shortened(name)} twice; remove one")
+                parts[domain_id].append(part)
+            except BadValue as error:
+                errors.append(domains[domain_id].problem(str(error)))
+    raise_if_any(first_errors(errors), is_usage=True)
+    try:
+        order = list(TopologicalSorter(parts).static_order())
+    except CycleError as error:
+        cycle = [domains[one] for one in reversed(error.args[1])]
+        path = shortened(" contains ".join(one.name for one in cycle), 200)
+        raise PowerCommandError(
+            cycle[0].problem(f"is inside itself ({path}); remove one of these"), is_usage=True
+        ) from None
+    site: dict[PowerDomainId, SiteDomain] = {}
+    for domain_id in dict.fromkeys((*filter(is_rack_domain, domains), *order)):
+        racks = {rack for part in parts[domain_id] for rack in site[part].racks}
+        site[domain_id] = replace(
+            domains[domain_id],
+            parts=tuple(parts[domain_id]),
+            racks=(domain_argument(domain_id),) if is_rack_domain(domain_id) else (*sorted(racks),),
+        )
+    return site
+
+
+def _find(name: str, domains: Mapping[PowerDomainId, SiteDomain]) -> PowerDomainId:
+    folded = fold_name(name)
+    candidates = {PowerDomainId(name), rack_domain_id(folded), domain_id_in_file(folded)}
+    found = sorted(one for one in candidates if one in domains)
+    if not found:
+        raise BadValue(f"contains {shortened(name)}, which has no table; add one, or fix the name")
+    if len(found) > 1:
+        raise BadValue(
+            f"contains {shortened(name)}, which is ambiguous; write {' or '.join(found)}"
+        )
+    if domains[found[0]].nodes and not is_rack_domain(found[0]):
+        raise BadValue(f"contains {shortened(name)}, which lists nodes; list whole racks instead")
+    return found[0]

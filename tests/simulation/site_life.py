@@ -1,0 +1,228 @@
+"""The life of a site that is set up from one file: whole agents and real commands, in virtual time.
+
+Run as a program, because the sandbox cannot be undone. It prints each command and its output.
+"""
+
+import os
+import sys
+import tempfile
+import traceback
+from pathlib import Path
+
+from esnode.api.control_socket import NAME as SOCKET_NAME
+from esnode.client import socket_endpoint
+from esnode.power.site.file import declared_racks, load_site
+from esnode.sdk._reconciler import Reconciler
+from esnode.sdk._session import Session
+from simulations.life.cluster import ADMIN, Cluster
+from simulations.life.invariants import MARGIN_RATIO, limit_watts, wall_watts
+from tests.simulation.row_life import SEED, Row
+
+RACKS = {"n1": "r01", "n2": "r01", "n3": "r02", "n4": "r02", "n5": "r03", "n6": "r03"}
+FILE = """\
+[domains.site]
+budget = {site}
+contains = ["row-a", "row-b"]
+
+[domains.row-a]
+budget = {a}
+contains = ["r01", "r02"]
+
+[domains.row-b]
+budget = {b}
+contains = ["r03"]
+
+[racks.r01]
+budget = "4 kW"
+nodes = 2
+{more}
+[racks.r02]
+budget = "4 kW"
+nodes = 2
+
+[racks.r03]
+budget = "4 kW"
+nodes = 2
+"""
+ROW_A, ROW_B, SITE = ("r01", "r02"), ("r03",), ("r01", "r02", "r03")
+
+
+class Site(Row):
+    """Three racks without budgets, with a check of every bound after every write."""
+
+    def __init__(self, folder):
+        self.life = Cluster(SEED, folder, lambda line: print(line, file=sys.__stdout__, flush=True))
+        self.bounds = {}
+        self.life.on_join = self._watch
+        for name, rack in RACKS.items():
+            self.life.add(name, rack)
+        self.wait(5)
+
+    def _check(self):
+        for racks, watts in self.bounds.items():
+            if (caps := self.caps_in(racks)) > watts * (1 - MARGIN_RATIO):
+                self.life.fail("bound", f"{racks}: {caps:.0f} W of {watts} W")
+
+    def caps_in(self, racks):
+        servers = [one for one in self.life.servers.values() if one.rack in racks]
+        return wall_watts(limit_watts(gpu) for one in servers for gpu in one.hardware.gpus)
+
+    def keep(self, bounds):
+        self.bounds = bounds
+        self._check()
+
+    def write(self, site, a, b, more=""):
+        Path("site.toml").write_text(FILE.format(site=site, a=a, b=b, more=more))
+
+    def keyed(self, name, command):
+        server = self.life.servers[name]
+        self.until(lambda: self.life.is_current(server))
+        return self.life.sign(server, command)
+
+    def apply(self, name="n1", options="", exit_code=0):
+        return self.sign(name, f"power site apply site.toml {options}", exit_code).output
+
+    def actions(self, file="site.toml"):
+        steps = self.keyed("n4", f"power site plan {file} --json").document["steps"]
+        return [(one["action"], one["domain"]) for one in steps]
+
+    def tree(self, domain=""):
+        rows = self.run("n6", f"power site status {domain} --json").document["domains"]
+        return {one["id"]: one for one in rows}
+
+    def check_export(self):
+        Path("exported.toml").write_text(self.keyed("n5", "power site export").stdout)
+        assert self.actions("exported.toml --prune") == []
+
+
+def operate(site):
+    """Create everything from the file, move watts between rows, and keep a cut."""
+    site.write(4800, 1000, 2000)
+    assert "site.toml: line 5: row-a: 1,000 W cannot hold" in site.apply(exit_code=1)
+    assert site.tree()["rack:r01"]["budget_watts"] is None
+    site.load(1.0, *RACKS)
+    site.write(4800, 3400, 2000, "static = { switch = 50 }")
+    assert "SLOWDOWN" in site.apply()
+    site.keep({SITE: 4750, ROW_A: 3350, ROW_B: 2000})
+    assert "Nothing to change" in site.apply("n6")
+    site.check_export()
+    site.until(lambda: site.tree()["site:main"]["is_binding"])
+    depths = {key: one["depth"] for key, one in site.tree().items()}
+    assert list(depths.items())[:3] == [("site:main", 0), ("row:a", 1), ("rack:r01", 2)]
+    assert list(site.tree("row-b")) == ["row:b", "rack:r03"]
+    assert "\n  row-a " in site.run("n2", "power site status").output
+    assert "ROW a" in site.run("n6", "power status row-a").output
+
+    site.write(4800, 3000, 2400)
+    assert site.actions() == [("lower", "row:a"), ("raise", "row:b")]
+    site.keep({SITE: 4750, ROW_A: 3350, ROW_B: 2400})
+    site.life.servers["n2"].kill()
+    site.wait(15)
+    assert "not reachable: n2" in site.apply("n5")
+    site.keep({SITE: 4750, ROW_A: 2950, ROW_B: 2400})
+    site.life.start(site.life.servers["n2"])
+
+    site.write(4800, 3400, 2000)
+    site.keep({SITE: 4750, ROW_A: 3350, ROW_B: 2400})
+    assert "cut" not in site.apply(), "a row that the file lowered is no emergency cut"
+    site.sign("n3", "power budget set row-a 2900")
+    site.keep({SITE: 4750, ROW_A: 2850, ROW_B: 2000})
+    assert "row-a was cut outside the file" in site.apply()
+    site.wait(5)
+    site.keep({SITE: 4750, ROW_A: 3350, ROW_B: 2000})
+    assert "raise row-a from 2,900 W to 3,400 W" in site.apply(options="--undo-cuts")
+
+    Path("site.toml").write_text(Path("site.toml").read_text().replace('["r03"]', '"r02, r03"'))
+    assert "row-b: 2,000 W cannot hold" in site.apply(exit_code=1)
+    Path("site.toml").write_text(Path("site.toml").read_text().replace("= 2000", "= 3000"))
+    site.keep({SITE: 4750, ROW_A: 3350})
+    site.apply()
+    site.keep({SITE: 4750, ROW_A: 3350, ("r02", "r03"): 3000})
+
+    site.sign("n1", "power limit add --all --reduce 10% --for 1h --reason grid")
+    site.keep({SITE: 4320 - 50})
+
+
+def divide(site):
+    """Reserved slots make the site too large for a ledger."""
+    for rack, nodes in (("r01", ("n1", "n2")), ("r03", ("n5", "n6"))):
+        slots = [f'{{slot="{name}",node="{name}",floor=620}}' for name in nodes]
+        slots += [f'{{slot="s{number}",floor=1}}' for number in range(100)]
+        Path("rack.toml").write_text(f'rack="{rack}"\nbudget=4000\nslots=[{",".join(slots)}]')
+        site.sign(nodes[0], "power create --file rack.toml")
+    site.load(1.0, *RACKS)
+    site.write(5000, 3400, 2000)
+    assert "their budgets total 5,400 W, above its 5,000 W" in site.apply(exit_code=1)
+    site.write(5400, 3400, 2000)
+    assert "divide 5,400 W of site among its 2 parts" in site.apply()
+    site.keep({SITE: 5400})
+    site.check_export()
+    site.until(lambda: site.tree()["site:main"]["grade"] == "A")
+    assert site.tree()["site:main"]["parts"] == ["row:a", "row:b"]
+
+    assert "is divided" in site.sign("n1", "power budget set row-b 2100", exit_code=1).output
+    assert "is divided" in site.sign("n1", "power budget remove row-b", exit_code=1).output
+    assert "site apply" in site.sign("n1", "power budget set site 6kW", exit_code=1).output
+    site.write(5400, 3000, 2400)
+    site.apply("n5")
+    site.until(lambda: site.caps_in(ROW_B) > 2100)
+
+    site.sign("n1", "power limit add site --to 4800 --for 1h --reason ups")
+    site.keep({SITE: 4800})
+    site.wait(5)
+    text = Path("site.toml").read_text()
+    Path("site.toml").write_text(text[text.index("[domains.row-a]") :])
+    assert "--prune removes it" in site.apply()
+    site.apply(options="--prune")
+    assert "site:main" not in site.tree()
+
+
+def reconcile(site):
+    """The reconciler of the Helm chart keeps the same file, and admits a new node to each level."""
+    server = site.life.servers["n1"]
+
+    def settle():
+        declared = load_site("site.toml")
+        session = Session(
+            socket_endpoint(server.folder / SOCKET_NAME),
+            operator_dir=site.life.key_folder(ADMIN),
+            on_progress=lambda progress: lines.append(str(progress)),
+        )
+        reconciler, lines = Reconciler(session, declared_racks(declared), declared), []
+        for _ in range(40):
+            reconciler.step()
+            site.wait(1)
+        assert lines[-1].endswith("as declared"), lines
+
+    site.load(1.0, *RACKS)
+    site.write(5400, 4000, 2000)
+    settle()
+    site.keep({SITE: 5400, ROW_A: 4000, ROW_B: 2000})
+    assert site.actions() == []
+
+    site.keep({})  # a new server boots at its default limits
+    site.life.add("n7", "r01")
+    site.load(1.0, "n7")
+    site.write(5400, 4000, 2000, "static = { switch = 50 }")
+    Path("site.toml").write_text(Path("site.toml").read_text().replace("nodes = 2", "nodes = 3", 1))
+    settle()
+    site.keep({SITE: 5350, ROW_A: 3950, ROW_B: 2000})
+    assert site.run("n7", "power status --json").document["state"] == "enforcing"
+
+
+def main(scenario):
+    with tempfile.TemporaryDirectory() as folder:
+        os.chdir(folder)
+        Path("esnode.toml").touch()
+        try:
+            {"operate": operate, "divide": divide, "reconcile": reconcile}[scenario](
+                Site(Path(folder))
+            )
+        except Exception:
+            traceback.print_exc(file=sys.__stderr__)
+            return 1
+    return 0
+
+
+if __name__ == "__main__":
+    os._exit(main(sys.argv[1]))
