@@ -6,16 +6,29 @@ run in a separate process.
 """
 
 import threading
-from collections.abc import Callable, Mapping
+from collections import deque
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import suppress
+from functools import partial
 from typing import Generic, TypeVar
 
 from esnode.runtime.clock import monotonic_seconds
 
 _Answer = TypeVar("_Answer")
+_StartThread = Callable[[Callable[[], None]], None]
+
+_HANDOFF_SECONDS = 0.01
 
 
 class DeviceCallTimeout(Exception):
     """A device call has not returned; its effect is unknown."""
+
+
+class QuickReads(dict[str, Callable[[], _Answer]]):
+    """Frequent calls that usually cost less than a thread, and therefore share one.
+
+    Those that have not begun after `_HANDOFF_SECONDS` get their own.
+    """
 
 
 class _Call(Generic[_Answer]):
@@ -38,10 +51,18 @@ class _Call(Generic[_Answer]):
         self.done.set()
 
 
+def _start_new_thread(function: Callable[[], None]) -> None:
+    threading.Thread(target=function, daemon=True).start()
+
+
 class DeviceCalls:
     """Runs at most one call per device at a time. Thread-safe."""
 
-    def __init__(self, deadline_seconds: float) -> None:
+    def __init__(
+        self, deadline_seconds: float, start_thread: _StartThread = _start_new_thread
+    ) -> None:
+        """`start_thread` must run a function at once, in a daemon thread."""
+        self._start_thread = start_thread
         self._deadline_seconds = deadline_seconds
         self._gate = threading.Lock()
         self._under_way: dict[str, threading.Event] = {}
@@ -56,8 +77,13 @@ class DeviceCalls:
                 if earlier is None or earlier.is_set():
                     started[name] = _Call(function)
                     self._under_way[name] = started[name].done
-        for call in started.values():
-            _start(call)
+        waiting = deque(started.values())
+        if isinstance(calls, QuickReads):
+            shared = _Call(partial(_run_in_sequence, waiting))
+            _start(shared, self._start_thread)
+            shared.done.wait(_HANDOFF_SECONDS)
+        for call in _take(waiting):
+            _start(call, self._start_thread)
         outcomes: dict[str, _Answer | Exception] = {}
         for name in calls:
             if name not in started:
@@ -70,9 +96,21 @@ class DeviceCalls:
         return outcomes
 
 
-def _start(call: _Call[_Answer]) -> None:
+def _run_in_sequence(waiting: deque[_Call[_Answer]]) -> None:
+    for call in _take(waiting):
+        call.run()
+
+
+def _take(waiting: deque[_Call[_Answer]]) -> Iterator[_Call[_Answer]]:
+    """Remove and yield calls; each goes to exactly one thread."""
+    with suppress(IndexError):
+        while True:
+            yield waiting.popleft()
+
+
+def _start(call: _Call[_Answer], start_thread: _StartThread) -> None:
     try:
-        threading.Thread(target=call.run, daemon=True).start()
+        start_thread(call.run)
     except RuntimeError:
         # Out of threads: run inline so that limits can still be lowered.
         call.run()

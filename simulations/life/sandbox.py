@@ -63,7 +63,7 @@ def install(seed: int, servers: Mapping[str, Server], on_error: Callable[[str], 
         "random:_urandom": random.Random(f"{seed}/entropy").randbytes,
         # Threads and the disk
         "trio.to_thread:run_sync": _run_inline,
-        "esnode.drivers.calls:_start": lambda call: call.run(),
+        "esnode.drivers.calls:_start": lambda call, _: call.run(),
         "concurrent.futures:ThreadPoolExecutor.submit": _submit_inline,
         "os:fsync": lambda descriptor: None,
         # GPUs and job processes

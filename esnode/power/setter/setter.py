@@ -20,7 +20,7 @@ from itertools import count
 
 from cluster.base.structs import dataclass, replace
 from esnode.drivers.base import DeviceFault, PowerLimitRefused
-from esnode.drivers.calls import DeviceCalls
+from esnode.drivers.calls import DeviceCalls, QuickReads
 from esnode.drivers.clocks import ClockLimitRefused
 from esnode.drivers.limits.base import FoundDevices, LimitDevices
 from esnode.drivers.limits.gpu import GpuLimits
@@ -195,7 +195,7 @@ class PowerSetter:
     def _read_limits(self) -> LimitsRead:
         absent = [] if self._homes else self._discover()
         with self._turn:
-            limits = self._read_all(self._homes)
+            limits = self._device_calls.run(QuickReads(self._reads(self._homes)))
         known: list[EnforcedLimit] = []
         for device, answer in limits.items():
             if isinstance(answer, EnforcedLimit):
@@ -205,10 +205,8 @@ class PowerSetter:
                 absent.append(_absence(f"limit:{device}", answer))
         return LimitsRead(limits=tuple(known), absent=tuple(absent))
 
-    def _read_all(self, devices: Iterable[str]) -> dict[str, EnforcedLimit | Exception]:
-        return self._device_calls.run(
-            {device: partial(self._homes[device].enforced, device) for device in devices}
-        )
+    def _reads(self, devices: Iterable[str]) -> dict[str, Callable[[], EnforcedLimit]]:
+        return {device: partial(self._homes[device].enforced, device) for device in devices}
 
     def _set_limits(self, order: SetLimits) -> Reply:
         devices = [limit.device for limit in order.limits]
@@ -221,9 +219,10 @@ class PowerSetter:
         with self._turn:
             outcomes: dict[str, LimitOutcome] = {}
             allowed = [limit for limit in order.limits if self._is_allowed(limit, outcomes)]
+            answers = self._device_calls.run(self._reads(limit.device for limit in allowed))
             original_limits = {
                 device: answer if isinstance(answer, EnforcedLimit) else _unknown(device)
-                for device, answer in self._read_all(limit.device for limit in allowed).items()
+                for device, answer in answers.items()
             }
             lowerings: list[Limit] = []
             raises: list[Limit] = []
