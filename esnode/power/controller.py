@@ -211,9 +211,8 @@ class PowerController:
             devices.release()
         self.uncapped_draws.observe(snapshot)
         forget = gpus_without_persistence(snapshot)
-        limited = [part.range.device for part in devices.parts()]
         self._persistence_warnings = tuple(
-            PERSISTENCE_OFF.format(gpu=gpu) for gpu in limited if gpu in forget
+            PERSISTENCE_OFF.format(gpu=gpu) for gpu in devices.names if gpu in forget
         )
 
     def with_power_state(self, state: NodeState) -> NodeState:
@@ -275,7 +274,7 @@ class PowerController:
 
     def _with_bounds(self, state: NodeState) -> NodeState:
         """Add the node's lowest enforceable cap and maximum draw."""
-        if isinstance(self.hardware, NoPowerHardware) or not self.hardware.devices.parts():
+        if isinstance(self.hardware, NoPowerHardware) or not self.hardware.devices.names:
             return state
         devices = self.hardware.devices
         if devices.unlisted:

@@ -173,7 +173,12 @@ class PowerDevices:
     @property
     def is_any_settable(self) -> bool:
         """Whether any device accepts a limit."""
-        return any(part.is_settable for part in self.parts())
+        return any(map(self._is_settable, self._ranges.values()))
+
+    @property
+    def names(self) -> tuple[str, ...]:
+        """The devices that have a limit range."""
+        return tuple(self._ranges)
 
     @property
     def rest(self) -> UncappedLoadEstimator:
@@ -236,10 +241,19 @@ class PowerDevices:
     @property
     def in_force_watts(self) -> int | None:
         """The cap that current device limits enforce; None if any limit is unknown."""
-        bound = None if self.unbounded else bound_watts(self.parts(), self.chassis)
-        if bound is None or self.cap_watts is None:
-            return bound
-        return max(bound, self.cap_watts)
+        limits_watts = 0
+        for limits in self._ranges.values():  # as `bound_watts`; `parts` is too slow for each poll
+            if not self._is_settable(limits):
+                limits_watts += self._part(limits).range.maximum_watts
+            elif (watts := self.upper_bound_watts(limits.device)) is None:
+                return None
+            else:
+                limits_watts += watts
+        if self.unbounded:
+            return None
+        chassis = self.chassis
+        bound = chassis.inlet_watts(chassis.rest_watts + limits_watts)
+        return bound if self.cap_watts is None else max(bound, self.cap_watts)
 
     @property
     def is_held_above(self) -> bool:
@@ -436,7 +450,7 @@ class PowerDevices:
             original = self.original_watts(device) or entry.default_watts or entry.maximum_watts
             claims = (claim.watts for claim in self._lasting_claims(device))
             watts = min(original, entry.maximum_watts, *claims)
-            if self._part(entry).is_settable and watts >= entry.minimum_watts:
+            if self._is_settable(entry) and watts >= entry.minimum_watts:
                 limits.append(Limit(device=device, watts=watts))
         return tuple(limits)
 
@@ -522,13 +536,19 @@ class PowerDevices:
                 targets.append(Limit(device=device, watts=watts))
         return tuple(targets)
 
+    def _is_locked(self, limits: LimitRange) -> bool:
+        refused = self._refusals.get(limits.device)
+        return limits.kind == "cpu" and refused is not None and not refused.is_postponed
+
+    def _is_settable(self, limits: LimitRange) -> bool:
+        return not (self.external_writers.is_given_up(limits.device) or self._is_locked(limits))
+
     def _part(
         self, limits: LimitRange, *, is_free: bool = False, is_obeyed: bool = False
     ) -> NodePart:
         device = limits.device
         curve = self.draws.curve(device)
-        refused = self._refusals.get(device)
-        is_locked = limits.kind == "cpu" and refused is not None and not refused.is_postponed
+        is_locked = self._is_locked(limits)
         demand = None if curve is None else curve.likely_watts
         if (self.external_writers.is_given_up(device) and not is_obeyed) or is_locked:
             found = max(limits.minimum_watts, self._enforced(device) or limits.maximum_watts)
@@ -558,12 +578,12 @@ class PowerDevices:
         claims = self._claims_on(limits.device, is_free=is_free)
         original = self.original_watts(limits.device)
         may_exceed = self._may_exceed_originals and not self.is_frozen
-        if original is not None and not (is_free or may_exceed):
+        if original is not None and original < limits.maximum_watts and not (is_free or may_exceed):
             claims.append(LimitClaim(source=ClaimSource.OTHER, watts=original))
         if module_watts := self._module_watts(limits.device):  # a higher limit would be wasted
             watts = max(module_watts, limits.minimum_watts)
             claims.append(LimitClaim(source=ClaimSource.OTHER, watts=watts))
-        return narrow(limits, arbitrate(claims))
+        return narrow(limits, arbitrate(claims)) if claims else limits
 
     def _module_watts(self, device: str) -> int | None:
         return self._modules[device][1] if device in self._modules else None
@@ -584,8 +604,10 @@ class PowerDevices:
         foreign = self._foreign_ceiling_watts(device)
         if foreign and (is_capped or not self.external_writers.is_ceiling_out_of_band(device)):
             claims.append(LimitClaim(source=ClaimSource.OTHER, watts=foreign))
-        shows = self.upper_bound_watts(device)
-        if shows is not None and self._raises.is_refusing(device):
+        if (
+            self._raises.is_refusing(device)
+            and (shows := self.upper_bound_watts(device)) is not None
+        ):
             claims.append(LimitClaim(source=ClaimSource.DEVICE, watts=shows + TRY_WATTS))
         return claims
 

@@ -38,7 +38,7 @@ def power_status_of(powering: PowerController) -> PowerStatus:
     if identity is None and governor is not None:
         identity = governor.identity
     devices = None if isinstance(powering.hardware, NoPowerHardware) else powering.hardware.devices
-    is_found = devices is not None and bool(devices.parts())
+    is_found = devices is not None and bool(devices.names)
     error = deps.ledger_store.error
     draw = deps.demand_estimator.draw
     return PowerStatus(

@@ -234,14 +234,9 @@ class GpuReading:
         """
         fields = ("power_limit_max_watts", "power_limit_min_watts")
         missing = [field for field in fields if getattr(self, field) is None]
-        return next(
-            (
-                absence
-                for absence in self.absent
-                if missing and absence.what in (*missing, EVERYTHING)
-            ),
-            None,
-        )
+        if not missing:
+            return None
+        return next((one for one in self.absent if one.what in (*missing, EVERYTHING)), None)
 
     @property
     def plausible_watts_max(self) -> float:

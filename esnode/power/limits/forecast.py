@@ -160,6 +160,8 @@ class DemandForecast:
         self._throttled_seconds = self._free_seconds = float("-inf")
         self._free_draws = _Window(_SUSTAINED_SECONDS)
         self._throttled_draws = _Window(_RECENT_SECONDS)
+        self._constant_watts: float | None = None
+        """The value of all samples at the last update, as when a device stays idle or throttled."""
         self.curve: DemandCurve | None = None
 
     @property
@@ -217,6 +219,10 @@ class DemandForecast:
         return min(max(slope, 0.0), _PERSISTENCE_MAX) * min(max(significance, 0.0), 1.0)
 
     def _update(self, persistence: float) -> bool:
+        lowest, highest = self._history.sorted[0], self._history.sorted[-1]
+        if lowest == highest == self._constant_watts:
+            return False
+        self._constant_watts = lowest if lowest == highest else None
         # Samples end at the highest limit, so the last step looks just below it.
         levels = (*self._limits[:-1], self._limits[-1] - 0.5)
         recent, usual = self._recent.fractions_above(levels), self._history.fractions_above(levels)

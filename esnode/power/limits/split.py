@@ -217,6 +217,10 @@ def _fill(
             for weight, low, high in zip(weights, lowest, highest, strict=True)
         ]
 
+    if sum(highest) <= available:
+        return list(highest)
+    if sum(at(0)) >= available:
+        return at(0)
     low, high = 0, _LEVELS_PER_WATT * max(highest, default=0)
     while low < high:
         middle = (low + high + 1) // 2

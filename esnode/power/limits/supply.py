@@ -49,7 +49,7 @@ class Efficiency:
         """Return the largest whole-watt load within this inlet draw, or -1 if none fits."""
         if self.wall_watts(0) > wall_watts:
             return -1
-        low, high = 0, _LOAD_WATTS_MAX
+        low, high = 0, int(min(wall_watts, _LOAD_WATTS_MAX))  # efficiency is at most 1
         while low < high:
             middle = (low + high + 1) // 2
             if self.wall_watts(middle) <= wall_watts:
