@@ -27,6 +27,7 @@ from cluster.transport.stream_frames import Hello
 from esnode import __version__
 from esnode.federation.service import ClusterService
 from esnode.power.controller import PowerController
+from esnode.runtime.timer import sleep_aligned
 
 _RPC = "power-gate"
 """The body is the reason why the caller's gate is closed, or empty if it is open."""
@@ -48,7 +49,7 @@ class GateReporter:
         power, rack = self._power, None
         gate, folder = power.deps.gate, power.deps.ledger_store.state_folder
         while True:
-            await trio.sleep(_INTERVAL_SECONDS)
+            await sleep_aligned(_INTERVAL_SECONDS)
             if power.host or not (gate.is_governed and (power.host_error or power.hold_reason)):
                 rack = None
                 continue

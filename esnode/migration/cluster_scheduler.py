@@ -201,11 +201,12 @@ class ClusterScheduler:
         async with trio.open_nursery() as nursery:
             while True:
                 self._woken = trio.Event()
-                self._retry_on_free_capacity()
-                for job in self._due():
-                    self._hold_back(job)
-                    self._busy.add(job.id)
-                    nursery.start_soon(self._seek, job.id, limiter)
+                if self.work.job_table.held(Phase.QUEUED):
+                    self._retry_on_free_capacity()
+                    for job in self._due():
+                        self._hold_back(job)
+                        self._busy.add(job.id)
+                        nursery.start_soon(self._seek, job.id, limiter)
                 self._forget()
                 with trio.move_on_at(next_aligned_time(POLL_SECONDS)):
                     await self._woken.wait()

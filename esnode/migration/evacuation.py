@@ -103,7 +103,8 @@ class Evacuator:
                 self._restored_unix_seconds = [min(at, self.unix_clock()) for at in stored]
                 self._nursery.start_soon(self._persist_history, self.history_file)
             while True:
-                proposals = propose(self.condition(), [self._describe(j) for j in self._jobs()])
+                jobs = [self._describe(job) for job in self._jobs()]
+                proposals = propose(self.condition(), jobs) if jobs else []
                 refused = await self.evictions.request_all(self, proposals)
                 self.held = tuple(request.as_blocked(reason) for request, reason in refused)
                 await sleep_aligned(POLL_SECONDS)

@@ -97,6 +97,7 @@ class PowerGovernor:
         self._inbox: deque[Deliver] = deque(maxlen=INBOX_MAX)
         self._input_arrived = trio.Event()
         self._is_log_new = True
+        self._deadline: float | None = None
         self._deadline_changed = trio.Event()
         self._cap_requested = trio.Event()
         self._scope = trio.CancelScope()
@@ -191,7 +192,7 @@ class PowerGovernor:
         """Advance the core at each of its deadlines."""
         while True:
             self._deadline_changed = trio.Event()
-            due = self.power.deadline()
+            due = self._deadline = self.power.deadline()
             now = self._deps.clock()
             if due is None or due > now:
                 with trio.move_on_after(float("inf") if due is None else due - now):
@@ -373,7 +374,8 @@ class PowerGovernor:
     def _execute_all(self, effects: list[Effect]) -> None:
         for effect in effects:
             self._execute(effect)
-        self._deadline_changed.set()
+        if not self._deadline_changed.is_set() and self.power.deadline() != self._deadline:
+            self._deadline_changed.set()
 
     def _execute(self, effect: Effect) -> None:
         deps = self._deps

@@ -13,6 +13,7 @@ import trio
 
 from esnode.power.boot_records import has_budget_limits, read_gate
 from esnode.power.limits.originals import OriginalLimits, OriginalRecord
+from esnode.runtime.timer import sleep_aligned
 
 _FILE = "original-limits.json"
 _BLOCK_BYTES = 4096
@@ -54,7 +55,7 @@ class OriginalStore:
         """Save what polls change, and retry failed writes, until cancelled."""
         while True:
             await self.save()
-            await trio.sleep(_SAVE_SECONDS)
+            await sleep_aligned(_SAVE_SECONDS)
 
     async def save(self) -> None:
         """Write the records if they changed. Concurrent calls return in the order of calling."""

@@ -26,6 +26,7 @@ from esnode.power.status_rack import describe_domain, metered_watts, rack_draw, 
 from esnode.power.view import observable_configs, power_status_of
 from esnode.readings.codes import EventCode, EventMessage
 from esnode.runtime.clock import unix_seconds
+from esnode.runtime.timer import sleep_aligned
 from esnode.runtime.times import utc_text
 
 if TYPE_CHECKING:
@@ -68,7 +69,7 @@ class LimitRecorder:
         """Sample and persist until cancelled."""
         clock, written = self._power.deps.clock, 0.0
         while True:
-            await trio.sleep(1.0)
+            await sleep_aligned(1.0)
             before = self._all_open()
             for domain_id in self._power.deps.rack_state.charters:
                 if not is_rack_domain(domain_id) and domain_id not in self._nested:
