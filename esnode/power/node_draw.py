@@ -135,10 +135,14 @@ def _total(snapshot: Snapshot, draws: dict[str, float]) -> DevicesDraw:
     cpu_watts = sum(draws.values()) - sum(draws[gpu.uuid] for gpu in gpus)
     lowest = sum_if_complete(reading.power_limit_min_watts for reading in readings)
     highest = sum_if_complete(reading.power_limit_max_watts for reading in readings)
+    limit = sum_if_complete(
+        reading.power_limit_enforced_watts or reading.power_limit_max_watts for reading in readings
+    )
     return DevicesDraw(
         watts=sum(draws.values()),
         age_seconds=max((gpu.age_seconds or 0.0 for gpu in gpus), default=0.0),
         range_watts=None
         if lowest is None or highest is None
         else (lowest + cpu_watts, highest + cpu_watts),
+        limit_watts=inf if limit is None else limit + cpu_watts,
     )

@@ -184,9 +184,9 @@ def _end_freeze(life: Cluster) -> None:
 
 
 def _learned_watts(server: Server) -> float:
-    """Return what the node's meter has added to the reserve of each GPU."""
+    """Return what a late or noisy meter has added to the reserve of each GPU."""
     writer = server.agent and server.agent.power.limits.writer
-    if not writer:
+    if not writer or server.sensors == "ideal":
         return 0.0
     return writer.devices.chassis.rest_watts / len(server.hardware.gpus) - REST_WATTS_PER_GPU
 

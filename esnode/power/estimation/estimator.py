@@ -6,6 +6,7 @@ Each reading counts once, against the devices' draw over the period that it desc
 from collections import deque
 from collections.abc import Iterable
 from itertools import groupby, pairwise
+from math import inf
 
 from cluster.base.structs import dataclass, replace
 from esnode.power.estimation.fit import MeterFit, MeterPoint
@@ -36,6 +37,8 @@ class DevicesDraw:
     age_seconds: float = 0.0
     range_watts: tuple[float, float] | None = None
     """The sums of their lowest and highest limits, which bound the draw before the first sample."""
+    limit_watts: float = inf
+    """The sum of the limits in force."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -86,7 +89,7 @@ class DrawEstimator:
     def record_devices(self, devices: DevicesDraw, now: float) -> None:
         """Record the devices' draw. Call this first, about once a second."""
         self._devices = devices
-        self.history.add(devices.watts, now - devices.age_seconds)
+        self.history.add(devices.watts, now - devices.age_seconds, devices.limit_watts)
 
     def record_meter(self, meter: NodePower, now: float) -> None:
         """Record the meter's latest value, which may repeat an earlier one."""
@@ -170,10 +173,15 @@ class DrawEstimator:
         """Return the most that the devices drew while the meter may have measured."""
         timing, history = self.timing, self.history
         reach = max(timing.longest_seconds, self._declared_seconds)
-        since = at_seconds - reach - (timing.period_seconds or reach) - _SKEW_SECONDS
+        since = (
+            timing.first_shown_seconds(at_seconds)
+            - reach
+            - (timing.period_seconds or reach)
+            - _SKEW_SECONDS
+        )
         if since < history.start_seconds and self._devices.range_watts is not None:
-            return max(self._devices.range_watts[1], *history.since(since))
-        return max(history.since(since))
+            return max(self._devices.range_watts[1], history.peak_watts(since))
+        return history.peak_watts(since)
 
     def unanswered_watts(self, now: float) -> float:
         """Return how far the devices have moved for longer than the meter takes to show it."""

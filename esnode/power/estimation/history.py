@@ -1,6 +1,7 @@
 """The recent total draw of a node's devices, to compare with a meter over the meter's period."""
 
 from bisect import bisect_right
+from math import inf
 
 _KEPT_SECONDS = 720.0
 """Longer than the slowest meter's period, window and lag together."""
@@ -17,6 +18,8 @@ class DrawHistory:
         self._seconds: list[float] = []
         self._watts: list[float] = []
         self._joules: list[float] = []
+        self._peaks: list[float] = []
+        self._limit_watts = inf
 
     @property
     def start_seconds(self) -> float:
@@ -28,9 +31,9 @@ class DrawHistory:
         """The first sample, which stands in for the draw before it."""
         return self._watts[0]
 
-    def add(self, watts: float, at_seconds: float) -> None:
-        """Record a sample."""
-        seconds, joules = self._seconds, 0.0
+    def add(self, watts: float, at_seconds: float, limit_watts: float = inf) -> None:
+        """Record a sample, and the sum of the limits in force."""
+        seconds, joules, peak = self._seconds, 0.0, watts
         if seconds and at_seconds - seconds[-1] > _GAP_SECONDS_MAX:
             self._drop(len(seconds))
         if seconds:
@@ -38,13 +41,17 @@ class DrawHistory:
             if elapsed < _SAMPLE_SECONDS_MIN:
                 return
             joules = self._joules[-1] + elapsed * (self._watts[-1] + watts) / 2
+            rise = watts - self._watts[-1]
+            peak = max(watts, min(watts + rise, max(limit_watts, self._limit_watts)))
+        self._limit_watts = limit_watts
         seconds.append(at_seconds)
         self._watts.append(watts)
         self._joules.append(joules)
+        self._peaks.append(peak)
         self._drop(max(0, bisect_right(seconds, at_seconds - _KEPT_SECONDS) - 1))
 
     def _drop(self, count: int) -> None:
-        del self._seconds[:count], self._watts[:count], self._joules[:count]
+        del self._seconds[:count], self._watts[:count], self._joules[:count], self._peaks[:count]
 
     def at(self, seconds: float) -> tuple[float, float]:
         """Return the draw at a time, and the energy up to it from an arbitrary origin."""
@@ -65,4 +72,15 @@ class DrawHistory:
 
     def since(self, seconds: float) -> list[float]:
         """Return the samples since a time, and the one before."""
-        return self._watts[max(0, bisect_right(self._seconds, seconds) - 1) :]
+        return self._watts[self._index_before(seconds) :]
+
+    def peak_watts(self, since_seconds: float) -> float:
+        """Return the most that the devices may have drawn since a time.
+
+        GPUs report an average, which shows little more than half of a rise at the next sample.
+        Each rise therefore counts twice, up to the limits.
+        """
+        return max(self._peaks[self._index_before(since_seconds) :])
+
+    def _index_before(self, seconds: float) -> int:
+        return max(0, bisect_right(self._seconds, seconds) - 1)

@@ -99,6 +99,10 @@ class MeterTiming:
         self._counted_seconds = at_seconds
         return True
 
+    def first_shown_seconds(self, at_seconds: float) -> float:
+        """Return when a counted value may have appeared. A repeat can be the same reading."""
+        return min(at_seconds, max(self.changed_seconds, at_seconds - _USUAL_PERIOD_SECONDS))
+
     def forget_scores(self) -> None:
         """Make all candidates equally likely, before the readings are matched again."""
         self._scores = [0.0] * len(_CANDIDATES)

@@ -1,6 +1,7 @@
 """The estimate of a node's draw behind late, averaged and noisy meters."""
 
 import random
+from math import exp
 from statistics import fmean
 
 import pytest
@@ -9,6 +10,7 @@ from esnode.display.node_meter import describe_peak_gain, describe_timing
 from esnode.drivers.simulated.sensors import SimulatedMeter, parse_sensors
 from esnode.power.demand_estimator import NodeDemandEstimator
 from esnode.power.devices import PowerDevices
+from esnode.power.estimation.estimator import DevicesDraw, DrawEstimator
 from esnode.readings.gpu import GpuIdentity, GpuReading
 from esnode.readings.limits import EnforcedLimit, LimitRange
 from esnode.readings.snapshot import GpuState, NodePower, PowerState, Snapshot
@@ -33,6 +35,9 @@ class Node:
     def __init__(self, sensors, *, has_unread_cpu=False):
         self.meter = SimulatedMeter(parse_sensors(sensors), random.Random(1))
         self.other_watts, self.now, self.meter_ratio = 1500, 0.0, 1.0
+        self.limit_watts = 5600
+        self.average_watts = None
+        """If set, the GPUs report a lagging average of one second, as NVML does."""
         self._ripple = random.Random(2)
         self._ranges = [
             LimitRange(device="gpu", kind="gpu", minimum_watts=1600, maximum_watts=5600)
@@ -60,8 +65,13 @@ class Node:
             watts = gpu_watts + self._ripple.uniform(-10, 10)
             true = (watts + self.other_watts) / 0.92
             shown = self.meter_ratio * self.meter.read(true, self.now)
+            if self.average_watts is not None:
+                watts = self.average_watts = watts + (self.average_watts - watts) * exp(-1)
             self.estimator.take(
-                snapshot(watts, shown), self.devices, is_settled=False, now=self.now
+                snapshot(watts, shown, self.limit_watts),
+                self.devices,
+                is_settled=False,
+                now=self.now,
             )
             self.reserves.append(self.devices.chassis.rest_watts)
             errors.append(self.estimator.draw.watts / true - 1)
@@ -76,13 +86,14 @@ class Node:
         return self.estimator.tracker.describe_meter(self.devices, self.now)
 
 
-def snapshot(gpu_watts, meter_watts):
+def snapshot(gpu_watts, meter_watts, limit_watts=5600):
     """As telemetry does, replace a meter that shows less than the GPUs by a model."""
     reading = GpuReading(
         identity=GpuIdentity(uuid="gpu", index=0, name="H100", vendor="nvidia"),
         power_instant_watts=gpu_watts,
         power_limit_min_watts=1600,
         power_limit_max_watts=5600,
+        power_limit_enforced_watts=limit_watts,
     )
     meter = NodePower(power_watts=meter_watts, source="dcmi", is_estimated=False, age_seconds=0)
     model = NodePower(power_watts=gpu_watts + 500, source="model", is_estimated=True, age_seconds=0)
@@ -115,6 +126,46 @@ def test_restart_just_after_a_job_does_not_raise_the_reserve(sensors):
     node.run(350, IDLE)
 
     assert max(node.reserves) == RESERVE_WATTS
+
+
+@pytest.mark.parametrize("seconds", [2, 30])
+def test_step_that_averaging_gpus_show_late_does_not_raise_the_reserve(seconds):
+    node = Node("ideal")
+    node.run_jobs(3)
+    node.other_watts, node.average_watts = RESERVE_WATTS - 100, IDLE
+    node.run(100, IDLE)
+
+    node.run(seconds, BUSY)
+    node.run(30, IDLE)
+
+    assert max(node.reserves) == RESERVE_WATTS
+
+
+def test_repeated_reading_is_compared_with_the_draw_before_it_first_appeared():
+    estimator = DrawEstimator()
+    for second in range(110):  # the meter seems prompt, until it keeps one value after a job
+        watts = BUSY if second % 33 > 20 else IDLE
+        shown = 3600 if second >= 99 else 1.1 * watts + 2000 + second % 2
+        meter = NodePower(power_watts=shown, source="dcmi", is_estimated=False, age_seconds=0)
+        estimator.record_devices(DevicesDraw(watts=watts, limit_watts=BUSY), second)
+        estimator.record_meter(meter, second)
+
+    assert estimator.evidence.devices_watts == BUSY
+
+
+def test_real_excess_raises_the_reserve_while_capped_gpus_pause_often():
+    node = Node("ideal")
+    node.limit_watts = 3800
+    for busy_seconds, idle_seconds in [(9, 5), (11, 6), (13, 7), (3, 1), (3, 1), (3, 1)]:
+        node.run(busy_seconds, 3790)
+        node.run(idle_seconds, IDLE)
+
+    node.other_watts = 3400
+    for _ in range(5):
+        node.run(3, 3790)
+        node.run(1, IDLE)
+
+    assert 3000 < node.reserves[-1] < 3400 * 1.12
 
 
 @pytest.mark.parametrize(
