@@ -209,7 +209,9 @@ class RollbackDetector:
         Closing needs every survivor's statement. A frozen node one epoch behind is merely late,
         unless the peer has credited a transfer from it in the new epoch.
         """
-        own, frozen = self._account.state.epoch, self._account.pending_state.frozen
+        state = self._account.state
+        # While the switch is being written, only the durable state is still frozen.
+        own, frozen = state.epoch, self._account.pending_state.frozen or state.frozen
         ahead = 0 if own is None else recalled.epoch.number - own.number
         return ahead > 1 or (ahead == 1 and (frozen is None or recalled.sequence > 0))
 

@@ -4,6 +4,8 @@ from dataclasses import replace
 
 import pytest
 
+from cluster.base.ids import NodeId
+from cluster.rack.ledger.account import Account
 from cluster.rack.ledger.messages import (
     AccountUpdate,
     Grant,
@@ -11,9 +13,10 @@ from cluster.rack.ledger.messages import (
     RollbackQuery,
     RollbackResponse,
 )
-from cluster.rack.ledger.state import Opened
+from cluster.rack.ledger.rollback_detection import RollbackDetector
+from cluster.rack.ledger.state import Froze, Frozen, LedgerState, Opened, Switched, apply_entry
 from cluster.rack.rows import AccountReport, Credit
-from cluster.rack.units import FIRST_EPOCH, SHARES_TOTAL
+from cluster.rack.units import FIRST_EPOCH, SHARES_TOTAL, Epoch, PowerDomainId
 from tests.support.harness.ledger_benches import Bench, BenchNode
 
 TENTH = 10**8
@@ -273,3 +276,22 @@ def test_joined_node_with_lost_ledger_does_not_reopen_its_account() -> None:
     assert not any(isinstance(one, Opened) for one in newcomer.log)
     assert newcomer.view.quarantine
     assert newcomer.ledger.allowance_watts == 0
+
+
+def test_peer_in_the_next_epoch_is_no_evidence_while_the_switch_is_being_written() -> None:
+    own, peer, following = NodeId(b"a" * 16), NodeId(b"b" * 16), Epoch(2, 0)
+    state = LedgerState(
+        node_id=own, currency=PowerDomainId("rack:r01"), incarnation=2, epoch=FIRST_EPOCH,
+        members=(own, peer),
+    )  # fmt: skip
+    account = Account(apply_entry(state, Froze(frozen=Frozen(rank=0, digest=b"d"))))
+    account.persist(Switched(epoch=following, members=(own, peer), own_shares=1, statement=b"s"))
+    detector = RollbackDetector(account)
+    row = AccountReport(node_id=peer, stamp=1, epoch=following, shares=0, version=state.version)
+
+    detector.handle_response(
+        peer, RollbackResponse(epoch=following, life=2, known_life=2, sequence=0, row=row)
+    )
+
+    assert not detector.claims
+    assert account.is_believed
