@@ -7,6 +7,7 @@ cap are reported as the whole cap.
 """
 
 from collections.abc import Iterable, Mapping
+from functools import lru_cache
 from typing import TYPE_CHECKING
 
 from cluster.base.structs import dataclass, replace
@@ -93,6 +94,8 @@ class PowerDevices:
         self._lowest_known_watts: dict[str, int] = {}
         """The lowest limit that each device may have, from the last read and the writes since."""
         self._raises = RejectedRaises()
+        self._cached_split = lru_cache(maxsize=1)(split)
+        """`split` depends only on its immutable arguments, which repeat under a steady load."""
         self._modules: dict[str, tuple[str, int | None]] = {}
         """Each superchip GPU's module, and the module's limit."""
         self.slot_floor_watts: int | None = None
@@ -313,12 +316,10 @@ class PowerDevices:
             if self.originals and entry.enforced_watts is not None:
                 requested = entry.requested_watts or entry.enforced_watts
                 self.originals.seen(self._ranges[entry.device], requested, now)
-            self._reductions[entry.device] = [
-                reduction
-                for reduction in self._reductions.get(entry.device, [])
-                if self.pending_lower_watts(entry.device)
-                and reduction[1] < (entry.shows_watts or 0)
-            ]
+            reductions = self._reductions.pop(entry.device, None)
+            if reductions and self.pending_lower_watts(entry.device):
+                shows = entry.shows_watts or 0
+                self._reductions[entry.device] = [one for one in reductions if one[1] < shows]
             minimum = self._ranges[entry.device].minimum_watts
             self.draws.compliance.limited(entry.device, entry.shows_watts, now, minimum)
         self.draws.seen(known, now)
@@ -425,7 +426,7 @@ class PowerDevices:
 
     def _split(self, cap_watts: int, parts: tuple[NodePart, ...]) -> tuple[Limit, ...]:
         if not self.is_frozen:
-            return split(cap_watts, parts, self.chassis)
+            return self._cached_split(cap_watts, parts, self.chassis)
         highest = {device: entry.maximum_watts for device, entry in self._ranges.items()}
         return split_equally(cap_watts, parts, self.chassis, highest)
 

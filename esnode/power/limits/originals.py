@@ -109,6 +109,8 @@ class OriginalLimits:
             )
             self._devices[limits.device] = state
             state.known[watts] = inf
+        if (state.seen_watts, state.pending_watts, state.known) == (watts, None, {watts: inf}):
+            return  # the usual poll: nothing has changed, and nothing can expire
         is_held_lowest = self._was_capped and watts == limits.minimum_watts
         if state.seen_watts is None and (self._is_untracked or is_held_lowest):
             state.known[watts] = inf
