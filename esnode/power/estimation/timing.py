@@ -133,6 +133,13 @@ class MeterTiming:
         best = self._scores.index(0.0)
         longer_lag, longer_window = (seconds * (1 + _GRID_RATIO) for seconds in _CANDIDATES[best])
         off_grid = history.mean_watts(at_seconds - longer_lag, longer_window) - means[best]
+        lag, window = _CANDIDATES[best]
+        later, earlier = (
+            history.mean_watts(at_seconds - lag + shift, window)
+            for shift in (LEAD_SECONDS, -LEAD_SECONDS)
+        )
+        # Candidates are whole seconds apart, which matters while the devices' draw is changing.
+        off_grid = max(abs(off_grid), abs(later - earlier) / 2)
         variance = max(0.0, second / total - (first / total) ** 2) + off_grid**2
         return MatchedDraw(
             watts=first / total,

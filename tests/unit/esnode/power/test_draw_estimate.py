@@ -275,3 +275,21 @@ def test_distrusted_late_meter_reports_no_draw_that_the_devices_rule_out():
     assert "less than the devices" in node.describe()["problem"]
     assert node.estimator.draw.watts <= node.devices.efficiency.wall_watts(910 + RESERVE_WATTS)
     assert node.estimator.draw.is_estimated
+
+
+@pytest.mark.parametrize("seed", range(12))
+def test_prompt_meter_that_leads_each_step_is_followed_afterwards(seed):
+    node, chance, watts = Node("noise=0.005"), random.Random(seed), 3000
+    steps = [(watts, 20)]
+    steps += [(chance.choice([IDLE, 2600, BUSY]), chance.choice([3, 5, 30])) for _ in range(8)]
+
+    for target, seconds in steps:
+        for second in range(seconds):
+            node.now += 1
+            before, watts = watts, watts + (target - watts) * chance.choice([1, 0.6])
+            inlet_watts = (1.15 * watts + node.other_watts) / 0.92
+            # GPUs report the mean of the last second.
+            readings = snapshot((before + watts) / 2, node.meter.read(inlet_watts, node.now))
+            node.estimator.take(readings, node.devices, is_settled=False, now=node.now)
+
+            assert second < 8 or node.estimator.draw.watts == pytest.approx(inlet_watts, rel=0.05)
