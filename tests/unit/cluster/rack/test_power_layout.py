@@ -86,7 +86,7 @@ def test_invalid_changes_sign_nothing(rack):
         result = run(line)
         assert (result.exit_code, message in result.output) == (code, True), result.output
     del currency["layout_support"][node_id(3).hex()]
-    assert "gpu-03 is not reporting" in run("margin set r01 5%").output
+    assert "gpu-03 is alive, but is not reporting" in run("margin set r01 5%").output
     assert charter(agent).changed_layout is None
 
 
