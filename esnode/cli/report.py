@@ -214,7 +214,7 @@ def _notes(document: _Row) -> Iterator[str]:
     first = min(filter(None, (node["recorded_since"] for node in nodes)), default="")
     count = f"{len(nodes)}/{len(nodes) + len(document['unreachable'])}"
     start = max(first, document["since"])
-    origin = " (the oldest record)" if start != document["since"] else ""
+    origin = " (the hour of the oldest record)" if start != document["since"] else ""
     yield f"GPU usage from {start}{origin} to {document['until']}; {count} nodes reporting."
     if late := [node["name"] for node in nodes if (node["recorded_since"] or "") > start]:
         yield f"The records of {shortened_list(late, _NAMES_SHOWN)} begin later."

@@ -79,7 +79,9 @@ def render_tree(rows: Sequence[SiteRow]) -> str:
 
 
 def _cells(row: SiteRow) -> list[str]:
-    notes = ["holds nodes back"] if row["is_binding"] else []
+    notes = ["NOT enforced"] if row["grade"] == "C" and not row.get("is_shadow") else []
+    notes += [] if row["is_draw_complete"] else ["not every node reports"]
+    notes += ["holds nodes back"] if row["is_binding"] else []
     notes += ["divided"] if row.get("parts") else []
     notes += ["shadow mode"] if row.get("is_shadow") else []
     notes += ["no budget"] if row["budget_watts"] is None else []

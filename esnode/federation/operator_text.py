@@ -60,7 +60,9 @@ def _describe_limit_record(signed: SignedRecord, signer: str) -> str:
     if isinstance(command, LimitCancelled):
         return f"limit {limit_id(command.limit_hash)} cancelled by {signer}"
     racks, (start, seconds, days) = command.rack_watts, command.periods[0]
-    where = f"rack {racks[0][0]}" if len(racks) == 1 else f"{len(racks)} racks"
+    names = [name if ":" in name else f"rack {name}" for name, _ in racks]
+    noun = "domains" if any(":" in name for name in names) else "racks"
+    where = names[0] if len(names) == 1 else f"{len(names)} {noun}"
     daily = ", daily" if days > 1 or len(command.periods) > 1 else ""
     return (
         f"limit {limit_id(signed.hash)} added by {signer}: {sum(watts for _, watts in racks):,} W "

@@ -58,7 +58,7 @@ CAP_NOT_ENFORCED = (
     "this node holds a rack power allocation but enforces no cap: {reason}. The rack is "
     "unprotected until the node enforces a cap or is retired"
 )
-_UNCONFIRMED = "the node has not confirmed its cap since it booted"
+_UNCONFIRMED = "the node has not confirmed its cap yet"
 GPUS_RELEASED = (
     "the GPUs were released by an operator; run `esnode release --resume` to reopen them"
 )

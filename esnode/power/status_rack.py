@@ -408,7 +408,9 @@ def _describe_slot(
     if fact is not None:
         share = slot.floor_watts + watts_of(fact.row.shares, _share_value(status, config))
     control = report.budget_control if report is not None and is_fresh and not is_fixed else None
-    if config.peak_watts and not is_fixed:
+    # Under a temporary limit on the caps, no node uses its meter.
+    is_limited = _share_value(status, config) < config.version.watts and state == "enforcing"
+    if config.peak_watts and not is_fixed and not (is_limited and control is BudgetControl.CAP):
         reason = "; ".join(filter(None, (reason, _peak_note(state, control))))
     cap = whole(report.cap_watts) if report is not None and is_fresh else None
     is_observing = state == "missing" and report is not None and is_fresh and report.is_observing

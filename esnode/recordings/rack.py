@@ -227,6 +227,11 @@ class RecordedRack:
             yield f"Samples are {self._interval_ms / 1000:.0f} s apart, which hides bursts."
         if len(self._instants) < _INSTANTS_MIN:
             yield f"Each GPU has only {len(self._instants)} reading(s); record a typical day."
+        if unread := self._series.unread_nodes():
+            yield (
+                f"Left out, for lack of a usable reading: {shortened_list(unread)}. Nodes that "
+                "share the budget but are not counted make this estimate too high."
+            )
         if count := self._series.dropped_count:
             yield f"{count:,} missing or implausible GPU reading(s) were ignored."
         if sparse := [

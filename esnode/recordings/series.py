@@ -126,6 +126,11 @@ class SeriesSet:
         for name in metrics.short_names(labels, (*self.node_labels, *metrics.NODE_LABELS)):
             self._meters[name].update(valid)
 
+    def unread_nodes(self) -> list[str]:
+        """Return the nodes that were recorded, but have no usable reading of a GPU's draw."""
+        read = {name for (name, _), one in self._sources.items() if one.gpu.draws}
+        return sorted({name for name, _ in self._sources} - read)
+
     def nodes(self) -> dict[str, RecordedNode]:
         """Return the nodes that have a recorded GPU draw, by name."""
         sources = {key: one for key, one in self._sources.items() if one.gpu.draws}

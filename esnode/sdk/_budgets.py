@@ -326,12 +326,7 @@ def plan_budget_removal(session: Session, rack: str) -> BudgetRemovalPlan:
     if config.is_removed:
         return plan(steps=(), command=None)
     _check_divisions(context, config, WATTS_MAX, None)
-    name = domain_argument(config.domain_id)
-    if name != config.domain_id and freeze_of(active_freezes(context.log.log), name):
-        raise Rejected(
-            f"{name} is frozen, and removing its budget would raise its GPU limits; run `esnode "
-            f"cluster unfreeze --rack {name}` first"
-        )
+    check_not_frozen(context, config)
     power = _rack_report(session, context, domain_argument(rack))
     command, notes = plan_removal(
         config,
@@ -345,6 +340,21 @@ def plan_budget_removal(session: Session, rack: str) -> BudgetRemovalPlan:
         command=command,
         notes=tuple(notes),
     )
+
+
+def check_not_frozen(context: PowerContext, config: DomainConfig) -> None:
+    """Refuse to remove a budget that fixes the limits of a frozen rack."""
+    holders, freezes = set(config.holders), active_freezes(context.log.log)
+    racks = {node.rack for node in context.machines if node.node_id in holders}
+    if is_rack_domain(config.domain_id):
+        racks = {domain_argument(config.domain_id)}
+    for rack in sorted(racks):
+        if freeze_of(freezes, rack):
+            whose = "its budget" if is_rack_domain(config.domain_id) else config.domain_id
+            raise Rejected(
+                f"{rack} is frozen, and removing {whose} would raise its GPU limits; run `esnode "
+                f"cluster unfreeze --rack {rack}` first"
+            )
 
 
 def _confirm(

@@ -15,6 +15,7 @@ from cluster.rack.ledger.layout import Layout
 from cluster.rack.ledger.nesting import nested_slot_name
 from cluster.rack.units import PowerDomainId
 from esnode.inputs.errors import first_errors
+from esnode.power.admin.budgets import oversized_notes
 from esnode.power.admin.cuts import within_cut
 from esnode.power.admin.errors import raise_if_any
 from esnode.power.admin.nested_domains import domains_above, racks_in
@@ -220,9 +221,15 @@ def plan_site(
     changes, warnings = compare_site(site, state, prune=prune)
     changes = [one for one in changes if has_racks or not is_rack_domain(one.domain_id)]
     raise_if_any(first_errors(_refusals(session, context, site, changes)))
+    for change in changes:
+        if change.action is Action.REMOVE and change.domain_id in context.domain_configs:
+            _budgets.check_not_frozen(context, context.domain_configs[change.domain_id])
+        if change.layout and change.after and change.action is not Action.LOWER:
+            notes = oversized_notes(change.after.watts, change.layout.slots, context.machines)
+            warnings += (f"{name_in_file(change.domain_id)}: {line}" for line in notes)
     return SitePlan(
         steps=tuple(map(describe, changes)),
-        warnings=(*context.warnings, *warnings),
+        warnings=(*context.warnings, *dict.fromkeys(warnings)),
         log_heads=log_heads(context.log),
         context=context,
         site=site,

@@ -113,6 +113,13 @@ def operate(site):
     assert "\n  row-a " in site.run("n2", "power site status").output
     assert "ROW a" in site.run("n6", "power status row-a").output
 
+    site.write(480_000, 3400, 2000)
+    assert "! site: 480,000 W is" in site.keyed("n1", "power site plan site.toml").output
+    site.sign("n1", "cluster freeze --reason test")
+    assert "FROZEN all racks" in site.run("n2", "power site status").output
+    assert "r01 is frozen" in site.sign("n1", "power budget remove row-a", exit_code=1).output
+    site.sign("n1", "cluster unfreeze")
+
     site.write(4800, 3000, 2400)
     assert site.actions() == [("lower", "row:a"), ("raise", "row:b")]
     site.keep({SITE: 4750, ROW_A: 3350, ROW_B: 2400})

@@ -24,6 +24,7 @@ from esnode.display.freeze import freeze_line
 from esnode.display.limits import limit_facts
 from esnode.display.power import GRADE_WORDS, STATE_WORDS, headroom_parts, state_of_slot
 from esnode.display.table import TableStyle, lay_out, with_left_out
+from esnode.inputs.errors import shortened_list
 from esnode.readings.schemas.power import DomainStatus, NodePowerStatus
 
 UNSURE_STATES = ("starting", "unavailable")
@@ -188,7 +189,10 @@ def _prediction(domain: Mapping[str, Any]) -> list[tuple[str, str, str]]:
     if (slowdown := predicted.get("slowdown_ratio")) is None:
         return []
     static = percent(predicted["static_slowdown_ratio"])
-    return [("slowdown", f"{percent(slowdown)} %", f"predicted; {static} % with static caps")]
+    text = f"predicted; {static} % with static caps"
+    if assumed := predicted.get("assumed_nodes"):
+        text += f"; average demand is assumed for {cell_text(shortened_list(assumed))}"
+    return [("slowdown", f"{percent(slowdown)} %", text)]
 
 
 def _draw(draw: float | None, budget: float | None, style: TableStyle, *, is_part: bool) -> str:

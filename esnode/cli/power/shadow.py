@@ -1,6 +1,6 @@
 """Predicts the effect of a budget that nodes only observe, with the model of `power capacity`."""
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Container, Iterable, Mapping
 from typing import Any
 
 import click
@@ -35,6 +35,7 @@ def add_predicted_caps(ctx: click.Context, endpoint: AgentEndpoint, domain: dict
         "slowdown_ratio": slowdown,
         "static_slowdown_ratio": static,
         "gained_ratio": gained,
+        "assumed_nodes": _assumed_nodes(domain, layout, demands),
     }
 
 
@@ -53,7 +54,6 @@ def predict_period(
     times = [at / 1000 for one in recorded.values() for at in one.period_ms or ()]
     budget_watts, peak_watts = domain["budget_watts"], domain.get("peak_watts")
     slowdown, static, gained = _effect(layout, budget_watts, peak_watts, demands)
-    names = {slot["slot"]: slot["node"] or slot["slot"] for slot in domain["slots"]}
     return {
         "rack": domain["currency"].removeprefix("rack:"),
         "budget_watts": budget_watts,
@@ -63,9 +63,14 @@ def predict_period(
         "slowdown_ratio": slowdown,
         "static_slowdown_ratio": static,
         "gained_ratio": gained,
-        "assumed_nodes": [names[s.name] for s in node_slots(layout) if s.node_id not in recorded],
+        "assumed_nodes": _assumed_nodes(domain, layout, recorded),
         "estimated_nodes": [one.name for one in recorded.values() if one.capped_ratio],
     }
+
+
+def _assumed_nodes(domain: Mapping[str, Any], layout: Layout, read: Container[object]) -> list[str]:
+    names = {slot["slot"]: slot["node"] or slot["slot"] for slot in domain["slots"]}
+    return [names[slot.name] for slot in node_slots(layout) if slot.node_id not in read]
 
 
 def _members(layout: Layout, machines: Iterable[InventoryNode]) -> list[InventoryNode]:

@@ -25,6 +25,7 @@ def status(ctx: click.Context, domain: str | None, as_json: bool) -> None:
     esnode power site status row-a
     """
     from esnode.client import request_document
+    from esnode.display.freeze import freeze_line
     from esnode.display.site_tree import is_in_trouble, render_tree, site_rows
     from esnode.inputs.errors import BadValue
 
@@ -34,5 +35,6 @@ def status(ctx: click.Context, domain: str | None, as_json: bool) -> None:
     except BadValue as error:
         fail(str(error), code=EXIT_USAGE)
     document = {"schema": "esnode.site_status/1", "domains": rows}
-    echo(json.dumps(document, indent=2) if as_json else render_tree(rows))
+    lines = [render_tree(rows), *map(freeze_line, cluster["cluster"].get("freezes") or ())]
+    echo(json.dumps(document, indent=2) if as_json else "\n".join(lines))
     sys.exit(EXIT_DEGRADED if any(map(is_in_trouble, rows)) else 0)

@@ -19,9 +19,21 @@ def _remember(ctx: click.Context, option: click.Parameter, path: Path | None) ->
     if path is not None and not ctx.resilient_parsing:
         if not path.parent.is_dir():
             fail(f"--html {path}: the directory {path.parent} does not exist", code=EXIT_USAGE)
+        if path.is_file() and _holds_other_data(path):
+            fail(f"--html {path}: this file is not a web page; name another", code=EXIT_USAGE)
         if find_spec("pygal") is None:
             fail("--html needs a charting library; run `pip install pygal`", code=EXIT_USAGE)
     ctx.meta[__name__] = path
+
+
+def _holds_other_data(path: Path) -> bool:
+    """Only an earlier page is replaced, and never a recording that was named by mistake."""
+    try:
+        with path.open("rb") as file:
+            start = file.read(64).lstrip()
+    except OSError:
+        return False  # the write reports it
+    return bool(start) and not start.startswith(b"<")
 
 
 with_html = click.option(

@@ -168,6 +168,21 @@ def test_page_has_the_conclusion_then_charts_then_assumptions(tmp_path):
     assert (page.charts, order) == (2, sorted(order))
 
 
+def test_page_replaces_an_earlier_page_but_no_recording(tmp_path):
+    files, page = {"n1.csv": smi("n1")}, str(tmp_path / "page.html")
+
+    refused = run(tmp_path, files, "--html", str(tmp_path / "n1.csv"))
+
+    assert (refused.exit_code, (tmp_path / "n1.csv").read_text()) == (2, files["n1.csv"])
+    assert [run(tmp_path, files, "--html", page).exit_code for _ in range(2)] == [0, 0]
+
+
+def test_node_without_a_usable_reading_is_named(tmp_path):
+    files = {"n1.csv": smi("n1"), "n2.csv": smi("n2").replace("70.5 W", "[N/A]")}
+
+    assert "Left out, for lack of a usable reading: n2." in run(tmp_path, files).stdout
+
+
 def test_one_job_on_all_nodes_is_no_faster_than_independent_gpus(tmp_path):
     files = {"n1.csv": smi("n1"), "n2.csv": smi("n2").replace("70.5", "300")}
 
