@@ -55,8 +55,8 @@ CHANGES: dict[str, tuple[tuple[str, str], ...]] = {
     ),
     "rack/wire.py": (
         (
-            "(*fields, *_trim_defaults(later)))\n\n\ndef decode_node_state",
-            "(*fields, *later, 3))\n\n\ndef decode_node_state",
+            "(*fields, *_trim_defaults((*later, conditions, *last))))",
+            "(*fields, *later, conditions, state.supports_nested_domains, 3))",
         ),
         ("        gpu.is_throttled,\n", "        gpu.is_throttled,\n        4,\n"),
         (
