@@ -47,6 +47,8 @@ class ScrapeTargets:
             endpoint = None if report is None else report.state.metrics_endpoint
             if (endpoint := endpoint or previous.get(member.node_id)) is not None:
                 self._endpoints[member.node_id] = endpoint
+            elif _targets(member.address, assumed) == _targets(known.address, own):
+                continue  # it shares this machine, so the assumed port is this agent's
             rows.append(
                 (member.rack, member.name, member.status, member.address, endpoint or assumed)
             )

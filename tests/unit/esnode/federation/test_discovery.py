@@ -2,9 +2,11 @@
 
 import pytest
 
+from cluster.base.structs import replace
 from cluster.rack.model import MetricsEndpoint, NodeState
 from cluster.rack.wire import decode_node_state, encode_node_state
-from esnode.federation.discovery import metrics_endpoint_of
+from esnode.federation.discovery import ScrapeTargets, metrics_endpoint_of
+from tests.support.builders.cluster_known import known, member
 
 
 def received(endpoint):
@@ -27,3 +29,12 @@ def test_peers_learn_the_port_the_scheme_and_a_routable_host(url, endpoint):
 
 def test_an_invalid_port_does_not_discard_the_state():
     assert received(MetricsEndpoint(port=70_000)) is None
+
+
+@pytest.mark.parametrize(("host", "count"), [("192.0.2.1", 1), ("192.0.2.2", 2)])
+def test_port_is_assumed_only_for_a_member_on_another_machine(host, count):
+    snapshot = known(replace(member(2), address=f"{host}:7001"))
+
+    groups = ScrapeTargets().describe(replace(snapshot, address="192.0.2.1:7000", told={}))
+
+    assert len({target for group in groups for target in group["targets"]}) == len(groups) == count
