@@ -53,16 +53,22 @@ def test_a_loaded_rack_grows_and_shrinks_within_its_budget(tmp_path):
     with ExitStack() as stack:
         rack = loaded_rack(tmp_path, stack, NAMES, 6000)
         check_cut_reaches_previewed_caps(rack, 4400)
+        # Until it has a slot, a new node draws outside the budget, and overloads a busy rack.
+        for name in NAMES:
+            rack.load(name, 0.0)
+        wait_until(lambda: (currency(rack)["draw_watts"] or 1e9) < 2700, seconds=60, why="idle")
         rack.start("gpu-04")
         token = str(tmp_path / "token")
         rack.run("cluster", "join", "--name", "gpu-04", "--token-file", token, on="gpu-04")
         assert "95 W missing" in order(rack, "power join gpu-04 --slot u04", code=1)
         order(rack, "power budget set r01 6kW")
+        rack.load(NAMES[0], 1.0)
 
         order(rack, "power join gpu-04 --slot u04")
         assert rack.check_budget().over == 0
         rack.names, rack.since_seconds = (*NAMES, "gpu-04"), boottime_seconds()
-        rack.load("gpu-04", 1.0)
+        for name in rack.names:
+            rack.load(name, 1.0)
         wait_until(lambda: rack.cap("gpu-04") > 1300, seconds=60, why="gpu-04 receives shares")
         order(rack, "power slot set r01 u02 --floor 1.5kW")
         order(rack, "power slot set r01 u02 --floor 1.1kW")
