@@ -79,7 +79,7 @@ class DrawEstimator:
         self._points: deque[MeterPoint] = deque(maxlen=_POINTS_MAX)
         self._devices = DevicesDraw(watts=0.0)
         self._is_early = True
-        self._declared_seconds = 0.0
+        self._declared_seconds = self._meter_watts = 0.0
         self.evidence: LoadEvidence | None = None
         """None before the first reading."""
         self._pending: deque[tuple[float, float, bool]] = deque()
@@ -94,7 +94,7 @@ class DrawEstimator:
     def record_meter(self, meter: NodePower, now: float) -> None:
         """Record the meter's latest value, which may repeat an earlier one."""
         at, watts = now - meter.age_seconds, meter.power_watts
-        self._declared_seconds = meter.interval_seconds or 0.0
+        self._declared_seconds, self._meter_watts = meter.interval_seconds or 0.0, watts
         was_slow = self.timing.is_slow
         if self.timing.is_new(watts, at):
             if self.timing.is_slow and not was_slow:
@@ -206,4 +206,20 @@ class DrawEstimator:
             unknown, first = slope * matched.unknown_ratio, self.history.first_watts
             high += unknown * max(0.0, first - devices.range_watts[0])
             low -= unknown * max(0.0, devices.range_watts[1] - first)
-        return DrawEstimate(watts=watts, high_watts=high, low_watts=low)
+        least = self._settled_meter_watts(now)
+        return DrawEstimate(watts=max(watts, least), high_watts=max(high, least), low_watts=low)
+
+    def _settled_meter_watts(self, now: float) -> float:
+        """Return the meter's value if it may well be the present draw; otherwise zero.
+
+        Until the timing is known, the fit matches a reading mostly with earlier draw. A meter that
+        then stays constant gives the fit no chance to correct that.
+        """
+        since = self.timing.changed_seconds + _SKEW_SECONDS
+        if self.timing.delay_seconds is not None or now <= since:
+            return 0.0
+        watts, steady = self._devices.watts, _STEADY_RATIO * self._meter_watts
+        assert self.fit.last is not None
+        is_unchanged = abs(watts - self.history.mean_watts(since - LEAD_SECONDS, 0)) <= steady
+        is_matched_higher = self.fit.last.devices.watts - watts > steady
+        return self._meter_watts if is_unchanged and is_matched_higher else 0.0

@@ -9,6 +9,8 @@ _SAMPLE_SECONDS_MIN = 0.2
 """A snapshot can repeat the previous one's readings."""
 _GAP_SECONDS_MAX = 20.0
 """The draw during a longer gap is unknown."""
+_THROTTLED_RATIO = 0.9
+"""Devices that draw this much of their limits follow a higher limit at once."""
 
 
 class DrawHistory:
@@ -43,6 +45,8 @@ class DrawHistory:
             joules = self._joules[-1] + elapsed * (self._watts[-1] + watts) / 2
             rise = watts - self._watts[-1]
             peak = max(watts, min(watts + rise, max(limit_watts, self._limit_watts)))
+            if limit_watts < inf and self._watts[-1] >= _THROTTLED_RATIO * self._limit_watts:
+                peak = max(peak, self._watts[-1] + limit_watts - self._limit_watts)
         self._limit_watts = limit_watts
         seconds.append(at_seconds)
         self._watts.append(watts)
@@ -78,7 +82,8 @@ class DrawHistory:
         """Return the most that the devices may have drawn since a time.
 
         GPUs report an average, which shows little more than half of a rise at the next sample.
-        Each rise therefore counts twice, up to the limits.
+        Each rise therefore counts twice, up to the limits. Throttled devices may have reached a
+        raised limit, even if their load ended before a sample showed it.
         """
         return max(self._peaks[self._index_before(since_seconds) :])
 

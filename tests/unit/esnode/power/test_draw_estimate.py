@@ -11,6 +11,7 @@ from esnode.drivers.simulated.sensors import SimulatedMeter, parse_sensors
 from esnode.power.demand_estimator import NodeDemandEstimator
 from esnode.power.devices import PowerDevices
 from esnode.power.estimation.estimator import DevicesDraw, DrawEstimator
+from esnode.power.estimation.history import DrawHistory
 from esnode.readings.gpu import GpuIdentity, GpuReading
 from esnode.readings.limits import EnforcedLimit, LimitRange
 from esnode.readings.snapshot import GpuState, NodePower, PowerState, Snapshot
@@ -139,6 +140,33 @@ def test_step_that_averaging_gpus_show_late_does_not_raise_the_reserve(seconds):
     node.run(30, IDLE)
 
     assert max(node.reserves) == RESERVE_WATTS
+
+
+def test_throttled_gpus_that_stop_just_after_a_raise_do_not_raise_the_reserve():
+    history = DrawHistory()
+    for second, (watts, limit) in enumerate([(307, 307), (307, 307), (314, 358), (177, 358)]):
+        history.add(watts, second, limit)
+
+    assert history.peak_watts(0) == 358
+
+
+def test_raised_limit_of_idle_gpus_hides_no_other_load():
+    history = DrawHistory()
+    for second, limit in enumerate([307, 307, 700, 700]):
+        history.add(70, second, limit)
+
+    assert history.peak_watts(0) == 70
+
+
+def test_constant_meter_is_followed_after_a_job_ends_in_the_first_seconds():
+    node = Node("ideal")
+
+    for gpu_watts, meter_watts in [(4120, 5055), (1820, 2755), *[(IDLE, 2755)] * 8]:
+        node.now += 1
+        readings = snapshot(gpu_watts, meter_watts)
+        node.estimator.take(readings, node.devices, is_settled=False, now=node.now)
+
+    assert node.estimator.draw.watts == pytest.approx(2755, rel=0.05)
 
 
 def test_repeated_reading_is_compared_with_the_draw_before_it_first_appeared():
