@@ -121,7 +121,6 @@ class RackPower:
         if row is not None and row.node_id == sender and sender != self._own:
             domain.handle_report(row, now)
         if isinstance(message, AccountUpdate) and message.is_urgent:
-            domain.find_short(now)  # lets idle nodes lower their demand before rebalancing
             self._decide_soon(now)
         if isinstance(message, RollbackQuery):
             domain.repeat_metered_cut(now)

@@ -61,6 +61,8 @@ COVER_SETTLE_SECONDS = 1.0
 """Settle time included in `GRACE_SECONDS`; slower hardware extends the grace period."""
 _RATIO_STEP_MIN = 0.005
 """Minimum increase of the allowance ratio worth a cap write. Decreases always apply."""
+_TRADED_MEMBERS_PER_SECOND = 64
+"""A trading round takes time for each member, so domains with more members trade less often."""
 
 
 class PowerDomain:
@@ -122,6 +124,7 @@ class PowerDomain:
         self._superseded: list[tuple[float, float]] = []
         """For each recent planned cut: until when meters may lag, and the shared watts before."""
         self._metered_cut: list[BroadcastEmergency] = []
+        self._trade_due_seconds = now
         self._transfer_started_seconds: dict[NodeId, float] = {}
         """Start time of each transfer, by recipient."""
 
@@ -403,6 +406,9 @@ class PowerDomain:
     def trade(self, now: float, *, settle_seconds: float) -> None:
         """Start the transfers that rebalancing proposes, given the hardware's settle time."""
         ledger, state = self.ledger, self.ledger.state
+        if now < self._trade_due_seconds:
+            return
+        self._trade_due_seconds = now + len(state.members) // _TRADED_MEMBERS_PER_SECOND
         row = ledger.row(now)
         if row is not None:
             self._check_conservation(row, now)

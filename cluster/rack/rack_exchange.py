@@ -153,10 +153,15 @@ class RackExchange:
 
     def _revision(self, row: AccountReport) -> int:
         cached = self._revisions.get(row.node_id)
-        if cached is None or cached[0] is not row:
-            content = encode_row(replace(_shortened(row), stamp=row.incarnation))
-            cached = self._revisions[row.node_id] = row, zlib.crc32(encode_document(content))
-        return cached[1]
+        if cached is not None and cached[0] is row:
+            return cached[1]
+        content = replace(row, stamp=row.incarnation)
+        if cached is not None and content == replace(cached[0], stamp=cached[0].incarnation):
+            revision = cached[1]
+        else:
+            revision = zlib.crc32(encode_document(encode_row(_shortened(content))))
+        self._revisions[row.node_id] = row, revision
+        return revision
 
 
 def _shortened(row: AccountReport) -> AccountReport:

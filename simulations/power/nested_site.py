@@ -16,7 +16,6 @@ from simulations.power.outcome import Figure
 from simulations.power.site import Site
 from simulations.power.site_operator import Domain, SiteOperator, rack_domain, rack_name
 
-_RACK_NODES = 4
 _RACK_RATIO, _ROW_RATIO, _FEED_RATIO = 1.4, 1.1, 1.15
 """Shared watts, relative to an equal part of the site's."""
 
@@ -26,19 +25,21 @@ class NestedSite(Site):
 
     operator: SiteOperator
 
-    def __init__(self, count: int, seed: int, *, is_one_row: bool = False, **options: Any) -> None:
+    def __init__(
+        self, count: int, seed: int, *, is_one_row: bool = False, rack_nodes: int = 4, **more: Any
+    ) -> None:
         """With `is_one_row`, the top domain is the only one above the racks."""
-        self._is_one_row = is_one_row
+        self._is_one_row, self._rack_nodes = is_one_row, rack_nodes
         self._racks: dict[NodeId, str] = {}
         self._slot_of: dict[int, str] = {}
         """By machine."""
         self._newest_slot = ""
-        super().__init__(count, seed, **options)
+        super().__init__(count, seed, **more)
 
     def _make_operator(
         self, slots: Mapping[str, NodeId | None], static_watts: int, feed_watts: int | None
     ) -> SiteOperator:
-        names = tuple(map(rack_name, range(max(2, len(slots) // _RACK_NODES))))
+        names = tuple(map(rack_name, range(max(2, len(slots) // self._rack_nodes))))
         racks: dict[str, dict[str, NodeId | None]] = {name: {} for name in names}
         for index, (slot, node_id) in enumerate(slots.items()):
             racks[names[index * len(names) // len(slots)]][slot] = node_id

@@ -68,6 +68,7 @@ class Site:
         self._replay_chance = self.world.chance("replays")
         self._latest: dict[NodeId, deque[tuple[NodeId, Datagram]]] = {}
         """Recent grants sent to each node, delivered or not."""
+        self._last_encoded: tuple[object, bytes] = None, b""
         self._link = Link(
             delay_min_seconds=LATENCY_SECONDS[0],
             delay_max_seconds=LATENCY_SECONDS[1],
@@ -212,15 +213,20 @@ class Site:
         delays = [] if is_cut else self._link.delays(self._network_chance)
         self.counts["lost"] += not delays
         for wait_seconds in delays:
-            self.world.after(wait_seconds, self._deliver, sender, to, datagram)
+            self.world.after(wait_seconds, self._deliver, sender, to, self._encode(datagram))
 
-    def _deliver(self, sender: NodeId, to: NodeId, datagram: Datagram) -> None:
+    def _encode(self, datagram: Datagram) -> Datagram | bytes:
+        """Ledger messages pass through the wire format; the baselines have none."""
+        if not isinstance(datagram, tuple) or self._make is not RackPower:
+            return datagram
+        if datagram[1] is not self._last_encoded[0]:  # one message goes to many nodes
+            self._last_encoded = datagram[1], encode_message(*datagram)
+        return self._last_encoded[1]
+
+    def _deliver(self, sender: NodeId, to: NodeId, sent: Datagram | bytes) -> None:
         node = self.nodes.get(to)
         if node is not None and node.is_up:
-            # Ledger messages pass through the wire format; the baselines have none.
-            if isinstance(datagram, tuple) and self._make is RackPower:
-                datagram = decode_message(encode_message(*datagram))
-            node.receive(sender, datagram)
+            node.receive(sender, decode_message(sent) if isinstance(sent, bytes) else sent)
 
     def cut(self, cut: Cut | None) -> None:
         """Drop datagrams for which `cut` is true; None heals the partition."""

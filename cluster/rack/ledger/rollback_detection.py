@@ -106,7 +106,7 @@ class RollbackDetector:
     def advance(self, row: Callable[[], AccountReport], now: float) -> None:
         """Resend due queries, and stop waiting for unreachable members."""
         account = self._account
-        missing = self._missing()
+        missing = self._missing() if self.is_asking else ()
         if self.is_asking and (not missing or self._has_waited(missing, now)):
             self._began_seconds = None
         due = self.deadline

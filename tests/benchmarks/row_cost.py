@@ -1,0 +1,86 @@
+"""`python -m tests.benchmarks.row_cost [NODES [RACK_NODES]]`: the ledger's cost in a large row.
+
+Simulated nodes under a rack budget alone, and under a rack and a row budget, lose 20 % of their
+messages. CPU is the simulator's for each node, without its checkers; it includes no telemetry.
+"""
+
+import sys
+import time
+
+from cluster.rack.fair_share import target
+from cluster.rack.units import SHARES_TOTAL, PowerDomainId, watts_of
+from simulations.power.measure import missing_watts, wants_of
+from simulations.power.nested_site import NestedSite
+from simulations.power.operator import CURRENCY
+from simulations.power.site import Site
+from simulations.power.site_operator import rack_name
+
+WARM_UP_SECONDS, STEADY_SECONDS, SHIFT_SECONDS, STEP_SECONDS = 20, 10, 15, 0.25
+
+
+class Unchecked:
+    def _on_disk(self, *_):
+        pass
+
+    def _machine_changed(self, _):
+        pass
+
+
+class Rack(Unchecked, Site):
+    def _add(self, *arguments):
+        """Gossip to each rack peer, as the agent and the row's nodes do."""
+        node = super()._add(*arguments)
+        node.racks = vars(self).setdefault("racks", {})
+        node.racks[node.node_id] = rack_name(0)
+        return node
+
+
+class Row(Unchecked, NestedSite):
+    pass
+
+
+def measure(site, seconds, after_step=lambda: None):
+    """Return the messages and the CPU seconds of a node in a second."""
+    nodes, cpu_seconds = site.nodes.values(), 0.0
+    before = sum(node.sent_total for node in nodes)
+    for _ in range(round(seconds / STEP_SECONDS)):
+        started = time.process_time()
+        site.world.run_until(site.world.now + STEP_SECONDS)
+        cpu_seconds += time.process_time() - started
+        after_step()
+    messages = sum(node.sent_total for node in nodes) - before
+    return messages / len(nodes) / seconds, cpu_seconds / len(nodes) / seconds
+
+
+def play(site, domain_id):
+    """Return the steady cost, the cost of a shift, and the seconds until 90 % of it is done."""
+    site.world.run_until(WARM_UP_SECONDS)
+    steady = measure(site, STEADY_SECONDS)
+    site.shift()
+    watts = site.operator.domain_config(domain_id).version.watts
+    aims = target(SHARES_TOTAL, {key: wants_of(node) for key, node in site.nodes.items()}, watts)
+    ideal = {key: watts_of(shares, watts) for key, shares in aims.items()}
+    missing = [missing_watts(site, ideal)]
+    shift = measure(site, SHIFT_SECONDS, lambda: missing.append(missing_watts(site, ideal)))
+    steps = next((step for step, watts in enumerate(missing) if watts <= missing[0] / 10), None)
+    return steady, shift, steps and steps * STEP_SECONDS
+
+
+def main():
+    nodes, rack_nodes = (*map(int, sys.argv[1:]), *(144, 16)[len(sys.argv) - 1 :])
+    *rack, _ = play(Rack(16, 1), CURRENCY)
+    site = Row(nodes, 1, is_one_row=True, rack_nodes=rack_nodes)
+    *row, seconds = play(site, PowerDomainId("site:main"))
+    print(f"a row of {nodes} in racks of {rack_nodes}, against a rack of 16 (target: 3 times)")
+    for name, (messages, cpu), (base_messages, base_cpu) in zip(
+        ("steady", "shift"), row, rack, strict=True
+    ):
+        print(
+            f"{name}: {messages:.0f} messages/s ({messages / base_messages:.1f} times), "
+            f"{cpu:.2%} of a core ({cpu / base_cpu:.1f} times)"
+        )
+    print(f"90 % of the shift: {f'{seconds:g} s' if seconds else 'not reached'} (target: 15 s)")
+
+
+if __name__ == "__main__":
+    main()
