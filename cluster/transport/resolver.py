@@ -1,6 +1,5 @@
 """Name resolution and detection of the advertised address, both of which can change at runtime."""
 
-import fcntl
 import ipaddress
 import socket
 from collections import Counter
@@ -19,9 +18,6 @@ LookUp: TypeAlias = Callable[[Sequence[str]], Awaitable[tuple[Address, ...]]]
 LOOKUP_SECONDS = 5.0
 _OBSERVED_MAX = 16
 ADDRESSES_PER_NAME_MAX = 8
-_SIOCGIFADDR = 0x8915
-"""Source: linux/sockios.h; the answer is a `struct ifreq` (linux/if.h), 40 bytes on 64-bit."""
-_IFREQ_BYTES = 40
 _LOOPBACK_NAMES = ("localhost", "ip6-localhost")
 _PROBES = (Address("192.0.2.1:9"), Address("[2001:db8::1]:9"))
 """Documentation addresses (RFC 5737, RFC 3849), used only for route lookups."""
@@ -77,7 +73,8 @@ def own_address(bound: Address, advertised: Address | None, seeds: Sequence[Addr
         source = _source_towards(target)
         if source is not None:
             return join_address(source, port)
-    return join_address(next(iter(_interface_addresses()), "127.0.0.1"), port)
+    addresses = (join_address(one, port) for one in (*_interface_addresses(), "127.0.0.1"))
+    return next(one for one in addresses if is_served(one, bound))
 
 
 def is_loopback(address: Address) -> bool:
@@ -110,7 +107,9 @@ class AdvertisedAddress:
         The previous address is kept if resolution fails or still includes it, in any order.
         """
         if self._wanted is None:
-            return own_address(self._bound, None, seeds)
+            address = own_address(self._bound, None, seeds)
+            self.error = _ipv6_only_error(self._bound) if is_loopback(address) else None
+            return address
         every = await self._resolver((self._wanted,))
         addresses = tuple(address for address in every if is_served(address, self._bound))
         self.error = None
@@ -211,18 +210,25 @@ def _source_towards(host: str) -> str | None:
 
 
 def _interface_addresses() -> list[str]:
-    """Return the first IPv4 address of each non-loopback interface."""
-    addresses: list[str] = []
-    with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as asking:
-        for _, name in socket.if_nameindex():
-            try:
-                answer = fcntl.ioctl(asking, _SIOCGIFADDR, name.encode().ljust(_IFREQ_BYTES, b"\0"))
-            except OSError:  # no IPv4 address
-                continue
-            address = ipaddress.IPv4Address(answer[20:24])
-            if not address.is_loopback:
-                addresses.append(str(address))
-    return addresses
+    """Return the addresses that other machines may reach, IPv4 first."""
+    import psutil  # rarely needed, and slow to import
+
+    found = [one for addresses in psutil.net_if_addrs().values() for one in addresses]
+    hosts = (one.address for one in found if one.family in (socket.AF_INET, socket.AF_INET6))
+    # An IPv6 address with a scope is valid on one link only.
+    usable = (host for host in hosts if "%" not in host and not _is_loopback_ip(host))
+    return sorted(usable, key=lambda host: ":" in host)
+
+
+def _ipv6_only_error(bound: Address) -> str | None:
+    """Explain a wildcard IPv4 address on a machine that peers can reach only through IPv6."""
+    host, port = split_address(bound)
+    if host != "0.0.0.0" or {":" in one for one in _interface_addresses()} != {True}:
+        return None
+    return (
+        "this machine has only IPv6 addresses, but cluster_bind is IPv4 only; "
+        f'set cluster_bind = "[::]:{port}" and restart the agent'
+    )
 
 
 def _is_loopback_ip(host: str) -> bool:

@@ -299,6 +299,30 @@ def test_node_behind_nat_is_warned_of_its_observed_address(tmp_path: Path) -> No
         assert "address-differs" not in behind.warnings()
 
 
+def test_machines_with_only_ipv6_and_no_default_route_form_a_cluster(tmp_path: Path) -> None:
+    with ExitStack() as stack:
+        fleet = Fleet(tmp_path, stack)
+        for number in (1, 2):
+            place = fleet.network.place()
+            place.ip("link", "set", "e0", "addrgenmode", "none")
+            place.move(f"fd00:88::{number}")
+            place.ip("-6", "addr", "add", f"fe80::{number}/64", "nodad", "dev", "e0")
+            fleet.add(f"n{number}", place=place)
+        first, second = fleet.machines
+        first.start()
+        advice = f'set cluster_bind = "[::]:{PORT}"'
+        wait_until(lambda: advice in "".join(first.warnings().values()), seconds=30, why=advice)
+        first.kill()
+
+        for machine in fleet.machines:
+            machine.flags = ("--cluster-bind", f"[::]:{PORT}")
+            machine.start()
+
+        fleet.all_here()
+        assert second.node("n1")["address"] == f"[fd00:88::1]:{PORT}"
+        assert advice not in "".join(first.warnings().values())
+
+
 def test_ten_percent_packet_loss_marks_no_node_failed(fleet: Fleet) -> None:
     before = {
         one.name: {name: len(one.changes(name)) for name in one.sees()} for one in fleet.machines

@@ -20,6 +20,7 @@ from pathlib import Path
 from typing import Any
 
 from cluster.gossip.messages import Address
+from cluster.transport.addresses import join_address
 from tests.support.harness.agents import AgentProcess, Answer, run_esnode, started_agent, wait_until
 from tests.support.harness.hosts import Cluster
 
@@ -61,7 +62,7 @@ class Place:
 
     @property
     def seed(self) -> Address:
-        return Address(f"{self.address}:{PORT}")
+        return join_address(self.address, PORT)
 
     @property
     def within(self) -> tuple[str, ...]:
@@ -88,7 +89,8 @@ class Place:
     def move(self, address: str) -> None:
         """The machine gets another address."""
         self.ip("addr", "flush", "dev", "e0")
-        self.ip("addr", "add", f"{address}/24", "dev", "e0")
+        words = (f"{address}/64", "nodad") if ":" in address else (f"{address}/24",)
+        self.ip("addr", "add", *words, "dev", "e0")
         self.address = address
 
     def _rules(self, chains: str) -> None:
