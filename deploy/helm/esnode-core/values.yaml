@@ -42,6 +42,13 @@ gate:
   require: false
   # The namespaces that `inject` and `require` apply to; by default, all.
   namespaceSelector: {}
+  # The init container's image; by default, the agent's. From Kubernetes 1.35, each GPU pod must be
+  # allowed to pull it, even if the node has it.
+  image: ""
+  # Added to each GPU pod. The Secrets must exist in the pod's namespace. Example: [{name: registry}]
+  imagePullSecrets: []
+  # 1337 bypasses the redirection of Istio's CNI plugin.
+  runAsUser: 65534
   # Of the init container. Equal requests and limits keep a pod's Guaranteed class.
   resources:
     requests: {cpu: 500m, memory: 128Mi}
@@ -83,6 +90,9 @@ podMonitor:
 # By default "nvidia" if the cluster has that RuntimeClass, which `helm template` cannot see.
 # "none" selects the default container runtime.
 runtimeClassName: ""
+# A host directory with libnvidia-ml.so.1, if no container runtime mounts the library. By default
+# /home/kubernetes/bin/nvidia/lib64 on GKE, which `helm template` cannot see. "none" turns that off.
+driverLibraryDir: ""
 # Of the agents. With the GPU Operator's NRI plugin:
 # {nvidia.cdi.k8s.io/container.agent: management.nvidia.com/gpu=all}
 podAnnotations: {}

@@ -41,7 +41,8 @@ PREDECESSOR_VALUES = (
 
 @pytest.fixture(scope="module")
 def cluster(tmp_path_factory):
-    with control_plane(tmp_path_factory.mktemp("deploy"), nodes=3) as cluster:
+    folder = tmp_path_factory.mktemp("deploy")
+    with control_plane(folder, nodes=3, has_mutating_policies=True) as cluster:
         yield cluster
 
 
@@ -240,6 +241,68 @@ def test_rendered_gate_has_its_policy_or_a_warning(gate, is_injected, warning):
     shown = objects["DaemonSet", "e"]["metadata"].get("annotations", {}).get("esnode.io/warning")
     assert (("MutatingAdmissionPolicy", "default.e.gate") in objects) == is_injected
     assert warning in shown if warning else shown is None
+
+
+@pytest.mark.parametrize(
+    ("gate", "is_warned"),
+    [("", True), ("image: public/esnode", False), ("imagePullSecrets: [{name: r}]", False)],
+)
+def test_gate_image_that_needs_a_secret_is_warned_of(gate, is_warned):
+    values = f"{{imagePullSecrets: [{{name: r}}], gate: {{enabled: true, {gate}}}}}"
+
+    objects = render(values, "-a", "admissionregistration.k8s.io/v1/MutatingAdmissionPolicy")
+
+    assert ("From Kubernetes 1.35" in str(objects["DaemonSet", "e"]["metadata"])) == is_warned
+
+
+def test_gpu_pod_gets_the_gates_own_image_user_and_pull_secrets(cluster):
+    gate = {
+        "enabled": True,
+        "injectionApi": "admissionregistration.k8s.io/v1beta1",
+        "image": "registry.example/gate:1",
+        "imagePullSecrets": [{"name": "first"}, {"name": "second"}],
+        "runAsUser": 1337,
+    }
+    objects = render(json.dumps({"gate": gate})).items()
+    policies = [one for (_, name), one in objects if name == "default.e.gate"]
+    policies = {"apiVersion": "v1", "kind": "List", "items": policies}
+
+    def admitted(*secrets):
+        container = {"name": "work", "image": "x", "resources": {"limits": {"nvidia.com/gpu": 1}}}
+        spec = {"containers": [container], "imagePullSecrets": [{"name": one} for one in secrets]}
+        pod = {"apiVersion": "v1", "kind": "Pod", "metadata": {"name": "p"}, "spec": spec}
+        command = ("create", "--dry-run=server", "-o", "json", "-f", "-")
+        return json.loads(cluster.kubectl(*command, stdin=json.dumps(pod)))["spec"]
+
+    def secrets_of(spec):
+        return sorted(one["name"] for one in spec["imagePullSecrets"])
+
+    cluster.apply(policies)
+    try:
+        wait_until(lambda: "initContainers" in admitted(), seconds=60, why="the policy is active")
+        (init,) = admitted()["initContainers"]
+        assert (init["image"], init["securityContext"]["runAsUser"]) == (gate["image"], 1337)
+        assert secrets_of(admitted()) == ["first", "second"]
+        assert secrets_of(admitted("own", "second")) == ["first", "own", "second"]
+    finally:
+        cluster.kubectl("delete", "-f", "-", stdin=json.dumps(policies))
+        wait_until(lambda: "initContainers" not in admitted(), seconds=60, why="the policy is gone")
+
+
+@pytest.mark.parametrize(
+    ("version", "value", "path"),
+    [
+        ("v1.34.1-gke.1127000", "", "/host/home/kubernetes/bin/nvidia/lib64"),
+        ("v1.34.1-gke.1127000", "none", None),
+        ("v1.34.1", "", None),
+        ("v1.34.1", "/opt/nvidia/lib", "/host/opt/nvidia/lib"),
+    ],
+)
+def test_agent_loads_nvml_from_the_host_on_gke(version, value, path):
+    objects = render(f"driverLibraryDir: '{value}'", "--kube-version", version)
+
+    (agent,) = objects["DaemonSet", "e"]["spec"]["template"]["spec"]["containers"]
+    assert {one["name"]: one.get("value") for one in agent["env"]}.get("LD_LIBRARY_PATH") == path
 
 
 def test_runtime_class_of_the_gpu_operator_is_detected(cluster):

@@ -12,23 +12,15 @@ import pytest
 
 from tests.conftest import SHARED_FIXTURES
 from tests.support.harness.agents import REPOSITORY, wait_until
-from tests.support.harness.kubernetes import PROGRAMS
+from tests.support.harness.kubernetes import PROGRAMS, with_mutating_policies
 
 SCRIPT = SHARED_FIXTURES.parent / "bench" / "kubelet_local.sh"
-MUTATING_POLICIES = (
-    "--feature-gates MutatingAdmissionPolicy=true "
-    "--runtime-config admissionregistration.k8s.io/v1beta1=true"
-)
-"""In Kubernetes 1.34 the API is beta, and off by default."""
 
 
 class Kubelets:
     def __init__(self, folder):
         self.state = folder / "cluster"
-        self._script = folder / SCRIPT.name
-        flag = "--allow-privileged"
-        self._script.write_text(SCRIPT.read_text().replace(flag, f"{flag} {MUTATING_POLICIES}"))
-        self._script.chmod(0o700)
+        self._script = with_mutating_policies(SCRIPT, folder)
 
     def script(self, *words, stdin=None, code=0):
         done = subprocess.run(

@@ -14,6 +14,19 @@ from tests.conftest import SHARED_FIXTURES
 
 SCRIPT = SHARED_FIXTURES.parent / "bench" / "kube_local.sh"
 PROGRAMS = Path(os.environ.get("KUBE_LOCAL_PREFIX", f"{tempfile.gettempdir()}/kube-local-programs"))
+MUTATING_POLICIES = (
+    "--feature-gates MutatingAdmissionPolicy=true "
+    "--runtime-config admissionregistration.k8s.io/v1beta1=true"
+)
+"""In Kubernetes 1.34 the API is beta, and off by default."""
+
+
+def with_mutating_policies(script, folder):
+    """Return a copy of a script whose API server serves MutatingAdmissionPolicy."""
+    copy, flag = folder / script.name, "--allow-privileged"
+    copy.write_text(script.read_text().replace(flag, f"{flag} {MUTATING_POLICIES}"))
+    copy.chmod(0o700)
+    return copy
 
 
 class ControlPlane:
@@ -53,15 +66,16 @@ class ControlPlane:
 
 
 @contextmanager
-def control_plane(folder, nodes=2):
+def control_plane(folder, nodes=2, *, has_mutating_policies=False):
     """Start a cluster with the nodes n1..nN, or skip the test."""
     if not SCRIPT.is_file():
         pytest.skip("kube_local.sh is not beside this checkout")
     if not (PROGRAMS / "bin/kube-apiserver").exists():
         pytest.skip("kube-apiserver is not installed; set KUBE_LOCAL_PREFIX")
     cluster = ControlPlane(folder / "kubernetes")
+    script = with_mutating_policies(SCRIPT, folder) if has_mutating_policies else SCRIPT
     try:
-        cluster.run("bash", SCRIPT, "up", str(nodes))
+        cluster.run("bash", script, "up", str(nodes))
         yield cluster
     finally:
         cluster.run("bash", SCRIPT, "down")

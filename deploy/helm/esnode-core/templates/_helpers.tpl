@@ -14,7 +14,7 @@ labels:
 {{- define "esnode.gate" -}}
 {{- $resources := dict "cpu" "500m" "memory" "128Mi" }}
 {{- $gate := .Values.gate | default dict | deepCopy }}
-{{- $defaults := dict "enabled" "auto" "taint" "esnode.io/power-gate" "inject" true "resources" (dict "requests" $resources "limits" $resources) }}
+{{- $defaults := dict "enabled" "auto" "taint" "esnode.io/power-gate" "inject" true "runAsUser" 65534 "resources" (dict "requests" $resources "limits" $resources) }}
 {{- range $key, $value := $defaults }}
 {{- if not (hasKey $gate $key) }}{{ $_ := set $gate $key $value }}{{ end }}
 {{- end }}
@@ -30,7 +30,7 @@ labels:
 {{- toJson $gate }}
 {{- end }}
 
-{{/* Not empty if the gate is on, but nothing gives GPU pods its init container. */}}
+{{/* Not empty if the gate is on, but GPU pods lack its init container or cannot pull it. */}}
 {{- define "esnode.gateWarning" -}}
 {{- $gate := include "esnode.gate" . | fromJson }}
 {{- if and $gate.enabled (not $gate.injectionApi) (not $gate.require) -}}
@@ -38,6 +38,8 @@ After a reboot, GPU pods can restart before their node is capped, because
 {{- if $gate.inject }} MutatingAdmissionPolicy was not detected (helm template cannot detect it). If the cluster serves that API, set gate.injectionApi. Otherwise add
 {{- else }} gate.inject is off. Add
 {{- end }} the init container esnode-gate to GPU pods, and set gate.require.
+{{- else if and $gate.enabled $gate.injectionApi .Values.imagePullSecrets (not $gate.image) (not $gate.imagePullSecrets) -}}
+From Kubernetes 1.35, GPU pods cannot start the init container esnode-gate unless they may pull its image, which needs imagePullSecrets here. Set gate.image to an image that needs no Secret, or set gate.imagePullSecrets.
 {{- end }}
 {{- end }}
 

@@ -61,6 +61,11 @@ spec:
             # NVIDIA's runtime then mounts NVML, without allocating a GPU to this pod.
             - {name: NVIDIA_VISIBLE_DEVICES, value: all}
             - {name: NVIDIA_DRIVER_CAPABILITIES, value: utility}
+            {{- $isGke := contains "-gke." .Capabilities.KubeVersion.Version }}
+            {{- $libraries := .Values.driverLibraryDir | default ($isGke | ternary "/home/kubernetes/bin/nvidia/lib64" "none") }}
+            {{- if ne $libraries "none" }}
+            - {name: LD_LIBRARY_PATH, value: {{ printf "/host%s" $libraries | quote }}}
+            {{- end }}
             {{- if .Values.config.orchestrator.token }}
             - name: ESNODE_ORCHESTRATOR_TOKEN
               valueFrom: {secretKeyRef: {name: {{ .Release.Name }}, key: token}}

@@ -37,7 +37,7 @@ spec:
           (has(object.spec.initContainers) ? [] : [JSONPatch{op: "add", path: "/spec/initContainers", value: []}]) +
           [JSONPatch{op: "add", path: "/spec/initContainers/0", value: Object.spec.initContainers{
             name: "esnode-gate",
-            image: {{ (include "esnode.image" . | fromYaml).image | quote }},
+            image: {{ $gate.image | default (include "esnode.image" . | fromYaml).image | quote }},
             imagePullPolicy: "IfNotPresent",
             command: ["esnode", "--agent", "http://{{ $host }}:{{ .Values.ports.metrics }}", "power", "gate", "--timeout", "365d"],
             env: [Object.spec.initContainers.env{
@@ -51,11 +51,19 @@ spec:
             },
             securityContext: Object.spec.initContainers.securityContext{
               runAsNonRoot: true,
-              runAsUser: 65534,
+              runAsUser: {{ int64 $gate.runAsUser }},
               allowPrivilegeEscalation: false,
               readOnlyRootFilesystem: true,
               capabilities: Object.spec.initContainers.securityContext.capabilities{drop: ["ALL"]},
               seccompProfile: Object.spec.initContainers.securityContext.seccompProfile{type: "RuntimeDefault"}}}}]
+    {{- range $gate.imagePullSecrets }}
+    - patchType: JSONPatch
+      jsonPatch:
+        expression: >-
+          (has(object.spec.imagePullSecrets) ? [] : [JSONPatch{op: "add", path: "/spec/imagePullSecrets", value: []}]) +
+          (object.spec.?imagePullSecrets.orValue([]).exists(secret, secret.?name.orValue("") == {{ quote .name }}) ? [] :
+            [JSONPatch{op: "add", path: "/spec/imagePullSecrets/-", value: Object.spec.imagePullSecrets{name: {{ quote .name }}}}])
+    {{- end }}
 ---
 apiVersion: {{ $gate.injectionApi }}
 kind: MutatingAdmissionPolicyBinding
