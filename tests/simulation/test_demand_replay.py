@@ -118,6 +118,17 @@ def test_gang_stages_slow_down_equally_and_then_stay_put():
     assert limits[600] == limits[-1]
 
 
+def test_gang_whose_demand_grows_while_power_is_scarce_catches_up():
+    def growing(at, _):
+        return 390 if at < 35 else 620
+
+    trace = trace_of(60, growing, growing, 680, 680, jobs=("gang", "gang", "a", "b"))
+
+    _, limits = demand.evaluate(trace, budget_for(trace, 450))
+
+    assert sum(limits[-1][: 2 * GPUS]) > 0.9 * sum(limits[-1][2 * GPUS :])
+
+
 def test_peak_does_more_work_and_holds_every_minute():
     trace = trace_of(100, 680, lambda at, gpu: 690 if at % 60 > 40 else 70)
     budget = budget_for(trace, 330)

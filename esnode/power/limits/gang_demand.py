@@ -56,7 +56,11 @@ class GangDemand:
         return max((watts for _, watts in self._seen), default=None)
 
     def adjust(self, part: NodePart) -> NodePart:
-        """Bound a GPU's forecast by the measured demand, and count the cost of a stall."""
+        """Bound a GPU's forecast by the measured demand, and count the cost of a stall.
+
+        Up to that demand, a watt is worth as much as on any throttled GPU. Valuing it less would
+        keep the job throttled, and hide that its demand has grown since the measurement.
+        """
         known, curve = self._known_watts, part.curve
         if not self.gang or curve is None or part.range.kind != "gpu":
             return part
@@ -65,7 +69,7 @@ class GangDemand:
         return replace(
             part,
             demand_watts=known if is_busy else curve.likely_watts,
-            curve=DemandCurve.of(curve.limits_watts, weighted, known),
+            curve=DemandCurve.of(curve.limits_watts, weighted),
         )
 
     def observe(self, loads: Mapping[str, RecentLoad], now: float) -> None:
