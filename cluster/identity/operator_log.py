@@ -12,6 +12,8 @@
 
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import field
+from functools import wraps
+from typing import TypeVar
 
 from cluster.base.errors import Malformed
 from cluster.base.ids import NodeId, NodeName, OperatorId
@@ -35,6 +37,7 @@ from cluster.identity.validity import IN_FORCE, Revocations, validity_at
 
 CertificateReader = Callable[[bytes], ParsedCertificate]
 """Parses a DER certificate, or raises `Malformed`."""
+_Result = TypeVar("_Result")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -81,6 +84,20 @@ class OperatorLog:
         """Hashes of records that can be discarded."""
         links = {record.hash for record in self.links}
         return frozenset(record.hash for record, _ in self.refused if record.hash not in links)
+
+
+def cached_per_log(read: Callable[[OperatorLog], _Result]) -> Callable[[OperatorLog], _Result]:
+    """Keep what a function derives from the latest log. Callers must not change the result."""
+    latest: tuple[OperatorLog, _Result] | None = None
+
+    @wraps(read)
+    def cached(log: OperatorLog) -> _Result:
+        nonlocal latest
+        if (entry := latest) is None or entry[0] is not log:
+            entry = latest = log, read(log)
+        return entry[1]
+
+    return cached
 
 
 def merge_records(*known: Iterable[SignedRecord]) -> tuple[SignedRecord, ...]:

@@ -15,7 +15,7 @@ from cluster.base.errors import Malformed
 from cluster.base.fields import read_printable
 from cluster.base.ids import RackId, parse_rack
 from cluster.base.structs import dataclass
-from cluster.identity.operator_log import OperatorLog
+from cluster.identity.operator_log import OperatorLog, cached_per_log
 from cluster.identity.operator_records import NOTE_CHARACTERS_MAX, OpaqueCommand
 
 FREEZE_KIND = "power-freeze"
@@ -89,6 +89,7 @@ def _read_scope(scope: str) -> RackId | None:
     return parse_rack(scope.removeprefix("rack:"))
 
 
+@cached_per_log
 def active_freezes(log: OperatorLog) -> tuple[Freeze, ...]:
     """Return the freezes in force, in log order. Every node skips a malformed record."""
     commands = []

@@ -15,7 +15,6 @@ from esnode.power.governor import PowerGovernor
 from esnode.runtime.times import utc_text
 
 if TYPE_CHECKING:
-    from cluster.identity.operator_log import OperatorLog
     from cluster.node.host import ClusterHost
 
 
@@ -25,8 +24,6 @@ class FreezeMonitor:
     def __init__(self, power: PowerController) -> None:
         self._power = power
         self._host: ClusterHost | None = None
-        self._log: OperatorLog | None = None
-        self._freeze: Freeze | None = None
         self._goal: tuple[PowerGovernor, list[int]] | None = None
         self._goal_seconds = 0.0
         self._is_reached = False
@@ -39,9 +36,7 @@ class FreezeMonitor:
         host = self._host = self._power.host or self._host
         if host is None or host.withdrawn is not None:
             return None
-        if (log := host.peer.roster.log) is not self._log:
-            self._log, self._freeze = log, freeze_of(active_freezes(log), host.keys.identity.rack)
-        return self._freeze
+        return freeze_of(active_freezes(host.peer.roster.log), host.keys.identity.rack)
 
     def pause(self) -> Pause | None:
         """Return the pause that the freeze puts on migration and policies."""

@@ -10,7 +10,7 @@ from cluster.identity.limit_records import LimitAdded, decode_limit_command
 from cluster.identity.operator_records import SignedRecord
 from cluster.identity.validity import Validity, validity_at
 from cluster.node.host import ClusterHost
-from cluster.rack.ledger.commands import BudgetSet, power_command_of
+from cluster.rack.ledger.commands import SLOTS_MAX, BudgetSet, GenesisCommand, power_command_of
 from cluster.rack.ledger.domain_config import domain_configs_of
 from cluster.rack.units import WATTS_MAX
 from esnode.federation.member_versions import MemberVersion, MemberVersions
@@ -48,6 +48,21 @@ def check_submission(
         _check_roles(members)
     if older := [member for member in members if member.is_older(_ROLES_AND_PEAKS)]:
         _check_budget(host, signed, older)
+    _check_size(signed, members)
+
+
+def _check_size(signed: SignedRecord, members: list[MemberVersion]) -> None:
+    command = power_command_of(signed)
+    if not isinstance(command, GenesisCommand) or len(command.slots) <= SLOTS_MAX:
+        return
+    holders = dict(command.shares)
+    if older := [
+        one for one in members if one.identity.node_id in holders and one.is_older((0, 4))
+    ]:
+        raise PeerFault(
+            f"upgrade {_names(older)} first: when last seen, an agent older than 0.4.0 ran there, "
+            f"which ignores a budget with more than {SLOTS_MAX} slots"
+        )
 
 
 def _check_mean_limit(host: ClusterHost, signed: SignedRecord, versions: MemberVersions) -> None:

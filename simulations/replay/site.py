@@ -6,7 +6,7 @@ from collections.abc import Callable, Sequence
 from pathlib import Path
 
 from cluster.rack.domain_ids import is_rack_domain
-from cluster.rack.ledger.commands import SLOTS_MAX
+from cluster.rack.ledger.commands import slots_max
 from esnode.drivers.simulated.demand_traces import DemandTrace, read_demand_trace
 from esnode.inputs.errors import BadDocument, shortened
 from simulations.driver import Progress
@@ -110,7 +110,7 @@ def _ratios(
 def _check_budgets(trace: DemandTrace, site: SiteLayout) -> None:
     for name, domain in site.domains.items():
         count = len(_nodes_of(site, domain))
-        if count > SLOTS_MAX:
-            raise BadDocument(f"{shortened(name)} has {count} nodes; a domain can have {SLOTS_MAX}")
+        if count > (most := slots_max(domain.domain_id)):
+            raise BadDocument(f"{shortened(name)} has {count} nodes, and can have {most}")
         if domain.budget_watts < (lowest := demand.lowest_budget_watts(trace, count)):
             raise BadDocument(f"{shortened(name)} needs a budget of at least {lowest} W")

@@ -2,6 +2,7 @@
 
 import functools
 import hashlib
+from collections.abc import Collection
 from dataclasses import field
 from typing import TypeAlias
 
@@ -11,7 +12,8 @@ from cluster.base.errors import Malformed
 from cluster.base.fields import read_array, read_printable
 from cluster.base.ids import NodeId
 from cluster.base.structs import dataclass, replace
-from cluster.identity.operator_records import OpaqueCommand, SignedRecord
+from cluster.identity.operator_records import BODY_BYTES_MAX, OpaqueCommand, SignedRecord
+from cluster.rack.domain_ids import domain_kind, is_rack_domain
 from cluster.rack.units import SHARES_TOTAL, WATTS_MAX, Epoch, PowerDomainId
 
 GENESIS = "power-genesis"
@@ -26,6 +28,10 @@ KINDS = (GENESIS, BUDGET, JOIN, RETIRE, PREPARE, FINISH, _PEAK, _RESET)
 MILLION = 1_000_000
 MARGIN_PPM_MAX = 500_000
 SLOTS_MAX = 200
+_NESTED_SLOTS_MAX = 256
+"""Of a domain above racks. Agents before 0.4.0 skip a genesis with more than `SLOTS_MAX`."""
+_GENESIS_BYTES, _GENESIS_SLOT_BYTES = 128, 52
+"""The most that a genesis needs, and that each slot and its shares add besides the name."""
 TEXT_CHARACTERS_MAX = 200
 NAME_CHARACTERS_MAX = 40
 HASH_BYTES = 32
@@ -167,6 +173,17 @@ def _digest(command: GenesisCommand | RetireCommand) -> bytes:
     return hashlib.sha256(encode_power_command(command)[1]).digest()[:DIGEST_BYTES]
 
 
+def slots_max(domain_id: str) -> int:
+    """Return how many slots the ledger of a domain can have."""
+    return SLOTS_MAX if is_rack_domain(domain_id) else _NESTED_SLOTS_MAX
+
+
+def fits_genesis(domain_id: str, slot_names: Collection[str]) -> bool:
+    """Whether one operator record can create a ledger with these slots."""
+    size = _GENESIS_BYTES + sum(_GENESIS_SLOT_BYTES + len(name.encode()) for name in slot_names)
+    return len(slot_names) <= slots_max(domain_id) and size <= BODY_BYTES_MAX
+
+
 def dynamic_watts(founded: GenesisCommand, budget_watts: int) -> int:
     """Return the budget minus margin and floors, at least 0."""
     return max(0, _above_floors(founded, budget_watts))
@@ -223,8 +240,9 @@ def _check_founded(command: GenesisCommand) -> None:
     _check_watts(command.budget_watts, "the budget")
     if not 0 <= command.margin_ppm <= MARGIN_PPM_MAX:
         raise Malformed("the margin must be 0 to 50 % of the budget")
-    if not 1 <= len(command.slots) <= SLOTS_MAX:
-        raise Malformed(f"a rack must have 1 to {SLOTS_MAX} slots, not {len(command.slots)}")
+    if not 1 <= len(command.slots) <= (most := slots_max(command.domain_id)):
+        kind = domain_kind(command.domain_id)
+        raise Malformed(f"a {kind} must have 1 to {most} slots, not {len(command.slots)}")
     names = [slot.name for slot in command.slots]
     for name in names:
         if names.count(name) > 1:

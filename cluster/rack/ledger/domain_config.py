@@ -22,7 +22,7 @@ from dataclasses import field
 from cluster._compat import FieldAlias
 from cluster.base.ids import NodeId
 from cluster.base.structs import dataclass, replace
-from cluster.identity.operator_log import OperatorLog
+from cluster.identity.operator_log import OperatorLog, cached_per_log
 from cluster.identity.operator_records import SignedRecord
 from cluster.rack.ledger.commands import (
     CHANGE_ID_CHARACTERS,
@@ -155,9 +155,14 @@ def domain_configs_of(
     """Return the configurations of the power domains that have a budget."""
     return {
         domain_id: config
-        for domain_id, config in read_domain_configs(log.records, log.links).items()
+        for domain_id, config in _all_configs(log).items()
         if include_removed or not config.is_removed
     }
+
+
+@cached_per_log
+def _all_configs(log: OperatorLog) -> Mapping[PowerDomainId, DomainConfig]:
+    return read_domain_configs(log.records, log.links)
 
 
 def read_domain_configs(
@@ -245,8 +250,7 @@ def _founders(genesis: list[bytes], standing: list[bytes], branches: "_Branches"
     """Return the first genesis of each active branch, in log order; never empty."""
     firsts = dict[bytes, None]()
     for head in standing:
-        chain = [hash_ for hash_ in branches.back_from(head) if hash_ in genesis]
-        firsts.update(dict.fromkeys(chain[-1:]))
+        firsts.update(dict.fromkeys(branches.on_branch(head, genesis)[-1:]))
     return [hash_ for hash_ in genesis if hash_ in firsts] or genesis[:1]
 
 
@@ -398,18 +402,9 @@ class _Budgets:
     def _deciding(self) -> list[bytes]:
         """The last budget of each branch that no later budget made void."""
         void = {end for ends in self._settles.values() for end in ends}
-        last = (
-            next(
-                (
-                    record_hash
-                    for record_hash in self._branches.back_from(head)
-                    if record_hash in self._watts
-                ),
-                None,
-            )
-            for head in self._branches.standing(void)
-        )
-        return list(dict.fromkeys(record_hash for record_hash in last if record_hash is not None))
+        heads = self._branches.standing(void)
+        last = (one for head in heads for one in self._branches.on_branch(head, self._watts)[:1])
+        return list(dict.fromkeys(last))
 
     def _sequence(self, hash_: bytes) -> int:
         """Return a budget's sequence, raised above every branch that it overrides."""
@@ -428,13 +423,21 @@ class _Branches:
         self._by_hash = {signed.hash: signed for signed in records}
         followed = {signed.record.previous for signed in records}
         self.heads = [hash_ for hash_ in self._by_hash if hash_ not in followed]
+        self._depths: dict[bytes, dict[bytes, int]] = {}
 
     def standing(self, void: Iterable[bytes]) -> list[bytes]:
         """Return the heads not overridden, or all heads if none would remain."""
         ends = dict.fromkeys(void)
         return [head for head in self.heads if head not in ends] or self.heads
 
-    def back_from(self, head: bytes) -> Iterable[bytes]:
+    def on_branch(self, head: bytes, hashes: Iterable[bytes]) -> list[bytes]:
+        """Return those of the hashes that are the head or its ancestors, newest first."""
+        if head not in self._depths:
+            self._depths[head] = {one: depth for depth, one in enumerate(self._back_from(head))}
+        depths = self._depths[head]
+        return sorted(filter(depths.__contains__, hashes), key=depths.__getitem__)
+
+    def _back_from(self, head: bytes) -> Iterable[bytes]:
         """Yield the hashes of a record and its ancestors, newest first."""
         at = self._by_hash.get(head)
         while at is not None:

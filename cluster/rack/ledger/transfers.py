@@ -14,6 +14,7 @@ from collections.abc import Callable
 from cluster.base.ids import NodeId
 from cluster.base.structs import replace
 from cluster.rack.ledger.account import Account
+from cluster.rack.ledger.commands import SLOTS_MAX
 from cluster.rack.ledger.messages import Grant, Receipt
 from cluster.rack.ledger.rollback_detection import RollbackDetector
 from cluster.rack.ledger.state import Credited, Debited, LedgerEntry, Settled
@@ -28,6 +29,8 @@ CREDIT_TOLD_SECONDS = 5.0
 """How long credits are reported, so that peers do not count a completed transfer twice."""
 OUTBOX_MAX = 24
 """The most that fit in an account report, or in a closing statement for a full rack."""
+_LARGE_OUTBOX_MAX = 16
+"""The most that fit in a closing statement of a domain with more members than a rack can have."""
 GRANT_COPIES = 2
 """Grants are idempotent; a duplicate costs one datagram, a loss half a second."""
 
@@ -55,6 +58,7 @@ class Transfers:
         Reservations for the same recipient merge into one transfer.
         """
         account = self._account
+        most = OUTBOX_MAX if len(account.state.members) <= SLOTS_MAX else _LARGE_OUTBOX_MAX
         can_give = (
             account.state.is_open
             and to in account.state.members
@@ -62,7 +66,7 @@ class Transfers:
             and to not in account.pending_state.outbox
             and (
                 to in account.reserved
-                or len(account.reserved) + len(account.pending_state.outbox) < OUTBOX_MAX
+                or len(account.reserved) + len(account.pending_state.outbox) < most
             )
             and self._rollback_detector.trusts(to)
             and 0 < shares <= account.spendable_shares

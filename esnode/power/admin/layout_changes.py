@@ -6,13 +6,13 @@ from collections.abc import Collection, Sequence
 from cluster.base.errors import Malformed
 from cluster.base.ids import NodeId
 from cluster.base.structs import dataclass, replace
-from cluster.rack.domain_ids import domain_argument
+from cluster.rack.domain_ids import domain_argument, domain_kind
 from cluster.rack.ledger.commands import (
     MILLION,
-    SLOTS_MAX,
     ChangePrepared,
     Slot,
     check_power_command,
+    slots_max,
 )
 from cluster.rack.ledger.domain_config import DomainConfig
 from cluster.rack.ledger.layout import Layout, change_text
@@ -68,10 +68,9 @@ def plan_change(
     raise_if_any(_node_problems(charter, known, machines, covered))
     before = replace(charter.layout, pending={})
     after = before.applying(change)
-    if len(after.slots) > SLOTS_MAX:
-        raise PowerCommandError(
-            f"a rack has at most {SLOTS_MAX} slots; remove an unused slot first"
-        )
+    if len(after.slots) > (most := slots_max(charter.domain_id)):
+        kind = domain_kind(charter.domain_id)
+        raise PowerCommandError(f"a {kind} has at most {most} slots; remove an unused slot first")
     if charter.peak_watts is not None and change.margin_ppm is not None:
         check_peak_margin(rack_argument(charter), change.margin_ppm)
     check_room(charter, change)

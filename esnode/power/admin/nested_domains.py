@@ -5,7 +5,12 @@ from collections.abc import Iterable, Sequence
 
 from cluster.base.structs import replace
 from cluster.rack.domain_ids import domain_argument, is_rack_domain
-from cluster.rack.ledger.commands import NAME_CHARACTERS_MAX, SLOTS_MAX, ChangePrepared
+from cluster.rack.ledger.commands import (
+    NAME_CHARACTERS_MAX,
+    ChangePrepared,
+    fits_genesis,
+    slots_max,
+)
 from cluster.rack.ledger.domain_config import DomainConfig
 from cluster.rack.ledger.nesting import contained_racks, nested_slot_name
 from esnode.inputs.errors import shortened
@@ -41,10 +46,11 @@ def check_domain_name(name: str) -> None:
 def nested_spec(domain_id: str, budget_watts: int, racks: Sequence[DomainConfig]) -> RackSpec:
     """Return a domain with every slot and static load of these racks, and their largest margin."""
     slots = [slot for config in racks for slot in nested_slots(config)]
-    if len(slots) > SLOTS_MAX:
+    if not fits_genesis(domain_id, [slot.name for slot in slots]):
         raise PowerCommandError(
-            f"these racks have {len(slots)} slots, and a power domain can have {SLOTS_MAX}. Divide "
-            "the budget among several smaller domains"
+            f"these racks have {len(slots)} slots, and a power domain can have "
+            f"{slots_max(domain_id)}, or fewer with long names. Divide the budget among several "
+            "smaller domains"
         )
     return RackSpec(
         currency=domain_id,

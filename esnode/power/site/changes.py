@@ -13,7 +13,7 @@ from typing import NamedTuple
 from cluster.base.structs import dataclass, replace
 from cluster.rack.declarations import PARTS_MAX, Declaration
 from cluster.rack.domain_ids import is_rack_domain
-from cluster.rack.ledger.commands import SLOTS_MAX, Slot
+from cluster.rack.ledger.commands import Slot, fits_genesis
 from cluster.rack.ledger.domain_config import DomainConfig
 from cluster.rack.ledger.layout import Layout
 from cluster.rack.units import PowerDomainId
@@ -130,7 +130,8 @@ def _changes(
     change = SiteChange(action=Action.LOWER, domain_id=domain.domain_id, racks=domain.racks)
     layout = _layout(domain, site, state)
     is_active = config is not None and not config.is_removed
-    if not is_active and (domain.domain_id in state.divided or len(layout.slots) > SLOTS_MAX):
+    is_large = not fits_genesis(domain.domain_id, [slot.name for slot in layout.slots])
+    if not is_active and (domain.domain_id in state.divided or is_large):
         yield from _division(domain, site, state.divided.get(domain.domain_id))
         return
     if wanted.watts < layout.lowest_budget_watts:
@@ -218,7 +219,7 @@ def occupied_layout(config: DomainConfig, layout: Layout | None = None) -> Layou
 
 def _division(domain: SiteDomain, site: Site, present: Declaration | None) -> Iterator[SiteChange]:
     parts = [site[part] for part in domain.parts]
-    why = f"has more than {SLOTS_MAX} slots, so it is divided among its parts"
+    why = "has too many slots for one ledger, so it is divided among its parts"
     if len(parts) > PARTS_MAX:
         raise PowerCommandError(f"{why}, which can be {PARTS_MAX}; group them into rows")
     if sum(len(part.racks) for part in parts) > len(domain.racks):
