@@ -16,6 +16,7 @@ from typing import Any, cast
 
 import httpx
 
+from cluster.base import system
 from cluster.base.structs import dataclass
 from esnode.config.values import BadValue, parse_url, without_credentials
 from esnode.readings.schemas.status import NodeStatus
@@ -238,6 +239,11 @@ def _client(endpoint: AgentEndpoint, remaining_seconds: Callable[[], float]) -> 
 
 def _probe_socket(endpoint: AgentEndpoint, path: Path, timeout_seconds: float) -> str:
     """Probe the Unix socket first, because httpcore leaks its socket if the connect fails."""
+    if system.IS_WINDOWS or not (system.IS_LINUX or os.path.exists(path)):
+        raise AgentStopped(
+            f"{system.needs_linux('a local control socket')}; select a node with --socket "
+            "ssh://NODE"
+        )
     if len(os.fsencode(path)) > _SOCKET_PATH_BYTES_MAX:
         raise AgentUnreachable(
             f"{path}: the path of a socket has at most {_SOCKET_PATH_BYTES_MAX} bytes; give the "

@@ -1,7 +1,7 @@
 """Atomic writes and permission checks for key and certificate files.
 
-Directories are 0700 and files 0600, owned by the reader or root. Looser permissions are rejected
-rather than repaired, because the key may already have leaked.
+Directories are 0700 and files 0600, owned by the reader or root. On Windows, ACLs have the same
+effect. Looser permissions are rejected rather than repaired, because the key may have leaked.
 """
 
 import contextlib
@@ -11,6 +11,7 @@ import tempfile
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from pathlib import Path
 
+from cluster.base import system
 from cluster.base.ids import ClusterName
 
 AUTHORITY_KEY = "authority.key"
@@ -55,6 +56,7 @@ def create_folder(folder: Path, files: Mapping[str, bytes]) -> None:
         folder.parent.mkdir(mode=FOLDER_MODE, parents=True, exist_ok=True)
         filling = Path(tempfile.mkdtemp(prefix=f".{folder.name}-", dir=folder.parent))
         try:
+            system.restrict_folder(filling)
             for name, content in files.items():
                 _write_new(filling / name, content)
             sync_folder(filling)
@@ -102,7 +104,7 @@ def write_all(descriptor: int, data: bytes) -> None:
         view = view[os.write(descriptor, view) :]
 
 
-def read_file(path: Path, *, owner: Callable[[], int] = os.geteuid) -> bytes:
+def read_file(path: Path, *, owner: Callable[[], int] = system.user_id) -> bytes:
     """Read a private file.
 
     Raises:
@@ -110,7 +112,7 @@ def read_file(path: Path, *, owner: Callable[[], int] = os.geteuid) -> bytes:
     """
     with _translate_os_errors(path):
         # O_NONBLOCK keeps a FIFO at this path from hanging the agent.
-        descriptor = os.open(path, os.O_RDONLY | os.O_CLOEXEC | os.O_NONBLOCK)
+        descriptor = system.open_file(path, os.O_RDONLY | system.NONBLOCK)
         try:
             status = os.fstat(descriptor)
             if not stat.S_ISREG(status.st_mode):
@@ -129,12 +131,12 @@ def read_file(path: Path, *, owner: Callable[[], int] = os.geteuid) -> bytes:
     return content
 
 
-def read_optional_file(path: Path, *, owner: Callable[[], int] = os.geteuid) -> bytes | None:
+def read_optional_file(path: Path, *, owner: Callable[[], int] = system.user_id) -> bytes | None:
     """Like `read_file`, but return None for a missing file, such as an offline key."""
     return read_file(path, owner=owner) if os.path.lexists(path) else None
 
 
-def check_folder(folder: Path, *, owner: Callable[[], int] = os.geteuid) -> None:
+def check_folder(folder: Path, *, owner: Callable[[], int] = system.user_id) -> None:
     """Raise `CredentialsError` unless the directory exists and is private."""
     with _translate_os_errors(folder):
         status = os.stat(folder)
@@ -144,17 +146,12 @@ def check_folder(folder: Path, *, owner: Callable[[], int] = os.geteuid) -> None
 
 
 def _check_private(path: Path, status: os.stat_result, expected_mode: int, owner: int) -> None:
-    if status.st_uid not in (owner, 0):
-        line = f"{path}: belongs to user {status.st_uid}, not to user {owner}; chown it"
-        raise CredentialsError(line)
-    mode = stat.S_IMODE(status.st_mode)
-    if mode & 0o077:
-        line = f"{path}: is open to other users (mode {mode:04o}); chmod {expected_mode:o} it"
-        raise CredentialsError(line)
+    if problem := system.privacy_problem(path, status, expected_mode, owner):
+        raise CredentialsError(f"{path}: {problem}")
 
 
 def _write_new(path: Path, content: bytes, *, mode: int = FILE_MODE, fsync: bool = True) -> None:
-    descriptor = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, mode)
+    descriptor = system.create_file(path, mode)
     try:
         write_all(descriptor, content)
         if fsync:
@@ -188,11 +185,7 @@ def _discard(folder: Path, names: Iterable[str]) -> None:
 
 def sync_folder(folder: Path) -> None:
     """Flush a directory's entries to disk."""
-    descriptor = os.open(folder, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
-    try:
-        os.fsync(descriptor)
-    finally:
-        os.close(descriptor)
+    system.sync_folder(folder)
 
 
 @contextlib.contextmanager

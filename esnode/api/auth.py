@@ -7,9 +7,9 @@ local user can connect. Origin and Host checks keep browsers out.
 import hmac
 import ipaddress
 import os
-import pwd
 from functools import partial
 
+from cluster.base import system
 from cluster.base.structs import dataclass
 from esnode.api.control_socket import Caller
 from esnode.api.responses import error_response
@@ -78,7 +78,7 @@ class AuthPolicy:
                 return "set orchestrator.user: jobs submitted with the token run as this user"
             return Caller(pid=0, uid=os.geteuid(), gid=os.getegid())
         try:
-            entry = await run_user_lookup(partial(pwd.getpwnam, self.user))
+            entry = await run_user_lookup(partial(system.find_user, self.user))
         except KeyError:
             return f"orchestrator.user: user {self.user!r} does not exist on this node"
         except UserLookupTimeout as error:

@@ -4,9 +4,7 @@ Callers are identified by SO_PEERCRED. Root, the agent's user and the group `esn
 """
 
 import contextlib
-import grp
 import os
-import pwd
 import socket
 import struct
 from functools import partial
@@ -14,6 +12,7 @@ from pathlib import Path
 
 import structlog
 
+from cluster.base import system
 from cluster.base.structs import dataclass
 from esnode.runtime.user_directory import UserLookupTimeout, run_user_lookup
 
@@ -52,7 +51,7 @@ def open_control_socket(folder: Path) -> socket.socket:
         sock.bind(str(path))
         path.chmod(_MODE)
         with contextlib.suppress(KeyError, PermissionError):
-            os.chown(path, -1, grp.getgrnam(GROUP).gr_gid)
+            os.chown(path, -1, system.find_group(GROUP).gr_gid)
         sock.listen(_BACKLOG)
         sock.setblocking(False)
     except OSError as error:
@@ -103,8 +102,8 @@ async def is_allowed(connection: socket.socket) -> bool:
 
 def _is_in_group(user_id: int, group_id: int) -> bool:
     try:
-        group = grp.getgrnam(GROUP)
-        user = pwd.getpwuid(user_id)
+        group = system.find_group(GROUP)
+        user = system.find_user(user_id)
     except KeyError:
         return False
     return group.gr_gid in (group_id, user.pw_gid) or user.pw_name in group.gr_mem

@@ -4,6 +4,7 @@ import errno
 import os
 import socket
 
+from cluster.base import system
 from esnode.config.values import Address
 
 BACKLOG = 512
@@ -56,9 +57,7 @@ def open_sockets(address: Address) -> list[socket.socket]:
 def _open_one(family: int, kind: int, protocol: int, where: object) -> socket.socket:
     sock = socket.socket(family, kind, protocol)
     try:
-        sock.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-        # Accepted connections inherit it.
-        sock.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, WRITE_STALL_SECONDS * 1000)
+        system.prepare_listener(sock, write_stall_seconds=WRITE_STALL_SECONDS)
         if family == socket.AF_INET6:
             # Make [::] accept IPv4 too.
             sock.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 0)
@@ -88,7 +87,7 @@ def explain(error: OSError, address: Address) -> str:
         )
     if error.errno == errno.EADDRNOTAVAIL:
         return f"listen_address: {address.host} is not an address of this machine; use 0.0.0.0"
-    return f"listen_address: {address}: {os.strerror(error.errno or 0)}"
+    return f"listen_address: {address}: {error.strerror or os.strerror(error.errno or 0)}"
 
 
 def port_holder(port: int) -> str | None:

@@ -6,6 +6,7 @@ import socket
 from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import field
 
+from cluster.base import system
 from cluster.base.structs import dataclass
 from cluster.rack.conditions import Condition
 from esnode import __version__
@@ -30,7 +31,7 @@ from esnode.runtime.clock import unix_seconds
 from esnode.runtime.documents import Document
 from esnode.telemetry.events.counters import EventStats
 
-PAGE_BYTES = os.sysconf("SC_PAGE_SIZE")
+PAGE_BYTES = system.PAGE_BYTES
 
 
 @dataclass(slots=True)
@@ -175,6 +176,10 @@ class SnapshotPublisher:
 
 def resident_memory_bytes() -> int | None:
     """Return this process's resident memory, or None if it cannot be read."""
+    if not system.IS_LINUX:
+        import psutil
+
+        return psutil.Process().memory_info().rss
     try:
         with open("/proc/self/statm", "rb") as statm:
             return int(statm.read().split()[1]) * PAGE_BYTES

@@ -5,7 +5,6 @@ the client with the most connections, so no client can lock others out.
 """
 
 import ipaddress
-import resource
 import socket
 from collections import Counter
 from collections.abc import Awaitable, Callable, Sequence
@@ -14,6 +13,7 @@ from functools import lru_cache
 import structlog
 import trio
 
+from cluster.base import system
 from esnode.api.certificate import Certificate
 from esnode.api.connection import Client, Connection, HttpConnection, client_of
 from esnode.api.responses import error_response
@@ -29,11 +29,10 @@ RESERVED_FILES = 44
 
 def connections_max() -> int:
     """Return the connection limit, scaled to the open-file limit."""
-    soft, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
-    is_unlimited = soft == resource.RLIM_INFINITY
+    soft = system.open_files_max()
     return (
         CONNECTIONS_MAX
-        if is_unlimited
+        if soft is None
         else max(1, min(CONNECTIONS_MAX, soft // 2, soft - RESERVED_FILES))
     )
 

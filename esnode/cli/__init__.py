@@ -3,12 +3,14 @@
 import atexit
 import errno
 import gc
+import io
 import os
 import sys
 from typing import Any
 
 import click
 
+from cluster.base import system
 from esnode import __version__
 from esnode.cli.shared.context import EXIT_DEGRADED, add_config_options, remember_options
 from esnode.cli.shared.groups import SHOWS_ALL
@@ -307,6 +309,8 @@ def main() -> None:
     # Skip the garbage collection at exit, which takes a tenth of a short command's time.
     atexit.register(gc.freeze)
     _open_closed_streams()
+    if system.IS_WINDOWS:
+        _write_utf8()
     block_optional_imports()
     output = sys.stdout
     try:
@@ -329,6 +333,13 @@ def core_main() -> None:
     """The predecessor's command name, `esnode-core`: without a command it runs the agent."""
     cli.context_settings["obj"] = {_DEFAULT_COMMAND: "agent"}
     main()
+
+
+def _write_utf8() -> None:
+    """Replace the legacy code page that Windows uses for redirected output."""
+    for stream in (sys.stdout, sys.stderr):
+        if isinstance(stream, io.TextIOWrapper):
+            stream.reconfigure(encoding="utf-8", errors="backslashreplace")
 
 
 def _open_closed_streams() -> None:

@@ -8,6 +8,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Literal
 
+from cluster.base import system
 from cluster.base.structs import dataclass
 from esnode.config.values import Address
 
@@ -38,6 +39,12 @@ def system_checks(
     is_agent_up: bool,
 ) -> Iterator[Check]:
     """Run all checks in display order."""
+    if not system.IS_LINUX:
+        detail = f"{system.NAME}: telemetry only; power control, jobs and clusters need Linux"
+        yield Check(subject="system", state="note", detail=detail)
+        if not is_agent_up:
+            yield check_port(listen)
+        return
     yield check_user()
     yield check_energy_counters(sysfs)
     yield check_nvidia_module(procfs)

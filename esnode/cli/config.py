@@ -9,6 +9,7 @@ from typing import Any
 
 import click
 
+from cluster.base import system
 from esnode.cli.shared.context import EXIT_USAGE, config_or_exit, fail, socket_option
 from esnode.cli.shared.groups import CommandGroup
 from esnode.cli.shared.remote import require_local, require_local_option
@@ -193,7 +194,7 @@ def _file_to_edit(changes: dict[str, str]) -> Path:
         with suppress(OSError):  # reported when the file is written
             file.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
         return file
-    is_system = os.geteuid() == 0 and SYSTEM_FILE.parent.is_dir()
+    is_system = system.user_id() == 0 and SYSTEM_FILE.parent.is_dir()
     return SYSTEM_FILE if is_system else Path.cwd() / FILE_NAME
 
 

@@ -1,13 +1,12 @@
 """`esnode control`. Pausing also works when the agent is down, by writing the pause file."""
 
 import json
-import os
-import pwd
 from pathlib import Path
 from typing import Any
 
 import click
 
+from cluster.base import system
 from esnode.cli.shared.context import EXIT_DEGRADED, EXIT_NOT_ALLOWED, EXIT_USAGE, fail
 from esnode.cli.shared.groups import CommandGroup
 from esnode.cli.shared.options import control_endpoint, exits_on_error, state_folder
@@ -214,7 +213,7 @@ def _by_file(state: Path, verb: str, feature: str, reason: str) -> None:
     if feature and feature not in FEATURES:
         fail(f"no feature {feature!r}; there are {', '.join(FEATURES)}", code=EXIT_USAGE)
     if verb == "pause":
-        pause = Pause(reason=reason, by=_user(), at_unix_seconds=unix_seconds())
+        pause = Pause(reason=reason, by=system.user_name(), at_unix_seconds=unix_seconds())
         error = make_pause(state / FOLDER, feature, pause)
     else:
         error = "; ".join(filter(None, (end_pause(state / FOLDER, one) for one in _files(feature))))
@@ -224,13 +223,6 @@ def _by_file(state: Path, verb: str, feature: str, reason: str) -> None:
 
 def _files(feature: str) -> tuple[str, ...]:
     return (feature,) if feature else ("", *FEATURES)
-
-
-def _user() -> str:
-    try:
-        return pwd.getpwuid(os.geteuid()).pw_name
-    except KeyError:
-        return str(os.geteuid())
 
 
 def status_lines(document: dict[str, Any]) -> list[str]:

@@ -1,8 +1,6 @@
 """`esnode nodes`, `racks`, `jobs`, `gpus` and `top`: the whole cluster, or a standalone node."""
 
 import json
-import os
-import pwd
 import sys
 import time
 from collections.abc import Callable, Sequence
@@ -11,6 +9,7 @@ from typing import TYPE_CHECKING, Any, cast
 
 import click
 
+from cluster.base import system
 from esnode.cli.cluster import status as cluster_status
 from esnode.cli.job.client import fetch_jobs
 from esnode.cli.job.cluster_jobs import PATH as JOBS_PATH
@@ -202,7 +201,7 @@ def jobs(
     """
     if is_local and node is not None:
         raise click.UsageError("pass either --local or --node")
-    wanted_users = _words(users) | ({_own_name()} if is_own else set())
+    wanted_users = _words(users) | ({system.user_name()} if is_own else set())
     wanted_states = {_STATE_SYNONYMS.get(word.lower(), word.lower()) for word in _words(states)}
     is_all = is_all or bool(wanted_states)
     endpoint = control_endpoint(ctx) if is_local else query_endpoint(ctx)
@@ -241,13 +240,6 @@ def jobs(
 
 def _words(options: Sequence[str]) -> set[str]:
     return {word.strip() for text in options for word in text.split(",")} - {""}
-
-
-def _own_name() -> str:
-    try:
-        return pwd.getpwuid(os.getuid()).pw_name
-    except KeyError:
-        return str(os.getuid())
 
 
 def _of_node(document: dict[str, Any], node: str) -> dict[str, Any]:

@@ -10,6 +10,7 @@ import tomlkit
 from tomlkit.exceptions import TOMLKitError
 from tomlkit.items import Table
 
+from cluster.base import system
 from esnode.config.keys import KEYS
 from esnode.config.load import ConfigError, load, unknown_key
 from esnode.config.schema import Key
@@ -117,7 +118,7 @@ def _replace(file: Path, text: str) -> None:
             os.fsync(out.fileno())
         load(flags={}, environment={}, file=temporary)
         if old is not None:
-            if (old.st_uid, old.st_gid) != (os.geteuid(), os.getegid()):
+            if not system.IS_WINDOWS and (old.st_uid, old.st_gid) != (os.geteuid(), os.getegid()):
                 # An agent that does not run as root must still be able to read its file.
                 with suppress(PermissionError):
                     os.chown(temporary, old.st_uid, old.st_gid)

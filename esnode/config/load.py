@@ -11,6 +11,7 @@ from collections.abc import Collection, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
+from cluster.base import system
 from cluster.base.structs import dataclass
 from esnode.config.keys import KEYS, TABLES, Config
 from esnode.config.scheduler_keys import foreign_job_classes
@@ -105,10 +106,8 @@ def find_file(flag: str | None, environment: Mapping[str, str], directory: Path)
 
 def user_file(environment: Mapping[str, str]) -> Path | None:
     """Return the path of the user's own file, beside the operator keys; None without a home."""
-    for folder in (
-        environment.get("XDG_CONFIG_HOME", ""),
-        f"{environment.get('HOME', '~')}/.config",
-    ):
+    home = environment.get("HOME") or environment.get("USERPROFILE", "~")
+    for folder in (environment.get("XDG_CONFIG_HOME", ""), f"{home}/.config"):
         if os.path.isabs(folder):
             return Path(folder) / "esnode" / FILE_NAME
     return None
@@ -419,7 +418,7 @@ def state_directory(config: Config, environment: Mapping[str, str]) -> Path:
     """
     if config.state_dir is not None:
         return Path(config.state_dir).absolute()
-    if os.geteuid() == 0:
+    if system.user_id() == 0:
         return Path("/var/lib/esnode")
     home = environment.get("HOME") or "~"
     state_home = environment.get("XDG_STATE_HOME") or f"{home}/.local/state"

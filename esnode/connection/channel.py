@@ -9,6 +9,7 @@ from collections.abc import Callable, Sequence
 from contextlib import suppress
 from typing import IO, Protocol
 
+from cluster.base import system
 from esnode.connection.errors import ConnectionFailed
 
 RELAY_COMMAND = ("esnode", "cluster", "kubernetes", "relay")
@@ -72,7 +73,7 @@ class ProcessChannel:
     def show_progress(self) -> None:
         """Copy standard error to a terminal: a second factor prints its instructions there."""
         if self._may_prompt and sys.stderr is not None and sys.stderr.isatty():
-            data = os.pread(self._stderr.fileno(), _STDERR_BYTES_MAX, self._shown_bytes)
+            data = system.read_at(self._stderr.fileno(), _STDERR_BYTES_MAX, self._shown_bytes)
             self._shown_bytes += len(data)
             sys.stderr.writelines(f"{line}\n" for line in _printable_lines(data))
 
@@ -86,7 +87,7 @@ class ProcessChannel:
                 self._process.wait()
         with self._stderr as file:
             start = max(0, os.fstat(file.fileno()).st_size - _STDERR_BYTES_MAX)
-            self._lines = _printable_lines(os.pread(file.fileno(), _STDERR_BYTES_MAX, start))
+            self._lines = _printable_lines(system.read_at(file.fileno(), _STDERR_BYTES_MAX, start))
         return self._explain(status, self._lines)
 
     def last_error(self) -> str:

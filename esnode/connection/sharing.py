@@ -7,6 +7,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from typing import Any
 
+from cluster.base import system
 from esnode.client import AgentEndpoint
 from esnode.connection.channel import SHARED_VARIABLE
 from esnode.connection.relay_server import serve
@@ -26,5 +27,5 @@ def shared_connection(endpoint: AgentEndpoint | None) -> Iterator[dict[str, Any]
 
     threading.Thread(target=serve_child, daemon=True).start()
     with theirs:
-        number = theirs.fileno()
-        yield {"pass_fds": (number,), "env": {**os.environ, SHARED_VARIABLE: str(number)}}
+        environment = {**os.environ, SHARED_VARIABLE: str(theirs.fileno())}
+        yield {**system.inherit_socket(theirs), "env": environment}

@@ -5,6 +5,7 @@ import gc
 import re
 import signal
 
+from cluster.base import system
 from esnode.console.app import Console
 
 
@@ -12,7 +13,8 @@ def run_interactive(app: Console, *, has_mouse: bool) -> int:
     """Run until the user quits or a signal arrives, restore the terminal and return the status."""
 
     async def run() -> None:
-        for number in (signal.SIGTERM, signal.SIGHUP, signal.SIGINT):
+        # Windows' event loop has no signal handlers; Textual reads Ctrl-C as a key.
+        for number in () if system.IS_WINDOWS else (signal.SIGTERM, signal.SIGHUP, signal.SIGINT):
             asyncio.get_running_loop().add_signal_handler(number, app.exit, None, 128 + number)
         await app.run_async(mouse=has_mouse)
 

@@ -7,10 +7,10 @@ The files survive restarts and can be changed while the agent is down.
 import contextlib
 import json
 import os
-import pwd
 import re
 from pathlib import Path
 
+from cluster.base import system
 from esnode.control.guardrails.rules import EVERYTHING, Pause
 
 NAME = "PAUSED"
@@ -54,7 +54,7 @@ def make_pause(folder: Path, feature: str, pause: Pause) -> str:
     try:
         folder.mkdir(mode=0o700, parents=True, exist_ok=True)
         descriptor = os.open(
-            path, os.O_WRONLY | os.O_CREAT | os.O_CLOEXEC | os.O_NOFOLLOW | os.O_NONBLOCK, 0o600
+            path, os.O_WRONLY | os.O_CREAT | system.NOFOLLOW | system.NONBLOCK, 0o600
         )
         try:
             with contextlib.suppress(OSError):  # an empty file also pauses
@@ -87,8 +87,8 @@ def _read(path: Path) -> Pause:
         status = path.lstat()
         at = status.st_mtime
         with contextlib.suppress(KeyError):
-            by = pwd.getpwuid(status.st_uid).pw_name
-        descriptor = os.open(path, os.O_RDONLY | os.O_CLOEXEC | os.O_NOFOLLOW | os.O_NONBLOCK)
+            by = system.find_user(status.st_uid).pw_name
+        descriptor = os.open(path, os.O_RDONLY | system.NOFOLLOW | system.NONBLOCK)
         try:
             text = os.read(descriptor, _BYTES_MAX).decode("utf-8", "replace").strip()
         finally:

@@ -3,6 +3,7 @@
 from collections.abc import Callable
 from pathlib import Path
 
+from cluster.base import system
 from esnode.config import KEYS, Config
 from esnode.power.controller import PowerController
 from esnode.runtime.clock import monotonic_seconds, unix_seconds
@@ -28,7 +29,7 @@ def make_events(
         except (OSError, ValueError):
             return ""
 
-    log_path = config.kernel_log_path if config.enable_gpu_events else ""
+    log_path = config.kernel_log_path if config.enable_gpu_events and system.IS_LINUX else ""
     if hardware.is_simulated and log_path == KEYS["kernel_log_path"].default:
         log_path = ""  # the host's kernel log says nothing about simulated GPUs
     return EventWatch(

@@ -1,13 +1,12 @@
 """Builds the migration service and registers its peer RPCs."""
 
-import os
-import pwd
 import random
 import secrets
 from collections.abc import Callable, Iterable
 from functools import partial
 from pathlib import Path
 
+from cluster.base import system
 from cluster.base.errors import PeerFault
 from cluster.base.ids import WORK, NodeId
 from cluster.base.structs import replace
@@ -225,7 +224,7 @@ def _inbound(
     admission = JobAdmission(
         work=workloads,
         placer=placer,
-        account=LocalAccounts(own_uid=os.geteuid(), name_of=_name_of),
+        account=LocalAccounts(own_uid=system.user_id(), name_of=_name_of),
         takes=config.jobs_from_peers,
         unix_clock=unix_seconds,
         why_closed=closed,
@@ -332,6 +331,6 @@ def _rpc_handlers(
 
 def _name_of(uid: int) -> str | None:
     try:
-        return pwd.getpwuid(uid).pw_name
+        return system.find_user(uid).pw_name
     except KeyError:
         return None

@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING
 import structlog
 import trio
 
+from cluster.base import system
 from cluster.base.structs import replace
 from cluster.rack.conditions import Condition
 from cluster.rack.model import NodeState
@@ -41,6 +42,7 @@ from esnode.control.status_conditions import (
     gpu_conditions,
     telemetry_conditions,
 )
+from esnode.daemon import telemetry_only
 from esnode.daemon.control_factory import make_executor
 from esnode.daemon.controller import Controller
 from esnode.daemon.event_factory import make_events
@@ -118,6 +120,7 @@ class Node:
         collection: CollectorScheduler | None = None,
         show: Show | None = None,
     ) -> None:
+        telemetry_only.check_settings(loaded.config)
         self.config = loaded.config
         self.addresses: list[str] = []
         """The base URLs, once the sockets are bound."""
@@ -211,6 +214,21 @@ class Node:
         )
         self._endpoints = self._make_endpoints()
         self._publisher = self._make_publisher()
+        if not system.IS_LINUX:
+            self._keep_only_telemetry()
+
+    def _keep_only_telemetry(self) -> None:
+        """Drop the controllers that need Linux. Their routes stay, and report the reason."""
+        kept = telemetry_only.CONTROLLERS
+        self._controllers = {name: one for name, one in self._controllers.items() if name in kept}
+        self._publisher = SnapshotPublisher(
+            self.config, self._counts, self._cache, count_events=self.events.stats,
+            count_aiops=self.insights.aiops_stats, count_history=self.insights.history_stats,
+            count_meters=self._meters.stats, more_status=self.insights.status,
+        )  # fmt: skip
+        self.cluster_service.error = system.needs_linux("cluster membership")
+        self.work.error = system.needs_linux("job scheduling")
+        self.power.deps.gate.close(system.needs_linux("power control"))
 
     def _freeze_pause(self) -> Pause | None:
         return self._freeze.pause()
@@ -440,20 +458,23 @@ class Node:
             await self._supervisor.start(nursery, "gate_reports", reporter)
             nursery.start_soon(self._tick_for_ever)
             nursery.start_soon(self.events.run, state is not None)
-            signal.signal(signal.SIGUSR2, signal.SIG_IGN)
+            for number in system.signals("SIGUSR2"):
+                signal.signal(number, signal.SIG_IGN)
             self.addresses = [url_of(sock, self.config) for sock in sockets]
             ready = trio.Event()
             if state is not None:  # commands must find the agent as soon as /healthz answers
-                await nursery.start(self._endpoints.serve_control, state, ready)
+                if system.IS_LINUX:
+                    await nursery.start(self._endpoints.serve_control, state, ready)
                 await nursery.start(announce, state, self.addresses)
             await nursery.start(server.run, sockets)
             if state is not None:
                 await self._start_controllers(nursery)
-            else:
+            elif system.IS_LINUX:
                 nursery.start_soon(self._wait_for_state, nursery, ready)
-            nursery.start_soon(
-                serve_gate_reason, self._state_path, lambda: self.power.deps.gate.reason
-            )
+            if system.IS_LINUX:
+                nursery.start_soon(
+                    serve_gate_reason, self._state_path, lambda: self.power.deps.gate.reason
+                )
             ready.set()
             log.info("agent_started", version=__version__, addresses=self.addresses)
             task_status.started()
@@ -604,10 +625,11 @@ class Node:
     async def _watch_signals(
         self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED
     ) -> None:
-        with trio.open_signal_receiver(signal.SIGTERM, signal.SIGINT, signal.SIGHUP) as received:
+        numbers = system.signals("SIGTERM", "SIGINT", "SIGHUP", "SIGBREAK")
+        with trio.open_signal_receiver(*numbers) as received:
             task_status.started()
             async for number in received:
-                if number == signal.SIGHUP:
+                if number in system.signals("SIGHUP"):
                     self._apply_new_configuration()
                 else:
                     log.info("agent_stopping", signal=signal.Signals(number).name)

@@ -7,6 +7,7 @@ import secrets
 from collections.abc import Callable
 from pathlib import Path
 
+from cluster.base import system
 from esnode.config import Config
 from esnode.drivers.base import DriverUnavailable
 from esnode.power.audit import PowerAudit
@@ -66,6 +67,8 @@ def make_power_controller(
 
 def _static_reason(config: Config, hardware: Hardware, state_folder: Path) -> str:
     """Return why this node's allocation is static; empty if it can exchange shares."""
+    if not system.IS_LINUX:
+        return system.needs_linux("power control")
     if config.power_control != "enforce":
         return f"power_control = {config.power_control}: nothing is written to the hardware"
     if not config.enable_gpu:
@@ -80,6 +83,8 @@ def _static_reason(config: Config, hardware: Hardware, state_folder: Path) -> st
 def _make_hardware(
     config: Config, hardware: Hardware, state_folder: Path, deps: PowerDependencies
 ) -> MachineHardware:
+    if not system.IS_LINUX:
+        return NoPowerHardware(system.needs_linux("power control"))
     if not config.enable_gpu:
         return NoPowerHardware("enable_gpu is off: no device is opened")
     setter = _make_setter(config, hardware, state_folder)

@@ -5,8 +5,8 @@ microseconds, against 16 with an open.
 """
 
 import os
-import resource
 
+from cluster.base import system
 from esnode.drivers.files import Unreadable, explain_error, read_text
 
 ATTRIBUTE_BYTES_MAX = 64 << 10
@@ -20,8 +20,8 @@ _open: set[int] = set()
 
 
 def _is_room() -> bool:
-    limit, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
-    return limit == resource.RLIM_INFINITY or len(_open) < limit // _SHARE_OF_LIMIT
+    limit = system.open_files_max()
+    return limit is None or len(_open) < limit // _SHARE_OF_LIMIT
 
 
 class _Descriptor:
@@ -31,7 +31,7 @@ class _Descriptor:
 
     def __init__(self, path: str) -> None:
         self.descriptor = -1
-        self.descriptor = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
+        self.descriptor = os.open(path, os.O_RDONLY)
         _open.add(self.descriptor)
 
     def __del__(self) -> None:

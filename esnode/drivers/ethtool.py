@@ -6,12 +6,13 @@ virtio_net, veth, mlx4, mlx5, ionic, bnxt_en and gve.
 """
 
 import ctypes
-import fcntl
 import mmap
 import re
 import socket
 import struct
 from collections.abc import Callable, Iterator
+
+from cluster.base import system
 
 QueueDrop = tuple[str, str, int]
 """(queue, counter name without the queue number, packets)."""
@@ -42,7 +43,7 @@ Ioctl = Callable[[int, int, bytes], object]
 """Signature of `fcntl.ioctl`, replaceable in tests."""
 
 
-def read_queue_drops(interface: str, ioctl: Ioctl = fcntl.ioctl) -> tuple[QueueDrop, ...] | None:
+def read_queue_drops(interface: str, ioctl: Ioctl = system.ioctl) -> tuple[QueueDrop, ...] | None:
     """Return drop counters per queue, including zeros; None if the driver has none."""
     with (
         socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as sock,

@@ -5,6 +5,7 @@ import os
 import re
 from collections.abc import Callable, Sequence
 
+from cluster.base import system
 from cluster.base.structs import dataclass
 from esnode.inputs.documents import decode_text
 from esnode.inputs.errors import BadDocument
@@ -77,7 +78,7 @@ def read_text(path: str) -> str | Unreadable:
 
 def read_written_text(path: str) -> str | Unreadable:
     """Read a file that a script wrote, decoded like other user input; never block on a pipe."""
-    data = _read_bytes(path, os.O_RDONLY | os.O_NONBLOCK)
+    data = _read_bytes(path, os.O_RDONLY | system.NONBLOCK)
     if isinstance(data, Unreadable):
         return data
     try:
@@ -88,7 +89,7 @@ def read_written_text(path: str) -> str | Unreadable:
 
 def _read_bytes(path: str, flags: int) -> bytes | Unreadable:
     try:
-        descriptor = os.open(path, flags)
+        descriptor = system.open_file(path, flags)
     except OSError as error:
         return explain_error(path, error)
     except ValueError:  # NUL byte in an externally supplied name

@@ -13,6 +13,7 @@ from collections import Counter
 from collections.abc import Callable, Sequence
 from typing import Self
 
+from cluster.base import system
 from cluster.base.structs import dataclass
 from esnode.drivers.hwmon import MAX_POWER_WATTS
 from esnode.readings.host import Absence
@@ -101,7 +102,7 @@ class ProcessRunner:
         *,
         max_output_bytes: int = MAX_OUTPUT_BYTES,
         grace_seconds: float = _GRACE_SECONDS,
-        kill_group: Callable[[int, int], None] = os.killpg,
+        kill_group: Callable[[int, int], None] = system.kill_group,
     ) -> None:
         self._max_output_bytes = max_output_bytes
         self._grace_seconds = grace_seconds

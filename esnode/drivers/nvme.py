@@ -4,12 +4,12 @@ Source: NVM Express Base Specification 2.0, "SMART / Health Information"; linux/
 """
 
 import ctypes
-import fcntl
 import os
 import struct
 from collections.abc import Callable, Mapping
 from functools import partial
 
+from cluster.base import system
 from esnode.drivers.calls import DeviceCalls, DeviceCallTimeout
 from esnode.drivers.files import explain_error
 from esnode.readings.hardware import NvmeHealth
@@ -50,7 +50,7 @@ class NvmeDrives:
     """Reads the SMART logs of NVMe drives."""
 
     def __init__(
-        self, *, ioctl: Ioctl = fcntl.ioctl, deadline_seconds: float = DEADLINE_SECONDS
+        self, *, ioctl: Ioctl = system.ioctl, deadline_seconds: float = DEADLINE_SECONDS
     ) -> None:
         self._ioctl = ioctl
         self._calls = DeviceCalls(deadline_seconds)

@@ -1,6 +1,5 @@
 """Records what `/metrics` serves. All disk work runs in a thread, and ticks never wait for it."""
 
-import fcntl
 import math
 import sqlite3
 from collections.abc import Callable, Iterator
@@ -10,6 +9,7 @@ from pathlib import Path
 import structlog
 import trio
 
+from cluster.base import system
 from esnode.config import Config
 from esnode.history.database import FILE_NAME, HistoryError
 from esnode.history.store import MIB, HistoryStore
@@ -98,7 +98,7 @@ class Recorder:
         self.folder.mkdir(mode=0o700, parents=True, exist_ok=True)
         lock = self._resources.enter_context((self.folder / "lock").open("ab"))
         try:
-            fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
+            system.lock_file(lock.fileno())
         except BlockingIOError:
             self.is_foreign = True
             raise HistoryError("in use by another agent; change local_tsdb_path") from None

@@ -2,13 +2,13 @@
 
 import os
 import re
-import select
 import stat
 import sys
 from collections.abc import Collection
 from pathlib import Path
 from typing import IO
 
+from cluster.base import system
 from esnode.inputs.documents import decode_text, parse_json, parse_toml, parse_yaml
 from esnode.inputs.errors import BadDocument
 from esnode.inputs.limits import FILE_BYTES_MAX, check_size
@@ -34,10 +34,9 @@ def read_file(path: str | Path, bytes_max: int = FILE_BYTES_MAX, *, streams: boo
                 raise BadDocument("is not a regular file")
             if stat.S_ISFIFO(mode):
                 # After this wait, a read blocks if a writer is connected and ends if none is.
-                poller = select.poll()
-                poller.register(file, select.POLLIN)
-                poller.poll(PIPE_WRITER_SECONDS * 1000)
-            os.set_blocking(file.fileno(), True)
+                system.is_ready(file, to_write=False, timeout_seconds=PIPE_WRITER_SECONDS)
+            if system.NONBLOCK:
+                os.set_blocking(file.fileno(), True)
             text = _read_stream(file, bytes_max)
     except OSError as error:
         raise BadDocument(error.strerror or "cannot be read") from error
@@ -68,4 +67,4 @@ def _looks_like_yaml(text: str) -> bool:
 
 def _open_nonblocking(path: str, flags: int) -> int:
     """A blocking open of a named pipe would wait for a writer forever."""
-    return os.open(path, flags | os.O_NONBLOCK)
+    return os.open(path, flags | system.NONBLOCK)

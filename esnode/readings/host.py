@@ -22,6 +22,9 @@ CPU_MODES = (
 )
 """Order of the columns of `/proc/stat` (proc(5)). Guest time is also counted in user time."""
 
+ROOT_MOUNTPOINTS = ("/", "C:\\")
+"""The filesystem that summaries show: the root, or Windows' system drive."""
+
 CpuTimes = tuple[float, ...]
 """Seconds spent in each of `CPU_MODES` since boot; shorter on kernels that know fewer modes."""
 
@@ -151,15 +154,15 @@ class BlockDeviceReading:
     device: str
     reads_completed_total: int
     read_bytes_total: int
-    read_time_seconds_total: float
+    read_time_seconds_total: float | None
     """Summed over requests, so two parallel requests count twice."""
     writes_completed_total: int
     written_bytes_total: int
-    write_time_seconds_total: float
-    io_time_seconds_total: float
+    write_time_seconds_total: float | None
+    io_time_seconds_total: float | None
     """Wall seconds during which at least one request was in flight."""
-    io_weighted_seconds_total: float
-    io_in_progress: int
+    io_weighted_seconds_total: float | None
+    io_in_progress: int | None
     discards_completed_total: int | None = None
     flush_requests_total: int | None = None
     discards_merged_total: int | None = None
@@ -195,8 +198,8 @@ class InterfaceReading:
     """From `operstate`; ``None`` when the kernel says ``unknown`` (loopback, tun)."""
     speed_bytes_per_second: float | None = None
     mtu_bytes: int | None = None
-    columns: tuple[int, ...] = ()
-    """All 16 columns of `/proc/net/dev`, in order."""
+    columns: tuple[int | None, ...] = ()
+    """All 16 columns of `/proc/net/dev`, in order. Other systems have only some."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

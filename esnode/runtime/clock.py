@@ -5,6 +5,8 @@ Use wall time for display and journals, and `monotonic_seconds` for measurements
 
 import time
 
+from cluster.base import system
+
 
 def unix_seconds() -> float:
     """Return wall time in seconds since the Unix epoch."""
@@ -18,4 +20,4 @@ def monotonic_seconds() -> float:
 
 def boottime_seconds() -> float:
     """Return monotonic time including suspend, matching the time that elapsed for peers."""
-    return time.clock_gettime(time.CLOCK_BOOTTIME)
+    return system.boottime_seconds()

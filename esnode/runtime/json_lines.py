@@ -5,13 +5,14 @@ import os
 import stat
 from pathlib import Path
 
+from cluster.base import system
 from cluster.base.files import FILE_MODE, sync_folder, write_all
 
 
 def open_log(path: Path) -> int:
     """Open or create a log and return its descriptor. Symlinks, pipes and devices are rejected."""
-    flags = os.O_RDWR | os.O_CREAT | os.O_APPEND | os.O_CLOEXEC | os.O_NOFOLLOW | os.O_NONBLOCK
-    descriptor = os.open(path, flags, FILE_MODE)
+    flags = os.O_RDWR | os.O_CREAT | os.O_APPEND | system.NOFOLLOW | system.NONBLOCK
+    descriptor = system.open_file(path, flags, FILE_MODE)
     if not stat.S_ISREG(os.fstat(descriptor).st_mode):
         os.close(descriptor)
         raise OSError(0, f"{path.name} is not a file")
@@ -33,7 +34,7 @@ def append_lines(path: Path, lines: bytes, *, fsync: bool, bytes_max: int | None
         path.replace(path.with_name(f"{path.name}.1"))
     with open(open_log(path), "rb", buffering=0) as file:
         descriptor, size = file.fileno(), file.seek(0, os.SEEK_END)
-        if size and os.pread(descriptor, 1, size - 1) != b"\n":
+        if size and system.read_at(descriptor, 1, size - 1) != b"\n":
             lines = b"\n" + lines  # terminate a line that a crash left incomplete
         try:
             write_all(descriptor, lines)

@@ -8,11 +8,12 @@ import errno
 import functools
 import logging
 import os
-import select
 import sys
 from typing import Any, TextIO
 
 import structlog
+
+from cluster.base import system
 
 _LEVELS = {
     "trace": logging.DEBUG,
@@ -62,10 +63,8 @@ class LossyStream:
                 self._file.write(text)
             return self._file is not None
         rest = b"\n" * self._is_torn + text.encode("utf-8", "backslashreplace")
-        ready = select.poll()
-        ready.register(self._handle, select.POLLOUT)
         while rest:
-            if not ready.poll(0):
+            if not system.is_ready(self._handle, to_write=True):
                 return False
             written = os.write(self._handle, rest[: self.ATOMIC_BYTES])
             rest = rest[written:]

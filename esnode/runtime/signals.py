@@ -7,7 +7,9 @@ from types import FrameType
 
 import trio
 
-HANDLED_SIGNALS = (signal.SIGTERM, signal.SIGINT, signal.SIGHUP, signal.SIGUSR2)
+from cluster.base import system
+
+HANDLED_SIGNALS = system.signals("SIGTERM", "SIGINT", "SIGHUP", "SIGUSR2", "SIGBREAK")
 
 
 def run_with_graceful_shutdown(

@@ -1,12 +1,12 @@
 """State directory locking (flock, released on any exit) and agent address discovery."""
 
 import contextlib
-import fcntl
 import json
 import os
 from collections.abc import Sequence
 from pathlib import Path
 
+from cluster.base import system
 from cluster.base.files import atomic_write
 
 LOCK_NAME = "agent.lock"
@@ -39,11 +39,11 @@ class StateDirectory:
             if not path.is_dir():  # an existing directory keeps the mode that its owner chose
                 path.mkdir(mode=0o711, parents=True, exist_ok=True)
                 path.chmod(0o711)
-            self._lock = os.open(path / LOCK_NAME, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
+            self._lock = system.open_file(path / LOCK_NAME, os.O_RDWR | os.O_CREAT, 0o600)
         except OSError as error:
             raise StateUnusable(f"{path}: {error.strerror}") from None
         try:
-            fcntl.flock(self._lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
+            system.lock_file(self._lock)
         except OSError:
             holder = os.read(self._lock, 32).decode("ascii", "replace").strip() or "unknown"
             os.close(self._lock)
@@ -53,7 +53,7 @@ class StateDirectory:
             ) from None
         with contextlib.suppress(OSError):  # the lock works without the PID (full disk)
             os.ftruncate(self._lock, 0)
-            os.pwrite(self._lock, f"{os.getpid()}\n".encode(), 0)
+            os.write(self._lock, f"{os.getpid()}\n".encode())
 
     def announce(self, addresses: Sequence[str], version: str) -> None:
         """Publish the agent's listen addresses for CLI commands.
@@ -107,11 +107,11 @@ def has_agent(path: Path) -> bool:
 def _is_held(lock: Path) -> bool:
     """Whether the lock is held. Checking the PID would be unreliable, as PIDs are reused."""
     try:
-        handle = os.open(lock, os.O_RDONLY | os.O_CLOEXEC)
+        handle = os.open(lock, os.O_RDONLY)
     except PermissionError:
         return True  # assume an agent of another user
     try:
-        fcntl.flock(handle, fcntl.LOCK_SH | fcntl.LOCK_NB)
+        system.lock_file(handle, is_shared=True)
     except OSError:
         return True
     finally:

@@ -4,7 +4,6 @@ Job supervisors import this module, so keep its imports minimal.
 """
 
 import ctypes
-import fcntl
 import os
 import signal
 
@@ -13,8 +12,6 @@ _SYS_PIDFD_SEND_SIGNAL, _SYS_PIDFD_OPEN = 424, 434
 _MFD_CLOEXEC, _MFD_ALLOW_SEALING = 1, 2
 _F_ADD_SEALS, _F_SEAL_SHRINK, _F_SEAL_GROW = 1033, 2, 4
 _PID_MAX = 2**31 - 1
-
-_libc = ctypes.CDLL(None, use_errno=True)
 
 
 def pidfd_open(pid: int) -> int:
@@ -40,18 +37,22 @@ def fixed_size_memfd(name: str, size_bytes: int) -> int:
     if hasattr(os, "memfd_create"):
         descriptor = os.memfd_create(name, flags)
     else:
-        descriptor = _checked(_libc.memfd_create(name.encode(), flags))
+        descriptor = _checked(_libc().memfd_create(name.encode(), flags))
     try:
         os.ftruncate(descriptor, size_bytes)
-        fcntl.fcntl(descriptor, _F_ADD_SEALS, _F_SEAL_GROW | _F_SEAL_SHRINK)
+        _checked(_libc().fcntl(descriptor, _F_ADD_SEALS, _F_SEAL_GROW | _F_SEAL_SHRINK))
     except OSError:
         os.close(descriptor)
         raise
     return descriptor
 
 
+def _libc() -> ctypes.CDLL:
+    return ctypes.CDLL(None, use_errno=True)
+
+
 def _syscall(*arguments: int) -> int:
-    return _checked(_libc.syscall(*map(ctypes.c_long, arguments)))
+    return _checked(_libc().syscall(*map(ctypes.c_long, arguments)))
 
 
 def _checked(result: int) -> int:

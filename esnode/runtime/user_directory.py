@@ -1,11 +1,12 @@
 """User lookups in a thread with a timeout, because NSS back ends (LDAP, SSSD) can hang."""
 
-import pwd
 from collections.abc import Callable
 from functools import partial
 from typing import TypeVar
 
 import trio
+
+from cluster.base import system
 
 Answer = TypeVar("Answer")
 
@@ -31,6 +32,6 @@ async def run_user_lookup(
 async def name_of(user_id: int) -> str:
     """Return the user name, or the UID as text if it is unknown or the lookup times out."""
     try:
-        return (await run_user_lookup(partial(pwd.getpwuid, user_id))).pw_name
+        return (await run_user_lookup(partial(system.find_user, user_id))).pw_name
     except (KeyError, UserLookupTimeout):
         return str(user_id)

@@ -8,6 +8,7 @@ from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from cluster.base import system
 from cluster.base.structs import replace
 from esnode.config import Config, simulated_hardware_file
 from esnode.drivers.access import GatedGpuDriver, GpuAccess
@@ -57,6 +58,8 @@ AMD_CHIPS = frozenset({"amdgpu"})
 """hwmon driver of AMD GPUs."""
 KILL_GRACE_SECONDS = 1.0
 """Added to a collector's subprocess timeouts to allow time for killing the process."""
+_PORTABLE = frozenset({"cpu", "memory", "disk", "filesystem", "network", "textfile", "gpu", "app"})
+"""The collectors that exist on Windows and macOS."""
 
 
 class Hardware:
@@ -111,9 +114,10 @@ class Hardware:
 
         procfs, sysfs = Path(self._config.procfs_path), Path(self._config.sysfs_path)
         drivers: list[GpuDriver] = [NvmlDriver(procfs_path=procfs, sysfs_path=sysfs)]
-        if self._config.enable_gpu_amd:
+        if system.IS_LINUX and self._config.enable_gpu_amd:
             drivers.append(DrmDriver(Amd(procfs=procfs, sysfs=sysfs), procfs=procfs, sysfs=sysfs))
-        drivers.append(DrmDriver(Intel(procfs=procfs), procfs=procfs, sysfs=sysfs))
+        if system.IS_LINUX:
+            drivers.append(DrmDriver(Intel(procfs=procfs), procfs=procfs, sysfs=sysfs))
         return GatedGpuDriver(CompositeGpuDriver(drivers), self.access)
 
     def close_programs(self) -> None:
@@ -148,6 +152,8 @@ def make_plan(
         deadline_seconds: float = config.collect_deadline,
         is_slow: bool = False,
     ) -> None:
+        if not system.IS_LINUX and name not in _PORTABLE:
+            return
         if not is_on:
             disabled.append(name)
             return
@@ -160,7 +166,10 @@ def make_plan(
             )
         )
 
-    _plan_host(plan, config, root)
+    if system.IS_LINUX:
+        _plan_host(plan, config, root)
+    else:
+        _plan_portable_host(plan, config)
     _plan_units(plan, config, hardware)
     plan(
         "power",
@@ -248,6 +257,20 @@ def _plan_host(plan: Callable[..., None], config: Config, root: HostRoot) -> Non
     )
 
 
+def _plan_portable_host(plan: Callable[..., None], config: Config) -> None:
+    from esnode.telemetry.collectors import portable
+
+    volumes = partial(portable.PortableFilesystemCollector, exclude=config.filesystem_exclude)
+    interfaces = partial(portable.PortableNetworkCollector, exclude=config.network_exclude)
+    plan("cpu", config.enable_cpu, portable.PortableCpuCollector)
+    plan("memory", config.enable_memory, portable.PortableMemoryCollector)
+    plan("disk", config.enable_disk, portable.PortableDiskCollector)
+    plan("filesystem", config.enable_disk, volumes)
+    plan("network", config.enable_network, interfaces)
+    if config.textfile_dir is not None:
+        plan("textfile", True, partial(TextfileCollector, config.textfile_dir))
+
+
 def _plan_units(plan: Callable[..., None], config: Config, hardware: Hardware) -> None:
     plan(
         "units",
@@ -308,7 +331,7 @@ def _gpu_collector(config: Config, hardware: Hardware) -> object:
         visible_devices=config.gpu_visible_devices,
         process_count_max=config.gpu_process_count,
         procfs=config.procfs_path,
-        sysfs=None if hardware.is_simulated else Path(config.sysfs_path),
+        sysfs=None if hardware.is_simulated or not system.IS_LINUX else Path(config.sysfs_path),
     )
 
 

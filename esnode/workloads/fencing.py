@@ -5,7 +5,6 @@ every node that shares the files. Source: fencing tokens, Designing Data-Intensi
 chapter 8.
 """
 
-import fcntl
 import os
 import re
 from collections.abc import Iterator
@@ -13,12 +12,13 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import BinaryIO
 
+from cluster.base import system
 from cluster.base.files import sync_folder
 from cluster.base.structs import dataclass
 
 BLOCK_BYTES = 1024 * 1024
 _FENCE = re.compile(r"(\S+) (\d{1,19})\s*", re.ASCII)
-_FENCE_FLAGS = os.O_RDWR | os.O_CREAT | os.O_CLOEXEC
+_FENCE_FLAGS = os.O_RDWR | os.O_CREAT
 _FENCE_BYTES_MAX = 4096
 
 
@@ -84,7 +84,7 @@ def _fence(path: Path, run: Run) -> Iterator[None]:
     """Lock the fence, reject superseded epochs, and record this epoch."""
     fence = path.with_name(f"{path.name}.fence")
     with os.fdopen(os.open(fence, _FENCE_FLAGS, 0o666), "r+b", buffering=0) as file:
-        fcntl.flock(file, fcntl.LOCK_EX)
+        system.lock_file(file.fileno(), waits=True)
         text = file.read(_FENCE_BYTES_MAX).decode(errors="replace")
         match = _FENCE.fullmatch(text)
         if text and match is None:

@@ -5,13 +5,13 @@ process that cannot be inspected is never assumed dead.
 """
 
 import contextlib
-import fcntl
 import os
 import signal
 import time
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 
+from cluster.base import system
 from cluster.base.structs import dataclass
 from esnode.runtime.clock import monotonic_seconds
 from esnode.workloads import cgroups, launch, processes
@@ -259,7 +259,7 @@ def is_locked(path: Path) -> bool:
     except (FileNotFoundError, NotADirectoryError):
         return False
     try:
-        fcntl.flock(descriptor, fcntl.LOCK_SH | fcntl.LOCK_NB)
+        system.lock_file(descriptor, is_shared=True)
     except BlockingIOError:
         return True
     finally:

@@ -5,7 +5,6 @@ State lives in the job directory, cgroups and the process table, so it survives 
 
 import json
 import os
-import pwd
 import signal
 import subprocess
 import sys
@@ -13,6 +12,7 @@ import time
 from collections.abc import Mapping
 from pathlib import Path
 
+from cluster.base import system
 from cluster.base.files import CredentialsError, replace_file
 from esnode.runtime.clock import monotonic_seconds
 from esnode.workloads import cgroups, launch, processes
@@ -274,6 +274,6 @@ def _is_of_run(state: launch.SupervisorState, job: Job) -> bool:
 
 def _home(job: Job) -> str:
     try:
-        return pwd.getpwuid(job.owner.uid).pw_dir
+        return system.find_user(job.owner.uid).pw_dir
     except KeyError:
         return "/"

@@ -11,7 +11,7 @@ from collections.abc import Iterator, Sequence
 from cluster.base.structs import dataclass
 from esnode.workloads.processes import PROC, start_ticks
 
-_NEVER_HANDLED_ON_PURPOSE = signal.SIGVTALRM
+_NEVER_HANDLED_ON_PURPOSE = getattr(signal, "SIGVTALRM", 0)  # absent on Windows
 _SCRIPT_BYTES_MAX = 1 << 20
 
 

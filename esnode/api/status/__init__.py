@@ -9,6 +9,7 @@ from types import MappingProxyType
 from esnode import __version__
 from esnode.api.status.gpu import describe_absence, describe_driver, describe_gpu
 from esnode.metrics.host import swap_used_bytes, used_bytes
+from esnode.readings.host import ROOT_MOUNTPOINTS
 from esnode.readings.sample import SourceStatus
 from esnode.readings.schemas.status import (
     AbsentValue,
@@ -89,7 +90,9 @@ def _errors(snapshot: Snapshot, unix_seconds: float) -> list[Document]:
 def _host(snapshot: Snapshot) -> HostFields:
     cpu, memory = snapshot.cpu, snapshot.memory
     usage = snapshot.cpu_usage.utilization_ratio
-    root = next((fs for fs in snapshot.filesystems if fs.mount.mountpoint == "/"), None)
+    root = next(
+        (fs for fs in snapshot.filesystems if fs.mount.mountpoint in ROOT_MOUNTPOINTS), None
+    )
     busiest = max(
         snapshot.rates.interfaces,
         key=lambda usage: (

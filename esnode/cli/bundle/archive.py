@@ -2,7 +2,6 @@
 
 import io
 import json
-import os
 import platform
 import re
 import tarfile
@@ -11,6 +10,7 @@ from pathlib import Path
 
 import msgspec
 
+from cluster.base import system
 from esnode import __version__
 from esnode.cli.bundle.raw_sources import read_raw_sources
 from esnode.cli.bundle.redaction import Redactor
@@ -55,7 +55,7 @@ def collect(
             "esnode_version": __version__,
             "python": platform.python_version(),
             "platform": platform.platform(),
-            "is_root": os.geteuid() == 0,
+            "is_root": system.user_id() == 0,
             "created_unix_seconds": int(unix_seconds()),
         },
         "checks.json": checks,
@@ -76,7 +76,7 @@ def collect(
 
 def write_archive(path: Path, files: Mapping[str, object]) -> None:
     """Create a private .tar.gz file. On `OSError`, no file is replaced or left behind."""
-    descriptor = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
+    descriptor = system.create_file(path, 0o600)
     try:
         with open(descriptor, "wb") as file, tarfile.open(fileobj=file, mode="w:gz") as archive:
             for name, content in files.items():

@@ -7,6 +7,7 @@ from collections.abc import Callable
 from functools import partial
 from pathlib import Path
 
+from cluster.base import system
 from esnode.config import Config
 from esnode.drivers.calls import DeviceCalls
 from esnode.drivers.ipmi import DCMI_COMMAND, SENSORS_COMMAND, ProcessRunner
@@ -78,7 +79,7 @@ def _read_file(path: Path) -> str:
 def _read_kernel_log(path: str) -> str:
     """Return the lines of hardware drivers, including lines that esnode does not recognize."""
     data = bytearray()
-    with open(os.open(path, os.O_RDONLY | os.O_NONBLOCK), "rb", buffering=0) as log:
+    with open(os.open(path, os.O_RDONLY | system.NONBLOCK), "rb", buffering=0) as log:
         if os.fstat(log.fileno()).st_size > LOG_BYTES_MAX:
             log.seek(-LOG_BYTES_MAX, os.SEEK_END)
         with contextlib.suppress(BrokenPipeError):  # the kernel overwrote the next record

@@ -7,6 +7,7 @@ from typing import Any
 import click
 
 from esnode.cli.shared.groups import SHOWS_ALL, CommandGroup
+from esnode.cli.shared.linux_only import guard_command
 from esnode.cli.shared.params import add_output_option, fold_name_parameters
 
 
@@ -43,6 +44,7 @@ class LazyCommands(CommandGroup):
             return None
         module, _, attribute = where.partition(":")
         command: click.Command = getattr(importlib.import_module(module), attribute)
+        guard_command(where, command)
         fold_name_parameters(command)
         add_output_option(command)
         if ctx.resilient_parsing:  # shell completion

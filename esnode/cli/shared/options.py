@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING, Any, NoReturn, ParamSpec, TypeVar
 
 import click
 
+from cluster.base import system
 from esnode.cli.shared.context import (
     EXIT_DEGRADED,
     EXIT_UNREACHABLE,
@@ -27,6 +28,7 @@ from esnode.cli.shared.context import (
     socket_option,
 )
 from esnode.cli.shared.exits import exiting
+from esnode.cli.shared.linux_only import require_linux
 from esnode.cli.shared.remote import connecting, exiting_endpoint, require_local
 from esnode.cli.shared.text import echo
 from esnode.config.load import agent_folder, state_directory
@@ -137,6 +139,7 @@ def state_folder(ctx: click.Context) -> Path:
     """Return the state directory for writing; configuration errors are fatal."""
     loaded = config_or_exit(ctx)
     require_local(ctx, "uses the node's files")
+    require_linux(ctx, "run it on a node, or select one with --socket ssh://NODE")
     with _needs_home():
         return state_directory(loaded.config, os.environ)
 
@@ -164,7 +167,7 @@ def as_owner_of(folder: Path) -> Iterator[None]:
     except OSError:
         yield  # not created yet, or the error is reported on use
         return
-    if os.geteuid() != 0 or owner.st_uid == 0:
+    if system.user_id() != 0 or owner.st_uid == 0:
         yield
         return
     group = os.getegid()

@@ -13,6 +13,7 @@ from esnode.display import fields
 from esnode.display.cluster_text import cell_text
 from esnode.display.columns import ALWAYS, Row
 from esnode.display.text import UNKNOWN, duration, number, size
+from esnode.readings.host import ROOT_MOUNTPOINTS
 from esnode.readings.schemas.status import NodeStatus
 
 SPIKE_RATIO = 1.2
@@ -52,7 +53,9 @@ def _host(status: NodeStatus) -> list[Fact]:
 
 
 def _root_disk(status: NodeStatus) -> Graphic:
-    root = next((row for row in status["filesystems"] if row["mountpoint"] == "/"), None)
+    root = next(
+        (row for row in status["filesystems"] if row["mountpoint"] in ROOT_MOUNTPOINTS), None
+    )
     if root is None or (ratio := _used_ratio(root)) is None:
         return usage(status, "disk_root")
     return gauge(ratio, 1, f"{ratio:.0%}, {size(root['available_bytes'])} free")

@@ -2,6 +2,7 @@
 
 import pynvml
 
+from cluster.base import system
 from esnode.drivers.base import DriverUnavailable
 from esnode.drivers.nvml.errors import DeviceGone
 from esnode.readings.codes import ReasonCode
@@ -33,10 +34,14 @@ _ADVICE = {
     pynvml.NVML_ERROR_LIBRARY_NOT_FOUND: (
         "libnvidia-ml.so.1 not found: no NVIDIA driver on this machine, or its library is not "
         "visible here (in a container, ask its runtime for the `utility` capability)"
+        if system.IS_LINUX
+        else f"no NVIDIA driver is installed on this {system.NAME} machine"
     ),
     pynvml.NVML_ERROR_DRIVER_NOT_LOADED: (
         "the NVIDIA kernel module is not loaded, though its library is installed: "
         "try `modprobe nvidia` and read `dmesg`"
+        if system.IS_LINUX
+        else "the NVIDIA driver is installed, but not running"
     ),
     pynvml.NVML_ERROR_LIB_RM_VERSION_MISMATCH: (
         "driver mismatch: the NVIDIA library and the loaded kernel module have different "

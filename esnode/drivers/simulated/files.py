@@ -2,7 +2,6 @@
 
 import contextlib
 import errno
-import fcntl
 import os
 import stat
 import time
@@ -10,6 +9,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import BinaryIO
 
+from cluster.base import system
 from cluster.base.files import atomic_write
 
 LOCK_ATTEMPTS = 500
@@ -68,7 +68,7 @@ def _locked_file(path: Path, attempts: int) -> Iterator[list[int]]:
     try:
         for _ in range(attempts):
             try:
-                fcntl.flock(descriptors[0], fcntl.LOCK_EX | fcntl.LOCK_NB)
+                system.lock_file(descriptors[0])
             except BlockingIOError:
                 time.sleep(LOCK_PAUSE_SECONDS)
             else:

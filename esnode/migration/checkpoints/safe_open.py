@@ -10,12 +10,13 @@ import stat
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 
+from cluster.base import system
 from cluster.base.structs import dataclass
 from esnode.migration.checkpoints.errors import CheckpointRefused, escape_name
 
 FOLDER_MODE = 0o700
 FILE_MODE = 0o600
-_FOLDER = os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC
+_FOLDER = os.O_RDONLY | system.DIRECTORY
 _ONCE_BYTES = 1024 * 1024
 _PARTS_ONCE_MAX = 512
 """Below IOV_MAX (1024)."""

@@ -10,12 +10,12 @@ cannot replace `work` or plant a symlink. All calls block; disk errors raise `Ch
 """
 
 import contextlib
-import fcntl
 import os
 from collections.abc import Mapping
 from pathlib import Path
 from typing import TypeVar
 
+from cluster.base import system
 from cluster.base.files import CredentialsError, replace_file, sync_folder
 from cluster.base.structs import dataclass
 from esnode.migration.checkpoints.cleanup import remove_tree
@@ -88,7 +88,7 @@ class WorkdirSwap:
             opened_folder(TreeLocation(base=self.folder)) as descriptor,
         ):
             try:
-                fcntl.flock(descriptor, fcntl.LOCK_EX | fcntl.LOCK_NB)
+                system.lock_file(descriptor)
             except BlockingIOError:
                 line = f"{self.folder}: is still being restored; the disk is slow"
                 raise CheckpointRefused(line) from None

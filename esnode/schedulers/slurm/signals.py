@@ -4,12 +4,16 @@ Slurm does not report a job's --signal, so it is read from the batch script.
 """
 
 import re
-from signal import Signals
 
 from msgspec import Struct
 
+from cluster.base import system
+
 NAMES = ("USR1", "USR2", "HUP", "INT", "TERM", "URG")
-_BY_NUMBER = {str(Signals[f"SIG{name}"].value): name for name in NAMES}
+_BY_NUMBER = {
+    str(one.value): one.name.removeprefix("SIG")
+    for one in system.signals(*(f"SIG{name}" for name in NAMES))
+}
 _SIGNAL = re.compile(r"(?:([BR]{1,2}):)?(?:SIG)?(\w+)(?:@\d+)?")
 _OPTION = re.compile(r"""\s--signal(?:=|\s+)["']?([\w:@]+)""")
 _TRAP = re.compile(r"^[^#\n]*\btrap\s", re.MULTILINE)

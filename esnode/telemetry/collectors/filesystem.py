@@ -4,6 +4,7 @@ import os
 import re
 from collections.abc import Callable
 
+from cluster.base import system
 from esnode.drivers.files import Unreadable, explain_error, read_text
 from esnode.readings.host import FilesystemReading, Mount
 from esnode.telemetry.collectors.base import CollectFailed, Discovery
@@ -101,7 +102,11 @@ class FilesystemCollector:
     name = "filesystem"
 
     def __init__(
-        self, root: HostRoot, *, statfs: StatFilesystem = os.statvfs, exclude: tuple[str, ...] = ()
+        self,
+        root: HostRoot,
+        *,
+        statfs: StatFilesystem = system.statvfs,
+        exclude: tuple[str, ...] = (),
     ) -> None:
         self._root = root
         self._exclude = exclude

@@ -4,15 +4,14 @@ Sources: net/ipv4/proc.c (sockstat_seq_show), net/ipv6/proc.c, and
 net/netfilter/nf_conntrack_standalone.c (ct_cpu_seq_show).
 """
 
-import os
 import re
 from functools import lru_cache
 
+from cluster.base import system
 from esnode.drivers.files import Unreadable, parse_count, read_number, read_text
 from esnode.telemetry.collectors.root import HostRoot
 
 Counters = dict[str, int]
-_PAGE_BYTES = os.sysconf("SC_PAGE_SIZE")
 _TRACKED = "entries"
 _HEXADECIMAL = re.compile(r"[0-9A-Fa-f]{1,16}")
 _HEXADECIMAL_ROW = re.compile(r"(?:[0-9a-f]{1,16} +)*[0-9a-f]{1,16} *")
@@ -38,7 +37,7 @@ def _read_protocol(line: str) -> tuple[tuple[str, int], ...]:
         if count is not None:
             counters.append((f"{protocol}_{name}", count))
             if name == "mem":
-                counters.append((f"{protocol}_mem_bytes", count * _PAGE_BYTES))
+                counters.append((f"{protocol}_mem_bytes", count * system.PAGE_BYTES))
     return tuple(counters)
 
 

@@ -5,6 +5,7 @@ from operator import le
 from cluster.base.structs import replace
 from esnode.readings.host import (
     CPU_MODES,
+    BlockDeviceReading,
     CpuReading,
     CpuTimes,
     DiskReading,
@@ -138,6 +139,11 @@ def cpu_usage(span: Span[CpuReading], numa: NumaReading | None) -> CpuUsage:
     )
 
 
+def _request_seconds(device: BlockDeviceReading) -> float | None:
+    reads, writes = device.read_time_seconds_total, device.write_time_seconds_total
+    return None if reads is None or writes is None else reads + writes
+
+
 def disk_usages(span: Span[DiskReading]) -> tuple[DiskUsage, ...]:
     """Return the busy ratio and mean latency of each device present in both samples."""
     usages = []
@@ -151,10 +157,7 @@ def disk_usages(span: Span[DiskReading]) -> tuple[DiskUsage, ...]:
             before.reads_completed_total + before.writes_completed_total,
             after.reads_completed_total + after.writes_completed_total,
         )
-        waited = increase(
-            before.read_time_seconds_total + before.write_time_seconds_total,
-            after.read_time_seconds_total + after.write_time_seconds_total,
-        )
+        waited = increase(_request_seconds(before), _request_seconds(after))
         latency = waited / requests if requests and waited is not None else None
         usages.append(
             DiskUsage(
