@@ -261,6 +261,12 @@ def node_rows(known: ClusterSnapshot) -> list[NodeRow]:
                 names=names,
             )
         )
+    if gossip.is_isolated and not gossip.members:  # nobody has answered since the agent started
+        rows += [
+            NodeRow(node_id=node_id, name=one.name, rack=one.rack, status="failed", identity=one)
+            for node_id, one in known.view.identities.items()
+            if node_id != known.own.node_id and (one.name, node_id) not in known.view.forgotten
+        ]
     return sorted(rows, key=lambda row: (row.rack, row.name, row.node_id))
 
 

@@ -10,6 +10,7 @@ from cluster.identity.limit_records import LimitAdded, decode_limit_command
 from cluster.identity.operator_records import SignedRecord
 from cluster.identity.validity import Validity, validity_at
 from cluster.node.host import ClusterHost
+from cluster.rack.domain_ids import rack_domain_id
 from cluster.rack.ledger.commands import SLOTS_MAX, BudgetSet, GenesisCommand, power_command_of
 from cluster.rack.ledger.domain_config import domain_configs_of
 from cluster.rack.units import WATTS_MAX
@@ -48,12 +49,27 @@ def check_submission(
         _check_roles(members)
     if older := [member for member in members if member.is_older(_ROLES_AND_PEAKS)]:
         _check_budget(host, signed, older)
-    _check_size(signed, members)
+    if isinstance(command := power_command_of(signed), GenesisCommand):
+        _check_size(command, members)
+        _check_rack_is_known(host, command, members)
 
 
-def _check_size(signed: SignedRecord, members: list[MemberVersion]) -> None:
-    command = power_command_of(signed)
-    if not isinstance(command, GenesisCommand) or len(command.slots) <= SLOTS_MAX:
+def _check_rack_is_known(
+    host: ClusterHost, command: GenesisCommand, members: list[MemberVersion]
+) -> None:
+    """Refuse a new budget that omits a node only because this agent has just started."""
+    gossip, slotted = host.view().gossip, {slot.node_id for slot in command.slots}
+    inside = (one for one in members if rack_domain_id(one.identity.rack) == command.domain_id)
+    omitted = [one for one in inside if one.identity.node_id not in slotted]
+    if omitted and not gossip.members and not gossip.is_isolated:
+        raise PeerFault(
+            f"this agent has just started and has not heard from {_names(omitted)}, so the budget "
+            "would leave part of the rack out; try again in a few seconds"
+        )
+
+
+def _check_size(command: GenesisCommand, members: list[MemberVersion]) -> None:
+    if len(command.slots) <= SLOTS_MAX:
         return
     holders = dict(command.shares)
     if older := [

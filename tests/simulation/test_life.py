@@ -204,6 +204,16 @@ def test_steady_node_without_a_slot_still_counts_as_reporting():
     assert "is not reporting" not in transcript(TWO_NODES, steps)
 
 
+def test_node_that_restarts_alone_leaves_no_member_out_of_a_new_budget():
+    budget = "budget n1 0.7 0 admin 0"
+    steps = f"isolate n2; restart n1 kill; wait 1; {budget}; wait 10; wait 3; {budget}"
+
+    early, _, late = transcript(TWO_NODES, steps).partition("has not heard from n2")
+
+    assert "was created" not in early + late
+    assert "cannot propose a floor for n2" in late
+
+
 def limit_writes(text):
     """The limits of all servers after each write, without the time."""
     return [

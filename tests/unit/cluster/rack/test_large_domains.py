@@ -8,7 +8,7 @@ import pytest
 from cluster.base.errors import Malformed, PeerFault
 from cluster.base.ids import NodeId
 from cluster.identity.operator_log import OperatorLog, cached_per_log
-from cluster.identity.operator_records import BODY_BYTES_MAX, OpaqueCommand
+from cluster.identity.operator_records import BODY_BYTES_MAX
 from cluster.rack.fair_share import split
 from cluster.rack.ledger import transfers
 from cluster.rack.ledger.commands import (
@@ -99,9 +99,7 @@ def test_each_operator_log_is_read_once():
     ("count", "older", "is_refused"), [(201, 0, True), (201, 250, False), (200, 0, False)]
 )
 def test_large_row_is_refused_while_a_member_would_skip_it(count, older, is_refused):
-    kind, body = encode_power_command(genesis(ROW, count, 3))
-    signed = Fake(record=Fake(statement=OpaqueCommand(kind=kind, body=body)))
     member = Fake(identity=Fake(node_id=NODES[older], name="old"), is_older=(0, 3).__lt__)
 
     with pytest.raises(PeerFault, match="upgrade old first") if is_refused else nullcontext():
-        _check_size(signed, [member])
+        _check_size(genesis(ROW, count, 3), [member])
