@@ -5,16 +5,19 @@ bound holds because the budgets of its parts total no more than its own. No agen
 
 A declaration without parts ends such a division, and marks the domain's next budget as planned, so
 that it is not mistaken for an emergency cut. Agents before 0.4.0 store and relay the record unread.
+
+A declaration may also list the meters of a domain above racks, which then replace the earlier ones.
 """
 
 from collections.abc import Iterable
 
-from cluster.base.codec import decode_document, encode_document
+from cluster.base.codec import Value, decode_document, encode_document
 from cluster.base.errors import Malformed
 from cluster.base.fields import read_array, read_number, read_printable
 from cluster.base.structs import dataclass
 from cluster.identity.operator_records import OpaqueCommand, SignedRecord
 from cluster.rack.ledger.commands import NAME_CHARACTERS_MAX
+from cluster.rack.meter import METER_ID_CHARACTERS_MAX, RACK_METERS_MAX
 from cluster.rack.units import WATTS_MAX, PowerDomainId
 
 DECLARATION_KIND = "power-declaration"
@@ -31,6 +34,8 @@ class Declaration:
     budget_watts: int
     peak_watts: int | None = None
     parts: tuple[PowerDomainId, ...] = ()
+    meters: tuple[str, ...] | None = None
+    """None leaves the meters as they are."""
 
     @property
     def limit_watts(self) -> int:
@@ -42,13 +47,14 @@ def encode_declaration(declaration: Declaration) -> OpaqueCommand:
     """Return the statement that an operator signs."""
     one = declaration
     fields = (one.domain_id, one.budget_watts, one.peak_watts, one.parts)
-    return OpaqueCommand(kind=DECLARATION_KIND, body=encode_document(fields))
+    later = () if one.meters is None else (one.meters,)
+    return OpaqueCommand(kind=DECLARATION_KIND, body=encode_document((*fields, *later)))
 
 
 def decode_declaration(body: bytes) -> Declaration:
     """Decode the body of a record, or raise `Malformed`. Extra fields are ignored."""
     match decode_document(body):
-        case (name, watts, peak, parts, *_):
+        case (name, watts, peak, parts, *later):
             ids = (
                 PowerDomainId(read_printable(one, _ID_CHARACTERS_MAX))
                 for one in (name, *read_array(parts, PARTS_MAX))
@@ -58,9 +64,17 @@ def decode_declaration(body: bytes) -> Declaration:
                 budget_watts=read_number(watts, WATTS_MAX),
                 peak_watts=None if peak is None else read_number(peak, WATTS_MAX),
                 parts=tuple(ids),
+                meters=_read_meters(later[0]) if later else None,
             )
         case _:
             raise Malformed("invalid declaration record")
+
+
+def _read_meters(value: Value) -> tuple[str, ...] | None:
+    if not isinstance(value, tuple):
+        return None
+    names = read_array(value, RACK_METERS_MAX)
+    return tuple(read_printable(name, METER_ID_CHARACTERS_MAX) for name in names)
 
 
 def declaration_of(signed: SignedRecord) -> Declaration | None:
@@ -78,6 +92,12 @@ def divided_domains(records: Iterable[SignedRecord]) -> dict[PowerDomainId, Decl
     """Return the divided domains, given valid records in log order."""
     latest = {one.domain_id: one for one in map(declaration_of, records) if one is not None}
     return {domain_id: one for domain_id, one in latest.items() if one.parts}
+
+
+def declared_meters(records: Iterable[SignedRecord]) -> dict[PowerDomainId, tuple[str, ...]]:
+    """Return the IDs of each domain's meters, given valid records in log order."""
+    declarations = filter(None, map(declaration_of, records))
+    return {one.domain_id: one.meters for one in declarations if one.meters is not None}
 
 
 def leaves_of(

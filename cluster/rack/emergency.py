@@ -171,11 +171,11 @@ class EmergencyThrottle:
         self._metered_until = inf
         if draw is None:
             return []
-        excess, reason = -inf, "a rack meter failed"
+        excess, reason = -inf, f"a {self._noun} meter failed"
         if draw.watts is not None:
             self._metered_until = now - draw.age_seconds - lag_seconds
             excess = draw.watts - MEASURED_RATIO_MAX * budget_total_watts
-            reason = f"the rack's meters show {draw.watts:.0f} W of {budget_total_watts} W"
+            reason = f"the {self._noun}'s meters show {draw.watts:.0f} W of {budget_total_watts} W"
         cut_parts = self._cut_parts
         step_watts = (cut_parts - self._released_cut()) / MILLION * budget_watts
         if excess > 0 and (self._raised_at is None or self._raised_at <= self._metered_until):

@@ -108,6 +108,8 @@ class NodeState:
     metrics_endpoint: MetricsEndpoint | None = None
     meters: tuple[MeterReport, ...] = ()
     """The rack meters that this node is configured to read."""
+    domain_meters: tuple[MeterReport, ...] = ()
+    """The same for rows and feeds. Separate, because older agents would add them to the rack's."""
     budget_control: BudgetControl | None = None
     """None if the agent is too old to support a peak."""
     conditions: tuple[Condition, ...] = ()

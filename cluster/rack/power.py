@@ -334,7 +334,7 @@ class RackPower:
                 if not _includes_node(config, self._own):
                     continue
                 self._begin(domain_id, now)
-            if any(self._own in retirement.out for retirement in config.retired):
+            if self._own in config.retired_nodes:
                 self._retired_from = domain_id
             self._domains[domain_id].apply_config(config, now, is_kept=are_kept)
             self._domains[domain_id].divide_budget(self.older_peers, now)
@@ -510,9 +510,11 @@ class RackPower:
             domain.measured(watts, age_seconds, now)
         return self._settle(now)
 
-    def metered(self, draw: MeteredDraw | None, now: float) -> list[Effect]:
-        """Handle the result of the rack's independent meters; None if there are none."""
-        domain = self._domains.get(self._rack_domain_id)
+    def metered(
+        self, draw: MeteredDraw | None, now: float, *, domain_id: PowerDomainId | None = None
+    ) -> list[Effect]:
+        """Handle the result of a domain's meters, by default the rack's; None if there are none."""
+        domain = self._domains.get(domain_id or self._rack_domain_id)
         if domain is not None:
             domain.metered(draw, now)
         return self._settle(now)
@@ -686,4 +688,4 @@ def _includes_node(config: DomainConfig, local_id: NodeId) -> bool:
     named = [node_id for node_id, _ in config.genesis.shares]
     named += [join.node_id for join in config.joined]
     named += [node_id for record in config.retired for node_id, _ in record.added]
-    return local_id in named
+    return local_id in named and local_id not in config.released

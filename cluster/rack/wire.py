@@ -94,10 +94,13 @@ def encode_node_state(state: NodeState) -> bytes:
         state.supports_layout_changes,
         state.acknowledged_changes[:_CHANGES_MAX],
         _encode_endpoint(state.metrics_endpoint),
-        tuple(map(_encode_meter, state.meters[:RACK_METERS_MAX])),
+        encode_meters(state.meters),
         _CONTROLS.get(state.budget_control),
     )
-    conditions, last = None, _trim_defaults((state.supports_nested_domains,))
+    conditions, last = (
+        None,
+        _trim_defaults((state.supports_nested_domains, encode_meters(state.domain_meters))),
+    )
     if state.conditions or state.omitted_condition_count:
         free_bytes = STATE_BYTES_MAX - len(encode_document((*fields, *later, *last)))
         conditions = encode_conditions(state.conditions, state.omitted_condition_count, free_bytes)
@@ -136,7 +139,7 @@ def decode_node_state(data: bytes) -> NodeState:
         supports_layout_changes=later.truth(),
         acknowledged_changes=later.array(_read_text, _CHANGES_MAX),
         metrics_endpoint=_decode_endpoint(later.next()),
-        meters=_decode_meters(later.next()),
+        meters=decode_meters(later.next()),
         budget_control=_decode_control(later.next()),
     )
     conditions, omitted_count = decode_conditions(later.next())
@@ -145,6 +148,7 @@ def decode_node_state(data: bytes) -> NodeState:
         conditions=conditions,
         omitted_condition_count=omitted_count,
         supports_nested_domains=later.truth(),
+        domain_meters=decode_meters(later.next()),
     )
 
 
@@ -318,6 +322,11 @@ def _decode_endpoint(value: Value) -> MetricsEndpoint | None:
             return None
 
 
+def encode_meters(meters: tuple[MeterReport, ...]) -> tuple[Value, ...]:
+    """Convert a node's meter reports to a field."""
+    return tuple(map(_encode_meter, meters[:RACK_METERS_MAX]))
+
+
 def _encode_meter(meter: MeterReport) -> Value:
     return (
         _cut(meter.id),
@@ -329,7 +338,8 @@ def _encode_meter(meter: MeterReport) -> Value:
     )
 
 
-def _decode_meters(value: Value) -> tuple[MeterReport, ...]:
+def decode_meters(value: Value) -> tuple[MeterReport, ...]:
+    """Read a field of meter reports, or raise `Malformed`."""
     meters = value[:RACK_METERS_MAX] if isinstance(value, tuple) else ()
     return tuple(_decode_meter(_Fields(meter)) for meter in meters if isinstance(meter, tuple))
 

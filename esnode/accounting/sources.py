@@ -104,7 +104,7 @@ class UsageSources:
             return None
         if (config := rack.rack_config) is None:
             return None
-        retired = {node for record in config.retired for node in record.out}
+        retired = config.retired_nodes
         floors = {
             slot.node_id: slot.floor_watts
             for slot in config.slots

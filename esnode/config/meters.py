@@ -21,8 +21,9 @@ from esnode.inputs.names import fold_name, parse_name
 T = TypeVar("T")
 
 TABLES_MAX = 1000
-MAX_WATTS = {"rack": 2e6, "node": 1e5, "facility": 2e9, "it": 2e9, "sensor": 2e9}
+MAX_WATTS = {"rack": 2e6, "domain": 2e9, "node": 1e5, "facility": 2e9, "it": 2e9, "sensor": 2e9}
 """The roles, each with its default for `max_watts`."""
+GOSSIPED_ROLES = ("rack", "domain")
 SCHEMES = {
     "snmp": ("snmp", "udp"),
     "redfish": ("https", "http"),
@@ -136,7 +137,7 @@ def _meter(table: _Table) -> MeterSpec:
         "target", lambda value: _target(value, protocol), '; write target = "HOST:PORT"'
     )
     tls = _tls(table, protocol, scheme) if protocol in TLS_PORTS else None
-    is_fast = role in ("rack", "node") and protocol != "redfish"
+    is_fast = role in (*GOSSIPED_ROLES, "node") and protocol != "redfish"
     interval = table.get("interval", parse_interval_seconds, 2.0 if is_fast else 5.0)
     max_age = 10.0 if protocol != "mqtt" else 3600.0 if role == "sensor" else 60.0
     meter = MeterSpec(
@@ -161,8 +162,8 @@ def _meter(table: _Table) -> MeterSpec:
             raise BadValue(f"nothing to read; set {keys.get(protocol, 'points')}")
     if meter.max_age_seconds < 2 * interval:
         raise BadValue(f"max_age must be at least twice the interval of {interval:g} s")
-    if role == "rack" and len(meter.id.encode()) > METER_ID_CHARACTERS_MAX:
-        raise BadValue(f"the id of a rack meter has at most {METER_ID_CHARACTERS_MAX} characters")
+    if role in GOSSIPED_ROLES and len(meter.id.encode()) > METER_ID_CHARACTERS_MAX:
+        raise BadValue(f"the id of a {role} meter has at most {METER_ID_CHARACTERS_MAX} characters")
     return meter
 
 
@@ -172,13 +173,14 @@ def _check_conflicts(meter: MeterSpec, earlier: Sequence[MeterSpec]) -> None:
     ]
     for other in in_rack:
         if other.nodes and meter.nodes and set(other.nodes).isdisjoint(meter.nodes):
-            if other.role == meter.role == "rack" and other.id == meter.id:
+            if other.role == meter.role in GOSSIPED_ROLES and other.id == meter.id:
                 raise BadValue("another meter of this rack has the same id")
         elif other.id == meter.id:
             raise BadValue("another table has the same id")
         elif other.role == meter.role != "sensor" and other.fingerprint == meter.fingerprint:
             raise BadValue(f"reads the same values as {other.id}, which would count them twice")
-    if meter.role == "rack" and sum(spec.role == "rack" for spec in in_rack) >= RACK_METERS_MAX:
+    gossiped_count = sum(spec.role in GOSSIPED_ROLES for spec in in_rack)
+    if meter.role in GOSSIPED_ROLES and gossiped_count >= RACK_METERS_MAX:
         raise BadValue(f"a rack has at most {RACK_METERS_MAX} meters; set rack in each table")
 
 

@@ -20,6 +20,7 @@ from cluster.rack.declarations import DECLARATION_KIND, decode_declaration
 from cluster.rack.freeze import FREEZE_KIND, FreezeCommand, decode_freeze_command
 from cluster.rack.ledger.commands import (
     KINDS,
+    RELEASE_EVIDENCE,
     BudgetSet,
     ChangeFinished,
     ChangePrepared,
@@ -123,6 +124,8 @@ def _describe_power_command(kind: str, body: bytes, call: NodeNameLookup) -> str
             return f"reset of the ledgers of {domain_id} {'completed' if tokens else 'began'}{gone}"
         case RetireCommand(currency=domain_id, out=out, evidence=evidence):
             gone = ", ".join(call(node_id) for node_id in out)
+            if evidence == RELEASE_EVIDENCE:
+                return f"{gone} left {domain_id} with their rack"
             return f"{gone} decommissioned from {domain_id} as powered off{_note_suffix(evidence)}"
         case ChangePrepared(currency=domain_id):
             return f"change to {domain_id} prepared: {change_text(command)}"
@@ -135,6 +138,8 @@ def _describe_declaration(body: bytes) -> str:
         one = decode_declaration(body)
     except Malformed as error:
         return f"malformed {DECLARATION_KIND}, ignored ({error})"
+    if one.meters is not None:
+        return f"the meters of {one.domain_id} are {', '.join(one.meters) or 'removed'}"
     if not one.budget_watts:
         return f"{one.domain_id} is no longer divided"
     parts = f", divided among {len(one.parts)} parts" if one.parts else ""

@@ -225,6 +225,7 @@ class PowerController:
             supports_nested_domains=True,
             budget_control=governor.power.budget_control(now) if governor else BudgetControl.CAP,
             meters=self.deps.meters.reports,
+            domain_meters=self.deps.meters.domain_reports,
         )
         if (draw := self.deps.demand_estimator.draw).age_seconds is not None:
             state = replace(
@@ -241,7 +242,7 @@ class PowerController:
                 state, power_cap_watts=cap, acknowledged_changes=governor.power.acknowledged
             )
             state = fit_state(state, governor.power.rows(now))
-        elif state.meters:
+        elif state.meters or state.domain_meters:
             state = fit_state(state, ())
         if host is not None:
             identity = host.keys.identity
@@ -437,11 +438,13 @@ class PowerController:
                 books, is_lost = await self._read_ledgers(host, domain_id)
                 if await self._complete_resets(books):
                     continue
+                deps.rack_state.read_charters(host, domain_id)
+                if await self._replace_void_ledgers(books):
+                    continue
             except LedgerUnusable as error:
                 await self._wait_unusable(str(error))
                 continue
             self._named = frozenset()  # from now on, a missing log may belong to a new domain
-            deps.rack_state.read_charters(host, domain_id)
             books = {key: book for key, book in books.items() if key not in deps.rack_state.removed}
             if not deps.rack_state.charters and not any(state.is_open for state in books.values()):
                 await self._wait_for_budget(host)
@@ -499,6 +502,18 @@ class PowerController:
             if state := tokens.redeem(config, books.get(config.domain_id)):
                 await store.in_thread(store.replace, state)
         return bool(due)
+
+    async def _replace_void_ledgers(self, books: Mapping[PowerDomainId, LedgerState]) -> bool:
+        """Empty the ledgers from before this node left a domain; return whether there were any."""
+        store = self.deps.ledger_store
+        void = [
+            LedgerState(node_id=old.node_id, currency=domain_id, incarnation=old.incarnation)
+            for domain_id, epoch in self.deps.rack_state.readmitted.items()
+            if (old := books.get(domain_id)) and old.epoch and old.epoch < epoch
+        ]
+        for state in void:
+            await store.in_thread(store.replace, state)
+        return bool(void)
 
     async def _wait_unusable(self, line: str) -> None:
         self.error = line

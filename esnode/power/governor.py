@@ -1,10 +1,11 @@
 """Executes the rack power core's effects, in order, on disk, network and hardware.
 
-A governor stops when its host stops, the machine reboots, its slot's floor changes, or a budget is
-removed or restored; the next one starts from disk.
+A governor stops when its host stops, the machine reboots, its slot's floor changes, a budget is
+removed or restored, or its rack leaves a domain or returns; the next one starts from disk.
 **Stopping never raises a cap**, whatever the cause.
 """
 
+import itertools
 import random
 from collections import deque
 from collections.abc import Iterator, Mapping
@@ -91,7 +92,7 @@ class PowerGovernor:
         devices = hardware.devices
         floor = floor_of(deps.rack_state.charters.values(), self._node_id)
         self._slot_floor = devices.slot_floor_watts = floor
-        self._removed = deps.rack_state.removed
+        self._standing = deps.rack_state.removed, deps.rack_state.readmitted
         self.floor_watts = devices.lowest_watts if floor is None else floor
         """AC watts. A node without a slot uses its lowest enforceable cap."""
         self._inbox: deque[Deliver] = deque(maxlen=INBOX_MAX)
@@ -262,7 +263,10 @@ class PowerGovernor:
         rack_state = self._deps.rack_state
         rack_state.read_charters(self._host, self._domain_id)
         floor = floor_of(rack_state.charters.values(), self._node_id)
-        if floor != self._slot_floor or rack_state.removed != self._removed:
+        if (
+            floor != self._slot_floor
+            or (rack_state.removed, rack_state.readmitted) != self._standing
+        ):
             self._scope.cancel()  # restart with the new floor and the right ledgers
             return
         self._read_freeze()
@@ -346,6 +350,10 @@ class PowerGovernor:
         for domain_id in deps.rack_state.charters:
             self._measure(domain_id, metered, now)
         self._execute_all(self.power.metered(metered, now))
+        for domain_id in itertools.filterfalse(is_rack_domain, deps.rack_state.charters):
+            total = deps.meters.domains.get(domain_id)
+            draw = None if total is None else total.draw()
+            self._execute_all(self.power.metered(draw, now, domain_id=domain_id))
         if not all(map(is_rack_domain, deps.rack_state.charters)):
             self._execute_all(self.power.report_rack(deps.rack_state.loads(now), metered, now))
 

@@ -15,6 +15,7 @@ from cluster.rack.model import NodeState
 from esnode.metrics.model import MeterStats
 from esnode.power.metering import READERS
 from esnode.power.meters.cluster_draw import cluster_watts
+from esnode.power.meters.domain_total import domain_total
 from esnode.power.meters.pue import compute_pue, sum_of_role
 from esnode.power.meters.rack_total import RackNode, RackTotal, RackTotalTracker, aged
 from esnode.power.rack_state import RackStateCache
@@ -23,6 +24,7 @@ from esnode.readings.sample import Reading, Sample
 from esnode.readings.snapshot import Snapshot
 
 if TYPE_CHECKING:
+    from cluster.rack.units import PowerDomainId
     from esnode.power.meters.poller import MeterPoller
     from esnode.readings.meters import MeterStatus, Pue
 
@@ -41,7 +43,11 @@ class MeterService:
     def __init__(self) -> None:
         self.local: tuple[MeterStatus, ...] = ()
         self.reports: tuple[MeterReport, ...] = ()
+        self.domain_reports: tuple[MeterReport, ...] = ()
         self.rack: RackTotal | None = None
+        self.domains: Mapping[PowerDomainId, RackTotal] = {}
+        """The totals of this node's rows and feeds that have their own meters."""
+        self._domain_trackers: dict[tuple[PowerDomainId, tuple[str, ...]], RackTotalTracker] = {}
         self.pue: Pue | None = None
         self._tables: Sequence[Mapping[str, object]] = ()
         self._place = socket.gethostname().lower(), ""
@@ -92,14 +98,12 @@ class MeterService:
         try:
             self._update(snapshot, host, heard, now)
         except Exception:
-            stale, self.pue = MeterState.STALE, None
-            self.reports = tuple(
-                replace(report, state=stale, watts=None) for report in self.reports
+            self.reports, self.domain_reports = (
+                tuple(replace(report, state=MeterState.STALE, watts=None) for report in reports)
+                for reports in (self.reports, self.domain_reports)
             )
-            self.rack = self.rack and replace(
-                self.rack, state=stale, reason="internal error; see the agent's log",
-                watts=None, unaccounted_watts=None, lower_bound_watts=None,
-            )  # fmt: skip
+            self.rack, self.pue = self.rack and _unknown(self.rack), None
+            self.domains = {key: _unknown(total) for key, total in self.domains.items()}
             raise
 
     def _update(
@@ -110,6 +114,8 @@ class MeterService:
             self._place = identity.name, identity.rack
             self.configure(self._tables)
         self.reports = self._poller.reports() if self._poller else ()
+        self.domain_reports = self._poller.reports("domain") if self._poller else ()
+        self._update_domains(rack_state, now)
         if self._poller is None and not rack_state.has_meters:
             self.rack, self.pue = None, None
             return
@@ -124,14 +130,31 @@ class MeterService:
         self.rack = self._tracker.update(nodes, config, now, name)
         self.pue = compute_pue(self.local, lambda: cluster_watts(host, nodes.values(), self.rack))
 
+    def _update_domains(self, rack_state: RackStateCache, now: float) -> None:
+        configs = [config for config in rack_state.charters.values() if config.meters]
+        reports = (
+            rack_state.remote_reports(now) | {**rack_state.peer_reports(now)} if configs else {}
+        )
+        before, self._domain_trackers, totals = self._domain_trackers, {}, {}
+        for config in configs:
+            key = config.domain_id, config.meters
+            tracker = before.get(key) or RackTotalTracker(is_continuous=True)
+            self._domain_trackers[key] = tracker
+            if total := domain_total(tracker, config, reports, now):
+                totals[config.domain_id] = total
+        self.domains = totals
+
     def alarms(self, *, is_throttled: bool) -> Iterator[str]:
         """Yield the ongoing alarms."""
         if self.rack is not None and self.rack.state.is_fault:
             yield f"the rack's metered draw is unknown: {self.rack.reason}"
             if is_throttled:
                 yield HELD
+        for domain_id, total in self.domains.items():
+            if total.state.is_fault:
+                yield f"the metered draw of {domain_id} is unknown: {total.reason}"
         for meter in self.local:
-            if meter.state.is_fault and meter.role not in ("rack", "sensor"):
+            if meter.state.is_fault and meter.role not in ("rack", "domain", "sensor"):
                 yield f"{meter.role} meter {meter.id} failed: {meter.reason}"
 
     def stats(self) -> MeterStats | None:
@@ -170,6 +193,13 @@ class MeterService:
         readers = sum(
             report.id == meter_id and aged(report, node).state is MeterState.OK
             for node in self._lower_peers
-            for report in node.state.meters
+            for report in (*node.state.meters, *node.state.domain_meters)
         )
         return readers >= READERS
+
+
+def _unknown(total: RackTotal) -> RackTotal:
+    return replace(
+        total, state=MeterState.STALE, reason="internal error; see the agent's log",
+        watts=None, unaccounted_watts=None, lower_bound_watts=None,
+    )  # fmt: skip

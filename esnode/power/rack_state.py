@@ -17,7 +17,7 @@ from cluster.rack.limit_schedule import RackLimit, rack_limits
 from cluster.rack.meter import AGE_SECONDS_MAX, MeteredDraw
 from cluster.rack.model import NodeState
 from cluster.rack.rows import AccountReport
-from cluster.rack.units import PowerDomainId
+from cluster.rack.units import Epoch, PowerDomainId
 from esnode.power.meters.rack_total import RackNode
 from esnode.power.node_racks import NodeRacks
 from esnode.power.offline import OfflineHost
@@ -44,7 +44,10 @@ class RackStateCache:
         """Name, load and its time, of the nodes that other racks have reported."""
         self._remote_meters: dict[str, tuple[float, float]] = {}
         self.removed: frozenset[PowerDomainId] = frozenset()
-        """Domains that would be in `charters` if their budget had not been removed."""
+        """Domains that would be in `charters` if their budget had not been removed, and those that
+        have released this node. Their ledgers are not used."""
+        self.readmitted: Mapping[PowerDomainId, Epoch] = {}
+        """The domains that this node has left and joined again, with the epoch of the join."""
         self._rows: dict[tuple[PowerDomainId, NodeId], tuple[AccountReport, float]] = {}
         self._rack_peers: dict[NodeId, tuple[str, NodeState, float]] = {}
         self._states: dict[NodeId, bytes] = {}
@@ -67,8 +70,19 @@ class RackStateCache:
             or identity.node_id in nodes_of(config)
             or identity.rack in contained_racks(config, self.racks)
         }
-        self.charters = {key: config for key, config in own.items() if not config.is_removed}
-        self.removed = frozenset(own.keys() - self.charters.keys())
+        left = {key for key, config in own.items() if identity.node_id in config.released}
+        self.charters = {
+            key: config
+            for key, config in own.items()
+            if not config.is_removed
+            and (key not in left or identity.rack in contained_racks(config, self.racks))
+        }
+        self.removed = frozenset(own.keys() - self.charters.keys() | left)
+        self.readmitted = {
+            key: epoch
+            for key, config in self.charters.items()
+            if (epoch := config.readmitted.get(identity.node_id))
+        }
         # A row from before the removal would show an uncapped node as capped.
         self._rows = {key: row for key, row in self._rows.items() if key[0] not in self.removed}
         self.rack_config = self.charters.get(rack_currency)
@@ -155,6 +169,7 @@ class RackStateCache:
                 acknowledged_changes=load.acknowledged_changes,
                 budget_control=load.budget_control,
                 reading_age_seconds=load.reading_age_seconds,
+                domain_meters=load.domain_meters,
             )
             for node_id, (name, load, at) in self._remote.items()
         }
@@ -174,6 +189,7 @@ class RackStateCache:
                 supports_nested_domains=report.supports_nested_domains,
                 budget_control=report.budget_control,
                 acknowledged_changes=report.acknowledged_changes,
+                domain_meters=report.domain_meters,
             )
             for node_id, report in self.peer_reports(now).items()
         }
@@ -214,6 +230,7 @@ class RackStateCache:
                 acknowledged_changes=state.acknowledged_changes,
                 budget_control=state.budget_control,
                 is_observing=is_observing(state),
+                domain_meters=state.domain_meters,
                 has_left=node_id in self._departed,
                 reading_age_seconds=0.0
                 if state.is_power_draw_estimated
@@ -261,6 +278,7 @@ class RackStateCache:
         """Clear the cache when cluster membership restarts."""
         self.charters, self.rack_config, self.limits = {}, None, ()
         self.removed, self.domain_limits, self.racks = frozenset(), {}, {}
+        self.readmitted = {}
         self._rows.clear()
         self._remote.clear()
         self._remote_meters.clear()

@@ -14,6 +14,7 @@ from cluster.rack.ledger.domain_config import DomainConfig
 from cluster.rack.ledger.ledger import LedgerView
 from cluster.rack.limit_enforcer import LimitCompliance
 from cluster.rack.limit_schedule import RackLimit
+from cluster.rack.meter import MeterReport
 from cluster.rack.power_effects import PowerView
 from cluster.rack.regulator import BudgetControl
 from cluster.rack.rows import AccountReport
@@ -67,6 +68,7 @@ class PeerPowerReport:
     """None if the agent is too old to support a peak."""
     reading_age_seconds: float = 0.0
     """How old the meter's reading was when the node reported it."""
+    domain_meters: tuple[MeterReport, ...] = ()
     has_left: bool = False
     """The node has left the cluster, or was removed."""
     is_observing: bool = False
@@ -134,6 +136,7 @@ class PowerStatus:
     meters: tuple[MeterStatus, ...] = ()
     """The meters that this node reads."""
     rack_meter: RackTotal | None = None
+    domain_meters: Mapping[PowerDomainId, RackTotal] = field(repr=False, default_factory=dict)
     pue: Pue | None = None
     limits: tuple[RackLimit, ...] = field(repr=False, default=())
     """The rack's temporary limits, as of `unix_seconds`."""

@@ -18,7 +18,7 @@ from cluster.rack.ledger.commands import MILLION, Slot
 from cluster.rack.ledger.domain_config import DomainConfig
 from cluster.rack.ledger.layout import change_text
 from cluster.rack.ledger.ledger import LedgerView
-from cluster.rack.ledger.nesting import contained_racks
+from cluster.rack.ledger.nesting import contained_racks, fixed_racks
 from cluster.rack.ledger.state import NO_VERSION
 from cluster.rack.limit_schedule import levels
 from cluster.rack.rebalancing import ROW_ALIVE_SECONDS, deadband_watts
@@ -26,6 +26,8 @@ from cluster.rack.regulator import BudgetControl
 from cluster.rack.units import SHARES_TOTAL, PowerDomainId, watts_of
 from esnode.power.guarantee import Guarantee, current_guarantee
 from esnode.power.headroom import describe_headroom, live_reports, unclaimed_watts
+from esnode.power.meters.domain_total import domain_total
+from esnode.power.meters.rack_total import RackTotal, RackTotalTracker
 from esnode.power.shadow import OBSERVING_REASON, is_shadow, shadow_reason
 from esnode.power.status import (
     SCHEMA,
@@ -76,7 +78,8 @@ def scoped_to(status: PowerStatus, config: DomainConfig) -> PowerStatus:
     if is_rack_domain(config.domain_id):
         is_own = config.domain_id == rack_domain_id(status.rack)
         return status if is_own else replace(status, limits=(), limit_compliance=None)
-    listed, racks = {slot.node_id for slot in config.slots}, contained_racks(config, status.racks)
+    listed = {slot.node_id for slot in config.slots}
+    racks = contained_racks(config, status.racks)
     return replace(
         status,
         mates={
@@ -161,7 +164,8 @@ def describe_domain(known: PowerStatus, currency: PowerDomainId) -> DomainStatus
     }
     document["is_binding"] = _is_binding(known, config)
     if not is_rack_domain(currency):
-        document["racks"] = sorted(contained_racks(config, known.racks))
+        document["racks"] = sorted({*contained_racks(config, known.racks), *fixed_racks(config)})
+        document["meter"] = to_builtins(_domain_meter(known, config))
         document["alarms"] += _older_agent_alarms(known, config)
     unclaimed = _usable_watts(known, currency)
     limits, now = known.limits, known.unix_seconds
@@ -231,7 +235,7 @@ def rack_draw(
     ):
         return None, ""
     accounted = {*draws, *(slot.node_id for slot in config.slots)}
-    accounted.update(node_id for record in config.retired for node_id in record.out)
+    accounted.update(config.retired_nodes)
     if any(node_id not in accounted and not one.has_left for node_id, one in reports.items()):
         return None, ""  # a node without a slot also draws power
     static_watts = sum(slot.floor_watts for slot in unread if slot.is_static)
@@ -298,13 +302,23 @@ def grade(known: PowerStatus, charter: DomainConfig) -> EnforcementStatus:
 
 
 def metered_watts(status: PowerStatus, config: DomainConfig) -> float | None:
-    """Return the total of the rack's meters, or of all racks' meters in a domain above them."""
+    """Return the total of a domain's own meters or, without any, of the meters of all its racks."""
     own = status.rack_meter.watts if status.rack_meter else None
     if is_rack_domain(config.domain_id):
         return own if config.domain_id == rack_domain_id(status.rack) else None
+    if (meter := _domain_meter(status, config)) is not None:
+        return meter.watts
     by_rack = {**status.remote_metered_watts, status.rack: own}
-    totals = [by_rack.get(rack) for rack in contained_racks(config, status.racks)]
+    racks = {*contained_racks(config, status.racks), *fixed_racks(config)}
+    totals = [by_rack.get(rack) for rack in racks]
     return sum(filter(None, totals)) if totals and None not in totals else None
+
+
+def _domain_meter(status: PowerStatus, config: DomainConfig) -> RackTotal | None:
+    """Only a member has the history that tells a frozen or lagging meter."""
+    return status.domain_meters.get(config.domain_id) or domain_total(
+        RackTotalTracker(), config, status.peer_reports, now=0.0
+    )
 
 
 def grade_reason(graded: EnforcementStatus, noun: str = "rack") -> str:
@@ -523,7 +537,7 @@ def _is_fresh(report: PeerPowerReport) -> bool:
 
 def _is_retired(config: DomainConfig, slot: Slot) -> bool:
     """Whether the slot's node was retired and not replaced."""
-    return any(slot.node_id in record.out for record in config.retired)
+    return slot.node_id in config.retired_nodes
 
 
 def _total(values: Iterable[int | None]) -> int:

@@ -122,6 +122,7 @@ def _rack_status(
                 supports_nested_domains=node.state.supports_nested_domains,
                 acknowledged_changes=node.state.acknowledged_changes,
                 budget_control=node.state.budget_control,
+                domain_meters=node.state.domain_meters,
             )
             for node_id, node in nodes.items()
         },

@@ -40,7 +40,8 @@ def fit_state(state: NodeState, rows: tuple[tuple[PowerDomainId, AccountReport],
         reported = replace(state, power_rows=cut)
         if len(encode_node_state(reported)) <= STATE_BYTES_MAX:
             return reported
-    if state.meters and (state.gpus or state.flags):  # meters protect the rack; details can go
+    if (state.meters or state.domain_meters) and (state.gpus or state.flags):
+        # Meters protect the budget; details can go.
         flags = state.flags if state.gpus else state.flags[:-1]
         return fit_state(replace(state, gpus=(), flags=flags), rows)
     return state

@@ -70,6 +70,7 @@ def power_status_of(powering: PowerController) -> PowerStatus:
         has_disk_trouble=error is not None,
         meters=deps.meters.local,
         rack_meter=deps.meters.rack,
+        domain_meters=deps.meters.domains,
         pue=deps.meters.pue,
         limits=deps.rack_state.limits,
         limit_compliance=None if governor is None else governor.power.limit_compliance,

@@ -254,7 +254,8 @@ def _rack_report(session: Session, context: PowerContext, rack: str) -> dict[str
         return context.power
     if ":" in rack:
         return read_domain_power(session, context, PowerDomainId(rack))
-    return read_first_power(session.endpoint, (one for one in context.machines if one.rack == rack))
+    nodes = (one for one in context.machines if one.rack == rack)
+    return session.fetch(f"node of {rack}", lambda: read_first_power(session.endpoint, nodes))
 
 
 def _plan_first_budget(
@@ -342,8 +343,8 @@ def plan_budget_removal(session: Session, rack: str) -> BudgetRemovalPlan:
     )
 
 
-def check_not_frozen(context: PowerContext, config: DomainConfig) -> None:
-    """Refuse to remove a budget that fixes the limits of a frozen rack."""
+def check_not_frozen(context: PowerContext, config: DomainConfig, action: str = "") -> None:
+    """Refuse to remove a budget, or to do `action`, if that would raise a frozen rack's limits."""
     holders, freezes = set(config.holders), active_freezes(context.log.log)
     racks = {node.rack for node in context.machines if node.node_id in holders}
     if is_rack_domain(config.domain_id):
@@ -351,9 +352,10 @@ def check_not_frozen(context: PowerContext, config: DomainConfig) -> None:
     for rack in sorted(racks):
         if freeze_of(freezes, rack):
             whose = "its budget" if is_rack_domain(config.domain_id) else config.domain_id
+            action = action or f"removing {whose}"
             raise Rejected(
-                f"{rack} is frozen, and removing {whose} would raise its GPU limits; run `esnode "
-                f"cluster unfreeze --rack {rack}` first"
+                f"{rack} is frozen, and {action} would raise its GPU limits; "
+                f"run `esnode cluster unfreeze --rack {rack}` first"
             )
 
 

@@ -62,10 +62,10 @@ class PowerContext:
     @property
     def rack_domains(self) -> "dict[str, PowerDomainId]":
         """The power domain of each rack that has nodes or a budget, sorted by rack."""
-        from cluster.rack.units import PowerDomainId
+        from cluster.rack.domain_ids import domain_argument, is_rack_domain, rack_domain_id
 
-        budgeted = (name[5:] for name in self.domain_configs if name.startswith("rack:"))
-        return {rack: PowerDomainId(f"rack:{rack}") for rack in sorted({*self.racks, *budgeted})}
+        budgeted = map(domain_argument, filter(is_rack_domain, self.domain_configs))
+        return {rack: rack_domain_id(rack) for rack in sorted({*self.racks, *budgeted})}
 
     @property
     def names(self) -> "dict[NodeId, str]":
@@ -169,9 +169,16 @@ def read_domain_power(
     session: Session, context: PowerContext, domain_id: "PowerDomainId"
 ) -> dict[str, Any]:
     """Fetch a power document that describes a domain, whether or not the agent is a member."""
-    if domain_id.startswith("rack:"):
-        rack = domain_id.removeprefix("rack:")
-        return read_rack_power(session.endpoint, rack, context.power["rack"])
+    return session.fetch(domain_id, lambda: _read_domain_power(session, context, domain_id))
+
+
+def _read_domain_power(
+    session: Session, context: PowerContext, domain_id: "PowerDomainId"
+) -> dict[str, Any]:
+    from cluster.rack.domain_ids import domain_argument, is_rack_domain
+
+    if is_rack_domain(domain_id):
+        return read_rack_power(session.endpoint, domain_argument(domain_id), context.power["rack"])
     config = context.all_domain_configs.get(domain_id)
     members = [node for node in context.machines if config and node.node_id in config.holders]
     if not members or any(domain.currency == domain_id for domain in context.domains):
@@ -184,6 +191,10 @@ def read_domain_power(
 
 def fetch_context(session: Session) -> PowerContext:
     """Fetch a snapshot. The cluster status comes first, to detect keys of another cluster."""
+    return session.fetch("context", lambda: _read_context(session))
+
+
+def _read_context(session: Session) -> PowerContext:
     from cluster.base.errors import Malformed
     from cluster.rack.ledger.domain_config import domain_configs_of
     from esnode.client import AgentRefused
@@ -217,7 +228,7 @@ def poll_context(
         session.report("status", "waiting for nodes to report their power range")
     while not is_ready(context) and monotonic_seconds() < deadline:
         time.sleep(POLL_SECONDS)
-        context = fetch_context(session)
+        context = session.fetch("context", lambda: _read_context(session), is_fresh=True)
     return context
 
 

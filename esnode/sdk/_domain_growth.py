@@ -2,19 +2,20 @@
 
 from collections.abc import Sequence
 from dataclasses import dataclass
+from functools import partial
 
 from cluster.base.ids import NodeId
 from cluster.base.structs import replace
-from cluster.rack.domain_ids import domain_argument
+from cluster.rack.domain_ids import domain_argument, rack_domain_id
 from cluster.rack.ledger.commands import ChangePrepared, Slot
 from cluster.rack.ledger.domain_config import DomainConfig
 from cluster.rack.units import PowerDomainId
 from esnode.power.admin.inventory import InventoryNode
 from esnode.power.admin.layout_changes import ChangePlan
-from esnode.power.admin.nested_domains import nested_slots, racks_in
+from esnode.power.admin.nested_domains import fixed_slot, nested_slots, racks_in
 from esnode.sdk._budgets import BudgetChangePlan
 from esnode.sdk._context import PowerContext, fetch_context, poll_context, read_domain_power
-from esnode.sdk._errors import Rejected
+from esnode.sdk._errors import Rejected, TimedOut
 from esnode.sdk._log import log_heads
 from esnode.sdk._members import has_reported, join_progress, plan_one_join
 from esnode.sdk._plan import Plan, Run
@@ -33,6 +34,8 @@ class DomainGrowthPlan(Plan):
     """None if the slots exist already."""
     joins: tuple[tuple[InventoryNode, str], ...]
     """Each node with its slot."""
+    unfixed: tuple[str, ...] = ()
+    """The static loads of fixed racks that become members."""
 
     def _execute(self, run: Run) -> bool:
         session, context, domain_id = run.session, self.context, self.domain_id
@@ -44,18 +47,41 @@ class DomainGrowthPlan(Plan):
             apply_change(run, context, change, is_last=not self.joins, covered=covered)
         for machine, slot in self.joins:
             self._join(run, machine, slot, is_last=machine is self.joins[-1][0])
-
-        def check() -> tuple[bool, str]:
-            power = read_domain_power(session, context, domain_id)
-            states = (
-                join_progress(power, domain_id, str(one.node_id), one.name) for one, _ in self.joins
+        if self.unfixed:
+            self._wait_for_members(run)
+            removal = ChangePrepared(currency=domain_id, removed=self.unfixed)
+            context = fetch_context(session)
+            apply_change(
+                run, context, removal, covered=plan_layout(session, context, removal).effect.covered
             )
-            return next(
-                (one for one in states if not one[0]), (True, "every new node enforces a cap")
-            )
-
         failure = "the racks are added, but not all of their nodes enforce a cap yet"
-        return run.confirm(check, failure, f"see `esnode power status {domain_id}`")
+        advice = f"see `esnode power status {domain_id}`"
+        return run.confirm(partial(self._progress, session), failure, advice)
+
+    def _progress(self, session: Session) -> tuple[bool, str]:
+        power = read_domain_power(session, self.context, self.domain_id)
+        states = (
+            join_progress(power, self.domain_id, str(one.node_id), one.name)
+            for one in self.machines
+        )
+        return next((one for one in states if not one[0]), (True, "every new node enforces a cap"))
+
+    def _wait_for_members(self, run: Run) -> None:
+        """A rack's static load may go only once each of its nodes obeys the domain."""
+        is_done, line = run.poll(partial(self._progress, run.session), run.step_timeout_seconds)
+        if not is_done:
+            raise TimedOut(f"a rack still counts as a static load too ({line}); run this again")
+
+    @property
+    def machines(self) -> list[InventoryNode]:
+        """The nodes that join, now or in an earlier attempt."""
+        holders = self.budget.config.holders
+        earlier = (
+            node
+            for node in self.context.machines
+            if rack_domain_id(node.rack) in self.unfixed and node.node_id in holders
+        )
+        return [*earlier, *(node for node, _ in self.joins)]
 
     def _join(self, run: Run, machine: InventoryNode, slot: str, *, is_last: bool) -> None:
         session, domain_id = run.session, self.domain_id
@@ -73,12 +99,21 @@ class DomainGrowthPlan(Plan):
 
 
 def plan_growth(
-    session: Session, budget: BudgetChangePlan, racks: Sequence[DomainConfig]
+    session: Session,
+    budget: BudgetChangePlan,
+    racks: Sequence[DomainConfig],
+    fixed: Sequence[DomainConfig],
 ) -> DomainGrowthPlan | BudgetChangePlan:
     """Extend the change of a domain's budget by the racks and nodes that it lacks, if any."""
     context, config = budget.context, budget.config
     present, machines = racks_in(config, context.machines), context.machines
-    slots, joins = [], []
+    slots = [
+        fixed_slot(domain_argument(rack.domain_id), rack.limit_watts)
+        for rack in fixed
+        if config.layout.slot(rack.domain_id) is None
+    ]
+    unfixed = tuple(rack.domain_id for rack in racks if config.layout.slot(rack.domain_id))
+    joins = []
     for rack in racks:
         is_new = domain_argument(rack.domain_id) not in present
         for slot in nested_slots(rack) if is_new or not rack.layout.pending else ():
@@ -104,7 +139,7 @@ def plan_growth(
                 )
             if machine is not None and is_up and (is_new or config.layout.slot(slot.name)):
                 joins.append((machine, slot.name))
-    if not slots and not joins:
+    if not (slots or joins or unfixed):
         return budget
     if config.is_removed:
         raise Rejected(f"{config.domain_id} has no budget; set one without --racks first")
@@ -121,9 +156,12 @@ def plan_growth(
             *budget.steps,
             *(layout.steps if layout else ()),
             *(f"add {node.name} to slot {slot} of {config.domain_id}" for node, slot in joins),
+            *(f"remove the static load {name} from {config.domain_id}" for name in unfixed),
         ),
         warnings=tuple(
-            dict.fromkeys((*budget.warnings, *(layout.warnings if layout else ()), parked))
+            dict.fromkeys(
+                (*budget.warnings, *(layout.warnings if layout else ()), *[parked] * bool(joins))
+            )
         ),
         log_heads=log_heads(context.log),
         context=context,
@@ -131,4 +169,5 @@ def plan_growth(
         budget=budget,
         effect=layout.effect if layout else None,
         joins=tuple(joins),
+        unfixed=unfixed,
     )

@@ -1,13 +1,21 @@
 """Creates a row, feed or site from its racks."""
 
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 
 from cluster.rack.domain_ids import domain_argument
-from cluster.rack.ledger.domain_config import DomainConfig
 from cluster.rack.units import WATTS_MAX, PowerDomainId
+from esnode.federation.freeze_status import is_too_old
+from esnode.inputs.errors import shortened_list
 from esnode.inputs.names import fold_name
 from esnode.power.admin.budgets import find_domain_config
-from esnode.power.admin.nested_domains import check_domain_name, nested_spec, racks_in
+from esnode.power.admin.inventory import MEMBER_STATES
+from esnode.power.admin.nested_domains import (
+    check_any_member,
+    check_domain_name,
+    nested_spec,
+    racks_in,
+    racks_under,
+)
 from esnode.power.admin.peaks import check_peak, check_peak_margin
 from esnode.power.admin.quantities import watts_text
 from esnode.sdk._budgets import BudgetChangePlan, FirstBudgetPlan, plan_budget, plan_custom_budget
@@ -15,8 +23,6 @@ from esnode.sdk._context import PowerContext, fetch_context
 from esnode.sdk._domain_growth import DomainGrowthPlan, plan_growth
 from esnode.sdk._errors import InvalidRequest, Rejected
 from esnode.sdk._session import Session
-from esnode.sdk._slots import fetch_domain
-from esnode.sdk._text import sentence_list
 
 
 def plan_domain(
@@ -28,8 +34,14 @@ def plan_domain(
     peak_watts: int | None,
     if_changed: bool,
     keep_cut: bool,
+    fixed: Collection[str] | None = None,
+    may_leave: bool = False,
 ) -> FirstBudgetPlan | BudgetChangePlan | DomainGrowthPlan:
-    """Plan a domain over these racks, or the racks and the budget that it lacks."""
+    """Plan a domain over these racks, or the racks and the budget that it lacks.
+
+    The `fixed` racks count as static loads; by default, those with older agents. With `may_leave`,
+    the domain may have other racks too, which a later step removes.
+    """
     check_domain_name(domain)
     texts = (fold_name(name) for text in racks for name in text.split(","))
     names = sorted({domain_argument(text) for text in texts if text})
@@ -39,25 +51,35 @@ def plan_domain(
         raise InvalidRequest(f"a budget must be below {watts_text(WATTS_MAX)}")
     context = fetch_context(session)
     configs = [find_domain_config(name, context.domain_configs, context.racks) for name in names]
-    if (existing := context.all_domain_configs.get(PowerDomainId(domain))) is not None:
-        present = racks_in(existing, context.machines)
-        if not present or not present.issubset(names):
-            held = sentence_list(sorted(present.difference(names))) or "a list of nodes"
+    existing = context.all_domain_configs.get(PowerDomainId(domain))
+    members = racks_in(existing, context.machines) if existing else frozenset()
+    _check_local_agent(context)
+    if fixed is None:
+        fixed = older_racks(context).intersection(names) - members
+    check_any_member(names, fixed)
+    static = [one for one in configs if domain_argument(one.domain_id) in fixed]
+    shared = [one for one in configs if domain_argument(one.domain_id) not in fixed]
+    if existing is not None:
+        present = racks_under(existing, context.machines)
+        if not present:
+            raise Rejected(f"{domain} is a list of nodes, and has no racks; leave out --racks")
+        if (leaving := sorted(present.difference(names))) and not may_leave:
             raise Rejected(
-                f"{domain} contains {held}, and nothing can leave a domain. Create a domain under "
-                f"another name, then run `esnode power budget remove {domain}`"
+                f"{domain} also contains {shortened_list(leaving)}. To take a rack out, edit the "
+                "file from `esnode power site export`, and run `esnode power site apply`"
             )
-        added = [one for one in configs if domain_argument(one.domain_id) not in present]
-        _check_agents(session, context, added)
         budget = plan_budget(
-            session, domain, watts, peak_watts=peak_watts, if_changed=if_changed or bool(added),
-            keep_cut=keep_cut, min_nodes=0,
+            session, domain, watts, peak_watts=peak_watts,
+            if_changed=if_changed or not present.issuperset(names), keep_cut=keep_cut, min_nodes=0,
         )  # fmt: skip
         assert isinstance(budget, BudgetChangePlan)
-        return plan_growth(session, budget, configs)
-    spec = nested_spec(domain, watts, configs)
-    notes: list[str] = []
-    _check_agents(session, context, configs)
+        return plan_growth(session, budget, shared, static)
+    spec = nested_spec(domain, watts, shared, static)
+    notes = [
+        f"{domain_argument(one.domain_id)} has agents older than 0.4.0, so it counts as a static "
+        f"load of {watts_text(one.limit_watts)}"
+        for one in static
+    ]
     if peak_watts is not None:
         check_peak_margin(names[0], spec.margin_ppm)
         notes += check_peak(domain, watts, peak_watts, config=None, machines=(), support={})
@@ -66,18 +88,16 @@ def plan_domain(
     return plan_custom_budget(context, spec, peak_watts, notes=notes)
 
 
-def _check_agents(session: Session, context: PowerContext, racks: Sequence[DomainConfig]) -> None:
-    older = [
-        context.names.get(node_id, node_id.short)
-        for config in racks
-        for node_id, is_supported in (
-            fetch_domain(session, context, config.domain_id).nesting_support
-            or dict.fromkeys(config.holders, False)
-        ).items()
-        if not is_supported and node_id in config.holders
-    ]
-    if older:
-        raise Rejected(
-            f"upgrade {sentence_list(older)} first, or run this command on an upgraded node: an "
-            "older esnode agent neither measures nor throttles a domain above its rack"
-        )
+def older_racks(context: PowerContext) -> frozenset[str]:
+    """Return the racks with an agent that would ignore a domain above its rack."""
+    members = (node for node in context.machines if node.state in MEMBER_STATES)
+    return frozenset(node.rack for node in members if is_too_old(node.version))
+
+
+def _check_local_agent(context: PowerContext) -> None:
+    for node in context.machines:
+        if node.is_asked and is_too_old(node.version):
+            raise Rejected(
+                f"upgrade {node.name} first, or run this command on an upgraded node: an older "
+                "esnode agent does not report the domains above racks"
+            )

@@ -191,7 +191,8 @@ class Operator:
         from esnode.sdk._site import plan_site
 
         site = load_site(os.fspath(file))
-        return plan_site(self._session, site, undo_cuts=undo_cuts, prune=prune)
+        with self._session.snapshot():
+            return plan_site(self._session, site, undo_cuts=undo_cuts, prune=prune)
 
     @translated()
     def export_site(self) -> str:

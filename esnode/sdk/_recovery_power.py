@@ -129,7 +129,7 @@ def _retry(action: Callable[[], None], seconds: float) -> str:
 
 
 def _is_retired(config: DomainConfig, node_id: NodeId) -> bool:
-    return any(node_id in record.out for record in config.retired)
+    return node_id in config.retired_nodes
 
 
 def _is_closing(

@@ -2,10 +2,11 @@
 
 import json
 import secrets
-from collections.abc import Mapping
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import contextmanager
 from functools import cached_property, partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, TypeVar, cast
 
 from cluster.base.structs import replace
 from esnode.runtime.clock import unix_seconds
@@ -23,6 +24,7 @@ if TYPE_CHECKING:
 STATUS_SECONDS = 30.0
 _SERIALS = ("serial", "invite")
 """Keys of the status document that hold certificate serials."""
+_T = TypeVar("_T")
 
 
 class Session:
@@ -39,6 +41,24 @@ class Session:
         self.endpoint = endpoint
         self.on_progress = on_progress
         self._operator_dir, self._cluster = operator_dir, cluster
+        self._snapshot: dict[str, Any] | None = None
+
+    @contextmanager
+    def snapshot(self) -> Iterator[None]:
+        """Let `fetch` read each document only once, for a plan that is made of many others."""
+        self._snapshot = {}
+        try:
+            yield
+        finally:
+            self._snapshot = None
+
+    def fetch(self, name: str, read: Callable[[], _T], *, is_fresh: bool = False) -> _T:
+        """Return what `read` returns or, within a snapshot, what it returned before."""
+        if self._snapshot is None:
+            return read()
+        if is_fresh or name not in self._snapshot:
+            self._snapshot[name] = read()
+        return cast("_T", self._snapshot[name])
 
     @cached_property
     def _loaded(self) -> "tuple[Path, OperatorCredentials]":

@@ -4,9 +4,10 @@ Each step is planned again just before it is signed, and a new plan starts from 
 interrupted run is resumed by applying the same file.
 """
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from functools import partial
+from math import inf
 
 from cluster.rack.declarations import Declaration, encode_declaration, leaves_of
 from cluster.rack.domain_ids import domain_argument, is_rack_domain, rack_domain_id
@@ -14,7 +15,7 @@ from cluster.rack.ledger.domain_config import DomainConfig
 from cluster.rack.ledger.layout import Layout
 from cluster.rack.ledger.nesting import nested_slot_name
 from cluster.rack.units import PowerDomainId
-from esnode.inputs.errors import first_errors
+from esnode.inputs.errors import first_errors, shortened_list
 from esnode.power.admin.budgets import oversized_notes
 from esnode.power.admin.cuts import within_cut
 from esnode.power.admin.errors import raise_if_any
@@ -32,16 +33,15 @@ from esnode.power.site.file import Site, SiteDomain
 from esnode.power.site.names import name_in_file
 from esnode.sdk import _budgets
 from esnode.sdk._context import PowerContext, fetch_context, read_domain_power
-from esnode.sdk._domains import plan_domain
+from esnode.sdk._domain_departure import plan_departure
+from esnode.sdk._domains import older_racks, plan_domain
 from esnode.sdk._errors import EsnodeError, LogChanged, TimedOut, translated
 from esnode.sdk._log import log_heads
 from esnode.sdk._members import plan_join
 from esnode.sdk._plan import Plan, Run
 from esnode.sdk._session import Session
 from esnode.sdk._slots import plan_slot
-from esnode.sdk._text import budget_text, sentence_list
-
-_LOOSENING = (Action.DIVIDE, Action.RAISE, Action.CHANGE_RACKS, Action.REMOVE)
+from esnode.sdk._text import budget_text
 
 
 @dataclass(frozen=True, kw_only=True, eq=False, repr=False)
@@ -53,17 +53,28 @@ class SitePlan(Plan):
     changes: tuple[SiteChange, ...]
 
     def _execute(self, run: Run) -> bool:
-        pairs = list(enumerate(self.changes))
-        for number, change in (pair for pair in pairs if pair[1].action not in _LOOSENING):
-            run.once(f"step {number}", partial(self._apply, run, change))
-        if any(change.action in _LOOSENING for change in self.changes):
+        self._apply_stages(run, 0, Action.DIVIDE)
+        if any(change.stage >= Action.DIVIDE for change in self.changes):
             _wait_for_bounds(run, self._bounds_before_raising(), "nothing was raised")
-        for number, change in (pair for pair in pairs if pair[1].action in _LOOSENING):
-            run.once(f"step {number}", partial(self._apply, run, change))
+        self._apply_stages(run, Action.DIVIDE, Action.REMOVE_RACKS)
+        if next_domains := list(self._bounds_before_leaving()):
+            _wait_for_bounds(run, next_domains, "no rack has left its domain")
+        self._apply_stages(run, Action.REMOVE_RACKS, inf)
         if run.timeout_seconds:
             changed = (one.domain_id for one in self.changes if one.layout is not None)
             _wait_for_bounds(run, changed, "every change is signed")
         return self._confirm(run)
+
+    def _apply_stages(self, run: Run, first: float, end: float) -> None:
+        for number, change in enumerate(self.changes):
+            if first <= change.stage < end:
+                run.once(f"step {number}", partial(self._apply, run, change))
+
+    def _bounds_before_leaving(self) -> Iterator[PowerDomainId]:
+        """Yield the domains that will bound the racks that leave another."""
+        removals = (one for one in self.changes if one.action is Action.REMOVE_RACKS)
+        leaving = {rack for one in removals for rack in one.racks}
+        return (key for key, one in self.site.items() if leaving.intersection(one.racks))
 
     def _confirm(self, run: Run) -> bool:
         """Check the whole site, since an earlier run may have ended before its nodes followed."""
@@ -79,20 +90,22 @@ class SitePlan(Plan):
             names = [name for name, state in states if state.get("grade") not in ("A", "B")]
             line = f"{len(states) - len(names)} of {len(states)} budgets are enforced"
             waiting = [name for name in names if name not in observed]
-            return not waiting, line + f"; waiting for {', '.join(waiting[:4])}" * bool(waiting)
+            return not waiting, line + f"; waiting for {shortened_list(waiting)}" * bool(waiting)
 
         failure = "the budgets match the file, but are not all enforced"
         is_confirmed = run.confirm(check, failure, "see `esnode power site status`")
         if observed:
-            run.session.note(f"in shadow mode, and so not enforced: {', '.join(observed[:8])}")
+            run.session.note(f"in shadow mode, and so not enforced: {shortened_list(observed, 8)}")
         return is_confirmed and not observed
 
     def _bounds_before_raising(self) -> Iterator[PowerDomainId]:
         """Yield what this plan tightens, and whatever an interrupted one may have tightened."""
         changed = {change.domain_id for change in self.changes}
         for change in self.changes:
-            if change.action not in _LOOSENING:
+            if change.stage < Action.DIVIDE:
                 yield change.domain_id
+            elif change.action is Action.FIXED_RACK:
+                yield PowerDomainId(change.load[0])
         divided = dict(self.context.divided_domains)
         for one in (change for change in self.changes if change.parts):
             divided[one.domain_id] = _declaration(one)
@@ -111,19 +124,23 @@ class SitePlan(Plan):
             after,
         ):
             raise LogChanged(f"the budget of {name} changed since the preview; run this again")
-        if change.action is Action.STATIC_LOAD:
+        if change.action is Action.FIXED_RACK:
+            _check_fixed_rack(context, *change.load)
+        if change.action in (Action.STATIC_LOAD, Action.FIXED_RACK):
             step: Plan = plan_slot(
                 session, name, *change.load, is_static=True, node=None, exists=None
             )
-        elif change.action is Action.DIVIDE or (present is not None and after is None):
-            run.append(f"divide {name}", encode_declaration(_declaration(change)))
+        elif change.action is Action.REMOVE_RACKS:
+            step = plan_departure(session, change.domain_id, change.racks)
+        elif change.action in (Action.DIVIDE, Action.METERS) or (present and after is None):
+            run.append(f"{change.action.name} {name}", encode_declaration(_declaration(change)))
             return
         elif after is None:
             step = _budgets.plan_budget_removal(session, name)
         else:
             if change.action is Action.LOWER:
                 declaration = encode_declaration(_declaration(change))
-                run.append(f"declare {name}", declaration, is_last=False)
+                run.append(f"declare {name} {after}", declaration, is_last=False)
             step = _plan_budget(session, change, after)
         # Enforcement is awaited later, for all domains at once and despite failed nodes.
         inner = Run(session, 0, run.step_timeout_seconds, run.poll_seconds)
@@ -136,8 +153,18 @@ class SitePlan(Plan):
 def _declaration(change: SiteChange) -> Declaration:
     watts, peak_watts = change.after or (0, None)
     return Declaration(
-        domain_id=change.domain_id, budget_watts=watts, peak_watts=peak_watts, parts=change.parts
+        domain_id=change.domain_id,
+        budget_watts=watts,
+        peak_watts=peak_watts,
+        parts=change.parts,
+        meters=change.meters,
     )
+
+
+def _check_fixed_rack(context: PowerContext, name: str, watts: int) -> None:
+    rack = context.domain_configs.get(PowerDomainId(name))
+    if rack is None or rack.limit_watts > watts:
+        raise LogChanged(f"the budget of {name} is not within {watts:,} W yet; run this again")
 
 
 def _plan_budget(session: Session, change: SiteChange, budget: Budget) -> Plan:
@@ -151,6 +178,8 @@ def _plan_budget(session: Session, change: SiteChange, budget: Budget) -> Plan:
             peak_watts=peak_watts,
             if_changed=True,
             keep_cut=False,
+            fixed=change.fixed,
+            may_leave=True,
         )
     return _budgets.plan_budget(
         session, name, watts, peak_watts=peak_watts, if_changed=True, keep_cut=False, min_nodes=0
@@ -215,6 +244,8 @@ def plan_site(
         configs=context.all_domain_configs,
         divided=context.divided_domains,
         racks={key: _whole_racks(context, one) for key, one in context.all_domain_configs.items()},
+        machines=context.machines,
+        older_racks=older_racks(context),
         rack_layouts=_rack_layouts(session, context, site),
         within_cut=allowed,
     )
@@ -303,18 +334,31 @@ def _first_layout(session: Session, rack: SiteDomain) -> Layout:
 
 
 def _refusals(
-    session: Session, context: PowerContext, site: Site, changes: Iterable[SiteChange]
+    session: Session, context: PowerContext, site: Site, changes: Sequence[SiteChange]
 ) -> Iterator[str]:
     """Try each step that does not depend on an earlier one, so that none fails half-way."""
+    lowered = {one.domain_id for one in changes if one.action is Action.LOWER}
     for change in changes:
         names = (rack_domain_id(rack) for rack in change.racks)
-        is_ready = change.layout is not None and all(one in context.domain_configs for one in names)
+        needed = (*names, *[change.domain_id] * (change.action is Action.CHANGE_RACKS))
+        is_ready = change.layout is not None and all(
+            one in context.domain_configs for one in needed
+        )
         is_in_division = change.action is Action.RAISE and context.divided_domains
-        if change.after is None or not is_ready or is_in_division:
-            continue
+        is_dependent = (
+            change.is_late
+            or is_in_division
+            or not lowered.isdisjoint(map(rack_domain_id, change.fixed))
+        )
         try:
             with translated():
-                _plan_budget(session, change, change.after)
+                if (
+                    change.action is Action.REMOVE_RACKS
+                    and change.domain_id in context.domain_configs
+                ):
+                    plan_departure(session, change.domain_id, change.racks)
+                elif change.after and is_ready and not is_dependent:
+                    _plan_budget(session, change, change.after)
         except EsnodeError as error:
             yield site[change.domain_id].problem(str(error))
 
@@ -323,13 +367,16 @@ def describe(change: SiteChange) -> str:
     """Return a step as one line."""
     name = name_in_file(change.domain_id)
     before, after = (budget_text(*one) if one else "" for one in (change.before, change.after))
-    racks = sentence_list(change.racks) if len(change.racks) < 9 else f"{len(change.racks)} racks"
+    racks, (load, watts) = shortened_list(change.racks, 8), change.load
     return {
         Action.CREATE_RACK: f"create a budget of {after} for {name}",
         Action.LOWER: f"lower {name} from {before} to {after}",
-        Action.STATIC_LOAD: f"reserve {change.load[1]:,} W in {name} for {change.load[0]}",
+        Action.STATIC_LOAD: f"reserve {watts:,} W in {name} for {load}",
         Action.CREATE_DOMAIN: f"create a budget of {after} for {name}" + f": {racks}" * bool(racks),
         Action.CHANGE_RACKS: f"change the racks of {name} to {racks}",
+        Action.METERS: f"set the meters of {name} to {shortened_list(change.meters or ['none'])}",
+        Action.FIXED_RACK: f"count {domain_argument(load)} in {name} as {watts:,} W",
+        Action.REMOVE_RACKS: f"take {racks} out of {name}",
         Action.DIVIDE: f"divide {after} of {name} among its {len(change.parts)} parts",
         Action.RAISE: f"raise {name} from {before} to {after}",
         Action.REMOVE: f"remove the budget of {name}, {before}",

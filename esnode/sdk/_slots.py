@@ -240,10 +240,10 @@ def apply_change(
 ) -> None:
     """Apply a validated change, or resume it if it is pending. It does not wait for `covered`."""
     session, domain_id = run.session, change.domain_id
-    if run.accepted_record(f"commit {domain_id}", session.read_log()):
+    if run.accepted_record(f"commit {change}", session.read_log()):
         return
     if change not in context.domain_configs[domain_id].layout.pending.values():
-        run.append_power(f"prepare {domain_id}", change, context, is_last=False)
+        run.append_power(f"prepare {change}", change, context, is_last=False)
         context = fetch_context(session)
     change_id = _pending_id(context, change)
 
@@ -262,7 +262,7 @@ def apply_change(
         )
     check_room(config, change)
     commit = ChangeFinished(currency=domain_id, change_id=change_id, is_committed=True)
-    run.append_power(f"commit {domain_id}", commit, context, is_last=is_last)
+    run.append_power(f"commit {change}", commit, context, is_last=is_last)
 
 
 def _pending_id(context: PowerContext, change: ChangePrepared) -> str:

@@ -193,7 +193,7 @@ def extend(row: Row) -> None:
     row.sign("n5", "power budget set r03 2kW")
     row.life.servers["n2"].kill()
     row.wait(20)
-    assert "nothing can leave" in row.sign("n1", "power budget set row:a 4kW --racks r01", 1).output
+    assert "site apply" in row.sign("n1", "power budget set row:a 4kW --racks r01", 1).output
     assert "no room" in row.sign("n1", "power budget set row:a 2.5kW --racks r01,r02,r03", 1).output
 
     row.sign("n5", "power budget set row:a 3.6kW --racks r01,r02,r03")

@@ -4,16 +4,25 @@ Run as a program, because the sandbox cannot be undone. It prints each command a
 """
 
 import os
+import re
 import sys
 import tempfile
 import traceback
 from pathlib import Path
+from types import SimpleNamespace
 
+import pytest
+
+from cluster.rack.meter import MeterReport, MeterState
 from esnode.api.control_socket import NAME as SOCKET_NAME
 from esnode.client import socket_endpoint
+from esnode.drivers.simulated.physics import chassis_power_watts
 from esnode.power.site.file import declared_racks, load_site
+from esnode.sdk._errors import Unreachable
+from esnode.sdk._plan import apply
 from esnode.sdk._reconciler import Reconciler
 from esnode.sdk._session import Session
+from esnode.sdk._site import plan_site
 from simulations.life.cluster import ADMIN, Cluster
 from simulations.life.invariants import MARGIN_RATIO, limit_watts, wall_watts
 from tests.simulation.row_life import SEED, Row
@@ -217,14 +226,169 @@ def reconcile(site):
     assert site.run("n7", "power status --json").document["state"] == "enforcing"
 
 
+def rewrite(**replacements):
+    text = Path("site.toml").read_text()
+    for row, racks in replacements.items():
+        text = re.sub(rf"(domains.row-{row}\]\n.*\ncontains = ).*", rf'\1"{racks}"', text)
+    Path("site.toml").write_text(text)
+
+
+def interrupt(site, text):
+    """Apply the file, but lose the connection after the record whose description has this text."""
+
+    def on_progress(progress):
+        if text in progress.message:
+            raise Unreachable("connection lost")
+
+    server = site.life.servers["n3"]
+    site.until(lambda: site.life.is_current(server))
+    session = Session(
+        socket_endpoint(server.folder / SOCKET_NAME), operator_dir=site.life.key_folder(ADMIN)
+    )
+    plan = plan_site(session, load_site("site.toml"), undo_cuts=False, prune=False)
+    with pytest.raises(Unreachable):
+        apply(session, plan, timeout_seconds=60, on_progress=on_progress)
+    site.wait(3)
+
+
+def move(site):
+    """Move a rack to another row and back, with its watts, despite interruptions and a reboot."""
+    site.load(1.0, *RACKS)
+    site.write(5400, 3600, 1800)
+    site.apply()
+    site.write(5400, 1800, 3600)
+    rewrite(a="r01", b="r02, r03")
+    assert site.actions() == [
+        ("lower", "row:a"), ("raise", "row:b"), ("change-racks", "row:b"),
+        ("remove-racks", "row:a"), ("lower", "row:a"),
+    ]  # fmt: skip
+    site.life.servers["n1"].kill()
+    site.wait(15)
+    assert "remaining nodes are up. Start n1" in site.apply("n3", exit_code=1)
+    site.life.start(site.life.servers["n1"])
+    site.wait(5)
+
+    site.keep({SITE: 5400, ROW_A: 3600, ROW_B: 3600})
+    interrupt(site, "remove slot r02/u01")
+    site.keep({SITE: 5400, ("r01",): 3600, ("r02", "r03"): 3600})
+    interrupt(site, "left row:a with their rack")
+    site.wait(5)
+    assert site.run("n3", "power status --json").document["gate"]["is_open"]
+    site.apply("n3")
+    site.keep({SITE: 5400, ("r01",): 1800, ("r02", "r03"): 3600})
+    assert "Nothing to change" in site.apply()
+    assert list(site.tree("row-b")) == ["row:b", "rack:r02", "rack:r03"]
+    site.until(lambda: site.caps_in(("r01",)) > 1600 and site.caps_in(("r02",)) > 1500)
+    site.check_export()
+
+    site.life.servers["n4"].kill()
+    site.life.start(site.life.servers["n4"])
+    site.wait(5)
+    site.write(5400, 3600, 1800)
+    site.keep({SITE: 5400, ("r01",): 3600, ROW_B: 3600})
+    site.apply("n4")
+    site.keep({SITE: 5400, ROW_A: 3600, ROW_B: 1800})
+    site.load(0.0, "n1", "n2", "n3")
+    site.until(lambda: site.limit("n4") > 600)
+    for name in RACKS:
+        document = site.run(name, "power status --json").document
+        assert [one["alarms"] for one in document["currencies"]] == [[], [], []]
+        assert document["state"] == "enforcing"
+
+
+def set_version(site, name, version):
+    server = site.life.servers[name]
+    server.stop()
+    server.old_version = version
+    site.life.start(server)
+    site.wait(15)
+
+
+def upgrade(site):
+    """A rack with an older agent counts as a static load until it is upgraded."""
+
+    def write(rack_watts, row_watts):
+        site.write(9000, row_watts, 2000)
+        table = "[racks.r02]\nbudget = "
+        text = Path("site.toml").read_text()
+        Path("site.toml").write_text(text.replace(f'{table}"4 kW"', f"{table}{rack_watts}"))
+
+    site.load(1.0, *RACKS)
+    set_version(site, "n3", "0.3.0")
+    write(1600, 3400)
+    assert "r02 has agents older than 0.4.0" in site.apply()
+    site.keep({ROW_A: 3400, ("r02",): 1600})
+    assert list(site.tree("row-a")) == ["row:a", "rack:r01", "rack:r02"]
+    assert len(site.run("n4", "power status --json").document["currencies"]) == 1
+    site.check_export()
+    assert "static load of 1,600 W" in site.sign("n1", "power budget set r02 2kW", 1).output
+    assert "static load of 1,600 W" in site.sign("n1", "power budget remove r02", 1).output
+
+    write(1900, 3400)
+    site.keep({ROW_A: 3400, ("r02",): 1900})
+    site.apply()
+    site.until(lambda: site.caps_in(("r02",)) > 1700)
+    write(1400, 2900)
+    site.apply()
+    site.keep({ROW_A: 2900, ("r02",): 1400})
+
+    assert "Nothing to change" in site.apply()
+
+    set_version(site, "n3", "")
+    assert "r02 is upgraded, but" in site.apply()
+    assert site.actions() == []
+    write(4000, 4200)
+    site.keep({ROW_A: 4200})
+    site.apply()
+    assert "Nothing to change" in site.apply()
+    site.load(0.0, "n1", "n2")
+    site.until(lambda: site.caps_in(("r02",)) > 2000)
+
+
+def meter(site):
+    """A load that only the row's meter sees throttles both racks, and no other row."""
+    extra, is_working = 0, True
+
+    def reports(role="rack"):
+        servers = [one for one in site.life.servers.values() if one.rack in ROW_A]
+        watts = extra + sum(chassis_power_watts(one.hardware.machine) for one in servers)
+        report = MeterReport(
+            id="busway", fingerprint=1, age_seconds=0, max_age_seconds=10,
+            state=MeterState.OK if is_working else MeterState.UNREACHABLE,
+            watts=watts if is_working else None,
+        )  # fmt: skip
+        return (report,) if role == "domain" else ()
+
+    site.load(1.0, *RACKS)
+    site.write(9000, '3800\nmeters = ["busway"]', 2000)
+    assert "set the meters of row-a to busway" in site.apply()
+    site.check_export()
+    site.until(lambda: "no node reads meter busway" in site.run("n3", "power status").output)
+    poller = SimpleNamespace(reports=reports, statuses=tuple)
+    site.life.servers["n1"].agent.power.deps.meters._poller = poller
+    site.until(lambda: site.domain("n4")["metered_watts"] and site.caps_in(ROW_A) > 3550)
+    assert re.search(r"busway +row:a .* ok .* n1", site.run("n4", "power status").output)
+    site.wait(20)  # until the first budget no longer excuses an excess
+
+    extra, others = 500, site.caps_in(ROW_B)
+    site.until(lambda: max(site.caps_in((rack,)) for rack in ROW_A) < 1690, seconds=15)
+    site.until(lambda: reports("domain")[0].watts <= 3800, seconds=20)
+    assert site.caps_in(ROW_B) > others - 20
+    extra, is_working = 0, False
+    site.wait(100)
+    assert site.caps_in(ROW_A) < 3400, "a throttle stays while the draw is unknown"
+    site.write(9000, 3800, 2000)
+    site.apply()
+    site.until(lambda: site.caps_in(ROW_A) > 3500, seconds=150)
+
+
 def main(scenario):
     with tempfile.TemporaryDirectory() as folder:
         os.chdir(folder)
         Path("esnode.toml").touch()
         try:
-            {"operate": operate, "divide": divide, "reconcile": reconcile}[scenario](
-                Site(Path(folder))
-            )
+            scenarios = (operate, divide, reconcile, move, upgrade, meter)
+            {one.__name__: one for one in scenarios}[scenario](Site(Path(folder)))
         except Exception:
             traceback.print_exc(file=sys.__stderr__)
             return 1

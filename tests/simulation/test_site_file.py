@@ -6,9 +6,12 @@ import sys
 import pytest
 
 from tests.support.harness.agents import REPOSITORY
+from tests.support.harness.slow_cases import slow_cases
 
 
-@pytest.mark.parametrize("scenario", ["operate", "divide", "reconcile"])
+@pytest.mark.parametrize(
+    "scenario", ["operate", "divide", "reconcile", *slow_cases(["move", "upgrade", "meter"])]
+)
 def test_site_file_keeps_the_limits_within_every_budget(scenario):
     command = [sys.executable, "-m", "tests.simulation.site_life", scenario]
 

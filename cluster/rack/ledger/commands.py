@@ -37,6 +37,8 @@ NAME_CHARACTERS_MAX = 40
 HASH_BYTES = 32
 DIGEST_BYTES = 16
 CHANGE_ID_CHARACTERS = 16
+RELEASE_EVIDENCE = "the rack left the domain"
+"""Only describes a retirement; `domain_config` decides which nodes it releases."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -14,6 +14,8 @@ Membership and budget never depend on liveness, so nodes with the same records a
   a concurrent cancellation. A slot that holds a member is never removed.
 6. A budget of `WATTS_MAX` means that the budget was removed. Slots and shares remain, so that a
   later budget resumes the same ledgers.
+7. A node that is retired from a domain above racks while the removal of its slot is pending is
+  *released*: its rack leaves the domain, and the node keeps running. It may join a later epoch.
 """
 
 from collections.abc import Container, Iterable, Mapping
@@ -24,6 +26,8 @@ from cluster.base.ids import NodeId
 from cluster.base.structs import dataclass, replace
 from cluster.identity.operator_log import OperatorLog, cached_per_log
 from cluster.identity.operator_records import SignedRecord
+from cluster.rack.declarations import declared_meters
+from cluster.rack.domain_ids import is_rack_domain
 from cluster.rack.ledger.commands import (
     CHANGE_ID_CHARACTERS,
     BudgetSet,
@@ -63,6 +67,12 @@ class DomainConfig:
     """None until the first change to slots or margin is prepared."""
     peak_watts: int | None = None
     """If set, this bounds the caps, and the budget bounds the mean draw."""
+    released: frozenset[NodeId] = frozenset()
+    """The retired nodes that left with their rack, and no longer obey this domain."""
+    readmitted: Mapping[NodeId, Epoch] = field(default_factory=dict)
+    """The epoch in which a released node last joined again. Its earlier ledger is void."""
+    meters: tuple[str, ...] = ()
+    """IDs of the meters that measure a domain above racks."""
     genesis = FieldAlias[GenesisCommand]("founded")
 
     @property
@@ -81,9 +91,19 @@ class DomainConfig:
         return self.changed_layout or _first_layout(self.genesis)
 
     @property
+    def retired_nodes(self) -> frozenset[NodeId]:
+        """The nodes that were retired, and have not joined again."""
+        return frozenset(
+            node_id
+            for record in self.retired
+            for node_id in record.out
+            if record.epoch >= self.readmitted.get(node_id, FIRST_EPOCH)
+        )
+
+    @property
     def holders(self) -> tuple[NodeId, ...]:
         """The nodes that occupy a slot, trade shares and are not retired."""
-        retired = {node_id for record in self.retired for node_id in record.out}
+        retired = self.retired_nodes
         return tuple(
             slot.node_id
             for slot in self.slots
@@ -180,11 +200,11 @@ def read_domain_configs(
             continue
         decreed.setdefault(command.domain_id, []).append((signed, command))
     branches = _Branches((*standing, *links))
-    configs = {}
+    configs, meters = {}, declared_meters(standing)
     for domain_id, several in sorted(decreed.items()):
         config = _read_domain_config(several, branches, alarms.setdefault(domain_id, []))
         if config is not None:
-            configs[domain_id] = config
+            configs[domain_id] = replace(config, meters=meters.get(domain_id, ()))
     return configs
 
 
@@ -239,6 +259,8 @@ def _read_domain_config(
         placed=places.placed,
         changed_layout=places.layout if is_changed else None,
         peak_watts=budgets.peak_watts,
+        released=frozenset(places.released),
+        readmitted=places.readmitted,
     )
 
 
@@ -267,6 +289,8 @@ class _SlotAssignments:
         self.placed: dict[str, NodeId] = {}
         self.joined: list[JoinCommand] = []
         self.retired: list[RetireCommand] = []
+        self.released: set[NodeId] = set()
+        self.readmitted: dict[NodeId, Epoch] = {}
 
     def read(self, signed: SignedRecord, decree: PowerCommand) -> None:
         """Apply the next record of the log."""
@@ -314,6 +338,9 @@ class _SlotAssignments:
             self._alarms.append(f"{where}: join ignored because its epoch was closed")
         else:
             self.joined.append(join)
+            if join.node_id in self.released:
+                self.released.remove(join.node_id)
+                self.readmitted[join.node_id] = join.epoch
             self._place(sequence, join.slot, join.node_id)
 
     def _retire(self, sequence: int, retirement: RetireCommand) -> None:
@@ -325,13 +352,24 @@ class _SlotAssignments:
             for node_id, _ in lower.added
             if node_id not in coming
         ]
+        leaving = () if is_rack_domain(retirement.domain_id) else self.layout.pending_removals
         for slot in self.layout.slots:
-            if self.placed.get(slot.name, slot.node_id) in (*retirement.out, *replaced):
+            holder = self.placed.get(slot.name, slot.node_id)
+            if holder is not None and holder in (*retirement.out, *replaced):
+                if slot.name in leaving and slot.name not in self._free:
+                    self._release(slot, holder)
                 self._free[slot.name] = None
         for node_id, name in retirement.added:
             if node_id not in retirement.out:
                 self._place(sequence, name, node_id)
         self.retired.append(retirement)
+
+    def _release(self, slot: Slot, node_id: NodeId) -> None:
+        """Empty the slot at once, so that the node can join again if the removal is cancelled."""
+        self.released.add(node_id)
+        self.placed.pop(slot.name, None)
+        slots = (replace(one, node_id=None) if one is slot else one for one in self.layout.slots)
+        self.layout = replace(self.layout, slots=tuple(slots))
 
     def _place(self, sequence: int, name: str, node_id: NodeId) -> None:
         slot = self.layout.slot(name)

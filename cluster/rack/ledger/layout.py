@@ -17,6 +17,8 @@ from cluster.base.structs import dataclass, replace
 from cluster.rack.ledger.claims import claimant_of
 from cluster.rack.ledger.commands import MILLION, ChangePrepared, Slot
 
+_NAMES_MAX = 4
+
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Layout:
@@ -36,6 +38,11 @@ class Layout:
     def charged_watts(self) -> int:
         """All floors and static loads, each at the largest of its committed and pending values."""
         return sum(max(floors) for floors in self._floors().values())
+
+    @property
+    def pending_removals(self) -> frozenset[str]:
+        """The names that pending changes remove."""
+        return frozenset(name for change in self.pending.values() for name in change.removed)
 
     @property
     def usable_slots(self) -> tuple[Slot, ...]:
@@ -86,7 +93,9 @@ def change_text(change: ChangePrepared) -> str:
         f"slot {slot.name}, {'static load' if slot.is_static else 'floor'} {slot.floor_watts:,} W"
         for slot in change.slots
     ]
-    parts += [f"remove slot {name}" for name in change.removed]
+    parts += [f"remove slot {name}" for name in change.removed[:_NAMES_MAX]]
+    if len(change.removed) > _NAMES_MAX:
+        parts.append(f"remove {len(change.removed) - _NAMES_MAX} more")
     if change.margin_ppm is not None:
         parts.append(f"margin {change.margin_ppm / 10_000:g} %")
     return "; ".join(parts)

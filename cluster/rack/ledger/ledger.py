@@ -381,9 +381,7 @@ class Ledger:
             account.decreed = config.version
         if config.version.replaces(account.pending_state.version):
             account.persist(BudgetTaken(version=config.version))
-        self._rollback_detector.retire(
-            gone for retirement in config.retired for gone in retirement.out
-        )
+        self._rollback_detector.retire(sorted(config.retired_nodes))
         self._epoch_closer.obey(config, is_kept=self._is_config_persisted)
         if account.pending_state.frozen is None and not self._epoch_closer.is_open:
             for joined in config.joined:
@@ -442,7 +440,7 @@ class Ledger:
 def opening_of(charter: DomainConfig, own: NodeId) -> Opened | None:
     """Return the entry that opens a node's account, or None if it is not a member."""
     openings: list[Opened] = []
-    if own in (gone for record in charter.retired for gone in record.out):
+    if own in charter.retired_nodes:
         return None
     for node_id, shares in charter.genesis.shares:
         if node_id == own:

@@ -3,12 +3,15 @@
 A domain that was created from its racks has a slot ``RACK/SLOT`` for each of their slots. A row
 with other slot names contains the racks of its nodes. Any other domain, such as a feed that serves
 part of a rack, contains only the nodes that it lists.
+
+A rack of older agents is *fixed*: none of its nodes is a member, and its whole budget is one static
+load, whose slot has the ID of the rack's domain as its name.
 """
 
 from collections.abc import Mapping
 
 from cluster.base.ids import NodeId
-from cluster.rack.domain_ids import domain_kind, is_rack_domain
+from cluster.rack.domain_ids import domain_argument, domain_kind, is_rack_domain
 from cluster.rack.ledger.domain_config import DomainConfig
 
 
@@ -27,7 +30,22 @@ def contained_racks(config: DomainConfig, racks: Mapping[NodeId, str]) -> frozen
     """Return the racks whose every node belongs in a domain above them, given each node's rack."""
     if is_rack_domain(config.domain_id):
         return frozenset()
-    found = {rack_of_slot(slot.name) for slot in config.layout.slots}
+    slots = config.layout.slots
+    if config.released and (leaving := config.layout.pending_removals):
+        holders = set(config.holders)
+        slots = tuple(
+            one for one in config.slots if one.name not in leaving or one.node_id in holders
+        )
+    found = {rack_of_slot(slot.name) for slot in slots}
     if domain_kind(config.domain_id) == "row":
         found.update(racks.get(node_id, "") for node_id in config.holders)
     return frozenset(found - {""})
+
+
+def fixed_racks(config: DomainConfig) -> dict[str, int]:
+    """Return the racks that count as a static load in a domain, each with its watts."""
+    return {
+        domain_argument(slot.name): slot.floor_watts
+        for slot in config.layout.slots
+        if slot.is_static and slot.name != domain_argument(slot.name)
+    }

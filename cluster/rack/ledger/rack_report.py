@@ -7,9 +7,11 @@ from cluster.base.ids import NodeId
 from cluster.base.structs import dataclass
 from cluster.rack.ledger.commands import CHANGE_ID_CHARACTERS
 from cluster.rack.ledger.row_wire import decode_row, encode_row
+from cluster.rack.meter import MeterReport
 from cluster.rack.regulator import BudgetControl
 from cluster.rack.rows import AccountReport
 from cluster.rack.units import WATTS_MAX
+from cluster.rack.wire import decode_meters, encode_meters
 
 _TENTHS = 10
 _AGE_TENTHS_MAX = 2**32
@@ -33,6 +35,7 @@ class NodeLoad:
     supports_nested_domains: bool = True
     budget_control: BudgetControl | None = BudgetControl.CAP
     acknowledged_changes: tuple[str, ...] = ()
+    domain_meters: tuple[MeterReport, ...] = ()
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -86,6 +89,7 @@ def encode_reported_node(node: ReportedNode) -> Document:
         node.revision,
         _tenths(node.row_age_seconds),
         None if node.row is None else encode_document(encode_row(node.row)),
+        *((encode_meters(load.domain_meters),) if load.domain_meters else ()),
     )
 
 
@@ -106,7 +110,7 @@ def _read_node(value: Value) -> ReportedNode:
     match value:
         case (
             bytes() as node_id, age, draw, reading_age, cap, int() as flags, control, changes,
-            int() | None as revision, row_age, bytes() | None as row, *_,
+            int() | None as revision, row_age, bytes() | None as row, *later,
         ):  # fmt: skip
             load = NodeLoad(
                 age_seconds=_read_seconds(age),
@@ -123,6 +127,7 @@ def _read_node(value: Value) -> ReportedNode:
                     read_printable(change, CHANGE_ID_CHARACTERS)
                     for change in read_array(changes, _CHANGES_MAX)
                 ),
+                domain_meters=decode_meters(later[0]) if later else (),
             )
             node = ReportedNode(
                 node_id=NodeId.from_wire(node_id),

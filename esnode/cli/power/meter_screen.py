@@ -16,7 +16,15 @@ def render_meters(document: Document, look: TableStyle) -> str:
     rack, pue = document.get("rack_meter"), document.get("pue")
     local = document.get("meters") or ()
     rows = [{**meter, "role": "rack"} for meter in rack["meters"]] if rack else []
-    rows += [{**meter, "readers": ["this node"]} for meter in local if meter["role"] != "rack"]
+    for domain in document.get("currencies", ()):
+        meters = (domain.get("meter") or {}).get("meters", ())
+        rows += [{**meter, "role": domain["currency"]} for meter in meters]
+    shown = {row["id"] for row in rows}
+    rows += [
+        {**meter, "readers": ["this node"]}
+        for meter in local
+        if meter["role"] != "rack" and meter["id"] not in shown
+    ]
     if not rows:
         return ""
     header = ("METER", "ROLE", "DRAW", "STATE", "AGE", "READ BY")

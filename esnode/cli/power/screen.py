@@ -4,6 +4,7 @@ from collections.abc import Mapping, Sequence
 from typing import Any
 
 from cluster.base.structs import replace
+from cluster.rack.domain_ids import is_rack_domain
 from esnode.cli.power.meter_screen import render_meters
 from esnode.cli.power.text import figures, name_or
 from esnode.cli.shared.text import UNKNOWN, at_width
@@ -39,7 +40,11 @@ def render(document: NodePowerStatus, look: TableStyle, *, has_gpus: bool = Fals
     """Render the power status screen."""
     blocks = [_own(document, look), freeze_line(document.get("freeze"))]
     for domain in document["currencies"]:
-        meter = document.get("rack_meter") if domain["currency"].startswith("rack:") else None
+        meter = (
+            document.get("rack_meter")
+            if is_rack_domain(domain["currency"])
+            else domain.get("meter")
+        )
         blocks += [_summary(domain, look, meter), _slots(domain, look)]
     blocks.append(render_meters(document, look))
     if has_gpus:

@@ -2,13 +2,15 @@
 
 from typing import TYPE_CHECKING
 
+from esnode.cli.power.demand_reader import read_demand
 from esnode.cli.power.slowdown import present_slowdowns
 from esnode.cli.shared.text import UNKNOWN, table
 from esnode.client import AgentEndpoint
 from esnode.display.cluster_text import cell_text
+from esnode.inputs.errors import shortened_list
+from esnode.power.capacity.rack import node_slots
 from esnode.power.site.changes import SiteChange
 from esnode.readings.schemas.power import SitePlanDocument, SiteStep
-from esnode.sdk._text import sentence_list
 
 if TYPE_CHECKING:
     from esnode.sdk._site import SitePlan
@@ -19,6 +21,11 @@ _NAMES_MAX = 6
 def plan_document(socket: AgentEndpoint, plan: "SitePlan") -> SitePlanDocument:
     """Describe each step, with its effect on the present load."""
     machines = {node.node_id: node for node in plan.context.machines}
+    layouts = (one.layout for one in plan.changes if one.layout and one.after)
+    affected = {slot.node_id for layout in layouts for slot in node_slots(layout)}
+    readings = read_demand(
+        socket, socket, (one for key, one in machines.items() if key in affected)
+    )
 
     def step(line: str, change: SiteChange) -> SiteStep:
         slots = () if change.layout is None else change.layout.slots
@@ -26,7 +33,7 @@ def plan_document(socket: AgentEndpoint, plan: "SitePlan") -> SitePlanDocument:
         before = after = None
         if change.layout is not None and change.after is not None:
             before, after = present_slowdowns(
-                socket, nodes, change.layout, (change.before, change.after)
+                readings, change.layout, (change.before, change.after)
             )
         return {
             "action": change.action.name.lower().replace("_", "-"),
@@ -59,9 +66,8 @@ def render_plan(document: SitePlanDocument) -> str:
     if any(one["slowdown_ratio"] is not None for one in steps):
         lines.append("SLOWDOWN is predicted for the present load, under each budget alone.")
     if down := sorted({name for one in steps for name in one["unreachable_nodes"]}):
-        more = [f"{len(down) - _NAMES_MAX} more"] * (len(down) > _NAMES_MAX)
         lines.append(
-            f"! not reachable: {sentence_list([*down[:_NAMES_MAX], *more])}. The other nodes lower "
+            f"! not reachable: {shortened_list(down, _NAMES_MAX)}. The other nodes lower "
             "their caps to compensate"
         )
     return "\n".join([*lines, *(f"! {line}" for line in document["warnings"])])

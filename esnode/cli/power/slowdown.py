@@ -1,6 +1,6 @@
 """The part of a preview that shows GPU watts and the expected slowdown."""
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
 from cluster.base.ids import NodeId
@@ -91,13 +91,13 @@ def limit_slowdown(
 
 
 def present_slowdowns(
-    socket: AgentEndpoint,
-    machines: Sequence[InventoryNode],
+    readings: Mapping[NodeId, NodeReading],
     layout: Layout,
     budgets: Sequence[tuple[int, int | None] | None],
 ) -> list[float | None]:
     """Return the slowdown of the present load under each budget and peak; None if unknown."""
-    present = _demands(_read(socket, machines, layout))
+    nodes = (slot.node_id for slot in node_slots(layout))
+    present = _demands({one: readings[one] for one in nodes if one and one in readings})
     is_known = any(node.gpus for node in present.values())
     speeds = (
         _predict(_Setting(layout, *budget), present, is_full=False).speed_ratio

@@ -166,7 +166,7 @@ def cap_changes(
     charter: DomainConfig, shared_watts: int, known: InventoryDomain | None
 ) -> tuple[CapChange, ...]:
     """Return each node's cap now and with a shared pool of `shared_watts`."""
-    gone = {node_id for record in charter.retired for node_id in record.out}
+    gone = charter.retired_nodes
     changes = []
     for slot in charter.slots:
         if slot.is_static or slot.node_id is None or slot.node_id in gone:

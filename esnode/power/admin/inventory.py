@@ -38,6 +38,7 @@ class InventoryNode:
     """Lowest enforceable cap, as reported by the node."""
     highest_watts: float | None = None
     """Maximum draw, as reported by the node."""
+    version: str | None = None
 
     @property
     def is_reporting(self) -> bool:
@@ -106,6 +107,7 @@ def read_machines(cluster: Document) -> tuple[InventoryNode, ...]:
             gpu_count=integer_of(node, "gpus", "total"),
             lowest_watts=number_of(node, "power", "lowest_watts", "value"),
             highest_watts=number_of(node, "power", "highest_watts", "value"),
+            version=str(node["version"]) if node.get("version") else None,
         )
         for node in cluster["nodes"]
     )

@@ -11,6 +11,7 @@ from cluster.base.ids import NodeId
 from cluster.base.structs import dataclass
 from cluster.rack.enforcement_grade import SILENT_SECONDS
 from cluster.rack.ledger.commands import (
+    RELEASE_EVIDENCE,
     TEXT_CHARACTERS_MAX,
     JoinCommand,
     RetireCommand,
@@ -18,6 +19,7 @@ from cluster.rack.ledger.commands import (
 )
 from cluster.rack.ledger.domain_config import DomainConfig
 from cluster.rack.units import Epoch
+from esnode.inputs.errors import shortened_list
 from esnode.power.admin.errors import PowerCommandError, raise_if_any
 from esnode.power.admin.inventory import InventoryDomain, InventoryNode
 from esnode.power.admin.layout_changes import check_no_pending_change, support_problems
@@ -132,6 +134,36 @@ def plan_retire(
     )
 
 
+def plan_release(
+    config: DomainConfig,
+    leaving: Sequence[NodeId],
+    *,
+    known: InventoryDomain,
+    machines: Sequence[InventoryNode],
+) -> RetireCommand:
+    """Build the record that ends the epoch without the running nodes of racks that leave.
+
+    Raises:
+        PowerCommandError: a remaining node is not reporting.
+    """
+    epoch = _epoch_of(config, known)
+    command = RetireCommand(
+        currency=config.domain_id,
+        epoch=epoch,
+        rank=0,
+        members=config.members_of(epoch),
+        out=tuple(leaving),
+        evidence=RELEASE_EVIDENCE,
+    )
+    if absent := _absent(command, known, machines):
+        raise PowerCommandError(
+            f"every remaining node of {config.domain_id} must acknowledge that a rack leaves, and "
+            f"these are not reporting: {shortened_list(absent)}. Start their agents, or run "
+            "`esnode cluster recover NODE --powered-off`"
+        )
+    return command
+
+
 def is_member(charter: DomainConfig, node_id: NodeId, known: InventoryDomain | None) -> bool:
     """Whether the node is known to be a member of the current epoch."""
     epoch = known.epoch if known is not None else None
@@ -142,7 +174,7 @@ def _check_layout(config: DomainConfig, newcomer: SlotAssignment, known: Invento
     """Refuse an agent that would ignore earlier changes, and a slot that is being removed."""
     if config.changed_layout is not None:
         raise_if_any(support_problems(newcomer.machine, known))
-    if any(newcomer.slot in change.removed for change in config.layout.pending.values()):
+    if newcomer.slot in config.layout.pending_removals:
         check_no_pending_change(config)
 
 
@@ -185,7 +217,7 @@ def _epoch_text(epoch: Epoch) -> str:
 def _check_retirable(config: DomainConfig, machine: InventoryNode, epoch: Epoch) -> None:
     node_id = machine.node_id
     newcomers = {node_id for record in config.closings_of(epoch) for node_id, _ in record.added}
-    if any(node_id in record.out for record in config.retired):
+    if node_id in config.retired_nodes:
         raise PowerCommandError(f"{machine.name} ({node_id.short}) is already retired")
     if node_id not in config.members_of(epoch) and node_id not in newcomers:
         raise PowerCommandError(
@@ -271,11 +303,11 @@ def _newcomer_problems(
     machine, node_id = newcomer.machine, newcomer.machine.node_id
     racks = tuple(dict.fromkeys(node.rack for node in machines))
     lines = check_rack(machine, config.domain_id, racks)
-    gone = {node_id for record in config.retired for node_id in record.out}
+    gone = config.retired_nodes
     coming = {node_id for record in config.closings_of(epoch) for node_id, _ in record.added}
     if node_id in config.members_of(epoch) or node_id in coming:
         lines.append(f"{machine.name} is already a member of {config.domain_id}")
-    elif node_id in gone:
+    elif node_id in gone and (leaving or node_id not in config.released):
         lines.append(
             f"{machine.name} was retired under this identity and needs a new one: run `esnode "
             "cluster leave`, move its identity directory aside and rejoin"

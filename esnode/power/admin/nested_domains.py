@@ -1,19 +1,20 @@
 """Derives the slots of a row, feed or site from those of its racks."""
 
 import re
-from collections.abc import Iterable, Sequence
+from collections.abc import Collection, Iterable, Sequence
 
 from cluster.base.structs import replace
-from cluster.rack.domain_ids import domain_argument, is_rack_domain
+from cluster.rack.domain_ids import domain_argument, is_rack_domain, rack_domain_id
 from cluster.rack.ledger.commands import (
     NAME_CHARACTERS_MAX,
     ChangePrepared,
+    Slot,
     fits_genesis,
     slots_max,
 )
 from cluster.rack.ledger.domain_config import DomainConfig
-from cluster.rack.ledger.nesting import contained_racks, nested_slot_name
-from esnode.inputs.errors import shortened
+from cluster.rack.ledger.nesting import contained_racks, fixed_racks, nested_slot_name, rack_of_slot
+from esnode.inputs.errors import shortened, shortened_list
 from esnode.power.admin.errors import PowerCommandError
 from esnode.power.admin.genesis_file import RackSpec, SlotSpec
 from esnode.power.admin.inventory import InventoryNode
@@ -23,6 +24,27 @@ from esnode.power.admin.layout_changes import check_no_pending_change
 def racks_in(config: DomainConfig, machines: Iterable[InventoryNode]) -> frozenset[str]:
     """Return the racks that a domain above racks contains."""
     return contained_racks(config, {node.node_id: node.rack for node in machines})
+
+
+def racks_under(config: DomainConfig, machines: Iterable[InventoryNode]) -> frozenset[str]:
+    """Return the racks that load a domain: those that it contains, and the fixed ones."""
+    return racks_in(config, machines).union(fixed_racks(config))
+
+
+def slots_by_rack(config: DomainConfig, machines: Iterable[InventoryNode]) -> dict[str, list[str]]:
+    """Return the names of each rack's slots in a domain, also while the rack joins or leaves."""
+    racks, slots = {node.node_id: node.rack for node in machines}, dict[str, list[str]]()
+    whole = contained_racks(config, racks)
+    for slot in config.slots:
+        own = racks.get(slot.node_id) if slot.node_id else None
+        if rack := rack_of_slot(slot.name) or (own if own in whole else ""):
+            slots.setdefault(rack, []).append(slot.name)
+    return slots
+
+
+def fixed_slot(rack: str, watts: int) -> Slot:
+    """Return the static load that stands for a fixed rack."""
+    return Slot(name=rack_domain_id(rack), floor_watts=watts, is_static=True)
 
 
 def domains_above(
@@ -43,9 +65,15 @@ def check_domain_name(name: str) -> None:
         )
 
 
-def nested_spec(domain_id: str, budget_watts: int, racks: Sequence[DomainConfig]) -> RackSpec:
+def nested_spec(
+    domain_id: str, budget_watts: int, racks: Sequence[DomainConfig], fixed: Sequence[DomainConfig]
+) -> RackSpec:
     """Return a domain with every slot and static load of these racks, and their largest margin."""
     slots = [slot for config in racks for slot in nested_slots(config)]
+    slots += [
+        SlotSpec(name=one.domain_id, node=None, floor_watts=one.limit_watts, is_static=True)
+        for one in fixed
+    ]
     if not fits_genesis(domain_id, [slot.name for slot in slots]):
         raise PowerCommandError(
             f"these racks have {len(slots)} slots, and a power domain can have "
@@ -102,3 +130,12 @@ def nested_change(
     if not slots and not removed:
         return None
     return ChangePrepared(currency=above.domain_id, slots=tuple(slots), removed=removed)
+
+
+def check_any_member(racks: Collection[str], fixed: Collection[str]) -> None:
+    """Refuse a domain that no node would enforce."""
+    if set(racks) <= set(fixed):
+        raise PowerCommandError(
+            f"every rack of the domain ({shortened_list(sorted(racks))}) has an agent older than "
+            "0.4.0, which cannot share power across racks; upgrade at least one rack"
+        )

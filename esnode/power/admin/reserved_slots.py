@@ -209,7 +209,7 @@ def _why_waiting(
 def _without_slot(
     config: DomainConfig, rack: str, machines: Sequence[InventoryNode]
 ) -> list[InventoryNode]:
-    former = {node_id for record in config.retired for node_id in record.out}
+    former = config.retired_nodes
     return [
         node
         for node in machines

@@ -55,7 +55,7 @@ def plan_reset(
 def _successors(
     config: DomainConfig, machines: Sequence[InventoryNode]
 ) -> tuple[tuple[NodeId, str], ...]:
-    retired = {node_id for record in config.retired for node_id in record.out}
+    retired = config.retired_nodes
     free = [slot for slot in config.slots if not slot.is_static]
     added = []
     for node in machines:

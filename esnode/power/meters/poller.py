@@ -6,7 +6,7 @@ import structlog
 import trio
 
 from cluster.rack.meter import MeterReport, MeterState
-from esnode.config.meters import parse_meters
+from esnode.config.meters import GOSSIPED_ROLES, parse_meters
 from esnode.drivers.meters.meter import NetworkMeter, empty_status
 from esnode.readings.meters import MeterStatus
 
@@ -57,10 +57,9 @@ class MeterPoller:
         )
         return (*map(self._status, self._meters), *invalid)
 
-    def reports(self) -> tuple[MeterReport, ...]:
-        """Return the rack meters' readings, for gossip."""
-        rack_meters = (meter for meter in self._meters if meter.spec.role == "rack")
-        return tuple(map(self._report, rack_meters))
+    def reports(self, role: str = "rack") -> tuple[MeterReport, ...]:
+        """Return the readings of a role's meters, for gossip."""
+        return tuple(self._report(meter) for meter in self._meters if meter.spec.role == role)
 
     def _report(self, meter: NetworkMeter) -> MeterReport:
         status = self._status(meter)
@@ -99,7 +98,7 @@ class MeterPoller:
             meter.close()
 
     async def _wait_while_covered(self, meter: NetworkMeter) -> None:
-        while meter.spec.role == "rack" and self._is_covered(meter.name):
+        while meter.spec.role in GOSSIPED_ROLES and self._is_covered(meter.name):
             if meter.name not in self._standby:
                 self._standby.add(meter.name)
                 meter.close()

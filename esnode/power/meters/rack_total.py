@@ -64,6 +64,8 @@ class RackMeter:
     @property
     def reason(self) -> str:
         """Why the meter has no value."""
+        if not self.readers:
+            return f'no node reads meter {self.id}; add a [[drivers]] table with role = "domain"'
         text = REASONS.get(self.state, "reports an invalid value")
         return f"meter {self.id} on {', '.join(self.readers[:2])} {text}"
 
@@ -156,16 +158,20 @@ class RackTotalTracker:
         now: float,
         own_name: str = "",
     ) -> RackTotal | None:
-        """Return the rack's total, or None if no member has a rack meter."""
-        retired = {
-            node_id for record in (charter.retired if charter else ()) for node_id in record.out
-        }
+        """Return the total, or None if no member has a meter and the domain names none."""
+        retired = charter.retired_nodes if charter else frozenset()
         nodes = {
             node_id: node
             for node_id, node in nodes.items()
             if node_id not in retired or node.age_seconds <= ROW_ALIVE_SECONDS
         }
         meters = merge_reports(nodes.values(), own_name)
+        read = {report.id for node in nodes.values() for report in node.state.meters}
+        meters += tuple(
+            RackMeter(id=name, state=MeterState.NO_READER, watts=None, age_seconds=None, readers=())
+            for name in (charter.meters if charter else ())
+            if name not in read
+        )
         if not meters:
             return None
         summed = sum_of_nodes(map(_node_draw, nodes.values()), 0)

@@ -2,28 +2,34 @@
 
 1. New budgets and cuts come first. They only add or tighten bounds.
 2. A divided domain is declared once its parts fit, and before any of them is raised.
-3. Raises come next, then the racks that a domain gains and may need them for, then removals.
+3. Raises come next, then the racks that a domain gains and may need them for.
+4. A rack leaves a domain once its new domains hold, so it is never outside both.
+5. Removals follow, and then the *late* changes: a cut that had to wait for a rack's floors to go,
+   and the raise of a fixed rack, whose static load had to rise or go first.
 """
 
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import field
 from enum import IntEnum
 from typing import NamedTuple
 
 from cluster.base.structs import dataclass, replace
 from cluster.rack.declarations import PARTS_MAX, Declaration
-from cluster.rack.domain_ids import is_rack_domain
+from cluster.rack.domain_ids import is_rack_domain, rack_domain_id
 from cluster.rack.ledger.commands import Slot, fits_genesis
 from cluster.rack.ledger.domain_config import DomainConfig
 from cluster.rack.ledger.layout import Layout
+from cluster.rack.ledger.nesting import fixed_racks
 from cluster.rack.units import PowerDomainId
 from esnode.inputs.errors import first_errors
 from esnode.power.admin.errors import PowerCommandError, raise_if_any
+from esnode.power.admin.inventory import InventoryNode
 from esnode.power.admin.layout_changes import slot_name
-from esnode.power.admin.nested_domains import check_domain_name
+from esnode.power.admin.nested_domains import check_any_member, check_domain_name, slots_by_rack
 from esnode.power.admin.quantities import watts_text
 from esnode.power.site.divisions import division_excess
 from esnode.power.site.file import Site, SiteDomain
+from esnode.power.site.membership import Membership, plan_membership
 from esnode.power.site.names import name_in_file
 
 
@@ -56,10 +62,13 @@ class Action(IntEnum):
     LOWER = 2
     STATIC_LOAD = 3
     CREATE_DOMAIN = 4
-    DIVIDE = 5
-    RAISE = 6
-    CHANGE_RACKS = 7
-    REMOVE = 8
+    METERS = 5
+    DIVIDE = 6
+    RAISE = 7
+    CHANGE_RACKS = 8
+    FIXED_RACK = 9
+    REMOVE_RACKS = 10
+    REMOVE = 11
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -76,6 +85,15 @@ class SiteChange:
     parts: tuple[PowerDomainId, ...] = ()
     load: tuple[str, int] = ("", 0)
     """The name and watts of a static load."""
+    fixed: tuple[str, ...] = ()
+    """Those of `racks` that count as static loads."""
+    meters: tuple[str, ...] | None = None
+    is_late: bool = False
+
+    @property
+    def stage(self) -> int:
+        """The position in the order of changes."""
+        return Action.REMOVE + 1 if self.is_late else self.action
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -86,7 +104,10 @@ class SiteState:
     """Including those whose budget was removed."""
     divided: Mapping[PowerDomainId, Declaration]
     racks: Mapping[PowerDomainId, tuple[str, ...]]
-    """Of each domain with a ledger, sorted."""
+    """Of each domain with a ledger: the racks whose every node has joined."""
+    machines: Sequence[InventoryNode]
+    older_racks: frozenset[str]
+    """The racks with an agent that cannot be a member of a domain above them."""
     rack_layouts: Mapping[PowerDomainId, Layout]
     """Of each rack in the file, as it is or would be created."""
     within_cut: Callable[[DomainConfig, Budget], Budget]
@@ -109,7 +130,20 @@ def compare_site(
             changes += _changes(domain, site, state, warnings)
         except PowerCommandError as error:
             errors += map(domain.problem, error.lines)
+    parts = {part for one in changes for part in one.parts}
+    parts.update(part for one in state.divided.values() for part in one.parts)
+    errors += (
+        site[one.domain_id].problem(_two_steps(one.before.watts))
+        for one in changes
+        if one.is_late and one.action is Action.LOWER and one.before and one.domain_id in parts
+    )
     raise_if_any(first_errors(errors))
+    fixed = {one.load[0] for one in changes if one.action is Action.FIXED_RACK}
+    fixed.update(rack_domain_id(r) for one in state.configs.values() for r in fixed_racks(one))
+    changes = [
+        replace(one, is_late=True) if one.action is Action.RAISE and one.domain_id in fixed else one
+        for one in changes
+    ]
     for domain_id in (one for one in state.budgeted if one not in site):
         present = state.divided.get(domain_id) or state.configs[domain_id]
         if prune and not is_rack_domain(domain_id):
@@ -119,7 +153,7 @@ def compare_site(
         advice = "" if is_rack_domain(domain_id) else "; --prune removes it"
         warnings.append(f"{name_in_file(domain_id)} is not in the file, and stays as it is{advice}")
     # A division is removed before its parts, which it would not let go.
-    changes.sort(key=lambda one: (one.action, one.domain_id not in state.divided))
+    changes.sort(key=lambda one: (one.stage, one.domain_id not in state.divided))
     return changes, warnings
 
 
@@ -128,8 +162,12 @@ def _changes(
 ) -> Iterator[SiteChange]:
     config, wanted = state.configs.get(domain.domain_id), budget_of(domain)
     change = SiteChange(action=Action.LOWER, domain_id=domain.domain_id, racks=domain.racks)
-    layout = _layout(domain, site, state)
     is_active = config is not None and not config.is_removed
+    allowed = state.within_cut(config, wanted) if config and is_active else wanted
+    membership = None
+    if domain.racks and not is_rack_domain(domain.domain_id):
+        membership = _membership(domain, site, state, allowed, warnings)
+    layout = membership.final if membership else _layout(domain, state)
     is_large = not fits_genesis(domain.domain_id, [slot.name for slot in layout.slots])
     if not is_active and (domain.domain_id in state.divided or is_large):
         yield from _division(domain, site, state.divided.get(domain.domain_id))
@@ -139,7 +177,9 @@ def _changes(
             f"{watts_text(wanted.watts)} cannot hold its floors, static loads and margin; it needs "
             f"at least {watts_text(layout.lowest_budget_watts)}"
         )
-    change = replace(change, layout=layout)
+    change = replace(change, layout=layout, fixed=tuple(membership.fixed) if membership else ())
+    if membership:
+        check_any_member(domain.racks, membership.fixed)
     for name, watts in domain.static_watts.items():
         slot = config and config.layout.slot(slot_name(config, name))
         if not slot or not slot.is_static or slot.floor_watts < watts:
@@ -149,34 +189,122 @@ def _changes(
                 f"static load {name} of {domain.name} stays at {watts_text(slot.floor_watts)}; "
                 "only `esnode power slot set` lowers it"
             )
-    if config is None or config.is_removed:
-        is_rack = is_rack_domain(domain.domain_id)
-        if config is None and not is_rack:
-            check_domain_name(domain.domain_id)
-        action = Action.CREATE_RACK if is_rack else Action.CREATE_DOMAIN
-        yield replace(change, action=action, after=wanted)
-        return
-    present, allowed = budget_of(config), state.within_cut(config, wanted)
+    if domain.meters != (config.meters if config else ()):
+        yield replace(change, action=Action.METERS, meters=domain.meters, layout=None)
     if allowed != wanted:
         warnings.append(
             f"{domain.name} was cut outside the file, and is not raised above "
             f"{watts_text(allowed.watts)}; --undo-cuts raises it"
         )
-    lowered = present.at_most(allowed)
-    if lowered != present:
-        yield replace(change, before=present, after=lowered)
-    if allowed != lowered:
-        yield replace(change, action=Action.RAISE, before=lowered, after=allowed)
-    if domain.racks and (racks := state.racks[domain.domain_id]) != domain.racks:
-        if leaving := [rack for rack in racks if rack not in domain.racks]:
-            raise PowerCommandError(
-                f"{leaving[0]} cannot leave a domain; give the table a new name, and pass --prune"
-            )
-        yield replace(change, action=Action.CHANGE_RACKS, after=allowed)
+    interim = _interim_budget(config, membership, allowed)
+    if config is None or config.is_removed:
+        is_rack = is_rack_domain(domain.domain_id)
+        if config is None and not is_rack:
+            check_domain_name(domain.domain_id)
+        action = Action.CREATE_RACK if is_rack else Action.CREATE_DOMAIN
+        racks = () if config and not is_rack else domain.racks  # a restored domain has its own
+        yield replace(change, action=action, after=interim, racks=racks)
+    else:
+        present = budget_of(config)
+        lowered = present.at_most(interim)
+        if lowered != present:
+            yield replace(change, before=present, after=lowered)
+        if interim != lowered:
+            yield replace(change, action=Action.RAISE, before=lowered, after=interim)
+    if membership:
+        yield from _rack_changes(change, membership, interim, state)
+    if interim != allowed:
+        yield replace(change, before=interim, after=allowed, is_late=True)
 
 
-def _layout(domain: SiteDomain, site: Site, state: SiteState) -> Layout:
-    """Return the slots that a domain will have, without static loads of its own."""
+def _interim_budget(
+    config: DomainConfig | None, membership: Membership | None, allowed: Budget
+) -> Budget:
+    """Return the budget that holds until the domain's racks have changed."""
+    if config is None or membership is None or membership.interim.slots == membership.final.slots:
+        return allowed
+    needed = membership.interim.lowest_budget_watts
+    if needed <= allowed.watts:
+        return allowed
+    if needed > config.budget_watts:
+        raise PowerCommandError(_two_steps(needed))
+    return Budget(needed, allowed.peak_watts if allowed.limit_watts > needed else None)
+
+
+def _two_steps(needed_watts: int) -> str:
+    return (
+        f"needs {watts_text(needed_watts)} while its racks change, since racks are added before "
+        "any leave. Apply the file with that budget, then lower it"
+    )
+
+
+def _rack_changes(
+    change: SiteChange, membership: Membership, budget: Budget, state: SiteState
+) -> Iterator[SiteChange]:
+    config = state.configs.get(change.domain_id)
+    counted = fixed_racks(config) if config else {}
+    if config is not None and any(
+        rack not in counted
+        if rack in membership.fixed
+        else rack in counted or rack not in state.racks[change.domain_id]
+        for rack in change.racks
+    ):
+        yield replace(change, action=Action.CHANGE_RACKS, after=budget)
+    for rack, watts in membership.fixed.items():
+        own = state.configs.get(rack_domain_id(rack))
+        first = min(watts, own.limit_watts) if own else watts
+        if counted.get(rack, first) != watts:
+            yield replace(change, action=Action.FIXED_RACK, load=(rack_domain_id(rack), watts))
+    if membership.leaving:
+        yield replace(change, action=Action.REMOVE_RACKS, racks=membership.leaving)
+
+
+def _membership(
+    domain: SiteDomain, site: Site, state: SiteState, budget: Budget, warnings: list[str]
+) -> Membership:
+    """A fixed rack becomes a member once it is upgraded, if that is possible now."""
+    config = state.configs.get(domain.domain_id)
+    racks = {rack: site[rack_domain_id(rack)] for rack in domain.racks}
+    layouts = {rack: _layout(one, state) for rack, one in racks.items()}
+    present = Layout(margin_ppm=max(one.margin_ppm for one in layouts.values()), slots=())
+    slot_names, counted = dict[str, list[str]](), dict[str, int]()
+    if config is not None:
+        present = occupied_layout(config)
+        slot_names, counted = slots_by_rack(config, state.machines), fixed_racks(config)
+
+    def planned(fixed: set[str]) -> Membership:
+        return plan_membership(
+            present,
+            slot_names,
+            counted,
+            members={rack: one for rack, one in layouts.items() if rack not in fixed},
+            fixed={rack: racks[rack].limit_watts for rack in sorted(fixed)},
+        )
+
+    outside = racks.keys() - slot_names.keys()
+    older = outside & state.older_racks
+    upgraded = outside & counted.keys() - older
+    if domain.domain_id not in state.divided:
+        warnings += (
+            f"{rack} has agents older than 0.4.0, so it keeps a fixed budget and counts as a "
+            "static load above it; apply the file again after the upgrade"
+            for rack in sorted(older)
+        )
+    membership = planned(older)
+    needed = membership.interim.lowest_budget_watts
+    down = {node.rack for node in state.machines if node.state == "failed"}
+    if upgraded and (needed > budget.watts or upgraded & down):
+        warnings += (
+            f"{rack} is upgraded, but shares the power of {domain.name} only once all its nodes "
+            f"are up and that budget is at least {watts_text(needed)} for one apply"
+            for rack in sorted(upgraded)
+        )
+        return planned(older | upgraded)
+    return membership
+
+
+def _layout(domain: SiteDomain, state: SiteState) -> Layout:
+    """Return the slots that a rack, or a domain from a list of nodes, will have."""
     if is_rack_domain(domain.domain_id):
         layout = state.rack_layouts[domain.domain_id]
         present = {slot.name.casefold(): slot.floor_watts for slot in layout.slots}
@@ -186,27 +314,12 @@ def _layout(domain: SiteDomain, site: Site, state: SiteState) -> Layout:
             if (more := watts - present.get(name.casefold(), 0)) > 0
         )
         return replace(layout, slots=(*layout.slots, *added))
-    config = state.configs.get(domain.domain_id)
-    if config is not None and domain.racks in ((), state.racks[domain.domain_id]):
-        return occupied_layout(config)
-    if not domain.racks:
+    if (config := state.configs.get(domain.domain_id)) is None:
         raise PowerCommandError(
             "lists nodes, but does not exist; list its racks in contains, or create it with "
             "`esnode power create --file`"
         )
-    racks = [
-        site[one] for one in site if is_rack_domain(one) and site[one].racks[0] in domain.racks
-    ]
-    return _merged({rack.racks[0]: _layout(rack, site, state) for rack in racks})
-
-
-def _merged(racks: Mapping[str, Layout]) -> Layout:
-    slots = (
-        replace(slot, name=f"{rack}/{slot.name}")
-        for rack, layout in racks.items()
-        for slot in layout.slots
-    )
-    return Layout(margin_ppm=max(one.margin_ppm for one in racks.values()), slots=tuple(slots))
+    return occupied_layout(config)
 
 
 def occupied_layout(config: DomainConfig, layout: Layout | None = None) -> Layout:
@@ -220,6 +333,8 @@ def occupied_layout(config: DomainConfig, layout: Layout | None = None) -> Layou
 def _division(domain: SiteDomain, site: Site, present: Declaration | None) -> Iterator[SiteChange]:
     parts = [site[part] for part in domain.parts]
     why = "has too many slots for one ledger, so it is divided among its parts"
+    if domain.meters:
+        raise PowerCommandError(f"{why}, and no agent enforces it; give its meters to the parts")
     if len(parts) > PARTS_MAX:
         raise PowerCommandError(f"{why}, which can be {PARTS_MAX}; group them into rows")
     if sum(len(part.racks) for part in parts) > len(domain.racks):

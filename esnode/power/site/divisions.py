@@ -8,7 +8,7 @@ from cluster.rack.ledger.domain_config import DomainConfig
 from cluster.rack.units import PowerDomainId
 from esnode.power.admin.errors import PowerCommandError
 from esnode.power.admin.inventory import InventoryNode
-from esnode.power.admin.nested_domains import racks_in
+from esnode.power.admin.nested_domains import racks_under
 from esnode.power.admin.quantities import watts_text
 from esnode.power.site.file import SiteDomain
 from esnode.power.site.names import name_in_file
@@ -31,11 +31,18 @@ def division_excess(whole: _Budgeted, parts: Sequence[_Budgeted]) -> str:
 def check_divisions(
     part: Declaration, configs: Mapping[PowerDomainId, DomainConfig], divided: _Divided
 ) -> None:
-    """Refuse to raise or remove a part's budget beyond what a divided domain has left."""
+    """Refuse to raise or remove a budget beyond what the domains above have set aside for it."""
     budgets: dict[PowerDomainId, _Budgeted] = {**configs, **divided}
     present = budgets.get(part.domain_id)
     if present is not None and not division_excess(present, [part]):
         return  # a cut is never refused
+    for above in configs.values():
+        slot = above.layout.slot(part.domain_id)
+        if slot is not None and slot.is_static and slot.floor_watts < part.limit_watts:
+            raise PowerCommandError(
+                f"{name_in_file(part.domain_id)} counts in {name_in_file(above.domain_id)} as a "
+                f"static load of {watts_text(slot.floor_watts)}. Change the site file and apply it"
+            )
     budgets[part.domain_id] = part
     for whole in (one for one in divided.values() if part.domain_id in one.parts):
         if division_excess(whole, [budgets[one] for one in whole.parts if one in budgets]):
@@ -52,7 +59,7 @@ def top_budgets(
     """Cover every rack once, by the largest domains that allow less than their racks."""
     left = {key: config for key, config in configs.items() if is_rack_domain(key)}
     inside = {
-        key: set(map(rack_domain_id, racks_in(config, machines)))
+        key: set(map(rack_domain_id, racks_under(config, machines)))
         for key, config in configs.items()
         if key not in left
     }

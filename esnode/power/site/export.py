@@ -9,7 +9,7 @@ from cluster.rack.domain_ids import domain_argument, is_rack_domain
 from cluster.rack.ledger.domain_config import DomainConfig
 from cluster.rack.units import PowerDomainId
 from esnode.power.admin.inventory import InventoryNode
-from esnode.power.admin.nested_domains import racks_in
+from esnode.power.admin.nested_domains import racks_under
 from esnode.power.site.names import name_in_file
 from esnode.power.site.nesting import infer_parts
 
@@ -24,7 +24,7 @@ def site_text(
     above = {key: one for key, one in configs.items() if not is_rack_domain(key)}
     racks_of: dict[str, frozenset[str]] = {}
     for domain_id, config in above.items():
-        inside = racks_in(config, machines)
+        inside = racks_under(config, machines)
         racks_of[domain_id] = inside if inside <= racks.keys() else frozenset()
 
     def name(domain_id: str) -> str:
@@ -42,6 +42,8 @@ def site_text(
         else:
             names = {node.node_id: node.name for node in machines}
             members = {"nodes": _list(names.get(one, one.hex()) for one in config.holders)}
+        if config.meters:
+            members["meters"] = _list(config.meters)
         tables.append(_table("domains", name(key), config, **members))
     tables += [_table("racks", rack, one, **dict(_slots(one))) for rack, one in racks.items()]
     tables += [

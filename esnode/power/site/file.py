@@ -9,6 +9,7 @@ from pathlib import Path
 from cluster.base.ids import parse_rack
 from cluster.base.structs import dataclass, replace
 from cluster.rack.domain_ids import domain_argument, is_rack_domain, rack_domain_id
+from cluster.rack.meter import METER_ID_CHARACTERS_MAX, RACK_METERS_MAX
 from cluster.rack.units import PowerDomainId
 from esnode.inputs.errors import BadDocument, BadValue, first_errors, shortened
 from esnode.inputs.files import parse_document, read_file
@@ -25,9 +26,15 @@ from esnode.power.site.names import domain_id_in_file
 
 _KEYS = {
     "racks": ("budget", "peak", "nodes", "static"),
-    "domains": ("budget", "peak", "contains", "nodes"),
+    "domains": ("budget", "peak", "contains", "nodes", "meters"),
 }
-_SYNONYMS = {"power": "budget", "racks": "contains", "rack": "racks", "domain": "domains"}
+_SYNONYMS = {
+    "power": "budget",
+    "racks": "contains",
+    "rack": "racks",
+    "domain": "domains",
+    "meter": "meters",
+}
 _EXAMPLE = 'write tables such as [racks.r01], each with budget = "44 kW"'
 
 
@@ -48,6 +55,8 @@ class SiteDomain:
     nodes: tuple[str, ...] = ()
     node_count: int | None = None
     static_watts: Mapping[str, int] = field(default_factory=dict)
+    meters: tuple[str, ...] = ()
+    """Sorted IDs of [[drivers]] tables."""
 
     @property
     def limit_watts(self) -> int:
@@ -167,6 +176,7 @@ def _read_table(
         nodes=listed,
         node_count=read_node_count(nodes) if is_counted else len(listed) or None,
         static_watts=read_static_loads(values.get("static")),
+        meters=_meters(values.get("meters")),
     )
     if not is_rack and ("contains" in values) == ("nodes" in values):
         raise BadValue('needs one list of its racks or domains, such as contains = ["r01", "r02"]')
@@ -177,8 +187,10 @@ def _values(table: object, keys: tuple[str, ...]) -> dict[str, object]:
     values: dict[str, object] = {}
     for written, value in table.items() if isinstance(table, Mapping) else ():
         key = _SYNONYMS.get(fold_name(str(written)), fold_name(str(written)))
-        if key == "meters":
-            raise BadValue("meters are not set here; add them to the agents' [[drivers]] tables")
+        if key == "meters" and key not in keys:
+            raise BadValue(
+                'a rack\'s meters are the [[drivers]] tables with role = "rack"; remove this key'
+            )
         if key not in keys:
             raise BadValue(f"unknown key {shortened(str(written))!r}; use {', '.join(keys)}")
         if key in values:
@@ -201,13 +213,25 @@ def _domain_id(name: str) -> PowerDomainId:
     return domain_id
 
 
-def _names(key: str, value: object) -> tuple[str, ...]:
+def _names(key: str, value: object, example: str = '["r01", "r02"]') -> tuple[str, ...]:
     items = value.split(",") if isinstance(value, str) else value
     texts = [scalar_text(item) for item in items] if isinstance(items, list) else []
     names = tuple(text.strip() for text in texts if text and text.strip())
     if not names or None in texts:
-        raise BadValue(f'{key} must be a list of names, such as ["r01", "r02"]')
+        raise BadValue(f"{key} must be a list of names, such as {example}")
     return names
+
+
+def _meters(value: object) -> tuple[str, ...]:
+    names = sorted(set(_names("meters", value, '["busway-a"]'))) if value else []
+    if len(names) > RACK_METERS_MAX or not all(
+        name.isprintable() and len(name.encode()) <= METER_ID_CHARACTERS_MAX for name in names
+    ):
+        raise BadValue(
+            f"meters lists up to {RACK_METERS_MAX} IDs of [[drivers]] tables, each of at most "
+            f"{METER_ID_CHARACTERS_MAX} characters"
+        )
+    return tuple(names)
 
 
 def _link(

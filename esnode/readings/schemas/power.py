@@ -137,6 +137,8 @@ class DomainStatus(TypedDict):
     limits: NotRequired[list[LimitDocument]]
     is_binding: NotRequired[bool]
     racks: NotRequired[list[str]]
+    meter: NotRequired[TableRow | None]
+    """The total of a row's or feed's own meters, in the form of `rack_meter`."""
     nesting_support: NotRequired[dict[str, bool]]
 
 
@@ -166,7 +168,8 @@ class SiteStep(TypedDict):
     """One change of a site plan."""
 
     action: str
-    """create-rack, lower, static-load, create-domain, divide, raise, change-racks or remove."""
+    """create-rack, lower, static-load, create-domain, meters, divide, raise, change-racks,
+    fixed-rack, remove-racks or remove."""
     domain: str
     line: str
     budget_watts: int | None

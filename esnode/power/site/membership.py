@@ -1,0 +1,54 @@
+"""The slots of a domain above racks while its racks change, and afterwards."""
+
+from collections.abc import Collection, Mapping
+
+from cluster.base.structs import dataclass, replace
+from cluster.rack.domain_ids import rack_domain_id
+from cluster.rack.ledger.layout import Layout
+from cluster.rack.ledger.nesting import nested_slot_name
+from esnode.power.admin.nested_domains import fixed_slot
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Membership:
+    """Racks are added before any leave, so `interim` has the slots of both."""
+
+    interim: Layout
+    final: Layout
+    fixed: Mapping[str, int]
+    """The racks that will count as static loads, with their watts."""
+    leaving: tuple[str, ...]
+
+
+def plan_membership(
+    present: Layout,
+    slot_names: Mapping[str, Collection[str]],
+    counted: Mapping[str, int],
+    *,
+    members: Mapping[str, Layout],
+    fixed: Mapping[str, int],
+) -> Membership:
+    """Compare a domain's racks with the `members` and `fixed` racks that it should have.
+
+    `slot_names` has the present slots of each member, and `counted` the present fixed racks.
+    """
+    slots = {slot.name: slot for slot in present.slots}
+    for rack, layout in members.items():
+        for slot in () if rack in slot_names else layout.slots:
+            name = nested_slot_name(rack, slot.name)
+            slots[name] = replace(slot, name=name)
+    final = dict(slots)
+    for rack in counted:
+        del final[rack_domain_id(rack)]
+    for rack, watts in fixed.items():
+        slots[rack_domain_id(rack)] = fixed_slot(rack, max(watts, counted.get(rack, 0)))
+        final[rack_domain_id(rack)] = fixed_slot(rack, watts)
+    leaving = sorted({*slot_names, *counted} - {*members, *fixed})
+    for name in (name for rack in leaving for name in slot_names.get(rack, ())):
+        del final[name]
+    return Membership(
+        interim=replace(present, slots=tuple(slots.values())),
+        final=replace(present, slots=tuple(final.values()), pending={}),
+        fixed=fixed,
+        leaving=tuple(leaving),
+    )

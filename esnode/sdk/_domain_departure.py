@@ -1,0 +1,117 @@
+"""Takes racks out of a row, feed or site while their nodes keep running.
+
+1. The removal of their slots is prepared.
+2. Their nodes are released, which ends the epoch and gives their shares to the remaining nodes.
+3. The removal is committed, which frees their floors.
+
+Each step is found in the log, so a new plan resumes an interrupted one.
+"""
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+
+from cluster.base.ids import NodeId
+from cluster.rack.domain_ids import rack_domain_id
+from cluster.rack.ledger.commands import ChangePrepared
+from cluster.rack.ledger.domain_config import DomainConfig
+from cluster.rack.units import PowerDomainId
+from esnode.inputs.errors import shortened_list
+from esnode.power.admin.errors import PowerCommandError
+from esnode.power.admin.layout_changes import check_no_pending_change
+from esnode.power.admin.memberships import plan_release
+from esnode.power.admin.nested_domains import slots_by_rack
+from esnode.sdk._budgets import check_not_frozen
+from esnode.sdk._context import PowerContext, fetch_context, member_state
+from esnode.sdk._domains import older_racks
+from esnode.sdk._errors import Rejected, TimedOut
+from esnode.sdk._log import log_heads
+from esnode.sdk._plan import Plan, Run
+from esnode.sdk._session import Session
+from esnode.sdk._slots import apply_change
+
+
+@dataclass(frozen=True, kw_only=True, eq=False, repr=False)
+class DeparturePlan(Plan):
+    """The removal of racks from a domain."""
+
+    context: PowerContext
+    change: ChangePrepared
+
+    def _execute(self, run: Run) -> bool:
+        session, context, domain_id = run.session, self.context, self.change.domain_id
+        if self.change not in context.domain_configs[domain_id].layout.pending.values():
+            run.append_power(f"prepare {domain_id}", self.change, context, is_last=False)
+        context = self._wait_for_epoch(run)
+        config = context.domain_configs[domain_id]
+        if leaving := _holders(config, self.change):
+            known = member_state(session, context, config)
+            release = plan_release(config, leaving, known=known, machines=context.machines)
+            run.append_power("release", release, context, is_last=False)
+            context = self._wait_for_epoch(run)
+        apply_change(run, context, self.change)
+        return True
+
+    def _wait_for_epoch(self, run: Run) -> PowerContext:
+        """Return a snapshot in which no retirement is in progress."""
+        context = self.context
+
+        def check() -> tuple[bool, str]:
+            nonlocal context
+            context = fetch_context(run.session)
+            config = context.domain_configs[self.change.domain_id]
+            try:
+                known = member_state(run.session, context, config)
+            except PowerCommandError as error:
+                return False, str(error)
+            epochs = {slot.epoch for slot in known.slots if slot.node_id in config.holders}
+            if not any(config.closings_of(one) for one in (known.epoch, *epochs) if one):
+                return True, f"the nodes of {config.domain_id} agree on its members"
+            return False, f"waiting for {shortened_list(known.absent) or 'the remaining nodes'}"
+
+        is_done, line = run.poll(check, run.step_timeout_seconds)
+        if not is_done:
+            raise TimedOut(
+                f"{self.change.domain_id} trades no power until its nodes acknowledge the new "
+                f"members ({line}). Start their agents, then apply the file again"
+            )
+        return context
+
+
+def plan_departure(
+    session: Session, domain_id: PowerDomainId, racks: Sequence[str]
+) -> DeparturePlan:
+    """Plan the removal of racks. Every node that stays must acknowledge it."""
+    context = fetch_context(session)
+    config = context.domain_configs[domain_id]
+    slots = slots_by_rack(config, context.machines)
+    names = {name for rack in racks for name in (rack_domain_id(rack), *slots.get(rack, ()))}
+    change = ChangePrepared(
+        currency=domain_id, removed=tuple(one.name for one in config.slots if one.name in names)
+    )
+    if change not in config.layout.pending.values():
+        check_no_pending_change(config)
+    check_not_frozen(context, config, f"taking a rack out of {domain_id}")
+    if older := sorted(older_racks(context).intersection(racks, slots)):
+        raise Rejected(
+            f"upgrade {shortened_list(older)} first: an older agent stays parked after its rack "
+            f"has left {domain_id}"
+        )
+    up = {node.node_id for node in context.machines if node.is_reporting}
+    up.update(_holders(config, change))
+    if down := [context.names.get(one, one.short) for one in config.holders if one not in up]:
+        raise Rejected(
+            f"a rack can leave only while the remaining nodes are up. Start "
+            f"{shortened_list(down)}, or run `esnode cluster recover NODE --powered-off`"
+        )
+    return DeparturePlan(
+        steps=(f"take {shortened_list(racks)} out of {domain_id}",),
+        log_heads=log_heads(context.log),
+        context=context,
+        change=change,
+    )
+
+
+def _holders(config: DomainConfig, change: ChangePrepared) -> list[NodeId]:
+    """Return the members whose slots the change removes."""
+    leaving = {slot.node_id for slot in config.slots if slot.name in change.removed}
+    return [node_id for node_id in config.holders if node_id in leaving]
