@@ -17,6 +17,7 @@ from cluster.base.ids import RackId, parse_rack
 from cluster.base.structs import dataclass
 from cluster.identity.operator_log import OperatorLog, cached_per_log
 from cluster.identity.operator_records import NOTE_CHARACTERS_MAX, OpaqueCommand
+from cluster.rack.domain_ids import rack_domain_id
 
 FREEZE_KIND = "power-freeze"
 """The prefix, and a first field that names the rack's domain, admit keys that are for one rack."""
@@ -60,7 +61,7 @@ class Freeze:
 
 def encode_freeze_command(command: FreezeCommand | UnfreezeCommand) -> OpaqueCommand:
     """Return the statement that an operator signs."""
-    scope = _CLUSTER if command.rack is None else f"rack:{command.rack}"
+    scope = _CLUSTER if command.rack is None else rack_domain_id(command.rack)
     terms = (
         (True, command.reason) if isinstance(command, FreezeCommand) else (False, command.lifted)
     )

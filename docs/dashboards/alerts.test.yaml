@@ -23,6 +23,25 @@ tests:
           - {value: 1, labels: 'ALERTS{alertstate="firing",alertname="EsnodeRackOverBudget",severity="critical",cluster_id="a",currency="rack:r02"}'}
           - {value: 1, labels: 'ALERTS{alertstate="firing",alertname="EsnodeMeterFailed",severity="warning",meter="mains",role="facility"}'}
 
+  - name: a row binds, and its own meter shows an excess or fails
+    interval: 1m
+    input_series:
+      - {series: 'esnode_cluster_info{instance="n1",cluster_id="a"}', values: 1x65}
+      - {series: 'esnode_rack_power_binding{instance="n1",currency="row:a"}', values: 1x65}
+      - {series: 'esnode_rack_power_binding{instance="n1",currency="site:main"}', values: 0x65}
+      - {series: 'esnode_rack_power_binding{instance="n1",currency="rack:r01"}', values: 1x65}
+      - {series: 'esnode_rack_power_budget_watts{instance="n1",currency="row:a"}', values: 5000x65}
+      - {series: 'esnode_rack_power_metered_watts{instance="n1",currency="row:a"}', values: 5500x65}
+      - {series: 'esnode_rack_meter_up{instance="n1",currency="site:main"}', values: 0x65}
+      - {series: 'esnode_meter_up{meter="feed",role="domain"}', values: 0x65}
+    promql_expr_test:
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 61m
+        exp_samples:
+          - {value: 1, labels: 'ALERTS{alertstate="firing",alertname="EsnodeDomainHoldsBackRacks",severity="info",cluster_id="a",currency="row:a"}'}
+          - {value: 1, labels: 'ALERTS{alertstate="firing",alertname="EsnodeRackOverBudget",severity="critical",cluster_id="a",currency="row:a"}'}
+          - {value: 1, labels: 'ALERTS{alertstate="firing",alertname="EsnodeRackMeterFailed",severity="warning",cluster_id="a",currency="site:main"}'}
+
   - name: a rack that can hold only its peak
     interval: 1m
     input_series:

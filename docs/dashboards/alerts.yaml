@@ -28,7 +28,7 @@ groups:
           runbook: Run `esnode power status` in the rack, then `esnode power meter test` on the reader. An emergency throttle stays until the meters work or are disabled.
 
       - alert: EsnodeMeterFailed
-        expr: esnode_meter_up{role!="rack"} == 0
+        expr: esnode_meter_up{role!~"rack|domain"} == 0
         for: 10m
         labels: {severity: warning}
         annotations:
@@ -67,6 +67,18 @@ groups:
         annotations:
           summary: "The budget of {{ $labels.currency }} is not enforced."
           runbook: Run `esnode power status` in the rack. Repair the node that it names, or add it with `esnode power join`.
+
+      - alert: EsnodeDomainHoldsBackRacks
+        # Expected in a busy, oversubscribed site. It says which budget is worth raising.
+        expr: |
+          max by (cluster_id, currency) (
+            esnode_rack_power_binding{currency!~"rack:.*"} * on (job, instance) group_left (cluster_id) esnode_cluster_info
+          ) == 1
+        for: 1h
+        labels: {severity: info}
+        annotations:
+          summary: "{{ $labels.currency }} has held back nodes for an hour, although their racks have power left."
+          runbook: Run `esnode power site status`. Undo a cut that is over, raise that budget, or move a rack.
 
       - alert: EsnodePowerStranded
         # An isolated node counts all others as stranded, so take the smallest figure.

@@ -164,8 +164,9 @@ def node_dashboard() -> models.Dashboard:
 
 def fleet_dashboard() -> models.Dashboard:
     """Every rack of one cluster."""
-    unprotected = fleet("max by (rack)", 'esnode_rack_power_grade{grade="C"}')
+    unprotected = fleet("max by (currency)", 'esnode_rack_power_grade{grade="C"}')
     used = "esnode_rack_power_draw_watts / esnode_rack_power_budget_watts"
+    binding = fleet("max by (currency)", "esnode_rack_power_binding")
     return page(
         "esnode-fleet",
         "Fleet",
@@ -182,7 +183,8 @@ def fleet_dashboard() -> models.Dashboard:
         tile("Draw of reporting nodes", "watt", fleet("sum", "esnode_node_power_watts")),
         tile("Budgets not enforced", "none", f"sum({unprotected})", is_fault=True),
         graph("Power draw", "watt", per_rack("sum", "esnode_node_power_watts")),
-        graph("Budget used", "percentunit", per_rack("max", used)),
+        graph("Budget used", "percentunit", {"{{currency}}": fleet("max by (currency)", used)}),
+        graph("Budgets that hold nodes back", "bool_yes_no", {"{{currency}}": binding}).span(24),
         graph("GPU utilization", "percentunit", per_rack("avg", "esnode_gpu_utilization_ratio")),
         graph("Hottest GPU", "celsius", per_rack("max", "esnode_gpu_temperature_celsius")),
         graph("Highest failure risk", "none", per_rack("max", "esnode_gpu_failure_risk_score")),
@@ -209,6 +211,11 @@ def rack_dashboard() -> models.Dashboard:
     totals = {name: rack_watts(name) for name in ("budget", "caps", "draw", "metered", "floors")}
     meters = rack("max by (meter)", 'esnode_meter_power_watts{role="rack"}')
     shortfall = "clamp_min(esnode_power_demand_watts - esnode_power_cap_watts, 0)"
+    domains = {
+        f"{{{{currency}}}} {name}": rack("max by (currency)", f"esnode_rack_power_{name}_watts")
+        for name in ("budget", "draw")
+    }
+    capped_by = rack("sum by (currency)", "esnode_power_cap_domain")
     transfers = "60 * rate(esnode_power_transfers_given_total[$__rate_interval])"
     slots = rack("max by (state)", 'esnode_rack_power_slots{currency="rack:$rack"}')
     return page(
@@ -222,6 +229,8 @@ def rack_dashboard() -> models.Dashboard:
         tile("Stranded", "watt", rack_watts("stranded", "min"), is_fault=True),
         tile("Gates closed", "none", rack("sum", "(1 - esnode_power_gate_open)"), is_fault=True),
         graph("Rack power", "watt", totals).span(24),
+        graph("The rack and the domains above it", "watt", domains),
+        graph("Nodes by the budget that sets their cap", "none", {"{{currency}}": capped_by}),
         graph("Node caps", "watt", per_node("esnode_power_cap_watts")),
         graph("Node draw", "watt", per_node("esnode_node_power_watts")),
         graph("Demand above the cap", "watt", per_node(shortfall)),

@@ -1,12 +1,14 @@
 """Reads the meter's inputs from the other controllers."""
 
 import math
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING
 
 import trio
 
-from cluster.rack.limit_schedule import levels
+from cluster.base.ids import NodeId
+from cluster.rack.ledger.domain_config import DomainConfig
+from cluster.rack.limit_schedule import RackLimit, levels
 from esnode.accounting.meter import MeterContext
 from esnode.accounting.usage import Rates
 from esnode.config import Config
@@ -98,23 +100,28 @@ class UsageSources:
         return hardware.devices.limit_source(uuid)
 
     def _static_position(self) -> float | None:
-        """Locate the node's floor plus an equal part of the shared watts in its range of caps."""
+        """Locate the node's lowest static equal cap, of any domain, in its range of caps."""
         hardware, rack = self._power.hardware, self._power.deps.rack_state
         if isinstance(hardware, NoPowerHardware) or hardware.devices.cap_watts is None:
             return None
-        if (config := rack.rack_config) is None:
-            return None
-        retired = config.retired_nodes
-        floors = {
-            slot.node_id: slot.floor_watts
-            for slot in config.slots
-            if slot.node_id is not None and not slot.is_static and slot.node_id not in retired
-        }
+        caps = [
+            cap
+            for domain_id, config in rack.charters.items()
+            if (cap := _static_cap(config, rack.own_id, rack.domain_limits.get(domain_id, ())))
+        ]
         lowest, highest = hardware.devices.lowest_watts, hardware.devices.highest_watts
-        if rack.own_id is None or rack.own_id not in floors or highest <= lowest:
+        if not caps or highest <= lowest:
             return None
-        now = unix_seconds()
-        limits = levels(rack.limits, config.budget_watts, now, now).values()
-        budget = min([config.budget_watts, *limits])
-        cap = floors[rack.own_id] + config.layout.shared_watts(budget) / len(floors)
-        return min(1.0, max(0.0, (cap - lowest) / (highest - lowest)))
+        return min(1.0, max(0.0, (min(caps) - lowest) / (highest - lowest)))
+
+
+def _static_cap(
+    config: DomainConfig, node_id: NodeId | None, limits: Sequence[RackLimit]
+) -> float | None:
+    """Return a member's floor plus an equal part of the shared watts; None for any other node."""
+    holders, now = config.holders, unix_seconds()
+    if node_id not in holders:
+        return None
+    floor_watts = next(slot.floor_watts for slot in config.slots if slot.node_id == node_id)
+    budget = min([config.budget_watts, *levels(limits, config.budget_watts, now, now).values()])
+    return floor_watts + config.layout.shared_watts(budget) / len(holders)

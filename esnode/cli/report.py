@@ -74,7 +74,7 @@ def report(
     Covers esnode jobs, Slurm jobs, pods and idle GPUs for up to 90 days. Energy is that of the
     GPUs. CAPPED H is GPU-hours at a lowered power limit, and SLOWDOWN the speed that limits cost.
     SAVED KWH is what policies saved. GAINED H is the extra work, in GPU-hours at full speed, over
-    an equal static cap for each node under the same rack budget; it can be negative. These last
+    an equal static cap for each node under the tightest budget; it can be negative. These last
     three are estimates. For a rack in shadow mode, the slowdown and gain under its budget are
     predicted from the recorded demand.
 

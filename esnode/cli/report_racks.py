@@ -10,8 +10,9 @@ from urllib.parse import urlencode
 import click
 
 from esnode.accounting.report import RackPrediction
+from esnode.cli.power.capacity_domains import within_domains
 from esnode.cli.power.demand_reader import node_reader
-from esnode.cli.power.rack_reader import read_domain, relay_endpoint
+from esnode.cli.power.rack_reader import layout_of, read_domain, relay_endpoint
 from esnode.cli.power.shadow import predict_period
 from esnode.cli.shared.options import note
 from esnode.cli.shared.since import parse_since
@@ -71,6 +72,10 @@ class ReportRacks:
             for rack in sorted(racks):
                 show(f"predicting rack {rack}")
                 if domain := self._domain(rack):
+                    domain["budget_watts"], domain["peak_watts"] = within_domains(
+                        rack, domain["budget_watts"], domain.get("peak_watts"), layout_of(domain),
+                        self._cluster,
+                    )  # fmt: skip
                     predictions.append(
                         predict_period(
                             self._endpoint, relay_endpoint(self._ctx), read_machines(self._cluster),

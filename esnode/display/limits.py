@@ -3,6 +3,7 @@
 from collections.abc import Mapping, Sequence
 from typing import Any
 
+from cluster.rack.domain_ids import domain_argument
 from esnode.display.cluster_text import cell_text, long_watts
 from esnode.display.text import duration, table
 from esnode.readings.schemas.limits import LimitDocument
@@ -36,7 +37,7 @@ def _racks(names: Sequence[str]) -> str:
 
 def limit_facts(domain: Mapping[str, Any]) -> list[tuple[str, int, str]]:
     """Return a label, watts and a comment for each active or coming limit of a rack."""
-    rack, in_force = str(domain["currency"]).removeprefix("rack:"), domain.get("limit") or {}
+    rack, in_force = domain_argument(domain["currency"]), domain.get("limit") or {}
     facts, limits = [], domain.get("limits") or ()
     has_strict = any(one["state"] != "scheduled" and not one.get("is_mean") for one in limits)
     for one in limits:

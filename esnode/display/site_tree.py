@@ -1,9 +1,9 @@
 """The tree of power domains, from the cluster status."""
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Any
 
-from cluster.rack.domain_ids import rack_domain_id
+from cluster.rack.domain_ids import is_rack_domain, rack_domain_id
 from esnode.display.cluster_text import cell_text, long_watts, whole_figure
 from esnode.display.text import UNKNOWN, table
 from esnode.inputs.errors import BadValue, shortened
@@ -78,23 +78,41 @@ def render_tree(rows: Sequence[SiteRow]) -> str:
     return table(head, list(map(_cells, rows)), right=(1, 2, 3))
 
 
-def _cells(row: SiteRow) -> list[str]:
+def notes_of(row: SiteRow, watts_text: Callable[[int], str] = long_watts) -> str:
+    """Describe what an operator should know about a budget."""
     notes = ["NOT enforced"] if row["grade"] == "C" and not row.get("is_shadow") else []
     notes += [] if row["is_draw_complete"] else ["not every node reports"]
     notes += ["holds nodes back"] if row["is_binding"] else []
     notes += ["divided"] if row.get("parts") else []
     notes += ["shadow mode"] if row.get("is_shadow") else []
     notes += ["no budget"] if row["budget_watts"] is None else []
-    if row["peak_watts"]:
-        notes.append(f"peak {long_watts(row['peak_watts'])}")
-    if row["limit_watts"]:
-        notes.append(f"limited to {long_watts(row['limit_watts'])}")
+    for label, watts in (
+        ("cut from", row.get("cut_from_watts")),
+        ("peak", row["peak_watts"]),
+        ("limited to", row["limit_watts"]),
+    ):
+        notes += [f"{label} {watts_text(watts)}"] if watts else []
+    return "; ".join(notes)
+
+
+def indented_name(row: SiteRow) -> str:
+    """Return a domain's name at its depth in the tree."""
+    return "  " * row["depth"] + cell_text(name_in_file(row["id"]))
+
+
+def overview_rows(cluster: Mapping[str, Any]) -> list[SiteRow]:
+    """Return the domains above racks, and the racks whose own budget binds; none without rows."""
+    rows = site_rows(cluster) if cluster.get("domains") else ()
+    return [row for row in rows if row["is_binding"] or not is_rack_domain(row["id"])]
+
+
+def _cells(row: SiteRow) -> list[str]:
     is_partial = row["draw_watts"] is not None and not row["is_draw_complete"]
     return [
-        "  " * row["depth"] + cell_text(name_in_file(row["id"])),
+        indented_name(row),
         "~" * is_partial + long_watts(row["draw_watts"]),
         long_watts(row["caps_watts"]),
         long_watts(row["budget_watts"]),
         cell_text(row["grade"]) or UNKNOWN,
-        "; ".join(notes),
+        notes_of(row),
     ]

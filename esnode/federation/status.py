@@ -87,6 +87,8 @@ class ClusterSnapshot:
     """The rows, feeds and other power domains that are not racks."""
     rack_domains: Mapping[RackId, DomainStatus] = field(repr=False, default_factory=dict)
     divided: dict[PowerDomainId, Declaration] = field(repr=False, default_factory=dict)
+    cuts: Mapping[PowerDomainId, int] = field(repr=False, default_factory=dict)
+    """The earlier budget of each domain that was lowered outside the site file."""
     reported = FieldAlias[Mapping[NodeId, ReportedNodeState]]("told")
 
 
@@ -180,10 +182,12 @@ def describe_cluster(
         ],
         "warnings": warnings,
     }
-    summaries = {str(rack): domain_summary(one) for rack, one in known.rack_domains.items()}
+    summaries = {
+        str(rack): domain_summary(one, known.cuts) for rack, one in known.rack_domains.items()
+    }
     for rack in (one for one in document["racks"] if one["id"] in summaries):
         rack["domain"] = summaries[rack["id"]]
-    above = list(map(domain_summary, known.domains))
+    above = [domain_summary(one, known.cuts) for one in known.domains]
     if above := [*divided_summaries(known.divided, [*above, *summaries.values()]), *above]:
         document["domains"] = above
     if views is not None:

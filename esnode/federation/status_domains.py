@@ -19,10 +19,10 @@ def domain_draw_watts(domain: DomainStatus) -> int | None:
     return domain["draw_watts"] + sum(slot["floor_watts"] for slot in unread)
 
 
-def domain_summary(domain: DomainStatus) -> DomainSummary:
+def domain_summary(domain: DomainStatus, cuts: Mapping[PowerDomainId, int]) -> DomainSummary:
     """Return a domain's totals, without its slots."""
     nodes = [slot for slot in domain["slots"] if slot["state"] not in ("static", "empty", "off")]
-    limit = domain.get("limit")
+    limit, before_cut = domain.get("limit"), cuts.get(PowerDomainId(domain["currency"]), 0)
     return {
         "id": domain["currency"],
         "racks": domain.get("racks", [domain_argument(domain["currency"])]),
@@ -36,6 +36,7 @@ def domain_summary(domain: DomainStatus) -> DomainSummary:
         "grade": domain["grade"],
         "is_binding": domain["is_binding"],
         "is_shadow": domain["is_shadow"],
+        "cut_from_watts": before_cut if before_cut > domain["budget_watts"] else None,
     }
 
 

@@ -40,6 +40,7 @@ from esnode.federation.status import (
     disagreements,
 )
 from esnode.federation.status_warnings import ClusterFaults
+from esnode.power.admin.cuts import budgets_before_cuts
 from esnode.power.status_rack import slots_of
 from esnode.power.status_remote import SCHEMA as POWER_SCHEMA
 from esnode.power.status_remote import (
@@ -182,6 +183,7 @@ class ClusterView:
             domains=describe_nested_domains(configs, reports, limits, now),
             rack_domains=racks,
             divided=divided_domains(host.peer.roster.log.records),
+            cuts=budgets_before_cuts(host.peer.roster.log),
         )
 
     def _reported_states(

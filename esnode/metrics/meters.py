@@ -15,7 +15,10 @@ def _meter(get: Callable[[MeterStatus], Value]) -> Read:
 
 
 def _rack(get: Callable[[MeterStats], Value]) -> Read:
-    return lambda view: [((view.meters.currency,), get(view.meters))] if view.meters else ()
+    return lambda view: [
+        ((one.currency,), get(one))
+        for one in ((view.meters, *view.meters.domains) if view.meters else ())
+    ]
 
 
 def read_pue(get: Callable[[Pue], Value]) -> Read:
@@ -41,8 +44,8 @@ METERS = (
     *families(
         "meters",
         ("currency",),
-        ("rack_meter_up", "gauge", "1 if the rack's meters give a complete and plausible total, else 0; absent while pending or disabled.", _rack(lambda m: m.is_rack_up)),
-        ("rack_power_metered_watts", "gauge", "Sum of the rack's meters.", _rack(lambda m: m.rack_watts)),
+        ("rack_meter_up", "gauge", "1 if the meters of the rack, row or feed give a complete and plausible total, else 0; absent while pending or disabled.", _rack(lambda m: m.is_rack_up)),
+        ("rack_power_metered_watts", "gauge", "Sum of the meters of the rack, row or feed.", _rack(lambda m: m.rack_watts)),
         ("rack_power_unaccounted_watts", "gauge", "Metered rack draw minus the nodes' draw and static loads; absent while a node is not reporting.", _rack(lambda m: m.unaccounted_watts)),
     ),
     *families(

@@ -35,6 +35,8 @@ class MeterStats:
     is_rack_up: bool | None = None
     rack_watts: float | None = None
     unaccounted_watts: float | None = None
+    domains: tuple["MeterStats", ...] = ()
+    """The same totals for each row or feed that has its own meters."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -148,6 +150,8 @@ class RackPowerStats:
     stranded_watts: tuple[Sample, ...] = ()
     caps_watts: tuple[Sample, ...] = ()
     draws_watts: tuple[Sample, ...] = ()
+    bindings: tuple[Sample, ...] = ()
+    cap_domains: tuple[Sample, ...] = ()
     epochs: tuple[Sample, ...] = ()
     slots: tuple[Sample, ...] = ()
     """By power domain and state."""

@@ -71,6 +71,8 @@ RACK_POWER = (
         ("rack_power_floors_watts", "gauge", "Minimum power always reserved for all slots combined.", _each(lambda p: p.floors_watts)),
         ("rack_power_caps_watts", "gauge", "Sum of the rack's node caps and static loads; absent if a cap is unknown.", _each(lambda p: p.caps_watts)),
         ("rack_power_draw_watts", "gauge", "Sum of the power draw of the rack's reporting nodes.", _each(lambda p: p.draws_watts)),
+        ("rack_power_binding", "gauge", "1 if this budget holds nodes back: they ask for more than it has, and their other budgets would allow more.", _each(lambda p: p.bindings)),
+        ("power_cap_domain", "gauge", "One series for the node's rack and each domain above it; 1 for the one that allows the node the lowest cap.", _each(lambda p: p.cap_domains)),
         ("rack_power_stranded_watts", "gauge", "Power allocated to unreachable nodes.", _each(lambda p: p.stranded_watts)),
         ("rack_power_epoch", "gauge", "Epoch of the power ledger on this node.", _each(lambda p: p.epochs)),
     ),

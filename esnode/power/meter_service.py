@@ -159,16 +159,13 @@ class MeterService:
 
     def stats(self) -> MeterStats | None:
         """Return the figures for `/metrics`, or None without meters."""
-        rack, stats = self.rack, MeterStats(meters=self.local, pue=self.pue)
-        if rack is None:
-            return stats if self.local else None
-        return replace(
-            stats,
-            currency=rack_domain_id(self._place[1]),
-            is_rack_up=rack.state.is_up,
-            rack_watts=rack.watts,
-            unaccounted_watts=None if rack.nodes_missing_count else rack.unaccounted_watts,
+        domains = tuple(_total_stats(key, total) for key, total in self.domains.items())
+        stats = (
+            _total_stats(rack_domain_id(self._place[1]), self.rack) if self.rack else MeterStats()
         )
+        if not (self.rack or self.local or domains):
+            return None
+        return replace(stats, meters=self.local, pue=self.pue, domains=domains)
 
     def _mark_ignored_node_meters(self, snapshot: Snapshot) -> None:
         source = snapshot.power.node and snapshot.power.node.source
@@ -203,3 +200,12 @@ def _unknown(total: RackTotal) -> RackTotal:
         total, state=MeterState.STALE, reason="internal error; see the agent's log",
         watts=None, unaccounted_watts=None, lower_bound_watts=None,
     )  # fmt: skip
+
+
+def _total_stats(domain_id: str, total: RackTotal) -> MeterStats:
+    return MeterStats(
+        currency=domain_id,
+        is_rack_up=total.state.is_up,
+        rack_watts=total.watts,
+        unaccounted_watts=None if total.nodes_missing_count else total.unaccounted_watts,
+    )

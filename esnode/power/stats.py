@@ -31,6 +31,8 @@ def count_power(powering: PowerController) -> RackPowerStats | None:
     }
     limits = {name: limit for name, domain in domains.items() if (limit := domain.get("limit"))}
     coming = {name: due for name, domain in domains.items() if (due := _next_limit(domain))}
+    governor = powering.governor
+    lowest = governor and governor.power.binding_domain(powering.deps.clock())
     return RackPowerStats(
         state=status.state,
         cap_wanted_watts=None if actuator is None else status.cap_watts(actuator.wanted_watts),
@@ -80,6 +82,8 @@ def count_power(powering: PowerController) -> RackPowerStats | None:
         slots=_slots(domains),
         caps_watts=_totals(domains, "caps_watts"),
         draws_watts=_totals(domains, "draw_watts"),
+        bindings=tuple(((name,), domain["is_binding"]) for name, domain in domains.items()),
+        cap_domains=tuple(((name,), name == lowest) for name in domains if lowest),
     )
 
 

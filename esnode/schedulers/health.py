@@ -1,7 +1,9 @@
-"""Reads the node's conditions and its rack's power headroom, ignoring brief changes."""
+"""Reads the node's conditions and the power headroom of its budgets, ignoring brief changes."""
+
+from collections import Counter
 
 from cluster.rack.migration.causes import Cause
-from cluster.rack.units import watts_of
+from cluster.rack.units import PowerDomainId, watts_of
 from esnode.migration.service import drain_reason_of
 from esnode.power.admin.gate_check import evaluate_gate
 from esnode.power.controller import rack_domain
@@ -63,9 +65,10 @@ class NodeHealth:
         rack, rack_state = rack_domain(power.host), power.deps.rack_state
         if (config := rack_state.charters.get(rack)) is None:
             return None
-        spare = [
-            watts_of(report.row.shares, config.version.watts) - report.row.demand.demand_watts
-            for (domain, _), report in rack_state.rows(power.deps.clock()).items()
-            if domain == rack and report.age_seconds <= REPORT_AGE_SECONDS_MAX
-        ]
-        return headroom_of(sum(spare), config.budget_watts) if spare else None
+        spare: Counter[PowerDomainId] = Counter()
+        for (domain, _), report in rack_state.rows(power.deps.clock()).items():
+            if domain in rack_state.charters and report.age_seconds <= REPORT_AGE_SECONDS_MAX:
+                held = watts_of(report.row.shares, rack_state.charters[domain].version.watts)
+                spare[domain] += held - report.row.demand.demand_watts
+        # New load must fit the rack and every domain above it.
+        return headroom_of(min(spare.values()), config.budget_watts) if rack in spare else None

@@ -5,6 +5,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import TYPE_CHECKING, Self, cast
 
+from cluster.rack.domain_ids import rack_domain_id
 from esnode.client import AgentEndpoint, fetch_status, request_document
 from esnode.inputs.names import fold_name
 from esnode.readings.older_agents import event_code
@@ -101,7 +102,7 @@ class Agent:
         name = parse_rack(fold_name(rack))
         power = read_rack_power(self.endpoint, name, read_power(self.endpoint)["rack"])
         for domain in power["currencies"]:
-            if domain["currency"] == f"rack:{name}":
+            if domain["currency"] == rack_domain_id(name):
                 return cast("DomainStatus", domain)
         if power.get("is_governed"):
             raise Rejected(f"no node of rack {name} answers; see `esnode cluster status`")

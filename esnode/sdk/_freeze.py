@@ -1,12 +1,15 @@
 """Freezes and unfreezes racks. Both are records in the operator log, which reach absent nodes."""
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Collection, Iterator, Sequence
 from dataclasses import dataclass
+from itertools import filterfalse
 from typing import Any
 
 from cluster.base.ids import RackId
 from cluster.identity.operator_records import NOTE_CHARACTERS_MAX
 from cluster.rack.conditions import ConditionKind
+from cluster.rack.declarations import leaves_of
+from cluster.rack.domain_ids import domain_argument, is_rack_domain
 from cluster.rack.freeze import (
     FreezeCommand,
     UnfreezeCommand,
@@ -14,9 +17,12 @@ from cluster.rack.freeze import (
     encode_freeze_command,
     freeze_of,
 )
+from cluster.rack.units import PowerDomainId
 from esnode.federation.freeze_status import is_too_old
 from esnode.federation.status_rows import LIVE_STATES
-from esnode.inputs.errors import shortened
+from esnode.inputs.errors import shortened, shortened_list
+from esnode.power.admin.nested_domains import racks_under
+from esnode.power.site.names import name_in_file
 from esnode.sdk._context import PowerContext, fetch_context
 from esnode.sdk._errors import Incomplete, InvalidRequest, LogChanged, NotAllowed
 from esnode.sdk._log import log_heads
@@ -31,15 +37,18 @@ _Node = dict[str, Any]
 class FreezePlan(Plan):
     """A freeze or its end. It is valid whatever else is signed meanwhile."""
 
-    rack: RackId | None
+    place: str
+    """The cluster, a rack or a domain above racks, in words."""
+    racks: tuple[RackId, ...] | None
     """None for the cluster."""
     is_freezing: bool
-    command: FreezeCommand | UnfreezeCommand | None
-    """None if there is nothing to sign. The nodes' confirmations are still awaited."""
+    commands: tuple[FreezeCommand | UnfreezeCommand, ...]
+    """Empty if there is nothing to sign. The nodes' confirmations are still awaited."""
 
     def _execute(self, run: Run) -> bool:
-        if self.command is not None:
-            run.append("freeze", encode_freeze_command(self.command))
+        for command in self.commands:
+            statement, is_last = encode_freeze_command(command), command is self.commands[-1]
+            run.append(f"freeze {command.rack}", statement, is_last=is_last)
         verb, nodes = "frozen" if self.is_freezing else "unfrozen", list[_Node]()
 
         def check() -> tuple[bool, str]:
@@ -60,7 +69,7 @@ class FreezePlan(Plan):
 
     def _read_nodes(self, session: Session) -> list[_Node]:
         """Return the nodes in scope, after checking that the change still stands."""
-        nodes = _nodes_in(session.status(), self.rack)
+        nodes = _nodes_in(session.status(), self.racks)
         freezes = active_freezes(session.read_log().log)
         for rack in {node["rack"] for node in nodes}:
             if (freeze_of(freezes, rack) is not None) != self.is_freezing:
@@ -76,53 +85,87 @@ class FreezePlan(Plan):
 
 
 def plan_freeze(session: Session, rack: str | None, reason: str) -> FreezePlan:
-    """Plan the freeze of a rack, or with None of the cluster."""
+    """Plan the freeze of a rack, of the racks of a domain, or with None of the cluster."""
     reason = " ".join(reason.split())
     if not (0 < len(reason) <= NOTE_CHARACTERS_MAX and reason.isprintable()):
         raise InvalidRequest(f"--reason needs 1 to {NOTE_CHARACTERS_MAX} printable characters")
-    context, scope = _read_scope(session, rack)
+    context, place, racks = _read_scope(session, rack)
     freezes = active_freezes(context.log.log)
-    whole = (one for one in freezes if one.rack is None and not one.except_racks)
-    earlier = next(whole, None) if scope is None else freeze_of(freezes, scope)
-    warnings = [*context.warnings, *_gaps(context, _nodes_in(session.status(), scope))]
-    if earlier is not None:
-        warnings.insert(0, f"already frozen by {earlier.operator} ({earlier.reason})")
-    step = f"freeze {_place(scope)}: fix GPU limits; stop trading, migration and policies"
+    whole = next((one for one in freezes if one.rack is None and not one.except_racks), None)
+    earlier = {one: freeze_of(freezes, one) if one else whole for one in racks or (None,)}
+    notes = (f"already frozen by {one.operator} ({one.reason})" for one in earlier.values() if one)
+    gaps = _gaps(context, _nodes_in(session.status(), racks))
+    commands = tuple(FreezeCommand(rack=one, reason=reason) for one in earlier if not earlier[one])
+    step = f"freeze {place}: fix GPU limits; stop trading, migration and policies"
     return FreezePlan(
-        steps=() if earlier else (step,),
-        warnings=tuple(warnings),
+        steps=(step,) if commands else (),
+        warnings=(*dict.fromkeys(notes), *context.warnings, *gaps),
         log_heads=log_heads(context.log),
-        rack=scope,
+        place=place,
+        racks=racks,
         is_freezing=True,
-        command=None if earlier else FreezeCommand(rack=scope, reason=reason),
+        commands=commands,
     )
 
 
 def plan_unfreeze(session: Session, rack: str | None) -> FreezePlan:
-    """Plan the end of every freeze of a rack, or with None of all racks."""
-    context, scope = _read_scope(session, rack)
-    lifted = tuple(
-        one.hash for one in active_freezes(context.log.log) if scope is None or one.covers(scope)
+    """Plan the end of every freeze of a rack, of a domain's racks, or with None of all racks."""
+    context, place, racks = _read_scope(session, rack)
+    freezes = active_freezes(context.log.log)
+    commands = tuple(
+        UnfreezeCommand(rack=scope, lifted=lifted)
+        for scope in racks or (None,)
+        if (lifted := tuple(one.hash for one in freezes if scope is None or one.covers(scope)))
     )
-    step = f"unfreeze {_place(scope)}: resume trading, migration and policies"
+    step = f"unfreeze {place}: resume trading, migration and policies"
     return FreezePlan(
-        steps=(step,) if lifted else (),
+        steps=(step,) if commands else (),
         warnings=context.warnings,
         log_heads=log_heads(context.log),
-        rack=scope,
+        place=place,
+        racks=racks,
         is_freezing=False,
-        command=UnfreezeCommand(rack=scope, lifted=lifted) if lifted else None,
+        commands=commands,
     )
 
 
-def _read_scope(session: Session, rack: str | None) -> tuple[PowerContext, RackId | None]:
-    """Check that the rack exists, and that the key may change it."""
+def _read_scope(
+    session: Session, text: str | None
+) -> tuple[PowerContext, str, tuple[RackId, ...] | None]:
+    """Return a snapshot, the scope in words and its racks, which the key must be able to change."""
     context = fetch_context(session)
-    name = None if rack is None else rack.lower().removeprefix("rack:")
+    if text is None:
+        _require_operator(session, None)
+        return context, "the cluster", None
+    name = domain_argument(text.lower())
     frozen = (one.rack for one in active_freezes(context.log.log) if one.rack)
     known = sorted({*context.rack_domains, *frozen})
-    if name is not None and name not in known:
-        raise InvalidRequest(f"unknown rack {shortened(name)!r}; the racks are {', '.join(known)}")
+    racks = [name] if name in known else _racks_of(context, context.domain_name(name))
+    if not racks:
+        domains = (*context.divided_domains, *filterfalse(is_rack_domain, context.domain_configs))
+        others = f", and the domains {shortened_list(list(map(name_in_file, domains)), _NAMES_MAX)}"
+        raise InvalidRequest(
+            f"unknown rack {shortened(name)!r}; the racks are {shortened_list(known, _NAMES_MAX)}"
+            + others * bool(domains)
+        )
+    for rack in racks:
+        _require_operator(session, rack)
+    place = f"rack {name}" if name in known else f"{name} ({shortened_list(racks, _NAMES_MAX)})"
+    return context, place, tuple(map(RackId, racks))
+
+
+def _racks_of(context: PowerContext, domain_id: str) -> list[str]:
+    """Return the racks that have a node in a domain, or that count in it as a whole."""
+    racks: set[str] = set()
+    for leaf in leaves_of(PowerDomainId(domain_id), context.divided_domains):
+        if (config := context.domain_configs.get(leaf)) is not None:
+            holders = set(config.holders)
+            racks.update(node.rack for node in context.machines if node.node_id in holders)
+            racks.update(racks_under(config, context.machines))
+    return sorted(racks)
+
+
+def _require_operator(session: Session, name: str | None) -> None:
     try:
         session.require_operator(name)
     except NotAllowed as error:
@@ -130,7 +173,6 @@ def _read_scope(session: Session, rack: str | None) -> tuple[PowerContext, RackI
         if name is None and own and own.operator.permissions.role == "operator":
             raise NotAllowed(f"{error}; name a rack with --rack") from None
         raise
-    return context, None if name is None else RackId(name)
 
 
 def _gaps(context: PowerContext, nodes: Sequence[_Node]) -> Iterator[str]:
@@ -157,16 +199,10 @@ def _too_old(nodes: Sequence[_Node]) -> str:
     )
 
 
-def _nodes_in(status: dict[str, Any], rack: str | None) -> list[_Node]:
+def _nodes_in(status: dict[str, Any], racks: Collection[str] | None) -> list[_Node]:
     members = (node for node in status["nodes"] if node["state"] not in ("left", "removed"))
-    return [node for node in members if rack in (None, node["rack"])]
-
-
-def _place(rack: str | None) -> str:
-    return "the cluster" if rack is None else f"rack {rack}"
+    return [node for node in members if racks is None or node["rack"] in racks]
 
 
 def _names(nodes: Sequence[_Node]) -> str:
-    names = [node["name"] for node in nodes]
-    more = f" and {len(names) - _NAMES_MAX} more" if len(names) > _NAMES_MAX else ""
-    return ", ".join(names[:_NAMES_MAX]) + more
+    return shortened_list([node["name"] for node in nodes], _NAMES_MAX)

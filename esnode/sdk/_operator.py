@@ -6,6 +6,7 @@ from datetime import datetime
 from fractions import Fraction
 from typing import TYPE_CHECKING, Any, cast
 
+from cluster.rack.domain_ids import domain_argument
 from esnode.sdk._errors import InvalidRequest, translated
 from esnode.sdk._job_search import locate_job
 from esnode.sdk._jobs import wait_until_ended
@@ -104,7 +105,7 @@ class Operator:
     @translated()
     def require_permission(self, rack: str | None = None) -> None:
         """Raise `NotAllowed` unless the key may change this rack or, without one, any node."""
-        self._session.require_operator(rack and rack.removeprefix("rack:"))
+        self._session.require_operator(rack and domain_argument(rack))
 
     @translated()
     def plan_budget(
@@ -368,7 +369,8 @@ class Operator:
 
         Args:
             reason: shown in status and alerts.
-            rack: default: the whole cluster, including racks that are added later.
+            rack: a rack, or a row, feed or site, whose present racks are frozen. Default: the
+                whole cluster, including racks that are added later.
         """
         from esnode.sdk._freeze import plan_freeze
 

@@ -9,8 +9,12 @@ import tempfile
 import traceback
 from collections.abc import Callable
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
+from esnode.power.stats import count_power
+from esnode.schedulers.health import NodeHealth
+from esnode.schedulers.model import Headroom
 from simulations.life.cluster import Cluster, Outcome
 from simulations.life.invariants import MARGIN_RATIO, limit_watts, wall_watts
 from simulations.life.server import Server
@@ -117,6 +121,7 @@ def operate(row: Row) -> None:
     assert "CAPACITY of row:a" in row.run("n3", "power capacity row:a --add 0").output
 
     row.until(lambda: "by the budget of row:a" in row.run("n1", "why train").output)
+    check_binding_row(row)
     row.load(0.0, "n3", "n4")
     row.until(lambda: max(map(row.limit, RACKS)) > 450)
     row.sign("n2", "cluster freeze --reason test")
@@ -138,6 +143,20 @@ def operate(row: Row) -> None:
     row.hold(3500)
     row.sign("n2", "power budget set row:a 2.9kW --peak 3.5kW")
     row.until(lambda: row.domain("n4")["guarantee"] == "minute")
+
+
+def check_binding_row(row: Row) -> None:
+    """With every node busy, metrics, the report and schedulers follow the row, not the rack."""
+    agent = row.life.servers["n1"].agent
+    assert agent is not None
+    stats = count_power(agent.power)
+    assert stats is not None
+    assert stats.bindings == stats.cap_domains == ((("rack:r01",), False), (("row:a",), True))
+    monitor, executor = SimpleNamespace(power=agent.power), SimpleNamespace(now=0)
+    deps: Any = SimpleNamespace(monitor=monitor, executor=executor)
+    assert NodeHealth(deps)._rack_headroom() is Headroom.NONE
+    row.wait(15)
+    assert abs(row.run("n1", "report --json").document["total"]["gained_ratio"]) < 0.2
 
 
 def grow(row: Row) -> None:

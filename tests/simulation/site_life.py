@@ -127,7 +127,14 @@ def operate(site):
     site.sign("n1", "cluster freeze --reason test")
     assert "FROZEN all racks" in site.run("n2", "power site status").output
     assert "r01 is frozen" in site.sign("n1", "power budget remove row-a", exit_code=1).output
-    site.sign("n1", "cluster unfreeze")
+    site.sign("n1", "cluster unfreeze --domain site")
+    site.sign("n5", "cluster freeze --domain row-a --reason test")
+    frozen = [name for name in RACKS if "freeze" in site.run(name, "power status --json").document]
+    assert frozen == ["n1", "n2", "n3", "n4"]
+    assert "domains row-a, row-b, site" in site.sign("n5", "cluster unfreeze --rack b", 2).output
+    site.sign("n5", "cluster unfreeze --rack row-a")
+    explained = site.run("n6", "power explain n1").output
+    assert all(name in explained for name in ("rack:r01", "row:a", "site:main"))
 
     site.write(4800, 3000, 2400)
     assert site.actions() == [("lower", "row:a"), ("raise", "row:b")]
@@ -144,6 +151,10 @@ def operate(site):
     site.sign("n3", "power budget set row-a 2900")
     site.keep({SITE: 4750, ROW_A: 2850, ROW_B: 2000})
     assert "row-a was cut outside the file" in site.apply()
+    cuts = {key: one["cut_from_watts"] for key, one in site.tree().items() if one["cut_from_watts"]}
+    assert cuts == {"row:a": 3400}
+    for command in ("power site status", "cluster status"):
+        assert re.search(r"\n  row-a .*cut from 3.40 kW", site.run("n6", command).output)
     site.wait(5)
     site.keep({SITE: 4750, ROW_A: 3350, ROW_B: 2000})
     assert "raise row-a from 2,900 W to 3,400 W" in site.apply(options="--undo-cuts")

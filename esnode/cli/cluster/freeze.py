@@ -14,7 +14,13 @@ if TYPE_CHECKING:
     from esnode.sdk._freeze import FreezePlan
     from esnode.sdk._operator import Operator
 
-_with_rack = click.option("--rack", metavar="RACK", help="Only this rack. Default: all racks.")
+_with_rack = click.option(
+    "--rack",
+    "--domain",
+    "rack",
+    metavar="NAME",
+    help="Only this rack, or the racks of this row, feed or site. Default: all racks.",
+)
 _with_wait = click.option(
     "--wait",
     default="60s",
@@ -53,6 +59,7 @@ def freeze(
     \b
       esnode cluster freeze --reason "investigating slow jobs"
       esnode cluster freeze --rack r01 --reason "PDU replacement"
+      esnode cluster freeze --domain row-a --reason "busway work"
 
     Exit codes: 0 every reachable node is frozen (or --wait 0s), 1 a node has not confirmed or is
     too old, 2 usage error, 4 the key may not sign this.
@@ -88,9 +95,8 @@ def _apply(operator: "Operator", plan: "FreezePlan", wait_seconds: float, *, as_
     for line in plan.warnings:
         note(f"note: {line}")
     if not plan.steps:
-        place = "the cluster" if plan.rack is None else f"rack {plan.rack}"
         state = "already frozen" if plan.is_freezing else "not frozen"
-        print_result(f"{place} is {state}", as_json=as_json, accepted=False)
+        print_result(f"{plan.place} is {state}", as_json=as_json, accepted=False)
     apply_plan(
         operator,
         plan,

@@ -21,12 +21,13 @@ from esnode.display.cluster_text import (
 from esnode.display.columns import NODE_COLUMNS, RACK_COLUMNS, Column, Row
 from esnode.display.filter import Condition, SortOrder, sort_rows
 from esnode.display.freeze import freeze_line
+from esnode.display.site_tree import indented_name, notes_of, overview_rows
 from esnode.display.table import TableStyle, choose_columns, lay_out, with_left_out
 from esnode.readings.schemas.cluster import (
     ClusterStatus,
     ClusterSummary,
     ClusterWarning,
-    DomainSummary,
+    SiteRow,
 )
 
 _RACKS_SHOWN_MAX = 4
@@ -60,7 +61,7 @@ def render(document: ClusterStatus, wish: StatusOptions) -> str:
         blocks.append(summary(document, wish.style))
     is_filtered = wish.condition is not None  # an empty result is then reported
     if "racks" in wish.parts and document.get("domains") and not is_filtered:
-        blocks.append(_domains(document["domains"], wish.style))
+        blocks.append(_domains(overview_rows(document), wish.style))
     if "racks" in wish.parts and (document["racks"] or (is_filtered and len(wish.parts) == 1)):
         is_asked = wish.parts == ("racks",)
         blocks.append(table_of(document["racks"], RACK_COLUMNS, wish, is_asked=is_asked))
@@ -73,21 +74,19 @@ def render(document: ClusterStatus, wish: StatusOptions) -> str:
     return "\n\n".join(block for block in blocks if block)
 
 
-def _domains(domains: Sequence[DomainSummary], style: TableStyle) -> str:
-    """Render the rows, feeds and other budgets above racks."""
+def _domains(domains: Sequence[SiteRow], style: TableStyle) -> str:
+    """Render the tree of the budgets above racks."""
 
-    def cells(domain: DomainSummary) -> list[str]:
+    def cells(domain: SiteRow) -> list[str]:
         is_part = domain["draw_watts"] is not None and not domain["is_draw_complete"]
         watts = [domain["draw_watts"], domain["caps_watts"], domain["budget_watts"]]
         draw, caps, budget = (long_watts(one, style.units) for one in watts)
-        notes = ["holds nodes back"] if domain["is_binding"] else []
-        if limit := domain["limit_watts"]:
-            notes.append(f"limited to {long_watts(limit, style.units)}")
+        notes = notes_of(domain, lambda one: long_watts(one, style.units))
         racks = domain["racks"]
         names = ",".join(racks) if len(racks) <= _RACKS_SHOWN_MAX else f"{len(racks)} racks"
         return [
-            cell_text(domain["id"]), cell_text(names) or UNKNOWN, "~" * is_part + draw, caps,
-            budget, cell_text(domain["grade"]), "; ".join(notes),
+            indented_name(domain), cell_text(names) or UNKNOWN, "~" * is_part + draw, caps,
+            budget, cell_text(domain["grade"]), notes,
         ]  # fmt: skip
 
     head = ["DOMAIN", "RACKS", "DRAW", "CAPS", "BUDGET", "GRADE", "NOTE"]

@@ -4,6 +4,7 @@ from typing import TYPE_CHECKING
 
 import click
 
+from cluster.rack.domain_ids import domain_argument
 from esnode.cli.cluster.admission import with_signing_options
 from esnode.cli.cluster.status import seconds_of
 from esnode.cli.power.changes import TIMEOUT
@@ -142,7 +143,7 @@ def set_(
         )  # fmt: skip
     endpoint, context = operator.agent.endpoint, plan.context
     if isinstance(plan, FirstBudgetPlan):
-        name = rack.removeprefix("rack:")
+        name = domain_argument(rack)
         slowdown = genesis_slowdown(endpoint, context.machines, plan.effect, peak_watts)
         echo(preview_genesis(plan.effect, slowdown, peak_watts), err=is_stderr)
         command = f"esnode power slot add {name if racks is None else 'RACK'} NAME --static W"

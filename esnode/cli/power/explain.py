@@ -2,12 +2,16 @@
 
 import json
 import textwrap
+from contextlib import suppress
+from typing import Any
 
 import click
 
 from esnode.cli.power.client import read_power
+from esnode.cli.shared.context import EXIT_DEGRADED, fail
 from esnode.cli.shared.options import exits_on_error, parsing_response, query_endpoint
 from esnode.cli.shared.text import echo, terminal_width
+from esnode.client import AgentEndpoint, AgentRefused, AgentUnreachable, request_document
 from esnode.display.cluster_text import cell_text
 
 LINE_CHARACTERS = 100
@@ -21,8 +25,8 @@ LINE_CHARACTERS = 100
 def explain(ctx: click.Context, node: str | None, as_json: bool) -> None:
     """Explain the power cap of NODE.
 
-    NODE is a name, a slot, an id or its first six digits; the default is the agent's node. A node's
-    own agent gives the most detail.
+    NODE is a name, a slot, an id or its first six digits; the default is the agent's node. The
+    agent of a node in another rack is asked through this one.
 
     \b
     esnode power explain
@@ -34,6 +38,8 @@ def explain(ctx: click.Context, node: str | None, as_json: bool) -> None:
     endpoint = query_endpoint(ctx)
     document = read_power(endpoint)
     with parsing_response(endpoint.shown):
+        if node is not None and node != document["node"]:
+            document = _document_of(ctx, endpoint, document, node)
         name = node or str(document["node"])
         sentences = [cell_text(entry) for entry in sentences_of(document, name)]
     if as_json:
@@ -43,3 +49,34 @@ def explain(ctx: click.Context, node: str | None, as_json: bool) -> None:
     width = min(LINE_CHARACTERS, terminal_width() or LINE_CHARACTERS)
     for entry in sentences:
         echo(textwrap.fill(entry, width, break_on_hyphens=False, break_long_words=False))
+
+
+def _document_of(
+    ctx: click.Context, endpoint: AgentEndpoint, own: dict[str, Any], text: str
+) -> dict[str, Any]:
+    """Return the power document of a node in another rack; for any other text, `own`."""
+    from esnode.cli.power.demand_reader import node_reader
+    from esnode.cli.power.rack_reader import read_domain, relay_endpoint
+    from esnode.power.admin.errors import PowerCommandError
+    from esnode.power.admin.inventory import read_machines
+    from esnode.power.admin.node_lookup import find_machine
+
+    try:
+        cluster = request_document(endpoint, "/v1/cluster", schema="esnode.cluster_status/")
+        machine = find_machine(read_machines(cluster), text)
+    except (AgentRefused, PowerCommandError):
+        return own
+    if machine.rack == own["rack"]:
+        return own
+    with suppress(AgentRefused, AgentUnreachable):
+        read = node_reader(endpoint, relay_endpoint(ctx), machine)
+        return read("/v1/power", schema="esnode.power/")
+    rack, _ = read_domain(endpoint, machine.rack, is_own=False)
+    domains = [*filter(None, [rack]), *own["currencies"]]
+    if machine.node_id.hex() not in (slot["node_id"] for one in domains for slot in one["slots"]):
+        fail(
+            f"{machine.name} is in rack {machine.rack}, and its agent cannot be asked from here. "
+            f"Run `esnode power explain` on {machine.name}",
+            code=EXIT_DEGRADED,
+        )
+    return own | {"currencies": domains}

@@ -5,6 +5,7 @@ from typing import Any
 
 import click
 
+from cluster.rack.domain_ids import domain_argument
 from cluster.rack.ledger.layout import Layout
 from esnode.accounting.report import RackPrediction
 from esnode.cli.power.demand_reader import read_demand
@@ -55,7 +56,7 @@ def predict_period(
     budget_watts, peak_watts = domain["budget_watts"], domain.get("peak_watts")
     slowdown, static, gained = _effect(layout, budget_watts, peak_watts, demands)
     return {
-        "rack": domain["currency"].removeprefix("rack:"),
+        "rack": domain_argument(domain["currency"]),
         "budget_watts": budget_watts,
         "peak_watts": peak_watts,
         "recorded_since": optional_utc_text(min(times, default=None)),

@@ -8,8 +8,8 @@ from typing import TYPE_CHECKING, TypeVar
 import click
 
 from cluster.base.structs import replace
+from cluster.rack.domain_ids import rack_domain_id
 from cluster.rack.ledger.commands import MILLION, NAME_CHARACTERS_MAX
-from cluster.rack.units import PowerDomainId
 from esnode.cli.shared.context import EXIT_USAGE, fail
 from esnode.cli.shared.options import note
 from esnode.power.admin.genesis import check_new
@@ -39,7 +39,7 @@ def run_wizard(look: "PowerContext", rack: str | None) -> RackSpec:
 def prompt_rack_spec(look: "PowerContext", rack: str | None) -> RackSpec:
     """Prompt for every field of a rack file."""
     rack_name = rack or _ask("Rack", _text, str(look.power["rack"]))
-    check_new(PowerDomainId(f"rack:{rack_name}"), look.all_domain_configs, look.racks)
+    check_new(rack_domain_id(rack_name), look.all_domain_configs, look.racks)
     proposal = propose(rack_name, look.machines, read_local_bounds(look.power))
     highest = proposal.spec.budget_watts
     note(
@@ -64,7 +64,7 @@ def prompt_rack_spec(look: "PowerContext", rack: str | None) -> RackSpec:
     slots += _others("static load (switch, pump, a machine that cannot be capped)", is_static=True)
     slots += _others("empty slot to reserve for a future machine", is_static=False)
     return RackSpec(
-        currency=f"rack:{rack_name}",
+        currency=rack_domain_id(rack_name),
         budget_watts=budget,
         margin_ppm=int(margin * MILLION),
         slots=tuple(slots),

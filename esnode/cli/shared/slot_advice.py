@@ -5,6 +5,8 @@ from collections.abc import Mapping
 from itertools import count
 from typing import TYPE_CHECKING, Any
 
+from cluster.rack.domain_ids import rack_domain_id
+
 if TYPE_CHECKING:
     from esnode.client import AgentEndpoint
 
@@ -40,7 +42,7 @@ def slot_hint(power: Mapping[str, Any], node: Mapping[str, Any]) -> str:
     """Suggest the `power join` command for a node without a slot; otherwise empty."""
     name = node["name"]
     for domain in power["currencies"]:
-        if domain["currency"] != f"rack:{node['rack']}":
+        if domain["currency"] != rack_domain_id(node["rack"]):
             continue
         if any(slot["node_id"] == node["id"] for slot in domain["slots"]):
             return ""

@@ -7,6 +7,7 @@ from urllib.parse import quote
 from rich.style import Style
 
 from cluster.base.structs import replace
+from cluster.rack.domain_ids import rack_domain_id
 from esnode.console import theme
 from esnode.console.graphics import Graphic, bar, gauge
 from esnode.console.intents import Expand, Intent, RowKey
@@ -14,6 +15,7 @@ from esnode.console.panels import Chart, Fact, Facts, Page
 from esnode.console.screens import charts
 from esnode.console.screens.cluster import open_node
 from esnode.console.screens.common import cap_ignorers, few, overloaded_racks, watts_of
+from esnode.console.screens.site import site_tables
 from esnode.console.store import CLUSTER, POWER, STATUS, Document, Query, View
 from esnode.console.table import Table
 from esnode.console.theme import Line, marked, span
@@ -61,7 +63,7 @@ def _rack_query(rack: str) -> Query:
 
 def _budget(view: View, rack: str) -> DomainStatus | None:
     domains: list[DomainStatus] = view.get(_rack_query(rack)).get("currencies", [])
-    return next((domain for domain in domains if domain["currency"] == f"rack:{rack}"), None)
+    return next((domain for domain in domains if domain["currency"] == rack_domain_id(rack)), None)
 
 
 def _slots(view: View, rack: str) -> list[SlotStatus]:
@@ -92,6 +94,7 @@ def page(view: View) -> Page:
     return [
         [_summary(view, own)],
         [_table(rows, notes)],
+        site_tables(view),
         [_chart(view, node) for node in charted],
         _rack_chart(view, own),
     ]

@@ -1,6 +1,7 @@
 """Keeps automation from raising a budget that someone has lowered."""
 
-from collections.abc import Iterable, Iterator
+from collections import defaultdict
+from collections.abc import Iterable
 
 from cluster.identity.chains import OperatorIdentity
 from cluster.identity.operator_log import OperatorLog
@@ -8,7 +9,7 @@ from cluster.rack.declarations import declaration_of
 from cluster.rack.domain_ids import domain_argument
 from cluster.rack.ledger.commands import BudgetSet, GenesisCommand, power_command_of
 from cluster.rack.ledger.domain_config import DomainConfig
-from cluster.rack.units import WATTS_MAX
+from cluster.rack.units import WATTS_MAX, PowerDomainId
 
 
 def within_cut(
@@ -25,12 +26,21 @@ def within_cut(
     its key is restricted; an admin key may be shared with a person. Nor is a budget that was
     declared just before, as `esnode power site apply` does.
     """
-    history = list(_history(config, log, signer))
-    budget = min(watts, _ceiling((budget, is_own) for budget, _, is_own in history))
-    limit = min(peak_watts or watts, _ceiling((limit, is_own) for _, limit, is_own in history))
+    history = _histories(log, signer)[config.domain_id]
+    budget = min(watts, _cut((budget, is_own) for budget, _, is_own in history)[0])
+    limit = min(peak_watts or watts, _cut((limit, is_own) for _, limit, is_own in history)[0])
     if not config.version.is_unanimous:  # the order of the branches says nothing
         budget, limit = min(budget, config.budget_watts), min(limit, config.limit_watts)
     return budget, limit if limit > budget else None
+
+
+def budgets_before_cuts(log: OperatorLog) -> dict[PowerDomainId, int]:
+    """Return the earlier budget of each domain whose cut is still in force."""
+    before = {
+        domain_id: _cut((budget, is_own) for budget, _, is_own in history)[1]
+        for domain_id, history in _histories(log, None).items()
+    }
+    return {domain_id: watts for domain_id, watts in before.items() if watts}
 
 
 def cut_advice(config: DomainConfig, watts: int, peak_watts: int | None) -> str:
@@ -43,36 +53,37 @@ def cut_advice(config: DomainConfig, watts: int, peak_watts: int | None) -> str:
     )
 
 
-def _ceiling(history: Iterable[tuple[int, bool]]) -> int:
+def _cut(history: Iterable[tuple[int, bool]]) -> tuple[int, int]:
+    """Return the ceiling that a cut sets, and the value before it; 0 without a cut."""
     ceiling, previous, before_cut = WATTS_MAX, 0, 0
     for watts, is_own in history:
         if not is_own:
             before_cut = max(before_cut, previous)
             ceiling, before_cut = (watts, before_cut) if watts < before_cut else (WATTS_MAX, 0)
         previous = watts
-    return ceiling
+    return ceiling, before_cut
 
 
-def _history(
-    config: DomainConfig, log: OperatorLog, signer: OperatorIdentity | None
-) -> Iterator[tuple[int, int, bool]]:
-    """Yield each budget, the limit on its caps, and whether the signer set or a file planned it."""
+def _histories(
+    log: OperatorLog, signer: OperatorIdentity | None
+) -> dict[PowerDomainId, list[tuple[int, int, bool]]]:
+    """List each budget, the limit on its caps, and whether the signer set or a file planned it."""
     own = {
         operator_id
         for operator_id, operator in log.operators.items()
         if signer is not None and operator.name == signer.name  # also the keys that it replaced
         if operator.permissions.is_restricted
     }
-    declared = None
+    declared: dict[PowerDomainId, tuple[int, int | None]] = {}
+    histories: dict[PowerDomainId, list[tuple[int, int, bool]]] = defaultdict(list)
     for signed in log.records:
-        if (one := declaration_of(signed)) and one.domain_id == config.domain_id:
-            declared = one.budget_watts, one.peak_watts
-        if (command := power_command_of(signed)) is None:
-            continue
-        if command.domain_id != config.domain_id:
-            continue
+        if one := declaration_of(signed):
+            declared[one.domain_id] = one.budget_watts, one.peak_watts
+        command = power_command_of(signed)
         if isinstance(command, GenesisCommand | BudgetSet) and command.budget_watts != WATTS_MAX:
+            watts = command.budget_watts
             peak = command.peak_watts if isinstance(command, BudgetSet) else None
-            is_own = signed.record.signed_by in own or declared == (command.budget_watts, peak)
-            declared = None
-            yield command.budget_watts, peak or command.budget_watts, is_own
+            is_planned = declared.pop(command.domain_id, None) == (watts, peak)
+            is_own = is_planned or signed.record.signed_by in own
+            histories[command.domain_id].append((watts, peak or watts, is_own))
+    return histories

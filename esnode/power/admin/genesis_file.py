@@ -7,6 +7,7 @@ from fractions import Fraction
 from cluster._compat import FieldAlias
 from cluster.base.ids import parse_node_name, parse_rack
 from cluster.base.structs import dataclass
+from cluster.rack.domain_ids import rack_domain_id
 from cluster.rack.ledger.commands import MILLION, NAME_CHARACTERS_MAX
 from esnode.inputs.errors import ERRORS_MAX, BadValue, first_errors, shortened
 from esnode.inputs.names import fold_currency, parse_name
@@ -82,7 +83,7 @@ class _SpecParser:
         if domain_id is not None:
             self.lines.append('currency: expected KIND:NAME, e.g. "feed-a:r01"')
         elif rack not in (None, ""):
-            return f"rack:{self.name('rack', rack, parse_rack)}"
+            return rack_domain_id(self.name("rack", rack, parse_rack))
         else:
             self.lines.append('rack: required, e.g. rack = "r01"')
         return ""

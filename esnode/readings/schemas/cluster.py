@@ -145,6 +145,8 @@ class _DomainTotals(TypedDict):
     grade: str
     is_binding: bool
     is_shadow: NotRequired[bool]
+    cut_from_watts: NotRequired[int | None]
+    """The earlier budget, while a cut that `esnode power site apply` would keep is in force."""
     parts: NotRequired[list[str]]
     """Present if the domain has no ledger, and its budget is divided among these domains."""
 

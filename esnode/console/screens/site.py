@@ -1,0 +1,43 @@
+"""The tree of rows and feeds on the Rack Power screen."""
+
+from typing import Any, cast
+
+from cluster.base.structs import replace
+from esnode.console.graphics import Graphic, bar
+from esnode.console.store import View
+from esnode.console.table import Table
+from esnode.console.theme import GREEN, RED
+from esnode.display import fields
+from esnode.display.columns import ALWAYS, Row
+from esnode.display.site_tree import indented_name, is_in_trouble, notes_of, overview_rows
+
+_COLUMNS = (
+    replace(fields.text("DOMAIN", "name", keeps=ALWAYS), write=lambda row, _: row["name"]),
+    fields.watts("DRAW", "draw_watts"),
+    fields.watts("CAPS", "caps_watts", keeps=1),
+    fields.watts("BUDGET", "budget_watts"),
+    fields.text("GRADE", "grade", keeps=2),
+    fields.text("NOTE", "note", keeps=6),
+)
+
+
+def site_tables(view: View) -> list[Table]:
+    """Return the table of the budgets above racks, if there are any."""
+    rows = [
+        cast("dict[str, Any]", row)
+        | {"name": indented_name(row), "note": notes_of(row), "is_bad": is_in_trouble(row)}
+        for row in overview_rows(view.require_cluster())
+    ]
+    table = Table(
+        "Rows and feeds",
+        _COLUMNS,
+        rows,
+        level=lambda row: "critical" if row["is_bad"] else None,
+        graphics={"■ DRAW □ CAP": _bar},
+    )
+    return [table] if rows else []
+
+
+def _bar(row: Row) -> Graphic:
+    scale = row["peak_watts"] or row["budget_watts"]
+    return bar(row["draw_watts"], row["caps_watts"], scale, RED if row["is_bad"] else GREEN)
