@@ -48,7 +48,7 @@ def invite_files(
 def operator_files(
     authority: AuthorityKeys, racks: Sequence[RackId], session: Session | None
 ) -> tuple[dict[str, bytes], list[str]]:
-    """Return the files of a key for these racks, and lines that describe it.
+    """Return the files of a key for these racks, or without any for all, and lines about it.
 
     A restricted key cannot register itself. It is registered through `session` or, for a cluster
     that does not run yet, gets a first record that is signed in advance.

@@ -86,6 +86,12 @@ class Reconciler:
         run = Run(self._session, _DOMAIN_SECONDS)
         try:
             with translated():
+                own = self._session.keys.operator_keys
+                if own is not None and own.operator.permissions.racks:
+                    raise Rejected(
+                        "rows and feeds need a key that is not restricted to racks; with Helm, "
+                        "run `esnode cluster kubernetes secrets --site-key` and restart this pod"
+                    )
                 if any(rack.domain_id not in context.domain_configs for rack in self._racks):
                     raise Rejected("waiting for every rack to have a budget")
                 plan = next_nested_plan(self._session, context, site)

@@ -17,7 +17,7 @@ cluster:
   # Holds `rack.RACK` and `issuer.RACK` for each rack, and the founding invite as `node.NODE`.
   inviteSecret: esnode-invites
   rackLabel: esnode/rack
-  # Holds authority.crt, operator.crt and operator.key. Needed only for `budgets`.
+  # Holds authority.crt, operator.crt and operator.key. Needed only for `budgets` or `site`.
   operatorSecret: esnode-operator
 
 # Example: {r01: {power: 20kW, nodes: 4, peak: 25kW, static: {switch: 400W}}}.
@@ -26,9 +26,13 @@ cluster:
 # Until it knows its budget, a node holds its lowest limits (power_budget_racks).
 budgets: {}
 
+# In place of `budgets`, a site file with rows and feeds: `--set-file site=site.toml`. Each rack needs
+# `nodes`, and the key must come from `esnode cluster kubernetes secrets --site-key`.
+site: null
+
 # Keeps GPU pods from running on a node whose cap is not in force.
 gate:
-  # true, false, or "auto": on if there are `budgets`.
+  # true, false, or "auto": on with `budgets` or `site`.
   enabled: auto
   # On the node while its gate is closed. Also register new nodes with it.
   taint: esnode.io/power-gate

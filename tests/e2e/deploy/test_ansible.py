@@ -144,3 +144,25 @@ def test_a_node_is_added_to_the_budget_of_another_rack(tmp_path, packages):
         assert not hosts["n2"].succeeds("ls /run/esnode-operator*")
         assert hosts["n2"].run(f"ps -o ruser= {hosts['n2'].unit('esnode', 'MainPID')}") == "root"
         assert hosts["n2"].unit("esnode-gate", "UnitFileState") == "enabled"
+
+
+@pytest.mark.slow
+def test_site_file_creates_a_row_once_and_admits_a_new_node(tmp_path, packages):
+    file = tmp_path / "site.toml"
+    text = '[domains.row-a]\nbudget = "{}"\ncontains = "r01, r02"\n'
+    text += '[racks.r01]\nbudget = "2 kW"\n[racks.r02]\nbudget = "4 kW"\n'
+    variables = {"esnode_budgets": {}, "esnode_site_file": str(file)}
+    with systemd_hosts(tmp_path, 3) as hosts:
+        racks = {"n1": "r01", "n2": "r02"}
+        file.write_text(text.format("3 kW"))
+        deploy(tmp_path, hosts, racks, packages, **variables)
+
+        racks["n3"] = "r02"
+        file.write_text(text.format("5 kW"))
+        deploy(tmp_path, hosts, racks, packages, **variables)
+
+        row = hosts["n3"].json("esnode power status")["currencies"][1]
+        assert (row["currency"], row["budget_watts"], len(row["slots"])) == ("row:a", 5000, 3)
+        assert "RACKS=" in hosts["n3"].run("cat /etc/esnode/esnode.env")
+        again = deploy(tmp_path, hosts, racks, packages, **variables)
+        assert re.findall(r"changed=(\d+)", again) == ["0"] * 3

@@ -213,6 +213,34 @@ def test_budget_values_reach_the_signer(tmp_path):
     ]
 
 
+SITE_TOML = """# row {{ a }}
+[domains.row-a]
+budget = "6 kW"
+contains = ["r01", "r02"]
+[Racks.r01]
+budget = "4 kW"
+Nodes = 1
+[Racks]
+r02 = { budget = 4000, nodes = 2 }
+"""
+
+
+@pytest.mark.parametrize("form", ["site.toml", "site.yaml", "site.json"])
+def test_site_file_reaches_the_signer_and_requires_its_budgets(tmp_path, form):
+    tables = tomllib.loads(SITE_TOML)
+    site = {"site.toml": SITE_TOML, "site.yaml": yaml.safe_dump(tables), "site.json": tables}[form]
+
+    rendered = render(yaml.safe_dump({"site": site}))
+
+    (tmp_path / form).write_text(rendered["ConfigMap", "e-budgets"]["data"][form])
+    shown = run_esnode(tmp_path, "power", "reconcile", str(tmp_path / form), "--dry-run").stdout
+    assert shown.splitlines()[-1] == "row-a: budget 6,000 W; r01, r02"
+    (signer,) = rendered["Deployment", "e-budgets"]["spec"]["template"]["spec"]["containers"]
+    assert f"/etc/esnode-budgets/{form}" in signer["args"]
+    texts = [one["data"] for (kind, _), one in rendered.items() if kind == "ConfigMap"]
+    assert 'power_budget_racks = ["r01","r02"]' in str(texts)
+
+
 def test_ipv6_and_gpu_operator_values_reach_the_pods():
     values = "{bindAddress: '::', runtimeClassName: nvidia, podAnnotations: {a: b},"
     values += " gate: {enabled: true}}"
@@ -354,6 +382,9 @@ def test_required_gate_rejects_only_gpu_pods_without_it(cluster):
         ("image: {tag: 20240131}", "image.tag was read as a number"),
         ("config: {orchestrator: {token: 123456789}}", "token was read as a number"),
         ("ports: {metrics: 7947}", "must differ"),
+        ("site: site.toml", "pass the file's content"),
+        ("site: {racks: {r01: {budget: 4kW}}}", "rack r01 needs its number of nodes"),
+        ("{site: {racks: {a: {nodes: 1}}}, budgets: {a: {power: 9, nodes: 1}}}", "not both"),
         ("tsdb: {hostPath: history}", "hostPath"),
         ("nodeSelector: {gpu: true}", "nodeSelector"),
         ("budgets: {r01: {power: lots, nodes: 3}}", "power"),

@@ -18,7 +18,7 @@ labels:
 {{- range $key, $value := $defaults }}
 {{- if not (hasKey $gate $key) }}{{ $_ := set $gate $key $value }}{{ end }}
 {{- end }}
-{{- if eq (toString $gate.enabled) "auto" }}{{ $_ := set $gate "enabled" (not (empty .Values.budgets)) }}{{ end }}
+{{- if eq (toString $gate.enabled) "auto" }}{{ $_ := set $gate "enabled" (not (empty (or .Values.budgets .Values.site))) }}{{ end }}
 {{- if not $gate.inject }}{{ $_ := unset $gate "injectionApi" }}{{ end }}
 {{- $isDetected := and $gate.inject (not $gate.injectionApi) }}
 {{- range $version := list "v1beta1" "v1" }}
@@ -60,6 +60,40 @@ From Kubernetes 1.35, GPU pods cannot start the init container esnode-gate unles
 {{ eq (toString .Values.bindAddress) "::" | ternary "[::]" "0.0.0.0" }}
 {{- end }}
 
+{{/* The racks of `budgets` or `site`, and the file that the signer gets, as JSON. */}}
+{{- define "esnode.budgets" -}}
+{{- $site := .Values.site }}
+{{- if not $site }}
+{{- toJson (dict "racks" (.Values.budgets | default dict) "name" "racks.json" "text" (toJson .Values.budgets)) }}
+{{- else }}
+{{- $file := dict "name" "site.json" "text" (toJson $site) "racks" dict }}
+{{- if kindIs "string" $site }}
+{{- $_ := set $file "text" $site }}
+{{- $site = trimPrefix "\ufeff" $site }}
+{{- if regexMatch "^(\\s*#.*\\n)*\\s*(---|\\{|[\\w\"'.-]+ *:)" $site }}
+{{- $_ := set $file "name" "site.yaml" }}
+{{- $site = fromYaml $site }}
+{{- else }}
+{{- $_ := set $file "name" "site.toml" }}
+{{- /* Through tpl, so that only a TOML file needs Helm 3.17. */}}
+{{- $site = tpl "{{ fromToml .text | toJson }}" (dict "text" $site "Template" .Template) | fromJson }}
+{{- end }}
+{{- end }}
+{{- range $key, $section := $site }}
+{{- if and (has (lower $key) (list "rack" "racks")) (kindIs "map" $section) }}{{ $_ := set $file "racks" $section }}{{ end }}
+{{- end }}
+{{- if not $file.racks }}
+{{- fail (printf "site has no racks (%s); pass the file's content, as in --set-file site=site.toml" ($site.Error | default "no such section")) }}
+{{- end }}
+{{- range $rack, $table := $file.racks }}
+{{- if not (and (kindIs "map" $table) (has "nodes" (keys $table | join " " | lower | splitList " "))) }}
+{{- fail (printf "site: rack %s needs its number of nodes, such as nodes = 4" $rack) }}
+{{- end }}
+{{- end }}
+{{- toJson $file }}
+{{- end }}
+{{- end }}
+
 {{/* Checks that values.schema.json cannot express. */}}
 {{- define "esnode.validate" -}}
 {{- range $name, $value := dict "image.tag" .Values.image.tag "config.orchestrator.token" .Values.config.orchestrator.token }}
@@ -69,6 +103,9 @@ From Kubernetes 1.35, GPU pods cannot start the init container esnode-gate unles
 {{- end }}
 {{- if eq (int .Values.ports.metrics) (int .Values.ports.cluster) }}
 {{- fail "ports.metrics and ports.cluster must differ" }}
+{{- end }}
+{{- if and .Values.budgets .Values.site }}
+{{- fail "set budgets or site, not both; `esnode power site export` prints the budgets as a site file" }}
 {{- end }}
 {{- range $rack, $budget := .Values.budgets }}
 {{- $power := include "esnode.watts" $budget.power }}

@@ -1,4 +1,5 @@
-{{- if .Values.budgets }}
+{{- $file := include "esnode.budgets" . | fromJson }}
+{{- if $file.racks }}
 {{- $name := printf "%s-budgets" .Release.Name }}
 apiVersion: v1
 kind: ConfigMap
@@ -6,7 +7,7 @@ metadata:
   name: {{ $name }}
   namespace: {{ .Release.Namespace }}
 data:
-  racks.json: {{ toJson .Values.budgets | quote }}
+  {{ $file.name }}: {{ toJson $file.text }}
 ---
 # Signs budgets and gives new nodes their reserved slots. Power capping does not depend on it.
 apiVersion: apps/v1
@@ -26,7 +27,7 @@ spec:
     metadata:
       labels: *labels
       annotations:
-        checksum/budgets: {{ toJson .Values.budgets | sha256sum | quote }}
+        checksum/budgets: {{ $file.text | sha256sum | quote }}
     spec:
       automountServiceAccountToken: false
       enableServiceLinks: false
@@ -41,7 +42,7 @@ spec:
       {{- if (include "esnode.gate" . | fromJson).enabled }}
       nodeSelector: {esnode.io/member: "true"}
       {{- else }}
-      nodeSelector: {{ merge (dict .Values.cluster.rackLabel (keys .Values.budgets | sortAlpha | first)) .Values.nodeSelector | toJson }}
+      nodeSelector: {{ merge (dict .Values.cluster.rackLabel (keys $file.racks | sortAlpha | first)) .Values.nodeSelector | toJson }}
       {{- end }}
       # Not NoExecute, so that the pod leaves a node that is unreachable.
       tolerations:
@@ -55,7 +56,7 @@ spec:
             - -ec
             - 'umask 077; mkdir -p /tmp/keys; cp /etc/esnode-operator/* /tmp/keys; exec "$@"'
             - sh
-          args: [esnode, power, reconcile, /etc/esnode-budgets/racks.json, --operator-dir, /tmp/keys]
+          args: [esnode, power, reconcile, /etc/esnode-budgets/{{ $file.name }}, --operator-dir, /tmp/keys]
           terminationMessagePolicy: FallbackToLogsOnError
           resources:
             requests: {cpu: 10m, memory: 96Mi}

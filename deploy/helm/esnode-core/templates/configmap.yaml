@@ -17,8 +17,9 @@ data:
     enable_local_tsdb = true
     local_tsdb_path = "/var/lib/esnode/tsdb"
     {{- end }}
-    {{- if and .Values.budgets (not (regexMatch "(?m)^\\s*power_budget_racks\\s*=" .Values.config.extra)) }}
-    power_budget_racks = {{ keys .Values.budgets | sortAlpha | toJson }}
+    {{- $racks := (include "esnode.budgets" . | fromJson).racks }}
+    {{- if and $racks (not (regexMatch "(?m)^\\s*power_budget_racks\\s*=" .Values.config.extra)) }}
+    power_budget_racks = {{ keys $racks | sortAlpha | toJson }}
     {{- end }}
     kubernetes_invites_path = "/etc/esnode-invites"
     kubernetes_rack_label = {{ quote .Values.cluster.rackLabel }}

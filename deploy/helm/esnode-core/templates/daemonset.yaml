@@ -41,7 +41,7 @@ spec:
       {{- if ne $runtime "none" }}
       runtimeClassName: {{ quote $runtime }}
       {{- end }}
-      {{- if and .Values.budgets (not .Values.affinity) (not (omit (.Values.nodeSelector | default dict) "kubernetes.io/os")) }}
+      {{- if and (or .Values.budgets .Values.site) (not .Values.affinity) (not (omit (.Values.nodeSelector | default dict) "kubernetes.io/os")) }}
       # An agent that cannot join holds the lowest limits, which a node outside the racks must not.
       affinity:
         nodeAffinity:

@@ -41,6 +41,12 @@ from esnode.sdk._keys import require_authority
     metavar="HOST:PORT",
     help="Address of a member. Needed only if the chart's gate is off.",
 )
+@click.option(
+    "--site-key",
+    "is_for_site",
+    is_flag=True,
+    help="Do not restrict the operator key to racks, so that it can apply rows and feeds.",
+)
 @with_socket
 @with_operator_folder
 @click.pass_context
@@ -53,6 +59,7 @@ def secrets(
     namespace: str,
     ttl: str,
     seeds: tuple[str, ...],
+    is_for_site: bool = False,
     **keys: str | None,
 ) -> None:
     """Print the namespace and the Secrets that the Helm chart needs.
@@ -76,7 +83,7 @@ def secrets(
     if founder is None:
         socket_path = keys["socket_path"] or f"kubernetes://{namespace}"
         session = operator_session(ctx, keys["operator_dir"], keys["cluster_name"], socket_path)
-    files, lines = operator_files(authority, names, session)
+    files, lines = operator_files(authority, () if is_for_site else names, session)
     note("\n".join(lines))
     labels = {"pod-security.kubernetes.io/enforce": "privileged"}
     items = [

@@ -6,6 +6,8 @@
 esnode_budgets: {}
 # Peaks of those budgets, such as {r01: 25kW}. A budget without an entry loses its peak.
 esnode_peaks: {}
+# In place of both: the path of a site file, with rows and feeds, on the control machine.
+esnode_site_file: ""
 # The output of deploy/build.sh: a directory on the control machine, or its URL.
 esnode_source: "{{ playbook_dir }}/../../dist"
 # Required if the source has several versions.

@@ -4,7 +4,7 @@
     {{ '--peak ' ~ esnode_peaks[esnode_rack] | quote if esnode_rack in esnode_peaks else '' }}
     --if-changed --keep-cut --min-nodes {{ esnode_rack_hosts | length }} --yes --json {{ esnode_keys }}
   delegate_to: "{{ esnode_operator_host }}"
-  when: esnode_is_first_in_rack
+  when: esnode_is_first_in_rack and esnode_rack in esnode_budgets
   throttle: 1  # concurrent signatures would fork the operator log
   register: esnode_budget
   until: esnode_budget.rc != 1
@@ -14,7 +14,7 @@
 
 - name: Report a budget that someone has lowered
   ansible.builtin.debug: {msg: "{{ esnode_budget.stderr }}"}
-  when: esnode_is_first_in_rack and 'is not raised automatically' in esnode_budget.stderr
+  when: "'is not raised automatically' in esnode_budget.stderr | default('')"
 
 - name: Read the slots of the budget
   ansible.builtin.command: "{{ esnode_bin }} power status --json"

@@ -6,6 +6,13 @@
     fail_msg: Set esnode_cluster and esnode_rack. esnode_drop_ins may contain control and kubernetes.
     quiet: true
 
+- name: Check that the budgets have one source
+  ansible.builtin.assert:
+    that: esnode_site_file == '' or esnode_budgets == {}
+    fail_msg: Set esnode_site_file or esnode_budgets, not both.
+    quiet: true
+  run_once: true
+
 - name: Check that every peak belongs to a budget
   vars:
     unknown: "{{ esnode_peaks | list | difference(esnode_budgets | list) }}"
@@ -18,10 +25,11 @@
 - name: Check that every budget belongs to a rack
   vars:
     racks: "{{ hostvars.values() | selectattr('esnode_rack', 'defined') | map(attribute='esnode_rack') | list }}"
-    unknown: "{{ esnode_budgets | list | difference(racks + [esnode_rack]) }}"
+    source: "{{ esnode_site_file or 'esnode_budgets' }}"
+    unknown: "{{ esnode_budget_racks | difference((racks + [esnode_rack]) | map('lower') | list) }}"
   ansible.builtin.assert:
     that: unknown == []
-    fail_msg: "esnode_budgets names {{ unknown | join(', ') }}, but no host has that esnode_rack."
+    fail_msg: "{{ source }} names {{ unknown | join(', ') }}, but no host has that esnode_rack."
     quiet: true
   run_once: true
 

@@ -15,9 +15,21 @@
   ansible.builtin.import_tasks: issuers.yml
   when: not ansible_check_mode and esnode_rack_hosts.index(esnode_host) < esnode_issuers | int
 
+- name: Apply the site file
+  ansible.builtin.import_tasks: site.yml
+  when: not ansible_check_mode and esnode_site_file != ''
+
 - name: Enforce the power budgets
   ansible.builtin.import_tasks: budget.yml
-  when: not ansible_check_mode and esnode_rack in esnode_budgets
+  when: not ansible_check_mode and esnode_rack | lower in esnode_budget_racks
+
+- name: Finish the site file, now that every node has a slot
+  ansible.builtin.command: "{{ esnode_bin }} power site apply {{ esnode_site_copy | quote }} --yes {{ esnode_keys }}"
+  delegate_to: "{{ esnode_operator_host }}"
+  run_once: true
+  register: esnode_site_result
+  changed_when: "'Nothing to change' not in esnode_site_result.stdout"
+  when: not ansible_check_mode and esnode_site_file != ''
 
 - name: Enable or disable the boot gate
   ansible.builtin.systemd_service:
