@@ -42,6 +42,7 @@ SCENE_SECONDS = 8
 @click.option("--seconds", type=SECONDS, metavar="TIME", default=None, help="End after this long.")
 @click.option("--nodes", type=click.IntRange(1, 32), default=1, help="Number of agents.")
 @click.option("--racks", type=click.IntRange(1, 32), default=1, help="Number of racks.")
+@click.option("--row", is_flag=True, help="Put the racks, two by default, under one row budget.")
 @click.option("--chaos", is_flag=True, help="Randomly kill or freeze agents, then restore them.")
 @click.option(
     "--budget", metavar="WATTS", help="Per rack, e.g. 9kW. Default: midway between idle and peak."
@@ -62,6 +63,7 @@ def demo(
     no_budget: bool,
     keep_running: bool = False,
     no_console: bool = False,
+    row: bool = False,
 ) -> None:
     """Run a local cluster on simulated GPUs and watch a job migrate.
 
@@ -79,16 +81,22 @@ def demo(
     esnode demo --keep-running
     esnode demo --hardware h100x4+l40sx2
     esnode demo --nodes 6 --racks 2 --chaos
+    esnode demo --row
     """
     from esnode.drivers.simulated.parts import parse_spec
 
     require_local_option(ctx, "runs on this machine")
-    view_options = "hardware once as_json seconds nodes racks chaos budget no_budget"
+    view_options = "hardware once as_json seconds nodes racks row chaos budget no_budget"
     is_tour = all(
         ctx.get_parameter_source(name) is ParameterSource.DEFAULT for name in view_options.split()
     )
     if keep_running and not is_tour:
         fail("--keep-running applies to the default demo; omit the other options", code=EXIT_USAGE)
+    if row and no_budget:
+        fail("--row and --no-budget: choose one", code=EXIT_USAGE)
+    if row:
+        racks = max(racks, 2)
+        nodes = 2 * racks if ctx.get_parameter_source("nodes") is ParameterSource.DEFAULT else nodes
     spec = hardware.removeprefix("simulated:")
     try:
         parse_spec(spec)
@@ -116,7 +124,7 @@ def demo(
         wished = ClusterDemoOptions(
             nodes=max(nodes, racks, 2), racks=racks, hardware=spec, budget_watts=watts,
             has_budget=not no_budget, is_once=once, as_json=as_json, seconds=seconds,
-            has_chaos=chaos,
+            has_chaos=chaos, has_row=row,
         )  # fmt: skip
         show_cluster(ctx, folder, wished)
         return

@@ -1,17 +1,21 @@
 """Creates the demo's rack budgets, shifts load, and checks limits against hardware history."""
 
 from collections.abc import Callable
+from functools import partial
+from itertools import chain
 from typing import TYPE_CHECKING, Any
 
 from cluster.base.structs import dataclass
+from cluster.rack.domain_ids import domain_id_of
 from esnode.cli.demo.budget_checker import BudgetChecker, BudgetCheckResult
 from esnode.cli.demo.cluster import DemoCluster, DemoFailed, DemoNode, wait_for
 from esnode.cli.demo.load import FULL, IDLE, apply_load
 from esnode.runtime.clock import boottime_seconds
 from esnode.sdk._budgets import plan_custom_budget
 from esnode.sdk._context import fetch_context
+from esnode.sdk._domains import plan_domain
 from esnode.sdk._errors import EsnodeError, translated
-from esnode.sdk._plan import apply
+from esnode.sdk._plan import Plan, apply
 from esnode.sdk._session import Session
 
 if TYPE_CHECKING:
@@ -23,6 +27,9 @@ SCHEMA = "esnode.power/"
 DYNAMIC_RATIO = 0.5
 """Position of the default budget between the floors (0) and peak draw (1)."""
 ROUND_WATTS = 10
+ROW = "row:a"
+_ROW_RACK_RATIO = 0.95
+"""`DYNAMIC_RATIO` of a rack in a row, which can then use what another leaves."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -39,10 +46,13 @@ class DemoRackState:
 class DemoRacks:
     """All racks of a demo, each under the same budget."""
 
-    def __init__(self, demo: DemoCluster, budget_watts: int | None) -> None:
+    def __init__(
+        self, demo: DemoCluster, budget_watts: int | None, *, has_row: bool = False
+    ) -> None:
         """`budget_watts` is per rack; None selects a default by `DYNAMIC_RATIO`."""
         self._demo = demo
         self._wanted_watts = budget_watts
+        self._has_row = has_row
         self._witnesses: dict[str, BudgetChecker] = {}
         self._budgets_watts: dict[str, int] = {}
         self._turn = -1
@@ -61,12 +71,16 @@ class DemoRacks:
         lowest, highest = power["cap"]["lowest_watts"], power["cap"]["highest_watts"]
         folder = self._demo.operator_folder
         session = Session(first.endpoint, operator_dir=folder)
+        ratio = _ROW_RACK_RATIO if self._has_row else DYNAMIC_RATIO
         for rack, machines in self._demo.racks().items():
-            spec = _rack_spec(rack, machines, (lowest, highest), self._wanted_watts)
-            _create_budget(session, spec)
+            spec = _rack_spec(rack, machines, (lowest, highest), self._wanted_watts, ratio)
+            _apply(session, partial(_plan_rack, session, spec))
             self._budgets_watts[rack] = spec.budget_watts
             tell(f"rack {rack} has a budget of {spec.budget_watts:,} W")
-        for rack, machines in self._demo.racks().items():
+        if self._has_row:
+            self._create_row(session, (lowest, highest))
+            tell(f"the racks share the {self._budgets_watts[ROW]:,} W of {ROW}")
+        for rack, machines in self._groups().items():
             for machine in machines:
                 self._wait_protected(rack, machine)
             margin = (
@@ -78,13 +92,28 @@ class DemoRacks:
                 since_seconds=boottime_seconds(),
             )
 
+    def _create_row(self, session: Session, range_watts: tuple[int, int]) -> None:
+        """Give the row the floors, and part of what the racks have above them."""
+        floors = _rack_spec(ROW, self._demo.machines, range_watts, None, 0.0).budget_watts
+        above = max(ROUND_WATTS, DYNAMIC_RATIO * (sum(self._budgets_watts.values()) - floors))
+        watts = self._budgets_watts[ROW] = floors + round(above / ROUND_WATTS) * ROUND_WATTS
+        plan = partial(
+            plan_domain, session, ROW, list(self._demo.racks()), watts,
+            peak_watts=None, if_changed=True, keep_cut=False,
+        )  # fmt: skip
+        _apply(session, plan)
+
+    def _groups(self) -> dict[str, list[DemoNode]]:
+        """Return the machines under each budget."""
+        return ({ROW: self._demo.machines} if self._has_row else {}) | self._demo.racks()
+
     def _wait_protected(self, rack: str, machine: DemoNode) -> None:
         """Wait until this agent reports that the budget is enforced."""
 
         def poll() -> dict[str, Any] | None:
             if not machine.is_running:
                 raise DemoFailed(f"{machine.name} exited: {machine.last_words()}")
-            power = _power(machine)
+            power = _power_of(rack, machine)
             is_protected = power is not None and any(
                 domain["grade"] in ("A", "B") for domain in power["currencies"]
             )
@@ -93,19 +122,21 @@ class DemoRacks:
         wait_for(
             poll,
             PROTECTED_SECONDS,
-            f"{machine.name} did not report the budget of rack {rack} as enforced",
+            f"{machine.name} did not report the budget of {budget_name(rack)} as enforced",
         )
 
     def shift(self, now: float) -> str | None:
-        """Move the load to the next half of each rack when due; return a message if it moved."""
+        """Move the load to the next half of each rack, or of the row, when due; describe it."""
         if self._shift_seconds is not None and now < self._shift_seconds + SHIFT_SECONDS:
             return None
         self._shift_seconds = now
         self._turn += 1
         working: list[str] = []
-        for machines in self._demo.racks().values():
+        groups = list(self._demo.racks().values())
+        step = len(groups[0]) if self._has_row else 1  # in a row, the load moves by whole racks
+        for machines in [list(chain(*groups))] if self._has_row else groups:
             for index, machine in enumerate(machines):
-                is_busy = (index - self._turn) % len(machines) < (len(machines) + 1) // 2
+                is_busy = (index - step * self._turn) % len(machines) < (len(machines) + 1) // 2
                 _set_load(machine, is_busy=is_busy)
                 working += [machine.name] if is_busy else []
         return f"load moves to {', '.join(working)}"
@@ -116,10 +147,10 @@ class DemoRacks:
             DemoRackState(
                 rack=rack,
                 budget_watts=self._budgets_watts[rack],
-                document=next(filter(None, map(_power, machines)), None),
+                document=next(filter(None, map(partial(_power_of, rack), machines)), None),
                 verdict=self._witnesses[rack].poll(boottime_seconds()),
             )
-            for rack, machines in self._demo.racks().items()
+            for rack, machines in self._groups().items()
         ]
 
     def conclude(self) -> dict[str, BudgetCheckResult]:
@@ -132,18 +163,22 @@ class DemoRacks:
 
 
 def _rack_spec(
-    rack: str, machines: list[DemoNode], range_watts: tuple[int, int], budget_watts: int | None
+    rack: str,
+    machines: list[DemoNode],
+    range_watts: tuple[int, int],
+    budget_watts: int | None,
+    ratio: float = DYNAMIC_RATIO,
 ) -> "RackSpec":
     """Build the rack's configuration. All machines share one power range."""
     from esnode.power.admin.genesis_file import MARGIN_PPM_DEFAULT, RackSpec, SlotSpec
 
     lowest, highest = range_watts
     if budget_watts is None:
-        each = lowest + DYNAMIC_RATIO * (highest - lowest)
+        each = lowest + ratio * (highest - lowest)
         margin = 1.0 - MARGIN_PPM_DEFAULT / 1_000_000
         budget_watts = round(len(machines) * each / margin / ROUND_WATTS) * ROUND_WATTS
     return RackSpec(
-        currency=f"rack:{rack}",
+        currency=domain_id_of(rack),
         budget_watts=budget_watts,
         margin_ppm=MARGIN_PPM_DEFAULT,
         slots=tuple(
@@ -153,16 +188,33 @@ def _rack_spec(
     )
 
 
-def _create_budget(session: Session, spec: "RackSpec") -> None:
+def budget_name(rack: str) -> str:
+    """Name a rack or the row in a sentence."""
+    return rack if rack == ROW else f"rack {rack}"
+
+
+def _plan_rack(session: Session, spec: "RackSpec") -> Plan:
+    return plan_custom_budget(fetch_context(session), spec)
+
+
+def _apply(session: Session, plan: Callable[[], Plan]) -> None:
     try:
         with translated():
-            apply(session, plan_custom_budget(fetch_context(session), spec), timeout_seconds=0)
+            apply(session, plan(), timeout_seconds=0)
     except EsnodeError as error:
         raise DemoFailed(str(error)) from None
 
 
 def _power(machine: DemoNode) -> dict[str, Any] | None:
     return machine.ask("/v1/power", SCHEMA) if machine.is_running else None
+
+
+def _power_of(rack: str, machine: DemoNode) -> dict[str, Any] | None:
+    """Return a machine's power document with only the budget of this rack or row."""
+    if (power := _power(machine)) is None:
+        return None
+    domains = [one for one in power["currencies"] if one["currency"] == domain_id_of(rack)]
+    return power | {"currencies": domains}
 
 
 def _set_load(machine: DemoNode, *, is_busy: bool) -> None:

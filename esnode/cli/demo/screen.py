@@ -17,7 +17,7 @@ from esnode.cli.demo.chaos import Chaos
 from esnode.cli.demo.cluster import DemoCluster, DemoFailed, running_demo
 from esnode.cli.demo.console import Caption, demo_console
 from esnode.cli.demo.job import MigrationScenario
-from esnode.cli.demo.power import DemoRacks, DemoRackState
+from esnode.cli.demo.power import DemoRacks, DemoRackState, budget_name
 from esnode.cli.live import Screen
 from esnode.cli.shared.context import EXIT_DEGRADED, fail, wants_color
 from esnode.cli.shared.text import echo, echo_colored, terminal_width
@@ -49,6 +49,7 @@ class ClusterDemoOptions:
     as_json: bool = False
     seconds: float | None = None
     has_chaos: bool = False
+    has_row: bool = False
 
 
 def show_cluster(ctx: click.Context, folder: Path, wish: ClusterDemoOptions) -> None:
@@ -80,7 +81,7 @@ def _create_budgets(demo: DemoCluster, options: ClusterDemoOptions) -> DemoRacks
     if not options.has_budget:
         return None
     demo.settled()
-    racks = DemoRacks(demo, options.budget_watts)
+    racks = DemoRacks(demo, options.budget_watts, has_row=options.has_row)
     racks.found(_report)
     return racks
 
@@ -227,7 +228,7 @@ def _conclude(racks: DemoRacks) -> bool:
         allowed = racks.allowed_watts(rack)
         worst = "-" if verdict.worst_watts is None else f"{verdict.worst_watts:,.0f} W"
         _report(
-            f"rack {rack}: power limits peaked at {worst} of {allowed:,.0f} W (budget less "
+            f"{budget_name(rack)}: power limits peaked at {worst} of {allowed:,.0f} W (budget less "
             f"margin); {verdict.over} of {verdict.instants:,} checks were over"
         )
         is_over = is_over or verdict.over > 0

@@ -48,6 +48,16 @@ def test_six_agents_in_two_racks_settle_and_clean_up(tmp_path: Path) -> None:
     assert list(tmp_path.iterdir()) == []
 
 
+@pytest.mark.slow
+def test_demo_row_keeps_two_racks_within_the_row(tmp_path: Path) -> None:
+    demo = started_demo(tmp_path, "--row", "--once")
+    output, errors = demo.communicate(timeout=300)
+
+    assert demo.returncode == 0, errors
+    assert all(f"{name}  grade A" in output for name in ("ROW a", "RACK r01", "RACK r02"))
+    assert "row:a: power limits peaked at" in errors
+
+
 def test_demo_once_shows_a_capped_rack_and_witness_result(tmp_path: Path) -> None:
     demo = started_demo(tmp_path, "--nodes", "3", "--once", "--budget", "2.6kW")
     output, errors = demo.communicate(timeout=300)
