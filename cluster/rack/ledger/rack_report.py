@@ -89,7 +89,7 @@ def encode_reported_node(node: ReportedNode) -> Document:
         node.revision,
         _tenths(node.row_age_seconds),
         None if node.row is None else encode_document(encode_row(node.row)),
-        *((encode_meters(load.domain_meters),) if load.domain_meters else ()),
+        *((encode_document(encode_meters(load.domain_meters)),) if load.domain_meters else ()),
     )
 
 
@@ -127,7 +127,7 @@ def _read_node(value: Value) -> ReportedNode:
                     read_printable(change, CHANGE_ID_CHARACTERS)
                     for change in read_array(changes, _CHANGES_MAX)
                 ),
-                domain_meters=decode_meters(later[0]) if later else (),
+                domain_meters=_read_meters(later[0]) if later else (),
             )
             node = ReportedNode(
                 node_id=NodeId.from_wire(node_id),
@@ -141,6 +141,10 @@ def _read_node(value: Value) -> ReportedNode:
         case _:
             pass
     raise Malformed("invalid node in rack report")
+
+
+def _read_meters(value: Value) -> tuple[MeterReport, ...]:
+    return decode_meters(decode_document(value)) if isinstance(value, bytes) else ()
 
 
 def _tenths(seconds: float) -> int:
