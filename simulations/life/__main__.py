@@ -38,7 +38,7 @@ def main(arguments: Sequence[str]) -> int:
     plans = [
         Plan(
             seed=seed, seconds=options.seconds, steps=options.steps, mutant=options.mutant,
-            is_verbose=options.verbose,
+            feature=options.feature, is_verbose=options.verbose,
         )
         for seed in range(options.seed, options.seed + options.seeds)
     ]  # fmt: skip
@@ -62,6 +62,7 @@ def _play(plan: Plan, *, shrinks: bool) -> Result:
 
 def _repeat(plan: Plan, result: Result) -> str:
     words = ["--seed", str(plan.seed), *(("--mutant", plan.mutant) if plan.mutant else ())]
+    words += ("--feature", plan.feature) if plan.feature and not result.servers else ()
     has_steps = bool(result.servers)  # a run that hung has reported nothing
     words += (
         ("--steps", format_steps(result.steps)) if has_steps else ("--seconds", str(plan.seconds))
@@ -110,6 +111,8 @@ def _parser() -> argparse.ArgumentParser:
     add("--seconds", metavar="T", type=count, default=_SECONDS,
         help=f"simulated time in which operations are drawn ({_SECONDS})")  # fmt: skip
     add("--steps", type=_steps, help="run these steps, separated by semicolons, instead")
+    add("--feature", choices=sorted({one.feature for one in OPERATIONS.values()}), metavar="NAME",
+        help="draw this feature's operations in every seed, such as site")  # fmt: skip
     add("--mutant", metavar="NAME", choices=list(MUTANTS), help="put a fixed fault back")
     add("--no-shrink", action="store_true", help="print all steps of a failing seed")
     add("--verbose", action="store_true", help="print commands and limits on standard error")

@@ -13,7 +13,9 @@ from typing import Any
 
 from click.testing import CliRunner
 
+from cluster.rack.domain_ids import domain_argument, domain_id_of, is_rack_domain
 from cluster.rack.ledger.domain_config import DomainConfig, domain_configs_of
+from cluster.rack.ledger.nesting import contained_racks, fixed_racks
 from cluster.rack.units import PowerDomainId
 from esnode.cli import cli
 from simulations.life import sandbox
@@ -70,6 +72,7 @@ class Cluster:
         """When the last agent or partition came or went."""
         self.on_join: Callable[[Server], None] = lambda server: None
         self._folder, self._trace = folder, trace
+        self.site_file = folder / "site.toml"
         self._signing: Server | None = None
         self._records: set[bytes] = set()
         self._configs: dict[PowerDomainId, DomainConfig] = {}
@@ -159,12 +162,26 @@ class Cluster:
         )
 
     def rack(self, rack: str) -> list[Server]:
-        """Return a rack's members."""
+        """Return a rack's servers, or those that have a slot in a domain above racks."""
+        if ":" in rack:
+            holders = config.holders if (config := self.config(rack)) else ()
+            return [server for server in self.servers.values() if server.node_id in holders]
         return [server for server in self.servers.values() if server.rack == rack]
+
+    @property
+    def domains(self) -> list[str]:
+        """The domains above racks that have a budget."""
+        configs = self._configs.items()
+        return [key for key, one in configs if not (is_rack_domain(key) or one.is_removed)]
+
+    def racks_under(self, domain: str) -> set[str]:
+        """Return the racks that have a slot in a domain, or count in it as a whole."""
+        config = self._configs[PowerDomainId(domain)]
+        return {*contained_racks(config, {}), *fixed_racks(config)}
 
     def config(self, rack: str) -> DomainConfig | None:
         """Return a rack's slots and margin, as the operator signed them."""
-        return self._configs.get(PowerDomainId(f"rack:{rack}"))
+        return self._configs.get(domain_id_of(rack))
 
     def has_slot(self, server: Server) -> bool:
         """Whether the operator gave a server a slot."""
@@ -215,7 +232,8 @@ class Cluster:
         self._records |= _log_hashes(server)
         self._configs = dict(domain_configs_of(member.peer.roster.log, include_removed=True))
         for domain_id, config in self._configs.items():
-            rack = domain_id.removeprefix("rack:")
+            rack = domain_argument(domain_id)
+            self.expected.note_members(rack, config.holders, self.now)
             watts, last = (
                 inf if config.is_removed else config.budget_watts,
                 self.expected.budget(rack),
@@ -223,7 +241,7 @@ class Cluster:
             if (watts, config.peak_watts) != (last.watts, last.peak_watts):
                 budget = Budget(watts=watts, peak_watts=config.peak_watts, signed_seconds=self.now)
                 self.expected.budgets.setdefault(rack, []).append(budget)
-        for rack in set(self._racks):
+        for rack in {*self._racks, *(server.rack for server in self.servers.values())}:
             now = self._static_cap(rack), rack in self.expected.frozen
             before = self.expected.static_caps_since(rack, inf)[-1]
             if now != (before.watts, before.is_frozen):

@@ -13,6 +13,7 @@ from simulations.life.cluster import ADMIN, Cluster, Skip
 from simulations.life.hardware import MODEL
 from simulations.life.invariants import MARGIN_RATIO, static_limit_watts
 from simulations.life.server import REST_WATTS_PER_GPU, Server
+from simulations.life.site_operations import why_site_is_not_applied, why_site_remains
 
 _CONVERGE_SECONDS = 60.0
 _RELEASE_SECONDS = 120.0
@@ -29,9 +30,11 @@ def end_life(life: Cluster) -> None:
     """Take only the steps that the manual asks of an operator, and check their effect."""
     life.loop.start(lambda: _finish_jobs(life))
     _end_faults(life)
+    _end_claims(life)
+    _expect(life, "operator-log", lambda: why_site_is_not_applied(life), 2 * _CONVERGE_SECONDS)
+    _expect(life, "operator-log", lambda: why_site_remains(life), _CONVERGE_SECONDS)
     racks = sorted({server.rack for server in life.servers.values()})
     budgeted = [rack for rack in racks if life.expected.budget(rack).watts < inf]
-    _end_claims(life)
     for rack in budgeted:
         _complete_layout(life, rack)
     _expect(life, "trading", lambda: _why_not_grade_a(life, budgeted), _CONVERGE_SECONDS)

@@ -1,5 +1,6 @@
 """What the operator has ordered and what has really happened. No agent contributes to it."""
 
+from collections.abc import Iterable
 from dataclasses import dataclass, field
 from math import inf
 from typing import TypeVar
@@ -79,6 +80,13 @@ class Expectations:
     """The racks in which a ledger was lost, or a reset was interrupted."""
     informed_seconds: dict[str, float] = field(default_factory=dict)
     """By server: it must know of everything that happened until then, and have acted on it."""
+    member_since: dict[str, dict[bytes, float]] = field(default_factory=dict)
+    """By domain and node ID: when the node's present membership was signed."""
+
+    def note_members(self, domain: str, node_ids: Iterable[bytes], now: float) -> None:
+        """Record a domain's present members."""
+        before = self.member_since.get(domain, {})
+        self.member_since[domain] = {one: before.get(one, now) for one in node_ids}
 
     def budget(self, rack: str) -> Budget:
         """Return a rack's latest budget."""

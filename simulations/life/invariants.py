@@ -125,7 +125,8 @@ class Invariants:
 
     def _check_hardware(self, server: Server) -> None:
         self._cluster.read_log()
-        self._check_rack(server.rack)
+        for domain in (server.rack, *self._cluster.domains):
+            self._check_rack(domain)
         self._check_freeze(server)
         for gpu in server.hardware.gpus:
             for holder, watts in self._claims(server, gpu):
@@ -137,7 +138,13 @@ class Invariants:
                     )
 
     def _check_rack(self, rack: str) -> None:
+        """Check a rack, or a domain above racks once its members must know that they are."""
         capped = [server for server in self._powered(rack) if self._is_capped(server)]
+        if ":" in rack:
+            since = self._expected.member_since[rack]
+            capped = [
+                one for one in capped if since[one.node_id] <= self._expected.informed(one.name)
+            ]
         config = self._cluster.config(rack)
         if config is None or not capped:
             return

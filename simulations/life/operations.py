@@ -20,7 +20,7 @@ from simulations.life.invariants import MARGIN_RATIO, wall_watts
 from simulations.life.server import Server
 
 _Function = TypeVar("_Function", bound=Callable[..., None])
-_NODES = ("n1", "n2", "n3", SPARE)
+NODES = ("n1", "n2", "n3", SPARE)
 _JOBS = ("a", "b", "c", "d")
 _KEYS = (ADMIN, "ops", "ops")
 _FLOOR_WATTS_PER_GPU = 560
@@ -71,7 +71,7 @@ def wait(life: Cluster, seconds: int) -> None:
     life.wait_for(lambda: False, seconds=seconds)
 
 
-@operation("base", 2, node=_NODES, ratio=(0.0, 0.6, 1.0, 1.0))
+@operation("base", 2, node=NODES, ratio=(0.0, 0.6, 1.0, 1.0))
 def load(life: Cluster, node: str, ratio: float) -> None:
     """Run work that ignores the gate on every GPU without a job."""
     server = life.server(node)
@@ -84,7 +84,7 @@ def load(life: Cluster, node: str, ratio: float) -> None:
 # Budgets
 
 
-def _rack_watts(life: Cluster, rack: str, ratio: float) -> int:
+def rack_watts(life: Cluster, rack: str, ratio: float) -> int:
     """Return a budget that leaves this part of the GPUs' range above the floors."""
     servers = [*life.rack(rack), *(one for one in life.destroyed.values() if one.rack == rack)]
     count = sum(len(server.hardware.gpus) for server in servers)
@@ -94,7 +94,7 @@ def _rack_watts(life: Cluster, rack: str, ratio: float) -> int:
 
 
 @operation(
-    "base", 3, node=_NODES, ratio=(0.2, 0.4, 0.7, 1.2), peak_ratio=(0, 0, 1.2), key=_KEYS,
+    "base", 3, node=NODES, ratio=(0.2, 0.4, 0.7, 1.2), peak_ratio=(0, 0, 1.2), key=_KEYS,
     wait_seconds=(0, 8),
 )  # fmt: skip
 def budget(
@@ -102,7 +102,7 @@ def budget(
 ) -> None:
     """Set the budget of a node's rack."""
     server = life.running(node)
-    watts, before = _rack_watts(life, server.rack, ratio), life.expected.budget(server.rack)
+    watts, before = rack_watts(life, server.rack, ratio), life.expected.budget(server.rack)
     peak = f"--peak {round(watts * peak_ratio)}W" if peak_ratio else ""
     command = f"power budget set {server.rack} {watts}W {peak} --yes --wait {wait_seconds}s"
     older = claims.known_older_members(life, server)
@@ -113,7 +113,7 @@ def budget(
         claims.check_budget_applied(life, server.rack, outcome)
 
 
-@operation("remove", 2, node=_NODES)
+@operation("remove", 2, node=NODES)
 def remove_budget(life: Cluster, node: str) -> None:
     """Remove the budget of a node's rack."""
     server = life.running(node)
@@ -122,14 +122,14 @@ def remove_budget(life: Cluster, node: str) -> None:
     life.sign(server, f"power budget remove {server.rack} --yes")
 
 
-@operation("base", 1, node=_NODES)
+@operation("base", 1, node=NODES)
 def status(life: Cluster, node: str) -> None:
     """Ask whether the budget is enforced."""
     server = life.running(node)
     claims.check_status(life, server, life.run(server, "power status --json"))
 
 
-@operation("base", 0.5, node=_NODES)
+@operation("base", 0.5, node=NODES)
 def alerts(life: Cluster, node: str) -> None:
     """List the cluster's alerts, which must not crash in any state."""
     life.run(life.running(node), "cluster alerts")
@@ -143,7 +143,7 @@ def add_server(life: Cluster) -> None:
     life.add(SPARE, "r01")
 
 
-@operation("join", 3, node=_NODES, via=_NODES)
+@operation("join", 3, node=NODES, via=NODES)
 def give_slot(life: Cluster, node: str, via: str) -> None:
     """Add a server to its rack's budget."""
     server = life.running(node)
@@ -152,7 +152,7 @@ def give_slot(life: Cluster, node: str, via: str) -> None:
     life.sign(life.running(via), f"power join {node} --slot s-{node} --yes --timeout 15s --wait 0s")
 
 
-@operation("ledgers", 1, node=_NODES)
+@operation("ledgers", 1, node=NODES)
 def lose_ledger(life: Cluster, node: str) -> None:
     """Restart an agent without its rack's ledger, which quarantines the node."""
     server = life.running(node)
@@ -164,7 +164,7 @@ def lose_ledger(life: Cluster, node: str) -> None:
     up(life, node)
 
 
-@operation("ledgers", 1, via=_NODES)
+@operation("ledgers", 1, via=NODES)
 def reset(life: Cluster, via: str) -> None:
     """Give a node's rack new ledgers, without the destroyed members."""
     server = life.running(via)
@@ -200,13 +200,13 @@ def _lift(life: Cluster, limits: Sequence[Limit], server: Server, command: str, 
     return is_lifted
 
 
-@operation("limits", 3, node=_NODES, ratio=(0.1, 0.3), seconds=(30, 3600), key=_KEYS)
+@operation("limits", 3, node=NODES, ratio=(0.1, 0.3), seconds=(30, 3600), key=_KEYS)
 def limit(
     life: Cluster, node: str, ratio: float, seconds: int, key: str, *, is_mean: bool = False
 ) -> None:
     """Add a temporary limit to a node's rack."""
     server, now = life.running(node), life.now
-    watts = _rack_watts(life, server.rack, ratio)
+    watts = rack_watts(life, server.rack, ratio)
     if life.expected.budget(server.rack).watts <= watts or not life.config(server.rack):
         raise Skip
     outcome = _add_limit(life, server, watts, key, f"--for {seconds}s" + " --mean" * is_mean)
@@ -221,13 +221,13 @@ def limit(
         life.expected.limits.append(added)
 
 
-@operation("limits", 1, node=_NODES, ratio=(0.1, 0.3), key=_KEYS)
+@operation("limits", 1, node=NODES, ratio=(0.1, 0.3), key=_KEYS)
 def mean_limit(life: Cluster, node: str, ratio: float, key: str) -> None:
     """Limit the mean draw of a node's rack for an hour."""
     limit(life, node, ratio, 3600, key, is_mean=True)
 
 
-@operation("limits", 2, node=_NODES, key=_KEYS)
+@operation("limits", 2, node=NODES, key=_KEYS)
 def cancel_limit(life: Cluster, node: str, key: str) -> None:
     """Cancel the oldest active limit."""
     active = [one for one in life.expected.limits if life.now < one.end_seconds]
@@ -236,7 +236,7 @@ def cancel_limit(life: Cluster, node: str, key: str) -> None:
     _lift(life, active[:1], life.running(node), f"power limit cancel {active[0].id} --yes", key)
 
 
-@operation("limits", 2, node=_NODES)
+@operation("limits", 2, node=NODES)
 def limit_report(life: Cluster, node: str) -> None:
     """Ask whether the latest limit was met."""
     if not life.expected.limits:
@@ -246,14 +246,14 @@ def limit_report(life: Cluster, node: str) -> None:
     claims.check_limit_report(life, last, outcome)
 
 
-@operation("limits", 0.02, node=_NODES)
+@operation("limits", 0.02, node=NODES)
 def churn_limits(life: Cluster, node: str) -> None:
     """Add and cancel as many future limits as a key may have."""
     server = life.running(node)
     if life.expected.budget(server.rack).watts == inf:
         raise Skip
     for day in range(1, 65):
-        watts = _rack_watts(life, server.rack, 0.1)
+        watts = rack_watts(life, server.rack, 0.1)
         added = _add_limit(life, server, watts, ADMIN, f"--from +{day}d --for 1h").document
         life.sign(server, f"power limit cancel {added.get('limit_id')} --yes")
 
@@ -270,14 +270,14 @@ def _sign_freeze(life: Cluster, node: str, scope: str, command: str, *, is_on: b
     life.sign(server, command + f" --rack {server.rack}" * (scope == "rack"))
 
 
-@operation("freeze", 4, node=_NODES, scope=("cluster", "rack"), wait_seconds=(0, 0, 20))
+@operation("freeze", 4, node=NODES, scope=("cluster", "rack"), wait_seconds=(0, 0, 20))
 def freeze(life: Cluster, node: str, scope: str, wait_seconds: int) -> None:
     """Freeze the cluster, or a node's rack."""
     command = f"cluster freeze --reason test --wait {wait_seconds}s"
     _sign_freeze(life, node, scope, command, is_on=True)
 
 
-@operation("freeze", 1, node=_NODES, scope=("cluster", "rack"))
+@operation("freeze", 1, node=NODES, scope=("cluster", "rack"))
 def unfreeze(life: Cluster, node: str, scope: str) -> None:
     """Unfreeze the cluster, or a node's rack."""
     _sign_freeze(life, node, scope, "cluster unfreeze --wait 0s", is_on=False)
@@ -286,7 +286,7 @@ def unfreeze(life: Cluster, node: str, scope: str) -> None:
 # Keys and versions
 
 
-@operation("keys", 6, node=_NODES)
+@operation("keys", 6, node=NODES)
 def add_key(life: Cluster, node: str) -> None:
     """Create the restricted key `ops`."""
     folder = life.key_folder("ops")
@@ -295,7 +295,7 @@ def add_key(life: Cluster, node: str) -> None:
     life.sign(life.running(node), f"cluster operator add ops --role operator --to {folder}")
 
 
-@operation("keys", 0.4, node=_NODES)
+@operation("keys", 0.4, node=NODES)
 def remove_key(life: Cluster, node: str) -> None:
     """Revoke `ops`, which lifts its limits."""
     folder = life.key_folder("ops")
@@ -306,7 +306,7 @@ def remove_key(life: Cluster, node: str) -> None:
         folder.rename(folder.with_suffix(".removed"))
 
 
-@operation("keys", 1, node=_NODES)
+@operation("keys", 1, node=NODES)
 def switch_version(life: Cluster, node: str) -> None:
     """Restart an agent so that it reports version 0.2.0, or its own again."""
     server = life.running(node)
@@ -319,7 +319,7 @@ def switch_version(life: Cluster, node: str) -> None:
 # Other claims on a GPU's limit
 
 
-@operation("policies", 2, node=_NODES, watts=(300, 550))
+@operation("policies", 2, node=NODES, watts=(300, 550))
 def policy(life: Cluster, node: str, watts: int) -> None:
     """Apply a policy that limits every GPU of a node."""
     server = life.running(node)
@@ -330,7 +330,7 @@ def policy(life: Cluster, node: str, watts: int) -> None:
         life.expected.policies[node] = watts, life.now
 
 
-@operation("policies", 2, node=_NODES)
+@operation("policies", 2, node=NODES)
 def delete_policy(life: Cluster, node: str) -> None:
     """Delete a node's policy."""
     server = life.running(node)
@@ -339,14 +339,14 @@ def delete_policy(life: Cluster, node: str) -> None:
     life.run(server, "policy delete cap --yes")
 
 
-@operation("heat", 1, node=_NODES, cooling_ratio=(0.25, 0.25, 1.0))
+@operation("heat", 1, node=NODES, cooling_ratio=(0.25, 0.25, 1.0))
 def cooling(life: Cluster, node: str, cooling_ratio: float) -> None:
     """Impair or repair the cooling of a node's first GPU."""
     hardware = life.server(node).hardware
     hardware.apply(CoolingSet(gpu=hardware.gpus[0].uuid, cooling_ratio=cooling_ratio))
 
 
-@operation("calibration", 1, node=_NODES)
+@operation("calibration", 1, node=NODES)
 def calibrate(life: Cluster, node: str) -> None:
     """Start a calibration and its load, and abandon both."""
     endpoint = socket_endpoint(life.running(node).folder / "agent.sock")
@@ -356,7 +356,7 @@ def calibrate(life: Cluster, node: str) -> None:
         request_document(endpoint, "/v1/control/calibration/start", schema="esnode.", order=order)
 
 
-@operation("modes", 2, node=_NODES)
+@operation("modes", 2, node=NODES)
 def switch_mode(life: Cluster, node: str) -> None:
     """Restart an agent in the other of the modes `observe` and `enforce`."""
     server = life.running(node)
@@ -365,7 +365,7 @@ def switch_mode(life: Cluster, node: str) -> None:
     life.start(server)
 
 
-@operation("modes", 1, node=_NODES)
+@operation("modes", 1, node=NODES)
 def predict(life: Cluster, node: str) -> None:
     """Read what shadow mode predicts from the demand records, which must not crash."""
     for command in ("power status", "report", "power capacity --add 0"):
@@ -375,7 +375,7 @@ def predict(life: Cluster, node: str) -> None:
 # Jobs
 
 
-@operation("jobs", 5, node=_NODES, job=_JOBS, watts=(0, 350, 600))
+@operation("jobs", 5, node=NODES, job=_JOBS, watts=(0, 350, 600))
 def submit(life: Cluster, node: str, job: str, watts: int) -> None:
     """Submit an idempotent job on one GPU, perhaps with its own limit."""
     server = life.running(node)
@@ -395,7 +395,7 @@ def finish(life: Cluster, job: str) -> None:
     expected.ended_on, expected.ended_seconds = server.name, life.now
 
 
-@operation("jobs", 2, job=_JOBS, via=_NODES)
+@operation("jobs", 2, job=_JOBS, via=NODES)
 def stop_job(life: Cluster, job: str, via: str) -> None:
     """Stop a running job."""
     server, _ = life.process(job)
@@ -406,7 +406,7 @@ def stop_job(life: Cluster, job: str, via: str) -> None:
         expected.is_excused = True  # the request may still take effect
 
 
-@operation("jobs", 3, job=_JOBS, to=_NODES)
+@operation("jobs", 3, job=_JOBS, to=NODES)
 def migrate(life: Cluster, job: str, to: str) -> None:
     """Begin to migrate a running job."""
     server, _ = life.process(job)
@@ -415,13 +415,13 @@ def migrate(life: Cluster, job: str, to: str) -> None:
     life.run(life.running(server.name), f"migrate {job} --to {to} --no-wait")
 
 
-@operation("usage", 2, node=_NODES)
+@operation("usage", 2, node=NODES)
 def report(life: Cluster, node: str) -> None:
     """Ask for the usage report."""
     claims.check_report(life, life.run(life.running(node), "report --by node --json"))
 
 
-@operation("usage", 1, node=_NODES)
+@operation("usage", 1, node=NODES)
 def damage_usage(life: Cluster, node: str) -> None:
     """Overwrite the start of a node's usage file."""
     path = life.server(node).folder / "usage.sqlite3"
@@ -434,7 +434,7 @@ def damage_usage(life: Cluster, node: str) -> None:
 # Faults
 
 
-@operation("restarts", 2, node=_NODES, how=("stop", "kill"))
+@operation("restarts", 2, node=NODES, how=("stop", "kill"))
 def down(life: Cluster, node: str, how: str) -> None:
     """End an agent with SIGTERM or SIGKILL."""
     server = life.running(node)
@@ -442,7 +442,7 @@ def down(life: Cluster, node: str, how: str) -> None:
     (server.stop if how == "stop" else server.kill)()
 
 
-@operation("base", 6, node=_NODES)
+@operation("base", 6, node=NODES)
 def up(life: Cluster, node: str) -> None:
     """Start an agent that is down, powering its server on if needed."""
     if life.server(node).agent is not None:
@@ -450,14 +450,14 @@ def up(life: Cluster, node: str) -> None:
     life.start(life.server(node))
 
 
-@operation("restarts", 1, node=_NODES, how=("stop", "kill"))
+@operation("restarts", 1, node=NODES, how=("stop", "kill"))
 def restart(life: Cluster, node: str, how: str) -> None:
     """End an agent and start it at once."""
     down(life, node, how)
     up(life, node)
 
 
-@operation("reboots", 1.5, node=_NODES)
+@operation("reboots", 1.5, node=NODES)
 def power_off(life: Cluster, node: str) -> None:
     """Cut a server's power."""
     if not life.server(node).is_powered:
@@ -466,7 +466,7 @@ def power_off(life: Cluster, node: str) -> None:
     life.server(node).power_off()
 
 
-@operation("partitions", 1.5, node=_NODES)
+@operation("partitions", 1.5, node=NODES)
 def isolate(life: Cluster, node: str) -> None:
     """Cut a server off from the others."""
     if life.network.isolated:
@@ -484,7 +484,7 @@ def heal(life: Cluster) -> None:
     life.disturb(seconds=_HEAL_SECONDS)
 
 
-@operation("losses", 1, node=_NODES, extent=("server", "rack"))
+@operation("losses", 1, node=NODES, extent=("server", "rack"))
 def destroy(life: Cluster, node: str, extent: str) -> None:
     """Lose a server, or its whole rack, for good. This happens once in a life."""
     lost = [life.server(node)] if extent == "server" else life.rack(life.server(node).rack)
@@ -499,7 +499,7 @@ def destroy(life: Cluster, node: str, extent: str) -> None:
         life.unrecovered.append(server.name)
 
 
-@operation("losses", 1, via=_NODES)
+@operation("losses", 1, via=NODES)
 def recover(life: Cluster, via: str) -> None:
     """Recover the destroyed servers."""
     if not life.unrecovered:

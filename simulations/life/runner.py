@@ -44,6 +44,8 @@ class Plan:
     """How long operations are drawn. The ending follows."""
     steps: tuple[Step, ...] | None = None
     """Replaces the drawn operations."""
+    feature: str | None = None
+    """A feature that the seed uses in any case."""
     mutant: str | None = None
     is_verbose: bool = False
 
@@ -141,7 +143,7 @@ def _live(plan: Plan, folder: Path) -> Result:
         life.form()
         result = Result(servers=tuple(server.describe() for server in life.servers.values()))
         pauses = draw_pauses(plan.seed)
-        for step in draw_steps(plan.seed) if plan.steps is None else plan.steps:
+        for step in draw_steps(plan.seed, plan.feature) if plan.steps is None else plan.steps:
             with suppress(Skip):
                 apply(step)
                 if plan.steps is None and (pause := next(pauses)):

@@ -3,26 +3,29 @@
 import random
 from collections.abc import Iterable, Iterator
 
+from simulations.life import site_operations  # noqa: F401  # registers its operations
 from simulations.life.operations import OPERATIONS
 
 Step = tuple[str, ...]
 """An operation's name and its arguments."""
 
 _FEATURE_RATIO = 0.35
-_LATER_FEATURES = ("freeze",)
+_LATER_FEATURES = {"freeze": _FEATURE_RATIO, "site": 0.15}
 """Each is drawn separately, so that the seeds that do not use it keep their lives."""
-_OPENING = ("add-key", "budget")
+_OPENING = ("add-key", "budget", "apply-site")
 """Most lives try these first, because many other operations need them."""
 _OPENING_RATIO = 0.8
 _PAUSES_SECONDS = (0, 0, 0, 1, 1, 3, 3, 10)
 
 
-def draw_steps(seed: int) -> Iterator[Step]:
-    """Yield operations without end, from a random selection of the features."""
+def draw_steps(seed: int, feature: str | None = None) -> Iterator[Step]:
+    """Yield operations without end, from a random selection of the features, and this one."""
     rng = random.Random(f"{seed}/steps")
     features = sorted({one.feature for one in OPERATIONS.values()}.difference(_LATER_FEATURES))
-    used = {"base", *(one for one in features if rng.random() < _FEATURE_RATIO)}
-    used |= {f for f in _LATER_FEATURES if random.Random(f"{seed}/{f}").random() < _FEATURE_RATIO}
+    used = {"base", feature, *(one for one in features if rng.random() < _FEATURE_RATIO)}
+    used |= {
+        f for f, ratio in _LATER_FEATURES.items() if random.Random(f"{seed}/{f}").random() < ratio
+    }
     names = [name for name, one in OPERATIONS.items() if one.feature in used]
     weights = [OPERATIONS[name].weight for name in names]
     opening = [name for name in _OPENING if name in names and rng.random() < _OPENING_RATIO]

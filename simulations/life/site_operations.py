@@ -1,0 +1,125 @@
+"""Operations on rows and the site. `operations` describes how to write one."""
+
+from contextlib import suppress
+from math import inf
+
+from simulations.life import operations
+from simulations.life.cluster import ADMIN, Cluster, Outcome, Skip
+from simulations.life.operations import NODES, operation, rack_watts
+
+_ROWS = {
+    "together": {"row-a": ("r01", "r02")},
+    "apart": {"row-a": ("r01",), "row-b": ("r02",)},
+    "swapped": {"row-a": ("r02",), "row-b": ("r01",)},
+}
+_DOMAINS = ("row:a", "row:a", "row:b", "site:main")
+_RACK_RATIO = 0.8
+_RESUME_SECONDS = 15
+
+
+def _site_text(life: Cluster, rows: str, ratio: float) -> str:
+    """The site has less than its rows, and those less than their racks."""
+    racks = sorted({server.rack for server in life.servers.values()})
+    domains = {
+        name: [one for one in inside if one in racks] for name, inside in _ROWS[rows].items()
+    }
+    tables = [f"[racks.{one}]\nbudget = {rack_watts(life, one, _RACK_RATIO)}" for one in racks]
+    for name, inside in (domains | {"site": racks}).items():
+        watts = sum(rack_watts(life, one, ratio - 0.1 * (name == "site")) for one in inside)
+        if inside:
+            tables.append(f"[domains.{name}]\nbudget = {watts}\ncontains = {inside}")
+    return "\n".join(tables)
+
+
+def _apply(life: Cluster, node: str, wait_seconds: int) -> Outcome:
+    server = life.running(node)
+    command = f"power site apply {life.site_file} --yes --prune --undo-cuts --wait {wait_seconds}s"
+    return life.sign(server, command)
+
+
+@operation("site", 4, node=NODES, rows=tuple(_ROWS), ratio=(0.3, 0.6), wait_seconds=(1, 15, 15))
+def apply_site(life: Cluster, node: str, rows: str, ratio: float, wait_seconds: int) -> None:
+    """Apply a site file, which may move racks between rows. A short wait interrupts it."""
+    if not life.is_current(life.running(node)):
+        raise Skip
+    if {*life.servers, *life.destroyed} == {"n1", "n2"}:
+        life.add("n3", "r02")
+        operations.wait(life, 3)
+    life.site_file.write_text(_site_text(life, rows, ratio))
+    with suppress(Skip):
+        if _apply(life, node, wait_seconds).exit_code == 0:
+            _check_applied(life, node)
+
+
+def _check_applied(life: Cluster, node: str) -> None:
+    """After a successful apply, a second one has nothing to change."""
+    command = f"power site plan {life.site_file} --prune --undo-cuts --json"
+    if steps := life.sign(life.running(node), command).document.get("steps"):
+        life.fail("true-exit", f"site apply succeeds, but has yet to {steps[0]['line']}")
+
+
+def _domain_watts(life: Cluster, domain: str, ratio: float) -> int:
+    if life.expected.budget(domain).watts == inf or not life.rack(domain):
+        raise Skip
+    return sum(rack_watts(life, rack, ratio) for rack in {one.rack for one in life.rack(domain)})
+
+
+@operation("site", 2, node=NODES, domain=_DOMAINS, ratio=(0.1, 0.2))
+def cut_row(life: Cluster, node: str, domain: str, ratio: float) -> None:
+    """Lower the budget of a row or the site by hand."""
+    watts = _domain_watts(life, domain, ratio)
+    life.sign(life.running(node), f"power budget set {domain} {watts}W --yes --wait 0s")
+
+
+@operation("site", 1, node=NODES, domain=_DOMAINS, command=("freeze", "unfreeze"))
+def freeze_row(life: Cluster, node: str, domain: str, command: str) -> None:
+    """Freeze or unfreeze the racks of a row or the site."""
+    server, expected = life.running(node), life.expected
+    if expected.budget(domain).watts == inf or not life.is_current(server):
+        raise Skip
+    racks, is_on = life.racks_under(domain), command == "freeze"
+    expected.frozen = expected.frozen | racks if is_on else expected.frozen - racks
+    life.sign(server, f"cluster {command} --domain {domain} --wait 0s" + " --reason test" * is_on)
+
+
+@operation("site", 0.7)
+def reboot_site(life: Cluster) -> None:
+    """Cut the power of every server, and restore it."""
+    for name in life.servers:
+        with suppress(Skip):
+            operations.power_off(life, name)
+    operations.wait(life, 1)
+    for name in life.servers:
+        operations.up(life, name)
+
+
+def why_site_remains(life: Cluster) -> str:
+    """Try to remove every budget above racks, after the faults have ended."""
+    node = next(iter(life.servers))
+    for domain in life.domains:
+        with suppress(Skip):
+            if life.expected.frozen:
+                operations.unfreeze(life, node, "cluster")
+            life.sign(life.running(node), f"power budget remove {domain} --yes", ADMIN)
+    return next((f"the budget of {domain} cannot be removed" for domain in life.domains), "")
+
+
+def why_site_is_not_applied(life: Cluster) -> str:
+    """Try to finish the last site file, unless a node needs another step of an operator first."""
+    servers, expected = life.servers.values(), life.expected
+    if not life.domains or life.destroyed or expected.needs_reset:
+        return ""
+    node, why = next(iter(life.servers)), "a node lacks records"
+    with suppress(Skip):
+        if expected.frozen:
+            operations.unfreeze(life, node, "cluster")
+        outcome = _apply(life, node, _RESUME_SECONDS)
+        if outcome.exit_code == 0:
+            _check_applied(life, node)
+            return ""
+        why = outcome.output.strip().splitlines()[-1]
+        for domain in life.domains if "slot cancel" in outcome.output else ():
+            life.sign(life.running(node), f"power slot cancel {domain} --yes")
+    is_complete = all(map(life.has_slot, servers))
+    needs_two_files = "while its racks change" in why or "cannot hold" in why
+    return f"the site file cannot be applied: {why}" if is_complete and not needs_two_files else ""
