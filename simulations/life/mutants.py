@@ -29,6 +29,13 @@ def _check_only_live_members() -> None:
     )
 
 
+def _keep_void_ledgers() -> None:
+    async def keep(*_: object) -> bool:
+        return False
+
+    patch("esnode.power.controller:PowerController._replace_void_ledgers", keep)
+
+
 def _grade_without_caps() -> None:
     _wrap(
         "esnode.power.status_rack:grade_enforcement",
@@ -108,6 +115,10 @@ MUTANTS: Mapping[str, Mutant] = {
     "freeze-uses-peak": Mutant(
         summary="a frozen node uses all that its shares allow",
         inject=_returning("esnode.power.governor:static_watts", 10_000),
+    ),
+    "returning-rack-keeps-shares": Mutant(
+        summary="a rack that returns to a row uses the ledger with which it left",
+        inject=_keep_void_ledgers,
     ),
     "usage-loss-forgotten": Mutant(
         summary="the report is complete after the usage file was damaged",

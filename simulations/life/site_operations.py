@@ -100,6 +100,8 @@ def why_site_remains(life: Cluster) -> str:
         with suppress(Skip):
             if life.expected.frozen:
                 operations.unfreeze(life, node, "cluster")
+            if (config := life.config(domain)) and config.layout.pending:
+                life.sign(life.running(node), f"power slot cancel {domain} --yes")
             life.sign(life.running(node), f"power budget remove {domain} --yes", ADMIN)
     return next((f"the budget of {domain} cannot be removed" for domain in life.domains), "")
 

@@ -8,6 +8,7 @@ import re
 import sys
 import tempfile
 import traceback
+from collections import Counter
 from pathlib import Path
 from types import SimpleNamespace
 
@@ -25,6 +26,7 @@ from esnode.sdk._session import Session
 from esnode.sdk._site import plan_site
 from simulations.life.cluster import ADMIN, Cluster
 from simulations.life.invariants import MARGIN_RATIO, limit_watts, wall_watts
+from simulations.life.sandbox import patch
 from tests.simulation.row_life import SEED, Row
 
 RACKS = {"n1": "r01", "n2": "r01", "n3": "r02", "n4": "r02", "n5": "r03", "n6": "r03"}
@@ -262,6 +264,20 @@ def interrupt(site, text):
     site.wait(3)
 
 
+def count_requests(site, command):
+    """Return how often a command requests each path."""
+    counts = Counter()
+
+    def counting(endpoint, path, **options):
+        counts[path] += 1
+        return request(endpoint, path, **options)
+
+    request = patch("esnode.client:request_document", counting)
+    site.keyed("n1", command)
+    patch("esnode.client:request_document", request)
+    return counts
+
+
 def move(site):
     """Move a rack to another row and back, with its watts, despite interruptions and a reboot."""
     site.load(1.0, *RACKS)
@@ -273,6 +289,7 @@ def move(site):
         ("lower", "row:a"), ("raise", "row:b"), ("change-racks", "row:b"),
         ("remove-racks", "row:a"), ("lower", "row:a"),
     ]  # fmt: skip
+    assert count_requests(site, "power site plan site.toml")["/v1/cluster"] == 1
     site.life.servers["n1"].kill()
     site.wait(15)
     assert "remaining nodes are up. Start n1" in site.apply("n3", exit_code=1)

@@ -62,12 +62,22 @@ FAULTS = {
         "budget n1 0.4 1.2 admin 8; freeze n2 cluster 0; wait 10",
         "freeze",
     ),
+    "returning-rack-keeps-shares": (
+        TWO_RACKS,
+        "load n1 1.0; load n2 1.0; load n3 1.0; apply-site n1 together 0.6 15; "
+        "apply-site n1 apart 0.6 15; apply-site n1 together 0.3 15; wait 10",
+        "bound",
+    ),
     "usage-loss-forgotten": (
         TWO_NODES,
         "load n1 1.0; wait 30; restart n1 stop; wait 3; damage-usage n1; wait 3",
         "true-report",
     ),
 }
+
+
+SLOW_FAULTS = ["returning-rack-keeps-shares"]
+MUTANT_CASES = [*(name for name in FAULTS if name not in SLOW_FAULTS), *slow_cases(SLOW_FAULTS)]
 
 
 def life(*words):
@@ -92,6 +102,13 @@ def test_drawn_lives_keep_every_invariant(first):
     assert done.stdout.endswith("4 of 4 seeds are clean\n"), done.stdout
 
 
+@pytest.mark.slow
+def test_drawn_lives_of_a_site_keep_every_invariant():
+    done = life("--feature", "site", "--seeds", 8, "--no-shrink")
+
+    assert done.stdout.endswith("8 of 8 seeds are clean\n"), done.stdout
+
+
 def test_same_seed_gives_the_same_commands_and_limits():
     first, second = (life("--seed", 2, "--seconds", 15, "--verbose").stderr for _ in range(2))
 
@@ -105,14 +122,14 @@ def test_every_mutant_has_a_known_failure():
     assert FAULTS.keys() == MUTANTS.keys()
 
 
-@pytest.mark.parametrize("mutant", FAULTS)
+@pytest.mark.parametrize("mutant", MUTANT_CASES)
 def test_fixed_fault_stays_fixed(mutant):
     seed, steps, _ = FAULTS[mutant]
 
     assert report(seed, steps)["violation"] is None
 
 
-@pytest.mark.parametrize("mutant", FAULTS)
+@pytest.mark.parametrize("mutant", MUTANT_CASES)
 def test_mutant_is_detected(mutant):
     seed, steps, invariant = FAULTS[mutant]
 

@@ -50,6 +50,8 @@ def read_weight(value: object) -> int:
 def _reporting(value: object) -> Iterator[None]:
     """Convert `BadValue` to a `BadQuantity` that quotes the value."""
     text = scalar_text(value)
+    if value is None:
+        raise BadQuantity("has no value; write one, or remove the key")
     if text is None or isinstance(value, bool):
         raise BadQuantity(f"is {type(value).__name__}, not a quantity")
     try:

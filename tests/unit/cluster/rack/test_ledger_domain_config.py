@@ -8,6 +8,7 @@ from cluster.base.errors import Malformed
 from cluster.base.ids import NodeId
 from cluster.rack.ledger.commands import (
     BudgetSet,
+    ChangePrepared,
     JoinCommand,
     PowerCommand,
     RetireCommand,
@@ -16,7 +17,7 @@ from cluster.rack.ledger.commands import (
     encode_power_command,
 )
 from cluster.rack.ledger.domain_config import read_domain_configs
-from cluster.rack.units import FIRST_EPOCH, SHARES_TOTAL, Epoch
+from cluster.rack.units import FIRST_EPOCH, SHARES_TOTAL, Epoch, PowerDomainId
 from tests.support.harness.ledger_bench import (
     CURRENCY,
     A,
@@ -198,3 +199,26 @@ def test_unreadable_records_are_skipped() -> None:
     log.records[-1] = replace(damaged, record=replace(damaged.record, statement=statement))
 
     assert read_domain_configs(log.records)[CURRENCY].version.watts == 1000
+
+
+@pytest.mark.parametrize(
+    ("domain_id", "is_leaving", "is_released"),
+    [("row:a", True, True), ("row:a", False, False), (CURRENCY, True, False)],
+)
+def test_node_is_released_only_if_its_slot_above_racks_is_being_removed(
+    domain_id: PowerDomainId, is_leaving: bool, is_released: bool
+) -> None:
+    log, first = OperatorsLog(), replace(genesis(), currency=domain_id)
+    slot = next(one.name for one in first.slots if one.node_id == C)
+    log.sign(first)
+    if is_leaving:
+        log.sign(ChangePrepared(currency=domain_id, removed=(slot,)))
+    log.sign(
+        RetireCommand(currency=domain_id, epoch=FIRST_EPOCH, rank=0, members=(A, B, C), out=(C,))
+    )
+    left = read_domain_configs(log.records)[domain_id]
+    log.sign(JoinCommand(currency=domain_id, node_id=C, slot=slot, epoch=Epoch(2, 0)))
+    joined = read_domain_configs(log.records)[domain_id]
+
+    assert (left.holders, C in left.released) == ((A, B), is_released)
+    assert (C in joined.holders, joined.released) == (is_released, frozenset())

@@ -5,11 +5,13 @@ from typing import Any
 import pytest
 
 from cluster.base.ids import NodeId
-from cluster.rack.ledger.rack_report import NodeLoad, RackReport
-from cluster.rack.meter import MeteredDraw
+from cluster.rack.ledger.messages import decode_message, encode_message
+from cluster.rack.ledger.rack_report import NodeLoad, RackReport, ReportedNode
+from cluster.rack.meter import MeteredDraw, MeterReport, MeterState
 from cluster.rack.model import NodeState
 from cluster.rack.rows import AccountReport, PowerDemand
 from cluster.rack.units import FIRST_EPOCH, BudgetVersion, PowerDomainId
+from cluster.rack.wire import decode_node_state, encode_node_state
 from esnode.cli.job.explain import power_cap_line
 from esnode.federation.status_domains import binding_budget_watts
 from esnode.power.metering import rack_reading
@@ -77,3 +79,14 @@ def test_why_names_the_domain_that_binds() -> None:
     cap = {"cap_watts": 700, "demand_watts": 1000, "missing_watts": 300, "domain": "row:a"}
 
     assert power_cap_line(cap).startswith("Power-capped by the budget of row:a")
+
+
+def test_domain_meter_reaches_other_racks_and_stays_apart_from_the_racks_meters() -> None:
+    meter = MeterReport(
+        id="busway", fingerprint=7, state=MeterState.OK, watts=9.5, age_seconds=1, max_age_seconds=9
+    )
+    state = NodeState(agent_version="1", domain_meters=(meter,))
+    report = RackReport(nodes=(ReportedNode(node_id=A, load=NodeLoad(domain_meters=(meter,))),))
+
+    assert decode_node_state(encode_node_state(state)) == state
+    assert decode_message(encode_message(ROW, report)) == (ROW, report)

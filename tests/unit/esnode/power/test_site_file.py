@@ -1,6 +1,7 @@
 """Parsing the site file, its names, and the record that it leaves in the log."""
 
 import contextlib
+import tomllib
 
 import pytest
 from hypothesis import given
@@ -15,9 +16,10 @@ from cluster.rack.declarations import (
 )
 from esnode.inputs.errors import BadDocument
 from esnode.power.admin.errors import PowerCommandError
-from esnode.power.site.file import declared_racks, is_site_document, parse_site
+from esnode.power.site.file import declared_racks, is_site_document, load_site, parse_site
 from esnode.power.site.names import domain_id_in_file, name_in_file
 from esnode.power.site.nesting import infer_parts
+from tests.support.harness.agents import REPOSITORY
 
 TEXT = """\
 [domains.site]
@@ -73,6 +75,23 @@ def test_domains_follow_their_parts_and_know_their_racks():
     ]
 
 
+def test_supplied_sites_are_parsed():
+    paths = sorted((REPOSITORY.parent / "shared/fixtures/site").glob("*.toml"))
+    if not paths:
+        pytest.skip("the supplied site files are not beside the repository")
+    for path in paths:
+        tables, site = tomllib.loads(path.read_text()), load_site(path)
+
+        assert {one.name for one in site.values()} == {*tables["racks"], *tables["domains"]}
+        assert set(site["site:main"].racks) == set(tables["racks"])
+        assert all(one.budget_watts <= site["site:main"].budget_watts for one in site.values())
+
+
+def test_key_without_a_value_is_named():
+    with pytest.raises(PowerCommandError, match="line 2: r01: budget has no value"):
+        parse_site("racks:\n  r01:\n    budget:", "site.yaml")
+
+
 def test_other_spellings_mean_the_same():
     assert meaning(parse_site(YAML, "site.yaml")) == meaning(parse_site(TEXT, "site.toml"))
 
@@ -87,6 +106,8 @@ def test_other_spellings_mean_the_same():
         ('peak = "51 kW"', 'peak = "41 kW"', "line 5: row-a: peak must be above budget"),
         ('peak = "51 kW"', 'paek = "51 kW"', "line 5: row-a: unknown key 'paek'"),
         ('peak = "51 kW"', 'power = "51 kW"', "line 5: row-a: sets budget twice"),
+        ('peak = "51 kW"', f'meters = "{"m" * 25}"', "line 5: row-a: meters lists up to 8 IDs"),
+        ('"34kW"', '"34kW"\nmeters = "pdu"', "line 19: r03: a rack's meters are the [[drivers]]"),
         ('"34kW"', "34.5", "line 19: r03: budget '34.5' has a fraction of a watt"),
         ("[racks.r03]", "[racks.R01]", "R01: is another spelling of r01"),
         ("[domains.site]", "[domains.rack-1]", "line 1: rack-1: would be a rack's ID"),
@@ -143,6 +164,13 @@ def test_declaration_has_a_stable_encoding():
 
     assert encode_declaration(one).body == body
     assert decode_declaration(body) == one
+
+
+@pytest.mark.parametrize("meters", [(), ("a", "b")])
+def test_declaration_keeps_its_meters(meters):
+    one = Declaration(domain_id="row:a", budget_watts=0, meters=meters)
+
+    assert decode_declaration(encode_declaration(one).body) == one
 
 
 @given(st.binary(max_size=40))
