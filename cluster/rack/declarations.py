@@ -16,14 +16,13 @@ from cluster.base.errors import Malformed
 from cluster.base.fields import read_array, read_number, read_printable
 from cluster.base.structs import dataclass
 from cluster.identity.operator_records import OpaqueCommand, SignedRecord
-from cluster.rack.ledger.commands import NAME_CHARACTERS_MAX
 from cluster.rack.meter import METER_ID_CHARACTERS_MAX, RACK_METERS_MAX
 from cluster.rack.units import WATTS_MAX, PowerDomainId
 
 DECLARATION_KIND = "power-declaration"
 """The prefix, and a first field that names the domain, admit keys that are for one rack."""
 PARTS_MAX = 200
-_ID_CHARACTERS_MAX = 2 * NAME_CHARACTERS_MAX
+_ID_CHARACTERS_MAX = 80
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -94,12 +94,12 @@ def encode_node_state(state: NodeState) -> bytes:
         state.supports_layout_changes,
         state.acknowledged_changes[:_CHANGES_MAX],
         _encode_endpoint(state.metrics_endpoint),
-        encode_meters(state.meters),
+        _encode_meters(state.meters),
         _CONTROLS.get(state.budget_control),
     )
     conditions, last = (
         None,
-        _trim_defaults((state.supports_nested_domains, encode_meters(state.domain_meters))),
+        _trim_defaults((state.supports_nested_domains, _encode_meters(state.domain_meters))),
     )
     if state.conditions or state.omitted_condition_count:
         free_bytes = STATE_BYTES_MAX - len(encode_document((*fields, *later, *last)))
@@ -139,7 +139,7 @@ def decode_node_state(data: bytes) -> NodeState:
         supports_layout_changes=later.truth(),
         acknowledged_changes=later.array(_read_text, _CHANGES_MAX),
         metrics_endpoint=_decode_endpoint(later.next()),
-        meters=decode_meters(later.next()),
+        meters=_decode_meters(later.next()),
         budget_control=_decode_control(later.next()),
     )
     conditions, omitted_count = decode_conditions(later.next())
@@ -148,7 +148,7 @@ def decode_node_state(data: bytes) -> NodeState:
         conditions=conditions,
         omitted_condition_count=omitted_count,
         supports_nested_domains=later.truth(),
-        domain_meters=decode_meters(later.next()),
+        domain_meters=_decode_meters(later.next()),
     )
 
 
@@ -322,8 +322,20 @@ def _decode_endpoint(value: Value) -> MetricsEndpoint | None:
             return None
 
 
-def encode_meters(meters: tuple[MeterReport, ...]) -> tuple[Value, ...]:
-    """Convert a node's meter reports to a field."""
+def encode_meters(meters: tuple[MeterReport, ...]) -> bytes:
+    """Encode a node's meter reports for another rack; empty if there are none."""
+    return encode_document(_encode_meters(meters)) if meters else b""
+
+
+def decode_meters(data: bytes) -> tuple[MeterReport, ...]:
+    """Decode the result of `encode_meters`. Malformed reports count as absent."""
+    try:
+        return _decode_meters(decode_document(data)) if data else ()
+    except Malformed:
+        return ()
+
+
+def _encode_meters(meters: tuple[MeterReport, ...]) -> tuple[Value, ...]:
     return tuple(map(_encode_meter, meters[:RACK_METERS_MAX]))
 
 
@@ -338,8 +350,7 @@ def _encode_meter(meter: MeterReport) -> Value:
     )
 
 
-def decode_meters(value: Value) -> tuple[MeterReport, ...]:
-    """Read a field of meter reports, or raise `Malformed`."""
+def _decode_meters(value: Value) -> tuple[MeterReport, ...]:
     meters = value[:RACK_METERS_MAX] if isinstance(value, tuple) else ()
     return tuple(_decode_meter(_Fields(meter)) for meter in meters if isinstance(meter, tuple))
 

@@ -13,9 +13,9 @@ from cluster.rack.domain_ids import rack_domain_id
 from cluster.rack.meter import MeterReport, MeterState
 from cluster.rack.model import NodeState
 from esnode.metrics.model import MeterStats
+from esnode.power.domain_total import domain_total
 from esnode.power.metering import READERS
 from esnode.power.meters.cluster_draw import cluster_watts
-from esnode.power.meters.domain_total import domain_total
 from esnode.power.meters.pue import compute_pue, sum_of_role
 from esnode.power.meters.rack_total import RackNode, RackTotal, RackTotalTracker, aged
 from esnode.power.rack_state import RackStateCache

@@ -18,6 +18,7 @@ from cluster.rack.meter import AGE_SECONDS_MAX, MeteredDraw
 from cluster.rack.model import NodeState
 from cluster.rack.rows import AccountReport
 from cluster.rack.units import Epoch, PowerDomainId
+from cluster.rack.wire import decode_meters, encode_meters
 from esnode.power.meters.rack_total import RackNode
 from esnode.power.node_racks import NodeRacks
 from esnode.power.offline import OfflineHost
@@ -169,7 +170,7 @@ class RackStateCache:
                 acknowledged_changes=load.acknowledged_changes,
                 budget_control=load.budget_control,
                 reading_age_seconds=load.reading_age_seconds,
-                domain_meters=load.domain_meters,
+                domain_meters=decode_meters(load.domain_meters),
             )
             for node_id, (name, load, at) in self._remote.items()
         }
@@ -189,7 +190,7 @@ class RackStateCache:
                 supports_nested_domains=report.supports_nested_domains,
                 budget_control=report.budget_control,
                 acknowledged_changes=report.acknowledged_changes,
-                domain_meters=report.domain_meters,
+                domain_meters=encode_meters(report.domain_meters),
             )
             for node_id, report in self.peer_reports(now).items()
         }

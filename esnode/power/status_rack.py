@@ -24,9 +24,9 @@ from cluster.rack.limit_schedule import levels
 from cluster.rack.rebalancing import ROW_ALIVE_SECONDS, deadband_watts
 from cluster.rack.regulator import BudgetControl
 from cluster.rack.units import SHARES_TOTAL, PowerDomainId, watts_of
+from esnode.power.domain_total import domain_total
 from esnode.power.guarantee import Guarantee, current_guarantee
 from esnode.power.headroom import describe_headroom, live_reports, unclaimed_watts
-from esnode.power.meters.domain_total import domain_total
 from esnode.power.meters.rack_total import RackTotal, RackTotalTracker
 from esnode.power.shadow import OBSERVING_REASON, is_shadow, shadow_reason
 from esnode.power.status import (

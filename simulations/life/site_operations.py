@@ -7,7 +7,7 @@ from simulations.life import operations
 from simulations.life.cluster import ADMIN, Cluster, Outcome, Skip
 from simulations.life.operations import NODES, operation, rack_watts
 
-_ROWS = {
+_ROWS: dict[str, dict[str, tuple[str, ...]]] = {
     "together": {"row-a": ("r01", "r02")},
     "apart": {"row-a": ("r01",), "row-b": ("r02",)},
     "swapped": {"row-a": ("r02",), "row-b": ("r01",)},

@@ -7,11 +7,9 @@ from cluster.base.ids import NodeId
 from cluster.base.structs import dataclass
 from cluster.rack.ledger.commands import CHANGE_ID_CHARACTERS
 from cluster.rack.ledger.row_wire import decode_row, encode_row
-from cluster.rack.meter import MeterReport
 from cluster.rack.regulator import BudgetControl
 from cluster.rack.rows import AccountReport
 from cluster.rack.units import WATTS_MAX
-from cluster.rack.wire import decode_meters, encode_meters
 
 _TENTHS = 10
 _AGE_TENTHS_MAX = 2**32
@@ -35,7 +33,8 @@ class NodeLoad:
     supports_nested_domains: bool = True
     budget_control: BudgetControl | None = BudgetControl.CAP
     acknowledged_changes: tuple[str, ...] = ()
-    domain_meters: tuple[MeterReport, ...] = ()
+    domain_meters: bytes = b""
+    """As `cluster.rack.wire.encode_meters` gives them."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -89,7 +88,7 @@ def encode_reported_node(node: ReportedNode) -> Document:
         node.revision,
         _tenths(node.row_age_seconds),
         None if node.row is None else encode_document(encode_row(node.row)),
-        *((encode_document(encode_meters(load.domain_meters)),) if load.domain_meters else ()),
+        *((load.domain_meters,) if load.domain_meters else ()),
     )
 
 
@@ -127,7 +126,7 @@ def _read_node(value: Value) -> ReportedNode:
                     read_printable(change, CHANGE_ID_CHARACTERS)
                     for change in read_array(changes, _CHANGES_MAX)
                 ),
-                domain_meters=_read_meters(later[0]) if later else (),
+                domain_meters=later[0] if later and isinstance(later[0], bytes) else b"",
             )
             node = ReportedNode(
                 node_id=NodeId.from_wire(node_id),
@@ -141,10 +140,6 @@ def _read_node(value: Value) -> ReportedNode:
         case _:
             pass
     raise Malformed("invalid node in rack report")
-
-
-def _read_meters(value: Value) -> tuple[MeterReport, ...]:
-    return decode_meters(decode_document(value)) if isinstance(value, bytes) else ()
 
 
 def _tenths(seconds: float) -> int:

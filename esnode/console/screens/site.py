@@ -32,7 +32,7 @@ def site_tables(view: View) -> list[Table]:
         "Rows and feeds",
         _COLUMNS,
         rows,
-        level=lambda row: "critical" if row["is_bad"] else None,
+        level=lambda row: "critical" if row["is_bad"] else "",
         graphics={"■ DRAW □ CAP": _bar},
     )
     return [table] if rows else []

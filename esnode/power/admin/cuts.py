@@ -1,10 +1,10 @@
 """Keeps automation from raising a budget that someone has lowered."""
 
 from collections import defaultdict
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 
 from cluster.identity.chains import OperatorIdentity
-from cluster.identity.operator_log import OperatorLog
+from cluster.identity.operator_log import OperatorLog, cached_per_log
 from cluster.rack.declarations import declaration_of
 from cluster.rack.domain_ids import domain_argument
 from cluster.rack.ledger.commands import BudgetSet, GenesisCommand, power_command_of
@@ -34,7 +34,8 @@ def within_cut(
     return budget, limit if limit > budget else None
 
 
-def budgets_before_cuts(log: OperatorLog) -> dict[PowerDomainId, int]:
+@cached_per_log
+def budgets_before_cuts(log: OperatorLog) -> Mapping[PowerDomainId, int]:
     """Return the earlier budget of each domain whose cut is still in force."""
     before = {
         domain_id: _cut((budget, is_own) for budget, _, is_own in history)[1]

@@ -11,7 +11,7 @@ from cluster.rack.meter import MeteredDraw, MeterReport, MeterState
 from cluster.rack.model import NodeState
 from cluster.rack.rows import AccountReport, PowerDemand
 from cluster.rack.units import FIRST_EPOCH, BudgetVersion, PowerDomainId
-from cluster.rack.wire import decode_node_state, encode_node_state
+from cluster.rack.wire import decode_meters, decode_node_state, encode_meters, encode_node_state
 from esnode.cli.job.explain import power_cap_line
 from esnode.federation.status_domains import binding_budget_watts
 from esnode.power.metering import rack_reading
@@ -86,7 +86,11 @@ def test_domain_meter_reaches_other_racks_and_stays_apart_from_the_racks_meters(
         id="busway", fingerprint=7, state=MeterState.OK, watts=9.5, age_seconds=1, max_age_seconds=9
     )
     state = NodeState(agent_version="1", domain_meters=(meter,))
-    report = RackReport(nodes=(ReportedNode(node_id=A, load=NodeLoad(domain_meters=(meter,))),))
+    report = RackReport(
+        nodes=(ReportedNode(node_id=A, load=NodeLoad(domain_meters=encode_meters((meter,)))),)
+    )
 
     assert decode_node_state(encode_node_state(state)) == state
     assert decode_message(encode_message(ROW, report)) == (ROW, report)
+    assert decode_meters(report.nodes[0].load.domain_meters) == (meter,)
+    assert decode_meters(b"\xc1") == ()
