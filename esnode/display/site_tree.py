@@ -61,7 +61,7 @@ def _rack(rack: Mapping[str, Any]) -> Any:
         "draw_watts": power["draw_watts"]["value"],
         "is_draw_complete": whole_figure(power["draw_watts"]) is not None,
         "caps_watts": power["cap_watts"]["value"],
-        "grade": power["grade"] or "",
+        "grade": power.get("grade") or "",
         "is_binding": False,
     }
 

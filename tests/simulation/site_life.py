@@ -143,6 +143,7 @@ def operate(site):
     site.keep({SITE: 4750, ROW_A: 3350, ROW_B: 2400})
     site.life.servers["n2"].kill()
     site.wait(15)
+    assert "n2 is allocated" in site.run("n6", "power explain n2").output
     assert "not reachable: n2" in site.apply("n5")
     site.keep({SITE: 4750, ROW_A: 2950, ROW_B: 2400})
     site.life.start(site.life.servers["n2"])
@@ -317,7 +318,7 @@ def move(site):
     site.apply("n4")
     site.keep({SITE: 5400, ROW_A: 3600, ROW_B: 1800})
     site.load(0.0, "n1", "n2", "n3")
-    site.until(lambda: site.limit("n4") > 600)
+    site.until(lambda: site.limit("n4") > 600, seconds=120)
     for name in RACKS:
         document = site.run(name, "power status --json").document
         assert [one["alarms"] for one in document["currencies"]] == [[], [], []]

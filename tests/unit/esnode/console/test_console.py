@@ -232,6 +232,22 @@ def test_the_power_screen_shows_the_rack_meter(backend, watts, expected):
     assert expected in line_of(drawn(backend, "power"), "Metered")
 
 
+def test_power_screen_shows_the_tree_of_rows(backend):
+    row = {
+        "id": "row:a", "racks": ["r01"], "budget_watts": 3000, "peak_watts": None, "grade": "A",
+        "limit_watts": None, "draw_watts": 2900, "is_draw_complete": True, "caps_watts": 2910,
+        "is_binding": True, "cut_from_watts": 3400,
+    }  # fmt: skip
+    site = {"id": "site:main", "racks": ["r01", "r02"], "is_binding": False, "cut_from_watts": None}
+    backend.documents["/v1/cluster"]["domains"] = [row, row | site]
+
+    lines = drawn(backend, "power")
+
+    assert "holds nodes back; cut from 3.40 kW" in line_of(lines, "row-a")
+    site_at, row_at = (max(line.find(name) for line in lines) for name in (" site ", " row-a "))
+    assert row_at == site_at + 2
+
+
 def test_spikes_are_counted_from_history(backend):
     points = list(enumerate([100, 900, 950, 100, 800]))
     history = {"from_ms": 0, "to_ms": 4, "step_ms": 1, "series": [{"points": points}]}

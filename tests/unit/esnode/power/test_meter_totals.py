@@ -38,8 +38,7 @@ def node(*meters, draw=1000, age=0.5):
 
 def total(*nodes, tracker=None, now=0, retired=()):
     named = {at: replace(one, name=f"n{at}") for at, one in enumerate(nodes)}
-    records = [SimpleNamespace(out=retired)]
-    charter = SimpleNamespace(slots=[SWITCH], retired=records, budget_watts=5000)
+    charter = SimpleNamespace(slots=[SWITCH], retired_nodes=retired, meters=(), budget_watts=5000)
     return (tracker or RackTotalTracker()).update(named, charter, now)
 
 
