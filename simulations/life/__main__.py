@@ -112,7 +112,7 @@ def _parser() -> argparse.ArgumentParser:
         help=f"simulated time in which operations are drawn ({_SECONDS})")  # fmt: skip
     add("--steps", type=_steps, help="run these steps, separated by semicolons, instead")
     add("--feature", choices=sorted({one.feature for one in OPERATIONS.values()}), metavar="NAME",
-        help="draw this feature's operations in every seed, such as site")  # fmt: skip
+        help="draw this feature's operations in every seed, such as rows")  # fmt: skip
     add("--mutant", metavar="NAME", choices=list(MUTANTS), help="put a fixed fault back")
     add("--no-shrink", action="store_true", help="print all steps of a failing seed")
     add("--verbose", action="store_true", help="print commands and limits on standard error")

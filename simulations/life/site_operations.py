@@ -37,7 +37,7 @@ def _apply(life: Cluster, node: str, wait_seconds: int) -> Outcome:
     return life.sign(server, command)
 
 
-@operation("site", 4, node=NODES, rows=tuple(_ROWS), ratio=(0.3, 0.6), wait_seconds=(1, 15, 15))
+@operation("rows", 4, node=NODES, rows=tuple(_ROWS), ratio=(0.3, 0.6), wait_seconds=(1, 15, 15))
 def apply_site(life: Cluster, node: str, rows: str, ratio: float, wait_seconds: int) -> None:
     """Apply a site file, which may move racks between rows. A short wait interrupts it."""
     if not life.is_current(life.running(node)):
@@ -64,14 +64,14 @@ def _domain_watts(life: Cluster, domain: str, ratio: float) -> int:
     return sum(rack_watts(life, rack, ratio) for rack in {one.rack for one in life.rack(domain)})
 
 
-@operation("site", 2, node=NODES, domain=_DOMAINS, ratio=(0.1, 0.2))
+@operation("rows", 2, node=NODES, domain=_DOMAINS, ratio=(0.1, 0.2))
 def cut_row(life: Cluster, node: str, domain: str, ratio: float) -> None:
     """Lower the budget of a row or the site by hand."""
     watts = _domain_watts(life, domain, ratio)
     life.sign(life.running(node), f"power budget set {domain} {watts}W --yes --wait 0s")
 
 
-@operation("site", 1, node=NODES, domain=_DOMAINS, command=("freeze", "unfreeze"))
+@operation("rows", 1, node=NODES, domain=_DOMAINS, command=("freeze", "unfreeze"))
 def freeze_row(life: Cluster, node: str, domain: str, command: str) -> None:
     """Freeze or unfreeze the racks of a row or the site."""
     server, expected = life.running(node), life.expected
@@ -82,7 +82,7 @@ def freeze_row(life: Cluster, node: str, domain: str, command: str) -> None:
     life.sign(server, f"cluster {command} --domain {domain} --wait 0s" + " --reason test" * is_on)
 
 
-@operation("site", 0.7)
+@operation("rows", 0.7)
 def reboot_site(life: Cluster) -> None:
     """Cut the power of every server, and restore it."""
     for name in life.servers:

@@ -104,7 +104,7 @@ def test_drawn_lives_keep_every_invariant(first):
 
 @pytest.mark.slow
 def test_drawn_lives_of_a_site_keep_every_invariant():
-    done = life("--feature", "site", "--seeds", 8, "--no-shrink")
+    done = life("--feature", "rows", "--seeds", 8, "--no-shrink")
 
     assert done.stdout.endswith("8 of 8 seeds are clean\n"), done.stdout
 
