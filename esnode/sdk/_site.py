@@ -71,9 +71,12 @@ class SitePlan(Plan):
                 run.once(f"step {number}", partial(self._apply, run, change))
 
     def _bounds_before_leaving(self) -> Iterator[PowerDomainId]:
-        """Yield the domains that will bound the racks that leave another."""
+        """Yield the domains that will bound the racks that leave another, or lose a pruned one."""
         removals = (one for one in self.changes if one.action is Action.REMOVE_RACKS)
         leaving = {rack for one in removals for rack in one.racks}
+        if any(one.action is Action.REMOVE for one in self.changes):
+            grown = (one for one in self.changes if one.action is Action.CHANGE_RACKS)
+            leaving.update(rack for one in grown for rack in one.racks)
         return (key for key, one in self.site.items() if leaving.intersection(one.racks))
 
     def _confirm(self, run: Run) -> bool:

@@ -29,11 +29,13 @@ def _check_only_live_members() -> None:
     )
 
 
-def _keep_void_ledgers() -> None:
-    async def keep(*_: object) -> bool:
-        return False
-
-    patch("esnode.power.controller:PowerController._replace_void_ledgers", keep)
+def _ignore_rows() -> None:
+    _wrap(
+        "cluster.rack.power_domain:PowerDomain.ceiling_watts",
+        lambda ceiling, domain, *given: (
+            10_000 if domain.domain_id.startswith("row:") else ceiling(domain, *given)
+        ),
+    )
 
 
 def _grade_without_caps() -> None:
@@ -116,9 +118,8 @@ MUTANTS: Mapping[str, Mutant] = {
         summary="a frozen node uses all that its shares allow",
         inject=_returning("esnode.power.governor:static_watts", 10_000),
     ),
-    "returning-rack-keeps-shares": Mutant(
-        summary="a rack that returns to a row uses the ledger with which it left",
-        inject=_keep_void_ledgers,
+    "cap-ignores-row": Mutant(
+        summary="a node's cap follows its rack and the site, but not its row", inject=_ignore_rows
     ),
     "usage-loss-forgotten": Mutant(
         summary="the report is complete after the usage file was damaged",

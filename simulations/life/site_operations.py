@@ -17,15 +17,17 @@ _RACK_RATIO = 0.8
 _RESUME_SECONDS = 15
 
 
-def _site_text(life: Cluster, rows: str, ratio: float) -> str:
-    """The site has less than its rows, and those less than their racks."""
+def _site_text(life: Cluster, rows: str, ratio: float, site_ratio: float) -> str:
+    """The rows have less than their racks, and the site less or more than its rows."""
     racks = sorted({server.rack for server in life.servers.values()})
     domains = {
         name: [one for one in inside if one in racks] for name, inside in _ROWS[rows].items()
     }
     tables = [f"[racks.{one}]\nbudget = {rack_watts(life, one, _RACK_RATIO)}" for one in racks]
     for name, inside in (domains | {"site": racks}).items():
-        watts = sum(rack_watts(life, one, ratio - 0.1 * (name == "site")) for one in inside)
+        watts = sum(
+            rack_watts(life, one, site_ratio if name == "site" else ratio) for one in inside
+        )
         if inside:
             tables.append(f"[domains.{name}]\nbudget = {watts}\ncontains = {inside}")
     return "\n".join(tables)
@@ -37,15 +39,25 @@ def _apply(life: Cluster, node: str, wait_seconds: int) -> Outcome:
     return life.sign(server, command)
 
 
-@operation("rows", 4, node=NODES, rows=tuple(_ROWS), ratio=(0.3, 0.6), wait_seconds=(1, 15, 15))
-def apply_site(life: Cluster, node: str, rows: str, ratio: float, wait_seconds: int) -> None:
+@operation(
+    "rows",
+    4,
+    node=NODES,
+    rows=tuple(_ROWS),
+    ratio=(0.3, 0.6),
+    site_ratio=(0.4, 0.7),
+    wait_seconds=(1, 15, 15),
+)
+def apply_site(
+    life: Cluster, node: str, rows: str, ratio: float, site_ratio: float, wait_seconds: int
+) -> None:
     """Apply a site file, which may move racks between rows. A short wait interrupts it."""
     if not life.is_current(life.running(node)):
         raise Skip
     if {*life.servers, *life.destroyed} == {"n1", "n2"}:
         life.add("n3", "r02")
         operations.wait(life, 3)
-    life.site_file.write_text(_site_text(life, rows, ratio))
+    life.site_file.write_text(_site_text(life, rows, ratio, site_ratio))
     with suppress(Skip):
         if _apply(life, node, wait_seconds).exit_code == 0:
             _check_applied(life, node)

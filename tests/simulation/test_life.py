@@ -62,10 +62,10 @@ FAULTS = {
         "budget n1 0.4 1.2 admin 8; freeze n2 cluster 0; wait 10",
         "freeze",
     ),
-    "returning-rack-keeps-shares": (
+    "cap-ignores-row": (
         TWO_RACKS,
-        "load n1 1.0; load n2 1.0; load n3 1.0; apply-site n1 together 0.6 15; "
-        "apply-site n1 apart 0.6 15; apply-site n1 together 0.3 15; wait 10",
+        "load n1 1.0; load n2 1.0; load n3 1.0; apply-site n1 apart 0.6 0.7 15; "
+        "apply-site n1 together 0.3 0.7 15; wait 10",
         "bound",
     ),
     "usage-loss-forgotten": (
@@ -76,7 +76,7 @@ FAULTS = {
 }
 
 
-SLOW_FAULTS = ["returning-rack-keeps-shares"]
+SLOW_FAULTS = ["cap-ignores-row"]
 MUTANT_CASES = [*(name for name in FAULTS if name not in SLOW_FAULTS), *slow_cases(SLOW_FAULTS)]
 
 

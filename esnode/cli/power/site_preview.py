@@ -9,7 +9,7 @@ from esnode.client import AgentEndpoint
 from esnode.display.cluster_text import cell_text
 from esnode.inputs.errors import shortened_list
 from esnode.power.capacity.rack import node_slots
-from esnode.power.site.changes import SiteChange
+from esnode.power.site.changes import Action, SiteChange
 from esnode.readings.schemas.power import SitePlanDocument, SiteStep
 
 if TYPE_CHECKING:
@@ -27,14 +27,17 @@ def plan_document(socket: AgentEndpoint, plan: "SitePlan") -> SitePlanDocument:
         socket, socket, (one for key, one in machines.items() if key in affected)
     )
 
+    regrouping = (Action.CHANGE_RACKS, Action.FIXED_RACK, Action.REMOVE_RACKS)
+    regrouped = {one.domain_id for one in plan.changes if one.action in regrouping}
+
     def step(line: str, change: SiteChange) -> SiteStep:
         slots = () if change.layout is None else change.layout.slots
         nodes = [machines[one.node_id] for one in slots if one.node_id in machines]
         before = after = None
         if change.layout is not None and change.after is not None:
-            before, after = present_slowdowns(
-                readings, change.layout, (change.before, change.after)
-            )
+            # The layout has the domain's final racks, which its earlier budget was not for.
+            earlier = None if change.domain_id in regrouped else change.before
+            before, after = present_slowdowns(readings, change.layout, (earlier, change.after))
         return {
             "action": change.action.name.lower().replace("_", "-"),
             "domain": change.domain_id,
