@@ -177,7 +177,7 @@ def divide(site):
     """Reserved slots make the site too large for a ledger."""
     for rack, nodes in (("r01", ("n1", "n2")), ("r03", ("n5", "n6"))):
         slots = [f'{{slot="{name}",node="{name}",floor=620}}' for name in nodes]
-        slots += [f'{{slot="s{number}",floor=1}}' for number in range(100)]
+        slots += [f'{{slot="s{number}",floor=1}}' for number in range(130)]
         Path("rack.toml").write_text(f'rack="{rack}"\nbudget=4000\nslots=[{",".join(slots)}]')
         site.sign(nodes[0], "power create --file rack.toml")
     site.load(1.0, *RACKS)
