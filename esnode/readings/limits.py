@@ -59,6 +59,8 @@ class EnforcedLimit:
     """Identifies the superchip that holds this GPU; empty for other devices."""
     module_watts: int | None = None
     """The limit on that superchip's GPUs and CPU together; ``None`` if unknown."""
+    clock_megahertz: int | None = None
+    """The SM clock, read only while the limit throttles the device."""
 
     @property
     def shows_watts(self) -> int | None:

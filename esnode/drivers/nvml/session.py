@@ -19,6 +19,7 @@ from esnode.drivers.nvml.activity import (
     read_energy,
     read_limits_in_force,
     read_memory,
+    read_sm_megahertz,
     read_temperatures,
     read_utilization,
     violation_fields,
@@ -221,6 +222,7 @@ class Session:
         limits = read_limits_in_force(device.identity, fields)
         draw = read_draw_now(device.identity, fields)
         reasons = draw["throttle_reasons"]
+        is_throttled = None if reasons is None else SW_POWER_CAP in reasons
         module, module_milliwatts = "", None
         if device.identity.is_superchip:
             module = device.identity.serial or gpu.uuid  # the GPUs of one GB200 share a serial
@@ -230,7 +232,8 @@ class Session:
             enforced_watts=round_up(limits["power_limit_enforced_watts"]),
             requested_watts=round_up(limits["power_limit_requested_watts"]),
             draw_watts=round_up(draw["power_instant_watts"]),
-            is_held_back=None if reasons is None else SW_POWER_CAP in reasons,
+            is_held_back=is_throttled,
+            clock_megahertz=read_sm_megahertz(fields) if is_throttled else None,
             module=module,
             module_watts=round_up(from_milli(module_milliwatts)) or None,
         )

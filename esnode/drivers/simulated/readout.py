@@ -106,12 +106,14 @@ def read_limit(gpu: Gpu, *, inlet_celsius: float) -> EnforcedLimit:
     """Return a GPU's reported power limits and instantaneous draw."""
     operation = operate(gpu, inlet_celsius)
     *_, instant_watts = _sensors(gpu, operation)
+    is_throttled = SW_POWER_CAP in throttle_reasons(gpu, operation)
     return EnforcedLimit(
         device=gpu.uuid,
         enforced_watts=round_up(float(gpu.limit_in_force_watts)),
         requested_watts=gpu.limit_requested_watts,
         draw_watts=round_up(instant_watts),
-        is_held_back=SW_POWER_CAP in throttle_reasons(gpu, operation),
+        is_held_back=is_throttled,
+        clock_megahertz=round(clock_sm_hertz(gpu, operation) / 1e6) if is_throttled else None,
     )
 
 

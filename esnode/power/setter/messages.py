@@ -177,7 +177,7 @@ def encode_reply(reply: Reply) -> bytes:
                     limit.requested_watts,
                     limit.draw_watts,
                     limit.is_held_back,
-                    *((_cut(limit.module, NAME_MAX), limit.module_watts) if limit.module else ()),
+                    *_later_fields(limit),
                 )
                 for limit in reply.limits
             )
@@ -192,6 +192,14 @@ def encode_reply(reply: Reply) -> bytes:
             )
         case Refused():
             return encode_document((VERSION, _REFUSED, _cut(reply.reason)))
+
+
+def _later_fields(limit: EnforcedLimit) -> Document:
+    """Return the fields that older agents ignore, up to the last one that is set."""
+    module = _cut(limit.module, NAME_MAX), limit.module_watts
+    if limit.clock_megahertz:
+        return *module, limit.clock_megahertz
+    return module if limit.module else ()
 
 
 def decode_reply(data: bytes) -> Reply:
@@ -210,6 +218,7 @@ def decode_reply(data: bytes) -> Reply:
                 is_held_back=_optional_truth(item, 4),
                 module=_text(item, 5, NAME_MAX) if len(item) > 6 else "",
                 module_watts=_optional_watts(item, 6) if len(item) > 6 else None,
+                clock_megahertz=_optional_watts(item, 7) if len(item) > 7 else None,
             )
             for item in _items(fields, 0)
         )
