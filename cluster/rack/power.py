@@ -18,12 +18,19 @@ from cluster.rack.domain_ids import domain_argument
 from cluster.rack.ledger.closing_statements import PublicKeyOf
 from cluster.rack.ledger.domain_config import DomainConfig
 from cluster.rack.ledger.ledger import Ledger
-from cluster.rack.ledger.messages import AccountUpdate, Message, OverloadReport, RollbackQuery
+from cluster.rack.ledger.messages import (
+    AccountUpdate,
+    AllowanceLoan,
+    Message,
+    OverloadReport,
+    RollbackQuery,
+)
 from cluster.rack.ledger.nesting import contained_racks
 from cluster.rack.ledger.rack_report import NodeLoad, RackReport, ReportedNode
 from cluster.rack.ledger.state import BudgetTaken, Credited, LedgerState, Opened, Switched
 from cluster.rack.limit_enforcer import LimitCompliance
 from cluster.rack.limit_schedule import RackLimit
+from cluster.rack.loans import Loans
 from cluster.rack.meter import MeteredDraw
 from cluster.rack.power_domain import PowerDomain, row_of
 from cluster.rack.power_effects import Constraint, Effect, EntryPersisted, PowerView, SetCap
@@ -89,6 +96,9 @@ class RackPower:
         self._effects: list[Effect] = []
         self._decide_delay_seconds = decide_seconds
         self._regulator = MeanRegulator()
+        self._loans = Loans()
+        self.may_lend = False
+        """Whether to lend unused allowance, as a node does that holds shares for a burst."""
         self._floor_watts = 0
         self._floor_covered_seconds = inf
         self._reported: dict[PowerDomainId, PowerDemand] = {}
@@ -126,6 +136,10 @@ class RackPower:
             domain.repeat_metered_cut(now)
         if isinstance(message, OverloadReport):
             domain.handle_overload(sender, message, now)
+        elif isinstance(message, AllowanceLoan):
+            regulated = (one for one in self._domains.values() if one.is_regulated)
+            if domain.is_regulated and all(one.accepts_loan(sender, now) for one in regulated):
+                self._loans.receive(sender, message)
         elif isinstance(message, RackReport):
             was_asking = domain.ledger.is_asking
             domain.handle_rack_report(sender, message, now)
@@ -184,6 +198,7 @@ class RackPower:
             is_parked=self._is_outside,
             budget_control=self.budget_control(now),
             allowance_watts=self._allowance_watts(),
+            borrowed_watts=max(0, round(self._loans.borrowed_watts)),
         )
 
     @property
@@ -452,8 +467,13 @@ class RackPower:
         allowance, in_force = self._allowance_watts(), self._actuator.view(now).in_force_watts
         if draw_watts is None or allowance is None or in_force is None:
             self._regulator.lose_meter()
+            self._loans.suspend()
         else:
-            self._regulator.observe(draw_watts, self._floor_watts + in_force, allowance, now)
+            own_watts = draw_watts - self._loans.borrowed_watts
+            self._regulator.observe(own_watts, self._floor_watts + in_force, allowance, now)
+            joules = self._loans.settle(self._regulator.unused_watts, allowance, now)
+            if self.may_lend and (domain := self._regulated_domain) is not None:
+                domain.lend(joules, now)
         self._report_demand(now)
         return self._settle(now)
 

@@ -23,7 +23,7 @@ from cluster.rack.ledger.account import AppendEntry, LedgerAlarm, SendLedgerMess
 from cluster.rack.ledger.account import Effect as LedgerEffect
 from cluster.rack.ledger.domain_config import DomainConfig
 from cluster.rack.ledger.ledger import Ledger
-from cluster.rack.ledger.messages import AccountUpdate, OverloadReport
+from cluster.rack.ledger.messages import AccountUpdate, AllowanceLoan, OverloadReport
 from cluster.rack.ledger.rack_report import NodeLoad, RackReport
 from cluster.rack.limit_enforcer import LimitEnforcer
 from cluster.rack.meter import MeteredDraw
@@ -385,6 +385,35 @@ class PowerDomain:
         if self._lowest_watts is not None:
             above = min(above, self._lowest_watts)
         return max(1, int(self.allowance_ratio * (floor_watts + above)) - self.cover_watts)
+
+    def lend(self, joules: int, now: float) -> None:
+        """Divide unused energy among the nodes of this rack whose demand is not met."""
+        state, row = self.ledger.state, self.ledger.row(now)
+        if row is None or not self._may_lend_or_borrow:
+            return
+        short = self.rebalancer.short_watts(
+            row, state.members, self._shared_watts, now, last_in=state.last_in
+        )
+        to = tuple(one for one in short if one != row.node_id and not self.exchange.is_remote(one))
+        if to and joules >= len(to):
+            loan = AllowanceLoan(stamp=row.stamp, joules=joules // len(to))
+            self._effects.append(SendMessage(to=to, currency=self.domain_id, message=loan))
+
+    def accepts_loan(self, lender: NodeId, now: float) -> bool:
+        """Whether a node's allowance is a part of the same budget as this node's."""
+        state, row = self.ledger.state, self.rebalancer.row(lender)
+        return (
+            self._may_lend_or_borrow
+            and row is not None
+            and self.rebalancer.is_alive(lender, now)
+            and (row.epoch, row.version) == (state.epoch, self.ledger.reported_version)
+        )
+
+    @property
+    def _may_lend_or_borrow(self) -> bool:
+        """False while the allowances may total more than the budget."""
+        is_cut = self.cover_watts or self.emergency.deadline() is not None
+        return not (is_cut or self.ledger.is_asking) and self._lowest_watts is None
 
     def throttle_watts(self, wants: PowerDemand) -> int:
         """Return the emergency reduction of the cap."""

@@ -114,3 +114,5 @@ class PowerView:
     budget_control: BudgetControl = BudgetControl.CAP
     allowance_watts: int | None = None
     """Under a peak: the mean draw that this node may have, including its floor."""
+    borrowed_watts: int = 0
+    """What the node may draw above its allowance, on loan from peers."""

@@ -50,6 +50,8 @@ class MeanRegulator:
         self._slack_watts = 0.0
         self.reserve_watts = 0
         """How far a cap that the devices use in full overstates the draw."""
+        self.unused_watts = 0.0
+        """What the last reading left of the allowance, after repaying any debt."""
         self._debt_joules = 0.0
         self._error_watts = 0.0
         """The mean of draw minus allowance."""
@@ -90,6 +92,7 @@ class MeanRegulator:
             self._changed_seconds = now
         self._read_seconds, self._allowance_watts = now, allowance_watts
         debt = max(0.0, self._debt_joules + error * elapsed)
+        self.unused_watts = max(0.0, -error - self._debt_joules / elapsed) if elapsed > 0 else 0.0
         self._debt_joules = debt = min(debt, _DEBT_SECONDS_MAX * allowance_watts)
         self._error_watts = error + (self._error_watts - error) * exp(-elapsed / _MEAN_SECONDS)
         slack, repay_watts = self.slack_watts(allowance_watts, now), debt / _REPAY_SECONDS

@@ -25,7 +25,7 @@ from cluster.rack.actuator import RAISE_WATTS_MIN, Actuator, GateClosed, GateOpe
 from cluster.rack.domain_ids import is_rack_domain
 from cluster.rack.equal_shares import static_watts
 from cluster.rack.freeze import Freeze, active_freezes, freeze_of
-from cluster.rack.ledger.messages import ClosingMessage, decode_message
+from cluster.rack.ledger.messages import AllowanceLoan, ClosingMessage, decode_message
 from cluster.rack.ledger.rack_report import RackReport
 from cluster.rack.ledger.state import LedgerState
 from cluster.rack.meter import MeteredDraw
@@ -57,7 +57,7 @@ from esnode.runtime.clock import unix_seconds
 POWER_CHANNEL = 1
 """Application channel for power messages."""
 _RACK_REPORT_CHANNEL = 2
-"""Older agents ignore this channel, but would count a rack report on theirs as malformed."""
+"""Older agents ignore this channel, but would count rack reports and loans as malformed."""
 POWER_CHANNELS = (POWER_CHANNEL, _RACK_REPORT_CHANNEL)
 POLL_SECONDS = 0.2
 DECIDE_SECONDS = 0.4
@@ -417,7 +417,8 @@ class PowerGovernor:
                     "the epoch cannot end; retire fewer nodes at a time, or report this as a bug"
                 )
             return
-        channel = _RACK_REPORT_CHANNEL if isinstance(effect.message, RackReport) else POWER_CHANNEL
+        is_newer = isinstance(effect.message, RackReport | AllowanceLoan)
+        channel = _RACK_REPORT_CHANNEL if is_newer else POWER_CHANNEL
         message = Application(channel=channel, priority=0, payload=payload)
         self._send_once(effect.to, message)
         if self._nursery is not None:
