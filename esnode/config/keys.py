@@ -29,6 +29,7 @@ from esnode.config.schema import (
 )
 from esnode.config.values import Address
 from esnode.config.work_keys import WorkKeys
+from esnode.inputs.reserve import RESERVE_FORM, Reserve, parse_reserve
 
 DEFAULT_LISTEN_ADDRESS = Address("0.0.0.0", 9100)
 """Same port as node_exporter; change one of them to run both on a host."""
@@ -370,6 +371,13 @@ class Config(WorkKeys):
         1,
         ("0|1|2|3", values.whole_number_to(3)),
         "Priority of this node when rack power is scarce; 0 is highest.",
+    )
+    power_serving_reserve: Reserve = key(
+        "auto",
+        (RESERVE_FORM, parse_reserve),
+        "Power that GPUs keep ready for bursts of requests. auto: the GPUs of scraped inference "
+        "servers, and of jobs that ask. on, or watts per GPU: all GPUs. off: none.",
+        is_reloadable=True,
     )
     power_limit_watts: float | None = key(
         None,

@@ -65,6 +65,7 @@ from esnode.migration.stats import count_for_rack, count_jobs
 from esnode.policy.dependencies import PolicyDependencies
 from esnode.policy.job_limits import JobLimits
 from esnode.policy.service import PolicyService
+from esnode.policy.serving_reserves import ServingReserves
 from esnode.policy.workloads import OWN
 from esnode.power.curtailment.recorder import LimitRecorder
 from esnode.power.stats import count_power
@@ -203,6 +204,10 @@ class Node:
             self._state_path, lambda: self.config.job_power_limits,
             power=self.power, jobs=self.work, scheduler=self.scheduler, executor=self.executor,
         )  # fmt: skip
+        self._reserves = ServingReserves(
+            lambda: self.config.power_serving_reserve,
+            power=self.power, jobs=self.work, scheduler=self.scheduler, executor=self.executor,
+        )  # fmt: skip
         self._calibrator = Calibrator(
             self.power, self.work, self.migration.peers, self.executor, self._state_path
         )
@@ -329,6 +334,7 @@ class Node:
                 reports_started=True,
             ),
             "calibration": advisory(run=self._calibrator.run, reports_started=True),
+            "serving": advisory(run=self._reserves.run, observe=self._reserves.observe),
             "sharing": advisory(run=self.own_acts.throttler.run),
             "capabilities": advisory(run=self.own_acts.prober.run),
             "conditions": advisory(run=trio.sleep_forever, observe=self._observe_conditions),

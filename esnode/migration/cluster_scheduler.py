@@ -515,7 +515,8 @@ def _needs(job: Job) -> object:
     paths = [word for word in spec.command if word.startswith("/") or "=/" in word]
     scripts = [word for word in spec.command if word.endswith((".py", ".sh"))]
     where = spec.workdir, dict(spec.environment).get("PATH"), spec.command[0], paths, scripts
-    return request, job.owner, where, bool(spec.time_limit_seconds or spec.power_limit_watts)
+    is_newer = spec.time_limit_seconds or spec.power_limit_watts or spec.power_reserve != "auto"
+    return request, job.owner, where, bool(is_newer)
 
 
 def _named(machine: NodeCapacity, neighbour: PeerNode) -> NodeCapacity:

@@ -195,6 +195,8 @@ def _failed(error: PeerRequestFailed, spec: JobSpec) -> _Verdict:
         return _Verdict(f"the agent cannot enforce a time limit and {UNSUPPORTED}", False)
     if error.is_refused and spec.power_limit_watts:
         return _Verdict(f"the agent cannot apply a job's power limit and {UNSUPPORTED}", False)
+    if error.is_refused and spec.power_reserve != "auto":
+        return _Verdict(f"the agent has no serving reserve and {UNSUPPORTED}", False)
     reason = f"the agent {UNSUPPORTED}" if error.is_refused else error.code or "unreachable"
     return _Verdict(f"unknown ({reason})", is_certain=False)
 

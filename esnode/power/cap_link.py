@@ -10,6 +10,7 @@ from cluster.base.structs import dataclass, replace
 from cluster.rack.actuator import Actuator
 from cluster.rack.power import RackPower
 from cluster.rack.power_effects import Effect, SetCap
+from cluster.rack.regulator import BudgetControl
 from esnode.power.cap_writer import CapWriter
 from esnode.power.demand_estimator import NodeDemandEstimator
 from esnode.power.node_meter import NodeMeterCheck
@@ -86,6 +87,9 @@ class CapLink:
         self._report_demand(self.estimator)
         tracker = self.estimator.tracker
         self.meter = tracker.meter
+        draws = self.writer.devices.draws
+        self.power.may_lend = bool(draws.reserves) and not self.writer.devices.is_frozen
+        draws.is_lending = self.power.budget_control(now) is not BudgetControl.CAP
         self.execute(
             self.power.node_metered(
                 tracker.feedback_watts, now, reserve_watts=tracker.unused_reserve_watts

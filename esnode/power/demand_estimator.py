@@ -5,7 +5,7 @@ alike, so the result approximates a split of the whole rack's power over all its
 """
 
 from collections.abc import Callable, Iterable
-from math import ceil, exp
+from math import ceil, exp, inf
 
 from cluster.rack.rows import GAIN_RATIO_MIN, PowerDemand
 from esnode.power.devices import PowerDevices
@@ -89,7 +89,12 @@ class NodeDemandEstimator:
         paying = above_floor(limit_at_value(part, value) for part in parts)
         likely = above_floor(map(_likely_watts, parts))
         gain = min(1.0, paying / (above_floor((busy,)) or 1.0))
-        demand, gain = self._steady(max(likely, paying), gain, maximum)
+        wanted = max(likely, paying)
+        if any(part.curve and part.curve.reserve_watts for part in parts):
+            certain = above_floor(_certain_watts(part, value) for part in parts)
+            if paying <= certain + 1:  # a gain would follow the fair level, and lag behind it
+                wanted, gain = certain, 1.0
+        demand, gain = self._steady(wanted, gain, maximum)
         promised = self.promised_watts()
         minimum = min(maximum, max(0, devices.lowest_watts + promised - floor_watts))
         priority, gang = self.power_class()
@@ -119,6 +124,15 @@ class NodeDemandEstimator:
             gain = old_gain
         self._reported = demand, max(GAIN_RATIO_MIN, gain)
         return self._reported
+
+
+def _certain_watts(part: NodePart, value: float) -> float:
+    """Return a device's reserve, or else its demand if the fair level meets that."""
+    lowest = limit_at_value(part, inf)
+    if part.curve and part.curve.reserve_watts:
+        return min(max(part.curve.reserve_watts, lowest), part.range.maximum_watts)
+    paying = limit_at_value(part, value)
+    return paying if paying >= (1 - _CHANGE_RATIO) * _likely_watts(part) else lowest
 
 
 def _likely_watts(part: NodePart) -> float:

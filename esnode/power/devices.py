@@ -16,6 +16,7 @@ from esnode.power.limits.arbiter import ClaimSource, LimitClaim, arbitrate, narr
 from esnode.power.limits.external_writers import SETTLE_SECONDS, ExternalWriters, Finding
 from esnode.power.limits.forecast import DemandCurve
 from esnode.power.limits.rejected_raises import TRY_WATTS, RejectedRaises
+from esnode.power.limits.serving_reserve import ReserveView
 from esnode.power.limits.settling import was_lowered_unconfirmed
 from esnode.power.limits.split import (
     Chassis,
@@ -63,6 +64,7 @@ class DeviceView:
     original_watts: int | None = None
     lowest_draw_watts: int | None = None
     """The draw at which the device counts because it cannot reach its lowest limit."""
+    reserve: ReserveView | None = None
 
 
 class PowerDevices:
@@ -294,6 +296,7 @@ class PowerDevices:
                 held_by=self._held_by(device),
                 original_watts=self.original_watts(device),
                 lowest_draw_watts=self.draws.compliance.lowest_draw_watts(device),
+                reserve=one.view if (one := self.draws.reserves.get(device)) else None,
                 is_given_up=self.external_writers.is_given_up(device),
                 is_refusing=self._raises.is_refusing(device),
                 refusal=self._refusals[device].reason if device in self._refusals else "",

@@ -10,6 +10,7 @@ from math import inf
 from cluster.base.structs import dataclass
 from esnode.power.limits.compliance import ComplianceMonitor
 from esnode.power.limits.forecast import DemandCurve, DemandForecast, RecentLoad
+from esnode.power.limits.serving_reserve import ReserveRequest, ServingReserve
 from esnode.power.limits.settling import SettleTimeTracker
 from esnode.readings.limits import EnforcedLimit, LimitRange
 from esnode.readings.totals import sum_if_complete
@@ -37,6 +38,10 @@ class DeviceLoad:
     """Whether the power limit is throttling the device; None if unknown."""
     age_seconds: float | None = None
     """Age of the draw reading; None if unknown."""
+    clock_hertz: float | None = None
+    """The SM clock. Polls have it only while the device is throttled."""
+    clock_max_hertz: float | None = None
+    """Only snapshots have it."""
 
 
 class DrawTracker:
@@ -57,6 +62,9 @@ class DrawTracker:
         self._flagged_seconds: dict[str, float] = {}
         self.forecast_revision = 0
         """Increases whenever a device's demand curve changes."""
+        self.reserves: Mapping[str, ServingReserve] = {}
+        self.is_lending = False
+        """Whether other nodes can borrow the power that the reserves leave unused."""
 
     def track(self, ranges: Iterable[LimitRange]) -> None:
         """Forecast the demand of these devices."""
@@ -69,7 +77,19 @@ class DrawTracker:
         """Return a device's demand forecast; None while its draw is unknown."""
         load, forecast = self.snapshot_loads.get(device), self._forecasts.get(device)
         is_known = self._is_looked(device) or (load is not None and load.draw_watts is not None)
-        return forecast.curve if forecast is not None and is_known else None
+        curve = forecast.curve if forecast is not None and is_known else None
+        if curve is None or device not in self.reserves:
+            return curve
+        return self.reserves[device].adjust(curve, is_lending=self.is_lending)
+
+    def set_reserves(self, requests: Mapping[str, ReserveRequest]) -> None:
+        """Replace the serving reserves. One that is requested again keeps what it has learned."""
+        kept = {gpu: one for gpu, one in self.reserves.items() if one.request == requests.get(gpu)}
+        self.reserves = {
+            gpu: kept.get(gpu) or ServingReserve(request, self._forecasts[gpu].range)
+            for gpu, request in requests.items()
+            if gpu in self._forecasts
+        }
 
     def recent_gpu_loads(self) -> dict[str, RecentLoad]:
         """Return what the last seconds reveal about each GPU whose draw is known."""
@@ -92,6 +112,15 @@ class DrawTracker:
             is_throttled = load.draw_watts >= _FLICKER_RATIO * limit
         if forecast.observe(load.draw_watts, is_throttled=is_throttled, now=now):
             self.forecast_revision += 1
+        if (reserve := self.reserves.get(device)) is not None:
+            fastest = (self.snapshot_loads.get(device) or load).clock_max_hertz
+            ratio = load.clock_hertz / fastest if load.clock_hertz and fastest else None
+            if is_throttled and load.is_capped is False and fastest:
+                return  # the flag has flickered, so the poll has no clock
+            # A throttled GPU is at its limit, although its sensor may show a lower mean.
+            watts = max(load.draw_watts, limit or 0) if is_throttled else load.draw_watts
+            if reserve.observe(watts, is_throttled=is_throttled, clock_ratio=ratio, now=now):
+                self.forecast_revision += 1
 
     def seen(self, limits: Iterable[EnforcedLimit], now: float) -> None:
         """Record draws from a limit poll."""
@@ -104,6 +133,7 @@ class DrawTracker:
                     draw_watts=float(limit.draw_watts),
                     is_capped=limit.is_held_back,
                     age_seconds=0.0,
+                    clock_hertz=limit.clock_megahertz and limit.clock_megahertz * 1e6,
                 )
                 recent = [
                     known

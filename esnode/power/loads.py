@@ -86,4 +86,6 @@ def _gpu_load(state: GpuState) -> DeviceLoad:
         draw_watts=reading.power_watts,
         is_capped=None if reasons is None else SW_POWER_CAP in reasons,
         age_seconds=state.age_seconds,
+        clock_hertz=reading.clock_sm_hertz,
+        clock_max_hertz=reading.clock_sm_max_hertz,
     )

@@ -19,11 +19,17 @@ from cluster.rack.power_effects import PowerView
 from cluster.rack.regulator import BudgetControl
 from cluster.rack.rows import AccountReport
 from cluster.rack.units import PowerDomainId
+from esnode.power.limits.serving_reserve import ReserveView
 from esnode.power.limits.settling import ObservedSettleTime
 from esnode.power.meters.rack_total import RackTotal
 from esnode.readings.limits import LimitRange
 from esnode.readings.meters import MeterStatus, Pue
-from esnode.readings.schemas.power import CapStatus, DeviceStatus, NodeMeterStatus
+from esnode.readings.schemas.power import (
+    CapStatus,
+    DeviceStatus,
+    NodeMeterStatus,
+    ServingReserveStatus,
+)
 from esnode.runtime.documents import Document
 
 SCHEMA = "esnode.power/1"
@@ -46,6 +52,7 @@ class DeviceFact:
     original_watts: int | None = None
     uncapped_ratio: float | None = None
     lowest_draw_watts: int | None = None
+    reserve: ReserveView | None = None
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -199,6 +206,8 @@ def describe_cap(known: PowerStatus) -> CapStatus:
     }
     if view is not None and view.allowance_watts is not None:
         cap["allowance_watts"] = view.allowance_watts
+        if view.borrowed_watts:
+            cap["borrowed_watts"] = view.borrowed_watts
     return cap
 
 
@@ -230,6 +239,12 @@ def settle_alarm(known: PowerStatus) -> str:
     )
 
 
+def _describe_reserve(reserve: ReserveView | None) -> ServingReserveStatus | None:
+    if reserve is None:
+        return None
+    return {"watts": reserve.watts, "burst_watts": reserve.burst_watts, "reason": reserve.reason}
+
+
 def describe_devices(known: PowerStatus) -> list[DeviceStatus]:
     """Return this node's devices as JSON."""
     counts: dict[str, int] = {}
@@ -249,6 +264,7 @@ def describe_devices(known: PowerStatus) -> list[DeviceStatus]:
                 "set_by": fact.set_by,
                 "limited_by": fact.limited_by,
                 "held_by": fact.held_by,
+                "serving_reserve": _describe_reserve(fact.reserve),
                 "uncapped_draw_watts": whole(
                     fact.uncapped_ratio and fact.uncapped_ratio * fact.range.maximum_watts
                 ),

@@ -199,6 +199,7 @@ def _device_facts(controller: PowerController) -> tuple[DeviceFact, ...]:
             set_by=device.set_by,
             limited_by=device.limited_by,
             held_by=device.held_by,
+            reserve=device.reserve,
             original_watts=device.original_watts,
             uncapped_ratio=controller.uncapped_draws.ratio(device.range.device),
             lowest_draw_watts=device.lowest_draw_watts,

@@ -20,6 +20,14 @@ class TokenCount:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
+class LatencyTotal:
+    """The sum and the count of a server's latency observations since it started."""
+
+    seconds: float
+    count: float
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
 class AppReading:
     """One scrape of one `app_metrics_url`."""
 
@@ -37,6 +45,15 @@ class AppReading:
     of: str = ""
     """Owning workload from the URL fragment: a systemd unit, Slurm job ID or pod UID."""
     absent: tuple[Absence, ...] = ()
+    first_token_latency: LatencyTotal | None = None
+    token_latency: LatencyTotal | None = None
+    """Between later tokens."""
+
+    @property
+    def is_engine(self) -> bool:
+        """Whether this server computes responses. A training job may count tokens too."""
+        generates = any(count.kind == "generation" for count in self.tokens)
+        return not self.is_frontend and (self.engine != "generic" or generates)
 
 
 def display_url(url: str) -> str:

@@ -8,6 +8,7 @@ from msgspec import Struct, field, structs
 
 from cluster.rack.migration.causes import Cause
 from esnode.config.values import BadValue
+from esnode.inputs.reserve import AUTO, Reserve, parse_reserve
 from esnode.workloads import spec_values
 
 
@@ -68,6 +69,8 @@ class SchedulerJob(Struct, frozen=True, kw_only=True):
     """The limit per GPU that the job asks for."""
     power_limit_error: str = ""
     """Why the job's request for a limit is invalid."""
+    power_reserve: Reserve = AUTO
+    power_reserve_error: str = ""
 
 
 def parse_power_limit(text: str | None, where: str) -> tuple[int | None, str]:
@@ -76,6 +79,14 @@ def parse_power_limit(text: str | None, where: str) -> tuple[int | None, str]:
         return None if text is None else spec_values.watts(text), ""
     except BadValue as error:
         return None, f"{(text or '')[:40]!r} in {where} {error}"
+
+
+def parse_power_reserve(text: str | None, where: str) -> tuple[Reserve, str]:
+    """Return the serving reserve that a job asks for, or the default and why that is invalid."""
+    try:
+        return AUTO if text is None else parse_reserve(text), ""
+    except BadValue as error:
+        return AUTO, f"{(text or '')[:40]!r} in {where} {error}"
 
 
 class SchedulerNode(Struct, frozen=True, kw_only=True):

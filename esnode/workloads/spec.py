@@ -6,6 +6,7 @@ from typing import Any, cast
 
 from cluster.base.structs import dataclass
 from esnode.config.values import one_of, parse_duration_seconds
+from esnode.inputs.reserve import RESERVE_FORM, Reserve, parse_reserve
 from esnode.workloads import spec_values as values
 from esnode.workloads.time_limits import parse_time_limit
 
@@ -305,6 +306,14 @@ class JobSpec:
         values.watts,
         "Power limit of each GPU while the job runs. It never raises a limit.",
         None,
+    )
+    power_reserve: Reserve = _key(
+        "power.reserve",
+        RESERVE_FORM,
+        parse_reserve,
+        "Power that each GPU keeps ready for bursts of requests. `auto`: if the job is a model "
+        "server.",
+        "auto",
     )
 
     @property

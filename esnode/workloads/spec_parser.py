@@ -251,6 +251,8 @@ def _contradictions(spec: JobSpec) -> Iterator[str]:
         yield "power.limit: requires a GPU, but devices.gpu is 0"
     if spec.power_limit_watts is not None and (spec.minimum_watts or 0) > spec.power_limit_watts:
         yield f"power.minimum: is above power.limit ({spec.power_limit_watts} W)"
+    if spec.power_reserve not in ("auto", "off") and spec.gpu_count == 0:
+        yield "power.reserve: requires a GPU, but devices.gpu is 0"
     if spec.log_bytes_max < 4096:
         yield "logs.size: is below 4 KiB, the minimum"
     if spec.is_pinned and (spec.nodes or spec.racks):

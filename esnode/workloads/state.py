@@ -11,6 +11,7 @@ from dataclasses import asdict, fields
 from typing import Any, TypeVar
 
 from cluster.base.structs import replace
+from esnode.inputs.reserve import parse_reserve
 from esnode.workloads.ids import JobId
 from esnode.workloads.job import HELD, LIVE, InvalidJobTransition, Job, Owner, Phase
 from esnode.workloads.records import (
@@ -42,6 +43,7 @@ _STORED_TIME_LIMIT = "JOB_TIME_LIMIT_FOR_ESNODE"
 """The journal stores `time_limit` as this variable: 0.2.0 rejects a journal with unknown fields."""
 _STORED_POWER_LIMIT = "JOB_POWER_LIMIT_FOR_ESNODE"
 """Likewise for `power.limit`."""
+_STORED_POWER_RESERVE = "JOB_POWER_RESERVE_FOR_ESNODE"
 
 
 class JobTable:
@@ -368,6 +370,8 @@ def _stored_document(spec: JobSpec) -> dict[str, Any]:
         document.setdefault("environment", {})[_STORED_TIME_LIMIT] = limit
     if watts := document.get("power", {}).pop("limit", None):
         document.setdefault("environment", {})[_STORED_POWER_LIMIT] = f"{watts}W"
+    if document.get("power", {}).pop("reserve", None):
+        document.setdefault("environment", {})[_STORED_POWER_RESERVE] = str(spec.power_reserve)
     return document
 
 
@@ -382,6 +386,11 @@ def _stored_spec(document: object) -> JobSpec:
     watts = int(stored[:-1]) if re.fullmatch(r"([0-9]{1,5}|100000)W", stored) else 0
     if spec.gpu_count and watts >= (spec.minimum_watts or 1):
         spec = replace(spec, environment=tuple(environment.items()), power_limit_watts=watts)
+    environment = dict(spec.environment)
+    stored = environment.pop(_STORED_POWER_RESERVE, "")
+    if stored == "off" or (spec.gpu_count and re.fullmatch(r"on|[1-9][0-9]{0,4}|100000", stored)):
+        reserve = parse_reserve(stored)
+        spec = replace(spec, environment=tuple(environment.items()), power_reserve=reserve)
     return spec
 
 

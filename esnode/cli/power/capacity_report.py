@@ -85,6 +85,7 @@ def _describe_node(reading: NodeReading) -> dict[str, Any]:
     start, end = (
         (utc_text(at / 1000) for at in reading.period_ms) if reading.period_ms else (None,) * 2
     )
+    gpus = reading.demand.gpus if reading.demand else ()
     return {
         "node": reading.name,
         "source": reading.source,
@@ -92,6 +93,7 @@ def _describe_node(reading: NodeReading) -> dict[str, Any]:
         "from": start,
         "to": end,
         "estimated_ratio": _rounded(reading.capped_ratio),
+        "serving_gpus": sum(gpu.reserve_watts > 0 for gpu in gpus),
     }
 
 

@@ -186,6 +186,12 @@ def _demand_lines(document: Mapping[str, Any]) -> list[str]:
     for (source, reason), names in groups.items():
         basis = "Present demand of" if source == "present" else "! Average demand assumed for"
         lines.append(f"{basis} {sentence_list(names)}: {reason}.")
+    if serving := [node for node in nodes if node.get("serving_gpus")]:
+        count = sum(node["serving_gpus"] for node in serving)
+        where = sentence_list([node["node"] for node in serving])
+        lines.append(
+            f"Includes the present serving reserve of {count} GPU{'s' * (count != 1)} on {where}."
+        )
     if problem := document["enforcement_problem"]:
         lines.append(f"! Rack {document['rack']}: {problem}.")
         lines.append(

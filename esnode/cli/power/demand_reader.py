@@ -235,11 +235,14 @@ def _reading(node: _Node, instants: Sequence[int]) -> NodeReading:
         samples = resample(node.recording.get(gpu["device"]) or {0: present}, instants)
         capped += sum(sample.is_capped(highest) for sample in samples)
         uncapped = gpu.get("uncapped_draw_watts")
+        reserve = gpu.get("serving_reserve") or {"watts": 0, "burst_watts": None}
         gpus.append(
             GpuDemand(
                 lowest_watts=gpu["minimum_watts"],
                 highest_watts=highest,
                 steps=demand_steps(samples, instants, highest, uncapped, followed_ratio=followed),
+                reserve_watts=min(highest, reserve["watts"]),
+                peak_reserve_watts=min(highest, reserve["burst_watts"] or reserve["watts"]),
             )
         )
     times = [at for samples in node.recording.values() for at in samples]

@@ -8,6 +8,8 @@ from esnode.power.admin.inventory import Document, find, integer_of, number_of
 from esnode.power.admin.quantities import percent_text, watts_text
 
 PREFIX_DIGITS_MIN = 6
+_RESERVE_MET_RATIO = 0.95
+"""Smaller differences are not worth a transfer."""
 CLASS_WORDS = ("first", "second", "third", "last")
 UNGOVERNED = (
     "{rack} has no power budget, so {node} is not capped. `esnode power budget set {rack} WATTS` "
@@ -184,6 +186,7 @@ def _explain_hardware(document: Document, name: str) -> list[str]:
     for key, words in (
         ("cover_watts", "is withheld until all nodes confirm the lower budget"),
         ("throttle_watts", "is withheld by the rack's emergency throttle"),
+        ("borrowed_watts", "above the node's allowance is on loan from model servers"),
     ):
         if watts := integer_of(cap, key):
             sentences.append(f"{watts_text(watts)} {words}.")
@@ -206,7 +209,7 @@ def _explain_hardware(document: Document, name: str) -> list[str]:
 
 
 def _explain_devices(document: Document) -> list[str]:
-    """Name what holds each device below its maximum, unless that is the budget."""
+    """Name each reserve, and what holds a device below its maximum unless that is the budget."""
     groups: dict[tuple[str, str], list[str]] = {}
     for device in document.get("devices") or ():
         watts, holder = integer_of(device, "limit_watts"), _HOLDERS.get(str(device.get("held_by")))
@@ -217,9 +220,20 @@ def _explain_devices(document: Document) -> list[str]:
             facts.append(
                 f"cannot reach the lowest limit under load; counted at {watts_text(lowest)}"
             )
+        if reserve := device.get("serving_reserve"):
+            facts.append(_explain_reserve(reserve, watts))
         for fact in facts:
             groups.setdefault((str(device["kind"]).upper(), fact), []).append(str(device["index"]))
     return [f"{kind} {', '.join(indices)}: {fact}." for (kind, fact), indices in groups.items()]
+
+
+def _explain_reserve(reserve: Mapping[str, Any], limit_watts: int | None) -> str:
+    text = f"serving reserve of {watts_text(reserve['watts'])} each, for {reserve['reason']}"
+    if reserve["burst_watts"]:
+        text += f"; a burst would draw up to {watts_text(reserve['burst_watts'])}"
+    if limit_watts is not None and limit_watts < _RESERVE_MET_RATIO * reserve["watts"]:
+        text += ". The limit is lower: a reserve gets no more than a busy GPU would"
+    return text
 
 
 def _remote_hint(asked: str) -> list[str]:

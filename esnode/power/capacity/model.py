@@ -39,6 +39,10 @@ class GpuDemand:
     lowest_watts: float
     highest_watts: float
     steps: Sequence[DemandStep]
+    reserve_watts: float = 0.0
+    """The serving reserve: the least demand that the agent plans for."""
+    peak_reserve_watts: float = 0.0
+    """The same under a peak, where neighbours borrow the unused energy."""
 
 
 class MeterLine(NamedTuple):
@@ -99,8 +103,9 @@ def predict(
     busy = [DemandStep(gpu.highest_watts, gpu.highest_watts) for gpu in gpus]
     limits = _allocate(gpus, bases, busy, pool)
     ceiling = _water_level(limits, metered_pool)
+    has_peak = metered_watts < inf
     for steps in zip(*(gpu.steps for gpu in gpus), strict=True):
-        limits = limits if is_static else _allocate(gpus, bases, steps, pool)
+        limits = limits if is_static else _allocate(gpus, bases, steps, pool, has_peak=has_peak)
         draws = [min(step.watts, limit) for step, limit in zip(steps, limits, strict=True)]
         if not is_static and metered_pool < inf:
             ceiling = _water_level(draws, metered_pool)
@@ -119,13 +124,17 @@ def predict(
     return Prediction(speed_ratio=done / demanded, gpu_watts=drawn / demanded)
 
 
-def predict_caps(nodes: Sequence[NodeDemand], shared_watts: float) -> list[float]:
+def predict_caps(
+    nodes: Sequence[NodeDemand], shared_watts: float, *, has_peak: bool = False
+) -> list[float]:
     """Return each node's cap at the last step of the demand, as `predict` allocates."""
     gpus = [gpu for node in nodes for gpu in node.gpus]
     bases = [_limit_at_floor(node, gpu) for node in nodes for gpu in node.gpus]
     if not (ratio := _gpu_watts_ratio(nodes)):
         return [node.floor_watts for node in nodes]
-    limits = _allocate(gpus, bases, [gpu.steps[-1] for gpu in gpus], shared_watts * ratio)
+    limits = _allocate(
+        gpus, bases, [gpu.steps[-1] for gpu in gpus], shared_watts * ratio, has_peak=has_peak
+    )
     raises = (limit - base for limit, base in zip(limits, bases, strict=True))
     return [node.floor_watts + sum(islice(raises, len(node.gpus))) / ratio for node in nodes]
 
@@ -137,11 +146,20 @@ def _gpu_watts_ratio(nodes: Sequence[NodeDemand]) -> float:
 
 
 def _allocate(
-    gpus: Sequence[GpuDemand], bases: Sequence[float], steps: Sequence[DemandStep], pool: float
+    gpus: Sequence[GpuDemand],
+    bases: Sequence[float],
+    steps: Sequence[DemandStep],
+    pool: float,
+    *,
+    has_peak: bool = False,
 ) -> list[float]:
     """Return limits that meet the expected demand fairly, and then share what is left."""
     limits = list(bases)
-    for targets in ([step.expected_watts for step in steps], [gpu.highest_watts for gpu in gpus]):
+    expected = [
+        max(step.expected_watts, gpu.peak_reserve_watts if has_peak else gpu.reserve_watts)
+        for gpu, step in zip(gpus, steps, strict=True)
+    ]
+    for targets in (expected, [gpu.highest_watts for gpu in gpus]):
         needs = [max(0.0, target - limit) for target, limit in zip(targets, limits, strict=True)]
         level = _water_level(needs, pool)
         limits = [limit + min(need, level) for limit, need in zip(limits, needs, strict=True)]

@@ -116,7 +116,7 @@ def predict_rack_caps(
     known = _known_nodes(layout, demands)
     bound_watts = peak_watts if peak_watts and is_metered(demands) else budget_watts
     shared_watts = max(0, layout.spare_watts(bound_watts)) * len(known) / len(node_slots(layout))
-    caps = predict_caps(list(known.values()), shared_watts)
+    caps = predict_caps(list(known.values()), shared_watts, has_peak=bound_watts != budget_watts)
     return {name: int(cap) for name, cap in zip(known, caps, strict=True)}
 
 

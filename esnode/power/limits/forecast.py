@@ -15,7 +15,7 @@ from collections.abc import Sequence
 from math import exp, sqrt
 from operator import neg
 
-from cluster.base.structs import dataclass
+from cluster.base.structs import dataclass, replace
 from esnode.readings.limits import LimitRange
 
 _HORIZON_SECONDS = 5.0
@@ -58,6 +58,8 @@ class DemandCurve:
     """The expected benefit of one more watt at each limit; see `marginal_value`."""
     likely_watts: float
     """The demand that the device is likely to reach."""
+    reserve_watts: float = 0.0
+    """The serving reserve that the curve includes."""
 
     @classmethod
     def of(
@@ -87,6 +89,22 @@ class DemandCurve:
     def fixed(cls, watts: float) -> "DemandCurve":
         """Return a curve that outbids every forecast for this limit."""
         return cls(limits_watts=(watts,), probabilities=(0.0,), values=(0.0,), likely_watts=watts)
+
+    def with_reserve(self, watts: float, least: float, uncapped_watts: float) -> "DemandCurve":
+        """Return this curve with certain demand up to `watts`, and at least `least` above.
+
+        Watts are worth nothing above `uncapped_watts`.
+        """
+        below = bisect_left(self.limits_watts, watts)
+        if below < len(self.limits_watts):  # a step at `watts`
+            limits = (*self.limits_watts[:below], watts, watts, *self.limits_watts[below:])
+            above = (self.probabilities[below], *self.probabilities[below:])
+            probabilities = (*(1.0,) * (below + 1), *(max(least, one) for one in above))
+        else:
+            limits, probabilities = self.limits_watts, (1.0,) * below
+        curve = DemandCurve.of(limits, probabilities, uncapped_watts)
+        likely_watts = max(watts, min(self.likely_watts, uncapped_watts))
+        return replace(curve, likely_watts=likely_watts, reserve_watts=watts)
 
     def watts_at(self, value: float) -> float:
         """Return the highest limit at which a watt is worth more than `value`."""

@@ -183,7 +183,8 @@ def _is_off(parts: Sequence[NodePart], targets: Sequence[int]) -> bool:
     throttled = [
         error
         for part, error in zip(parts, errors, strict=True)
-        if part.curve is not None and part.curve.probabilities[-1] == 1.0
+        if part.curve is not None
+        and (part.curve.probabilities[-1] == 1.0 or part.curve.reserve_watts)
     ]
     return bool(throttled) and (
         sum(errors) > _FINE_DEADBAND_RATIO * len(parts)

@@ -31,6 +31,8 @@ class CapStatus(TypedDict):
     draw_watts: int | None
     draw_source: str | None
     demand_watts: int | None
+    borrowed_watts: NotRequired[int]
+    """What the node may draw above its allowance, on loan from model servers."""
     allowance_watts: NotRequired[int]
     reason: str
     cover_watts: int
@@ -50,6 +52,16 @@ class NodeMeterStatus(TypedDict):
     delay_seconds: float | None
     noise_ratio: float | None
     unused_reserve_watts: int | None
+
+
+class ServingReserveStatus(TypedDict):
+    """The power that a GPU keeps ready for bursts of requests."""
+
+    watts: int
+    """The GPU competes for this limit as if it were busy."""
+    burst_watts: int | None
+    """The estimated uncapped draw in a burst; null if the reserve has a fixed size."""
+    reason: str
 
 
 class DeviceStatus(TypedDict):
@@ -75,6 +87,7 @@ class DeviceStatus(TypedDict):
     is_given_up: bool
     is_refusing: bool
     refusal: str
+    serving_reserve: NotRequired[ServingReserveStatus | None]
 
 
 class SlotStatus(TypedDict):

@@ -6,10 +6,11 @@ from datetime import datetime
 
 from esnode.drivers.pod_resources import GPU_RESOURCE
 from esnode.kubernetes.client import Object
-from esnode.schedulers.model import SchedulerJob, parse_power_limit
+from esnode.schedulers.model import SchedulerJob, parse_power_limit, parse_power_reserve
 
 OPT_IN = "esnode.io/migrate"
 POWER_LIMIT = "esnode.io/gpu-power-limit"
+_POWER_RESERVE = "esnode.io/gpu-power-reserve"
 EXIT_CODE = "esnode.io/eviction-exit-code"
 """Declares the code with which a run-to-completion pod exits after SIGTERM."""
 _TERMINATED, _KILLED = 143, 137
@@ -37,6 +38,7 @@ def job_of(pod: Object) -> SchedulerJob:
     classes = {"priorityclass": pod["spec"].get("priorityClassName"), "namespace": namespace}
     started = status.get("startTime") or metadata["creationTimestamp"]
     watts, limit_error = parse_power_limit(marks.get(POWER_LIMIT), POWER_LIMIT)
+    reserve, reserve_error = parse_power_reserve(marks.get(_POWER_RESERVE), _POWER_RESERVE)
     return SchedulerJob(
         id=f"{namespace}/{name}",
         attempt=metadata["uid"],
@@ -53,6 +55,8 @@ def job_of(pod: Object) -> SchedulerJob:
         obstacle=_obstacle_of(pod),
         power_limit_watts=watts,
         power_limit_error=limit_error,
+        power_reserve=reserve,
+        power_reserve_error=reserve_error,
     )
 
 

@@ -20,7 +20,12 @@ from esnode.schedulers.model import (
     SchedulerNode,
 )
 from esnode.schedulers.slurm.client import SlurmClient
-from esnode.schedulers.slurm.comments import parse_options, parse_power_option, read_marker
+from esnode.schedulers.slurm.comments import (
+    parse_options,
+    parse_power_option,
+    parse_reserve_option,
+    read_marker,
+)
 from esnode.schedulers.slurm.records import (
     DRAIN_PREFIX,
     JobRecord,
@@ -231,6 +236,7 @@ class SlurmBackend:
 def _job_of(row: JobRecord, gpus: tuple[int, ...] | None) -> SchedulerJob:
     obstacle = obstacle_of(row)
     watts, limit_error = parse_power_option(row.comment)
+    reserve, reserve_error = parse_reserve_option(row.comment)
     names = {"qos": row.qos.lower(), "partition": row.partition}
     labels = {key: text for key, text in names.items() if text}
     return SchedulerJob(
@@ -252,4 +258,6 @@ def _job_of(row: JobRecord, gpus: tuple[int, ...] | None) -> SchedulerJob:
         obstacle=obstacle,
         power_limit_watts=watts,
         power_limit_error=limit_error,
+        power_reserve=reserve,
+        power_reserve_error=reserve_error,
     )

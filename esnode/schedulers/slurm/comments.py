@@ -8,15 +8,16 @@ from typing import Any
 from msgspec import Struct, structs
 
 from esnode.config import values
-from esnode.schedulers.model import SchedulerError, parse_power_limit
+from esnode.inputs.reserve import AUTO, Reserve
+from esnode.schedulers.model import SchedulerError, parse_power_limit, parse_power_reserve
 from esnode.schedulers.slurm.signals import NAMES, CheckpointSignal, parse_signal
 
 GRACE_SECONDS_MAX = 900.0
 _OPTION = re.compile(r"(?<![^\s,;])esnode:([^\s,;=]*)(?:=([^\s,;]*))?", re.IGNORECASE)
-_POWER = re.compile(
-    r"(?<![^\s,;])esnode:power(?![^\s,;=])=?((?:[^\s,;]|,(?=\d))*(?: +[km]?W\b)?)", re.IGNORECASE
-)
+_WATTS_OPTION = r"(?<![^\s,;])esnode:{}(?![^\s,;=])=?((?:[^\s,;]|,(?=\d))*(?: +[km]?W\b)?)"
 """Unlike other values, watts may contain a separator: ``1,000W`` and ``1 kW`` are not 1 W."""
+_POWER = re.compile(_WATTS_OPTION.format("power"), re.IGNORECASE)
+_RESERVE = re.compile(_WATTS_OPTION.format("reserve"), re.IGNORECASE)
 _MARKER = re.compile(
     r" ?esnode-migration/1:(claimed|signalled|held|released):"
     r"([\w.-]+):(\d+):(\d+):([\w.-]*):([\w.-]*)"
@@ -59,13 +60,13 @@ def parse_options(comment: str) -> JobOptions:
     """Parse a job's comment, or raise `SchedulerError`."""
     given: dict[str, Any] = {}
     for word in _OPTION.finditer(comment):
-        if (name := word[1].lower()) == "power":
-            continue  # a bad limit must not block a migration; see `parse_power_option`
+        if (name := word[1].lower()) in ("power", "reserve"):
+            continue  # bad watts must not block a migration; see `parse_power_option`
         try:
             if name in given:
                 raise values.BadValue("is given twice")
             if name not in _PARSERS:
-                raise values.BadValue(f"is unknown; use {', '.join(_PARSERS)}, power")
+                raise values.BadValue(f"is unknown; use {', '.join(_PARSERS)}, power, reserve")
             given[name] = _PARSERS[name]("true" if word[2] is None else word[2])
         except values.BadValue as error:
             raise SchedulerError(f"{word[0][:40]!r} in the job's comment {error}") from None
@@ -85,6 +86,14 @@ def parse_power_option(comment: str) -> tuple[int | None, str]:
     if others:
         return None, "esnode:power is given twice in the job's comment; keep one"
     return parse_power_limit(first, "the comment's esnode:power")
+
+
+def parse_reserve_option(comment: str) -> tuple[Reserve, str]:
+    """Return the choice of ``esnode:reserve[=400W]``, or the default and why that is invalid."""
+    first, *others = _RESERVE.findall(comment) or [None]
+    if others:
+        return AUTO, "esnode:reserve is given twice in the job's comment; keep one"
+    return parse_power_reserve("on" if first == "" else first, "the comment's esnode:reserve")
 
 
 class Phase(StrEnum):

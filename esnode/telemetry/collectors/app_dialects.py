@@ -1,4 +1,4 @@
-"""Map inference servers' metric names to token counts and queue lengths.
+"""Map inference servers' metric names to token counts, queue lengths and latencies.
 
 Disjoint series are summed over all labels except the model. A sum with an invalid term is omitted,
 because a partial sum would look like a counter reset. Request counters, such as Triton's
@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterable, Mapping
 from dataclasses import field
 
 from cluster.base.structs import dataclass, replace
-from esnode.readings.app import AppReading, TokenCount
+from esnode.readings.app import AppReading, LatencyTotal, TokenCount
 from esnode.readings.host import Absence
 from esnode.telemetry.collectors.app_series import COUNT_MAX as COUNT_MAX
 from esnode.telemetry.collectors.app_series import ScrapedSample as ScrapedSample
@@ -59,6 +59,14 @@ class Gauge:
         return not self.excluded_models or self.excluded_models not in _model(sample).lower()
 
 
+_Latency = tuple[str, str]
+"""The counters of the seconds and of the observations."""
+
+
+def _histograms(*names: str) -> tuple[_Latency, ...]:
+    return tuple((f"{name}_sum", f"{name}_count") for name in names)
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Dialect:
     """One server's metric names. Of several gauges, the first one present is used."""
@@ -72,6 +80,8 @@ class Dialect:
     """The server relays to engines, and its `running` gauge includes waiting requests."""
     kind_label: str = ""
     """The label that tells prompt from generated tokens, if the name does not."""
+    first_token: tuple[_Latency, ...] = ()
+    next_token: tuple[_Latency, ...] = ()
 
     def names(self) -> frozenset[str]:
         """Every name that this dialect reads."""
@@ -89,6 +99,10 @@ DIALECTS = (
         },
         running=(Gauge(name="vllm:num_requests_running"),),
         waiting=(Gauge(name="vllm:num_requests_waiting"),),
+        first_token=_histograms("vllm:time_to_first_token_seconds"),
+        next_token=_histograms(
+            "vllm:inter_token_latency_seconds", "vllm:time_per_output_token_seconds"
+        ),
     ),
     # Source: SGLang, "Production Metrics".
     Dialect(
@@ -99,6 +113,10 @@ DIALECTS = (
         },
         running=(Gauge(name="sglang:num_running_reqs"),),
         waiting=(Gauge(name="sglang:num_queue_reqs"),),
+        first_token=_histograms("sglang:time_to_first_token_seconds"),
+        next_token=_histograms(
+            "sglang:inter_token_latency_seconds", "sglang:time_per_output_token_seconds"
+        ),
     ),
     # Source: text-generation-inference, "Metrics": histograms by request, whose sums are tokens.
     Dialect(
@@ -109,6 +127,7 @@ DIALECTS = (
         },
         running=(Gauge(name="tgi_batch_current_size"),),
         waiting=(Gauge(name="tgi_queue_size"),),
+        next_token=_histograms("tgi_request_mean_time_per_token_duration"),
     ),
     # Source: Triton, "Metrics", and the metrics of its TensorRT-LLM backend. Tokens come from that
     # backend alone. An ensemble's request is pending only at its current step, so steps are summed,
@@ -134,6 +153,8 @@ DIALECTS = (
         },
         running=(Gauge(name="trtllm_num_requests_running"),),
         waiting=(Gauge(name="trtllm_num_requests_waiting"),),
+        first_token=_histograms("trtllm_time_to_first_token_seconds"),
+        next_token=_histograms("trtllm_time_per_output_token_seconds"),
     ),
     # Source: llama.cpp, tools/server/README.md. One model, so no label.
     Dialect(
@@ -144,6 +165,9 @@ DIALECTS = (
         },
         running=(Gauge(name="llamacpp:requests_processing"),),
         waiting=(Gauge(name="llamacpp:requests_deferred"),),
+        next_token=(
+            ("llamacpp:tokens_predicted_seconds_total", "llamacpp:tokens_predicted_total"),
+        ),
     ),
     # Front ends come last: an endpoint that also relays its engines' metrics is read as those.
     # Source: NVIDIA Dynamo, "Metrics Catalog". Older releases have only the output histogram.
@@ -185,9 +209,13 @@ DIALECTS = (
 
 KNOWN_NAMES = frozenset(name for dialect in DIALECTS for name in dialect.names())
 
+_LATENCY_NAMES = frozenset(
+    name for one in DIALECTS for names in (*one.first_token, *one.next_token) for name in names
+)
+
 _CANONICAL_NAMES = {
     prefix + name.replace(":", separator): name
-    for name in (*KNOWN_NAMES, _BY_SOURCE)
+    for name in (*KNOWN_NAMES, *_LATENCY_NAMES, _BY_SOURCE)
     for prefix in ("", "ray_")
     for separator in (":", "_")
 }
@@ -252,7 +280,25 @@ def _apply_dialect(endpoint: str, dialect: Dialect, samples: list[ScrapedSample]
         requests_running=running,
         requests_waiting=waiting,
         absent=tuple(absent),
+        first_token_latency=_sum_latency(dialect.first_token, samples),
+        token_latency=_sum_latency(dialect.next_token, samples),
     )
+
+
+def _sum_latency(names: Iterable[_Latency], samples: list[ScrapedSample]) -> LatencyTotal | None:
+    """Sum the first of the latencies that the endpoint has; None if a term is invalid."""
+    for pair in names:
+        seconds, counts = (
+            disjoint_series((one for one in samples if one.name == name), is_gauge=False)
+            for name in pair
+        )
+        if seconds and counts:
+            if not all(one.is_count for one in (*seconds, *counts)):
+                return None
+            return LatencyTotal(
+                seconds=sum(one.value for one in seconds), count=sum(one.value for one in counts)
+            )
+    return None
 
 
 def _generic_dialect(samples: Iterable[ScrapedSample]) -> Dialect:
@@ -260,7 +306,7 @@ def _generic_dialect(samples: Iterable[ScrapedSample]) -> Dialect:
     kinds = {
         sample.name: _guess_kind(sample.name)
         for sample in samples
-        if sample.name not in (PROGRESS, _BY_SOURCE)
+        if sample.name not in (PROGRESS, _BY_SOURCE, *_LATENCY_NAMES)
         and any(label in sample.labels for label in _MODEL_LABELS)
         and _PARTIAL_WORDS.isdisjoint(_words(sample.name))
     }

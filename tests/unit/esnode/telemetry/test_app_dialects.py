@@ -206,7 +206,9 @@ def test_a_sum_with_an_unusable_part_is_absent(bad: float) -> None:
         pytest.param("vllm:prompt_tokens_total", True, id="known"),
         pytest.param("acme_tokens_total", True, id="generic"),
         pytest.param("vllm:iteration_tokens_total_bucket", False, id="bucket"),
-        pytest.param("vllm:time_to_first_token_seconds_sum", False, id="histogram"),
+        pytest.param("vllm:time_to_first_token_seconds_sum", True, id="latency"),
+        pytest.param("vllm:time_to_first_token_seconds_bucket", False, id="latency-bucket"),
+        pytest.param("vllm:e2e_request_latency_seconds_sum", False, id="histogram"),
         pytest.param("nv_inference_request_success", False, id="requests"),
     ],
 )

@@ -1,0 +1,96 @@
+"""Decides which GPUs keep a serving reserve. No I/O."""
+
+from collections.abc import Sequence
+from urllib.parse import urlsplit
+
+from esnode.inputs.reserve import AUTO, OFF, Reserve
+from esnode.policy.workloads import Workload
+from esnode.power.limits.serving_reserve import ReserveRequest
+from esnode.readings.app import AppReading
+from esnode.readings.snapshot import Snapshot
+
+_PROCESS_NAMES = {
+    "vllm": ("vllm", "tritonserver"),
+    "sglang": ("sglang",),
+    "tgi": ("text-generation",),
+    "triton": ("triton",),
+    "trtllm": ("trtllm",),
+    "llamacpp": ("llama",),
+}
+"""How the names of each engine's GPU processes begin, where the engine names them."""
+_ALWAYS_NAMED = ("llamacpp",)
+"""Without such a process on a GPU, this engine runs on the CPU."""
+
+
+def server_gpus(snapshot: Snapshot, workloads: Sequence[Workload]) -> dict[str, tuple[str, ...]]:
+    """Return the GPUs of each scraped inference server, by endpoint."""
+    return {
+        app.endpoint: _gpus_of(app, snapshot, workloads)
+        for app in snapshot.app.endpoints
+        if app.is_engine
+    }
+
+
+def plan_reserves(
+    snapshot: Snapshot, workloads: Sequence[Workload], setting: Reserve = AUTO
+) -> dict[str, ReserveRequest]:
+    """Return the reserves by GPU. A job's choice precedes the node's, unless that is ``off``."""
+    if setting == OFF:
+        return {}
+    requests = {
+        gpu: ReserveRequest(reason=f"the inference server at {endpoint}")
+        for endpoint, gpus in server_gpus(snapshot, workloads).items()
+        for gpu in gpus
+    }
+    if setting != AUTO:
+        request = _request("`power_serving_reserve`", setting)
+        requests = dict.fromkeys((gpu.uuid for gpu in snapshot.gpus), request)
+    choices = [(workload, _choice_of(workload)) for workload in workloads]
+    wanted = {  # a service beside a job, such as an exporter, has no say
+        gpu
+        for workload, choice in choices
+        if choice != OFF and (workload.job or workload.tracked or workload.app)
+        for gpu in workload.gpus
+    }
+    for workload, choice in choices:
+        for gpu in workload.gpus:
+            if choice == "on":  # keeps the size that the node has set
+                requests.setdefault(gpu, _request(f"job {workload.name}", choice))
+            elif isinstance(choice, int):
+                requests[gpu] = _request(f"job {workload.name}", choice)
+            elif choice == OFF and gpu not in wanted:  # other users of the GPU may want it
+                requests.pop(gpu, None)
+    return requests
+
+
+def _request(reason: str, choice: Reserve) -> ReserveRequest:
+    return ReserveRequest(reason=reason, watts=choice if isinstance(choice, int) else None)
+
+
+def _choice_of(workload: Workload) -> Reserve:
+    if workload.tracked:
+        return workload.tracked.job.power_reserve
+    spec = workload.job and workload.job.spec
+    if not spec:
+        return AUTO
+    # A model server is known as such before its first scrape, and without metrics.
+    return "on" if spec.power_reserve == AUTO and spec.engine else spec.power_reserve
+
+
+def _gpus_of(app: AppReading, snapshot: Snapshot, workloads: Sequence[Workload]) -> tuple[str, ...]:
+    """Return the owner's GPUs if the owner is declared. Otherwise look for the server's name."""
+    owners = [workload for workload in workloads if workload.app == app]
+    owned = tuple(gpu for workload in owners for gpu in workload.gpus)
+    if app.of or any(workload.job for workload in owners):
+        return owned
+    others = {gpu for one in workloads if one.app not in (None, app) for gpu in one.gpus}
+    names = _PROCESS_NAMES.get(app.engine, ())
+    named = tuple(
+        gpu.uuid
+        for gpu in snapshot.gpus
+        if gpu.reading is not None and gpu.uuid not in others
+        if any((one.name or "").lower().startswith(names) for one in gpu.reading.processes or ())
+    )
+    host = urlsplit(app.endpoint).hostname or ""
+    is_local = host in ("localhost", "::1") or host.startswith("127.")
+    return named or (owned if is_local and app.engine not in _ALWAYS_NAMED else ())

@@ -1,0 +1,83 @@
+"""Tells the power controller which GPUs serve requests. A reserve writes no limit of its own."""
+
+from collections.abc import Callable
+from contextlib import suppress
+from typing import TYPE_CHECKING
+
+import trio
+
+from cluster.base.structs import replace
+from cluster.rack.migration.messages import printable
+from esnode.control.executor import ActionExecutor
+from esnode.inputs.reserve import AUTO, Reserve
+from esnode.policy.serving_plan import plan_reserves
+from esnode.policy.workloads import list_workloads, scheduled_workloads
+from esnode.power.controller import PowerController
+from esnode.power.dependencies import NoPowerHardware
+from esnode.readings.snapshot import AppState, Snapshot
+from esnode.schedulers.model import SchedulerError
+from esnode.workloads.job import LIVE
+from esnode.workloads.manager import WorkloadManager
+
+if TYPE_CHECKING:
+    from esnode.readings.app import AppReading
+    from esnode.schedulers.service import SchedulerService
+
+_SILENT_SECONDS = 120.0
+"""An overloaded server may miss scrapes just when it needs its reserve."""
+_CHECK_SECONDS = 5.0
+
+
+class ServingReserves:
+    """Keeps the GPUs' reserves in step with the node's servers and jobs."""
+
+    def __init__(
+        self,
+        setting: Callable[[], Reserve],
+        *,
+        power: PowerController,
+        jobs: WorkloadManager,
+        scheduler: "SchedulerService | None",
+        executor: ActionExecutor,
+    ) -> None:
+        self._setting, self._power, self._jobs = setting, power, jobs
+        self._scheduler, self._executor = scheduler, executor
+        self._servers: dict[str, tuple[AppReading, float]] = {}
+        """The last scrape of each endpoint, and when it was seen."""
+
+    def observe(self, snapshot: Snapshot) -> None:
+        """Update the reserves from a snapshot."""
+        hardware, scheduler, now = self._power.hardware, self._scheduler, snapshot.taken_at_seconds
+        if isinstance(hardware, NoPowerHardware):
+            return
+        scraped = {source.target for source in snapshot.sources if source.collector == "app"}
+        self._servers = {
+            endpoint: (app, seen)
+            for endpoint, (app, seen) in self._servers.items()
+            if endpoint in scraped and now - seen < _SILENT_SECONDS
+        } | {app.endpoint: (app, now) for app in snapshot.app.endpoints}
+        has_jobs = self._jobs.is_any_held or (scheduler and scheduler.jobs.running)
+        requests = {}
+        if self._servers or has_jobs or self._setting() != AUTO:
+            app = AppState(endpoints=tuple(app for app, _ in self._servers.values()))
+            snapshot = replace(snapshot, app=app)
+            scheduled = scheduled_workloads(snapshot, scheduler) if scheduler else []
+            workloads = list_workloads(snapshot, self._jobs.job_table.held(*LIVE), scheduled)
+            requests = plan_reserves(snapshot, workloads, self._setting())
+        hardware.devices.draws.set_reserves(requests)
+
+    async def run(self) -> None:
+        """Report each invalid request of a scheduler's job once, until cancelled."""
+        scheduler, reported = self._scheduler, set[tuple[str, str]]()
+        while scheduler is not None:
+            jobs = [one.job for one in scheduler.jobs.running.values()]
+            errors = {(job.id, job.power_reserve_error): job for job in jobs}
+            for (_, error), job in errors.items():
+                if error and (job.id, error) not in reported:
+                    line = printable(f"serving reserve left at its default: {error}")
+                    await self._executor.note(f"job {job.id}: {line}", target=f"job {job.id}")
+                    with suppress(SchedulerError):
+                        await scheduler.deps.backend.warn(job, "PowerReserveInvalid", line)
+            reported = set(errors)
+            await trio.sleep(_CHECK_SECONDS)
+        await trio.sleep_forever()

@@ -1,0 +1,130 @@
+"""How a serving reserve changes a GPU's forecast, its limit and the predicted capacity."""
+
+import pytest
+
+from cluster.base.structs import replace
+from esnode.power.admin.explanation import _explain_devices
+from esnode.power.capacity.model import DemandStep, GpuDemand, NodeDemand, predict
+from esnode.power.devices import PowerDevices
+from esnode.power.draws import DeviceLoad
+from esnode.power.limits.serving_reserve import ReserveRequest
+from esnode.power.limits.split import split
+from esnode.power.setter.messages import LimitsRead, decode_reply, encode_reply
+from esnode.readings.limits import EnforcedLimit, LimitRange
+
+IDLE, DECODE, PREFILL = (120, False, None), (270, True, 1820), (270, True, 970)
+"""(draw, is throttled, SM clock) at a limit of 270 W."""
+
+
+class Node:
+    def __init__(self, *reserves):
+        self.devices, self.now = PowerDevices(settle_seconds=1, rest_watts=0), 0.0
+        self.names = [f"g{at}" for at in range(len(reserves))]
+        self.devices.found(
+            LimitRange(device=name, kind="gpu", minimum_watts=200, maximum_watts=700)
+            for name in self.names
+        )
+        load = DeviceLoad(draw_watts=None, is_capped=None, clock_max_hertz=1980e6)
+        self.devices.loaded(dict.fromkeys(self.names, load), 0.0)
+        self.devices.draws.set_reserves(
+            {
+                name: ReserveRequest(reason="test", watts=None if size == "on" else size)
+                for name, size in zip(self.names, reserves, strict=True)
+                if size
+            }
+        )
+
+    def run(self, seconds, *loads):
+        for _ in range(round(5 * seconds)):
+            self.now += 0.2
+            polls = (
+                EnforcedLimit(
+                    device=name, enforced_watts=270, requested_watts=270, draw_watts=draw,
+                    is_held_back=is_throttled, clock_megahertz=clock,
+                )
+                for name, (draw, is_throttled, clock) in zip(self.names, loads, strict=True)
+            )  # fmt: skip
+            self.devices.draws.seen(polls, self.now)
+        return self
+
+    def limits(self, total_watts):
+        chassis = self.devices.chassis
+        cap = chassis.inlet_watts(total_watts + chassis.rest_watts)
+        return [limit.watts for limit in split(cap, self.devices.parts(), chassis)]
+
+    @property
+    def reserve(self):
+        return self.devices.views()[0].reserve
+
+
+@pytest.mark.parametrize(
+    ("size", "total", "expected"),
+    [(None, 680, 200), ("on", 680, 280), (330, 680, 330), (600, 680, 340), ("on", 480, 240)],
+)
+def test_idle_gpu_keeps_its_reserve_but_never_outbids_a_busy_one(size, total, expected):
+    limits = Node(size, None).run(20, IDLE, PREFILL).limits(total)
+
+    assert limits == pytest.approx([expected, total - expected], abs=3)
+    assert sum(limits) <= total
+
+
+def test_reserve_rises_within_a_second_of_a_burst_and_falls_after_it():
+    node = Node("on").run(5, IDLE)
+
+    assert node.run(0.4, PREFILL).run(3, DECODE).reserve.watts == 280
+    assert node.run(1.2, PREFILL).reserve.watts == 357
+    assert node.run(9, IDLE).reserve.watts == 357
+    assert node.run(2, IDLE).reserve.watts == 280
+
+
+def test_decode_yields_to_prefill_only_if_the_clock_is_known():
+    decode, prefill = Node("on", "on").run(20, DECODE, PREFILL).limits(540)
+    without_clock = Node("on", "on").run(20, (270, True, None), (270, True, None)).limits(540)
+
+    assert prefill > decode + 80
+    assert without_clock == pytest.approx([270, 270], abs=1)
+
+
+def test_burst_draw_is_forgotten_only_after_long_work_without_a_burst():
+    node = Node("on").run(0.2, PREFILL).run(20, DECODE).run(700, IDLE)
+
+    assert node.reserve.burst_watts == 700
+    assert node.run(600, DECODE).reserve.burst_watts == 350
+    assert node.run(0.2, PREFILL).reserve.burst_watts == 700
+
+
+@pytest.mark.parametrize("module", ["", "serial"])
+def test_helper_reply_carries_the_clock(module):
+    limit = EnforcedLimit(
+        device="g", enforced_watts=1, requested_watts=1, module=module, clock_megahertz=990
+    )
+    reply = LimitsRead(limits=(limit,), absent=())
+
+    assert decode_reply(encode_reply(reply)) == reply
+
+
+def test_explanation_groups_gpus_and_says_when_a_reserve_is_not_met():
+    reserve = {"watts": 280, "burst_watts": 700, "reason": "job chat"}
+    devices = [
+        {"kind": "gpu", "index": at, "limit_watts": watts, "serving_reserve": reserve}
+        for at, watts in enumerate((280, 300, 240))
+    ]
+
+    met, unmet = _explain_devices({"devices": devices})
+
+    assert met.startswith("GPU 0, 1: serving reserve of 280 W each, for job chat; a burst")
+    assert unmet.endswith("a reserve gets no more than a busy GPU would.")
+
+
+def test_capacity_model_takes_the_reserve_from_the_busy_gpus():
+    idle, busy = (
+        GpuDemand(lowest_watts=200, highest_watts=700, steps=(DemandStep(watts, watts),))
+        for watts in (120, 700)
+    )
+    server = replace(idle, reserve_watts=300, peak_reserve_watts=700)
+
+    def busy_watts(gpu, *metered):
+        node = NodeDemand(floor_watts=400, lowest_watts=400, highest_watts=1400, gpus=(gpu, busy))
+        return predict([node], 400, *metered).gpu_watts
+
+    assert [busy_watts(idle), busy_watts(server), busy_watts(server, 5000)] == [600, 500, 400]
