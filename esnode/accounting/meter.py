@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, NamedTuple
 
 import msgspec
 
+from esnode.accounting.latency import LatencyMeter
 from esnode.accounting.usage import (
     HOUR_SECONDS,
     IDLE,
@@ -86,6 +87,7 @@ class UsageMeter:
         self._held_at: dict[str, float] = {}
         self._draw_ratios: dict[Consumer, float] = {}
         self._optimizer_joules: Mapping[tuple[str, str], float] = {}
+        self._latency = LatencyMeter()
 
     def observe(
         self, snapshot: Snapshot, workloads: Sequence[Workload], context: MeterContext
@@ -94,6 +96,9 @@ class UsageMeter:
         readings = {gpu.uuid: gpu.reading for gpu in snapshot.gpus if gpu.reading}
         consumers = [(workload, self._identify(workload)) for workload in workloads]
         saved_watts = self._estimate(consumers, readings, context)
+        for workload, latency in self._latency.observe(snapshot, workloads):
+            hour = int(context.unix_seconds // HOUR_SECONDS)
+            self._usage(hour, self._identify(workload), context).add(latency)
         for gpu in snapshot.gpus:
             if gpu.reading is None:
                 continue

@@ -50,6 +50,10 @@ class ReportRow(ReportFigures):
     user: str | None
     nodes: list[str]
     present_slowdown_ratio: float | None
+    first_token_seconds: NotRequired[float | None]
+    """An inference server's own mean time to the first token."""
+    next_token_seconds: NotRequired[float | None]
+    """Its mean time for each later token."""
 
 
 class ReportNode(TypedDict):
@@ -177,7 +181,13 @@ def _row(entry: _Sum, by: str) -> ReportRow:
         "nodes": sorted(entry.nodes),
         **_figures(entry),
         "present_slowdown_ratio": None if speed is None else round(1 - speed, 4),
+        "first_token_seconds": _mean(entry.usage.first_token_seconds, entry.usage.first_tokens),
+        "next_token_seconds": _mean(entry.usage.next_token_seconds, entry.usage.next_tokens),
     }
+
+
+def _mean(seconds: float, count: float) -> float | None:
+    return round(seconds / count, 6) if count else None
 
 
 def _figures(entry: _Sum) -> ReportFigures:

@@ -38,7 +38,7 @@ _SCHEMA = f"""
 BEGIN IMMEDIATE;
 CREATE TABLE usage (
     hour INTEGER, kind TEXT, id TEXT, name TEXT, user TEXT, currency TEXT,
-    {", ".join(f"{name} REAL NOT NULL" for name in FIELDS)},
+    {", ".join(f"{name} REAL NOT NULL DEFAULT 0" for name in FIELDS)},
     PRIMARY KEY ({_KEY})
 ) WITHOUT ROWID;
 CREATE INDEX usage_hour ON usage (hour);
@@ -65,7 +65,6 @@ _IN_CURRENCY = {  # energy that was priced in another currency counts as not pri
     "cost": "cost * (currency = :currency)",
     "unpriced_joules": "CASE currency WHEN :currency THEN unpriced_joules ELSE joules END",
 }
-_SUMS = ", ".join(f"TOTAL({_IN_CURRENCY.get(name, name)})" for name in FIELDS)
 _CATEGORY = f"CASE WHEN kind IN ('{IDLE}', '{UNOBSERVED}') THEN kind ELSE '' END"
 _GROUPS = {"job": "kind, id", "user": f"{_CATEGORY}, user"}
 """As `UsageQuery.group_of`."""
@@ -120,6 +119,8 @@ class UsageStore:
         with self._open(create=True) as db:
             assert db is not None
             with transaction(db):
+                for name in _missing_columns(db):  # older agents name the columns that they use
+                    db.execute(f"ALTER TABLE usage ADD COLUMN {name} REAL NOT NULL DEFAULT 0")
                 for key, consumer in (renamed or {}).items():
                     _rename(db, key, consumer)
                 db.executemany(_ADD, rows)
@@ -135,8 +136,8 @@ class UsageStore:
         # The plus keeps a page of jobs on the primary key, which is in page order.
         hour = "+hour" if query.by == "job" else "hour"
         sql = f"""
-            SELECT {group}, IFNULL(MAX(NULLIF(name, id)), MAX(name)), MAX(user), {_SUMS} FROM usage
-            WHERE {hour} >= :start AND {hour} < :stop AND :job IN ('', id, name)
+            SELECT {group}, IFNULL(MAX(NULLIF(name, id)), MAX(name)), MAX(user), {{sums}}
+            FROM usage WHERE {hour} >= :start AND {hour} < :stop AND :job IN ('', id, name)
                 {f"AND ({group}) > (:kind, :key)" if query.after else ""}
             GROUP BY 1, 2 ORDER BY 1, 2 LIMIT {PAGE_ROWS}
         """
@@ -146,7 +147,9 @@ class UsageStore:
         with self._open() as db:
             if db is None:
                 return UsagePage()
-            found = db.execute(sql, values).fetchall()
+            terms = _IN_CURRENCY | dict.fromkeys(_missing_columns(db), "0")
+            sums = ", ".join(f"TOTAL({terms.get(name, name)})" for name in FIELDS)
+            found = db.execute(sql.format(sums=sums), values).fetchall()
             return UsagePage(
                 rows=[UsageRow(Consumer(*row[:4]), Usage(*row[4:])) for row in found],
                 last=found[-1][:2] if len(found) == PAGE_ROWS else None,
@@ -210,6 +213,12 @@ class UsageStore:
         except OSError:
             return False
         return True
+
+
+def _missing_columns(db: sqlite3.Connection) -> list[str]:
+    """Return the fields that are newer than the file."""
+    present = {row[1] for row in db.execute("PRAGMA table_info(usage)")}
+    return [name for name in FIELDS if name not in present]
 
 
 def _rename(db: sqlite3.Connection, key: tuple[str, str], consumer: Consumer) -> None:

@@ -35,6 +35,11 @@ class Usage(msgspec.Struct, omit_defaults=True):
     """What static equal caps would have allowed, while the rack had a budget."""
     gained_work: float = 0.0
     saved_joules: float = 0.0
+    first_token_seconds: float = 0.0
+    """As inference servers report it, summed over `first_tokens` requests."""
+    first_tokens: float = 0.0
+    next_token_seconds: float = 0.0
+    next_tokens: float = 0.0
 
     def add(self, other: "Usage") -> None:
         """Add another record to this one."""

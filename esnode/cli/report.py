@@ -32,9 +32,14 @@ _CSV_COLUMNS = (
     "name", "kind", "id", "user", "nodes", "gpu_hours", "idle_gpu_hours", "energy_kilowatt_hours",
     "idle_kilowatt_hours", "is_estimated", "unmetered_gpu_hours", "cost", "currency",
     "carbon_kilograms", "capped_gpu_hours", "slowdown_ratio", "saved_kilowatt_hours",
-    "gained_gpu_hours", "gained_ratio",
+    "gained_gpu_hours", "gained_ratio", "first_token_seconds", "next_token_seconds",
 )  # fmt: skip
 _FIGURES = ("GPU-H", "KWH", "COST", "CO2 KG", "CAPPED H", "SLOWDOWN", "SAVED KWH", "GAINED H")
+_LATENCIES = {"first_token_seconds": "TTFT MS", "next_token_seconds": "TPOT MS"}
+_LATENCY_NOTE = (
+    "TTFT and TPOT are the inference servers' own mean times to the first token, and for each "
+    "later token."
+)
 
 
 @click.command()
@@ -76,7 +81,7 @@ def report(
     SAVED KWH is what policies saved. GAINED H is the extra work, in GPU-hours at full speed, over
     an equal static cap for each node under the tightest budget; it can be negative. These last
     three are estimates. For a rack in shadow mode, the slowdown and gain under its budget are
-    predicted from the recorded demand.
+    predicted from the recorded demand. A scraped inference server also shows its own mean latency.
 
     \b
       esnode report --since 7d
@@ -173,7 +178,19 @@ def _table(document: _Row) -> tuple[list[str], list[list[str]], range]:
     rows = [[*_labels(row)[: len(labels)], *_figures(row)] for row in document["rows"]]
     rows.append(["TOTAL", *[""] * (len(labels) - 1), *_figures(document["total"])])
     header = [*labels, *_FIGURES]
+    if _has_latency(document):
+        at = header.index("CAPPED H") + 1
+        header[at:at] = _LATENCIES.values()
+        without_total: list[_Row] = [*document["rows"], {}]
+        for cells, row in zip(rows, without_total, strict=True):
+            cells[at:at] = (
+                number(row.get(key) and 1000 * row[key], digits=0) for key in _LATENCIES
+            )
     return header, rows, range(len(labels), len(header))
+
+
+def _has_latency(document: _Row) -> bool:
+    return any(row.get(key) is not None for row in document["rows"] for key in _LATENCIES)
 
 
 def _labels(row: _Row) -> list[str]:
@@ -229,6 +246,8 @@ def _notes(document: _Row) -> Iterator[str]:
     else:
         yield "The table covers only GPUs, without CPUs and the rest of each node."
     yield from _gain(total)
+    if _has_latency(document):
+        yield _LATENCY_NOTE
     if any(row["is_estimated"] for row in document["rows"]):
         yield "~ is estimated: the GPU was shared or partitioned, or had no usable energy counter."
     if total["unmetered_gpu_hours"]:
@@ -262,7 +281,7 @@ def _csv(document: _Row) -> str:
     writer.writerow((*_CSV_COLUMNS, "since", "until"))
     for row in document["rows"]:
         named = {**row, "name": row["name"] or _labels(row)[0]}
-        cells = [_cell(named[key]) for key in _CSV_COLUMNS]
+        cells = [_cell(named.get(key)) for key in _CSV_COLUMNS]
         writer.writerow((*cells, document["since"], document["until"]))
     return text.getvalue()
 

@@ -35,6 +35,7 @@ if TYPE_CHECKING:
     from esnode.control.audit import AuditEntry
 
 _THROTTLE_FIRST = "Wait for the emergency throttle to end."
+_LATENCIES = {"first_token_seconds": "to the first token", "next_token_seconds": "per later token"}
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -118,6 +119,8 @@ def why(
                     _speed_line(row, "Other power limits" if is_self_limited else "Power limits")
                 )
             )
+            if line := _latency_line(row):
+                echo(fitted(line))
         if now.usage and is_self_limited:
             echo("That does not count the power limit that the job asked for.")
         if now.power_cap:
@@ -241,6 +244,22 @@ def _speed_line(row: Mapping[str, Any], limits: str) -> str:
     return (
         f"{limits} {subject} {row['slowdown_ratio']:.0%} slower over its whole "
         f"run (estimated). Capped for {capped[0]} of {capped[1]} of GPU time."
+    )
+
+
+def _latency_line(row: Mapping[str, Any]) -> str:
+    """Set an inference server's own latency beside the time that it was capped."""
+    means = [
+        f"{1000 * seconds:,.0f} ms {words}"
+        for key, words in _LATENCIES.items()
+        if (seconds := row.get(key)) is not None
+    ]
+    if not means:
+        return ""
+    capped_ratio = (row["capped_gpu_hours"] or 0) / (row["gpu_hours"] or 1)
+    return (
+        f"{one_line(row['name'])} reports a mean of {' and '.join(means)}. Its GPUs were capped "
+        f"for {capped_ratio:.0%} of the time."
     )
 
 

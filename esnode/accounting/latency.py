@@ -1,0 +1,49 @@
+"""Attributes the latency that inference servers report to their workloads. No I/O."""
+
+from collections.abc import Iterator, Sequence
+
+from esnode.accounting.usage import Usage
+from esnode.policy.serving_plan import server_gpus
+from esnode.policy.workloads import Workload
+from esnode.readings.app import AppReading, LatencyTotal
+from esnode.readings.snapshot import Snapshot
+
+_SILENT_MAX = 64
+
+
+class LatencyMeter:
+    """Turns the servers' counters into increments."""
+
+    def __init__(self) -> None:
+        self._last: dict[str, AppReading] = {}
+
+    def observe(
+        self, snapshot: Snapshot, workloads: Sequence[Workload]
+    ) -> Iterator[tuple[Workload, Usage]]:
+        """Yield what each server has added since its previous scrape, if its owner is clear."""
+        gpus = server_gpus(snapshot, workloads)
+        # A server that misses scrapes is likely to be slow, so its baseline must survive.
+        owned = {app.endpoint: app for app in snapshot.app.endpoints if gpus.get(app.endpoint)}
+        silent = [item for item in self._last.items() if item[0] not in owned]
+        last, self._last = self._last, dict(silent[-_SILENT_MAX:]) | owned
+        for endpoint, app in owned.items():
+            users = [one for one in workloads if set(one.gpus) & set(gpus[endpoint])]
+            users = [one for one in users if one.app == app] or users
+            if (before := last.get(endpoint)) is None or before is app or len(users) != 1:
+                continue
+            usage = Usage()
+            usage.first_token_seconds, usage.first_tokens = _increase(
+                before.first_token_latency, app.first_token_latency
+            )
+            usage.next_token_seconds, usage.next_tokens = _increase(
+                before.token_latency, app.token_latency
+            )
+            yield users[0], usage
+
+
+def _increase(before: LatencyTotal | None, after: LatencyTotal | None) -> tuple[float, float]:
+    if before is None or after is None:
+        return 0.0, 0.0
+    if after.count < before.count or after.seconds < before.seconds:  # the server restarted
+        return after.seconds, after.count
+    return after.seconds - before.seconds, after.count - before.count
