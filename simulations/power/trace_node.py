@@ -7,12 +7,15 @@ and are not told how the sensors err.
 
 import math
 import random
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 
 from cluster.rack.actuator import SETTLE_SECONDS
 from esnode.drivers.limits.base import FoundDevices
 from esnode.drivers.simulated.parts import H100
 from esnode.drivers.simulated.sensors import IDEAL, Fans, GpuSensors, Sensors, SimulatedMeter
+from esnode.inputs.reserve import AUTO, Reserve
+from esnode.policy.serving_plan import plan_reserves
+from esnode.policy.workloads import list_workloads
 from esnode.power.cap_link import CapLink
 from esnode.power.demand_estimator import NodeDemandEstimator
 from esnode.power.devices import PowerDevices
@@ -70,8 +73,16 @@ class TraceGpus:
         if sensors != IDEAL:
             self._feed_meter()
 
+    def _draws_watts(self) -> Iterable[float]:
+        return map(min, self._demand(), self.limits_watts)
+
+    def _load(self, index: int) -> tuple[float, bool]:
+        """Return a GPU's true draw, and whether it is throttled."""
+        demand, limit = self._demand()[index], self.limits_watts[index]
+        return min(demand, limit), demand > limit
+
     def _inlet_watts(self) -> float:
-        gpu_watts = sum(map(math.ceil, map(min, self._demand(), self.limits_watts)))
+        gpu_watts = sum(map(math.ceil, self._draws_watts()))
         count, now = len(self._index), self._world.now
         return lagging_inlet_watts(gpu_watts, count, self._fans, now) + self.extra_watts
 
@@ -95,14 +106,13 @@ class TraceGpus:
     def enforced(self, device: str) -> EnforcedLimit:
         """Read a GPU's limits, draw and throttle flag."""
         index = self._index[device]
-        demand, limit = self._demand()[index], self.limits_watts[index]
-        sensors = self._sensors[index]
+        (draw, is_throttled), sensors = self._load(index), self._sensors[index]
         return EnforcedLimit(
             device=device,
-            enforced_watts=limit,
+            enforced_watts=self.limits_watts[index],
             requested_watts=self._requested[index],
-            draw_watts=math.ceil(sensors.draw_watts(min(demand, limit), self._world.now)),
-            is_held_back=sensors.is_throttled(is_throttled=demand > limit),
+            draw_watts=math.ceil(sensors.draw_watts(draw, self._world.now)),
+            is_held_back=sensors.is_throttled(is_throttled=is_throttled),
         )
 
     def set_limit(self, device: str, watts: int) -> None:
@@ -147,6 +157,7 @@ class TraceNode(CappingNode):
 
     _settle_seconds = SETTLE_SECONDS
     gpus: TraceGpus
+    serving_reserve: Reserve = AUTO
 
     @property
     def draw_watts(self) -> float | None:
@@ -175,5 +186,10 @@ class TraceNode(CappingNode):
             snapshot = self.gpus.snapshot(self.now)
             await virtual_sleep(_SNAPSHOT_AGE_SECONDS)
             self._apply_limits()
+            if snapshot.app.endpoints:
+                requests = plan_reserves(
+                    snapshot, list_workloads(snapshot, ()), self.serving_reserve
+                )
+                link.writer.devices.draws.set_reserves(requests)
             self.alarms += link.observe(snapshot)
             await virtual_sleep(_SNAPSHOT_SECONDS - _SNAPSHOT_AGE_SECONDS)

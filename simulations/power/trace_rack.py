@@ -1,5 +1,6 @@
 """A rack or a site of `TraceNode`s on a healthy network."""
 
+import random
 import zlib
 from collections import Counter
 from collections.abc import Callable, Mapping, Sequence
@@ -83,10 +84,7 @@ class TraceRack:
                 public_key_of=public_keys.get,
                 make=partial(RackPower, decide_seconds=DECIDE_SECONDS),
             )
-            demand = partial(self._demand, self._columns[name])
-            node.gpus = TraceGpus(
-                self.world, gpus, demand, sensors, self.world.chance(f"sensors {slot}")
-            )
+            node.gpus = self._make_gpus(name, sensors, self.world.chance(f"sensors {slot}"))
             node.gang, node.racks = self._gang(name), self._racks
             node.peers = partial(
                 list, [node_id for node_id in public_keys if node_id != node.node_id]
@@ -96,6 +94,10 @@ class TraceRack:
         for node in self.nodes.values():
             node.start()
         self.world.after(1.0, self._report_draw)
+
+    def _make_gpus(self, name: str, sensors: Sensors, rng: random.Random) -> TraceGpus:
+        columns = self._columns[name]
+        return TraceGpus(self.world, len(columns), partial(self._demand, columns), sensors, rng)
 
     def _make_operator(
         self, budget_watts: int, slots: Mapping[str, NodeId], floor_watts: int

@@ -7,11 +7,12 @@ from pathlib import Path
 
 from esnode.inputs.errors import BadDocument
 from simulations.driver import OK, USAGE, Parser, emit
-from simulations.replay import demand, node_faults, power_curves, site, telemetry
+from simulations.replay import demand, node_faults, power_curves, serving, site, telemetry
 
 REPLAYS = {
     "demand": demand,
     "site": site,
+    "serving": serving,
     "power-curves": power_curves,
     "telemetry": telemetry,
     "node-faults": node_faults,
@@ -25,14 +26,16 @@ def main(arguments: Sequence[str]) -> int:
     commands = parser.add_subparsers(dest="name", required=True)
     for name, module in REPLAYS.items():
         command = commands.add_parser(name, help=(module.__doc__ or "").partition("\n")[0])
-        command.add_argument("file", type=Path, metavar="FILE", help="CSV, plain or gzip")
+        if module is not serving:  # which reads several files, and names them in its errors
+            command.add_argument("file", type=Path, metavar="FILE", help="CSV, plain or gzip")
         command.add_argument("--json", action="store_true", help="print the result as JSON")
         module.add_arguments(command)
     options = parser.parse_args(arguments)
     try:
         result = REPLAYS[options.name].replay(options)
     except BadDocument as error:
-        sys.stderr.write(f"simulations: {options.file}: {error}\n")
+        source = f"{options.file}: " if "file" in options else ""
+        sys.stderr.write(f"simulations: {source}{error}\n")
         return USAGE
     if options.json:
         emit(json.dumps({"schema": f"esnode.replay_{options.name.replace('-', '_')}/1"} | result))

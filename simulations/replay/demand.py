@@ -27,6 +27,14 @@ _SHAPE = f"a rack has at most {SLOTS_MAX} nodes, all with the same number of GPU
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
     """Add the options of this replay."""
+    add_rack_arguments(parser)
+    option = parser.add_argument
+    option("--mean-limit", type=_watts, metavar="WATTS", help="a temporary limit on the mean draw")
+    add_output_arguments(parser)
+
+
+def add_rack_arguments(parser: argparse.ArgumentParser) -> None:
+    """Add the budget, the peak and the sensors of one rack."""
     option = parser.add_argument
     option("--budget", type=_watts, required=True, metavar="WATTS", help="such as 25000 or 25kW")
     option("--peak", type=_watts, metavar="WATTS", help="make the budget continuous, under a peak")
@@ -38,8 +46,6 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         help="the sensors' defects, such as realistic or period=10,mean=10,lag=2,noise=0.17; "
         "also step, gpu-mean, flicker and fans (docs/operating/simulated.md)",
     )
-    option("--mean-limit", type=_watts, metavar="WATTS", help="a temporary limit on the mean draw")
-    add_output_arguments(parser)
 
 
 def add_output_arguments(parser: argparse.ArgumentParser) -> None:
@@ -98,7 +104,7 @@ def evaluate(
 
     Under a mean limit, the baselines and the highest minute refer to that limit.
     """
-    _check(trace, budget_watts, peak_watts)
+    check_rack(trace, budget_watts, peak_watts)
     rack = TraceRack(trace, budget_watts, peak_watts=peak_watts, seed=seed, sensors=sensors)
     allowed_watts = score.pool_watts(trace, peak_watts or budget_watts)
     held_watts = budget_watts
@@ -148,7 +154,8 @@ def lowest_budget_watts(trace: DemandTrace, nodes_count: int) -> int:
     return math.ceil(floors * MILLION / (MILLION - MARGIN_PPM_DEFAULT))
 
 
-def _check(trace: DemandTrace, budget_watts: int, peak_watts: int | None) -> None:
+def check_rack(trace: DemandTrace, budget_watts: int, peak_watts: int | None) -> None:
+    """Raise `BadDocument` if one rack cannot play a trace under this budget."""
     if len(trace.nodes) > SLOTS_MAX:
         raise BadDocument(_SHAPE)
     check_trace(trace)

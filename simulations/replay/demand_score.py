@@ -46,7 +46,7 @@ def tuned_static_limits(trace: DemandTrace, budget_watts: int) -> Limits:
 
 def _equal(trace: DemandTrace, total_watts: float) -> Limits:
     count = len(trace.columns)
-    return repeat([min(H100.limit_max_watts, total_watts / count)] * count, len(trace.rows))
+    return repeat([min(H100.limit_max_watts, total_watts / count)] * count, len(trace.seconds))
 
 
 def clairvoyant_limits(trace: DemandTrace, budget_watts: int) -> Iterator[Sequence[float]]:
@@ -83,10 +83,18 @@ def highest_minute_watts(
     trace: DemandTrace, limits: Limits, sensors: Sensors = IDEAL
 ) -> float | None:
     """Return the highest true mean draw of any 60 s; None if the trace is shorter."""
+    rows = zip(trace.rows, limits, strict=True)
+    return highest_drawn_minute_watts(trace, (sum(map(min, *row)) for row in rows), sensors)
+
+
+def highest_drawn_minute_watts(
+    trace: DemandTrace, gpu_watts: Iterable[float], sensors: Sensors = IDEAL
+) -> float | None:
+    """Like `highest_minute_watts`, from the draw of all GPUs at each time of the trace."""
     fans = Fans(sensors)
     draws = (
-        lagging_inlet_watts(sum(map(min, demand, limit)), len(demand), fans, at)
-        for at, demand, limit in zip(trace.seconds, trace.rows, limits, strict=True)
+        lagging_inlet_watts(watts, len(trace.columns), fans, at)
+        for at, watts in zip(trace.seconds, gpu_watts, strict=True)
     )
     totals, rows = list(accumulate(draws, initial=0.0)), max(1, round(60 / trace.step_seconds))
     means = ((end - start) / rows for start, end in zip(totals, totals[rows:], strict=False))

@@ -1,0 +1,144 @@
+"""Serving reserves and loans in racks of simulated agents, on generated demand."""
+
+import random
+from functools import partial
+from itertools import product
+
+import pytest
+
+from cluster.base.structs import replace
+from cluster.rack.ledger.messages import AllowanceLoan
+from cluster.rack.rebalancing import DEADBAND_WATTS_MIN
+from esnode.drivers.simulated.sensors import parse_sensors
+from esnode.readings.app import AppReading
+from esnode.readings.gpu import GpuProcess
+from esnode.readings.snapshot import AppState
+from simulations.power.trace_node import TraceGpus
+from simulations.power.trace_rack import TraceRack
+from simulations.replay import demand_score
+from tests.simulation.test_demand_replay import GPUS, activity, budget_for, trace_of
+
+APP = AppReading(endpoint="http://127.0.0.1:8000/metrics", engine="vllm")
+WORKER = GpuProcess(pid=1, kind="compute", name="VLLM::Worker", memory_used_bytes=None)
+WAKE_SECONDS = 62
+METERS = (
+    "ideal",
+    "realistic,gpu-mean=1,flicker=0.2,fans=20",
+    "period=5,mean=5,lag=2",
+    "period=60,mean=60",
+    "noise=0.17",
+)
+
+
+class ServerGpus(TraceGpus):
+    def snapshot(self, now):
+        snapshot = super().snapshot(now)
+        gpus = (replace(g, reading=replace(g.reading, processes=(WORKER,))) for g in snapshot.gpus)
+        return replace(snapshot, gpus=tuple(gpus), app=AppState(endpoints=(APP,)))
+
+
+class ServerRack(TraceRack):
+    """The first `servers` nodes serve. `delays(message)` gives the delay of each delivered copy."""
+
+    def __init__(self, trace, budget, servers, delays=lambda message: (0,), **options):
+        self._servers, self._delays, self.loans = list(trace.nodes)[:servers], delays, 0
+        super().__init__(trace, budget, **options)
+
+    def _make_gpus(self, name, sensors, rng):
+        kind = ServerGpus if name in self._servers else TraceGpus
+        return kind(self.world, GPUS, partial(self._demand, self._columns[name]), sensors, rng)
+
+    def send(self, sender, to, datagram):
+        message = datagram[1] if isinstance(datagram, tuple) else datagram
+        self.loans += isinstance(message, AllowanceLoan)
+        for delay in self._delays(message):
+            self.world.after(delay, super().send, sender, to, datagram)
+
+
+def test_idle_server_keeps_its_reserve_without_transfers_or_writes():
+    trace = trace_of(90, 120, 120, 680)
+    rack, before = ServerRack(trace, budget_for(trace, 340), servers=1), []
+    rack.at(60, lambda: before.append(activity(rack)))
+
+    server, idle, training = rack.play()[-1][::GPUS]
+
+    assert server >= 275
+    assert idle <= 210
+    assert training > server + 60
+    assert [activity(rack)] == before
+    assert rack.loans == 0
+
+
+def test_reserve_never_gets_more_than_a_busy_gpu():
+    trace = trace_of(25, 120, 680)
+
+    server, training = ServerRack(trace, budget_for(trace, 240), servers=1).play()[-1][::GPUS]
+
+    assert 230 <= server <= training + 2 * DEADBAND_WATTS_MIN / GPUS
+
+
+def waking(at, gpu):
+    return 700 if at > WAKE_SECONDS else 120
+
+
+def pulsing(period):
+    return lambda at, gpu: 700 if at > 30 and at % period < period / 2 else 120
+
+
+def network(fault, rack_of):
+    rng = random.Random(1)
+
+    def delays(message):
+        is_loan = isinstance(message, AllowanceLoan)
+        if fault == "half of all messages lost":
+            return (0,) * (rng.random() < 0.5)
+        if fault == "loans late and repeated" and is_loan:
+            return 4 + rng.random(), 6 + 20 * rng.random()
+        is_cut = fault == "partition at the wake" and rack_of().world.now > WAKE_SECONDS + 7
+        return () if is_cut else (0,)
+
+    return delays
+
+
+def run_under_a_peak(load, servers, fault, meter, seconds=130, peak_ratio=1.25):
+    trace = trace_of(seconds, *[load] * servers, *[700] * (4 - servers))
+    budget, sensors = budget_for(trace, 330), parse_sensors(meter)
+    rack = ServerRack(
+        trace, budget, servers, network(fault, lambda: rack),
+        peak_watts=int(peak_ratio * budget), sensors=sensors,
+    )  # fmt: skip
+    limits = rack.play()
+    assert rack.loans
+    assert max(map(sum, limits)) <= demand_score.pool_watts(trace, int(peak_ratio * budget))
+    return limits, demand_score.highest_minute_watts(trace, limits, sensors) / budget
+
+
+def test_neighbours_borrow_while_idle_servers_keep_their_limits():
+    limits, minute_ratio = run_under_a_peak(waking, 2, "half of all messages lost", "realistic")
+
+    trace = trace_of(20, *[700] * 4)
+    (tuned, *_) = next(iter(demand_score.tuned_static_limits(trace, budget_for(trace, 330))))
+    before, after = limits[10 * WAKE_SECONDS], limits[-1]
+    assert min(before[: 2 * GPUS]) >= tuned
+    assert min(before[2 * GPUS :]) >= tuned + 60
+    assert max(after) <= tuned + 30
+    assert minute_ratio <= 1
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("meter", METERS)
+@pytest.mark.parametrize(
+    "fault",
+    ["none", "half of all messages lost", "loans late and repeated", "partition at the wake"],
+)
+def test_every_minute_stays_within_the_budget_when_all_servers_wake(fault, meter):
+    ratios = [run_under_a_peak(waking, servers, fault, meter)[1] for servers in (1, 3)]
+    assert max(ratios) <= 1
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("period", "peak_ratio"), list(product((4, 14, 40), (1.25, 2.0))))
+def test_every_minute_stays_within_the_budget_when_servers_wake_repeatedly(period, peak_ratio):
+    load, fault = pulsing(period), "loans late and repeated"
+    ratio = run_under_a_peak(load, 2, fault, METERS[1], 160, peak_ratio)[1]
+    assert ratio <= 1
