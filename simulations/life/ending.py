@@ -23,7 +23,8 @@ _STATIC_SLACK_WATTS = 3
 _PEAK_SLACK_WATTS = 15
 """Under a peak, a node's allowance follows a change only if that is large enough."""
 _TRADED_RATIO = 0.75
-"""The part of the shared watts that a rack's only busy node must get."""
+"""The part of the shared watts that a rack's only busy node must get. An idle node with a serving
+reserve counts as busy."""
 
 
 def end_life(life: Cluster) -> None:
@@ -211,6 +212,8 @@ def _why_not_traded(life: Cluster, busy: list[Server]) -> str:
         config, hardware = life.config(server.rack), server.hardware
         assert config is not None
         shared = config.budget_watts * (1 - MARGIN_RATIO) - config.layout.charged_watts
+        peers = [one for one in life.rack(server.rack) if one is not server]
+        shared /= 1 + sum(one.serving_reserve not in ("auto", "off") for one in peers)
         lowest = MODEL.limit_min_watts * len(hardware.gpus)
         wanted = sum(map(hardware.original_watts, hardware.gpus)) - lowest
         due = lowest + _TRADED_RATIO * min(shared * SUPPLY_EFFICIENCY_RATIO, wanted)

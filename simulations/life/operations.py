@@ -372,6 +372,21 @@ def predict(life: Cluster, node: str) -> None:
         life.run(life.running(node), command)
 
 
+@operation("serving", 3, node=NODES, value=("on", "on", "450W", "off"))
+def reserve(life: Cluster, node: str, value: str) -> None:
+    """Restart an agent with another serving reserve."""
+    server = life.running(node)
+    server.stop()
+    server.serving_reserve = value
+    life.start(server)
+
+
+@operation("serving", 1, node=NODES)
+def explain(life: Cluster, node: str) -> None:
+    """Ask why a node has its cap, which must not crash in any state."""
+    life.run(life.running(node), f"power explain {node}")
+
+
 # Jobs
 
 

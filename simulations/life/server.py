@@ -92,6 +92,7 @@ class Server:
     network: Network
     sensors: str
     is_observing: bool = False
+    serving_reserve: str = "auto"
     old_version: str = ""
     """The version that the agent reports, if it pretends to be an older one."""
     is_powered: bool = True
@@ -145,6 +146,7 @@ class Server:
             "cluster_bind": f"{self.host}:{PORT}",
             "control_mode": "observe" if self.is_observing else "enforce",
             "power_rest_watts": str(REST_WATTS_PER_GPU * len(self.hardware.gpus)),
+            "power_serving_reserve": self.serving_reserve,
             "procfs_path": empty,
             "sysfs_path": empty,
         }

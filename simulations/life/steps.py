@@ -10,7 +10,7 @@ Step = tuple[str, ...]
 """An operation's name and its arguments."""
 
 _FEATURE_RATIO = 0.35
-_LATER_FEATURES = {"freeze": _FEATURE_RATIO, "rows": 0.15}
+_LATER_FEATURES = {"freeze": _FEATURE_RATIO, "rows": 0.15, "serving": _FEATURE_RATIO}
 """Each is drawn separately, so that the seeds that do not use it keep their lives."""
 _OPENING = ("add-key", "budget", "apply-site")
 """Most lives try these first, because many other operations need them."""

@@ -151,6 +151,16 @@ def test_limit_that_is_repeated_within_a_second_has_the_expected_effect(order):
     assert report(TWO_NODES, f"{BUDGET}; {steps}; wait 10; load n1 1.0")["violation"] is None
 
 
+@pytest.mark.slow
+def test_lending_keeps_each_minute_within_the_budget_when_the_server_wakes():
+    steps = "budget n1 0.2 1.2 admin 8; reserve n1 on; load n2 1.0; wait 30; explain n1"
+
+    text = transcript(TWO_NODES, f"{steps}; explain n2; load n1 1.0; wait 70")
+
+    assert "serving reserve of" in text
+    assert "is on loan from model servers" in text
+
+
 def test_restart_of_a_racks_only_node_keeps_a_temporary_limit():
     limited = "destroy n1 server; budget n2 0.7 1.2 admin 0; limit n2 0.1 3600 admin; wait 1"
 
