@@ -45,6 +45,7 @@ nav:
       - The site file: operating/site-file.md
       - Status and troubleshooting: operating/power-troubleshooting.md
       - Power allocation: operating/allocation.md
+      - Model servers: operating/serving.md
       - Continuous budget and peak: operating/peak.md
       - Temporary limits: operating/temporary-limits.md
       - Freezing and uninstalling: operating/freeze.md
