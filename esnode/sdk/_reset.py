@@ -6,6 +6,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from cluster.base.ids import NodeId
+from cluster.rack.domain_ids import domain_argument
 from cluster.rack.ledger.commands import RetireCommand
 from esnode.client import AgentEndpoint, AgentRefused, AgentUnreachable
 from esnode.power.admin import reset
@@ -22,7 +23,8 @@ from esnode.sdk._session import Session
 
 UNFINISHED = "nodes stay at their floors until this command is run again"
 Reports = dict[NodeId, dict[str, Any]]
-"""By node: its status of the domain, with the node's own `state`. Empty if it did not answer."""
+"""By node: its status of the domain, with the node's own `state` and the domains in which it is
+`quarantined`. Empty if it did not answer."""
 
 
 @dataclass(frozen=True, kw_only=True, eq=False, repr=False)
@@ -50,13 +52,20 @@ class ResetPlan(Plan):
         second = run.once("reopening", plan_reopening)
         run.append_power("reopen", second, fetch_context(run.session))
         epoch = [second.epoch.number + 1, second.rank]
-        self._wait(
+        reports = self._wait(
             run,
             "open a new ledger",
             lambda one: (
-                one.get("epoch") == epoch and one["state"] not in ("starting", "quarantined")
+                one.get("epoch") == epoch
+                and one["state"] != "starting"
+                and first.domain_id not in one["quarantined"]
             ),
         )
+        for other in sorted({name for one in reports.values() for name in one["quarantined"]}):
+            run.session.note(
+                f"a node stays at its floor, because its ledger of {other} is quarantined too; "
+                f"run `esnode power reset {domain_argument(other)}`"
+            )
         return True
 
     def _wait(self, run: Run, goal: str, is_done: Callable[[dict[str, Any]], bool]) -> Reports:
@@ -107,7 +116,14 @@ def _read(
         try:
             power = read_first_power(endpoint, [node])
             domains = (one for one in power["currencies"] if one["currency"] == record.domain_id)
-            reports[node.node_id] = next(domains) | {"state": power["state"]}
+            quarantined = [
+                one["currency"]
+                for one in power["currencies"]
+                for slot in one["slots"]
+                if (slot["node_id"], slot["state"]) == (node.node_id.hex(), "quarantined")
+            ]
+            own = {"state": power["state"], "quarantined": quarantined}
+            reports[node.node_id] = next(domains) | own
         except (AgentRefused, AgentUnreachable, KeyError, TypeError, StopIteration):
             reports[node.node_id] = {}
     return reports

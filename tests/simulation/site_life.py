@@ -411,12 +411,31 @@ def meter(site):
     site.until(lambda: site.caps_in(ROW_A) > 3500, seconds=150)
 
 
+def reset(site):
+    """A node that has lost all its ledgers needs a reset at each level."""
+    site.load(1.0, *RACKS)
+    site.write(5400, 3600, 1800)
+    site.apply()
+    site.keep({SITE: 5400, ROW_A: 3600, ROW_B: 1800})
+    server = site.life.servers["n2"]
+    server.kill()
+    for path in server.ledger_path.parent.glob("ledger-*.log"):
+        path.unlink()
+    site.life.start(server)
+    site.wait(5)
+
+    for name, following in (("r01", "row:a"), ("row:a", "site:main")):
+        assert f"power reset {following}`" in site.sign("n1", f"power reset {name}").output
+    assert "quarantined too" not in site.sign("n1", "power reset site:main").output
+    site.until(lambda: site.limit("n2") > 400)
+
+
 def main(scenario):
     with tempfile.TemporaryDirectory() as folder:
         os.chdir(folder)
         Path("esnode.toml").touch()
         try:
-            scenarios = (operate, divide, reconcile, move, upgrade, meter)
+            scenarios = (operate, divide, reconcile, move, upgrade, meter, reset)
             {one.__name__: one for one in scenarios}[scenario](Site(Path(folder)))
         except Exception:
             traceback.print_exc(file=sys.__stderr__)

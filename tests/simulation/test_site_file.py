@@ -10,7 +10,8 @@ from tests.support.harness.slow_cases import slow_cases
 
 
 @pytest.mark.parametrize(
-    "scenario", ["operate", "divide", "reconcile", *slow_cases(["move", "upgrade", "meter"])]
+    "scenario",
+    ["operate", "divide", "reconcile", *slow_cases(["move", "upgrade", "meter", "reset"])],
 )
 def test_site_file_keeps_the_limits_within_every_budget(scenario):
     command = [sys.executable, "-m", "tests.simulation.site_life", scenario]
