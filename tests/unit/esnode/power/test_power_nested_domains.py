@@ -15,6 +15,7 @@ from cluster.rack.wire import decode_meters, decode_node_state, encode_meters, e
 from esnode.cli.job.explain import power_cap_line
 from esnode.federation.status_domains import binding_budget_watts
 from esnode.power.metering import rack_reading
+from esnode.power.meters.poller import MeterPoller
 from esnode.power.rack_state import RackStateCache
 from simulations.power.site_operator import Domain, SiteOperator, rack_domain
 
@@ -94,3 +95,20 @@ def test_domain_meter_reaches_other_racks_and_stays_apart_from_the_racks_meters(
     assert decode_message(encode_message(ROW, report)) == (ROW, report)
     assert decode_meters(report.nodes[0].load.domain_meters) == (meter,)
     assert decode_meters(b"\xc1") == ()
+
+
+def test_poller_reports_a_domain_meter_apart_from_the_racks() -> None:
+    tables = [
+        {
+            "id": role,
+            "role": role,
+            "protocol": "modbus",
+            "target": "192.0.2.1",
+            "registers": f"{at}:power:u16",
+        }
+        for at, role in enumerate(("rack", "domain"))
+    ]
+
+    poller = MeterPoller(tables, node="a", rack="r00", is_covered=lambda _: False)
+
+    assert [one.id for one in (*poller.reports(), *poller.reports("domain"))] == ["rack", "domain"]
