@@ -204,12 +204,21 @@ def statvfs(path: str) -> os.statvfs_result:
     return os.statvfs(path)
 
 
-def inherit_socket(sock: "socket.socket") -> dict[str, Any]:
-    """Return the `Popen` arguments that give a child process this socket, under its number."""
+def share_files(*descriptors: int) -> tuple[dict[str, Any], tuple[int, ...]]:
+    """Return the `Popen` arguments that give these files to a child, and their numbers there."""
     if sys.platform == "win32":
         import subprocess
 
-        sock.set_inheritable(True)
-        handles = {"handle_list": [sock.fileno()]}
-        return {"startupinfo": subprocess.STARTUPINFO(lpAttributeList=handles)}
-    return {"pass_fds": (sock.fileno(),)}
+        handles = tuple(map(msvcrt.get_osfhandle, descriptors))
+        for handle in handles:
+            os.set_handle_inheritable(handle, True)
+        startup = subprocess.STARTUPINFO(lpAttributeList={"handle_list": list(handles)})
+        return {"startupinfo": startup}, handles
+    return {"pass_fds": descriptors}, descriptors
+
+
+def inherited_file(number: int) -> int:
+    """Return the descriptor of a file that the parent process gave with `share_files`."""
+    if sys.platform == "win32":
+        return msvcrt.open_osfhandle(number, os.O_NOINHERIT)
+    return number

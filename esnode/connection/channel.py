@@ -1,7 +1,6 @@
-"""Byte streams to a relay: the pipes of `ssh` or `kubectl`, or a socket from the parent process."""
+"""Byte streams to a relay: the pipes of `ssh` or `kubectl`, or those of the parent process."""
 
 import os
-import socket
 import subprocess
 import sys
 import tempfile
@@ -15,7 +14,7 @@ from esnode.connection.errors import ConnectionFailed
 RELAY_COMMAND = ("esnode", "cluster", "kubernetes", "relay")
 """Runs on the node. Constant, so no text from the user reaches a remote shell."""
 SHARED_VARIABLE = "_ESNODE_RELAY_FD"
-"""Names the file descriptor on which the console shares its connection with a command."""
+"""Names the two pipes on which the console shares its connection with a command."""
 _EXIT_SECONDS = 1.0
 _STDERR_BYTES_MAX = 8192
 
@@ -101,20 +100,17 @@ class ProcessChannel:
 
 
 class SharedChannel:
-    """A socket on which the parent process serves the relay protocol."""
+    """Pipes on which the parent process serves the relay protocol."""
 
-    def __init__(self, descriptor: int) -> None:
-        self._socket = socket.socket(fileno=descriptor)
-        self.source: IO[bytes] = self._socket.makefile("rb")
-        self.sink: IO[bytes] = self._socket.makefile("wb")
+    def __init__(self, source: int, sink: int) -> None:
+        self.source: IO[bytes] = os.fdopen(system.inherited_file(source), "rb")
+        self.sink: IO[bytes] = os.fdopen(system.inherited_file(sink), "wb")
 
     def show_progress(self) -> None:
         """Do nothing: the parent is already connected."""
 
     def close(self) -> Exception:
-        """Close the socket."""
-        with self._socket, suppress(OSError):
-            self._socket.shutdown(socket.SHUT_RDWR)
+        """Do nothing: the parent closes its pipes once `sink` is closed."""
         return ConnectionFailed("the console closed its connection")
 
     def last_error(self) -> str:

@@ -9,6 +9,6 @@ from esnode.connection.relay_client import ConnectPolicy, Relay
 
 def connect(url: str, policy: ConnectPolicy) -> Relay:
     """Start a relay to the agent, or use that of the console which started this process."""
-    if descriptor := os.environ.pop(SHARED_VARIABLE, ""):
-        return Relay(lambda may_prompt: SharedChannel(int(descriptor)), url, policy)
+    if pipes := os.environ.pop(SHARED_VARIABLE, ""):
+        return Relay(lambda may_prompt: SharedChannel(*map(int, pipes.split())), url, policy)
     return ssh.connect(url, policy) if url.startswith("ssh://") else kubectl.connect(url, policy)

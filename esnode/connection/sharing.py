@@ -1,7 +1,6 @@
 """Lets a child process use its parent's remote connection, so that the user logs in only once."""
 
 import os
-import socket
 import threading
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
@@ -19,13 +18,16 @@ def shared_connection(endpoint: AgentEndpoint | None) -> Iterator[dict[str, Any]
     if endpoint is None or endpoint.relay is None:
         yield {}
         return
-    ours, theirs = socket.socketpair()
+    (requests, child_sink), (child_source, replies) = os.pipe(), os.pipe()
 
     def serve_child() -> None:
-        with suppress(OSError), ours, ours.makefile("rb") as source, ours.makefile("wb") as sink:
+        with suppress(OSError), open(requests, "rb") as source, open(replies, "wb") as sink:
             serve(source, sink, lambda path: endpoint)
 
     threading.Thread(target=serve_child, daemon=True).start()
-    with theirs:
-        environment = {**os.environ, SHARED_VARIABLE: str(theirs.fileno())}
-        yield {**system.inherit_socket(theirs), "env": environment}
+    try:
+        options, numbers = system.share_files(child_source, child_sink)
+        yield {**options, "env": {**os.environ, SHARED_VARIABLE: " ".join(map(str, numbers))}}
+    finally:
+        os.close(child_source)
+        os.close(child_sink)

@@ -14,6 +14,8 @@ import threading
 
 import pynvml
 
+from cluster.base import system
+
 _gate = threading.Lock()
 _sessions: list[object] = []
 
@@ -46,6 +48,8 @@ def end_session(ticket: object) -> None:
 
 def take_replacement() -> bool:
     """Switch to the replacement library file, if any; return whether it was loaded."""
+    if not system.IS_LINUX:
+        return False
     with _gate:
         library = pynvml.nvmlLib
         if len(_sessions) > 1 or not isinstance(library, ctypes.CDLL):

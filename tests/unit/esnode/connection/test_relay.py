@@ -5,7 +5,7 @@ import json
 import socket
 import threading
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import closing, contextmanager
+from contextlib import closing, contextmanager, suppress
 
 import pytest
 from hypothesis import given, settings
@@ -27,6 +27,19 @@ JSON = st.recursive(
 )
 
 
+class SocketChannel(SharedChannel):
+    """On a socket, so that a test can cut the connection."""
+
+    def __init__(self, connection):
+        self._socket = connection
+        self.source, self.sink = connection.makefile("rb"), connection.makefile("wb")
+
+    def close(self):
+        with self._socket, suppress(OSError):
+            self._socket.shutdown(socket.SHUT_RDWR)
+        return super().close()
+
+
 @contextmanager
 def relayed(request, stream=None, banner=b""):
     """Yield an endpoint whose requests reach these functions, and the server's socket."""
@@ -36,7 +49,7 @@ def relayed(request, stream=None, banner=b""):
         theirs.sendall(banner)
         server = threading.Thread(target=serve, args=(source, sink, lambda path: agent))
         server.start()
-        with closing(Relay(lambda _: SharedChannel(ours.detach()), "n1", ConnectPolicy())) as relay:
+        with closing(Relay(lambda _: SocketChannel(ours), "n1", ConnectPolicy())) as relay:
             yield relay.endpoint("ssh://n1"), theirs
         server.join()
 
@@ -100,7 +113,7 @@ def test_silent_connection_ends_a_stream(monkeypatch):
     ours, theirs = socket.socketpair()
     with theirs:
         theirs.sendall(b'{"hello": 2}\n')
-        relay = Relay(lambda _: SharedChannel(ours.detach()), "n1", ConnectPolicy())
+        relay = Relay(lambda _: SocketChannel(ours), "n1", ConnectPolicy())
 
         with pytest.raises(ConnectionFailed, match="no reply within"):
             next(follow(relay.endpoint("ssh://n1"), "/"))
