@@ -58,8 +58,8 @@ if sys.platform == "win32":
         ):  # fmt: skip
             raise ctypes.WinError(code)
         with _freed(descriptor):
-            owner_sid = _sid_text(owner) if owner else _EVERYONE
-            allowed = set(_allowed_sids(acl)) if acl else {_EVERYONE}  # FAT has no ACLs
+            owner_sid = _sid_text(owner) if owner.value else _EVERYONE
+            allowed = set(_allowed_sids(acl)) if acl.value else {_EVERYONE}  # FAT has no ACLs
         user = _user_sid()
         trusted = {user, _SYSTEM, _ADMINISTRATORS, _OWNER_RIGHTS}
         if owner_sid not in trusted:

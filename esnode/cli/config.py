@@ -206,7 +206,7 @@ def _switch(ctx: click.Context, name: str, value: str) -> None:
 
 
 def _how_to_apply(names: Iterable[str]) -> str:
-    if all(KEYS[name].is_reloadable for name in names):
+    if not system.IS_WINDOWS and all(KEYS[name].is_reloadable for name in names):
         return "reload a running agent with SIGHUP"
     return "restart a running agent to apply the change"
 
