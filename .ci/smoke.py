@@ -2,10 +2,11 @@
 
 Usage: python smoke.py COMMAND...   e.g. python smoke.py esnode/bin/esnode
 
-Prints the agent's metrics, for promtool.
+Prints the agent's metrics, for promtool. EXPECTED_METRICS names further metrics to wait for.
 """
 
 import json
+import os
 import subprocess
 import sys
 import tempfile
@@ -15,9 +16,10 @@ from pathlib import Path
 
 COMMAND = sys.argv[1:]
 WAIT_SECONDS = 180
-HOST_METRICS = (
+METRICS = (
     "esnode_cpu_seconds_total", "esnode_memory_total_bytes", "esnode_filesystem_size_bytes",
     "esnode_network_rx_bytes_total", "esnode_agent_resident_memory_bytes",
+    *os.environ.get("EXPECTED_METRICS", "").split(),
 )  # fmt: skip
 OPENER = urllib.request.build_opener(urllib.request.ProxyHandler({}))
 
@@ -59,12 +61,12 @@ def check_telemetry(folder):
         with OPENER.open(url + path, timeout=WAIT_SECONDS) as response:
             return response.read().decode()
 
-    def host_metrics():
+    def complete_metrics():
         text = get("/metrics")
-        return all(f"\n{name}" in text for name in HOST_METRICS) and text
+        return all(f"\n{name}" in text for name in METRICS) and text
 
     url = wait_for(address)
-    metrics = wait_for(host_metrics)
+    metrics = wait_for(complete_metrics)
     wait_for(lambda: get("/healthz"))
     assert json.loads(get("/status"))["schema"].startswith("esnode.status/")
     with OPENER.open(f"{url}/events", timeout=WAIT_SECONDS) as events:

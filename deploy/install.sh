@@ -3,13 +3,17 @@
 set -eu
 umask 022
 
+# build.sh writes these into a release's copy.
+RELEASE_URL='' RELEASE_VERSION=''
+
 usage() {
     cat << 'END'
-Usage: install.sh [OPTIONS] SOURCE
+Usage: install.sh [OPTIONS] [SOURCE]
        install.sh [OPTIONS] --uninstall
 
 SOURCE is an esnode tar.gz, or a directory of them, as a path or URL. The archive is verified
-against the SHA256SUMS beside it. An upgrade restarts the agent; jobs and power caps stay.
+against the SHA256SUMS beside it. The install.sh of a release needs no SOURCE.
+An upgrade restarts the agent; jobs and power caps stay. A damaged installation is repaired.
 
   --version VERSION  Version to install; required if SOURCE offers several
   --sha256 HASH      Expected checksum of the archive, instead of SHA256SUMS
@@ -24,6 +28,7 @@ die() { echo "install.sh: $1" >&2; exit "${2:-1}"; }
 run() { if $dry_run; then echo "would run: $*"; else "$@"; fi; }
 finish() { if $dry_run; then echo "Dry run: nothing was changed."; else echo "$1"; fi; }
 service() { [ -n "$root" ] || run "$bundle/service.sh" "$1"; }
+checksum() { if command -v sha256sum > /dev/null; then sha256sum; else shasum -a 256; fi; }
 
 fetch() {
     case $1 in
@@ -39,23 +44,24 @@ fetch() {
 
 # Sets directory, name and sha256.
 select_archive() {
-    case $(uname -m) in
-        x86_64) arch=amd64 ;;
-        aarch64) arch=arm64 ;;
-        *) die "no package exists for $(uname -m); install the wheel instead" ;;
+    case $system/$(uname -m) in
+        Linux/x86_64) arch=amd64 name=${version:+esnode-$version-linux-amd64.tar.gz} ;;
+        Linux/aarch64) arch=arm64 name=${version:+esnode-$version-linux-arm64.tar.gz} ;;
+        Darwin/arm64) arch=arm64 name=esnode-core-macos-aarch64.tar.gz ;;
+        *) die "no archive exists for $system on $(uname -m); install the wheel, or the zip on Windows" ;;
     esac
     case $source in
         *.deb | *.rpm | *.whl) die "install $source with its package manager, or pass the tar.gz" 2 ;;
         *.tar.gz) directory=$(dirname -- "$source") name=${source##*/} ;;
-        *) directory=${source%/} name=${version:+esnode-$version-linux-$arch.tar.gz} ;;
+        *) directory=${source%/} ;;
     esac
     if [ -n "$name" ] && [ -n "$sha256" ]; then return; fi
     fetch "$directory/SHA256SUMS" "$work/sums" ||
-        die "cannot read $directory/SHA256SUMS; check SOURCE, or pass the archive with --sha256"
+        die "cannot read $directory/SHA256SUMS; check SOURCE and --version, or pass the archive with --sha256"
     if [ -z "$name" ]; then
         name=$(grep -o "esnode-[^ /]*-linux-$arch\.tar\.gz$" "$work/sums") ||
             die "$directory/SHA256SUMS lists no archive for $arch"
-        [ "$(echo "$name" | wc -l)" = 1 ] || die "$directory has several versions; pass --version" 2
+        [ "$(echo "$name" | wc -l)" -eq 1 ] || die "$directory has several versions; pass --version" 2
     fi
     : "${sha256:=$(awk -v name="$name" '$2 == name || $2 == "*" name { print $1 }' "$work/sums")}"
     [ -n "$sha256" ] || die "$directory/SHA256SUMS does not list $name"
@@ -73,14 +79,14 @@ check_name() {
 download() {
     echo "Fetching $name"
     fetch "$directory/$name" "$work/archive" || die "cannot read $directory/$name"
-    actual=$(sha256sum < "$work/archive" | cut -d' ' -f1)
+    actual=$(checksum < "$work/archive" | cut -d' ' -f1)
     [ "$actual" = "$sha256" ] ||
         die "checksum mismatch for $name: expected $sha256, got $actual. Nothing was changed"
 }
 
 check_version() {
     found=$("$1/bin/esnode" --version) ||
-        die "$name does not run here; it must be for $arch, and needs glibc 2.28. Nothing was changed"
+        die "$name does not run here; it must be for $arch, and needs glibc 2.28 or macOS 13. Nothing was changed"
     found=${found##* }
     [ "${version:-$found}" = "$found" ] || die "$name contains version $found, not $version"
 }
@@ -97,20 +103,34 @@ replace_bundle() {
     run rm -rf "$bundle.old"
 }
 
+is_intact() {
+    [ "$(cat "$bundle/$MARKER" 2> /dev/null)" = "$sha256 service=$with_service" ] || return
+    "$root/usr/local/bin/esnode" --version > /dev/null 2>&1 || return
+    if $with_service; then for unit in $UNITS; do [ -e "$units/$unit" ] || return; done; fi
+}
+
+add_links() {
+    for path in $LINKS; do
+        if [ ! -e "$bundle/$path" ]; then continue; fi
+        run mkdir -p "$root/usr/local/${path%/*}"
+        run ln "$link_options" "$bundle/$path" "$root/usr/local/$path"
+    done
+}
+
 install_esnode() {
     select_archive
     if $dry_run; then check_name; fi
     action=install
-    if [ -e "$units/esnode.service" ]; then action=upgrade; fi
-    if [ "$(cat "$bundle/$MARKER" 2> /dev/null)" = "$sha256 service=$with_service" ]; then
+    if [ -e "$units/esnode.service" ] && [ -e "$bundle/service.sh" ]; then action=upgrade; fi
+    if is_intact; then
         check_version "$bundle"
         echo "esnode $found is already installed."
         return
     fi
     download
     replace_bundle
-    run mkdir -p "$root/usr/local/bin" "$root/etc/esnode"
-    run ln -sfr "$bundle"/bin/* "$root/usr/local/bin/"
+    add_links
+    run mkdir -p "$root/etc/esnode"
     if $with_service; then
         run mkdir -p "$units"
         run cp "$bundle"/systemd/*.service "$bundle"/systemd/*.socket "$units/"
@@ -121,21 +141,34 @@ install_esnode() {
     finish "Installed esnode ${found:-}. Check this node with: esnode diagnostics"
 }
 
+# Runs nothing from the bundle, which may be damaged.
+remove_units() {
+    if [ -z "$root" ] && command -v systemctl > /dev/null; then
+        # Disable the gate first: stopping it would also stop the services that require it.
+        run systemctl --quiet disable esnode-gate.service esnode.service || true
+        # shellcheck disable=SC2086
+        if [ -d /run/systemd/system ]; then run systemctl stop $UNITS || true; fi
+    fi
+    for unit in $UNITS; do run rm -f "$units/$unit"; done
+    if [ -z "$root" ] && [ -d /run/systemd/system ]; then run systemctl daemon-reload; fi
+}
+
 uninstall_esnode() {
-    if [ ! -d "$bundle" ]; then
+    if [ ! -d "$bundle" ] && [ ! -e "$units/esnode.service" ]; then
         echo "esnode is not installed."
         return
     fi
-    if [ -e "$units/esnode.service" ]; then
-        service remove
-        for unit in "$bundle"/systemd/*.service "$bundle"/systemd/*.socket; do run rm -f "$units/${unit##*/}"; done
-        if [ -z "$root" ] && [ -d /run/systemd/system ]; then run systemctl daemon-reload; fi
-    fi
-    for command in "$bundle"/bin/*; do run rm -f "$root/usr/local/bin/${command##*/}"; done
+    if [ -e "$units/esnode.service" ]; then remove_units; fi
+    for path in $LINKS; do
+        if [ -L "$root/usr/local/$path" ]; then run rm "$root/usr/local/$path"; fi
+    done
     run rm -rf "$bundle"
     finish "Uninstalled esnode. Kept /etc/esnode and /var/lib/esnode; power limits stay until a reboot."
 }
 
+UNITS='esnode-gate.service esnode.service esnode-power.socket esnode-power.service'
+LINKS='bin/esnode bin/esnode-core share/man/man1/esnode.1.gz share/bash-completion/completions/esnode
+    share/zsh/site-functions/_esnode share/fish/vendor_completions.d/esnode.fish'
 MARKER=.installed-archive
 source='' version='' sha256='' root='' with_service=true dry_run=false uninstall=false
 while [ $# -gt 0 ]; do
@@ -159,13 +192,21 @@ while [ $# -gt 0 ]; do
         *) [ -z "$source" ] || die "pass only one SOURCE" 2; source=$option ;;
     esac
 done
+if ! $uninstall && [ -z "$source" ] && [ -n "$RELEASE_URL" ]; then
+    : "${version:=$RELEASE_VERSION}"
+    source=$RELEASE_URL/v$version
+fi
 case $uninstall,$source in
     false, | true,?*) die "pass either SOURCE (a tar.gz or its directory, as a path or URL) or --uninstall" 2 ;;
 esac
-bundle=$root/usr/lib/esnode units=$root/usr/local/lib/systemd/system
-$dry_run || [ -n "$root" ] || [ "$(id -u)" = 0 ] || die "run as root, or pass --dry-run" 4
+bundle=$root/usr/lib/esnode units=$root/usr/local/lib/systemd/system link_options=-sfr system=$(uname -s)
+if [ "$system" = Darwin ]; then bundle=$root/usr/local/lib/esnode link_options=-sf with_service=false; fi
+$dry_run || [ -n "$root" ] || [ "$(id -u)" = 0 ] || die "run as root (| sudo sh), or pass --dry-run" 4
 if [ -d "$bundle" ] && [ ! -e "$bundle/$MARKER" ]; then
     die "$bundle was not installed by this script; use apt or dnf to upgrade or remove the package"
+fi
+if [ -e "$root/usr/lib/systemd/system/esnode.service" ] && [ -L "$root/usr/bin/esnode" ]; then
+    die "a package of esnode is installed too; reinstall or remove it with apt or dnf"
 fi
 work=$(mktemp -d)
 trap 'rm -rf "$work"; $dry_run || rm -rf "$bundle.new"' EXIT

@@ -23,7 +23,7 @@ jobs:
         run: |
           sudo apt-get update && sudo apt-get install --yes rpm
           helm package deploy/helm/esnode-core --destination dist
-          deploy/build.sh
+          deploy/build.sh --release-url "$GITHUB_SERVER_URL/$GITHUB_REPOSITORY/releases/download"
       - uses: actions/upload-artifact@v4
         with: {name: dist, path: dist}
 
@@ -41,8 +41,38 @@ jobs:
           sudo dpkg -i dist/esnode_*_"$(dpkg --print-architecture)".deb
           sudo esnode power gate
 
+  archives:
+    needs: build
+    strategy:
+      matrix:
+        include:
+          - {runner: ubuntu-24.04, archive: linux-x86_64.tar.gz, python: bin/python3, command: esnode}
+          - {runner: ubuntu-24.04-arm, archive: linux-aarch64.tar.gz, python: bin/python3, command: esnode}
+          - {runner: macos-14, archive: macos-aarch64.tar.gz, python: bin/python3, command: esnode}
+          - {runner: windows-2022, archive: windows-x86_64.zip, python: python.exe, command: esnode.exe}
+    runs-on: ${{ matrix.runner }}
+    defaults:
+      run: {shell: bash}
+    steps:
+      - uses: actions/checkout@v4
+        with: {path: source, sparse-checkout: .ci, persist-credentials: false}
+      - uses: actions/download-artifact@v4
+        with: {name: dist, path: dist}
+      - name: Unpack the archive
+        env:
+          ARCHIVE: dist/esnode-core-${{ matrix.archive }}
+        run: if [[ $ARCHIVE = *.zip ]]; then 7z x "$ARCHIVE"; else tar -xf "$ARCHIVE"; fi
+      - name: Make keys, serve metrics and open the console
+        run: esnode/python/${{ matrix.python }} -I source/.ci/smoke.py "$PWD/esnode/bin/${{ matrix.command }}"
+      - name: Install and uninstall with install.sh
+        if: runner.os != 'Windows'
+        run: |
+          sudo sh dist/install.sh --no-service dist
+          /usr/local/bin/esnode --version
+          sudo sh dist/install.sh --uninstall
+
   publish:
-    needs: install
+    needs: [install, archives]
     runs-on: ubuntu-24.04
     permissions:
       contents: write

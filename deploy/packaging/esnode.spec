@@ -10,6 +10,9 @@ Summary: Power-aware agent for GPU racks
 License: Apache-2.0
 AutoReqProv: no
 Requires: glibc >= 2.28
+# Conditional, because a container has neither package.
+Requires: (kernel >= 5.3 if kernel)
+Requires: (systemd >= 240 if systemd)
 Suggests: ipmitool
 
 %description
@@ -18,6 +21,8 @@ Includes its own Python.
 
 %install
 cp -al %{esnode_root}/. %{buildroot}
+
+%pre -f %{esnode_packaging}/take-over.sh
 
 %post
 if [ "$1" = 1 ]; then /usr/lib/esnode/service.sh install; fi
@@ -38,3 +43,8 @@ fi
 /usr/bin/esnode*
 /usr/lib/esnode
 /usr/lib/systemd/system/esnode*
+/usr/share/bash-completion/completions/esnode
+/usr/share/fish/vendor_completions.d/esnode.fish
+/usr/share/zsh/site-functions/_esnode
+%doc /usr/share/man/man1/esnode.1.gz
+%doc /usr/share/doc/esnode

@@ -16,7 +16,19 @@ enable_agent() {
     }
 }
 
+# A package and install.sh keep their units in different directories.
+relink_units() {
+    for link in /etc/systemd/system/esnode*.service /etc/systemd/system/*/esnode*; do
+        if [ ! -L "$link" ] || [ -e "$link" ]; then continue; fi
+        unit=$(basename "$(readlink "$link")")
+        for directory in /usr/lib/systemd/system /usr/local/lib/systemd/system; do
+            if [ -e "$directory/$unit" ]; then ln -sf "$directory/$unit" "$link"; fi
+        done
+    done
+}
+
 prepare() {
+    relink_units
     systemd-sysusers "$(dirname "$0")/systemd/esnode.sysusers"
     if_running daemon-reload
     if [ -f /etc/systemd/system/esnode.service ]; then

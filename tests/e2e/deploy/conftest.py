@@ -1,7 +1,11 @@
 """Packages for the slow tests. Set PACKAGES_DIR to test an earlier build."""
 
+import functools
+import http.server
 import os
 import platform
+import threading
+from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
@@ -22,6 +26,18 @@ class Packages:
         self.rpm = folder / f"esnode-{version}-1.{platform.machine()}.rpm"
 
 
+@contextmanager
+def served(folder):
+    """Yield the URL of a folder on loopback."""
+    handler = functools.partial(http.server.SimpleHTTPRequestHandler, directory=folder)
+    with http.server.HTTPServer(("127.0.0.1", 0), handler) as server:
+        threading.Thread(target=server.serve_forever, args=(0.05,), daemon=True).start()
+        try:
+            yield f"http://127.0.0.1:{server.server_port}"
+        finally:
+            server.shutdown()
+
+
 @pytest.fixture(scope="session")
 def packages(tmp_path_factory):
     if built := os.environ.get("PACKAGES_DIR"):
@@ -31,6 +47,13 @@ def packages(tmp_path_factory):
     folder = tmp_path_factory.mktemp("dist")
     run(REPOSITORY / "deploy/build.sh", "--fast", "--out", folder)
     return Packages(folder, __version__)
+
+
+@pytest.fixture(scope="session")
+def bundle(packages, tmp_path_factory):
+    """The unpacked tar.gz."""
+    run("tar", "-xf", packages.tar, "-C", folder := tmp_path_factory.mktemp("bundle"))
+    return folder / "esnode"
 
 
 @pytest.fixture(scope="session")

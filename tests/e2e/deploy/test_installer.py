@@ -1,12 +1,13 @@
 """install.sh with small archives in a temporary root, and the linters of the release files."""
 
-import functools
-import http.server
-import threading
+import os
+import re
+import tomllib
 
 import pytest
+from packaging.requirements import Requirement
 
-from tests.e2e.deploy.conftest import Packages
+from tests.e2e.deploy.conftest import Packages, served
 from tests.support.harness.agents import REPOSITORY
 from tests.support.harness.peer_processes import find_program
 from tests.support.harness.programs import write_program
@@ -59,17 +60,80 @@ def test_install_upgrade_and_uninstall_keep_the_configuration(root, dist):
 
 def test_install_from_a_url_without_the_service(root, dist):
     find_program("curl", "wget")
-    handler = functools.partial(http.server.SimpleHTTPRequestHandler, directory=dist)
-    with http.server.HTTPServer(("127.0.0.1", 0), handler) as server:
-        threading.Thread(target=server.serve_forever, daemon=True).start()
-        try:
-            url = f"http://127.0.0.1:{server.server_port}/"
-            install(root, url, "--version", "1.0", "--no-service")
-        finally:
-            server.shutdown()
+    with served(dist) as url:
+        install(root, f"{url}/", "--version", "1.0", "--no-service")
 
     assert "1.0" in run(root / "usr/local/bin/esnode")
     assert not (root / "usr/local/lib/systemd").exists()
+
+
+def test_piped_script_of_a_release_installs_its_own_or_a_chosen_version(root, dist, tmp_path):
+    find_program("curl")
+    for version in ("1.0", "2.0"):
+        (tmp_path / f"v{version}").symlink_to(dist)
+    with served(tmp_path) as url:
+        script = (DEPLOY / "install.sh").read_text()
+        script = script.replace("URL='' RELEASE_VERSION=''", f"URL='{url}' RELEASE_VERSION='2.0'")
+        (tmp_path / "install.sh").write_text(script)
+        piped = ("sh", "-c", f'curl -fsSL {url}/install.sh | sh -s -- "$@"', "sh", "--root", root)
+
+        assert "Installed esnode 2.0" in run(*piped)
+        assert "Installed esnode 1.0" in run(*piped, "--version", "1.0", "--no-service")
+        assert f"cannot read {url}/v9/SHA256SUMS" in run(*piped, "--version", "9", code=1)
+        assert "Uninstalled" in run(*piped, "--uninstall")
+
+
+def test_macos_gets_its_own_archive_and_no_units(root, dist, tmp_path):
+    Packages(dist, "2.0").tar.rename(dist / "esnode-core-macos-aarch64.tar.gz")
+    run("sh", "-c", "sha256sum *macos* > SHA256SUMS", cwd=dist)
+    write_program(tmp_path, 'if [ "$1" = -s ]; then echo Darwin; else echo arm64; fi', "uname")
+    macos = {"PATH": f"{tmp_path}:{os.environ['PATH']}"}
+
+    install(root, dist, env=macos)
+
+    assert "2.0" in run(root / "usr/local/bin/esnode")
+    assert [path.name for path in (root / "usr").iterdir()] == ["local"]
+    assert not (root / "usr/local/lib/systemd").exists()
+    install(root, "--uninstall", env=macos)
+    assert files(root) == {}
+
+
+@pytest.mark.parametrize(
+    "lost", ["lib/esnode/*", "lib/esnode", "local/bin/esnode", "local/lib/systemd/system/*.socket"]
+)
+def test_damaged_installation_is_repaired_or_removed(root, dist, lost):
+    install(root, dist, "--version", "1.0")
+    intact = files(root)
+
+    run("sh", "-c", f"rm -r {lost}", cwd=root / "usr")
+    install(root, dist, "--version", "1.0")
+    assert files(root) == intact
+
+    run("sh", "-c", f"rm -r {lost}", cwd=root / "usr")
+    install(root, "--uninstall")
+    assert files(root) == {}
+
+
+def test_package_removes_every_path_that_the_script_installs():
+    script, package = (DEPLOY / "install.sh").read_text(), DEPLOY / "packaging/take-over.sh"
+    paths = " ".join(re.findall(r"^(?:UNITS|LINKS)='([^']+)'", script, re.MULTILINE)).split()
+
+    assert {path.name for path in DEPLOY.glob("systemd/*.s[eo]*")} <= set(paths)
+    assert set(paths) <= set(package.read_text().replace(";", " ").split())
+
+
+def test_lock_has_hashes_and_no_host_and_satisfies_the_project():
+    project = tomllib.loads((REPOSITORY / "pyproject.toml").read_text())["project"]
+    extras = project["optional-dependencies"]
+    locks = {path.name: path.read_text() for path in DEPLOY.glob("lock/*.txt")}
+    pins = dict(re.findall(r"^(\S+)==(\S+)", locks["requirements.txt"], re.MULTILINE))
+
+    for name, text in locks.items():
+        assert "://" not in text
+        for entry in text.replace("\\\n", "").splitlines():
+            assert re.search(r"(#|--hash=sha256:)[0-9a-f]{64}$", entry), f"{name}: {entry}"
+    for needed in map(Requirement, project["dependencies"] + extras["html"] + extras["meters"]):
+        assert pins[needed.name.lower()] in needed.specifier, "run deploy/lock/update.sh"
 
 
 @pytest.mark.parametrize(

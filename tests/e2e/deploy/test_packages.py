@@ -150,6 +150,34 @@ def test_the_other_formats_install_cap_and_uninstall(host, packages, kind):
     ]  # fmt: skip
 
 
+def test_package_and_script_take_over_from_each_other(host, packages):
+    host.upload(packages.folder / "SHA256SUMS")
+    script = f"sh {host.upload(packages.folder / 'install.sh')} {host.upload(packages.tar)}"
+    host.run(script)
+    cap(host)
+    host.run("systemctl enable esnode-gate")
+
+    for install, remove in (
+        (f"dpkg -i {host.upload(packages.deb)}", "dpkg --purge esnode"),
+        (f"rpm -i --nodeps {host.upload(packages.rpm)}", "rpm -e esnode"),
+    ):
+        assert "warning" not in host.run(f"{install} 2>&1 | grep -v ^rpm:")
+        host.run("esnode power gate; systemctl reload esnode-core")
+        assert "/local/" not in host.unit("esnode", "FragmentPath")
+        assert (
+            host.run("find /usr/local -name '*esnode*'; find /etc/systemd -xtype l -name 'esnode*'")
+            == ""
+        )
+        assert "use apt or dnf" in host.run(script, code=1)
+        host.run(f"{remove}; {script}; esnode power gate; systemctl enable esnode-gate")
+
+    host.run("rm -r /usr/lib/esnode/*; sh /tmp/install.sh --uninstall")
+    assert not host.succeeds("pgrep -f 'scripts/[e]snode'")
+    assert sorted(host.run(FIND_FILES).split()) == [
+        "/etc/esnode", "/var/lib/esnode", "/var/lib/esnode-power",
+    ]  # fmt: skip
+
+
 def test_the_checksums_match_and_the_wheel_has_the_units(packages):
     assert packages.deb.name in run("sha256sum", "-c", "SHA256SUMS", cwd=packages.folder)
     with zipfile.ZipFile(next(packages.folder.glob("*.whl"))) as wheel:

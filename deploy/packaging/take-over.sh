@@ -1,0 +1,14 @@
+#!/bin/sh
+# Runs before a package is unpacked: removes what install.sh installed, which would override the package.
+# The agent keeps running until the package restarts it.
+set -e
+[ -e /usr/lib/esnode/.installed-archive ] || exit 0
+echo "Replacing the esnode that install.sh installed; its configuration and state stay."
+for unit in esnode.service esnode-gate.service esnode-power.service esnode-power.socket; do
+    rm -f "/usr/local/lib/systemd/system/$unit"
+done
+for path in bin/esnode bin/esnode-core share/man/man1/esnode.1.gz share/bash-completion/completions/esnode \
+    share/zsh/site-functions/_esnode share/fish/vendor_completions.d/esnode.fish; do
+    if [ -L "/usr/local/$path" ]; then rm "/usr/local/$path"; fi
+done
+rm -rf /usr/lib/esnode
