@@ -17,8 +17,14 @@ def bash_blocks(page: str) -> list[str]:
 
 
 def run_script(script: str, folder: Path, *, timeout_seconds: float) -> int:
-    """Return the script's exit code, and end the agents that it leaves behind."""
+    """Return the script's exit code, and end the agents that it leaves behind.
+
+    If PACKAGE_BIN is set, `esnode` is the command in that directory.
+    """
     path = f"{Path(sys.executable).parent}:{os.environ['PATH']}"
+    if package := os.environ.get("PACKAGE_BIN"):
+        assert Path(package, "esnode").exists()
+        path = f"{package}:{path}"
     with subprocess.Popen(
         ["bash", "-c", script],
         cwd=folder,

@@ -1,0 +1,72 @@
+"""The README's `esnode` commands, from the built packages."""
+
+import re
+import shlex
+
+import pytest
+
+from esnode.runtime.clock import unix_seconds
+from tests.e2e.deploy.test_packages import CONFIG
+from tests.support.harness.agents import REPOSITORY, clean_environment
+from tests.support.harness.prometheus_server import backfill, prometheus_in
+from tests.support.harness.systemd_hosts import run, systemd_hosts
+
+pytestmark = [pytest.mark.slow, pytest.mark.process]
+
+README = (REPOSITORY / "README.md").read_text(encoding="utf-8")
+
+
+def commands_after(heading):
+    block = re.search(r"(?m)(^    .*\n)+", README[README.index(heading) :])[0]
+    return [line.partition(" # ")[0].strip() for line in block.splitlines()]
+
+
+def test_demo_runs(bundle, tmp_path):
+    [line] = commands_after("**Run it**")
+    words = line.partition("bin/esnode ")[2].split()
+    environment = clean_environment(tmp_path)
+
+    assert "migrated" in run(bundle / "bin/esnode", *words, env=environment, cwd=tmp_path)
+
+
+def test_estimate_writes_its_page(bundle, tmp_path):
+    [line] = commands_after("**Estimate your gain**")
+    now = int(unix_seconds())
+    gpus = [(node, gpu) for node in range(1, 5) for gpu in range(8)]
+    series = [
+        (
+            "DCGM_FI_DEV_POWER_USAGE",
+            {"Hostname": f"gpu-0{node}", "gpu": gpu, "modelName": "NVIDIA H100 80GB HBM3"},
+            [(at, 690 if node > 1 else 120) for at in range(now - 6 * 3600, now - 3 * 3600, 60)],
+        )
+        for node, gpu in gpus
+    ]
+    backfill(tmp_path, series)
+    with prometheus_in(tmp_path) as server:
+        words = shlex.split(line.replace("prometheus:9090", f"127.0.0.1:{server.port}"))[1:]
+        run(bundle / "bin/esnode", *words, env=clean_environment(tmp_path), cwd=tmp_path)
+
+    assert "<svg" in (tmp_path / "gain.html").read_text()
+
+
+def test_two_nodes_form_a_capped_cluster_and_run_a_job(packages, tmp_path):
+    lines = [line.removesuffix(" && esnode agent") for line in commands_after("**Use it**")]
+    init, invite, join, budget, submit, status = lines
+    with systemd_hosts(tmp_path, 2) as hosts:
+        for name, host in hosts.items():
+            config = CONFIG.replace('bind = "127.0.0.1:0', f'bind = "10.77.0.{name[1]}:7947')
+            host.run("mkdir /etc/esnode; cat > /etc/esnode/esnode.toml", input=config)
+            host.run(f"dpkg -i {host.upload(packages.deb)}")
+            host.run(re.search(r"`sudo (\S+ allow-jobs)`", README)[1])
+            host.run("ln -sf /usr/lib/esnode/python/bin/python3 /usr/local/bin/python")
+            host.run("echo 'print(6 * 7)' > /train.py")
+            host.wait_for("esnode metrics | grep ^esnode_gpu_power_watts")
+        first, second = hosts.values()
+
+        first.run(init)
+        second.run(join.replace("TOKEN", first.run(f"{invite} 2>/dev/null")))
+        first.wait_for("test $(esnode gpus | grep -c '^n[12]') = 4")
+        first.run(f"{budget} --yes; esnode power gate; cd /; {submit}")
+
+        first.wait_for("grep -x 42 /var/lib/esnode/jobs/*/output.log")
+        first.wait_for(f"{status} | grep 'kW'")
