@@ -23,6 +23,7 @@ nav:
       - Platforms and support: platform-matrix.md
   - Deploying:
       - Installing: operating/install.md
+      - Windows and macOS: operating/windows-macos.md
       - Containers and Kubernetes: operating/kubernetes.md
       - Clusters: operating/cluster.md
       - Working from a laptop: operating/remote.md
