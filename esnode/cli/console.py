@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any
 
 import click
 
+from cluster.base import system
 from esnode.cli.node import overview_reader, with_overview_options
 from esnode.cli.shared.context import (
     EXIT_UNREACHABLE,
@@ -145,7 +146,7 @@ def _backend(
     else:
         remember_options(ctx.find_root(), {"socket": ""})  # --agent overrides a remote setting
         options["--state-dir"] = folder_of_agent(ctx)
-        read_machine = overview_reader(ctx, **overview)
+        read_machine = overview_reader(ctx, **overview) if system.IS_LINUX else _no_overview
     return Backend(
         locate=locate,
         control=control,
@@ -158,4 +159,6 @@ def _backend(
 def _no_overview() -> dict[str, Any]:
     from esnode.console.backend import ActionFailed
 
+    if not system.IS_LINUX:
+        raise ActionFailed(f"{system.needs_linux('The node overview')}.")
     raise ActionFailed("The node overview reads the node's files; run the console on the node.")

@@ -9,6 +9,7 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import NamedTuple
 
+from cluster.base import system
 from esnode.client import AgentEndpoint, AgentRefused, request_document
 from esnode.config.edit import set_keys
 from esnode.console.backend import ActionFailed, Backend
@@ -54,6 +55,8 @@ def plan_switches(backend: Backend, changes: Mapping[str, bool]) -> SwitchPlan:
     control = backend.socket("Metric profiles")
     if backend.is_remote:
         raise ActionFailed("This edits the agent's settings file; run the console on the node.")
+    if not system.IS_LINUX:
+        raise ActionFailed(f"{system.needs_linux('Switching profiles')}; use `esnode config set`.")
     _agent_pid(control)
     settings = _settings(control)
     if settings is None:

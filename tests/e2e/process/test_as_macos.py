@@ -33,6 +33,12 @@ def test_agent_serves_only_telemetry_and_commands_make_keys(tmp_path):
     assert "\nesnode_power_gate" not in done.stdout
 
 
+def test_console_explains_the_missing_node_overview(tmp_path):
+    done = run(tmp_path, *ESNODE, "--state-dir=state", "console", "--once", "--screen=machine")
+
+    assert "The node overview needs Linux, and this machine runs macOS." in done.stdout
+
+
 @pytest.mark.parametrize(
     ("words", "code", "advice"),
     [
