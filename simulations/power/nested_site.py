@@ -26,10 +26,12 @@ class NestedSite(Site):
     operator: SiteOperator
 
     def __init__(
-        self, count: int, seed: int, *, is_one_row: bool = False, rack_nodes: int = 4, **more: Any
+        self, count: int, seed: int, *, is_one_row: bool = False, rack_nodes: int = 0, **more: Any
     ) -> None:
         """With `is_one_row`, the top domain is the only one above the racks."""
-        self._is_one_row, self._rack_nodes = is_one_row, rack_nodes
+        self._is_one_row = is_one_row
+        # Feeds cut across the rows only if there are four racks.
+        self._rack_nodes = rack_nodes or (2 if count < 16 and not is_one_row else 4)
         self._racks: dict[NodeId, str] = {}
         self._slot_of: dict[int, str] = {}
         """By machine."""
