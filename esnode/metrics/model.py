@@ -136,6 +136,7 @@ class RackPowerStats:
     has_disk_trouble: bool | None = None
     counts: tuple[tuple[str, int], ...] = ()
     allowance_watts: int | None = None
+    serving_reserve_watts: int | None = None
     budgets_watts: tuple[Sample, ...] = ()
     """By power domain, like the following fields."""
     peaks_watts: tuple[Sample, ...] = ()

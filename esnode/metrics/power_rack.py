@@ -47,6 +47,7 @@ RACK_POWER = (
         ("power_floor_watts", "gauge", "Minimum power always reserved for this node's slot.", _one(lambda p: p.floor_watts)),
         ("power_demand_watts", "gauge", "Estimated lowest cap without throttling.", _one(lambda p: p.demand_watts)),
         ("power_allowance_watts", "gauge", "Mean draw allowed to this node under a continuous budget; absent without a peak.", _one(lambda p: p.allowance_watts)),
+        ("power_serving_reserve_watts", "gauge", "Sum of the GPU limits that this node's model servers keep ready for bursts.", _one(lambda p: p.serving_reserve_watts)),
         ("power_throttle_watts", "gauge", "Emergency cap reduction applied because the rack's measured draw was too high.", _one(lambda p: p.throttle_watts)),
         ("power_gate_open", "gauge", "1 while power control allows jobs to start on this node.", _one(lambda p: p.is_gate_open)),
         ("power_refusing", "gauge", "1 while the hardware fails to apply a lower cap.", _one(lambda p: p.is_refusing)),

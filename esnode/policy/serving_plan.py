@@ -91,6 +91,8 @@ def _gpus_of(app: AppReading, snapshot: Snapshot, workloads: Sequence[Workload])
         if gpu.reading is not None and gpu.uuid not in others
         if any((one.name or "").lower().startswith(names) for one in gpu.reading.processes or ())
     )
+    if len(workloads) == 1 and workloads[0].app is None:  # an esnode job without `metrics_url`
+        owned = workloads[0].gpus
     host = urlsplit(app.endpoint).hostname or ""
     is_local = host in ("localhost", "::1") or host.startswith("127.")
     return named or (owned if is_local and app.engine not in _ALWAYS_NAMED else ())

@@ -66,6 +66,9 @@ def count_power(powering: PowerController) -> RackPowerStats | None:
             for name, domain in domains.items()
             for guarantee in Guarantee
         ),
+        serving_reserve_watts=sum(one.reserve.watts for one in status.devices if one.reserve)
+        if status.devices
+        else None,
         allowance_watts=None if view is None else view.allowance_watts,
         floors_watts=_each(status, lambda config: sum(slot.floor_watts for slot in config.slots)),
         grades=tuple(

@@ -292,6 +292,7 @@ RACK_POWER_STATS = RackPowerStats(
     peaks_watts=((("rack:r01",), 65000),),
     guarantees=((("rack:r01", "minute"), True), (("rack:r01", "peak"), False)),
     allowance_watts=6500,
+    serving_reserve_watts=560,
     caps_watts=((("rack:r01",), 50000),),
     draws_watts=((("rack:r01",), 41000),),
     floors_watts=((("rack:r01",), 9000),),

@@ -75,6 +75,13 @@ def test_reserve_covers_only_the_gpus_of_a_scraped_engine(app, users, reserved):
     assert " ".join(plan_reserves(snapshot, list_workloads(snapshot, ()))) == reserved
 
 
+@pytest.mark.parametrize(("url", "reserved"), [(URL, ["g0"]), ("http://other:8000/metrics", [])])
+def test_local_server_belongs_to_the_only_job_on_a_gpu(url, reserved):
+    job = Workload(kind="esnode", id="1", name="chat", gpus=("g0",), labels={})
+
+    assert list(plan_reserves(node(scraped(VLLM_RECORDED, url)), [job])) == reserved
+
+
 def scheduled(name, gpu, choice):
     job = SchedulerJob(
         id=name, attempt="0", cgroup_id=name, name=name, user="", power_reserve=choice
