@@ -26,6 +26,8 @@ def site_rows(cluster: Mapping[str, Any], top: str | None = None) -> list[SiteRo
     known: dict[str, Any] = above | {
         rack_domain_id(one["id"]): _rack(one) for one in cluster["racks"]
     }
+    emptied = {rack for one in above.values() for rack in one["racks"]}
+    known = {rack_domain_id(rack): _rack_without_nodes(rack) for rack in emptied} | known
     inner = {part for some in parts.values() for part in some}
     tops = sorted(known.keys() - inner, key=lambda key: (-len(known[key]["racks"]), key))
     shown: set[str] = set()
@@ -66,6 +68,13 @@ def _rack(rack: Mapping[str, Any]) -> Any:
     }
 
 
+def _rack_without_nodes(rack: str) -> Any:
+    """A rack whose nodes were all removed still has its slots in the domains above."""
+    unknown = ("budget_watts", "peak_watts", "limit_watts", "draw_watts", "caps_watts")
+    row = {"id": rack_domain_id(rack), "racks": [rack], "grade": "", "has_no_nodes": True}
+    return row | dict.fromkeys(unknown) | {"is_draw_complete": False, "is_binding": False}
+
+
 def is_in_trouble(row: SiteRow) -> bool:
     """Whether a budget is exceeded or not enforced."""
     bound = row["peak_watts"] or row["budget_watts"]
@@ -80,6 +89,8 @@ def render_tree(rows: Sequence[SiteRow]) -> str:
 
 def notes_of(row: SiteRow, watts_text: Callable[[int], str] = long_watts) -> str:
     """Describe what an operator should know about a budget."""
+    if row.get("has_no_nodes"):
+        return "no node in the cluster"
     notes = ["NOT enforced"] if row["grade"] == "C" and not row.get("is_shadow") else []
     notes += [] if row["is_draw_complete"] else ["not every node reports"]
     notes += ["holds nodes back"] if row["is_binding"] else []

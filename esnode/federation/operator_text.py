@@ -108,9 +108,8 @@ def _describe_power_command(kind: str, body: bytes, call: NodeNameLookup) -> str
         return f"malformed {kind}, ignored ({error})"
     match command:
         case GenesisCommand(currency=domain_id, budget_watts=watts, slots=slots):
-            return (
-                f"power budget of {domain_id} was created with {watts:,} W and {len(slots)} slots"
-            )
+            count = "1 slot" if len(slots) == 1 else f"{len(slots)} slots"
+            return f"power budget of {domain_id} was created with {watts:,} W and {count}"
         case BudgetSet(currency=domain_id, budget_watts=watts, settles=settles):
             settled = ", which resolves a fork of the operator log" if settles else ""
             if watts == WATTS_MAX:
@@ -125,7 +124,7 @@ def _describe_power_command(kind: str, body: bytes, call: NodeNameLookup) -> str
         case RetireCommand(currency=domain_id, out=out, evidence=evidence):
             gone = ", ".join(call(node_id) for node_id in out)
             if evidence == RELEASE_EVIDENCE:
-                return f"{gone} left {domain_id} with their rack"
+                return f"the rack of {gone} left {domain_id}"
             return f"{gone} decommissioned from {domain_id} as powered off{_note_suffix(evidence)}"
         case ChangePrepared(currency=domain_id):
             return f"change to {domain_id} prepared: {change_text(command)}"

@@ -199,8 +199,10 @@ def _is_binding(status: PowerStatus, config: DomainConfig) -> bool:
     """Whether the reachable members ask for more than they hold.
 
     A node asks only for what its other domains allow, so this is the budget that holds it back.
+    A frozen node is held by the freeze instead.
     """
-    rows, value = live_reports(status, config.domain_id), _share_value(status, config)
+    rows = [row for row in live_reports(status, config.domain_id) if not row.demand.is_fixed]
+    value = _share_value(status, config)
     demands = [row.demand for row in rows]
     asked = sum(min(one.demand_watts, one.maximum_watts) for one in demands)
     held = sum(row.shares + sum(promise.shares for promise in row.promises) for row in rows)

@@ -307,25 +307,27 @@ def find_retiring_node(context: PowerContext, text: str) -> InventoryNode:
     """Find the node to retire, even if gossip no longer knows the node."""
     met = {node.node_id for node in context.machines}
     names = {node_id: name for name, node_id in context.log.log.forgotten}
-    forgotten = [
-        InventoryNode(
+    configs = context.domain_configs.values()
+    forgotten = {
+        slot.node_id: InventoryNode(
             node_id=slot.node_id,
             name=names.get(slot.node_id, slot.node_id.short),
             rack=config.domain_id.partition(":")[2],
             state="forgotten",
         )
-        for config in context.domain_configs.values()
+        # A node is in several domains; its rack's comes last, and wins.
+        for config in sorted(configs, key=lambda one: is_rack_domain(one.domain_id))
         for slot in config.slots
         if slot.node_id is not None and slot.node_id not in met
-    ]
-    machines = [*context.machines, *forgotten]
+    }
+    machines = [*context.machines, *forgotten.values()]
     # A reimaged machine shares its name with its successor, and only the old one can be retired.
     old = [
         node
         for node in machines
         if node.name == fold_name(text)
         and not node.is_reporting
-        and any(config.has_slot(node.node_id) for config in context.domain_configs.values())
+        and any(config.has_slot(node.node_id) for config in configs)
     ]
     return old[0] if len(old) == 1 else find_machine(machines, text)
 

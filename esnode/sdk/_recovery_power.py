@@ -6,6 +6,7 @@ from functools import partial
 
 from cluster.base.ids import NodeId
 from cluster.base.structs import dataclass
+from cluster.rack.domain_ids import domain_argument
 from cluster.rack.ledger.commands import JoinCommand, RetireCommand
 from cluster.rack.ledger.domain_config import DomainConfig
 from cluster.rack.units import PowerDomainId
@@ -112,7 +113,7 @@ def recover_power(
         error or _retry(partial(check, step), seconds)
         for step, error in zip(steps, errors, strict=True)
     ]
-    return [error for error in errors if error]
+    return list(dict.fromkeys(filter(None, errors)))
 
 
 def _retry(action: Callable[[], None], seconds: float) -> str:
@@ -154,6 +155,13 @@ def _next_command(
         new = None  # another run has given the slot away
     if _is_retired(config, step.node_id) and new is None:
         return None
+    if config.holders and step.off.issuperset(config.holders):
+        name, nodes = domain_argument(config.domain_id), config.holders
+        dead = " ".join(f"--powered-off {context.names.get(one, one.short)}" for one in nodes)
+        raise PowerCommandError(
+            f"no node of {config.domain_id} is left to take its watts. Once a new node has joined "
+            f"the cluster there, run `esnode power reset {name} {dead}`"
+        )
     known = member_state(session, context, config)
     if new is not None and _is_retired(config, step.node_id):
         return plan_join(config, new, known=known, machines=context.machines)

@@ -3,6 +3,7 @@
 import time
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
+from itertools import chain
 from typing import Any
 
 from cluster.base.ids import NodeId
@@ -123,7 +124,10 @@ def _read(
                 if (slot["node_id"], slot["state"]) == (node.node_id.hex(), "quarantined")
             ]
             own = {"state": power["state"], "quarantined": quarantined}
-            reports[node.node_id] = next(domains) | own
+            # A node that takes a dead member's slot does not show a row before it has a ledger.
+            is_current = any("reset_token" in one for one in power["currencies"])
+            unlisted = [{"reset_token": None}] * (is_current and node.node_id not in record.members)
+            reports[node.node_id] = next(chain(domains, unlisted)) | own
         except (AgentRefused, AgentUnreachable, KeyError, TypeError, StopIteration):
             reports[node.node_id] = {}
     return reports

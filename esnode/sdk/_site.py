@@ -10,7 +10,7 @@ from functools import partial
 from math import inf
 
 from cluster.rack.declarations import Declaration, encode_declaration, leaves_of
-from cluster.rack.domain_ids import domain_argument, is_rack_domain, rack_domain_id
+from cluster.rack.domain_ids import domain_argument, domain_kind, is_rack_domain, rack_domain_id
 from cluster.rack.ledger.domain_config import DomainConfig
 from cluster.rack.ledger.layout import Layout
 from cluster.rack.ledger.nesting import nested_slot_name
@@ -88,7 +88,9 @@ class SitePlan(Plan):
             known = {one["id"]: one for one in status.get("domains", ())}
             for rack in status["racks"]:
                 known[rack_domain_id(rack["id"])] = rack.get("domain") or rack["power"]
-            states = [(one.name, known.get(key, {})) for key, one in self.site.items()]
+            # Without a node in the cluster, a rack has no grade to wait for.
+            keys = (key for key in self.site if key in known or not is_rack_domain(key))
+            states = [(self.site[key].name, known.get(key, {})) for key in keys]
             observed[:] = [name for name, state in states if state.get("is_shadow")]
             names = [name for name, state in states if state.get("grade") not in ("A", "B")]
             line = f"{len(states) - len(names)} of {len(states)} budgets are enforced"
@@ -259,7 +261,8 @@ def plan_site(
         if change.action is Action.REMOVE and change.domain_id in context.domain_configs:
             _budgets.check_not_frozen(context, context.domain_configs[change.domain_id])
         if change.layout and change.after and change.action is not Action.LOWER:
-            notes = oversized_notes(change.after.watts, change.layout.slots, context.machines)
+            slots, noun = change.layout.slots, domain_kind(change.domain_id)
+            notes = oversized_notes(change.after.watts, slots, context.machines, noun)
             warnings += (f"{name_in_file(change.domain_id)}: {line}" for line in notes)
     return SitePlan(
         steps=tuple(map(describe, changes)),

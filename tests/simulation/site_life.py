@@ -133,6 +133,7 @@ def operate(site):
     site.sign("n5", "cluster freeze --domain row-a --reason test")
     frozen = [name for name in RACKS if "freeze" in site.run(name, "power status --json").document]
     assert frozen == ["n1", "n2", "n3", "n4"]
+    site.until(lambda: not any(one["is_binding"] for one in site.tree("row-a").values()))
     assert "domains row-a, row-b, site" in site.sign("n5", "cluster unfreeze --rack b", 2).output
     site.sign("n5", "cluster unfreeze --rack row-a")
     explained = site.run("n6", "power explain n1").output
@@ -300,7 +301,7 @@ def move(site):
     site.keep({SITE: 5400, ROW_A: 3600, ROW_B: 3600})
     interrupt(site, "remove slot r02/u01")
     site.keep({SITE: 5400, ("r01",): 3600, ("r02", "r03"): 3600})
-    interrupt(site, "left row:a with their rack")
+    interrupt(site, " left row:a")
     site.wait(5)
     assert site.run("n3", "power status --json").document["gate"]["is_open"]
     site.apply("n3")
@@ -430,12 +431,40 @@ def reset(site):
     site.until(lambda: site.limit("n2") > 400)
 
 
+def replace_row(site):
+    """Every node of a rack dies, and with it the whole of its row."""
+    site.load(1.0, *RACKS)
+    site.write(4800, 4200, 1800)
+    site.apply()
+    site.keep({SITE: 4800, ROW_A: 4200, ROW_B: 1800})
+    for name in ("n5", "n6"):
+        site.life.servers[name].power_off()
+        site.life.destroyed[name] = site.life.servers.pop(name)
+    site.wait(15)
+
+    output = site.sign("n1", "cluster recover n5 n6 --powered-off", exit_code=1).output
+    site.until(lambda: site.caps_in(ROW_A) > 3450)
+    assert re.search(r"r03 .* no node", site.run("n1", "power site status").output)
+    assert "has no node in the cluster" in site.run("n1", "power status r03").output
+    assert "Nothing to change" in site.apply()
+    site.bounds = {}  # until the new node has heard of the budgets
+    site.life.add("n7", "r03")
+    site.load(1.0, "n7")
+    site.wait(5)
+    site.keep({SITE: 4800, ROW_A: 4200, ROW_B: 1800})
+    for command in dict.fromkeys(re.findall(r"`esnode (power reset [^`]+)`", output)):
+        site.sign("n1", command)
+    site.sign("n1", "power join n7 --slot u01")
+    site.until(lambda: site.limit("n7") > 300)
+    assert "CAPACITY of row:b" in site.run("n7", "power capacity row-b").output
+
+
 def main(scenario):
     with tempfile.TemporaryDirectory() as folder:
         os.chdir(folder)
         Path("esnode.toml").touch()
         try:
-            scenarios = (operate, divide, reconcile, move, upgrade, meter, reset)
+            scenarios = (operate, divide, reconcile, move, upgrade, meter, reset, replace_row)
             {one.__name__: one for one in scenarios}[scenario](Site(Path(folder)))
         except Exception:
             traceback.print_exc(file=sys.__stderr__)

@@ -8,11 +8,10 @@ import pytest
 from tests.support.harness.agents import REPOSITORY
 from tests.support.harness.slow_cases import slow_cases
 
+SLOW = slow_cases(["move", "upgrade", "meter", "reset", "replace_row"])
 
-@pytest.mark.parametrize(
-    "scenario",
-    ["operate", "divide", "reconcile", *slow_cases(["move", "upgrade", "meter", "reset"])],
-)
+
+@pytest.mark.parametrize("scenario", ["operate", "divide", "reconcile", *SLOW])
 def test_site_file_keeps_the_limits_within_every_budget(scenario):
     command = [sys.executable, "-m", "tests.simulation.site_life", scenario]
 

@@ -125,6 +125,7 @@ def _describe_rack(
     from esnode.client import request_document
     from esnode.power.admin.inventory import read_machines
     from esnode.power.capacity.rack import node_slots
+    from esnode.power.site.names import resolve_name
 
     endpoint = query_endpoint(ctx)
     socket = relay_endpoint(ctx)
@@ -133,7 +134,8 @@ def _describe_rack(
         machines, own = read_machines(cluster), str(cluster["asked"]["rack"])
         rack = (rack or own).removeprefix("rack:")
         domains = cluster.get("domains", ())
-        racks = sorted({node.rack for node in machines}) + [one["id"] for one in domains]
+        racks, ids = sorted({node.rack for node in machines}), [one["id"] for one in domains]
+        rack, racks = resolve_name(rack, racks, ids), racks + ids
         if rack not in racks:
             fail(f"unknown rack {rack}; known racks: {', '.join(racks)}", code=EXIT_USAGE)
         domain, has_budget = read_domain(endpoint, rack, is_own=rack == own)

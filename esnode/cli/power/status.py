@@ -140,6 +140,8 @@ def _read_rack(endpoint: "AgentEndpoint", rack: str | None) -> dict[str, Any]:
                 "rack": found | {"power": power},
             }
         rack_row = next((entry for entry in document["racks"] if entry["id"] == rack), None)
+        if rack_row is None and any(rack in entry["racks"] for entry in domains):
+            fail(f"rack {rack} has no node in the cluster", code=EXIT_DEGRADED)
         if rack_row is None:
             choices = (
                 ", ".join(str(entry["id"]) for entry in (*document["racks"], *domains)) or "none"

@@ -6,7 +6,13 @@ from math import ceil
 from cluster._compat import FieldAlias
 from cluster.base.ids import NodeId
 from cluster.base.structs import dataclass
-from cluster.rack.domain_ids import domain_argument, domain_id_of, is_rack_domain, rack_domain_id
+from cluster.rack.domain_ids import (
+    domain_argument,
+    domain_id_of,
+    domain_kind,
+    is_rack_domain,
+    rack_domain_id,
+)
 from cluster.rack.fair_share import parked
 from cluster.rack.ledger.commands import MILLION, BudgetSet, Slot
 from cluster.rack.ledger.domain_config import DomainConfig
@@ -87,7 +93,7 @@ def lowest_budget_watts(charter: DomainConfig) -> int:
 
 
 def oversized_notes(
-    watts: int, slots: Sequence[Slot], machines: Sequence[InventoryNode]
+    watts: int, slots: Sequence[Slot], machines: Sequence[InventoryNode], noun: str = "rack"
 ) -> list[str]:
     """A warning if a budget is far above the most that the rack can draw.
 
@@ -103,7 +109,7 @@ def oversized_notes(
     if not largest or watts <= OVERSIZED_RATIO * most:
         return []
     return [
-        f"{watts_text(watts)} is {watts / most:.1f} times the rack's maximum draw of "
+        f"{watts_text(watts)} is {watts / most:.1f} times the {noun}'s maximum draw of "
         f"{watts_text(round(most))}, so no node would ever be capped. Check the number and the unit"
     ]
 
@@ -223,7 +229,7 @@ def _notes(
     settles: Sequence[bytes],
     peak_watts: int | None,
 ) -> list[str]:
-    notes = oversized_notes(watts, config.slots, machines)
+    notes = oversized_notes(watts, config.slots, machines, domain_kind(config.domain_id))
     if not config.version.is_unanimous and settles:
         notes.append(
             "the operator log has conflicting budgets; the lowest, "

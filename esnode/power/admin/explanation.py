@@ -96,11 +96,12 @@ def _explain_domain(domain: Mapping[str, Any], slot: Mapping[str, Any], name: st
     shared = integer_of(domain, "shared_watts")
     sentences = [_explain_allocation(name, slot["slot"], str(domain_id), floor, share, shared)]
     if state in STATE_SENTENCES:
-        why = slot.get("why")
+        why = None if state == "silent" else slot.get("why")  # it would repeat the sentence
         sentences.append(STATE_SENTENCES[state] + (f" ({why})" if why else ""))
     demand, priority = integer_of(slot, "demand_watts"), integer_of(slot, "priority")
     if share is not None and demand is not None and state != "missing":
-        sentences.append(_explain_demand(share, demand, priority))
+        is_trading = state != "silent"  # otherwise its unused power is not available
+        sentences += [_explain_demand(share, demand, priority)] * (is_trading or demand > share)
     if slot.get("is_behind") is True:
         sentences.append(
             f"The node has not applied budget version {domain.get('version')} yet; until it does, "

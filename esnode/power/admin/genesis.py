@@ -9,7 +9,7 @@ from cluster.base.errors import Malformed
 from cluster.base.ids import NodeId
 from cluster.base.structs import dataclass
 from cluster.identity.operator_records import BODY_BYTES_MAX
-from cluster.rack.domain_ids import domain_argument, is_rack_domain
+from cluster.rack.domain_ids import domain_argument, domain_kind, is_rack_domain
 from cluster.rack.fair_share import split
 from cluster.rack.ledger.commands import (
     MILLION,
@@ -113,7 +113,8 @@ def plan_genesis(
     _check_record(genesis)
     slots = _slots(genesis, node_by_slot)
     notes = _notes(genesis, slots, [node for node in machines if node.rack == rack_of(domain_id)])
-    notes = [*oversized_notes(genesis.budget_watts, genesis.slots, machines), *notes]
+    noun = domain_kind(genesis.domain_id)
+    notes = [*oversized_notes(genesis.budget_watts, genesis.slots, machines, noun), *notes]
     return GenesisPlan(founded=genesis, slots=slots, notes=tuple(notes))
 
 

@@ -6,6 +6,7 @@ from cluster.base.ids import NodeId
 from cluster.rack.domain_ids import rack_domain_id
 from cluster.rack.ledger.commands import RetireCommand
 from cluster.rack.ledger.domain_config import DomainConfig
+from cluster.rack.ledger.nesting import rack_of_slot
 from cluster.rack.units import FIRST_EPOCH, Epoch
 from esnode.power.admin.errors import PowerCommandError, raise_if_any
 from esnode.power.admin.inventory import InventoryNode
@@ -16,7 +17,7 @@ def plan_reset(
 ) -> RetireCommand:
     """Build the record that quarantines every ledger. `off` are confirmed to be powered off.
 
-    If no member remains, reporting nodes of the rack take the members' slots.
+    If no member remains, reporting nodes of its racks take the members' slots.
 
     Raises:
         PowerCommandError: a member neither reports nor is confirmed to be off, or does both.
@@ -60,8 +61,10 @@ def _successors(
     added = []
     for node in machines:
         is_new = not config.has_slot(node.node_id) and node.node_id not in retired
-        if is_new and node.is_reporting and config.domain_id == rack_domain_id(node.rack):
-            fitting = (slot for slot in free if (node.lowest_watts or 0) <= slot.floor_watts)
+        if is_new and node.is_reporting:
+            is_own = config.domain_id == rack_domain_id(node.rack)
+            in_rack = (slot for slot in free if is_own or rack_of_slot(slot.name) == node.rack)
+            fitting = (slot for slot in in_rack if (node.lowest_watts or 0) <= slot.floor_watts)
             if slot := next(fitting, None):
                 free.remove(slot)
                 added.append((node.node_id, slot.name))

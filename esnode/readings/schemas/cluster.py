@@ -162,6 +162,7 @@ class SiteRow(_DomainTotals):
 
     budget_watts: int | None
     depth: int
+    has_no_nodes: NotRequired[bool]
 
 
 class ClusterStatus(TypedDict):
