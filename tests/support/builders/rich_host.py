@@ -2,7 +2,7 @@
 
 from esnode.metrics.aliases_node import MEMORY_SIZES, PROTOCOL_COUNTERS
 from esnode.metrics.aliases_system import SOCKET_COUNTS, TRACKING_COUNTERS
-from esnode.readings.app import AppReading, TokenCount
+from esnode.readings.app import AppReading, LatencyTotal, TokenCount
 from esnode.readings.host import (
     Absence,
     BlockDeviceReading,
@@ -287,5 +287,7 @@ APP = AppReading(
     requests_running=3.0,
     requests_waiting=1.0,
     progress_total=4096.0,
+    first_token_latency=LatencyTotal(seconds=2.5, count=10.0),
+    token_latency=LatencyTotal(seconds=7.5, count=240.0),
     absent=ABSENT,
 )
