@@ -155,7 +155,7 @@ def _next_command(
         new = None  # another run has given the slot away
     if _is_retired(config, step.node_id) and new is None:
         return None
-    if config.holders and step.off.issuperset(config.holders):
+    if config.holders and set(config.holders) <= step.off:
         name, nodes = domain_argument(config.domain_id), config.holders
         dead = " ".join(f"--powered-off {context.names.get(one, one.short)}" for one in nodes)
         raise PowerCommandError(
