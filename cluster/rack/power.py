@@ -106,6 +106,9 @@ class RackPower:
         self.older_peers: Collection[NodeId] = ()
         """Members whose agents ignore a peak. The driver keeps this current."""
         self._racks: Mapping[NodeId, str] = {}
+        self.awaits_configs = False
+        """Set before `start` to choose no cap until `apply_configs`. The ledgers alone do not show
+        a domain that has yet to admit this node."""
 
     def set_racks(self, racks: Mapping[NodeId, str]) -> None:
         """Set each node's rack. Call before `apply_configs` if a domain may span racks."""
@@ -337,7 +340,7 @@ class RackPower:
         self, charters: Mapping[PowerDomainId, DomainConfig], now: float, *, are_kept: bool = True
     ) -> list[Effect]:
         """Apply domain configurations. No retirement is signed until `are_kept` (durable)."""
-        was_outside = self._is_outside
+        was_outside, self.awaits_configs = self._is_outside, False
         rack = domain_argument(self._rack_domain_id)
         self._required = [
             domain_id
@@ -596,6 +599,8 @@ class RackPower:
 
     def _target_watts(self, now: float) -> int | None:
         """Return the target cap, or None if there is none. It never rises in a rollback check."""
+        if self.awaits_configs:
+            return None
         claims = [
             (domain.ceiling_watts(self._demand), domain.cap_reason)
             for domain in self._domains.values()

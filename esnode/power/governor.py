@@ -123,6 +123,7 @@ class PowerGovernor:
             rng=random.Random(deps.rng.getrandbits(64)),
             decide_seconds=DECIDE_SECONDS,
         )
+        self.power.awaits_configs = not all(map(is_rack_domain, deps.rack_state.charters))
         self.freeze: Freeze | None = None
         self._read_freeze()
         self._link = CapLink(

@@ -188,6 +188,7 @@ class PowerNode:
             rng=random.Random(self._chance.getrandbits(64)),
         )
         self.power.set_racks(self.racks)
+        self.power.awaits_configs = bool(self.racks)
         self._attach(self.power, actuator)
         self.records_count = records_count
         self.receive_records(self.records_count, is_new=True)

@@ -38,6 +38,13 @@ def test_caps_stay_within_every_level_under_chaos(nodes: int) -> None:
     assert (outcome.figures["one_epoch_total"], outcome.figures["quarantined_total"]) == (1, 0)
 
 
+@pytest.mark.slow
+def test_node_that_reboots_between_joining_its_rack_and_its_row_stays_parked() -> None:
+    outcome = play(RunRequest(scenario="chaos-site", nodes=8, seed=47, loss_ratio=0.2))
+
+    assert outcome.violations == ()
+
+
 def test_node_that_runs_outside_its_row_is_detected() -> None:
     outcome = play(
         RunRequest(
