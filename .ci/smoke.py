@@ -73,6 +73,8 @@ def check_telemetry(folder):
         assert b"esnode.status/" in next(line for line in events if line.startswith(b"data: "))
     assert "Memory" in esnode("status", "--state-dir", folder, codes=(0, 1))
     assert "Memory" in esnode("console", "--once", "--state-dir", folder)
+    power = esnode("power", "status", "--state-dir", folder, codes=(0, 1))
+    assert ("needs Linux" in power) == ("--socket ssh://NODE" in power), power
     return metrics
 
 

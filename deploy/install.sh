@@ -111,7 +111,7 @@ is_intact() {
 
 add_links() {
     for path in $LINKS; do
-        if [ ! -e "$bundle/$path" ]; then continue; fi
+        if ! $dry_run && [ ! -e "$bundle/$path" ]; then continue; fi
         run mkdir -p "$root/usr/local/${path%/*}"
         run ln "$link_options" "$bundle/$path" "$root/usr/local/$path"
     done

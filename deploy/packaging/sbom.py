@@ -14,7 +14,7 @@ BINARY = re.compile(r".*\.(so(\.\d+)*|dylib|dll|pem)")
 def _component(kind: str, name: str, version: str, licence: str | None) -> dict[str, Any]:
     component: dict[str, Any] = {"type": "library", "name": name, "version": version}
     component["purl"] = f"pkg:{kind}/{name}@{version}"
-    if licence and "\n" not in licence:  # some wheels put the whole text there
+    if licence:
         component["licenses"] = [{"license": {"name": licence}}]
     return component
 
@@ -30,13 +30,19 @@ def conda_components(environment: Path, python: Path) -> Iterator[dict[str, Any]
                 "conda", record["name"], record["version"], record.get("license")
             )
             component["purl"] += f"?build={record['build']}&channel=conda-forge"
+            if digest := record.get("sha256"):
+                component["hashes"] = [{"alg": "SHA-256", "content": digest}]
             yield component
 
 
 def wheel_components(python: Path) -> Iterator[dict[str, Any]]:
     """Yield the installed Python distributions."""
     for one in distributions(path=[str(next(python.rglob("site-packages")))]):
+        classifiers = one.metadata.get_all("Classifier") or ()
+        named = (line.rpartition(":: ")[2] for line in classifiers if line.startswith("License ::"))
         licence = one.metadata.get("License-Expression") or one.metadata.get("License")
+        if not licence or "\n" in licence:  # some wheels put the whole text there
+            licence = next(named, None)
         yield _component("pypi", re.sub(r"[-_.]+", "-", one.name).lower(), one.version, licence)
 
 

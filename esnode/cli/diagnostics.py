@@ -57,7 +57,8 @@ def diagnostics(ctx: click.Context, as_json: bool, bundle: str | None = None) ->
     """Check drivers, permissions and collectors on this node, and suggest fixes.
 
     Runs every collector once. Needs no agent and changes nothing. Exits with 1 if a check is
-    BROKEN.
+    BROKEN. With --agent, the lines `agent` and `node meter` describe that agent, and all others
+    this machine.
 
     \b
     esnode diagnostics

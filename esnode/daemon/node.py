@@ -231,9 +231,11 @@ class Node:
             count_aiops=self.insights.aiops_stats, count_history=self.insights.history_stats,
             count_meters=self._meters.stats, more_status=self.insights.status,
         )  # fmt: skip
-        self.cluster_service.error = system.needs_linux("cluster membership")
+        advice = "; select a node with --socket ssh://NODE"
+        self.cluster_service.error = system.needs_linux("cluster membership") + advice
+        self.power.error = system.needs_linux("power control") + advice
         self.work.error = system.needs_linux("job scheduling")
-        self.power.deps.gate.close(system.needs_linux("power control"))
+        self.power.deps.gate.close(self.power.error)
 
     def _freeze_pause(self) -> Pause | None:
         return self._freeze.pause()

@@ -14,6 +14,7 @@ import click
 
 from esnode.cli.cluster.enrolment import default_node_name, request_join
 from esnode.cli.shared.context import EXIT_DEGRADED, EXIT_USAGE, agent_options, fail
+from esnode.cli.shared.linux_only import require_linux
 from esnode.cli.shared.options import (
     config_home,
     control_endpoint,
@@ -90,6 +91,7 @@ def init(
     node_name = None if keys_only else default_node_name(node, remote)
     folder = Path(operator_dir) if operator_dir else authority_folder(config_home(), cluster)
     if node_name is not None and remote is None:
+        require_linux(ctx, "pass --keys-only, or select a node with --socket ssh://NODE")
         check_no_node(identity_folder(ctx))
     if found_again:
         keys = _authority_of(*load_operator_folder(str(folder), cluster))

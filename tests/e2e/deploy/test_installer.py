@@ -140,6 +140,7 @@ def test_lock_has_hashes_and_no_host_and_satisfies_the_project():
     ("words", "code", "message"),
     [
         (". --version 2.0 --dry-run", 0, "would run"),
+        (". --version 2.0 --dry-run", 0, "usr/local/share/man/man1/esnode.1.gz"),
         ("--uninstall --dry-run", 0, "would run"),
         (". --version 3.0", 1, "does not run here"),
         (". --version 4.0", 1, "checksum mismatch"),

@@ -388,6 +388,7 @@ def test_required_gate_rejects_only_gpu_pods_without_it(cluster):
         ("tsdb: {hostPath: history}", "hostPath"),
         ("nodeSelector: {gpu: true}", "nodeSelector"),
         ("budgets: {r01: {power: lots, nodes: 3}}", "power"),
+        ("budgets: {r01: {power: 44kQ, nodes: 3}}", "r01.power (44kQ) is not a power value"),
         ("budgets: {r01: {power: 20kW, peak: 10kW, nodes: 3}}", "r01.peak (10kW) must be above"),
         ("budgets: {r01: {power: 4.5 kW, peak: 4500, nodes: 3}}", "must be above"),
     ],

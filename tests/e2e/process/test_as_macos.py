@@ -43,7 +43,7 @@ def test_console_explains_the_missing_node_overview(tmp_path):
     ("words", "code", "advice"),
     [
         ("agent --listen-address 127.0.0.1:0 --scheduler slurm", 2, "remove scheduler"),
-        ("cluster init lab", 2, "--socket ssh://NODE"),
+        ("cluster init lab", 2, "--keys-only, or select a node with --socket ssh://NODE"),
         ("job list", 3, "--socket ssh://NODE"),
         ("demo", 2, "run it on a node"),
     ],
