@@ -27,8 +27,8 @@ FAULTS = {
     ),
     "older-member-forgotten": (
         TWO_NODES,
-        "add-key n1; switch-version n2; wait 10; down n2 stop; restart n1 kill; wait 10; "
-        "budget n1 0.4 0 ops 0",
+        f"{BUDGET}; add-key n1; switch-version n2; wait 10; down n2 stop; restart n1 kill; "
+        "wait 10; budget n1 0.2 0 ops 0",
         "older-member",
     ),
     "revocation-revives-limits": (
