@@ -1,5 +1,6 @@
 """Peers that are slow, silent, false or many: each costs little and hangs nobody."""
 
+import gc
 import random
 import resource
 import socket
@@ -369,11 +370,14 @@ async def test_thousand_unknown_peers_leak_no_memory(tmp_path: Path) -> None:
     end = End.make(tmp_path)
 
     async def knock(count: int) -> int:
-        for _ in range(count):
-            stream = await trio.open_tcp_stream(*served.where)
-            await stream.send_all(b"\x16\x03\x01")
-            await trio.aclose_forcefully(stream)
-        await until(lambda: served.server.connections_count == 0)
+        for _ in range(count // 50):
+            for _ in range(50):
+                stream = await trio.open_tcp_stream(*served.where)
+                await stream.send_all(b"\x16\x03\x01")
+                await trio.aclose_forcefully(stream)
+            # Neither a backlog nor garbage that awaits collection is a leak.
+            await until(lambda: served.server.connections_count == 0)
+            gc.collect()
         return resource.getrusage(resource.RUSAGE_SELF).ru_maxrss
 
     async with serving(end) as served:
