@@ -251,7 +251,7 @@ class NvmlDriver:
                 raise DeviceFault(f"{what}: NVML is being re-opened")
             lease = self._lease
             if lease is None:
-                raise DriverUnavailable("NVML is not initialized; the agent retries shortly")
+                raise DriverUnavailable("NVML is not open; the agent retries shortly")
             lease.calls += 1
         try:
             yield lease.session
