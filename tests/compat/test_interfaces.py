@@ -3,6 +3,7 @@
 import importlib
 import inspect
 import re
+import sys
 from functools import reduce
 
 import click
@@ -13,6 +14,9 @@ from esnode.cli import cli
 from tests.compat import interfaces
 from tests.compat.release import COMMITS
 from tests.support.harness.agents import running_agent, wait_until
+
+UNAVAILABLE = ("dnp3py", "gufo", "paho", "pymodbus") if sys.version_info >= (3, 15) else ()
+"""The `dev` extra leaves out `meters` on those versions."""
 
 
 @pytest.fixture(scope="module", params=COMMITS)
@@ -65,7 +69,12 @@ def signature_break(entry, value):
 def test_python_names_and_signatures(frozen):
     broken = []
     for module_name, entries in sections(frozen, "python"):
-        module = importlib.import_module(module_name)
+        try:
+            module = importlib.import_module(module_name)
+        except ModuleNotFoundError as error:
+            if str(error.name).partition(".")[0] in UNAVAILABLE:
+                continue
+            raise
         for entry in entries:
             *owners, name = re.split("[( ]", entry)[0].split(".")
             try:

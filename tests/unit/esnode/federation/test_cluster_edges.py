@@ -306,6 +306,7 @@ async def test_follower_wakes_on_an_event_and_on_close() -> None:
 
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="another user is needed")
+@pytest.mark.filterwarnings("ignore:This process .* is multi-threaded")  # the child takes no lock
 def test_other_users_are_denied_on_the_control_socket(tmp_path: Path) -> None:
     opened = open_control_socket(tmp_path)
     (tmp_path / "agent.sock").chmod(0o666)
