@@ -11,7 +11,7 @@ import signal
 import socket
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from functools import partial
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 import structlog
 import trio
@@ -217,20 +217,15 @@ class Node:
         self._controllers = self._make_controllers() | make_kubernetes_controllers(
             loaded.config, environment, self._state_path, self.cluster_service, self.power
         )
-        self._endpoints = self._make_endpoints()
-        self._publisher = self._make_publisher()
         if not system.IS_LINUX:
             self._keep_only_telemetry()
+        self._endpoints = self._make_endpoints()
+        self._publisher = self._make_publisher()
 
     def _keep_only_telemetry(self) -> None:
         """Drop the controllers that need Linux. Their routes stay, and report the reason."""
         kept = telemetry_only.CONTROLLERS
         self._controllers = {name: one for name, one in self._controllers.items() if name in kept}
-        self._publisher = SnapshotPublisher(
-            self.config, self._counts, self._cache, count_events=self.events.stats,
-            count_aiops=self.insights.aiops_stats, count_history=self.insights.history_stats,
-            count_meters=self._meters.stats, more_status=self.insights.status,
-        )  # fmt: skip
         advice = "; select a node with --socket ssh://NODE"
         self.cluster_service.error = system.needs_linux("cluster membership") + advice
         self.power.error = system.needs_linux("power control") + advice
@@ -390,14 +385,17 @@ class Node:
         add_limit_routes(app, self.cluster_service, self._limit_recorder)
 
     def _make_publisher(self) -> SnapshotPublisher:
+        def status_of(name: str) -> Callable[[], Any]:
+            return self._controllers[name].status if name in self._controllers else lambda: None
+
         return SnapshotPublisher(
             self.config,
             self._counts,
             self._cache,
-            self._controllers["cluster"].status,
-            self._controllers["power"].status,
-            self._controllers["jobs"].status,
-            self._controllers["control"].status,
+            status_of("cluster"),
+            status_of("power"),
+            status_of("jobs"),
+            status_of("control"),
             self.events.stats,
             count_aiops=self.insights.aiops_stats,
             count_history=self.insights.history_stats,
