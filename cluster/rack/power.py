@@ -64,11 +64,14 @@ class RackPower:
         public_key_of: PublicKeyOf,
         rng: random.Random,
         decide_seconds: float = DECIDE_SECONDS,
+        awaits_configs: bool = False,
     ) -> None:
         """Start from the persisted ledgers.
 
         `decide_seconds` batches demand changes. `rack_currency` applies to every machine in the
-        rack, member or not. `may_found` is False if an expected ledger is missing.
+        rack, member or not. `may_found` is False if an expected ledger is missing. With
+        `awaits_configs`, no cap is chosen until `apply_configs`: the ledgers alone do not show a
+        domain that has yet to admit this node.
         """
         self._own = own
         self._rack_domain_id = rack_currency
@@ -106,9 +109,7 @@ class RackPower:
         self.older_peers: Collection[NodeId] = ()
         """Members whose agents ignore a peak. The driver keeps this current."""
         self._racks: Mapping[NodeId, str] = {}
-        self.awaits_configs = False
-        """Set before `start` to choose no cap until `apply_configs`. The ledgers alone do not show
-        a domain that has yet to admit this node."""
+        self._awaits_configs = awaits_configs
 
     def set_racks(self, racks: Mapping[NodeId, str]) -> None:
         """Set each node's rack. Call before `apply_configs` if a domain may span racks."""
@@ -340,7 +341,7 @@ class RackPower:
         self, charters: Mapping[PowerDomainId, DomainConfig], now: float, *, are_kept: bool = True
     ) -> list[Effect]:
         """Apply domain configurations. No retirement is signed until `are_kept` (durable)."""
-        was_outside, self.awaits_configs = self._is_outside, False
+        was_outside, self._awaits_configs = self._is_outside, False
         rack = domain_argument(self._rack_domain_id)
         self._required = [
             domain_id
@@ -599,7 +600,7 @@ class RackPower:
 
     def _target_watts(self, now: float) -> int | None:
         """Return the target cap, or None if there is none. It never rises in a rollback check."""
-        if self.awaits_configs:
+        if self._awaits_configs:
             return None
         claims = [
             (domain.ceiling_watts(self._demand), domain.cap_reason)

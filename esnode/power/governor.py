@@ -122,8 +122,8 @@ class PowerGovernor:
             public_key_of=self._public_key_of,
             rng=random.Random(deps.rng.getrandbits(64)),
             decide_seconds=DECIDE_SECONDS,
+            awaits_configs=not all(map(is_rack_domain, deps.rack_state.charters)),
         )
-        self.power.awaits_configs = not all(map(is_rack_domain, deps.rack_state.charters))
         self.freeze: Freeze | None = None
         self._read_freeze()
         self._link = CapLink(

@@ -186,9 +186,9 @@ class PowerNode:
             verifier=self._verifier,
             public_key_of=self._public_key_of,
             rng=random.Random(self._chance.getrandbits(64)),
+            awaits_configs=bool(self.racks),
         )
         self.power.set_racks(self.racks)
-        self.power.awaits_configs = bool(self.racks)
         self._attach(self.power, actuator)
         self.records_count = records_count
         self.receive_records(self.records_count, is_new=True)
