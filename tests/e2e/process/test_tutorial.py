@@ -42,7 +42,8 @@ TUTORIAL = (
     ("power status", "01", r"(?s)grade A: enforced and metered.*u01 +n1 +\S+ +2\.\d\dk +[89]\d\d "),
     ("jobs", "0", r"(?s)(?=.*train +n1 +running[^\n]* [78]\d%).*tune +n2 +running[^\n]* [78]\d%"),
     ("power status", "01", r"peak +6\.00 kW +caps stay within the peak"),
-    ("why", "0", r"Power limits make train [45]\d% slower now"),
+    # 49 to 59 % by the default curve; 57 to 68 % if the restarted agent saw the job uncapped first.
+    ("why", "0", r"Power limits make train [4-6]\d% slower now"),
     # A stalled agent leaves a gap in the limit's record for good.
     ("power limit report", "01", r"r01 .* 4\.40 kW"),
     ("cluster events", "0", ""),
