@@ -142,7 +142,7 @@ class PowerDomain:
                         SendMessage(to=to, currency=self.domain_id, message=message, copies=copies)
                     )
                 case LedgerAlarm(line=line):
-                    self._effects.append(PowerAlarm(line=line))
+                    self._effects.append(PowerAlarm(line=line, is_listed=True))
         return is_any
 
     def _queue_emergency_effects(self, effects: Iterable[EmergencyEffect]) -> None:
@@ -199,9 +199,7 @@ class PowerDomain:
         for line in charter.alarms:
             if line not in self._alarmed:
                 self._alarmed[line] = None
-                self._effects.append(
-                    PowerAlarm(line=f"{self.domain_id}: {line}", is_of_config=True)
-                )
+                self._effects.append(PowerAlarm(line=f"{self.domain_id}: {line}", is_listed=True))
 
     def enforce_limits(self, now: float) -> None:
         """Apply the temporary limits that are due."""

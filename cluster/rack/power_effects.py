@@ -68,8 +68,8 @@ class PowerAlarm:
     """A one-time alert for operators."""
 
     line: str
-    is_of_config: bool = False
-    """The domain's configuration lists the alarm for as long as it applies."""
+    is_listed: bool = False
+    """The domain's configuration or ledger lists the alarm for as long as it applies."""
 
 
 Effect: TypeAlias = (

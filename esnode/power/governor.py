@@ -396,7 +396,7 @@ class PowerGovernor:
             case SetCap():
                 self._link.pending = effect
                 self._cap_requested.set()
-            case PowerAlarm(line=line, is_of_config=True):
+            case PowerAlarm(line=line, is_listed=True):
                 deps.alarm(line, is_standing=True)  # the domain's status lists it while it applies
             case EmergencyChanged(reason=reason, witness=witness) if witness is not None:
                 report_effect(replace(effect, reason=self._with_node_name(reason, witness)), deps)

@@ -67,6 +67,7 @@ class Account:
         self._number = 0
         self._effects: list[Effect] = []
         self._alarmed: dict[str, None] = {}
+        self._hold_alarms: dict[str, str] = {}
 
     def send(self, to: Iterable[NodeId], message: Message, *, copies: int = 1) -> None:
         """Queue a message to each recipient."""
@@ -82,7 +83,7 @@ class Account:
 
     @property
     def alarms(self) -> tuple[str, ...]:
-        """All alerts since startup."""
+        """All alerts since startup, except those of holds that have ended."""
         return tuple(self._alarmed)
 
     def drain(self) -> list[Effect]:
@@ -124,19 +125,24 @@ class Account:
         if self.pending_state.quarantine:
             return
         self.reserved.clear()
-        self.alarm(f"{self.state.domain_id}: {reason}; this node is capped at its floor")
+        self.alarm(self._floor_alarm(reason))
         self.persist(Quarantined(reason=reason))
 
     def hold(self, kind: str, reason: str) -> None:
         """Suspend spending until `release`."""
         if kind not in self.held:
             self.reserved.clear()
-            self.alarm(f"{self.state.domain_id}: {reason}; this node is capped at its floor")
+            self.alarm(self._floor_alarm(reason))
+            self._hold_alarms[kind] = self._floor_alarm(reason)
         self.held[kind] = reason
 
     def release(self, kind: str) -> None:
-        """End a hold."""
+        """End a hold, and its alert."""
         self.held.pop(kind, None)
+        self._alarmed.pop(self._hold_alarms.pop(kind, ""), None)
+
+    def _floor_alarm(self, reason: str) -> str:
+        return f"{self.state.domain_id}: {reason}; this node is capped at its floor"
 
     @property
     def is_believed(self) -> bool:

@@ -339,7 +339,8 @@ def _settle(cap: Mapping[str, Any]) -> str:
 def _alarms(document: Mapping[str, Any], style: TableStyle) -> str:
     lines = [str(line) for line in document.get("alarms") or ()]
     for domain in document["currencies"]:
-        lines += [f"{domain['currency']}: {line}" for line in domain.get("alarms") or ()]
+        prefix = f"{domain['currency']}: "
+        lines += [prefix + line.removeprefix(prefix) for line in domain.get("alarms") or ()]
     return "\n".join(
         f"! {style.paint(cell_text(line), 'warning')}" for line in dict.fromkeys(lines)
     )

@@ -169,3 +169,15 @@ def test_budget_below_the_floors_raises_alarm() -> None:
 
     assert log.charter.version.watts == 0
     assert "below the floors" in log.charter.alarms[0]
+
+
+def test_alarm_of_a_hold_ends_with_the_hold() -> None:
+    fork = Fork()
+    node = BenchNode(A)
+    hear(node, fork.charter(fork.high))
+    hear(node, fork.charter(fork.low))
+    assert "superseded budget record" in node.ledger.view().alarms[-1]
+
+    hear(node, fork.charter(fork.high))
+
+    assert node.ledger.view().alarms == ()
