@@ -55,7 +55,7 @@ _NEXT_STEPS = {
     "cluster-frozen": "Resume with `esnode cluster unfreeze`.",
     "rack-frozen": "Resume with `esnode cluster unfreeze --rack {rack}`.",
     "freeze-pending": "Run `esnode power status` on {node}, unless this clears in a minute.",
-    "power-quarantined": "Give the rack new ledgers with `esnode power reset {rack}`.",
+    "power-quarantined": "Run that command. It names any other domain that needs a reset too.",
     "power-gate-closed": "Fix the cause named above; until then no job starts on {node}.",
     "power-meter-unusable": "Run `esnode power meter test` on {node}.",
     "power-brake": "Check the power supplies and feeds of {node}.",
