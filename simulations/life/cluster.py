@@ -183,9 +183,9 @@ class Cluster:
         """Return a rack's slots and margin, as the operator signed them."""
         return self._configs.get(domain_id_of(rack))
 
-    def has_slot(self, server: Server) -> bool:
-        """Whether the operator gave a server a slot."""
-        config = self.config(server.rack)
+    def has_slot(self, server: Server, domain: str = "") -> bool:
+        """Whether the operator gave a server a slot in a domain; by default, in its rack."""
+        config = self.config(domain or server.rack)
         return config is not None and server.node_id in config.holders
 
     def is_current(self, server: Server) -> bool:

@@ -1,7 +1,9 @@
 """The end of every life: the faults stop, the racks must trade again, and nothing may remain."""
 
-from collections.abc import Callable
+import re
+from collections.abc import Callable, Iterable
 from contextlib import suppress
+from functools import partial
 from math import inf
 
 import trio
@@ -25,6 +27,8 @@ _PEAK_SLACK_WATTS = 15
 _TRADED_RATIO = 0.75
 """The part of the shared watts that a rack's only busy node must get. An idle node with a serving
 reserve counts as busy."""
+_RESET_ADVICE = re.compile(r"`esnode power reset (\S+)`")
+_RESETS_MAX = 4
 
 
 def end_life(life: Cluster) -> None:
@@ -32,8 +36,8 @@ def end_life(life: Cluster) -> None:
     life.loop.start(lambda: _finish_jobs(life))
     _end_faults(life)
     _end_claims(life)
-    _expect(life, "operator-log", lambda: why_site_is_not_applied(life), 2 * _CONVERGE_SECONDS)
-    _expect(life, "operator-log", lambda: why_site_remains(life), _CONVERGE_SECONDS)
+    if life.domains:
+        _end_site(life)
     racks = sorted({server.rack for server in life.servers.values()})
     budgeted = [rack for rack in racks if life.expected.budget(rack).watts < inf]
     for rack in budgeted:
@@ -95,10 +99,55 @@ def _end_faults(life: Cluster) -> None:
         if life.unrecovered:
             operations.wait(life, 10)
             rack = life.destroyed[life.unrecovered[0]].rack
-            if rack in life.expected.needs_reset and life.rack(rack):
-                with suppress(Skip):
-                    operations.reset(life, _current(life, rack).name)
+            _reset(life, [rack] if rack in life.expected.needs_reset else [])
+            _repair_site(life)
             operations.recover(life, _current(life, rack if life.rack(rack) else "").name)
+
+
+def _reset(life: Cluster, domains: Iterable[str]) -> None:
+    for domain in domains:
+        if servers := life.rack(domain):
+            _current(life)
+            with suppress(Skip):
+                operations.reset_domain(life, servers[0], domain)
+
+
+def _end_site(life: Cluster) -> None:
+    """Repair the domains above racks. They must trade, and can then be removed."""
+    if life.expected.frozen:
+        operations.unfreeze(life, _current(life).name, "cluster")
+    _repair_site(life)
+    _expect(life, "operator-log", lambda: why_site_is_not_applied(life), 2 * _CONVERGE_SECONDS)
+    _repair_site(life)
+    admitted = [
+        server
+        for server in life.servers.values()
+        if all(life.has_slot(server, domain) for domain in _domains_of(life, server))
+    ]
+    for server in sorted(admitted, key=_limits_watts)[:1]:
+        operations.load(life, server.name, 1.0)
+        _expect(life, "trading", partial(_why_not_traded, life, [server]), _RELEASE_SECONDS)
+        operations.load(life, server.name, 0.0)
+    _expect(life, "operator-log", lambda: why_site_remains(life), _CONVERGE_SECONDS)
+
+
+def _repair_site(life: Cluster) -> None:
+    """Finish the interrupted resets, and run those that the alerts ask for after a loss."""
+    expected = life.expected
+    for _ in range(_RESETS_MAX):
+        if not life.domains or not (expected.needs_reset or expected.has_lost_ledger):
+            return
+        operations.wait(life, 10)
+        alerts = life.run(_current(life), "cluster alerts").output
+        if not (due := expected.needs_reset.union(_RESET_ADVICE.findall(alerts))):
+            return
+        _reset(life, sorted(due))
+
+
+def _domains_of(life: Cluster, server: Server) -> list[str]:
+    """Return the domains whose budgets bound a server."""
+    above = (domain for domain in life.domains if server.rack in life.racks_under(domain))
+    return [one for one in (server.rack, *above) if life.expected.budget(one).watts < inf]
 
 
 def _end_claims(life: Cluster) -> None:
@@ -209,11 +258,9 @@ def _limits_watts(server: Server) -> int:
 
 def _why_not_traded(life: Cluster, busy: list[Server]) -> str:
     for server in busy:
-        config, hardware = life.config(server.rack), server.hardware
-        assert config is not None
-        shared = config.budget_watts * (1 - MARGIN_RATIO) - config.layout.charged_watts
-        peers = [one for one in life.rack(server.rack) if one is not server]
-        shared /= 1 + sum(one.serving_reserve not in ("auto", "off") for one in peers)
+        hardware = server.hardware
+        parts = (_due_shared_watts(life, server, domain) for domain in _domains_of(life, server))
+        shared = min(parts, default=inf)
         lowest = MODEL.limit_min_watts * len(hardware.gpus)
         wanted = sum(map(hardware.original_watts, hardware.gpus)) - lowest
         due = lowest + _TRADED_RATIO * min(shared * SUPPLY_EFFICIENCY_RATIO, wanted)
@@ -223,6 +270,14 @@ def _why_not_traded(life: Cluster, busy: list[Server]) -> str:
                 f"{_limits_watts(server)} W instead of at least {due:.0f} W"
             )
     return ""
+
+
+def _due_shared_watts(life: Cluster, server: Server, domain: str) -> float:
+    config = life.config(domain)
+    assert config is not None
+    shared = config.budget_watts * (1 - MARGIN_RATIO) - config.layout.charged_watts
+    peers = [one for one in life.rack(domain) if one is not server]
+    return shared / (1 + sum(one.serving_reserve not in ("auto", "off") for one in peers))
 
 
 def _why_not_removed(life: Cluster, racks: list[str]) -> str:

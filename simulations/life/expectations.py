@@ -77,7 +77,9 @@ class Expectations:
     policies: dict[str, tuple[int, float]] = field(default_factory=dict)
     """By server: the limit that its policy sets, and when the policy was applied."""
     needs_reset: set[str] = field(default_factory=set)
-    """The racks in which a ledger was lost, or a reset was interrupted."""
+    """The domains in which a ledger was lost, or a reset was interrupted."""
+    has_lost_ledger: bool = False
+    """Such a node is also quarantined in the domains that it joins before the reset."""
     informed_seconds: dict[str, float] = field(default_factory=dict)
     """By server: it must know of everything that happened until then, and have acted on it."""
     member_since: dict[str, dict[bytes, float]] = field(default_factory=dict)

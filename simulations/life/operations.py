@@ -161,6 +161,7 @@ def lose_ledger(life: Cluster, node: str) -> None:
     down(life, node, "kill")
     server.ledger_path.unlink()
     life.expected.needs_reset.add(server.rack)
+    life.expected.has_lost_ledger = True
     up(life, node)
 
 
@@ -168,15 +169,20 @@ def lose_ledger(life: Cluster, node: str) -> None:
 def reset(life: Cluster, via: str) -> None:
     """Give a node's rack new ledgers, without the destroyed members."""
     server = life.running(via)
-    if life.expected.budget(server.rack).watts == inf:
+    reset_domain(life, server, server.rack)
+
+
+def reset_domain(life: Cluster, server: Server, domain: str) -> None:
+    """Give a rack, a row or the site new ledgers, without the destroyed members."""
+    if life.expected.budget(domain).watts == inf:
         raise Skip
-    lost = [one for one in life.destroyed.values() if one.rack == server.rack]
-    off = "".join(f" --powered-off {one.node_id}" for one in lost if life.has_slot(one))
-    outcome = life.sign(server, f"power reset {server.rack} --yes --timeout 15s{off}")
+    lost = (one for one in life.destroyed.values() if life.has_slot(one, domain))
+    off = "".join(f" --powered-off {one.node_id}" for one in lost)
+    outcome = life.sign(server, f"power reset {domain} --yes --timeout 15s{off}")
     if outcome.exit_code == 0:
-        life.expected.needs_reset.discard(server.rack)
+        life.expected.needs_reset.discard(domain)
     elif "began" in outcome.output:
-        life.expected.needs_reset.add(server.rack)
+        life.expected.needs_reset.add(domain)
 
 
 # Temporary limits

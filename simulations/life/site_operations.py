@@ -105,13 +105,32 @@ def reboot_site(life: Cluster) -> None:
         operations.up(life, name)
 
 
+@operation("rows", 0.7, node=NODES)
+def lose_ledgers(life: Cluster, node: str) -> None:
+    """Restart an agent without any of its ledgers, which quarantines it in every domain."""
+    server = life.running(node)
+    paths = list(server.ledger_path.parent.glob("ledger-*.log"))
+    if len(paths) < 2:
+        raise Skip
+    operations.down(life, node, "kill")
+    for path in paths:
+        path.unlink()
+    life.expected.needs_reset.add(server.rack)
+    life.expected.has_lost_ledger = True
+    operations.up(life, node)
+
+
+@operation("rows", 0.7, node=NODES, domain=_DOMAINS)
+def reset_row(life: Cluster, node: str, domain: str) -> None:
+    """Give a row or the site new ledgers."""
+    operations.reset_domain(life, life.running(node), domain)
+
+
 def why_site_remains(life: Cluster) -> str:
     """Try to remove every budget above racks, after the faults have ended."""
     node = next(iter(life.servers))
     for domain in life.domains:
         with suppress(Skip):
-            if life.expected.frozen:
-                operations.unfreeze(life, node, "cluster")
             if (config := life.config(domain)) and config.layout.pending:
                 life.sign(life.running(node), f"power slot cancel {domain} --yes")
             life.sign(life.running(node), f"power budget remove {domain} --yes", ADMIN)
@@ -120,13 +139,10 @@ def why_site_remains(life: Cluster) -> str:
 
 def why_site_is_not_applied(life: Cluster) -> str:
     """Try to finish the last site file, unless a node needs another step of an operator first."""
-    servers, expected = life.servers.values(), life.expected
-    if not life.domains or life.destroyed or expected.needs_reset:
+    if life.destroyed:
         return ""
     node, why = next(iter(life.servers)), "a node lacks records"
     with suppress(Skip):
-        if expected.frozen:
-            operations.unfreeze(life, node, "cluster")
         outcome = _apply(life, node, _RESUME_SECONDS)
         if outcome.exit_code == 0:
             _check_applied(life, node)
@@ -134,6 +150,6 @@ def why_site_is_not_applied(life: Cluster) -> str:
         why = outcome.output.strip().splitlines()[-1]
         for domain in life.domains if "slot cancel" in outcome.output else ():
             life.sign(life.running(node), f"power slot cancel {domain} --yes")
-    is_complete = all(map(life.has_slot, servers))
+    is_complete = all(map(life.has_slot, life.servers.values()))
     needs_two_files = "while its racks change" in why or "cannot hold" in why
     return f"the site file cannot be applied: {why}" if is_complete and not needs_two_files else ""

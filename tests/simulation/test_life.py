@@ -199,6 +199,20 @@ def test_wholly_quarantined_rack_trades_again_after_a_reset():
     assert text.count("reset of the ledgers of rack:r01 completed") == 2
 
 
+def test_status_is_healthy_again_after_a_reset():
+    text = transcript(TWO_NODES, f"{BUDGET}; lose-ledger n1; wait 3; reset n2; wait 10")
+
+    assert re.search(r"n1\$ esnode power status --json\n *[\d.]+  exit code 0", text)
+
+
+@pytest.mark.slow
+def test_alerts_lead_through_the_reset_of_every_domain_of_a_lost_disk():
+    text = transcript(TWO_RACKS, "apply-site n1 together 0.6 0.7 15; lose-ledgers n1")
+
+    completed = re.findall(r"reset of the ledgers of (\S+) completed", text)
+    assert sorted(completed) == ["rack:r01", "row:a", "site:main"]
+
+
 def test_new_server_takes_over_a_rack_whose_members_are_all_destroyed():
     steps = f"{BUDGET}; wait 3; destroy n1 rack; add-server"
 
