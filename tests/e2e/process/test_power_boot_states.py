@@ -114,7 +114,7 @@ def test_full_disk_fails_closed_tells_peers_and_recovers(rack: PowerRack) -> Non
     disks.make_image(image)
     state.rename(copy)
     state.mkdir()
-    for journal in copy.glob("*.sqlite3-journal"):  # SQLite would delete it and free its blocks
+    for journal in copy.rglob("*.sqlite3-*"):  # SQLite would delete it and free its blocks
         journal.unlink()
     rack.within[NODE] = private_mounts(
         f"mount -o loop '{image}' '{state}' && cp -a '{copy}/.' '{state}' && "
