@@ -285,7 +285,9 @@ class BackupSender:
         if (peers and holder is None) or (remote and holder not in remote):
             witnesses = remote or [peer.node_id for peer in peers]
             witness = next((node for node in witnesses if node in informed), witnesses[0])
-            lost = f"its only backup was on {self.peers.name_of(holder)}" if holder else reason
+            lost = f"it has no backup; the last attempt ended with: {reason}" if work else reason
+            if holder:
+                lost = f"its only backup was on {self.peers.name_of(holder)}"
             await self._request(witness, encode_backup(backup.public(lost)))
             informed.add(witness)
         interval = _RUNNING_SECONDS if job.is_live else _QUEUED_SECONDS
