@@ -6,12 +6,12 @@ import os
 import shlex
 import subprocess
 import sys
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from functools import partial
 
 from simulations.driver import OK, VIOLATED, Parser, emit, run_all
 from simulations.life.mutants import MUTANTS
-from simulations.life.operations import OPERATIONS
+from simulations.life.operations import NODES, OPERATIONS
 from simulations.life.runner import Plan, Result, run_life, shrink
 from simulations.life.steps import Step, format_steps, parse_steps
 
@@ -27,6 +27,9 @@ Run whole agents and the real commands through random operations and faults, in 
 A failing seed is shrunk to a short sequence of steps that reproduces it.
 Exit codes: 0 success, 1 invariant violated, 2 usage error. See docs/simulation.md.
 """
+_STEPS_HEADING = """\
+steps, with their features. Give only the values. NODE, VIA (where the command runs) and TO are
+n1 to n4. A budget's ratio is the part of the GPUs' range that it allows above the floors."""
 
 
 def main(arguments: Sequence[str]) -> int:
@@ -71,13 +74,16 @@ def _repeat(plan: Plan, result: Result) -> str:
 
 
 def _text(plan: Plan, result: Result) -> str:
-    size = f"{len(result.steps)} steps, {result.virtual_seconds:.0f} s simulated"
-    if not result.invariant:
-        return f"life, seed {plan.seed}: ok ({size})"
-    return (
-        f"life, seed {plan.seed}: FAILED ({size})\n  ! {result.violation}\n"
-        f"  servers: {', '.join(result.servers)}\n  to repeat: {_repeat(plan, result)}"
-    )
+    count = len(result.steps)
+    size = f"{count} step{'s' * (count != 1)}, {result.virtual_seconds:.0f} s simulated"
+    lines = [f"life, seed {plan.seed}: {'FAILED' if result.invariant else 'ok'} ({size})"]
+    if result.skipped:
+        lines.append(f"did not apply: {format_steps(result.skipped)}")
+    if result.invariant:
+        lines.append(f"! {result.violation}")
+        lines.append(f"servers: {', '.join(result.servers)}")
+        lines.append(f"to repeat: {_repeat(plan, result)}")
+    return "\n  ".join(lines)
 
 
 def _document(plan: Plan, result: Result) -> dict[str, object]:
@@ -89,19 +95,32 @@ def _document(plan: Plan, result: Result) -> dict[str, object]:
         "violation": result.violation or None,
         "servers": result.servers,
         "steps": [" ".join(step) for step in result.steps],
+        "skipped_steps": [" ".join(step) for step in result.skipped],
         "virtual_seconds": result.virtual_seconds,
+        "repeat": _repeat(plan, result),
     }
 
 
+def _describe_operations() -> Iterator[str]:
+    """Yield the lines of `--help` for each operation, by feature."""
+    for name, one in sorted(OPERATIONS.items(), key=lambda item: item[1].feature):
+        arguments = (
+            key.upper() if values is NODES else f"{key}={'|'.join(map(str, dict.fromkeys(values)))}"
+            for key, values in one.choices.items()
+        )
+        yield " ".join((name, *arguments))
+        yield f"    ({one.feature}) {one.run.__doc__}"
+
+
 def _parser() -> argparse.ArgumentParser:
-    operations = (
-        " ".join((name, *map(str.upper, one.choices))) for name, one in OPERATIONS.items()
-    )
     mutants = (f"{name}: {one.summary}" for name, one in MUTANTS.items())
     parser = Parser(
         prog="python -m simulations life",
         description=_DESCRIPTION,
-        epilog="\n  ".join(("steps:", *operations)) + "\n\n" + "\n  ".join(("mutants:", *mutants)),
+        epilog="\n\n".join(
+            "\n  ".join(lines)
+            for lines in ((_STEPS_HEADING, *_describe_operations()), ("mutants:", *mutants))
+        ),
         formatter_class=argparse.RawDescriptionHelpFormatter,
     )
     add, count = parser.add_argument, partial(_whole, lowest=1)
@@ -113,7 +132,7 @@ def _parser() -> argparse.ArgumentParser:
     add("--steps", type=_steps, help="run these steps, separated by semicolons, instead")
     add("--feature", choices=sorted({one.feature for one in OPERATIONS.values()}), metavar="NAME",
         help="draw this feature's operations in every seed, such as rows")  # fmt: skip
-    add("--mutant", metavar="NAME", choices=list(MUTANTS), help="put a fixed fault back")
+    add("--mutant", metavar="NAME", choices=list(MUTANTS), help="reintroduce a bug that was fixed")
     add("--no-shrink", action="store_true", help="print all steps of a failing seed")
     add("--verbose", action="store_true", help="print commands and limits on standard error")
     add("--json", action="store_true", help="print one JSON report per line")

@@ -97,11 +97,16 @@ def note_jobs_at_risk(life: Cluster, lost: Sequence[Server]) -> None:
     """Excuse the jobs that may exist only on these servers. The others had time for a backup."""
     informed = min(map(life.expected.informed, life.servers))
     newest = max(server.joined_seconds for server in life.servers.values())
+    undrained = life.expected.undrained_seconds
     safe = {
         process.name
         for server in life.servers.values()
         for process in server.hardware.running
-        if server not in lost or max(process.started_seconds, newest) <= informed
+        if server not in lost
+        or (
+            undrained <= process.started_seconds
+            and max(process.started_seconds, newest) <= informed
+        )
     }
     for name, job in life.expected.jobs.items():
         job.is_excused = job.is_excused or name not in safe

@@ -14,6 +14,7 @@ from simulations.life import operations
 from simulations.life.cluster import ADMIN, Cluster, Skip
 from simulations.life.hardware import MODEL
 from simulations.life.invariants import MARGIN_RATIO, static_limit_watts
+from simulations.life.maintenance_operations import undrain
 from simulations.life.server import REST_WATTS_PER_GPU, Server
 from simulations.life.site_operations import why_site_is_not_applied, why_site_remains
 
@@ -95,6 +96,8 @@ def _end_faults(life: Cluster) -> None:
         if server.old_version:
             operations.switch_version(life, name)
         operations.cooling(life, name, 1.0)
+    for name in sorted(life.expected.drained & life.servers.keys()):
+        undrain(life, name, _current(life).name)
     for _ in range(3):
         if life.unrecovered:
             operations.wait(life, 10)

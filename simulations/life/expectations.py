@@ -76,6 +76,9 @@ class Expectations:
     jobs: dict[str, Job] = field(default_factory=dict)
     policies: dict[str, tuple[int, float]] = field(default_factory=dict)
     """By server: the limit that its policy sets, and when the policy was applied."""
+    drained: set[str] = field(default_factory=set)
+    undrained_seconds: float = 0.0
+    """When the last drain ended. A drained node accepts no backup."""
     needs_reset: set[str] = field(default_factory=set)
     """The domains in which a ledger was lost, or a reset was interrupted."""
     has_lost_ledger: bool = False

@@ -57,6 +57,8 @@ class Result:
     servers: tuple[str, ...] = ()
     steps: tuple[Step, ...] = ()
     """Those that applied, up to the violation."""
+    skipped: tuple[Step, ...] = ()
+    """Those of the plan's own steps that did not apply."""
     virtual_seconds: float = 0.0
     invariant: str = ""
     """The name of the violated invariant; empty if all held."""
@@ -124,6 +126,7 @@ def _live(plan: Plan, folder: Path) -> Result:
         MUTANTS[plan.mutant].inject()
     Invariants(life)
     applied: list[Step] = []
+    skipped: list[Step] = []
 
     def apply(step: Step) -> None:
         applied.append(step)
@@ -132,6 +135,8 @@ def _live(plan: Plan, folder: Path) -> Result:
             OPERATIONS[step[0]].run(life, *arguments_of(step))
         except Skip:
             applied.pop()
+            if plan.steps is not None:
+                skipped.append(step)
             heading.clear()
             raise
         trace()
@@ -161,7 +166,7 @@ def _live(plan: Plan, folder: Path) -> Result:
             cause = cause.exceptions[0]
         text = describe_exception(cause if isinstance(cause, Exception) else error)
         result = replace(result, invariant="no-error", violation=f"no-error: {text}")
-    return replace(result, steps=tuple(applied), virtual_seconds=life.now)
+    return replace(result, steps=tuple(applied), skipped=tuple(skipped), virtual_seconds=life.now)
 
 
 def shrink(plan: Plan, failed: Result) -> Result:
@@ -174,7 +179,7 @@ def shrink(plan: Plan, failed: Result) -> Result:
             result = run_life(replace(plan, steps=steps, is_verbose=False))
             runs += 1
             if result.invariant == failed.invariant:
-                failed = result
+                failed = replace(result, skipped=())
             else:
                 at += size
         size //= 2

@@ -10,8 +10,13 @@ Step = tuple[str, ...]
 """An operation's name and its arguments."""
 
 _FEATURE_RATIO = 0.35
-_LATER_FEATURES = {"freeze": _FEATURE_RATIO, "rows": 0.15, "serving": _FEATURE_RATIO}
-"""Each is drawn separately, so that the seeds that do not use it keep their lives."""
+_RARE_FEATURES = {"maintenance": 0.2, "rows": 0.15}
+_JOINT_FEATURES = (
+    "base", "calibration", "heat", "jobs", "join", "keys", "ledgers", "limits", "losses", "modes",
+    "partitions", "policies", "reboots", "remove", "restarts", "usage",
+)  # fmt: skip
+"""Never add to these. Any other feature has its own generator, so the seeds that do not use a new
+feature keep their lives."""
 _OPENING = ("add-key", "budget", "apply-site")
 """Most lives try these first, because many other operations need them."""
 _OPENING_RATIO = 0.8
@@ -21,10 +26,11 @@ _PAUSES_SECONDS = (0, 0, 0, 1, 1, 3, 3, 10)
 def draw_steps(seed: int, feature: str | None = None) -> Iterator[Step]:
     """Yield operations without end, from a random selection of the features, and this one."""
     rng = random.Random(f"{seed}/steps")
-    features = sorted({one.feature for one in OPERATIONS.values()}.difference(_LATER_FEATURES))
-    used = {"base", feature, *(one for one in features if rng.random() < _FEATURE_RATIO)}
+    used = {"base", feature, *(one for one in _JOINT_FEATURES if rng.random() < _FEATURE_RATIO)}
     used |= {
-        f for f, ratio in _LATER_FEATURES.items() if random.Random(f"{seed}/{f}").random() < ratio
+        one
+        for one in {operation.feature for operation in OPERATIONS.values()} - {*_JOINT_FEATURES}
+        if random.Random(f"{seed}/{one}").random() < _RARE_FEATURES.get(one, _FEATURE_RATIO)
     }
     names = [name for name, one in OPERATIONS.items() if one.feature in used]
     weights = [OPERATIONS[name].weight for name in names]

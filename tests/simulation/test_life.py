@@ -5,12 +5,14 @@ import re
 import shlex
 import subprocess
 import sys
+from itertools import islice
 
 import pytest
 
 from simulations.__main__ import main
 from simulations.life.mutants import MUTANTS
-from simulations.life.operations import OPERATIONS
+from simulations.life.operations import OPERATIONS, Operation
+from simulations.life.steps import draw_steps
 from tests.support.harness.slow_cases import slow_cases
 
 # The seed decides which servers there are.
@@ -142,6 +144,32 @@ def test_failing_seed_prints_a_shorter_sequence_that_fails_too():
 
     assert done.returncode == life(*repeat).returncode == 1
     assert repeat[-1].count(";") < 2
+
+
+def test_step_that_does_not_apply_is_named():
+    done = life("--seed", TWO_NODES, "--steps", "wait 1; down n4 kill")
+
+    assert "ok (1 step, " in done.stdout
+    assert "did not apply: down n4 kill" in done.stdout
+
+
+def test_new_feature_changes_only_the_seeds_that_use_it(monkeypatch):
+    def lives():
+        return [list(islice(draw_steps(seed), 200)) for seed in range(40)]
+
+    before = lives()
+    added = Operation(run=print, feature="added", weight=5, choices={})
+    monkeypatch.setitem(OPERATIONS, "added", added)
+
+    kept = [old == new for old, new in zip(before, lives(), strict=True) if ("added",) not in new]
+    assert 15 < len(kept) < 40
+    assert all(kept)
+
+
+def test_recovery_dates_the_reason_why_a_job_has_no_backup():
+    text = transcript(TWO_NODES, "drain n1; submit n2 a 0; wait 10; destroy n2 server")
+
+    assert "it has no backup; the last attempt ended with: no peer accepts the job (n1: " in text
 
 
 @pytest.mark.parametrize("order", ["{add}; {add}; {cancel}", "{add}; {cancel}; {add}"])

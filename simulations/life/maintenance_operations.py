@@ -1,0 +1,47 @@
+"""Routine work on one node. `operations` describes how to write an operation."""
+
+from math import inf
+
+from simulations.life.cluster import Cluster, Skip
+from simulations.life.network import PORT
+from simulations.life.operations import NODES, operation
+
+
+@operation("maintenance", 2, node=NODES)
+def drain(life: Cluster, node: str) -> None:
+    """Drain a node."""
+    life.sign(life.running(node), f"cluster drain {node} --wait 5s")
+    life.expected.drained.add(node)
+    life.expected.undrained_seconds = inf
+
+
+@operation("maintenance", 6, node=NODES, via=NODES)
+def undrain(life: Cluster, node: str, via: str) -> None:
+    """Let a drained node run jobs again."""
+    expected = life.expected
+    if node not in expected.drained or node not in life.servers:
+        raise Skip
+    if life.sign(life.running(via), f"cluster undrain {node}").exit_code == 0:
+        expected.drained.discard(node)
+        expected.undrained_seconds = inf if expected.drained else life.now
+
+
+@operation("maintenance", 2, node=NODES, watts_per_gpu=(560, 580, 600))
+def set_floor(life: Cluster, node: str, watts_per_gpu: int) -> None:
+    """Change the floor of a node's slot."""
+    server = life.running(node)
+    config = life.config(server.rack)
+    if not config or config.is_removed or not life.has_slot(server):
+        raise Skip
+    slot = next(one for one in config.slots if one.node_id == server.node_id)
+    floor = f"--floor {watts_per_gpu * len(server.hardware.gpus)}W"
+    life.sign(server, f"power slot set {server.rack} {slot.name} {floor} --yes --timeout 10s")
+
+
+@operation("maintenance", 1, node=NODES)
+def renew(life: Cluster, node: str) -> None:
+    """Renew a node's certificate with a new invite."""
+    server = life.running(node)
+    seeds = " ".join(f"--seed {one.host}:{PORT}" for one in life.servers.values())
+    token = life.run(server, f"cluster invite --rack {server.rack} {seeds}").stdout
+    life.run(server, "cluster renew", stdin=token)
