@@ -17,6 +17,7 @@ from cluster.base.ids import NodeId, RackId
 from cluster.base.structs import dataclass, replace
 from cluster.gossip.effects import MemberStatus
 from cluster.gossip.view import GossipView, MemberView
+from cluster.identity.operator_log import cached_per_log
 from cluster.node.host import ClusterHost
 from cluster.node.member_state import state_of
 from cluster.rack.declarations import divided_domains
@@ -60,6 +61,7 @@ VIEW_EXPIRY_SECONDS = 30.0
 """Cached views older than this are discarded; they are normally refreshed much earlier."""
 REPORTS_PER_SECOND_MAX = 10_000
 """Rate limit for collecting all views, which any client can request and which is quadratic."""
+_divided_domains = cached_per_log(lambda log: divided_domains(log.records))
 TRIES = 2
 CONCURRENT_REQUESTS_MAX = 16
 VIEW_SECONDS = 1.0
@@ -182,7 +184,7 @@ class ClusterView:
             caps_watts=caps_watts,
             domains=describe_nested_domains(configs, reports, limits, now),
             rack_domains=racks,
-            divided=divided_domains(host.peer.roster.log.records),
+            divided=_divided_domains(host.peer.roster.log),
             cuts=budgets_before_cuts(host.peer.roster.log),
         )
 
