@@ -119,9 +119,12 @@ def _end_site(life: Cluster) -> None:
     """Repair the domains above racks. They must trade, and can then be removed."""
     if life.expected.frozen:
         operations.unfreeze(life, _current(life).name, "cluster")
-    _repair_site(life)
-    _expect(life, "operator-log", lambda: why_site_is_not_applied(life), 2 * _CONVERGE_SECONDS)
-    _repair_site(life)
+
+    def why_not_applied() -> str:
+        _repair_site(life)  # a budget that the file creates again may find its ledger lost
+        return why_site_is_not_applied(life)
+
+    _expect(life, "operator-log", why_not_applied, 3 * _CONVERGE_SECONDS)
     admitted = [
         server
         for server in life.servers.values()
@@ -142,9 +145,10 @@ def _repair_site(life: Cluster) -> None:
             return
         operations.wait(life, 10)
         alerts = life.run(_current(life), "cluster alerts").output
-        if not (due := expected.needs_reset.union(_RESET_ADVICE.findall(alerts))):
+        named = expected.needs_reset.union(_RESET_ADVICE.findall(alerts))
+        if not (due := sorted(one for one in named if expected.budget(one).watts < inf)):
             return
-        _reset(life, sorted(due))
+        _reset(life, due)
 
 
 def _domains_of(life: Cluster, server: Server) -> list[str]:
