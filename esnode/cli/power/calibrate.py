@@ -126,7 +126,8 @@ def _describe_plan(plan: dict[str, Any], command: tuple[str, ...], hold_seconds:
     return (
         f"Load: {shlex.join(command)}\n"
         f"The limits of {plan['gpus_count']} GPU(s) change in {plan['steps_count']} steps of "
-        f"{hold_seconds:g} s, and are then restored.\n{bound}"
+        f"{hold_seconds:g} s, and are then restored.\n"
+        f"A slow node meter can add two steps of about a minute.\n{bound}"
     )
 
 

@@ -20,6 +20,10 @@ AVERAGE_SECONDS = 1.0
 SETTLE_SECONDS_MIN = 0.1
 REST_SPREAD_RATIO = 0.2
 """Non-GPU draw that appears to rise by more when the GPUs slow down indicates a lagging meter."""
+_LATE_METER = (
+    "The node meter lags behind the GPUs or is stuck, so floor and power_rest_watts are unknown. "
+    "Use a --hold of several minutes."
+)
 
 Verdict = Literal["obeyed", "exceeded", "rejected", "unknown"]
 
@@ -94,9 +98,7 @@ def analyze(
 ) -> Result:
     """Return the result for the devices in `parts`."""
     gpus = [_analyze_gpu(steps, gpu, watts) for gpu, watts in lowest_limits(parts).items()]
-    rests = [(step.is_low, fmean(step.rest_watts)) for step in steps if step.rest_watts]
-    under_load = [watts for is_low, watts in rests if not is_low]
-    highest = max(watts for _, watts in rests) if under_load else 0.0
+    highest, under_load = _rest_watts(steps)
     meter_problem = _meter_problem(highest, under_load)
     rest = None if meter_problem else highest
     settle = _worst([gpu.settle_seconds for gpu in gpus])
@@ -123,6 +125,18 @@ def analyze(
             *([meter_problem] if meter_problem else _fan_warnings(under_load)),
         ],
     )
+
+
+def is_meter_late(steps: Sequence[Step]) -> bool:
+    """Whether the node meter lagged behind these steps."""
+    return _meter_problem(*_rest_watts(steps)) == _LATE_METER
+
+
+def _rest_watts(steps: Sequence[Step]) -> tuple[float, list[float]]:
+    """Return the highest non-GPU draw of any step, and that of each step under load."""
+    rests = [(step.is_low, fmean(step.rest_watts)) for step in steps if step.rest_watts]
+    under_load = [watts for is_low, watts in rests if not is_low]
+    return max(watts for _, watts in rests) if under_load else 0.0, under_load
 
 
 def lowest_limits(parts: Sequence[NodePart]) -> Mapping[str, int]:
@@ -191,12 +205,7 @@ def _meter_problem(rest_watts: float, under_load: Sequence[float]) -> str:
             "Enable IPMI or configure a node meter; a slow meter needs a longer --hold. "
             "Under a budget, the node's cap must also be steady."
         )
-    if rest_watts > max(under_load) * (1.0 + REST_SPREAD_RATIO):
-        return (
-            "The node meter lags behind the GPUs or is stuck, so floor and power_rest_watts are "
-            "unknown. Use a longer --hold."
-        )
-    return ""
+    return _LATE_METER if rest_watts > max(under_load) * (1.0 + REST_SPREAD_RATIO) else ""
 
 
 def _fan_warnings(under_load: Sequence[float]) -> Iterator[str]:

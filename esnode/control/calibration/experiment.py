@@ -6,7 +6,7 @@ from statistics import fmean
 import trio
 
 from esnode.control.calibration import CalibrationError
-from esnode.control.calibration.analysis import Sample, Step, lowest_limits
+from esnode.control.calibration.analysis import Sample, Step, is_meter_late, lowest_limits
 from esnode.power.cap_writer import CapWriter
 from esnode.power.node_draw import NodeDrawTracker
 from esnode.readings.limits import EnforcedLimit
@@ -15,6 +15,8 @@ from esnode.readings.snapshot import Snapshot
 from esnode.readings.thermal_severity import SLOWDOWN_BITS
 
 STEPS = 6
+_LONG_HOLD_SECONDS = 53.0
+"""Half of it outlasts a typical BMC's delay, and it is no multiple of a usual refresh period."""
 SAMPLE_SECONDS = 0.025
 WRITE_SECONDS = 5.0
 """How long a step waits for the GPUs to accept a limit."""
@@ -63,12 +65,25 @@ class Experiment:
 
     async def run(self) -> list[Step]:
         """Run all steps, or raise `CalibrationError` if the load is too light."""
-        steps = []
         await self._wait_for_load()
-        for number in range(1, STEPS + 1):
+        return await self._run_steps(STEPS, "step")
+
+    async def repeat_for_late_meter(self, steps: list[Step]) -> bool:
+        """If the meter lagged, add two long steps that replace its readings, and return True."""
+        if self._hold_seconds >= _LONG_HOLD_SECONDS or not is_meter_late(steps):
+            return False
+        self._hold_seconds = _LONG_HOLD_SECONDS
+        for step in steps:
+            step.rest_watts = []
+        steps += await self._run_steps(2, "the node meter lags; long step")
+        return True
+
+    async def _run_steps(self, count: int, name: str) -> list[Step]:
+        steps = []
+        for number in range(1, count + 1):
             is_low = number % 2 == 0
             level = "lowest" if is_low else "highest allowed"
-            self.progress = f"step {number}/{STEPS}: GPUs at their {level} limit"
+            self.progress = f"{name} {number}/{count}: GPUs at their {level} limit"
             steps.append(await self._hold(is_low=is_low))
             await self._wait_for_load()  # a load that ended would look like an obeyed limit
         return steps

@@ -153,6 +153,8 @@ class Calibrator:
             steps = await experiment.run()
             tracker = self._power.deps.demand_estimator.tracker
             meter = experiment.allow_for_meter_delay(steps, tracker)
+            if await experiment.repeat_for_late_meter(steps):
+                meter = experiment.allow_for_meter_delay(steps, tracker)
             result = await trio.to_thread.run_sync(
                 analyze, steps, experiment.parts, experiment.efficiency, run.margin_ratio
             )

@@ -95,7 +95,7 @@ class Machine:
             )
         return self.latest
 
-    def calibrate(self):
+    def calibrate(self, *, repeats=False):
         experiment = Experiment(
             self,
             set_limits=self.set_limits,
@@ -103,7 +103,14 @@ class Machine:
             clock=trio.current_time,
             hold_seconds=10,
         )
-        steps = trio.run(experiment.run, clock=MockClock(autojump_threshold=0))
+
+        async def run():
+            steps = await experiment.run()
+            if repeats:
+                await experiment.repeat_for_late_meter(steps)
+            return steps
+
+        self.steps = steps = trio.run(run, clock=MockClock(autojump_threshold=0))
         return analyze(steps, experiment.parts, experiment.efficiency, 0.05)
 
 
@@ -160,6 +167,20 @@ def test_an_estimate_is_not_a_measurement():
 )
 def test_steps_that_are_too_short_are_reported(parameters, warning):
     assert warning in Machine(**parameters).calibrate().warnings[0]
+
+
+@pytest.mark.parametrize(("lag", "count"), [(1, 6), (7, 8), (22, 8)])
+def test_only_a_late_meter_gets_two_long_steps_and_they_give_the_figures(lag, count):
+    machine = Machine(meter_lag=lag)
+
+    result = machine.calibrate(repeats=True)
+
+    assert len(machine.steps) == count
+    assert result.measured.rest_watts == pytest.approx(machine.rest, rel=0.1)
+
+
+def test_a_meter_that_lags_behind_the_long_steps_too_gives_no_figures():
+    assert "several minutes" in Machine(meter_lag=35).calibrate(repeats=True).warnings[0]
 
 
 def test_a_lagging_meter_gives_no_figures():
