@@ -2,9 +2,10 @@
 
 from math import inf
 
+from esnode.client import AgentRefused, request_document, socket_endpoint
 from simulations.life.cluster import Cluster, Skip
 from simulations.life.network import PORT
-from simulations.life.operations import NODES, operation
+from simulations.life.operations import NODES, load, operation, wait
 
 
 @operation("maintenance", 2, node=NODES)
@@ -45,3 +46,19 @@ def renew(life: Cluster, node: str) -> None:
     seeds = " ".join(f"--seed {one.host}:{PORT}" for one in life.servers.values())
     token = life.run(server, f"cluster invite --rack {server.rack} {seeds}").stdout
     life.run(server, "cluster renew", stdin=token)
+
+
+@operation("calibration", 1, node=NODES)
+def calibrate(life: Cluster, node: str) -> None:
+    """Drain a node, start a calibration and its load, and abandon both."""
+    server = life.running(node)
+    drain(life, node)
+    load(life, node, 0.0)
+    wait(life, 3)
+    endpoint = socket_endpoint(server.folder / "agent.sock")
+    order = {"hold_seconds": 2.0, "margin_ratio": 0.05}
+    try:
+        request_document(endpoint, "/v1/control/calibration/start", schema="esnode.", order=order)
+    except AgentRefused as refusal:
+        life.trace(str(refusal))
+    load(life, node, 1.0)

@@ -5,12 +5,10 @@ operator's intent in `life.expected`, and checks what its command claims.
 """
 
 from collections.abc import Callable, Mapping, Sequence
-from contextlib import suppress
 from dataclasses import dataclass
 from math import inf
 from typing import TypeVar
 
-from esnode.client import AgentRefused, request_document, socket_endpoint
 from esnode.drivers.simulated.machine import CoolingSet
 from simulations.life import claims
 from simulations.life.cluster import ADMIN, SPARE, Cluster, Outcome, Skip
@@ -350,16 +348,6 @@ def cooling(life: Cluster, node: str, cooling_ratio: float) -> None:
     """Impair or repair the cooling of a node's first GPU."""
     hardware = life.server(node).hardware
     hardware.apply(CoolingSet(gpu=hardware.gpus[0].uuid, cooling_ratio=cooling_ratio))
-
-
-@operation("calibration", 1, node=NODES)
-def calibrate(life: Cluster, node: str) -> None:
-    """Start a calibration and its load, and abandon both."""
-    endpoint = socket_endpoint(life.running(node).folder / "agent.sock")
-    load(life, node, 1.0)
-    with suppress(AgentRefused):
-        order = {"hold_seconds": 2.0, "margin_ratio": 0.05}
-        request_document(endpoint, "/v1/control/calibration/start", schema="esnode.", order=order)
 
 
 @operation("modes", 2, node=NODES)

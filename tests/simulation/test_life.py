@@ -166,6 +166,13 @@ def test_new_feature_changes_only_the_seeds_that_use_it(monkeypatch):
     assert all(kept)
 
 
+def test_abandoned_calibration_lowers_the_limits_and_restores_them():
+    writes = limit_writes(transcript(TWO_NODES, "calibrate n1; wait 10; wait 3"))
+
+    assert any(line.startswith("n1 200 W") for line in writes)
+    assert writes[-1].startswith("n1 700 W")
+
+
 def test_recovery_dates_the_reason_why_a_job_has_no_backup():
     text = transcript(TWO_NODES, "drain n1; submit n2 a 0; wait 10; destroy n2 server")
 
