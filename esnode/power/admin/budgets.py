@@ -5,7 +5,7 @@ from math import ceil
 
 from cluster._compat import FieldAlias
 from cluster.base.ids import NodeId
-from cluster.base.structs import dataclass
+from cluster.base.structs import dataclass, replace
 from cluster.rack.domain_ids import (
     domain_argument,
     domain_id_of,
@@ -132,10 +132,14 @@ def plan_budget(
     floors = charter.layout.charged_watts
     if watts < lowest:
         margin = percent_text(charter.layout.charged_margin_ppm / MILLION)
+        advice = ""
+        if replace(charter.layout, pending={}).lowest_budget_watts < lowest:
+            cancel = f"esnode power slot cancel {domain_argument(charter.domain_id)}"
+            advice = f". That includes a pending change; `{cancel}` drops it"
         raise PowerCommandError(
             f"a budget of {watts_text(watts)} is too low: floors and static loads of "
             f"{charter.domain_id} total {watts_text(floors)}; with {margin} margin the minimum is "
-            f"{watts_text(lowest)}"
+            f"{watts_text(lowest)}{advice}"
         )
     support = {} if known is None else known.layout_support or {}
     outdated = [

@@ -5,7 +5,14 @@ from typing import Any
 
 import pytest
 
-from cluster.rack.ledger.commands import BudgetSet, JoinCommand, RetireCommand, encode_power_command
+from cluster.rack.ledger.commands import (
+    BudgetSet,
+    ChangePrepared,
+    JoinCommand,
+    RetireCommand,
+    Slot,
+    encode_power_command,
+)
 from cluster.rack.units import FIRST_EPOCH, Epoch, PowerDomainId
 from esnode.power.admin.budgets import find_domain_config, lowest_budget_watts, plan_budget
 from esnode.power.admin.errors import PowerCommandError
@@ -59,6 +66,15 @@ def test_the_lowest_budget_pays_for_all_floors_and_the_margin() -> None:
     plan_budget(charter, lowest, known=known(), machines=MACHINES, settles=())
     with pytest.raises(PowerCommandError, match=r"4,639 W is too low.*the minimum is 4,640 W"):
         plan_budget(charter, lowest - 1, known=known(), machines=MACHINES, settles=())
+
+
+def test_a_minimum_that_a_pending_change_raises_says_how_to_drop_the_change() -> None:
+    charter = charter_of(founded(margin_ppm=30_000))
+    added = ChangePrepared(currency=charter.domain_id, slots=(Slot(name="u09", floor_watts=500),))
+    charter = replace(charter, changed_layout=replace(charter.layout, pending={"a": added}))
+
+    with pytest.raises(PowerCommandError, match="pending change; `esnode power slot cancel r01`"):
+        plan_budget(charter, 4640, known=known(), machines=MACHINES, settles=())
 
 
 def test_budget_plan_parks_the_lowest_priority_first() -> None:
