@@ -1,5 +1,6 @@
 """Operations on rows and the site. `operations` describes how to write one."""
 
+import re
 from contextlib import suppress
 from math import inf
 
@@ -148,7 +149,7 @@ def why_site_is_not_applied(life: Cluster) -> str:
             _check_applied(life, node)
             return ""
         why = outcome.output.strip().splitlines()[-1]
-        for domain in life.domains if "slot cancel" in outcome.output else ():
+        for domain in re.findall(r"`esnode power slot cancel (\S+)`", outcome.output):
             life.sign(life.running(node), f"power slot cancel {domain} --yes")
     is_complete = all(map(life.has_slot, life.servers.values()))
     needs_two_files = "while its racks change" in why or "cannot hold" in why
