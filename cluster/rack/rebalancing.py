@@ -425,6 +425,10 @@ def _sides(
         lacking = min(aims[node_id], demand) - balances[node_id]
         if 2 * lacking > shares_of(deadband_watts(row.demand), budget_watts):
             recipients[node_id] = lacking
+    is_any_starved = any(
+        lacking > shares_of(burst_deadband_watts(rows[node_id].demand), budget_watts)
+        for node_id, lacking in recipients.items()
+    )
     bands = {node_id: deadband_watts(row.demand) for node_id, row in rows.items()}
     if not recipients:
         for node_id, row in rows.items():
@@ -437,7 +441,32 @@ def _sides(
         for node_id, band in bands.items()
         if balances[node_id] - aims[node_id] > shares_of(band, budget_watts)
     }
+    if is_any_starved and not donors:
+        donors = _small_donors(rows, balances, aims, sum(recipients.values()), budget_watts)
     return donors, recipients
+
+
+def _small_donors(
+    rows: Mapping[NodeId, AccountReport],
+    balances: Mapping[NodeId, int],
+    aims: Mapping[NodeId, int],
+    lacking: int,
+    budget_watts: int,
+) -> dict[NodeId, int]:
+    """Collect a large deficit from many surpluses within the deadband, the largest first.
+
+    Each is rounded up to the smallest transfer, which is too little to make its donor a recipient.
+    """
+    least, donors = shares_of(TRANSFER_WATTS_MIN, budget_watts), {}
+    for node_id in sorted(rows, key=lambda node_id: (aims[node_id] - balances[node_id], node_id)):
+        surplus = balances[node_id] - aims[node_id]
+        if lacking <= 0 or surplus <= 0:
+            break
+        spare = balances[node_id] - shares_of(rows[node_id].demand.minimum_watts, budget_watts)
+        if (shares := max(surplus, least)) <= spare:
+            donors[node_id] = shares
+            lacking -= shares
+    return donors
 
 
 def _newest(versions: Sequence[BudgetVersion]) -> BudgetVersion | None:

@@ -62,6 +62,28 @@ def test_surplus_goes_to_the_node_with_a_deficit() -> None:
     assert gifts(row(1, 3000, 1000), row(2, 1000, 3000)) == {2: 2000.0}
 
 
+@pytest.mark.parametrize(("count", "watts"), [(8, 300), (40, 250)])
+def test_newly_busy_node_gets_its_part_although_each_surplus_is_within_the_deadband(count, watts):
+    rows = [*(row(n, watts, 3000) for n in range(1, count + 1)), row(count + 1, 0, 3000)]
+    target = count * watts / (count + 1)
+
+    given = [gifts(own, *(one for one in rows if one is not own)) for own in rows]
+
+    assert {to for one in given for to in one} == {count + 1}
+    parts = [one.get(count + 1, 0) for one in given[:count]]
+    assert target - 15 <= sum(parts) <= target + 1
+    assert watts - max(parts) > target - 20  # no donor asks for watts back
+
+
+def test_small_surpluses_never_take_a_donor_below_its_minimum() -> None:
+    at_minimum = wants(3000, minimum_watts=195)
+    rows = [replace(row(n, 200, 3000), wants=at_minimum) for n in range(1, 41)]
+
+    given = gifts(rows[0], *rows[1:], row(41, 0, 3000))
+
+    assert 200 - sum(given.values()) >= 195
+
+
 def test_node_with_a_deficit_transfers_nothing() -> None:
     assert gifts(row(2, 1000, 3000), row(1, 3000, 1000)) == {}
 
