@@ -28,6 +28,8 @@ _PEAK_SLACK_WATTS = 15
 _TRADED_RATIO = 0.75
 """The part of the shared watts that a rack's only busy node must get. An idle node with a serving
 reserve counts as busy."""
+_DEADBAND_WATTS = 40
+"""Each busy peer may keep this much above its part, as the manual says."""
 _RESET_ADVICE = re.compile(r"`esnode power reset (\S+)`")
 _RESETS_MAX = 4
 
@@ -270,7 +272,7 @@ def _why_not_traded(life: Cluster, busy: list[Server]) -> str:
         shared = min(parts, default=inf)
         lowest = MODEL.limit_min_watts * len(hardware.gpus)
         wanted = sum(map(hardware.original_watts, hardware.gpus)) - lowest
-        due = lowest + _TRADED_RATIO * min(shared * SUPPLY_EFFICIENCY_RATIO, wanted)
+        due = lowest + min(shared * SUPPLY_EFFICIENCY_RATIO, _TRADED_RATIO * wanted)
         if _limits_watts(server) < due:
             return (
                 f"the GPUs of {server.name}, the only busy node of {server.rack}, have "
@@ -284,7 +286,9 @@ def _due_shared_watts(life: Cluster, server: Server, domain: str) -> float:
     assert config is not None
     shared = config.budget_watts * (1 - MARGIN_RATIO) - config.layout.charged_watts
     peers = [one for one in life.rack(domain) if one is not server]
-    return shared / (1 + sum(one.serving_reserve not in ("auto", "off") for one in peers))
+    rivals = sum(one.serving_reserve not in ("auto", "off") for one in peers)
+    part = shared / (1 + rivals)
+    return min(_TRADED_RATIO * part, part - rivals * _DEADBAND_WATTS)
 
 
 def _why_not_removed(life: Cluster, racks: list[str]) -> str:

@@ -71,6 +71,8 @@ class Invariants:
             powered = [server for server in cluster.servers.values() if server.is_powered]
             if cluster.network.isolated or not all(server.member for server in powered):
                 cluster.disturb()
+            elif not any(map(cluster.is_current, powered)):
+                cluster.disturb()  # only servers that are off have the latest commands
             if cluster.now - cluster.calm_since_seconds >= SPREAD_SECONDS:
                 for server in powered:
                     self._expected.informed_seconds[server.name] = cluster.now - SPREAD_SECONDS
