@@ -121,7 +121,8 @@ def test_linux_bundle_needs_no_glibc_after_2_28(bundle):
 def test_sdist_runs_its_own_tests(packages, tmp_path):
     run("tar", "-xf", packages.folder / f"esnode-{packages.version}.tar.gz", "-C", tmp_path)
     source = tmp_path / f"esnode-{packages.version}"
-    pytest_there = ("env", f"PYTHONPATH={source}", sys.executable, "-m", "pytest", "-q")
+    environment = ("env", "-u", "PYTEST_ADDOPTS", f"PYTHONPATH={source}")
+    pytest_there = (*environment, sys.executable, "-m", "pytest", "-q")
 
     assert "tests/unit/esnode/" in run(*pytest_there, "--collect-only", cwd=source)
     assert " passed" in run(*pytest_there, "tests/unit/esnode/runtime", cwd=source)
