@@ -86,8 +86,10 @@ def test_violation_exits_1_with_a_reproduce_command(
 
 
 def test_json_mode_prints_the_reproduce_command_on_stderr(
-    capsys: pytest.CaptureFixture[str],
+    capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
+    monkeypatch.setattr("simulations.driver.monotonic_seconds", lambda: 0.0)  # no progress lines
+
     code = main(["run", "fail", "--nodes", "3", "--json"], BROKEN)
 
     said = capsys.readouterr()
