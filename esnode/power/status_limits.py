@@ -80,11 +80,13 @@ def judge_limit(
         return False, f"floors, static loads and margin allow no less than {lowest:,} W"
     if domain["grade"] == "C":
         return False, domain["grade_reason"]
-    shared = config.layout.shared_watts(watts)
-    if (compliance and compliance.is_within(shared)) or (caps is not None and caps <= watts):
-        return True, ""
     if compliance is None:
-        return (None, "a node's cap is unknown") if caps is None else (False, "caps are too high")
+        if caps is None:
+            return None, "a node's cap is unknown"
+        return (True, "") if caps <= watts else (False, "caps are too high")
+    # Low caps are no proof here: a node that has not confirmed the limit may be raising its cap.
+    if compliance.is_within(config.layout.shared_watts(watts)):
+        return True, ""
     unconfirmed = {node_id.hex() for node_id in compliance.unconfirmed}
     names = [_unconfirmed(slot) for slot in domain["slots"] if slot["node_id"] in unconfirmed]
     if not names:

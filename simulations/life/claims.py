@@ -16,12 +16,17 @@ _BREACH_SECONDS = 8
 _METER_RATIO = 1.03
 
 
+def _possible_watts(life: Cluster, rack: str) -> float:
+    """Return the most that the servers with a slot can draw under their GPU limits."""
+    holders = [server for server in life.rack(rack) if server.is_powered and life.has_slot(server)]
+    return wall_watts(limit_watts(gpu) for server in holders for gpu in server.hardware.gpus)
+
+
 def check_budget_applied(life: Cluster, rack: str, outcome: Outcome) -> None:
     """If `budget set` ends its wait without a note, the limits fit the new budget."""
     if outcome.exit_code or outcome.output.splitlines()[-1].startswith("note:"):
         return
-    holders = [server for server in life.rack(rack) if server.is_powered and life.has_slot(server)]
-    watts = wall_watts(limit_watts(gpu) for server in holders for gpu in server.hardware.gpus)
+    watts = _possible_watts(life, rack)
     if watts > (allowed := life.expected.budget(rack).caps_watts):
         life.fail("true-exit", f"budget set succeeds, but {rack} may draw {watts:.0f} W "
                   f"of {allowed:.0f} W")  # fmt: skip
@@ -53,6 +58,15 @@ def check_limit_accepted(life: Cluster, outcome: Outcome) -> None:
     """A key with few active limits can always add another."""
     if "limits that end later" in outcome.output:
         life.fail("limit-accepted", outcome.output.strip().splitlines()[-1])
+
+
+def check_limit_met(life: Cluster, rack: str, watts: int, outcome: Outcome) -> None:
+    """Once `limit add` has waited with success, the GPU limits stay within the limit."""
+    if outcome.exit_code == 0 and life.wait_for(
+        lambda: _possible_watts(life, rack) > watts, seconds=_BREACH_SECONDS
+    ):
+        life.fail("true-met", f"limit add succeeds, but {rack} may then draw "
+                  f"{_possible_watts(life, rack):.0f} W of {watts} W")  # fmt: skip
 
 
 def check_limit_report(life: Cluster, limit: Limit, outcome: Outcome) -> None:

@@ -56,6 +56,13 @@ def _judge_until_the_last_sample() -> None:
     _wrap("esnode.power.curtailment.occurrence:report_rack", judge)
 
 
+def _judge_by_reported_caps() -> None:
+    _wrap(
+        "esnode.power.status_limits:judge_limit",
+        lambda judge, watts, config, domain, _: judge(watts, config, domain, None),
+    )
+
+
 def _back_up_in_the_same_rack() -> None:
     def rank(ranked_peers: Callable[..., list[Any]], sender: Any) -> list[object]:
         return sorted(ranked_peers(sender), key=lambda peer: peer.rack != sender.peers.own().rack)
@@ -103,6 +110,10 @@ MUTANTS: Mapping[str, Mutant] = {
     "gap-counts-as-met": Mutant(
         summary="a limit's record that stops early counts as complete",
         inject=_judge_until_the_last_sample,
+    ),
+    "low-caps-count-as-met": Mutant(
+        summary="a limit counts as met while a node that has not confirmed it still has a low cap",
+        inject=_judge_by_reported_caps,
     ),
     "backup-in-same-rack": Mutant(
         summary="a job's backup goes to its own rack", inject=_back_up_in_the_same_rack

@@ -186,9 +186,11 @@ def reset_domain(life: Cluster, server: Server, domain: str) -> None:
 # Temporary limits
 
 
-def _add_limit(life: Cluster, server: Server, watts: int, key: str, options: str) -> Outcome:
-    command = f"power limit add {server.rack} --to {watts}W --reason test --yes --json --wait 0s"
-    return life.sign(server, f"{command} {options}", key)
+def _add_limit(
+    life: Cluster, server: Server, watts: int, key: str, options: str, wait_seconds: int = 0
+) -> Outcome:
+    command = f"power limit add {server.rack} --to {watts}W --reason test --yes --json"
+    return life.sign(server, f"{command} --wait {wait_seconds}s {options}", key)
 
 
 def _lift(life: Cluster, limits: Sequence[Limit], server: Server, command: str, key: str) -> bool:
@@ -206,14 +208,22 @@ def _lift(life: Cluster, limits: Sequence[Limit], server: Server, command: str, 
 
 @operation("limits", 3, node=NODES, ratio=(0.1, 0.3), seconds=(30, 3600), key=_KEYS)
 def limit(
-    life: Cluster, node: str, ratio: float, seconds: int, key: str, *, is_mean: bool = False
+    life: Cluster,
+    node: str,
+    ratio: float,
+    seconds: int,
+    key: str,
+    *,
+    is_mean: bool = False,
+    wait_seconds: int = 0,
 ) -> None:
     """Add a temporary limit to a node's rack."""
     server, now = life.running(node), life.now
     watts = rack_watts(life, server.rack, ratio)
     if life.expected.budget(server.rack).watts <= watts or not life.config(server.rack):
         raise Skip
-    outcome = _add_limit(life, server, watts, key, f"--for {seconds}s" + " --mean" * is_mean)
+    options = f"--for {seconds}s" + " --mean" * is_mean
+    outcome = _add_limit(life, server, watts, key, options, wait_seconds)
     claims.check_limit_accepted(life, outcome)
     active = {one.id for one in life.expected.limits if life.now < one.end_seconds}
     # Equal terms that one key signs in the same second are one limit.
@@ -223,6 +233,14 @@ def limit(
             end_seconds=now + seconds, is_mean=is_mean,
         )  # fmt: skip
         life.expected.limits.append(added)
+    if wait_seconds:
+        claims.check_limit_met(life, server.rack, watts, outcome)
+
+
+@operation("limits", 2, node=NODES, ratio=(0.1, 0.3))
+def confirmed_limit(life: Cluster, node: str, ratio: float) -> None:
+    """Limit a node's rack for an hour, and wait until the limit is met."""
+    limit(life, node, ratio, 3600, ADMIN, wait_seconds=10)
 
 
 @operation("limits", 1, node=NODES, ratio=(0.1, 0.3), key=_KEYS)

@@ -44,6 +44,12 @@ FAULTS = {
         "wait 3",
         "true-met",
     ),
+    "low-caps-count-as-met": (
+        TWO_NODES,
+        f"{BUDGET}; limit n1 0.1 3600 admin; wait 10; cancel-limit n1 admin; wait 3; isolate n2; "
+        "confirmed-limit n1 0.1",
+        "true-met",
+    ),
     "backup-in-same-rack": (
         TWO_RACKS,
         "submit n1 a 0; wait 10; wait 3; destroy n1 rack",
