@@ -85,6 +85,8 @@ class DrawEstimator:
         self._pending: deque[tuple[float, float, bool]] = deque()
         self._changed_watts = (0.0, 0.0)
         """The devices' draw that the meter's present value was matched with, and implied."""
+        self._changed_error_watts = 0.0
+        """How far off that match may be if the draw was changing; 0 while the delay is unknown."""
 
     def record_devices(self, devices: DevicesDraw, now: float) -> None:
         """Record the devices' draw. Call this first, about once a second."""
@@ -111,7 +113,12 @@ class DrawEstimator:
         """Return how far a draw is from any that the meter's present value may describe."""
         changed, (matched, implied) = self.timing.changed_seconds, self._changed_watts
         later = (self.history.mean_watts(changed + seconds, 0) for seconds in (0, 2, 5))
-        ahead = (watts for watts in later if abs(watts - implied) < abs(matched - implied))
+        ahead = (
+            watts
+            for watts in later
+            if abs(watts - implied) < abs(matched - implied)
+            or abs(watts - matched) < self._changed_error_watts
+        )
         return min(abs(devices_watts - watts) for watts in (matched, *ahead))
 
     def _count(self, watts: float, at: float, is_repeat: bool) -> None:
@@ -119,6 +126,8 @@ class DrawEstimator:
         matched = self.timing.match(self.history, at, implied)
         if not is_repeat:
             self._changed_watts = matched.watts, implied[0] if implied else matched.watts
+            is_timed = self.timing.delay_seconds is not None
+            self._changed_error_watts = _HIGH_DEVIATIONS * matched.error_watts if is_timed else 0.0
         point = MeterPoint(at, watts, matched)
         if self._points:
             self._noise.add(*self.fit.unexplained_change(self._points[-1], point))
