@@ -249,6 +249,11 @@ class RackPower:
                 return BudgetControl.METER if is_metered else BudgetControl.CAP
         return BudgetControl.EXCEEDED
 
+    def shows_lower_limit(self, domain_id: PowerDomainId, row: AccountReport) -> bool:
+        """Whether a peer with this node's budget has confirmed a lower temporary limit."""
+        domain = self._domains.get(domain_id)
+        return domain is not None and domain.shows_lower_limit(row)
+
     @property
     def limit_compliance(self) -> LimitCompliance | None:
         """What is known about the rack's caps under a temporary limit; None without one."""

@@ -219,6 +219,11 @@ class PowerDomain:
             self._reported_limit_watts = limit
             self.announce(now, is_urgent=True, is_relayed=False)
 
+    def shows_lower_limit(self, row: AccountReport) -> bool:
+        """Whether a peer with this node's budget has confirmed a lower temporary limit."""
+        is_same_budget = row.version.sequence == self.ledger.state.version.sequence
+        return is_same_budget and row.version.watts < self._shared_watts
+
     @property
     def is_regulated(self) -> bool:
         """Whether feedback holds a mean: under a peak or a mean limit, but no limit on the caps."""

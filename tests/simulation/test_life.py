@@ -208,6 +208,16 @@ def test_restart_of_a_racks_only_node_keeps_a_temporary_limit():
     assert report(270, f"{limited}; recover n2; wait 3; restart n2 stop")["violation"] is None
 
 
+def test_node_that_missed_a_limit_during_a_partition_fetches_it():
+    steps = (
+        "wait 1; isolate n1; wait 1; wait 1; budget n2 0.7 0 admin 0; wait 1; "
+        "confirmed-limit n2 0.1; wait 1; wait 1; wait 3; confirmed-limit n3 0.3; wait 3; wait 3; "
+        "wait 3; limit n3 0.1 30 admin"
+    )
+
+    assert report(655, steps)["violation"] is None
+
+
 def test_node_that_missed_a_cut_during_a_short_restart_fetches_it():
     steps = (
         "submit n2 b 0; add-key n1; budget n1 0.7 1.2 ops 0; wait 3; down n2 kill; "
@@ -216,6 +226,15 @@ def test_node_that_missed_a_cut_during_a_short_restart_fetches_it():
     )
 
     assert report(517, steps)["violation"] is None
+
+
+def test_meter_that_reaches_its_idle_value_before_the_gpus_average_is_not_stuck():
+    steps = (
+        "load n2 1.0; load n1 1.0; budget n2 0.7 1.2 admin 8; wait 3; load n1 0.0; wait 3; wait 1; "
+        "load n2 0.0; wait 3; wait 1; confirmed-limit n2 0.1"
+    )
+
+    assert report(692, steps)["violation"] is None
 
 
 def test_report_of_a_node_that_is_still_joining_is_incomplete():
