@@ -14,7 +14,7 @@ from tests.support.harness.consoles import in_terminal
 from tests.support.harness.policy_agents import (
     apply,
     esnode,
-    limits,
+    limits_once_read,
     wait_for_limits,
     wait_for_status,
 )
@@ -132,7 +132,7 @@ def test_comment_limits_the_gpu_until_the_job_ends_even_with_slurm_down(slurm, t
         wait_for_text(agent, "Slurm is unavailable")
         wait_for_text(agent, "own power limit 450 W per GPU")
         assert "lifted" not in esnode(agent, "why", job)
-        assert limits(agent) == [450, 700]
+        assert limits_once_read(agent) == [450, 700]
         (slurm.folder / "done").touch()
         wait_for_limits(agent, 700, 700)
     slurm.start_controller()

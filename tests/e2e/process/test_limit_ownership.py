@@ -15,6 +15,7 @@ from tests.support.harness.policy_agents import (
     apply,
     esnode,
     limits,
+    limits_once_read,
     policy_agent,
     wait_for_limits,
     wait_for_status,
@@ -104,6 +105,6 @@ def test_damaged_limits_file_is_reported_until_the_limits_are_reset(tmp_path):
     with policy_agent(tmp_path) as agent:
         wait_for_status(agent, "original power limit is unknown")
         assert "nvidia-smi" in esnode(agent, "policy", "status", code=1)
-        assert limits(agent) == [600, 600]
+        assert limits_once_read(agent) == [600, 600]
         set_limits(agent, 700, 700)
         wait_until(lambda: not agent.get("/v1/policy").json()["errors"], seconds=90, why="no error")

@@ -19,6 +19,7 @@ from tests.support.harness.policy_agents import (
     apply,
     esnode,
     limits,
+    limits_once_read,
     policy_agent,
     wait_for_limits,
     wait_for_status,
@@ -88,7 +89,7 @@ def test_monitor_mode_and_a_broken_policy_file_leave_limits_unchanged(folder):
         status = esnode(agent, "policy", "status", code=1)
         assert f"{file}: line " in status
         assert "firing" in status
-        assert limits(agent) == [700, 700]
+        assert limits_once_read(agent) == [700, 700]
 
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="starts a process as another user")

@@ -40,5 +40,11 @@ def limits(agent):
     return sorted(samples.values())
 
 
+def limits_once_read(agent):
+    """The limits of both GPUs. An agent answers before it has read them."""
+    wait_until(lambda: len(limits(agent)) == 2, seconds=60, why="both GPUs have been read")
+    return limits(agent)
+
+
 def wait_for_limits(agent, *watts, seconds=60):
     wait_until(lambda: limits(agent) == list(watts), seconds=seconds, why=f"limits {watts}")
