@@ -449,11 +449,16 @@ def enforcement(power: dict[str, Any], currency: PowerDomainId) -> tuple[bool, s
     for domain in power["currencies"]:
         if domain["currency"] == currency:
             waiting = [
-                slot["slot"] if slot["state"] == "missing" else f"{slot['slot']} ({slot['state']})"
+                _describe_unenforced(slot)
                 for slot in domain["slots"]
-                if slot["state"] not in ENFORCED
+                if slot["state"] not in ENFORCED or slot.get("is_behind")
             ]
             total = len(domain["slots"])
             line = f"{total - len(waiting)} of {total} slots enforced"
             return not waiting, f"{line}; waiting for {', '.join(waiting[:4])}" if waiting else line
     return False, "waiting for the agent to load the budget"
+
+
+def _describe_unenforced(slot: Mapping[str, Any]) -> str:
+    state = "on an older budget" if slot["state"] in ENFORCED else slot["state"]
+    return str(slot["slot"]) if state == "missing" else f"{slot['slot']} ({state})"

@@ -237,6 +237,15 @@ def test_meter_that_reaches_its_idle_value_before_the_gpus_average_is_not_stuck(
     assert report(692, steps)["violation"] is None
 
 
+def test_restoring_a_budget_waits_for_a_node_on_the_budget_before_the_removal():
+    steps = (
+        "budget n1 0.4 0 admin 0; isolate n2; add-key n1; wait 3; remove-budget n1; wait 10; "
+        "load n2 1.0; heal; budget n1 0.2 0 ops 8"
+    )
+
+    assert report(785, steps)["violation"] is None
+
+
 def test_report_of_a_node_that_is_still_joining_is_incomplete():
     steps = "wait 3; wait 3; destroy n3 server; wait 1; add-server; report n4"
 
