@@ -14,7 +14,6 @@ from cluster.base.structs import dataclass, replace
 from esnode.power.draws import DeviceLoad, DrawTracker
 from esnode.power.limits.arbiter import ClaimSource, LimitClaim, arbitrate, narrow
 from esnode.power.limits.external_writers import SETTLE_SECONDS, ExternalWriters, Finding
-from esnode.power.limits.forecast import DemandCurve
 from esnode.power.limits.rejected_raises import TRY_WATTS, RejectedRaises
 from esnode.power.limits.serving_reserve import ReserveView
 from esnode.power.limits.settling import was_lowered_unconfirmed
@@ -108,7 +107,7 @@ class PowerDevices:
         self._claims: dict[tuple[ClaimSource, str], LimitClaim] = {}
         self.weights: Mapping[str, int] = {}  # share under contention; default 1
         self.probe: tuple[str, float] | None = None
-        """A device and a limit that it gets at the others' expense, to reveal its demand."""
+        """Unused; kept for compatibility."""
         self.is_frozen = False
         """Whether the cap is divided equally, and never above a device's original limit."""
         self.cap_watts: int | None = None
@@ -396,7 +395,7 @@ class PowerDevices:
         if self.cap_watts is None:
             return self._claimed(now)
         cap_watts = min(self.cap_watts, self.lowest_watts) if self.unbounded else self.cap_watts
-        parts, chassis = tuple(map(self._probed, self.parts())), self.chassis
+        parts, chassis = self.parts(), self.chassis
         settable = [part for part in parts if part.is_settable]
         room = (
             chassis.allowed_load_watts(cap_watts)
@@ -469,11 +468,6 @@ class PowerDevices:
         if limit.watts > (self.draws.compliance.lowest_draw_watts(limit.device) or 0):
             return limit
         return replace(limit, watts=self._allowed(self._ranges[limit.device]).minimum_watts)
-
-    def _probed(self, part: NodePart) -> NodePart:
-        if self.probe is None or self.probe[0] != part.range.device:
-            return part
-        return replace(part, curve=DemandCurve.fixed(self.probe[1]), demand_watts=self.probe[1])
 
     def _fit(self, raises: list[Limit], room_watts: int, now: float) -> list[Limit]:
         """Scale raises to the watts that have settled, so that a job's GPUs rise together."""
