@@ -16,6 +16,7 @@ from pathlib import Path
 from esnode.drivers.simulated.sensors import Fans, GpuSensors, SimulatedMeter, parse_sensors
 from simulations.power.trace_node import lagging_inlet_watts
 from tests.support.fakes.nvml_library.library import NvmlLibrary
+from tests.support.fakes.slow_disk import SlowDisk
 from tests.support.harness.power_racks import boottime_seconds
 from tests.support.harness.trace_racks import TraceRack
 
@@ -39,9 +40,8 @@ class NvmlMachine:
     def __init__(self, folder, number):
         folder.mkdir()
         self.library = NvmlLibrary(folder, gpu_count=8)
-        self.limits = [700] * 8
-        self._state = os.open(self.library.environment["NVML_LIBRARY_STATE"], os.O_RDONLY)
-        self._unread, self._joules, self._at = b"", [0.0] * 8, boottime_seconds()
+        self.disk = SlowDisk(folder)
+        self._joules, self._at = [0.0] * 8, boottime_seconds()
         sensors = parse_sensors(f"{METERS[min(number, 2)]},{GPUS_AND_FANS}")
         rng = random.Random(number)
         self._meter, self._fans = SimulatedMeter(sensors, rng), Fans(sensors)
@@ -55,6 +55,7 @@ class NvmlMachine:
         (folder / "ipmitool").write_text(IPMITOOL.format(meter=device / "power1_average"))
         (folder / "ipmitool").chmod(0o755)
         self.environment = self.library.environment | {
+            **self.disk.environment,
             "ESNODE_SYSFS_PATH": str(sysfs),
             "ESNODE_ENABLE_IPMI": str(is_ipmi).lower(),
             "PATH": f"{folder}:{os.environ['PATH']}",
@@ -62,16 +63,11 @@ class NvmlMachine:
         self.step([IDLE_WATTS] * 8)
 
     def close(self):
-        os.close(self._state)
         os.close(self._meter_file)
 
     def step(self, demand):
         """Apply the limits that the agent has set, update the sensors, and return the true draw."""
-        *lines, self._unread = (self._unread + os.read(self._state, 1 << 22)).split(b"\n")
-        for line in lines:
-            name, _, value = line.partition(b" = ")
-            if name.endswith(b".enforced_power_limit") and name.count(b".") == 2:
-                self.limits[int(name.split(b".")[1])] = int(value) // 1000
+        self.limits = self.library.limits_watts()
         now, values = boottime_seconds(), {}
         draws = list(map(min, demand, self.limits))
         for gpu, (sensors, watts) in enumerate(zip(self._gpus, draws, strict=True)):

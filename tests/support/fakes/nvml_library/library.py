@@ -8,6 +8,7 @@ number and not its index. What is set holds from the next call on, in every proc
 import ctypes
 import functools
 import os
+import re
 import shutil
 import subprocess
 import tempfile
@@ -89,7 +90,8 @@ class NvmlLibrary:
         self._library_folder = folder / "nvml-library"
         self._library_folder.mkdir()
         self.install("590.48.01")
-        self._event_count = 0
+        self._event_count = self._parsed_bytes = 0
+        self._limits_watts = [700] * gpu_count
         self._path.write_text((SOURCES / "h100.txt").read_text())
         self.change(
             {
@@ -148,6 +150,28 @@ class NvmlLibrary:
             if line.partition(" =")[0] == name
         ]
         return (found[-1] or None) if found else None
+
+    def set_load(
+        self, gpu: int, watts: float, *, is_throttled: bool, megahertz: int = 1980
+    ) -> None:
+        """Set a GPU's draw, power throttle flag and SM clock."""
+        draws = dict.fromkeys(("field.185", "field.186", "power_usage"), round(1000 * watts))
+        clocks = {"clock.0": megahertz, "clock.1": megahertz}
+        self.change(draws | clocks | {"clocks_event_reasons": 4 * is_throttled}, gpu=gpu)
+
+    def limits_watts(self) -> list[int]:
+        """Return each GPU's enforced limit. Only new lines are parsed, so a loop can call this."""
+        with self._path.open("rb") as file:
+            file.seek(self._parsed_bytes)
+            text = file.read().rpartition(b"\n")[0]
+        self._parsed_bytes += len(text)
+        for gpu, milliwatts in re.findall(rb"gpu\.(\d+)\.enforced_power_limit = (\d+)", text):
+            self._limits_watts[int(gpu)] = int(milliwatts) // 1000
+        return list(self._limits_watts)
+
+    def serialize_calls(self, read_seconds: float, write_seconds: float = 0.02) -> None:
+        """Run a process's device calls one at a time, each for this long."""
+        self.change({"serial_delay.read": read_seconds, "serial_delay.write": write_seconds})
 
     def bind(self, *gpus: int) -> None:
         """Say which GPUs the driver has: their order is that of their indices."""

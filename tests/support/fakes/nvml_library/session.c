@@ -21,18 +21,45 @@ void pause_briefly(void)
     nanosleep(&(struct timespec){.tv_nsec = 5000000}, NULL);
 }
 
+static void sleep_seconds(const char *text)
+{
+    double seconds = strtod(text, NULL);
+    struct timespec time = {.tv_sec = (time_t)seconds};
+    time.tv_nsec = (long)((seconds - (double)time.tv_sec) * 1e9);
+    nanosleep(&time, NULL);
+}
+
+/* Count a device call, and hold the driver-wide lock for its duration. Callers queue in order. */
+static void occupy_driver(const char *function)
+{
+    static pthread_mutex_t queue = PTHREAD_MUTEX_INITIALIZER;
+    static pthread_cond_t advanced = PTHREAD_COND_INITIALIZER;
+    static unsigned long long calls, finished;
+    char text[TEXT_SIZE];
+    unsigned long long step;
+    pthread_mutex_lock(&queue);
+    for (unsigned long long ticket = calls++; ticket != finished;)
+        pthread_cond_wait(&advanced, &queue);
+    if (state_text(text, "serial_delay.%s", strstr(function, "DeviceSet") ? "write" : "read")) {
+        pthread_mutex_unlock(&queue);
+        sleep_seconds(text);
+        pthread_mutex_lock(&queue);
+    }
+    finished++;
+    if (state_number(&step, "count_calls_every") && finished % step == 0)
+        state_set(finished, "calls");
+    pthread_cond_broadcast(&advanced);
+    pthread_mutex_unlock(&queue);
+}
+
 /* Delay, hang and code by function, under `scope`, which is empty or `gpu.N.`. */
 static int misbehave(const char *scope, const char *function)
 {
     char text[TEXT_SIZE];
     unsigned long long number;
     state_refresh();
-    if (state_text(text, "%sdelay.%s", scope, function)) {
-        double seconds = strtod(text, NULL);
-        struct timespec time = {.tv_sec = (time_t)seconds};
-        time.tv_nsec = (long)((seconds - (double)time.tv_sec) * 1e9);
-        nanosleep(&time, NULL);
-    }
+    if (state_text(text, "%sdelay.%s", scope, function))
+        sleep_seconds(text);
     while (state_number(&number, "%shang.%s", scope, function) ||
            state_number(&number, "%shang", scope)) {
         pause_briefly();
@@ -145,6 +172,7 @@ int enter(const char *function, Handle handle, struct device *device)
     if (number >> 24 != session)
         return INVALID_ARGUMENT;
     snprintf(scope, sizeof scope, "gpu.%u.", device->gpu);
+    occupy_driver(function);
     code = misbehave(scope, function);
     unsigned long long lost;
     if (state_number(&lost, "%slost", scope))
