@@ -21,6 +21,8 @@ import click
 
 FROZEN = Path(__file__).with_name("frozen")
 PACKAGES = ("cluster", "esnode", "simulations")
+EARLY_LISTS = ("0.1.0", "0.2.0", "0.3.0")
+"""These include private modules, and omit lazy exports and the members of their classes."""
 
 
 def read_frozen(name):
@@ -134,22 +136,44 @@ def describe(name, value):
     return name + str(bare).replace("=None", "=").replace(" ", "") + suffix
 
 
-# The rest runs against the released tree only, and may use its internals.
+def is_private(path):
+    return any(part.startswith("_") for part in path.split("."))
 
 
-def _defined_names(node):
+def defined_names(node, skip=()):
     for child in ast.iter_child_nodes(node):
         if isinstance(child, ast.FunctionDef | ast.AsyncFunctionDef | ast.ClassDef):
             yield child.name
         elif isinstance(child, ast.Name) and isinstance(child.ctx, ast.Store):
             yield child.id
-        else:
-            yield from _defined_names(child)
+        elif not isinstance(child, skip):
+            yield from defined_names(child, skip)
 
 
-def _python_entries(module):
-    defined = _defined_names(ast.parse(inspect.getsource(module)))
-    for name in {*defined, *vars(module).get("__all__", ())} & vars(module).keys():
+# The rest runs against the released tree only, and may use its internals.
+
+
+def _members(cls, module, is_early):
+    """The members to list in this module, by name; None if another public module lists them."""
+    if is_early:
+        return vars(cls) if cls.__module__ == module.__name__ else None
+    owners = [
+        base
+        for base in reversed(cls.__mro__)
+        if (base is cls and base.__module__ == module.__name__)
+        or (
+            base.__module__.startswith(PACKAGES)
+            and is_private(f"{base.__module__}.{base.__name__}")
+        )
+    ]
+    return {k: v for base in owners for k, v in vars(base).items()} if cls in owners else None
+
+
+def _python_entries(module, is_early):
+    defined = defined_names(ast.parse(inspect.getsource(module)))
+    exported = set(vars(module).get("__all__", ()))
+    names = {*defined, *exported} & vars(module).keys()
+    for name in names if is_early else names | exported:
         if name.startswith("_"):
             continue
         value = getattr(module, name)
@@ -157,10 +181,10 @@ def _python_entries(module):
             yield name  # a constant, or a library's class whose signature is not ours
             continue
         yield describe(name, value)
-        if inspect.isclass(value) and value.__module__ == module.__name__:
+        if inspect.isclass(value) and (members := _members(value, module, is_early)):
             signature = signature_of(value)
             yield from (f"{name}.{member} attribute" for member in instance_attributes(value))
-            for member, stored in vars(value).items():
+            for member, stored in members.items():
                 is_field = signature is not None and member in signature.parameters
                 if member.startswith("_") or (is_field and inspect.ismemberdescriptor(stored)):
                     continue
@@ -225,12 +249,15 @@ def _routes_of_0_1_0():
 def _print_list(version):
     from esnode.cli import cli
 
+    is_early = version in EARLY_LISTS
     sections = {"config": config_entries(), "metrics": metric_entries()}
     sections.update(_commands(cli, "esnode"))
     for package in PACKAGES:
         found = pkgutil.walk_packages(importlib.import_module(package).__path__, f"{package}.")
         for name in (package, *(module.name for module in found)):
-            sections[f"python {name}"] = list(_python_entries(importlib.import_module(name)))
+            if is_early or not is_private(name):
+                entries = _python_entries(importlib.import_module(name), is_early)
+                sections[f"python {name}"] = list(entries)
     sections.update(_routes_of_0_1_0() if version == "0.1.0" else _routes())
     for title, entries in sorted(sections.items()):
         print(f"[{title}]", *sorted(set(entries)), sep="\n")

@@ -18,7 +18,7 @@ from pathlib import Path
 
 import httpx
 
-from tests.compat.interfaces import FROZEN, read_frozen
+from tests.compat.interfaces import EARLY_LISTS, FROZEN, read_frozen
 from tests.compat.racks import ONE, THREE, TWO, UpgradingRack
 from tests.compat.release import install
 from tests.support.harness.agents import REPOSITORY, run_esnode
@@ -34,6 +34,8 @@ NOT_DOCUMENTS = (
 )  # fmt: skip
 """Not JSON, or a relay of another route."""
 FROM_THE_HOST = ("/status", "/v1/status")
+TRANSIENT = ("$.cap.settle_seen.",)
+"""Present only if a reading happened to catch a limit while it settled."""
 COMMANDS = (
     "audit verify", "cluster members", "cluster operator list", "cluster show-certificate",
     f"cluster drain {TWO} --dry-run", "config show", "control plan", "job explain counter",
@@ -46,6 +48,7 @@ COMMANDS_OF_0_3_0 = (
     "cluster alerts", "gpus", "jobs", "power capacity", "power limit list",
     "power limit report {limit}", "report",
 )  # fmt: skip
+COMMANDS_OF_0_4_0 = ("power site status", "racks")
 
 
 def key_paths(value, prefix="$"):
@@ -130,6 +133,8 @@ def _generate(scratch, version):
     routes = {*frozen["routes tcp"], *frozen["routes socket"]}
     sources = [r for r in routes if r.startswith("GET ") and r[4:] not in NOT_DOCUMENTS]
     commands = COMMANDS if version == "0.2.0" else (*COMMANDS, *COMMANDS_OF_0_3_0)
+    if version not in EARLY_LISTS:
+        commands += COMMANDS_OF_0_4_0
     sources += [f"esnode {command}" for command in commands]
     for name in "rab":
         (scratch / name).mkdir()
@@ -137,7 +142,7 @@ def _generate(scratch, version):
     first, second = (_sample(scratch / name, release, sources) for name in "ab")
     for source in sorted(sources):
         if paths := first[source] & second[source]:  # other paths depend on timing
-            yield from (f"[{source}]", *sorted(paths))
+            yield from (f"[{source}]", *sorted(p for p in paths if not p.startswith(TRANSIENT)))
         else:
             print(f"no document: {source}", file=sys.stderr)
 
