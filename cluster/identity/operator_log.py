@@ -3,14 +3,16 @@
 1. A record is valid if signed by the CA or by an operator that the CA certified and whose role
   allows the record.
 2. Only the CA can revoke an operator, so a stolen operator key cannot revoke others. A revoked
-  operator's records are valid only if they precede the revocation.
-3. Records with the same predecessor form a fork. All are kept and the fork is reported.
+  operator's records are valid only if they precede the revocation, or a head that the CA merged
+  before it.
+3. Records with the same predecessor form a fork. All are kept. The fork is reported while its
+  branches change the same subject and no later record has merged them.
 4. A record with a missing predecessor is pending. Revocations and removals apply immediately,
   because delaying them is the greater risk.
 5. A record voided by rule 2 still links the chain; otherwise its successors would stay pending.
 """
 
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import field
 from functools import wraps
 from typing import TypeVar
@@ -18,7 +20,8 @@ from typing import TypeVar
 from cluster.base.errors import Malformed
 from cluster.base.ids import NodeId, NodeName, OperatorId
 from cluster.base.signatures import Verifier
-from cluster.base.structs import dataclass
+from cluster.base.structs import dataclass, replace
+from cluster.identity._log_history import MERGE_KIND, History, merged_heads
 from cluster.identity.certificates import ParsedCertificate, ValidityPeriod
 from cluster.identity.chains import OperatorIdentity, TrustedAuthority, validate_operator
 from cluster.identity.operator_records import (
@@ -27,6 +30,7 @@ from cluster.identity.operator_records import (
     NodeApproved,
     NodeRemoved,
     NodeRevoked,
+    OpaqueCommand,
     OperatorAdded,
     SignedRecord,
     check_record,
@@ -54,7 +58,7 @@ class Fork:
         signers = ", ".join(branch.record.signed_by.short for branch in self.branches)
         return (
             f"operator log forks at record {sequence}: {len(self.branches)} records by {signers}; "
-            "all are kept"
+            "all are kept, and the next signed command merges them"
         )
 
 
@@ -78,6 +82,10 @@ class OperatorLog:
     approved: frozenset[tuple[NodeId, int]] = frozenset()
     """Node and invite serial, for `settle`."""
     forgotten: frozenset[tuple[NodeName, NodeId]] = frozenset()
+    open_forks: tuple[Fork, ...] = ()
+    """The forks to report (rule 3)."""
+    merged: frozenset[bytes] = field(default=frozenset(), repr=False)
+    """The hashes that records name as heads of other branches."""
 
     @property
     def dropped(self) -> frozenset[bytes]:
@@ -120,15 +128,39 @@ def read_log(
     *,
     verifier: Verifier,
     read_certificate: CertificateReader,
+    verified: Iterable[SignedRecord] = (),
 ) -> OperatorLog:
-    """Evaluate operator records given in any order."""
+    """Evaluate operator records given in any order. The `verified` signatures are not checked."""
     reading = _LogEvaluation(merge_records(records), authority, verifier)
+    reading.verified = {signed.hash: signed.signature for signed in verified}
     reading.find_operators(read_certificate)
     reading.check_signatures()
     reading.link()
     reading.check_revocations()
     reading.drop_revoked_operators()
     return reading.result()
+
+
+def _extend_log(
+    log: OperatorLog, new: Sequence[SignedRecord], authority: TrustedAuthority, verifier: Verifier
+) -> OperatorLog | None:
+    """Append valid commands in order, as `read_log` would; None if all must be evaluated again."""
+    if not log.records or log.waiting or any(one.hash not in log.merged for one in log.heads[:-1]):
+        return None
+    reading, last = _LogEvaluation((), authority, verifier), log.records[-1]
+    reading._operators.update(log.operators)
+    for signed in new:
+        record = signed.record
+        if (
+            (record.previous, record.sequence) != (last.hash, last.record.sequence + 1)
+            or not isinstance(record.statement, OpaqueCommand)
+            or reading._check(signed)
+            or not log.merged.isdisjoint((last.hash, signed.hash))
+            or not log.merged.issuperset(merged_heads(record.statement))
+        ):
+            return None
+        last = signed
+    return replace(log, records=log.records + tuple(new), heads=(*log.heads[:-1], last))
 
 
 class _LogEvaluation:
@@ -138,6 +170,7 @@ class _LogEvaluation:
         self, records: tuple[SignedRecord, ...], authority: TrustedAuthority, verifier: Verifier
     ) -> None:
         self._records = records
+        self.verified: Mapping[bytes, bytes] = {}
         self._authority = authority
         self._verifier = verifier
         self._authority_id = OperatorId(authority.cluster_id)
@@ -210,9 +243,9 @@ class _LogEvaluation:
                 if operator.serial == statement.serial:
                     self._revoked_operators.setdefault(operator_id, []).append(signed)
         for operator_id, revocations in self._revoked_operators.items():
-            spared = set(self._before(revocations[0]))
+            spared = self._before(revocations[0])
             for revocation in revocations[1:]:
-                spared &= set(self._before(revocation))
+                spared &= self._before(revocation)
             for signed in tuple(self._signed.values()):
                 if signed.record.signed_by == operator_id and signed.hash not in spared:
                     line = f"operator record {signed.record.sequence} is by a revoked operator"
@@ -229,12 +262,19 @@ class _LogEvaluation:
         ]
         links = self._links((*effective, *waiting))
         followed = {record.record.previous for record in (*effective, *links)}
+        forks = _forks((*effective, *waiting))
+        linked = (*effective, *(link for link in links if link.hash in self._linked))
+        conflicting = History(linked).conflicting() if forks else set()
         return OperatorLog(
             records=tuple(effective),
             waiting=tuple(waiting),
             refused=tuple(self._refused[key] for key in sorted(self._refused)),
             links=tuple(sorted(links, key=_order)),
-            forks=_forks((*effective, *waiting)),
+            forks=forks,
+            open_forks=tuple(
+                fork for fork in forks if any(one.hash in conflicting for one in fork.branches)
+            ),
+            merged=frozenset(head for one in linked for head in merged_heads(one.record.statement)),
             heads=tuple(record for record in effective if record.hash not in followed),
             operators={
                 key: value
@@ -283,6 +323,8 @@ class _LogEvaluation:
         else:
             line = f"operator record {record.sequence} is signed by an unknown operator"
             return ValidationFailure(rule=ValidationRule.UNKNOWN_OPERATOR, line=line)
+        if self.verified.get(signed.hash) == signed.signature:
+            return _check_time(signed, window)
         refused = check_record(
             signed,
             cluster_id=self._authority.cluster_id,
@@ -301,13 +343,21 @@ class _LogEvaluation:
                 at = self._signed.get(at.record.previous)
         return tuple(linked.values())
 
-    def _before(self, signed: SignedRecord) -> list[bytes]:
-        """Return the hashes of a record's known ancestors."""
-        hashes: list[bytes] = []
-        at = self._signed.get(signed.record.previous)
-        while at is not None:
-            hashes.append(at.hash)
-            at = self._signed.get(at.record.previous)
+    def _before(self, signed: SignedRecord) -> set[bytes]:
+        """Return the hashes of a record's known ancestors.
+
+        Only the CA's merges count: a stolen key could merge a record that it publishes later.
+        """
+        hashes, waiting = set[bytes](), [signed.record.previous]
+        while waiting:
+            at = self._signed.get(waiting.pop())
+            if at is not None and at.hash not in hashes:
+                hashes.add(at.hash)
+                waiting.append(at.record.previous)
+                statement = at.record.statement
+                is_merge = isinstance(statement, OpaqueCommand) and statement.kind == MERGE_KIND
+                if is_merge and at.record.signed_by == self._authority_id:
+                    waiting += merged_heads(statement)
         return hashes
 
     def _refuse(self, signed: SignedRecord, refused: ValidationFailure) -> None:
@@ -346,6 +396,8 @@ def _revocations(records: Iterable[SignedRecord]) -> Revocations:
     serials: set[int] = set()
     removals: set[tuple[NodeId, int]] = set()
     for signed in records:
+        if isinstance(signed.record.statement, OpaqueCommand):
+            continue
         match signed.record.statement:
             case NodeRevoked(node_id=node_id):
                 node_ids.add(node_id)

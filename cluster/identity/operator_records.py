@@ -5,6 +5,7 @@ its predecessor's hash, starting from the cluster-specific `log_root`. Temporary
 exception (`limit_records`).
 """
 
+import dataclasses
 import hashlib
 from dataclasses import field
 from typing import TypeAlias
@@ -107,18 +108,18 @@ class OperatorRecord:
     written_unix_seconds: int
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@dataclasses.dataclass(frozen=True, slots=True, kw_only=True)
 class SignedRecord:
     """An operator record with its signed bytes and signature."""
 
     record: OperatorRecord
     payload: bytes = field(repr=False)
     signature: bytes = field(repr=False)
+    hash: bytes = field(init=False, repr=False, compare=False)
+    """The SHA-256 of the payload, excluding the signature."""
 
-    @property
-    def hash(self) -> bytes:
-        """The SHA-256 of the payload, excluding the signature."""
-        return hashlib.sha256(self.payload).digest()
+    def __post_init__(self) -> None:
+        object.__setattr__(self, "hash", hashlib.sha256(self.payload).digest())
 
     @property
     def is_detached(self) -> bool:

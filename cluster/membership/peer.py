@@ -13,7 +13,7 @@ from typing import TypeAlias
 from cluster.base.errors import Malformed, PeerFault
 from cluster.base.fields import DecodeError
 from cluster.base.ids import NodeId, NodeName
-from cluster.base.structs import dataclass
+from cluster.base.structs import dataclass, replace
 from cluster.gossip import effects as gossip_effects
 from cluster.gossip.effects import FetchCertificates, OperatorRecordReceived
 from cluster.gossip.inputs import Input
@@ -43,6 +43,8 @@ from cluster.membership.roster_delta import EMPTY_DELTA, RosterDelta
 
 _OFFERS = 8
 """Stream fanout for records too large for a datagram. Each recipient forwards once."""
+_RELAYED_AT_START = 16
+"""The newest records, which peers may have missed. A sync brings the others."""
 _PACE_SECONDS = 20.0
 _PACE_AFTER_LOSS_SECONDS = 1.0
 """Applies until a sync succeeds."""
@@ -190,7 +192,7 @@ class Peer:
         effects: list[Effect] = list(self.gossip.trust(self._roster.introductions(), None, now))
         for node_id, reason in self._roster.withdrawals().items():
             effects += self._exclude(node_id, reason, now)
-        for record in self._roster.log.records:
+        for record in self._roster.log.records[-_RELAYED_AT_START:]:
             effects += self._relay(record, now)
         effects += self._obey(self._roster.found(now_unix_seconds=now_unix_seconds), None, now)
         effects += self._translate(self.gossip.start(now), now)
@@ -277,7 +279,7 @@ class Peer:
                 for statement in statements
                 if not statement.is_claim
             ),
-            *self._roster.give(asked and (*asked, *flagged), request.marks),
+            *self._roster.give(asked and (*asked, *flagged), request.marks, request.digests),
             *(wrap_statement(statement.encoded) for statement in statements if statement.is_claim),
         )
         lacking = self._roster.dossiers.lacking(request.marks)
@@ -286,11 +288,13 @@ class Peer:
     def offers_for(self, parts: Sequence[bytes]) -> list[SyncRequest]:
         """Build follow-up requests carrying the records that a response asked for."""
         records = self._roster.dossiers.by_marks(read_wanted(parts))
-        return build_push_requests(records, self._own.node_id)
+        digests = self._roster.dossiers.summary()[0] if records else ()
+        requests = build_push_requests(records, self._own.node_id)
+        return [replace(request, digests=digests) for request in requests]
 
     def give_records(self, request: SyncRequest) -> tuple[bytes, ...]:
         """Return only operator records, so that an excluded caller learns of its exclusion."""
-        return self._roster.give_records(request.marks)
+        return self._roster.give_records(request.marks, request.digests)
 
     def request_for(self, exchange: StartSync) -> SyncRequest:
         """Build the request for a sync."""
@@ -298,11 +302,13 @@ class Peer:
             wrap_statement(statement.encoded)
             for statement in self.gossip.words_about((self._own.node_id,))
         )
-        return build_sync_request(
+        digests, marks = self._roster.dossiers.summary()
+        request = build_sync_request(
             exchange.node_ids,
-            marks=self._roster.marks(),
+            marks=marks,
             papers=(*words, *exchange.offered, *self._roster.local_records()),
         )
+        return replace(request, digests=digests)
 
     def merge_records(
         self, parts: Sequence[bytes], source: Address | None, now: float, *, are_news: bool = True
@@ -313,7 +319,8 @@ class Peer:
         """
         if source is not None:
             self.sync_timer.record_sync(now)
-        delta = self._roster.learn(decode_membership_records(parts))
+        new = (part for part in parts if not self._roster.dossiers.has(part))
+        delta = self._roster.learn(decode_membership_records(new))
         return self._obey(delta, source, now, words=parse_statements(parts), are_news=are_news)
 
     def submit_operator_record(
@@ -326,7 +333,7 @@ class Peer:
         addresses = {member.node_id: member.address for member in self.gossip.view(now).members}
         delta = self._roster.learn([record])
         effects = self._obey(delta, None, now)
-        records = tuple(reversed(self._roster.give_records()))
+        records = tuple(reversed(self._roster.give_records())) if delta.excluded else ()
         for node_id, _ in delta.excluded:
             # Notify the excluded node directly, since members now ignore it.
             if (address := addresses.get(node_id)) is not None:

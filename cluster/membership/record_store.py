@@ -1,9 +1,20 @@
-"""Index of validated membership records, used to answer sync requests."""
+"""Index of validated membership records, used to answer sync requests.
 
-from collections.abc import Iterable
+The operator log is indexed in blocks of sequence numbers. A request has one digest for each old
+block instead of its fingerprints, so a sync costs the same at any length of the log.
+"""
+
+from collections.abc import Iterable, Sequence
+from itertools import count
 
 from cluster.base.ids import NodeId
 from cluster.membership.records import fingerprint_of
+
+_BLOCK_RECORDS = 256
+_RECENT_BLOCKS = 3
+_DIGESTS_MAX = 1024
+_DETACHED = -1
+"""The block of the records that have no sequence number."""
 
 
 class RecordStore:
@@ -14,8 +25,10 @@ class RecordStore:
         """Keyed by fingerprint."""
         self._of_node: dict[NodeId, list[bytes]] = {}
         self._admitters: dict[NodeId, list[NodeId]] = {}
-        self._records: list[bytes] = []
-        """Fingerprints of operator records."""
+        self._blocks: dict[int, dict[bytes, int]] = {}
+        """The fingerprints of each block's operator records, with their order of arrival."""
+        self._digests: dict[int, bytes] = {}
+        self._arrivals = count()
 
     def has(self, encoded: bytes) -> bool:
         """Whether this record is stored."""
@@ -28,12 +41,27 @@ class RecordStore:
     def by_marks(self, marks: Iterable[bytes]) -> tuple[bytes, ...]:
         """Return the stored records with these fingerprints."""
         requested = frozenset(marks)
-        stored = (*self._records, *(mark for marks in self._of_node.values() for mark in marks))
-        return tuple(self._encoded_records[mark] for mark in stored if mark in requested)
+        if not requested:
+            return ()
+        stored = (mark for marks in self._of_node.values() for mark in marks if mark in requested)
+        logged = sorted(
+            (block[mark], mark)
+            for block in self._blocks.values()
+            for mark in block.keys() & requested
+        )
+        return tuple(self._encoded_records[mark] for mark in (*(m for _, m in logged), *stored))
 
     def marks(self) -> tuple[bytes, ...]:
         """Return the fingerprints of all stored records."""
         return tuple(self._encoded_records)
+
+    def summary(self) -> tuple[tuple[bytes, ...], tuple[bytes, ...]]:
+        """Return the digests of the log's old blocks, and the fingerprints of all other records."""
+        length = next(number for number in count() if number not in self._blocks)
+        old = range(min(length - _RECENT_BLOCKS, _DIGESTS_MAX))
+        recent = (block for number, block in self._blocks.items() if number not in old)
+        marks = tuple(mark for marks in (*recent, *self._of_node.values()) for mark in marks)
+        return tuple(map(self._digest, old)), marks
 
     def keep_chain(self, node_id: NodeId, encoded: bytes) -> None:
         """Store a node's certificate chain."""
@@ -44,19 +72,33 @@ class RecordStore:
         self._store(self._of_node.setdefault(node_id, []), encoded)
         self._admitters.setdefault(node_id, []).append(admitted_by)
 
-    def keep_record(self, encoded: bytes) -> None:
+    def keep_record(self, encoded: bytes, sequence: int = 0) -> None:
         """Store an operator record."""
-        self._store(self._records, encoded)
+        mark, number = (
+            fingerprint_of(encoded),
+            sequence // _BLOCK_RECORDS if sequence else _DETACHED,
+        )
+        self._encoded_records[mark] = encoded
+        self._blocks.setdefault(number, {})[mark] = next(self._arrivals)
+        self._digests.pop(number, None)
 
     def discard_record(self, encoded: bytes) -> None:
-        """Forget a stored operator record."""
+        """Forget an operator record that was stored without a sequence number."""
         mark = fingerprint_of(encoded)
-        del self._encoded_records[mark]
-        self._records.remove(mark)
+        del self._encoded_records[mark], self._blocks[_DETACHED][mark]
 
-    def records(self, marks: Iterable[bytes] = ()) -> tuple[bytes, ...]:
-        """Return operator records whose fingerprints are not in `marks`."""
-        return self._lacking(self._records, marks)
+    def records(
+        self, marks: Iterable[bytes] = (), digests: Sequence[bytes] = ()
+    ) -> tuple[bytes, ...]:
+        """Return the operator records that a peer with this `summary` may lack, oldest first."""
+        has, theirs = frozenset(marks), dict(enumerate(digests))
+        lacking = sorted(
+            (block[mark], mark)
+            for number, block in self._blocks.items()
+            if number not in theirs or theirs[number] != self._digest(number)
+            for mark in block.keys() - has
+        )
+        return tuple(self._encoded_records[mark] for _, mark in lacking)
 
     def about(self, node_ids: Iterable[NodeId], marks: Iterable[bytes] = ()) -> tuple[bytes, ...]:
         """Return the records of these nodes, then of their admitters up to a founder.
@@ -74,6 +116,11 @@ class RecordStore:
         return tuple(
             node_id for node_id in requested if not has.issuperset(self._of_node.get(node_id, ()))
         )
+
+    def _digest(self, number: int) -> bytes:
+        if number not in self._digests:
+            self._digests[number] = fingerprint_of(b"".join(sorted(self._blocks[number])))
+        return self._digests[number]
 
     def _store(self, place: list[bytes], encoded: bytes) -> None:
         mark = fingerprint_of(encoded)

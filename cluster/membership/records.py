@@ -126,6 +126,8 @@ class SyncRequest:
     """Fingerprints of the caller's records."""
     offered: tuple[bytes, ...] = field(repr=False, default=())
     """Encoded records pushed to the peer, including the caller's proof of membership."""
+    digests: tuple[bytes, ...] = field(repr=False, default=())
+    """Of the old blocks of the caller's operator log. Agents before 0.5.0 resend those blocks."""
 
 
 def encode_request(request: SyncRequest) -> bytes:
@@ -134,8 +136,9 @@ def encode_request(request: SyncRequest) -> bytes:
         (
             _FORMAT,
             b"".join(request.node_ids),
-            b"".join(request.marks[:FINGERPRINTS_MAX]),
+            b"".join(request.marks[: FINGERPRINTS_MAX - len(request.digests)]),
             request.offered[:OFFER_MAX],
+            *([b"".join(request.digests)] if request.digests else []),
         )
     )
 
@@ -143,12 +146,16 @@ def encode_request(request: SyncRequest) -> bytes:
 def decode_request(body: bytes) -> SyncRequest:
     """Decode a sync request, or raise `Malformed`."""
     match decode_document(body):
-        case (1, bytes() as ids, bytes() as marks, tuple() as offered, *_):
+        case (1, bytes() as ids, bytes() as marks, tuple() as offered, *rest):
+            digests = rest[0] if rest and isinstance(rest[0], bytes) else b""
             records = tuple(record for record in offered if isinstance(record, bytes))
             return SyncRequest(
                 node_ids=tuple(NodeId(record) for record in _split(ids, KEY_ID_BYTES)),
                 marks=_split(marks, FINGERPRINT_BYTES),
                 offered=records[:OFFER_MAX],
+                digests=()
+                if len(digests) % FINGERPRINT_BYTES
+                else _split(digests, FINGERPRINT_BYTES),
             )
         case _:
             raise Malformed("not a membership sync request")

@@ -26,7 +26,12 @@ from cluster.identity.batch_admission import (
 from cluster.identity.certificate_selection import valid_identities
 from cluster.identity.chains import NodeIdentity, TrustedAuthority
 from cluster.identity.limit_log import LimitLog, read_limit_log
-from cluster.identity.operator_log import CertificateReader, OperatorLog, merge_records, read_log
+from cluster.identity.operator_log import (
+    CertificateReader,
+    OperatorLog,
+    _extend_log,
+    read_log,
+)
 from cluster.identity.operator_records import SignedRecord
 from cluster.identity.refusals import ValidationFailure
 from cluster.membership.admission_store import AdmissionStore
@@ -42,7 +47,8 @@ _LOST = "its admission is no longer valid; an operator can approve it"
 @dataclass(slots=True)
 class _Change:
     records: list[MembershipRecord] = field(default_factory=list)
-    is_log_new: bool = False
+    accepted: tuple[SignedRecord, ...] = ()
+    """The operator records that have become valid or pending."""
 
 
 class Roster:
@@ -73,7 +79,8 @@ class Roster:
             dossiers=self._record_store,
             verifier=self._verifier,
         )
-        self._records: tuple[SignedRecord, ...] = ()
+        self._records: dict[bytes, SignedRecord] = {}
+        """By hash. Their signatures are verified."""
         self._standing: dict[NodeId, tuple[ValidatedChain, ...]] = {}
         """Each member's valid chains, newest first."""
         self._out: dict[NodeId, str] = {}
@@ -123,7 +130,7 @@ class Roster:
 
     def standing_alarms(self) -> tuple[str, ...]:
         """Return alerts for unresolved log forks and rejected admissions."""
-        forks = (fork.line for fork in self.log.forks)
+        forks = (fork.line for fork in self.log.open_forks)
         flagged = (admission.refused.line for admission in self.settlement.flagged)
         return tuple(dict.fromkeys((*forks, *flagged)))
 
@@ -150,7 +157,7 @@ class Roster:
         """Validate an operator record against the log; return None if valid."""
         if record.is_detached:
             return self._read_limits((record,)).refused.get(record.hash)
-        log = self._read_with(record)
+        log = self._extend([record]) or self._read_with(record)
         return next(
             (
                 failure
@@ -173,17 +180,21 @@ class Roster:
         """The store of encoded records."""
         return self._record_store
 
-    def give(self, node_ids: Iterable[NodeId], marks: Iterable[bytes] = ()) -> tuple[bytes, ...]:
+    def give(
+        self, node_ids: Iterable[NodeId], marks: Iterable[bytes] = (), digests: Sequence[bytes] = ()
+    ) -> tuple[bytes, ...]:
         """Return records not in `marks` for these nodes, or for all nodes if none is given.
 
         Operator records always come first, because they may contain revocations.
         """
         has = tuple(marks)
-        return (*self.give_records(has), *self._record_store.about(node_ids, has))
+        return (*self.give_records(has, digests), *self._record_store.about(node_ids, has))
 
-    def give_records(self, marks: Iterable[bytes] = ()) -> tuple[bytes, ...]:
+    def give_records(
+        self, marks: Iterable[bytes] = (), digests: Sequence[bytes] = ()
+    ) -> tuple[bytes, ...]:
         """Return operator records not in `marks`. Excluded nodes may receive these too."""
-        return self._record_store.records(marks)
+        return self._record_store.records(marks, digests)
 
     def local_records(self) -> tuple[bytes, ...]:
         """Return the local node's records, followed by those of its admitters."""
@@ -211,9 +222,8 @@ class Roster:
                 change.records.append(admission)
         change.records.extend(self._admissions.take_waiting())
         signed = [record for record in new.values() if isinstance(record, SignedRecord)]
-        records = self._take_records([record for record in signed if not record.is_detached])
+        records = self._update_log([record for record in signed if not record.is_detached], change)
         change.records.extend(records)
-        change.is_log_new = bool(records)
         delta = self._conclude(change)
         detached = [record for record in signed if record.is_detached]
         if (detached or records) and (taken := self._take_limits(detached)):
@@ -295,40 +305,44 @@ class Roster:
             self._record_store.keep_chain(identity.node_id, encoded)
         return identity is not None
 
-    def _take_records(self, records: Sequence[SignedRecord]) -> list[SignedRecord]:
-        """Store valid operator records, evaluating the log once for all new ones."""
-        fresh: dict[bytes, SignedRecord] = {}
-        known = {record.hash for record in self._records}
-        for record in records:
-            if record.hash not in known:
-                fresh.setdefault(record.hash, record)
-        taken: list[SignedRecord] = []
-        if len(fresh) > 1:
-            dropped = self._read((*self._records, *fresh.values())).dropped
-            taken = [record for record in fresh.values() if record.hash not in dropped]
-            self._records = merge_records(self._records, taken)
-            for record in taken:
-                self._record_store.keep_record(encode_membership_record(record))
-        rest = (
-            record
-            for record in records
-            if not self._record_store.has(encode_membership_record(record))
-        )
-        return [*taken, *(record for record in rest if self._take_record(record))]
+    def _update_log(self, records: list[SignedRecord], change: _Change) -> list[SignedRecord]:
+        """Store and evaluate operator records; return the stored ones."""
+        if not records:
+            return []
+        if extended := self._extend(records):
+            self.log, change.accepted = extended, tuple(records)
+            for record in records:
+                self._store(record)
+            return records
+        if taken := self._take_records(records):
+            known = {record.hash for record in (*self.log.records, *self.log.waiting)}
+            self.log = self._read_with()
+            both = (*self.log.records, *self.log.waiting)
+            change.accepted = tuple(record for record in both if record.hash not in known)
+        return taken
 
-    def _take_record(self, record: SignedRecord) -> bool:
-        """Store a valid, pending or linking record. Rejected records may be retried."""
-        held = next(
-            (signed_record for signed_record in self._records if signed_record.hash == record.hash),
-            None,
-        )
-        if held is not None and held.signature <= record.signature:
-            return False  # `gather` would not keep it either
-        if record.hash in self._read_with(record).dropped:
-            return False
-        self._records = merge_records(self._records, [record])
-        self._record_store.keep_record(encode_membership_record(record))
-        return True
+    def _take_records(self, records: Sequence[SignedRecord]) -> list[SignedRecord]:
+        """Store valid, pending and linking records. Rejected records may be retried."""
+        taken: list[SignedRecord] = []
+        while records:  # again only for other signatures of the same content
+            fresh: dict[bytes, SignedRecord] = {}
+            copies = []
+            for record in records:
+                held = self._records.get(record.hash)
+                is_new = held is None or record.signature < held.signature
+                if is_new and fresh.setdefault(record.hash, record) is not record:
+                    copies.append(record)
+            dropped = self._read_with(*fresh.values()).dropped if fresh else ()
+            for record in fresh.values():
+                if record.hash not in dropped:
+                    self._store(record)
+                    taken.append(record)
+            records = copies
+        return taken
+
+    def _store(self, record: SignedRecord) -> None:
+        self._records[record.hash] = record
+        self._record_store.keep_record(encode_membership_record(record), record.record.sequence)
 
     def _take_limits(self, records: Sequence[SignedRecord]) -> tuple[SignedRecord, ...]:
         """Store and return the valid new limit records. Discard displaced and revoked ones."""
@@ -345,36 +359,22 @@ class Roster:
         records = (*self.limit_log.records, *new)
         return read_limit_log(records, self._authority, self.log.operators, self._verifier)
 
-    def _read_with(self, record: SignedRecord) -> OperatorLog:
-        # Replace any stored copy, so that this signature is the one verified.
-        return self._read(
-            (
-                *(
-                    signed_record
-                    for signed_record in self._records
-                    if signed_record.hash != record.hash
-                ),
-                record,
-            )
-        )
+    def _extend(self, records: Sequence[SignedRecord]) -> OperatorLog | None:
+        return _extend_log(self.log, records, self._authority, self._verifier)
 
-    def _read(self, records: Iterable[SignedRecord]) -> OperatorLog:
+    def _read_with(self, *records: SignedRecord) -> OperatorLog:
+        # Replace any stored copy, so that the new signature is the one verified.
         return read_log(
-            records,
+            (self._records | {record.hash: record for record in records}).values(),
             self._authority,
             verifier=self._verifier,
             read_certificate=self._read_certificate,
+            verified=self._records.values(),
         )
 
     def _conclude(self, change: _Change) -> RosterDelta:
         if not change.records:
             return EMPTY_DELTA
-        records: tuple[SignedRecord, ...] = ()
-        if change.is_log_new:
-            known = {record.hash for record in (*self.log.records, *self.log.waiting)}
-            self.log = self._read(self._records)
-            both = (*self.log.records, *self.log.waiting)
-            records = tuple(record for record in both if record.hash not in known)
         self._settle()
         introduced, readmitted, excluded = self._compare()
         return RosterDelta(
@@ -382,7 +382,7 @@ class Roster:
             readmitted=readmitted,
             excluded=excluded,
             papers=tuple(change.records),
-            records=records,
+            records=change.accepted,
             alarms=self._new_alarms(),
         )
 

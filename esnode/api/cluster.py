@@ -3,6 +3,8 @@
 import base64
 from collections.abc import AsyncGenerator
 
+from cluster.identity._log_history import log_position
+from cluster.identity.operator_log import merge_records
 from cluster.identity.operator_records import SignedRecord
 from esnode.api.event_feed import feed_options, follow_feed
 from esnode.api.responses import error_response, json_response
@@ -59,13 +61,15 @@ def add_cluster_routes(app: App, peering: ClusterService, view: ClusterView) -> 
 
     @app.get("/v1/cluster/operator-log")
     async def operator_log(request: Request) -> Response:
-        return json_response(describe_log(peering))
+        return json_response(describe_log(peering, request.query_params.get("after")))
 
     app.explain(NotInCluster, lambda error: error_response(str(error), 409, error.code))
 
 
-def describe_log(peering: ClusterService) -> Document:
+def describe_log(peering: ClusterService, after: str | None = None) -> Document:
     """Return this node's copy of the operator log.
+
+    With `after`, records have no description, and those up to that `log_position` are skipped.
 
     Raises:
         NotInCluster: the node has not joined a cluster.
@@ -73,24 +77,27 @@ def describe_log(peering: ClusterService) -> Document:
     roster = peering.running().peer.roster
     log = roster.log
     voids = {record.hash for record in log.links}
-    shown = sorted(
-        (*log.records, *log.links, *log.waiting),
-        key=lambda record: (record.record.sequence, record.hash),
-    )
+    others = (*log.links, *log.waiting)
+    shown = merge_records(log.records, others) if others else log.records
+    count = (after or "").partition("-")[0][:12]
+    skipped = int(count) if count.isdecimal() and log_position(shown[: int(count)]) == after else 0
 
     def describe(signed: SignedRecord) -> Document:
-        return {
+        described = {
             "payload": base64.b64encode(signed.payload).decode(),
             "signature": base64.b64encode(signed.signature).decode(),
-            "line": record_line(signed, peering.name_of, peering.operator_of)
-            + (" (void)" if signed.hash in voids else ""),
         }
+        if after is None:
+            line = record_line(signed, peering.name_of, peering.operator_of)
+            described["line"] = line + " (void)" * (signed.hash in voids)
+        return described
 
     return {
         "schema": LOG_SCHEMA,
-        "records": [describe(signed) for signed in shown],
+        "records": [describe(signed) for signed in shown[skipped:]],
+        "skipped": skipped,
         "limit_records": [describe(signed) for signed in roster.limit_log.records],
-        "forks": [fork.line for fork in log.forks],
+        "forks": [fork.line for fork in log.open_forks],
         "waiting": len(log.waiting),
     }
 

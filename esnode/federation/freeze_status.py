@@ -5,11 +5,10 @@ from collections.abc import Iterator, Sequence
 from cluster.rack.conditions import ConditionKind
 from cluster.rack.freeze import Freeze, freeze_of
 from esnode.federation.status_rows import LIVE_STATES, NodeRow
+from esnode.readings._features import Feature, lacks
 from esnode.readings.codes import WarningCode
-from esnode.readings.older_agents import parse_release
 from esnode.readings.schemas.cluster import ClusterWarning, FreezeStatus
 
-_FIRST_RELEASE = (0, 4)
 _SPREAD_SECONDS = 60.0
 """Every reachable node has synchronized its operator log after this long."""
 
@@ -27,7 +26,7 @@ def describe_freeze(freeze: Freeze) -> FreezeStatus:
 
 def is_too_old(version: str | None) -> bool:
     """Whether an agent of this version is known to ignore a freeze."""
-    return (parse_release(version or "") or _FIRST_RELEASE) < _FIRST_RELEASE
+    return lacks(Feature.FREEZES, version)
 
 
 def freeze_warnings(

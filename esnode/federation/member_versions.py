@@ -12,6 +12,7 @@ from cluster.identity.chains import NodeIdentity
 from cluster.node.host import ClusterHost
 from cluster.node.member_state import state_of
 from cluster.rack.wire import decode_rack_state
+from esnode.readings._features import Feature
 from esnode.readings.older_agents import parse_release
 from esnode.runtime.state_file import StateFile
 from esnode.runtime.timer import sleep_aligned
@@ -20,7 +21,6 @@ Release = tuple[int, int]
 """A major and a minor version."""
 
 _POLL_SECONDS = 5.0
-_CURRENT_ENOUGH = (0, 3)
 _GONE = (MemberStatus.LEFT, MemberStatus.REMOVED)
 
 
@@ -98,6 +98,6 @@ def _from_summaries(view: GossipView, known: Mapping[str, Release]) -> dict[str,
             is_complete = sum(count for _, count in versions) >= len(members)
             for key in (member.node_id.hex() for member in members):
                 # A summary that omits a node cannot show that this node was upgraded.
-                if oldest and (is_complete or oldest < known.get(key, _CURRENT_ENOUGH)):
+                if oldest and (is_complete or oldest < known.get(key, Feature.ROLES.release)):
                     releases[key] = oldest
     return releases

@@ -4,6 +4,7 @@ from collections.abc import Callable
 
 from cluster.base.errors import Malformed
 from cluster.base.ids import NodeId, OperatorId, parse_node_name
+from cluster.identity._log_history import MERGE_KIND
 from cluster.identity.keyring import read_certificate
 from cluster.identity.limit_records import LimitCancelled, decode_limit_command, limit_id
 from cluster.identity.operator_records import (
@@ -94,6 +95,8 @@ def _describe_statement(signed: SignedRecord, call: NodeNameLookup) -> str:
             return _describe_freeze_command(body)
         case OpaqueCommand(kind=kind, body=body) if kind == DECLARATION_KIND:
             return _describe_declaration(body)
+        case OpaqueCommand(kind=kind) if kind == MERGE_KIND:
+            return "concurrent commands were merged"
         case OpaqueCommand(kind=profile_records.KIND, body=body):
             return profile_records.describe_profile_record(body)
         case OpaqueCommand(kind=kind):

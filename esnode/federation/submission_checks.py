@@ -3,6 +3,7 @@
 They cannot be rules of the operator log, which every node must evaluate alike.
 """
 
+from collections.abc import Iterable
 from pathlib import Path
 
 from cluster.base.errors import Malformed, PeerFault
@@ -15,10 +16,10 @@ from cluster.rack.ledger.commands import SLOTS_MAX, BudgetSet, GenesisCommand, p
 from cluster.rack.ledger.domain_config import domain_configs_of
 from cluster.rack.units import WATTS_MAX
 from esnode.federation.member_versions import MemberVersion, MemberVersions
+from esnode.readings._features import Feature, who_lacks
 from esnode.runtime.times import utc_text
 
 _NAMES_MAX = 4
-_ROLES_AND_PEAKS = (0, 3)
 
 
 def check_submission(
@@ -47,7 +48,7 @@ def check_submission(
     members = versions.update(host)
     if operator.permissions.is_restricted:
         _check_roles(members)
-    if older := [member for member in members if member.is_older(_ROLES_AND_PEAKS)]:
+    if older := _lacking(Feature.PEAKS, members):
         _check_budget(host, signed, older)
     if isinstance(command := power_command_of(signed), GenesisCommand):
         _check_size(command, members)
@@ -72,9 +73,8 @@ def _check_size(command: GenesisCommand, members: list[MemberVersion]) -> None:
     if len(command.slots) <= SLOTS_MAX:
         return
     holders = dict(command.shares)
-    if older := [
-        one for one in members if one.identity.node_id in holders and one.is_older((0, 4))
-    ]:
+    inside = (one for one in members if one.identity.node_id in holders)
+    if older := _lacking(Feature.NESTED_DOMAINS, inside):
         raise PeerFault(
             f"upgrade {_names(older)} first: when last seen, an agent older than 0.4.0 ran there, "
             f"which ignores a budget with more than {SLOTS_MAX} slots"
@@ -90,7 +90,9 @@ def _check_mean_limit(host: ClusterHost, signed: SignedRecord, versions: MemberV
         return
     racks = dict(command.rack_watts)
     members = versions.update(host)
-    if older := [one for one in members if one.identity.rack in racks and one.is_older((0, 4))]:
+    if older := _lacking(
+        Feature.MEAN_LIMITS, (one for one in members if one.identity.rack in racks)
+    ):
         raise PeerFault(
             f"upgrade {_names(older)} first, or leave out --mean: when last seen, an agent older "
             "than 0.4.0 ran there, which cannot hold a limit as a mean"
@@ -98,7 +100,7 @@ def _check_mean_limit(host: ClusterHost, signed: SignedRecord, versions: MemberV
 
 
 def _check_roles(members: list[MemberVersion]) -> None:
-    if older := [member for member in members if member.is_older(_ROLES_AND_PEAKS)]:
+    if older := _lacking(Feature.ROLES, members):
         down = [member for member in older if not member.is_here]
         racks = ", ".join(sorted({member.identity.rack for member in older}))
         absent = f" ({_names(down)}: down)" if down else ""
@@ -128,6 +130,10 @@ def _check_budget(host: ClusterHost, signed: SignedRecord, older: list[MemberVer
             f"upgrade {_names(holders)} first: when last seen, an agent older than 0.3.0 ran "
             f"there, which {effect}"
         )
+
+
+def _lacking(feature: Feature, members: Iterable[MemberVersion]) -> list[MemberVersion]:
+    return who_lacks(feature, ((member, member.release) for member in members))
 
 
 def _names(members: list[MemberVersion]) -> str:

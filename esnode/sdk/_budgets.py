@@ -184,7 +184,10 @@ def next_budget(
         if (watts, peak_watts) != requested:
             on_cut(cut_advice(config, *requested))
     is_same = (config.budget_watts, config.peak_watts) == (watts, peak_watts)
-    if is_same and (on_cut is not None or (if_changed and not context.other_ends)):
+    ends = context.unsettled_ends(config.domain_id)
+    if is_same and (
+        on_cut is not None or (if_changed and config.version.is_unanimous and not ends)
+    ):
         return None
     _check_divisions(context, config, watts, peak_watts)
     peak_notes = _peak_notes(context, config.domain_id, watts, peak_watts, power)
@@ -193,7 +196,7 @@ def next_budget(
         watts,
         known=find_domain(read_domains(power), config.domain_id),
         machines=context.machines,
-        settles=context.other_ends if on_cut is None or config.version.is_unanimous else (),
+        settles=ends if on_cut is None or config.version.is_unanimous else (),
         peak_watts=peak_watts,
     )
     return replace(effect, notes=(*effect.notes, *peak_notes))
@@ -333,7 +336,7 @@ def plan_budget_removal(session: Session, rack: str) -> BudgetRemovalPlan:
         config,
         machines=context.machines,
         support=power.get("peak_support", {}),
-        settles=context.other_ends,
+        settles=context.unsettled_ends(config.domain_id),
     )
     return plan(
         steps=(f"remove the budget of {config.domain_id}",),

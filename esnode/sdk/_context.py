@@ -26,6 +26,8 @@ if TYPE_CHECKING:
 REPORT_SECONDS = 5.0
 """How long to wait for the first report of a node that has just joined the cluster."""
 _RELAY_SECONDS = 15.0
+_SETTLES_MAX = 256
+"""More hashes would not fit a record."""
 
 
 @base_dataclass(frozen=True, slots=True, kw_only=True)
@@ -75,15 +77,27 @@ class PowerContext:
     @property
     def other_ends(self) -> tuple[bytes, ...]:
         """Hashes of the log heads that the next record does not extend."""
-        from esnode.sdk._log import last_record
+        from esnode.sdk._log import other_heads
 
-        last = last_record(self.log)
-        return tuple(record.hash for record in self.log.log.heads if record is not last)
+        return other_heads(self.log)
+
+    def unsettled_ends(self, domain_id: "PowerDomainId") -> tuple[bytes, ...]:
+        """Return the other heads that no budget of a domain names yet, as older agents need."""
+        from cluster.rack.ledger.commands import BudgetSet, power_command_of
+
+        ends = self.other_ends
+        settled = {
+            end
+            for command in map(power_command_of, self.log.log.records if ends else ())
+            if isinstance(command, BudgetSet) and command.settles and command.domain_id == domain_id
+            for end in command.settles
+        }
+        return tuple(end for end in ends if end not in settled)[-_SETTLES_MAX:]
 
     @property
     def warnings(self) -> tuple[str, ...]:
         """One line for each fork of the log."""
-        return tuple(fork.line for fork in self.log.log.forks)
+        return tuple(fork.line for fork in self.log.log.open_forks)
 
     def domain_name(self, text: str) -> str:
         """Return the ID of the domain that the site file calls `text`; else `text` unchanged."""
@@ -207,7 +221,7 @@ def _read_context(session: Session) -> PowerContext:
     except Malformed as error:
         raise AgentRefused(f"cannot parse the agent's response: {error}") from None
     configs = domain_configs_of(log.log, include_removed=True)
-    for fork in log.log.forks:
+    for fork in log.log.open_forks:
         session.note(fork.line)
     return PowerContext(
         said=log,

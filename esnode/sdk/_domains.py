@@ -4,7 +4,6 @@ from collections.abc import Collection, Sequence
 
 from cluster.rack.domain_ids import domain_argument
 from cluster.rack.units import WATTS_MAX, PowerDomainId
-from esnode.federation.freeze_status import is_too_old
 from esnode.inputs.errors import shortened_list
 from esnode.inputs.names import fold_name
 from esnode.power.admin.budgets import find_domain_config
@@ -18,6 +17,7 @@ from esnode.power.admin.nested_domains import (
 )
 from esnode.power.admin.peaks import check_peak, check_peak_margin
 from esnode.power.admin.quantities import watts_text
+from esnode.readings._features import Feature, lacks, who_lacks
 from esnode.sdk._budgets import BudgetChangePlan, FirstBudgetPlan, plan_budget, plan_custom_budget
 from esnode.sdk._context import PowerContext, fetch_context
 from esnode.sdk._domain_growth import DomainGrowthPlan, plan_growth
@@ -91,12 +91,14 @@ def plan_domain(
 def older_racks(context: PowerContext) -> frozenset[str]:
     """Return the racks with an agent that would ignore a domain above its rack."""
     members = (node for node in context.machines if node.state in MEMBER_STATES)
-    return frozenset(node.rack for node in members if is_too_old(node.version))
+    return frozenset(
+        who_lacks(Feature.NESTED_DOMAINS, ((one.rack, one.version) for one in members))
+    )
 
 
 def _check_local_agent(context: PowerContext) -> None:
     for node in context.machines:
-        if node.is_asked and is_too_old(node.version):
+        if node.is_asked and lacks(Feature.NESTED_DOMAINS, node.version):
             raise Rejected(
                 f"upgrade {node.name} first, or run this command on an upgraded node: an older "
                 "esnode agent does not report the domains above racks"

@@ -8,12 +8,14 @@ import base64
 import binascii
 from collections.abc import Sequence
 from dataclasses import field
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, NoReturn
 
 from cluster.base.errors import Malformed, PeerFault
 from cluster.base.ids import OperatorId
 from cluster.base.structs import dataclass, replace
+from cluster.identity._log_history import CLUSTER, encode_merges, log_position, merged_heads
 from cluster.identity.keyring import Ed25519Verifier, read_certificate
 from cluster.identity.limit_log import LimitLog, check_permission, read_limit_log
 from cluster.identity.limit_records import (
@@ -24,8 +26,9 @@ from cluster.identity.limit_records import (
     decode_limit_command,
     encode_limit_command,
 )
-from cluster.identity.operator_log import OperatorLog, read_log
+from cluster.identity.operator_log import OperatorLog, _extend_log, read_log
 from cluster.identity.operator_records import (
+    CertificateRevoked,
     OperatorAdded,
     OperatorRecord,
     OperatorStatement,
@@ -36,6 +39,7 @@ from cluster.identity.operator_records import (
 )
 from cluster.identity.permissions import OperatorRole
 from cluster.identity.refusals import ValidationFailure, ValidationRule
+from cluster.rack.domain_ids import rack_domain_id
 from esnode.client import AgentEndpoint, AgentForbids, AgentRefused, request_document
 
 if TYPE_CHECKING:
@@ -71,8 +75,19 @@ def fetch_log(door: AgentEndpoint) -> dict[str, Any]:
     return request_document(door, LOG_PATH, schema="esnode.operator_log/")
 
 
-def verify_log(document: dict[str, Any], authority: "TrustedAuthority") -> VerifiedLog:
-    """Parse and verify the operator log.
+def refresh_log(
+    endpoint: AgentEndpoint, authority: "TrustedAuthority", known: VerifiedLog | None
+) -> VerifiedLog:
+    """Fetch and verify the records that follow the known ones."""
+    path = f"{LOG_PATH}?after={log_position(known.signed if known else ())}"
+    document = request_document(endpoint, path, schema="esnode.operator_log/")
+    return verify_log(document, authority, known)
+
+
+def verify_log(
+    document: dict[str, Any], authority: "TrustedAuthority", known: VerifiedLog | None = None
+) -> VerifiedLog:
+    """Parse and verify the operator log, or the part of it that follows `known`.
 
     Raises:
         AgentRefused: the log is malformed.
@@ -94,7 +109,10 @@ def verify_log(document: dict[str, Any], authority: "TrustedAuthority") -> Verif
                 f"the agent is in cluster {record.record.cluster_id.short}, but the keys belong to "
                 f"{authority.name} ({authority.cluster_id.short})"
             )
-    log = _verify(signed, authority)
+    if known is not None and document.get("skipped"):
+        log, signed = _verify_more(known, signed, authority), known.signed + signed
+    else:
+        log = _verify(signed, authority)
     return VerifiedLog(
         signed=signed,
         log=log,
@@ -113,6 +131,17 @@ def last_record(said: VerifiedLog) -> SignedRecord | None:
     return max(said.log.heads, key=lambda record: record.record.sequence, default=None)
 
 
+def other_heads(verified: VerifiedLog) -> tuple[bytes, ...]:
+    """Return the hashes of the heads that the next record does not extend."""
+    last = last_record(verified)
+    return tuple(record.hash for record in verified.log.heads if record is not last)
+
+
+def _unmerged_heads(verified: VerifiedLog, statement: OperatorStatement) -> tuple[bytes, ...]:
+    merged = verified.log.merged.union(merged_heads(statement))
+    return tuple(head for head in other_heads(verified) if head not in merged)
+
+
 def next_records(
     said: VerifiedLog,
     folder: "OperatorCredentials",
@@ -120,8 +149,9 @@ def next_records(
     *,
     by_authority: bool,
     now_unix_seconds: int,
+    merges: bool = True,
 ) -> tuple[SignedRecord, ...]:
-    """Sign a statement as the next record, after a registration record if the operator is new.
+    """Sign a statement as the next record, after any that register the key or merge a fork.
 
     Raises:
         CannotSign: the key is missing, or members would reject the record.
@@ -137,14 +167,20 @@ def next_records(
                 else "no signing key was found"
             )
             raise CannotSign(f"{what}; restore authority.key to the operator directory")
-        statements.append((statement, folder.authority_keys))
+        # A revocation spares only what the authority itself has merged.
+        is_revocation = isinstance(statement, CertificateRevoked)
+        heads = other_heads(said) if is_revocation else _unmerged_heads(said, statement)
+        earlier = encode_merges(heads if merges else ())
+        statements += ((one, folder.authority_keys) for one in (*earlier, statement))
     else:
         own = folder.operator_keys
         registration = OperatorAdded(certificate_der=own.certificate.der)
         if own.operator.operator_id not in said.log.operators and statement != registration:
             _check_unrestricted(own)
             statements.append((registration, own))
-        statements.append((statement, own))
+        scope = next(map(rack_domain_id, own.operator.permissions.racks), CLUSTER)
+        heads = () if statement == registration else _unmerged_heads(said, statement)
+        statements += ((one, own) for one in (*encode_merges(heads, scope), statement))
     new_records: list[SignedRecord] = []
     before = last_record(said)
     for one, keys in statements:
@@ -298,7 +334,7 @@ def _check_accepted(
     operator_log: VerifiedLog, new_records: Sequence[SignedRecord], authority: "TrustedAuthority"
 ) -> None:
     """Verify the new records as every member will."""
-    log = _verify((*operator_log.signed, *new_records), authority)
+    log = _verify_more(operator_log, new_records, authority)
     mine = {record.hash for record in new_records}
     for signed, refused in log.refused:
         if signed.hash in mine:
@@ -307,10 +343,31 @@ def _check_accepted(
         raise CannotSign("cannot append the record: the agent's log has a gap; try again later")
 
 
+def _verify_more(
+    known: VerifiedLog, new: Sequence[SignedRecord], authority: "TrustedAuthority"
+) -> OperatorLog:
+    extended = _extend_log(known.log, new, authority, Ed25519Verifier()) if new else known.log
+    return extended or _verify((*known.signed, *new), authority)
+
+
 def _verify(signed: Sequence[SignedRecord], authority: "TrustedAuthority") -> OperatorLog:
-    return read_log(
-        signed, authority, verifier=Ed25519Verifier(), read_certificate=read_certificate
+    """Check each key's last signature on each branch: through the hashes, it covers the earlier."""
+    later_signers: dict[bytes, frozenset[OperatorId]] = {}
+    covered = []
+    for one in reversed(signed):
+        signers = later_signers.pop(one.hash, frozenset())
+        if one.record.signed_by in signers:
+            covered.append(one)
+        else:
+            signers |= {one.record.signed_by}
+        later_signers.setdefault(one.record.previous, signers)
+    read = partial(
+        read_log, signed, authority, verifier=Ed25519Verifier(), read_certificate=read_certificate
     )
+    log = read(verified=covered)
+    # Only this refusal implies a valid signature. A second copy could hide an invalid one.
+    is_sound = all(one.rule is ValidationRule.REVOKED_OPERATOR for _, one in log.refused)
+    return log if is_sound and len({one.hash for one in signed}) == len(signed) else read()
 
 
 def _decode(text: object) -> bytes:

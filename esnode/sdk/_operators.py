@@ -21,10 +21,11 @@ from cluster.identity.templates import RACKS_PER_ISSUER_MAX
 from esnode.client import AgentUnreachable
 from esnode.runtime.clock import unix_seconds
 from esnode.runtime.times import utc_text
-from esnode.sdk._errors import InvalidRequest, Unreachable
+from esnode.sdk._errors import InvalidRequest, Rejected, Unreachable
 from esnode.sdk._keys import require_authority
 from esnode.sdk._log import log_heads
 from esnode.sdk._plan import RecordPlan
+from esnode.sdk._revocation import revocation_loss
 from esnode.sdk._session import Session
 
 
@@ -115,6 +116,11 @@ def plan_operator_removal(session: Session, name: str, reason: str) -> OperatorR
             "yet, run `esnode cluster revoke --certificate SERIAL`"
         )
     (operator,) = matches
+    if loss := revocation_loss(log, operator.serial, session.status):
+        raise Rejected(
+            f"{loss}. Upgrade or start those agents first. If the key has leaked, run `esnode "
+            f"cluster revoke --certificate {operator.serial:x}` and sign the commands again"
+        )
     return OperatorRemovalPlan(
         steps=(f"revoke operator {operator.name}",),
         warnings=tuple(

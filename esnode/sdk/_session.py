@@ -42,6 +42,7 @@ class Session:
         self.on_progress = on_progress
         self._operator_dir, self._cluster = operator_dir, cluster
         self._snapshot: dict[str, Any] | None = None
+        self._log: VerifiedLog | None = None
 
     @contextmanager
     def snapshot(self) -> Iterator[None]:
@@ -103,10 +104,10 @@ class Session:
 
     def read_log(self) -> "VerifiedLog":
         """Fetch the operator log and verify it against the authority certificate."""
-        from esnode.sdk._log import fetch_log, verify_log
+        from esnode.sdk._log import refresh_log
 
-        authority = self.keys.authority
-        return verify_log(fetch_log(self.endpoint), authority)
+        log = self._log = refresh_log(self.endpoint, self.keys.authority, self._log)
+        return log
 
     def require_operator(self, rack: str | None = None) -> None:
         """Raise unless the key may change this rack's power or, without one, the whole cluster."""
@@ -152,8 +153,19 @@ class Session:
         from esnode.sdk._log import next_records, renewed_cancellations
 
         now, authority = int(unix_seconds()), self.keys.authority_keys
+        loss = ""
+        if isinstance(statement, CertificateRevoked):
+            from esnode.sdk._revocation import revocation_loss
+
+            if loss := revocation_loss(log, statement.serial, self.status):
+                self.note(f"{loss}. They are void on every node; sign them again")
         records = next_records(
-            log, self.keys, statement, by_authority=by_authority, now_unix_seconds=now
+            log,
+            self.keys,
+            statement,
+            by_authority=by_authority,
+            now_unix_seconds=now,
+            merges=not loss,
         )
         if by_authority and authority and isinstance(statement, CertificateRevoked):
             return (*renewed_cancellations(log, authority, statement.serial, now), *records)
@@ -161,7 +173,7 @@ class Session:
 
     def note_log_problems(self, log: "VerifiedLog") -> None:
         """Report forks and gaps."""
-        for fork in log.log.forks:
+        for fork in log.log.open_forks:
             self.note(fork.line)
         if log.waiting:
             self.note(

@@ -4,6 +4,7 @@ import functools
 import hashlib
 from collections.abc import Collection
 from dataclasses import field
+from functools import cache
 from typing import TypeAlias
 
 from cluster._compat import FieldAlias
@@ -349,8 +350,13 @@ def power_command_of(signed: SignedRecord) -> PowerCommand | None:
     statement = signed.record.statement
     if not isinstance(statement, OpaqueCommand) or statement.kind not in KINDS:
         return None
+    return _decode_once(statement.kind, statement.body)
+
+
+@cache  # the log keeps every record, and each change reads all of them
+def _decode_once(kind: str, body: bytes) -> PowerCommand | None:
     try:
-        return decode_power_command(statement.kind, statement.body)
+        return decode_power_command(kind, body)
     except Malformed:
         return None
 

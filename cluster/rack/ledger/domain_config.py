@@ -5,7 +5,9 @@ Membership and budget never depend on liveness, so nodes with the same records a
 1. The first genesis applies; later ones are ignored with an alert. If forked branches each have
   one, the first in log order applies, and no account opens until a budget overrides the other
   branch.
-2. In a fork, the lowest budget applies until a later budget names the branch heads it overrides.
+2. Of concurrent budgets, the lowest applies until a later budget knows them all. A raise also
+  yields to a concurrent change of the domain's slots, or of a budget in the same divided domain.
+  Agents before 0.5.0 let every branch vote, so their budget is never the higher one.
 3. A join to an unknown slot or an already closed epoch is ignored with an alert.
 4. Of several nodes assigned to a slot, the first in log order gets it. The others are capped at the
   floor, with an alert. They stay members, because peers may already count them and closing an epoch
@@ -20,13 +22,20 @@ Membership and budget never depend on liveness, so nodes with the same records a
 
 from collections.abc import Container, Iterable, Mapping
 from dataclasses import field
+from operator import itemgetter
 
 from cluster._compat import FieldAlias
 from cluster.base.ids import NodeId
 from cluster.base.structs import dataclass, replace
+from cluster.identity._log_history import History, subject_of
 from cluster.identity.operator_log import OperatorLog, cached_per_log
 from cluster.identity.operator_records import SignedRecord
-from cluster.rack.declarations import declared_meters
+from cluster.rack.declarations import (
+    declaration_of,
+    declared_meters,
+    divided_domains,
+    leaves_of,
+)
 from cluster.rack.domain_ids import is_rack_domain
 from cluster.rack.ledger.commands import (
     CHANGE_ID_CHARACTERS,
@@ -43,6 +52,8 @@ from cluster.rack.ledger.commands import (
 from cluster.rack.ledger.layout import Layout
 from cluster.rack.units import FIRST_EPOCH, WATTS_MAX, BudgetVersion, Epoch, PowerDomainId
 
+_VERSIONS_MAX = 256
+
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class DomainConfig:
@@ -54,7 +65,7 @@ class DomainConfig:
     budget_watts: int
     """The total budget, including margin and floors."""
     budgets: tuple[BudgetVersion, ...]
-    """Every budget so far; an unreachable node may still enforce any of them."""
+    """The budgets that an unreachable node may still enforce. The oldest count as their highest."""
     joined: tuple[JoinCommand, ...] = ()
     retired: tuple[RetireCommand, ...] = ()
     """In the order of the log."""
@@ -194,35 +205,36 @@ def read_domain_configs(
     """
     standing = tuple(records)
     decreed: dict[PowerDomainId, list[tuple[SignedRecord, PowerCommand]]] = {}
-    alarms: dict[PowerDomainId, list[str]] = {}
+    declarations = []
     for signed in standing:
         if (command := power_command_of(signed)) is None:
+            declarations.append(signed)
             continue
         decreed.setdefault(command.domain_id, []).append((signed, command))
     branches = _Branches((*standing, *links))
-    configs, meters = {}, declared_meters(standing)
+    configs, meters, divided = {}, declared_meters(declarations), divided_domains(declarations)
+    divisions = [{whole, *leaves_of(whole, divided)} for whole in divided]
     for domain_id, several in sorted(decreed.items()):
-        config = _read_domain_config(several, branches, alarms.setdefault(domain_id, []))
+        siblings = set[str]().union(*(parts for parts in divisions if domain_id in parts))
+        config = _read_domain_config(several, branches, siblings - {domain_id})
         if config is not None:
             configs[domain_id] = replace(config, meters=meters.get(domain_id, ()))
     return configs
 
 
 def _read_domain_config(
-    decreed: list[tuple[SignedRecord, PowerCommand]], branches: "_Branches", alarms: list[str]
+    decreed: list[tuple[SignedRecord, PowerCommand]], branches: "_Branches", siblings: set[str]
 ) -> DomainConfig | None:
+    alarms: list[str] = []
     genesis = [
         (signed, command) for signed, command in decreed if isinstance(command, GenesisCommand)
     ]
     if not genesis:
         return None
-    settles = {
-        signed.hash: command.settles
-        for signed, command in decreed
-        if isinstance(command, BudgetSet)
-    }
-    standing = branches.standing(end for ends in settles.values() for end in ends)
-    founders = _founders([signed.hash for signed, _ in genesis], standing, branches)
+    founders = [signed.hash for signed, _ in genesis]
+    if len(founders) > 1:
+        ends = (end for _, one in decreed if isinstance(one, BudgetSet) for end in one.settles)
+        founders = _founders(founders, branches.standing(ends), branches)
     founding, founded = next(command for command in genesis if command[0].hash == founders[0])
     for signed, _ in genesis:
         if signed.hash not in founders:
@@ -236,9 +248,10 @@ def _read_domain_config(
     places = _SlotAssignments(founded, alarms)
     layouts: dict[bytes, Layout] = {}
     for signed, command in decreed:
-        places.read(signed, command)
+        if not isinstance(command, BudgetSet):
+            places.read(signed, command)
         layouts[signed.hash] = places.layout
-    budgets = _Budgets(founding, founded, decreed, branches, layouts)
+    budgets = _Budgets(founding, founded, decreed, branches, layouts, siblings)
     if budgets.contradiction:
         alarms.append(budgets.contradiction)
     if places.layout.spare_watts(budgets.budget_watts) < 0:
@@ -396,58 +409,90 @@ class _Budgets:
         decreed: list[tuple[SignedRecord, PowerCommand]],
         branches: "_Branches",
         layouts: Mapping[bytes, Layout],
+        siblings: Container[str],
     ) -> None:
         """`layouts` has the layout after each record, by the hash of the record."""
-        self._watts = {founding.hash: genesis.budget_watts}
-        limits = dict(self._watts)
-        self._settles: dict[bytes, tuple[bytes, ...]] = {founding.hash: ()}
+        first = BudgetSet(currency=genesis.domain_id, budget_watts=genesis.budget_watts)
+        self._branches, self._commands = branches, dict[bytes, BudgetSet]()
+        self._records: list[SignedRecord] = []
+        self._layout_changes: dict[bytes, int] = {}
+        versions, watts = list[tuple[SignedRecord, int]](), genesis.budget_watts
         for signed, command in decreed:
-            if isinstance(command, BudgetSet):
-                self._watts[signed.hash] = command.budget_watts
-                limits[signed.hash] = command.peak_watts or command.budget_watts
-                self._settles[signed.hash] = command.settles
-        self._branches = branches
-        deciding = self._deciding() or [founding.hash]
-        self.budget_watts = min(self._watts[hash_] for hash_ in deciding)
-        limit_watts = min(limits[hash_] for hash_ in deciding)
-        self.peak_watts = limit_watts if limit_watts > self.budget_watts else None
-        sequence = max(self._sequence(hash_) for hash_ in deciding)
-        self.all_ever: list[BudgetVersion] = []
-        watts = genesis.budget_watts
-        for signed, command in decreed:
-            if signed.hash in self._watts:
-                at, watts = self._sequence(signed.hash), limits[signed.hash]
+            if isinstance(budget := first if signed is founding else command, BudgetSet):
+                self._commands[signed.hash] = budget
+                self._records.append(signed)
+                watts = budget.peak_watts or budget.budget_watts
             elif isinstance(command, ChangePrepared | ChangeFinished):
-                at = signed.record.sequence
-                sequence = max(sequence, at)
+                self._layout_changes[signed.hash] = signed.record.sequence
             else:
                 continue
-            shared = layouts[signed.hash].shared_watts(watts)
-            self.all_ever.append(BudgetVersion(sequence=at, watts=shared))
+            versions.append((signed, watts))
+        deciding = self._deciding(siblings)
+        self.budget_watts, limit_watts = self._lowest(deciding)
+        self.peak_watts = limit_watts if limit_watts > self.budget_watts else None
+        self.all_ever = self._versions(versions, layouts)
         self.in_force = BudgetVersion(
-            sequence=sequence,
+            sequence=max((*map(self._sequence, deciding), *self._layout_changes.values())),
             watts=layouts[decreed[-1][0].hash].shared_watts(limit_watts),
             is_unanimous=len(deciding) == 1,
         )
         self.contradiction = ""
         if len(deciding) > 1:
-            names = " and ".join(str(branches.sequence_of(hash_)) for hash_ in deciding)
+            names = " and ".join(str(signed.record.sequence) for signed in deciding)
             self.contradiction = (
                 f"the operator log forks: the lowest of the budgets in records {names} applies; "
                 "run `esnode power budget set` to resolve the fork"
             )
 
-    def _deciding(self) -> list[bytes]:
-        """The last budget of each branch that no later budget made void."""
-        void = {end for ends in self._settles.values() for end in ends}
-        heads = self._branches.standing(void)
-        last = (one for head in heads for one in self._branches.on_branch(head, self._watts)[:1])
-        return list(dict.fromkeys(last))
+    def _deciding(self, siblings: Container[str]) -> list[SignedRecord]:
+        """Return the latest budgets, and lower ones that concurrent changes assumed (rule 2)."""
+        history = self._branches.history
+        deciding = history.latest(self._records)
+        rivals = [
+            other
+            for signed in deciding
+            for other in history.concurrent(signed)
+            # A ledger that has the version of such a layout change accepts only a lower one.
+            if self._layout_changes.get(other.hash, 0) >= self._sequence(signed)
+            or (subject_of(other.record.statement) in siblings and _sets_budget(other))
+        ]
+        for rival in history.latest(rivals):
+            for assumed in history.latest(
+                [one for one in self._records if history.knows(rival, one)]
+            ):
+                if self._lowest([*deciding, assumed]) != self._lowest(deciding):
+                    deciding.append(assumed)
+        return deciding
 
-    def _sequence(self, hash_: bytes) -> int:
-        """Return a budget's sequence, raised above every branch that it overrides."""
-        ends = (self._branches.sequence_of(end) + 1 for end in self._settles[hash_])
-        return max(self._branches.sequence_of(hash_), *ends, 0)
+    def _lowest(self, records: Iterable[SignedRecord]) -> tuple[int, int]:
+        """Return the lowest budget, and the lowest bound on the caps."""
+        commands = [self._commands[signed.hash] for signed in records]
+        limit_watts = min(one.peak_watts or one.budget_watts for one in commands)
+        return min(one.budget_watts for one in commands), limit_watts
+
+    def _versions(
+        self, limits: list[tuple[SignedRecord, int]], layouts: Mapping[bytes, Layout]
+    ) -> list[BudgetVersion]:
+        """Keep the list short, because every node reads it on each tick."""
+        old, recent = limits[:-_VERSIONS_MAX], limits[-_VERSIONS_MAX:]
+        shared = [(signed, layouts[signed.hash].shared_watts(watts)) for signed, watts in recent]
+        if old:
+            ascending = sorted(old, key=itemgetter(1))
+            highest = {id(layouts[signed.hash]): (signed, watts) for signed, watts in ascending}
+            most = max(layouts[one.hash].shared_watts(watts) for one, watts in highest.values())
+            shared.insert(0, (old[-1][0], most))
+        return [BudgetVersion(sequence=self._sequence(one), watts=watts) for one, watts in shared]
+
+    def _sequence(self, signed: SignedRecord) -> int:
+        """Return a record's sequence; a budget's is raised above every branch that it overrides."""
+        settles = command.settles if (command := self._commands.get(signed.hash)) else ()
+        return max(
+            (signed.record.sequence, *(self._branches.sequence_of(end) + 1 for end in settles))
+        )
+
+
+def _sets_budget(signed: SignedRecord) -> bool:
+    return isinstance(power_command_of(signed), BudgetSet) or declaration_of(signed) is not None
 
 
 def _follows(epoch: Epoch, closing: RetireCommand) -> bool:
@@ -459,14 +504,14 @@ class _Branches:
 
     def __init__(self, records: tuple[SignedRecord, ...]) -> None:
         self._by_hash = {signed.hash: signed for signed in records}
-        followed = {signed.record.previous for signed in records}
-        self.heads = [hash_ for hash_ in self._by_hash if hash_ not in followed]
+        self.history = History(records)
         self._depths: dict[bytes, dict[bytes, int]] = {}
 
     def standing(self, void: Iterable[bytes]) -> list[bytes]:
         """Return the heads not overridden, or all heads if none would remain."""
-        ends = dict.fromkeys(void)
-        return [head for head in self.heads if head not in ends] or self.heads
+        ends, followed = set(void), {signed.record.previous for signed in self._by_hash.values()}
+        heads = [hash_ for hash_ in self._by_hash if hash_ not in followed]
+        return [head for head in heads if head not in ends] or heads
 
     def on_branch(self, head: bytes, hashes: Iterable[bytes]) -> list[bytes]:
         """Return those of the hashes that are the head or its ancestors, newest first."""

@@ -56,6 +56,8 @@ class PretendedAgent:
         )
 
     def answer(self, path: str) -> Answer:
+        if path.startswith("/v1/cluster/operator-log?"):  # agents before 0.5.0 ignore the query
+            path = path.partition("?")[0]
         if path == "/v1/cluster/operator-log" and self.authority is not None:
             return 200, self._log_document()
         given = self.answers.get(path, (404, {"error": "no such route; GET / lists them"}))
@@ -91,7 +93,7 @@ class PretendedAgent:
                 }
                 for one in self.records
             ],
-            "forks": [fork.line for fork in log.forks],
+            "forks": [fork.line for fork in log.open_forks],
             "waiting": len(log.waiting),
         }
 

@@ -1,0 +1,77 @@
+"""The features that need a minimum agent version. The manual's upgrade table is generated here."""
+
+from collections.abc import Iterable
+from enum import Enum
+from typing import TypeVar
+
+from esnode.readings.older_agents import parse_release
+
+_Node = TypeVar("_Node")
+Release = tuple[int, int]
+
+
+class Feature(Enum):
+    """Each has its first release, what an older agent does, and how commands handle that."""
+
+    LAYOUT_CHANGES = (
+        "Changes to slots and margin", (0, 2),
+        "Computes its cap from the original slots",
+        "Refused for its rack",
+    )  # fmt: skip
+    ROLES = (
+        "`operator` and `curtail` keys", (0, 3),
+        "Rejects the key's records, and waits for ever for them",
+        "Log records of such a key are refused",
+    )  # fmt: skip
+    PEAKS = (
+        "`--peak`, `budget remove`", (0, 3),
+        "Ignores a budget with a peak; may stay capped after a removal",
+        "Refused for its rack",
+    )  # fmt: skip
+    LIMITS = (
+        "Temporary limits", (0, 3),
+        "Ignores the limit",
+        "Its peers compensate; exit code 1 if they cannot",
+    )  # fmt: skip
+    MEAN_LIMITS = (
+        "`limit add --mean`", (0, 4),
+        "Bounds its caps instead",
+        "Refused for its rack",
+    )  # fmt: skip
+    FREEZES = (
+        "Freezes", (0, 4),
+        "Keeps trading power and acting automatically, within the budget",
+        "The other nodes freeze; exit code 1",
+    )  # fmt: skip
+    NESTED_DOMAINS = (
+        "Rows, feeds and sites", (0, 4),
+        "Ignores their throttle, peak and limits, and a budget with over 200 slots",
+        "Its rack keeps a fixed budget, which counts as a static load",
+    )  # fmt: skip
+    RESETS = (
+        "`power reset`", (0, 4),
+        "Keeps its old ledger",
+        "Refused for its domain",
+    )  # fmt: skip
+    MERGES = (
+        "Merged forks of the operator log", (0, 5),
+        "Keeps the lower budget until the next `budget set`, and keeps reporting the fork. "
+        "Discards the commands that a removed key signed on a merged branch",
+        "Removing such a key is refused",
+    )  # fmt: skip
+
+    def __init__(self, title: str, release: Release, older_agent: str, handling: str) -> None:
+        self.title, self.release = title, release
+        self.older_agent, self.handling = older_agent, handling
+        self.version = f"{release[0]}.{release[1]}.0"
+
+
+def lacks(feature: Feature, version: str | Release | None) -> bool:
+    """Whether an agent of this version is known to lack a feature."""
+    release = parse_release(version) if isinstance(version, str) else version
+    return release is not None and release < feature.release
+
+
+def who_lacks(feature: Feature, nodes: Iterable[tuple[_Node, str | Release | None]]) -> list[_Node]:
+    """Return the nodes, given with their versions, that are known to lack a feature."""
+    return [node for node, version in nodes if lacks(feature, version)]
