@@ -3,6 +3,7 @@
 Each reading counts once, against the devices' draw over the period that it describes.
 """
 
+from bisect import bisect_right
 from collections import deque
 from collections.abc import Iterable
 from itertools import groupby, pairwise
@@ -76,6 +77,8 @@ class DrawEstimator:
         self.timing = MeterTiming()
         self._noise = MeterNoise()
         self.fit = MeterFit(self._noise.ratio)
+        self._distinct_fit = self.fit
+        """Without the repeated values, which may be one reading while the period is unknown."""
         self._points: deque[MeterPoint] = deque(maxlen=_POINTS_MAX)
         self._devices = DevicesDraw(watts=0.0)
         self._is_early = True
@@ -139,8 +142,12 @@ class DrawEstimator:
             self.fit.noise_ratio = max(self.fit.noise_ratio, self._noise.ratio)
             self.fit.add(point)
         else:
-            self._refit()
-        self._is_early &= len(self._points) < _EARLY_POINTS and self.timing.delay_seconds is None
+            self.fit = _fit_of(self._points, self._noise)
+        if self.timing.is_period_assumed:
+            distinct = _without_repeats(self._points)
+            self._distinct_fit = _fit_of(distinct, _noise_of(distinct))
+        is_unknown = self.timing.delay_seconds is None or self.timing.is_period_assumed
+        self._is_early &= len(self._points) < _EARLY_POINTS and is_unknown
         level, error = self.fit.predict(self._points[-1].devices.watts, at)
         self.evidence = LoadEvidence(
             low_watts=min(watts, level - _LOW_DEVIATIONS * error),
@@ -148,35 +155,28 @@ class DrawEstimator:
             devices_watts=self._most_devices_watts(at),
         )
 
-    def _refit(self) -> None:
-        """Weigh the readings again with the present noise."""
-        self.fit = MeterFit(self._noise.ratio)
-        for point in self._points:
-            self.fit.add(point)
-
     def _rematch(self) -> None:
-        """Start over with the first few readings. Timing and noise each sharpen the other."""
-        self.timing.forget_scores()
-        self.fit = MeterFit(self._noise.ratio)
-        for at, watts, _ in self._points:
-            implied = self.fit.implied_devices(watts, at)
-            self.fit.add(MeterPoint(at, watts, self.timing.match(self.history, at, implied)))
+        """Start over with the first few readings.
+
+        Until the period is known, a repeat describes the same time as its first appearance.
+        Otherwise a long mean would seem to have settled between two refreshes.
+        """
+        points = _without_repeats(self._points) if self.timing.is_period_assumed else self._points
+        times = [point.at_seconds for point in points]
+        matches = self.timing.rescore(self.history, [(at, watts) for at, watts, _ in points])
         self._start_over(
-            MeterPoint(at, watts, self.timing.match(self.history, at, None))
+            MeterPoint(at, watts, matches[bisect_right(times, at) - 1])
             for at, watts, _ in self._points
         )
 
     def _forget_repeats(self) -> None:
         """Drop the values that were counted again although the meter had not refreshed."""
-        runs = groupby(self._points, key=lambda point: point.meter_watts)
-        self._start_over(next(run) for _, run in runs)
+        self._start_over(_without_repeats(self._points))
 
     def _start_over(self, points: Iterable[MeterPoint]) -> None:
-        self._points, self._noise = deque(points, maxlen=_POINTS_MAX), MeterNoise()
-        unfitted = MeterFit(self._noise.ratio)
-        for before, point in pairwise(self._points):
-            self._noise.add(*unfitted.unexplained_change(before, point))
-        self._refit()
+        self._points = deque(points, maxlen=_POINTS_MAX)
+        self._noise = _noise_of(self._points)
+        self.fit = _fit_of(self._points, self._noise)
 
     def _most_devices_watts(self, at_seconds: float) -> float:
         """Return the most that the devices drew while the meter may have measured."""
@@ -207,28 +207,57 @@ class DrawEstimator:
             return None
         devices, matched, slope = self._devices, self.fit.last.devices, self.fit.slope
         watts, error = self.fit.predict(devices.watts, now)
-        doubt = max(error, _UNTESTED_RATIO * watts) if self.timing.is_period_assumed else error
-        high = watts + max(0.0, _HIGH_DEVIATIONS * doubt - _COVERED_RATIO * watts)
-        high += max(0.0, _FANS_SLOPE - slope) * max(0.0, devices.watts - matched.watts)
+        doubt = self.fit.upward_error(devices.watts, now, _HIGH_DEVIATIONS)
+        if self.timing.is_period_assumed:
+            untested = self._distinct_fit.upward_error(devices.watts, now, _HIGH_DEVIATIONS)
+            doubt = max(doubt, min(untested, _HIGH_DEVIATIONS * _UNTESTED_RATIO * watts))
+        fans = max(0.0, _FANS_SLOPE - slope) * max(0.0, devices.watts - matched.watts)
+        high = watts + max(fans, doubt - _COVERED_RATIO * watts)
         low = watts - _LOW_DEVIATIONS * error
         if devices.range_watts is not None:
             unknown, first = slope * matched.unknown_ratio, self.history.first_watts
             high += unknown * max(0.0, first - devices.range_watts[0])
             low -= unknown * max(0.0, devices.range_watts[1] - first)
-        least = self._settled_meter_watts(now)
-        return DrawEstimate(watts=max(watts, least), high_watts=max(high, least), low_watts=low)
+        watts = self._prefer_steady_meter(watts, now)
+        return DrawEstimate(watts=watts, high_watts=max(high, watts), low_watts=min(low, watts))
 
-    def _settled_meter_watts(self, now: float) -> float:
-        """Return the meter's value if it may well be the present draw; otherwise zero.
+    def _prefer_steady_meter(self, fitted_watts: float, now: float) -> float:
+        """Return the meter's value instead of the fit, if the devices are as when it appeared.
 
-        Until the timing is known, the fit matches a reading mostly with earlier draw. A meter that
-        then stays constant gives the fit no chance to correct that.
+        While that value may still describe an earlier draw, it only raises an untimed estimate.
         """
-        since = self.timing.changed_seconds + _SKEW_SECONDS
-        if self.timing.delay_seconds is not None or now <= since:
-            return 0.0
-        watts, steady = self._devices.watts, _STEADY_RATIO * self._meter_watts
-        assert self.fit.last is not None
-        is_unchanged = abs(watts - self.history.mean_watts(since - LEAD_SECONDS, 0)) <= steady
-        is_matched_higher = self.fit.last.devices.watts - watts > steady
-        return self._meter_watts if is_unchanged and is_matched_higher else 0.0
+        timing, last, meter_watts = self.timing, self.fit.last, self._meter_watts
+        assert last is not None
+        since, steady = timing.changed_seconds + _SKEW_SECONDS, _STEADY_RATIO * meter_watts
+        if now <= since:
+            return fitted_watts
+        moved = self._devices.watts - self.history.mean_watts(since, 0)
+        if abs(moved) > steady:
+            return fitted_watts
+        # A known period shows whether the value was measured again, or is one noisy sample.
+        measured = since + _SKEW_SECONDS if timing.is_period_assumed else last.at_seconds
+        is_current = self._moved_watts(self._devices.watts) <= steady
+        if is_current and measured - timing.longest_seconds >= since:
+            return meter_watts
+        if timing.delay_seconds is None and last.devices.watts - self._devices.watts > steady:
+            return max(fitted_watts, meter_watts)
+        return fitted_watts
+
+
+def _without_repeats(points: Iterable[MeterPoint]) -> list[MeterPoint]:
+    return [next(run) for _, run in groupby(points, key=lambda point: point.meter_watts)]
+
+
+def _noise_of(points: Iterable[MeterPoint]) -> MeterNoise:
+    noise = MeterNoise()
+    unfitted = MeterFit(noise.ratio)
+    for before, point in pairwise(points):
+        noise.add(*unfitted.unexplained_change(before, point))
+    return noise
+
+
+def _fit_of(points: Iterable[MeterPoint], noise: MeterNoise) -> MeterFit:
+    fit = MeterFit(noise.ratio)
+    for point in points:
+        fit.add(point)
+    return fit

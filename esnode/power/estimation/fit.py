@@ -7,10 +7,11 @@ jump. A precise meter corrects the line within two readings, and a noisy one ove
 from math import exp, sqrt
 from typing import NamedTuple
 
+from esnode.power.estimation._likelihood import SLOPE, SLOPE_ERROR
 from esnode.power.estimation.timing import MatchedDraw
 
-_SLOPE, _SLOPE_ERROR = 1.2, 0.08
-"""Before any reading: between supply losses alone (1.06) and an air-cooled node (1.3)."""
+_SLOPE_HIGH = 1.32
+"""A steeper slope is assumed only as far as readings suggest it."""
 _SLOPE_MIN, _SLOPE_MAX = 1.0, 1.5
 _SLOPE_DRIFT = 0.002
 _LEVEL_DRIFT_RATIO = 0.0012
@@ -38,7 +39,7 @@ class MeterFit:
     def __init__(self, noise_ratio: float) -> None:
         self.noise_ratio = noise_ratio
         self.last: MeterPoint | None = None
-        self.slope, self._slope_variance = _SLOPE, _SLOPE_ERROR**2
+        self.slope, self._slope_variance = SLOPE, SLOPE_ERROR**2
         self._level = self._level_variance = self._covariance = 0.0
         self._rise = self._fall = self._mean_error = 0.0
 
@@ -46,6 +47,17 @@ class MeterFit:
         """Return the node's draw and its standard deviation. Needs at least one reading."""
         level, variance, _ = self._moved(devices_watts, now)
         return level, sqrt(variance)
+
+    def upward_error(self, devices_watts: float, now: float, deviations: float) -> float:
+        """Return how far the draw may exceed the prediction, given the slopes that nodes have.
+
+        A long mean shows the slope only after a whole window, so this dominates until then.
+        """
+        _, variance, covariance = self._moved(devices_watts, now)
+        slope_error = sqrt(self._slope_variance)
+        steeper = min(deviations, max(1.0, (_SLOPE_HIGH - self.slope) / slope_error))
+        from_slope = min(variance, (max(0.0, covariance) / slope_error) ** 2)
+        return sqrt(deviations**2 * (variance - from_slope) + steeper**2 * from_slope)
 
     def implied_devices(self, meter_watts: float, now: float) -> tuple[float, float] | None:
         """Return the devices' draw that would explain a reading, and its variance."""
@@ -82,7 +94,7 @@ class MeterFit:
         # Readings of overlapping periods share an error of timing, so it does not average out.
         timing_variance *= 1 + point.devices.reach_seconds / max(1.0, elapsed)
         drift = _SLOPE_DRIFT**2 * elapsed
-        self._slope_variance = min(_SLOPE_ERROR**2, self._slope_variance + drift)
+        self._slope_variance = min(SLOPE_ERROR**2, self._slope_variance + drift)
         level, variance, covariance = self._moved(point.devices.watts, point.at_seconds)
         error = point.meter_watts - level
         noise = (self.noise_ratio * max(1.0, level)) ** 2 + timing_variance

@@ -5,10 +5,12 @@ devices' draw predicts it best, so the timing becomes known when the load or the
 """
 
 from collections import deque
+from collections.abc import Sequence
 from math import exp, inf, log1p
 from statistics import median_low
 
 from cluster.base.structs import dataclass
+from esnode.power.estimation._likelihood import SLOPE, log_likelihood
 from esnode.power.estimation.history import DrawHistory
 
 LEAD_SECONDS = 1
@@ -107,6 +109,25 @@ class MeterTiming:
         """Make all candidates equally likely, before the readings are matched again."""
         self._scores = [0.0] * len(_CANDIDATES)
 
+    def rescore(
+        self, history: DrawHistory, readings: Sequence[tuple[float, float]]
+    ) -> list[MatchedDraw]:
+        """Score each candidate by its own line through all (time, watts) readings, and match them.
+
+        A shared line would take a wrong timing for noise, and the noise would then hide the timing.
+        """
+        meter_watts = [watts for _, watts in readings]
+        ranges = [(*_instant_range(history, at), watts) for at, watts in readings]
+        low, high, steadiest = min(ranges, key=lambda one: one[1] - one[0])
+        rows = {
+            at: _candidate_means(history, at, (low + high) / 2 + (watts - steadiest) / SLOPE)
+            for at, watts in readings
+        }
+        series = list(zip(*rows.values(), strict=True))
+        scores = {means: log_likelihood(meter_watts, means) for means in set(series)}
+        self._set_scores([scores[means] for means in series])
+        return [self._weigh(history, at, means) for at, means in rows.items()]
+
     def match(
         self, history: DrawHistory, at_seconds: float, implied: tuple[float, float] | None
     ) -> MatchedDraw:
@@ -114,13 +135,13 @@ class MeterTiming:
 
         `implied` is the devices' draw that would explain the reading, and its variance.
         """
-        points = {offset: history.at(at_seconds - offset) for offset in _OFFSETS}
-        means = [
-            (points[lag][1] - points[lag + window][1]) / window if window else points[lag][0]
-            for lag, window in _CANDIDATES
-        ]
+        means = _candidate_means(history, at_seconds, implied[0] if implied else None)
         if implied is not None:
             self._score(means, *implied)
+        return self._weigh(history, at_seconds, means)
+
+    def _weigh(self, history: DrawHistory, at_seconds: float, means: list[float]) -> MatchedDraw:
+        """Average the candidates' draws by their scores."""
         known_seconds = at_seconds - history.start_seconds
         total = first = second = reach = unknown = 0.0
         for score, mean, (lag, window) in zip(self._scores, means, _CANDIDATES, strict=True):
@@ -154,6 +175,9 @@ class MeterTiming:
             score - exponent * log1p((mean - implied_watts) ** 2 / scale)
             for score, mean in zip(self._scores, means, strict=True)
         ]
+        self._set_scores(scores)
+
+    def _set_scores(self, scores: list[float]) -> None:
         best = max(scores)
         self._scores = [max(_SCORE_MIN, score - best) for score in scores]
         plausible = [
@@ -166,3 +190,25 @@ class MeterTiming:
         delays = [other_lag + other_window / 2 for other_lag, other_window in plausible]
         is_known = max(delays) - min(delays) <= 4 + (lag + window / 2) / 2
         self.delay_seconds = max(0.0, lag + window / 2) if is_known else None
+
+
+def _candidate_means(
+    history: DrawHistory, at_seconds: float, implied_watts: float | None
+) -> list[float]:
+    """Return the devices' draw over each candidate's period."""
+    points = {offset: history.at(at_seconds - offset) for offset in _OFFSETS}
+    means = [
+        (points[lag][1] - points[lag + window][1]) / window if window else points[lag][0]
+        for lag, window in _CANDIDATES
+    ]
+    if implied_watts is not None:
+        low, high = _instant_range(history, at_seconds)
+        means[0] = min(high, max(low, implied_watts))
+    return means
+
+
+def _instant_range(history: DrawHistory, at_seconds: float) -> tuple[float, float]:
+    """Bound the draw at an instant. The GPUs' averages may show only half of a change."""
+    before, at, after = (history.at(at_seconds + n * LEAD_SECONDS)[0] for n in (-1, 0, 1))
+    draws = (after, 2 * at - before, 2 * after - at)
+    return min(draws), max(draws)

@@ -321,3 +321,39 @@ def test_prompt_meter_that_leads_each_step_is_followed_afterwards(seed):
             node.estimator.take(readings, node.devices, is_settled=False, now=node.now)
 
             assert second < 8 or node.estimator.draw.watts == pytest.approx(inlet_watts, rel=0.05)
+
+
+@pytest.mark.parametrize(
+    "levels", [(BUSY, 1600, BUSY, 1650), (BUSY, BUSY, BUSY, 1650), (IDLE, BUSY, 1600, BUSY)]
+)
+def test_steady_meter_wins_after_steps_in_the_first_seconds(levels):
+    """A starting agent lowers and raises the limits, and a cut follows. The GPUs' average lags."""
+    for chance in map(random.Random, range(12)):
+        node, average = Node("ideal"), levels[0]
+        steps = [chance.uniform(0, 3), chance.uniform(4, 6), chance.uniform(6, 30)]
+        for tenth in range(int(10 * steps[-1]) + 300):
+            now = tenth / 10
+            watts = levels[sum(now > step for step in steps)]
+            average, true = watts + (average - watts) * exp(-0.1), (watts + 2400) / 0.94
+            if tenth % 10 == 0:
+                node.estimator.take(
+                    snapshot(average, true), node.devices, is_settled=False, now=now
+                )
+                if now > steps[-1] + 12:
+                    assert node.estimator.draw.watts == pytest.approx(true, rel=0.05)
+
+
+@pytest.mark.parametrize(
+    "sensors", ["period=5,mean=120", "period=30,mean=60,lag=5", "period=10,mean=300"]
+)
+def test_feedback_behind_a_long_mean_is_close_above_the_draw(sensors):
+    node, ratios = Node(sensors), []
+    for second in range(150):
+        watts = 560 if second < 8 else 3500
+        true = 1450 + 1.25 * watts
+        readings = snapshot(watts, node.meter.read(true, second))
+        node.estimator.take(readings, node.devices, is_settled=False, now=second)
+        ratios.append(node.estimator.tracker.feedback_watts / true)
+
+    assert min(ratios[10:]) > 0.99
+    assert fmean(ratios[60:]) < 1.035
