@@ -498,6 +498,11 @@ NAMES: dict[str, dict[str, str]] = {
     "esnode.console.screens.common": {
         "is_intended_capping": "esnode.readings.older_agents:is_intended_capping",
     },
+    "esnode.display.alerts": {
+        "ROUTINE_KINDS": "esnode.sdk._alerts:ROUTINE_KINDS",
+        "list_alerts": "esnode.sdk._alerts:list_alerts",
+        "standalone_alerts": "esnode.sdk._alerts:standalone_alerts",
+    },
     "esnode.display.filter": {
         "Order": "SortOrder",
     },

@@ -2,7 +2,7 @@
 
 To add a condition, add its kind and traits here, and report it from `esnode.control.conditions`.
 Status, gossip, cluster warnings, metrics and the console need no change. If a person should act,
-add a next step to `esnode.display.alerts` and a rule to `docs/dashboards/alerts.yaml`.
+add a next step to `esnode.sdk._alerts` and a rule to `docs/dashboards/alerts.yaml`.
 """
 
 from enum import StrEnum

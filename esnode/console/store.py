@@ -6,12 +6,12 @@ from math import inf
 from typing import Any, NamedTuple, cast
 
 from esnode.console.intents import Route
-from esnode.display.alerts import list_alerts, standalone_alerts
 from esnode.display.node_overview import REFRESH_SECONDS
 from esnode.readings.schemas.cluster import Alert, ClusterStatus
 from esnode.readings.schemas.power import NodePowerStatus
 from esnode.readings.schemas.status import NodeStatus
 from esnode.runtime.clock import unix_seconds
+from esnode.sdk._alerts import list_alerts, standalone_alerts
 
 Document = dict[str, Any]
 SAMPLES_MAX = 300

@@ -5,32 +5,29 @@ import sys
 import textwrap
 from collections import Counter
 from collections.abc import Sequence
-from concurrent.futures import ThreadPoolExecutor
-from contextlib import suppress
 from functools import partial
 from typing import cast
 
 import click
 
-from cluster.rack.conditions import KIND_TRAITS, Severity
+from cluster.rack.conditions import Severity
 from esnode.cli.cluster.status import SCHEMA
+from esnode.cli.power.rack_reader import relay_endpoint
 from esnode.cli.shared.context import EXIT_DEGRADED, EXIT_ISOLATED, wants_color
 from esnode.cli.shared.options import (
-    control_endpoint,
     exits_on_error,
     parsing_response,
     query_endpoint,
 )
 from esnode.cli.shared.text import echo, echo_colored, terminal_width
-from esnode.client import AgentEndpoint, AgentRefused, AgentUnreachable, request_document
-from esnode.display.alerts import ROUTINE_KINDS, alert_place, alert_text, list_alerts
+from esnode.client import request_document
+from esnode.display.alerts import alert_place, alert_text
 from esnode.display.cluster_text import Painter, cell_text, colored, plain, short_duration
-from esnode.readings.schemas.cluster import Alert, ClusterStatus, MemberStatus
+from esnode.readings.schemas.cluster import Alert, ClusterStatus
+from esnode.sdk._alerts import read_alerts
 
 _SEVERITIES = [severity.value for severity in Severity]
 _NAMES_MAX = 3
-_THREADS = 16
-_DETAIL_SECONDS = 3.0
 
 
 @click.command()
@@ -59,48 +56,17 @@ def alerts(ctx: click.Context, as_json: bool, severity: str) -> None:
     endpoint = query_endpoint(ctx)
     status = cast("ClusterStatus", request_document(endpoint, "/v1/cluster", schema=SCHEMA))
     with parsing_response(endpoint.shown):
-        if not (ctx.find_root().obj or {}).get("agent_url"):
-            with ThreadPoolExecutor(_THREADS) as pool:
-                read = partial(_read_conditions, control_endpoint(ctx))
-                list(pool.map(read, filter(_is_abridged, status["nodes"])))
-        below = _SEVERITIES[_SEVERITIES.index(severity) + 1 :]
-        listed = [alert for alert in list_alerts(status) if alert["severity"] not in below]
-        incomplete = [node["name"] for node in status["nodes"] if _is_incomplete(node)]
+        document = read_alerts(status, relay_endpoint(ctx))
+    below = _SEVERITIES[_SEVERITIES.index(severity) + 1 :]
+    listed = [alert for alert in document["alerts"] if alert["severity"] not in below]
     if as_json:
-        document = {"alerts": listed, "incomplete_nodes": incomplete}
-        echo(json.dumps({"schema": "esnode.cluster_alerts/1", **document}, indent=2))
+        echo(json.dumps(document | {"alerts": listed}, indent=2))
     else:
         paint = colored if wants_color(ctx) else plain
-        echo_colored(_render(listed, incomplete, paint))
+        echo_colored(_render(listed, document["incomplete_nodes"], paint))
     if status["cluster"]["state"] == "isolated":
         sys.exit(EXIT_ISOLATED)
     sys.exit(EXIT_DEGRADED if any(alert["severity"] != "info" for alert in listed) else 0)
-
-
-def _is_incomplete(node: MemberStatus) -> bool:
-    is_live = node["state"] in ("alive", "degraded")
-    return is_live and (node.get("conditions") is None or bool(node["omitted_condition_count"]))
-
-
-def _is_abridged(node: MemberStatus) -> bool:
-    """Whether gossip had no room for one of a live node's conditions or messages."""
-    if node["is_asked"] or node["state"] not in ("alive", "degraded"):
-        return False
-    return _is_incomplete(node) or any(
-        one["kind"] not in ROUTINE_KINDS and one["message"] == traits.summary
-        for one in node["conditions"] or ()
-        if (traits := KIND_TRAITS.get(one["kind"]))
-    )
-
-
-def _read_conditions(socket: AgentEndpoint, node: MemberStatus) -> None:
-    """Replace a node's gossiped conditions with its own list, if the node can be read."""
-    path = f"/v1/control/nodes/{node['id']}?path=/v1/control/rules"
-    with suppress(AgentRefused, AgentUnreachable):
-        document = request_document(
-            socket, path, schema="esnode.control/", timeout_seconds=_DETAIL_SECONDS
-        )
-        node["conditions"], node["omitted_condition_count"] = document["conditions"], 0
 
 
 def _render(listed: Sequence[Alert], incomplete: Sequence[str], paint: Painter) -> str:

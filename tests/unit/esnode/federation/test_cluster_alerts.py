@@ -9,9 +9,9 @@ from cluster.gossip.effects import MemberStatus
 from cluster.rack.conditions import KIND_TRAITS, Condition, Severity
 from cluster.rack.model import RackBudgetSummary
 from esnode.cli.cluster.alerts import _render
-from esnode.display.alerts import _NEXT_STEPS, _alert, _importance, list_alerts
 from esnode.display.cluster_text import plain
 from esnode.federation.status import ReportedNodeState, describe_cluster
+from esnode.sdk._alerts import _NEXT_STEPS, _alert, _importance, list_alerts
 from tests.support.builders.cluster_known import STATE, known, member
 from tests.support.builders.identities import NOW
 from tests.support.harness.agents import REPOSITORY

@@ -1,0 +1,216 @@
+"""Turns the cluster status into one list of alerts, each with a next step."""
+
+from collections.abc import Iterable, Iterator
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
+from datetime import datetime
+from functools import partial
+from typing import Any
+
+from cluster.rack.conditions import KIND_TRAITS, ConditionDocument, ConditionKind
+from esnode.client import AgentEndpoint, AgentRefused, AgentUnreachable, request_document
+from esnode.readings.codes import warning_code_of
+from esnode.readings.schemas.cluster import Alert, ClusterStatus, MemberStatus
+
+_SEVERITIES = ("critical", "warning", "info")
+_LIVE_STATES = ("alive", "degraded", "suspect")
+_THREADS = 16
+_DETAIL_SECONDS = 3.0
+_K = ConditionKind
+_RACK_KINDS = (
+    _K.POWER_LIMIT,
+    _K.POWER_LIMIT_UNMET,
+    _K.INVITE_EXPIRING,
+    _K.EMERGENCY_THROTTLE,
+    _K.POWER_BUDGET_EXCEEDED,
+)
+"""Every node of a rack reports these."""
+_COVERED_KINDS = (_K.RACK_OVER_BUDGET, _K.CLUSTER_FAULT, _K.FROZEN)
+"""A cluster warning says the same."""
+ROUTINE_KINDS = (_K.POWER_CAPPED, _K.POWER_SHORTAGE)
+"""Listed without their figures, so that many nodes share one line."""
+
+_OVERLOAD_CODES = (
+    "rack-over-budget", "power-cap-ignored", "power-budget-exceeded", "power-limit-unmet",
+    "rack-caps-over-budget",
+)  # fmt: skip
+"""These rank above other alerts of their severity, because a breaker may trip."""
+
+_STATUS = "Run `esnode status` on {node}."
+_POWER = "Run `esnode power status --rack {rack}`."
+_DRAIN = "`esnode cluster drain {node}`"
+_NEXT_STEPS = {
+    "rack-over-budget": (
+        "Drain or power off the nodes that ignore their caps; `esnode power status --rack {rack}` "
+        "shows each node's draw."
+    ),
+    "rack-caps-over-budget": _POWER,
+    "rack-unprotected": "Repair each node without a confirmed cap; give a new one a slot with "
+    "`esnode power join`. A node in shadow mode needs no repair.",
+    "rack-dark": "Check the rack's power feed and its switch.",
+    "power-cap-ignored": (
+        f"Move its jobs with {_DRAIN}, stop those that cannot move with `esnode job stop JOB`, or "
+        "power it off. Then repair its driver."
+    ),
+    "emergency-throttle": "Wait: it eases a minute after the rack is back under budget.",
+    "power-budget-exceeded": (
+        "Repair, drain or power off the named nodes, or raise the budget; `esnode power status "
+        "--rack {rack}` shows each node's state."
+    ),
+    "power-limit-unmet": _POWER,
+    "cluster-frozen": "Resume with `esnode cluster unfreeze`.",
+    "rack-frozen": "Resume with `esnode cluster unfreeze --rack {rack}`.",
+    "freeze-pending": "Run `esnode power status` on {node}, unless this clears in a minute.",
+    "power-quarantined": "Run that command. It names any other domain that needs a reset too.",
+    "power-gate-closed": "Fix the cause named above; until then no job starts on {node}.",
+    "power-meter-unusable": "Run `esnode power meter test` on {node}.",
+    "power-brake": "Check the power supplies and feeds of {node}.",
+    "power-shortage": "`esnode power capacity {rack}` shows what a larger budget would gain.",
+    "gpu-fault": f"Run {_DRAIN}. `esnode events` on the node names the remedy.",
+    "gpu-ecc": f"Run {_DRAIN}, then reset the GPU.",
+    "gpu-overheating": f"Check the fans and inlet temperature; {_DRAIN} moves the jobs.",
+    "gpu-throttle": "Run `esnode why GPU` on {node}.",
+    "controller-failing": "Read the log of {node}. Report it with `esnode diagnostics --bundle`.",
+    "scheduler-unavailable": "Check slurmctld or the API server. See `esnode scheduler` there.",
+    "policy-firing": "Run `esnode policy status` on {node}.",
+    "invite-expiring": "Run `esnode cluster kubernetes secrets` for all racks, and apply it.",
+    "failed-source": "Run `esnode diagnostics` on {node}.",
+    "stalled-source": "Run `esnode diagnostics` on {node}.",
+    "node-failed": "Check the power and the agent of {node}.",
+    "node-suspect": "Check the agent and the network of {node}, unless this clears in a minute.",
+    "node-degraded": "Check the load and the network of {node}.",
+    "node-stale": "Check the load of {node}, and its agent's log.",
+    "node-contradicts": "Find the two machines that share this identity, and stop one agent.",
+    "cluster-fault": "Run `esnode cluster status` on {node}.",
+    "not-kept": "Free space or repair the disk that holds the state directory of {node}.",
+    "records-lost": "Check the disk of {node}. Its peers supply the missing records.",
+    "no-stream": "Allow TCP and UDP on the cluster port of {node}.",
+    "identity": "Review `esnode cluster log`.",
+    "certificate-ending": "Run `esnode cluster renew` on {node}.",
+    "certificate-ended": "Run `esnode cluster renew` on {node}.",
+    "certificate-not-yet": "Correct the clock of {node}.",
+    **dict.fromkeys(
+        ("disk-busy", "disk-latency", "network-drops", "tcp-retransmissions", "swap"), _STATUS
+    ),
+}
+"""By code. The other alerts either need no action or have the remedy in their message."""
+
+
+def read_alerts(status: ClusterStatus, socket: AgentEndpoint | None) -> dict[str, Any]:
+    """Return the alerts document. The control socket reads what gossip has abridged."""
+    if socket is not None:
+        with ThreadPoolExecutor(_THREADS) as pool:
+            list(pool.map(partial(_read_conditions, socket), filter(_is_abridged, status["nodes"])))
+    return {
+        "schema": "esnode.cluster_alerts/1",
+        "alerts": list_alerts(status),
+        "incomplete_nodes": [node["name"] for node in status["nodes"] if _is_incomplete(node)],
+    }
+
+
+def _is_incomplete(node: MemberStatus) -> bool:
+    is_live = node["state"] in ("alive", "degraded")
+    return is_live and (node.get("conditions") is None or bool(node["omitted_condition_count"]))
+
+
+def _is_abridged(node: MemberStatus) -> bool:
+    """Whether gossip had no room for one of a live node's conditions or messages."""
+    if node["is_asked"] or node["state"] not in ("alive", "degraded"):
+        return False
+    return _is_incomplete(node) or any(
+        one["kind"] not in ROUTINE_KINDS and one["message"] == traits.summary
+        for one in node["conditions"] or ()
+        if (traits := KIND_TRAITS.get(one["kind"]))
+    )
+
+
+def _read_conditions(socket: AgentEndpoint, node: MemberStatus) -> None:
+    """Replace a node's gossiped conditions with its own list, if the node can be read."""
+    path = f"/v1/control/nodes/{node['id']}?path=/v1/control/rules"
+    with suppress(AgentRefused, AgentUnreachable):
+        document = request_document(
+            socket, path, schema="esnode.control/", timeout_seconds=_DETAIL_SECONDS
+        )
+        node["conditions"], node["omitted_condition_count"] = document["conditions"], 0
+
+
+def list_alerts(status: ClusterStatus) -> list[Alert]:
+    """Return the cluster's warnings and its nodes' conditions: worst first, racks before nodes."""
+    from_conditions = {warning_code_of(kind) for kind in KIND_TRAITS if kind not in _COVERED_KINDS}
+    racks = {node["name"]: node["rack"] for node in status["nodes"]}
+    now = datetime.fromisoformat(status["generated_at"]).timestamp()
+    alerts = [alert for node in status["nodes"] for alert in _node_alerts(node, now)]
+    listed = from_conditions | {alert["code"] for alert in alerts}
+    for warning in status["warnings"]:
+        code, subject = warning["code"], warning["subject"]
+        if code not in listed:
+            is_rack = code.startswith("rack-")
+            node = None if is_rack or subject == "cluster" else subject
+            rack = subject if is_rack else racks.get(subject)
+            severity, text, age = warning["severity"], warning["text"], warning["since_seconds"]
+            alerts.append(_alert(severity, code, node, rack, "", text, age))
+    alerts.sort(key=_importance)
+    unique: dict[object, Alert] = {}
+    for alert in alerts:
+        is_rack = bool(alert["rack"] and not alert["node"])  # its nodes may word it differently
+        key = alert["code"], alert["node"], alert["rack"], alert["subject"]
+        unique.setdefault(key if is_rack else (*key, alert["message"]), alert)
+    return list(unique.values())
+
+
+def standalone_alerts(
+    name: str, conditions: Iterable[ConditionDocument], now: float
+) -> list[Alert]:
+    """Return one node's conditions as alerts, worst first, for when there is no cluster status."""
+    alerts = []
+    for one in conditions:
+        since, code = one.get("since_unix_seconds"), warning_code_of(one["kind"])
+        age = None if since is None else max(0.0, now - since)
+        alerts.append(_alert(one["severity"], code, name, None, one["subject"], one["text"], age))
+    return sorted(alerts, key=_importance)
+
+
+def _node_alerts(node: MemberStatus, now: float) -> Iterator[Alert]:
+    if node["state"] not in _LIVE_STATES:
+        return  # its last conditions may have ended
+    for condition in node.get("conditions") or ():
+        kind, since = condition["kind"], condition["since_unix_seconds"]
+        if kind not in _COVERED_KINDS:
+            yield _alert(
+                condition["severity"],
+                warning_code_of(kind),
+                None if kind in _RACK_KINDS else node["name"],
+                node["rack"],
+                condition["subject"],
+                KIND_TRAITS[kind].summary if kind in ROUTINE_KINDS else condition["message"],
+                None if since is None else max(0.0, now - since),
+            )
+
+
+def _alert(
+    severity: str,
+    code: str,
+    node: str | None,
+    rack: str | None,
+    subject: str,
+    message: str,
+    age_seconds: float | None,
+) -> Alert:
+    step = _NEXT_STEPS.get(code)
+    return {
+        "severity": severity,
+        "code": code,
+        "node": node,
+        "rack": rack,
+        "subject": subject,
+        "message": message,
+        "age_seconds": age_seconds,
+        "next_step": step and step.format(node=node, rack=rack or "RACK"),
+    }
+
+
+def _importance(alert: Alert) -> tuple[int, int, bool, str, float]:
+    rank = _SEVERITIES.index(alert["severity"]) if alert["severity"] in _SEVERITIES else 1
+    overload = (*_OVERLOAD_CODES, alert["code"]).index(alert["code"])
+    age = alert["age_seconds"] or 0.0
+    return rank, overload, alert["node"] is not None, alert["code"], -age
