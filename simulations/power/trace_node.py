@@ -104,7 +104,7 @@ class TraceGpus:
         )
 
     def enforced(self, device: str) -> EnforcedLimit:
-        """Read a GPU's limits, draw and throttle flag."""
+        """Read a GPU's limits, draw, throttle flag and clock."""
         index = self._index[device]
         (draw, is_throttled), sensors = self._load(index), self._sensors[index]
         return EnforcedLimit(
@@ -112,7 +112,8 @@ class TraceGpus:
             enforced_watts=self.limits_watts[index],
             requested_watts=self._requested[index],
             draw_watts=math.ceil(sensors.draw_watts(draw, self._world.now)),
-            is_held_back=sensors.is_throttled(is_throttled=is_throttled),
+            is_held_back=(is_flagged := sensors.is_throttled(is_throttled=is_throttled)),
+            clock_megahertz=self._megahertz(index) if is_flagged else None,
         )
 
     def set_limit(self, device: str, watts: int) -> None:
@@ -122,6 +123,19 @@ class TraceGpus:
         self.writes_total += 1
         self._world.after(H100.settle_seconds, self.limits_watts.__setitem__, index, watts)
 
+    def _megahertz(self, index: int) -> int | None:
+        """Return a throttled GPU's SM clock. A demand trace has none."""
+        return None
+
+    def _reading(self, index: int, limit: EnforcedLimit) -> GpuReading:
+        return GpuReading(
+            identity=GpuIdentity(uuid=limit.device, index=index, name=H100.name, vendor="nvidia"),
+            power_instant_watts=limit.draw_watts,
+            power_limit_min_watts=H100.limit_min_watts,
+            power_limit_max_watts=H100.limit_max_watts,
+            throttle_reasons=(SW_POWER_CAP,) if limit.is_held_back else (),
+        )
+
     def snapshot(self, now: float) -> Snapshot:
         """Return what the telemetry collectors would read."""
         readings = list(map(self.enforced, self._index))
@@ -130,15 +144,7 @@ class TraceGpus:
                 uuid=limit.device,
                 is_up=True,
                 age_seconds=_SNAPSHOT_AGE_SECONDS,
-                reading=GpuReading(
-                    identity=GpuIdentity(
-                        uuid=limit.device, index=at, name=H100.name, vendor="nvidia"
-                    ),
-                    power_instant_watts=limit.draw_watts,
-                    power_limit_min_watts=H100.limit_min_watts,
-                    power_limit_max_watts=H100.limit_max_watts,
-                    throttle_reasons=(SW_POWER_CAP,) if limit.is_held_back else (),
-                ),
+                reading=self._reading(at, limit),
             )
             for at, limit in enumerate(readings)
         )

@@ -7,12 +7,21 @@ from pathlib import Path
 
 from esnode.inputs.errors import BadDocument
 from simulations.driver import OK, USAGE, Parser, emit
-from simulations.replay import demand, node_faults, power_curves, serving, site, telemetry
+from simulations.replay import (
+    _training,
+    demand,
+    node_faults,
+    power_curves,
+    serving,
+    site,
+    telemetry,
+)
 
 REPLAYS = {
     "demand": demand,
     "site": site,
     "serving": serving,
+    "training": _training,
     "power-curves": power_curves,
     "telemetry": telemetry,
     "node-faults": node_faults,
@@ -26,7 +35,9 @@ def main(arguments: Sequence[str]) -> int:
     commands = parser.add_subparsers(dest="name", required=True)
     for name, module in REPLAYS.items():
         command = commands.add_parser(name, help=(module.__doc__ or "").partition("\n")[0])
-        if module is not serving:  # which reads several files, and names them in its errors
+        if module is _training:
+            command.add_argument("file", type=Path, metavar="CASE.json", help="the GPUs and jobs")
+        elif module is not serving:  # which reads several files, and names them in its errors
             command.add_argument("file", type=Path, metavar="FILE", help="CSV, plain or gzip")
         command.add_argument("--json", action="store_true", help="print the result as JSON")
         module.add_arguments(command)
@@ -40,8 +51,14 @@ def main(arguments: Sequence[str]) -> int:
     if options.json:
         emit(json.dumps({"schema": f"esnode.replay_{options.name.replace('-', '_')}/1"} | result))
         return OK
-    width = max(map(len, result))
+    rows: dict[str, object] = {}
     for key, value in result.items():
+        if isinstance(value, dict):
+            rows |= {f"{key}.{name}": one for name, one in value.items()}
+        else:
+            rows[key] = value
+    width = max(map(len, rows))
+    for key, value in rows.items():
         shown = f"{value:.4g}" if isinstance(value, float) else "-" if value is None else value
         emit(f"{key:<{width}}  {shown}")
     return OK

@@ -115,12 +115,12 @@ def _free_ports(count):
         return [one.getsockname()[1] for one in sockets]
 
 
-def _configure(slurm, nodes, extra):
+def _configure(slurm, nodes, extra, gpus):
     folder, host = slurm.folder, socket.gethostname().partition(".")[0]
     port, *ports = _free_ports(1 + len(nodes))
     lines = [
-        f"NodeName={node} NodeHostname={host} NodeAddr=127.0.0.1 Port={port} CPUs=32 Gres=gpu:2"
-        " Weight=10"
+        f"NodeName={node} NodeHostname={host} NodeAddr=127.0.0.1 Port={port} CPUs=32"
+        f" Gres=gpu:{gpus} Weight=10"
         for node, port in zip(nodes, ports, strict=True)
     ]
     slurm.config.write_text(
@@ -128,14 +128,14 @@ def _configure(slurm, nodes, extra):
     )
     if "slurm 22." not in slurm.run("sinfo", "--version").replace("-wlm", ""):
         (folder / "cgroup.conf").write_text("CgroupPlugin=disabled\n")
-    (folder / "gres.conf").write_text(f"Name=gpu File={folder}/gpu[0-1]\n")
-    for name in ("gpu0", "gpu1", "munge.key"):
+    (folder / "gres.conf").write_text(f"Name=gpu File={folder}/gpu[0-{gpus - 1}]\n")
+    for name in (*(f"gpu{index}" for index in range(gpus)), "munge.key"):
         (folder / name).write_bytes(secrets.token_bytes(64))
     (folder / "munge.key").chmod(0o400)
 
 
 @contextmanager
-def slurm_cluster(*extra_config, nodes=("s1", "s2", "s3"), files=()):
+def slurm_cluster(*extra_config, nodes=("s1", "s2", "s3"), files=(), gpus=2):
     """Start a cluster, or skip the test."""
     programs = ("munged", "slurmctld", "slurmd", "sbatch")
     if os.geteuid() or not all(shutil.which(name, path=SEARCH_PATH) for name in programs):
@@ -146,7 +146,7 @@ def slurm_cluster(*extra_config, nodes=("s1", "s2", "s3"), files=()):
         slurm.folder.chmod(0o755)
         for file, text in dict(files).items():
             (slurm.folder / file).write_text(text)
-        _configure(slurm, nodes, extra_config)
+        _configure(slurm, nodes, extra_config, gpus)
         with ExitStack() as stack:
             stack.callback(lambda: [slurm.stop(daemon) for daemon in list(slurm.daemons)])
             paths = [f"--{kind}-file={name}/munge.{kind}" for kind in ("key", "pid", "seed")]
