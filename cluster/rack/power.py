@@ -12,6 +12,7 @@ from cluster.base.ids import NodeId
 from cluster.base.signatures import Signer, Verifier
 from cluster.base.structs import replace
 from cluster.rack import actuator as hardware
+from cluster.rack._gangs import balanced_demand
 from cluster.rack.actuator import Actuator
 from cluster.rack.continuous_budget import scaled_demand
 from cluster.rack.domain_ids import domain_argument
@@ -431,6 +432,9 @@ class RackPower:
                     busy_slack_watts=self._regulator.busy_slack_watts(allowance, now),
                     ratio=domain.allowance_ratio,
                 )
+            if reported.gpu_model:
+                peers = {} if self.older_peers else domain.rebalancer.live_demands(now)
+                reported = balanced_demand(reported, domain.ledger.state.node_id, peers)
             step = abs(reported.demand_watts - self._reported_demand_watts.get(domain_id, 0))
             before = self._reported.get(domain_id, NO_DEMAND)
             self._reported[domain_id] = reported
@@ -479,7 +483,10 @@ class RackPower:
             self._loans.suspend()
         else:
             own_watts = draw_watts - self._loans.borrowed_watts
-            self._regulator.observe(own_watts, self._floor_watts + in_force, allowance, now)
+            is_busy = self._demand.is_busy and not (self.may_lend or self._loans.borrowed_watts)
+            self._regulator.observe(
+                own_watts, self._floor_watts + in_force, allowance, now, is_busy=is_busy
+            )
             joules = self._loans.settle(self._regulator.unused_watts, allowance, now)
             if self.may_lend and (domain := self._regulated_domain) is not None:
                 domain.lend(joules, now)

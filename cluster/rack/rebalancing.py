@@ -130,6 +130,10 @@ class Rebalancer:
         received_at = self._received_at.get(node_id)
         return received_at is not None and now - received_at <= ROW_ALIVE_SECONDS
 
+    def live_demands(self, now: float) -> dict[NodeId, PowerDemand]:
+        """Return the demand of each node that reported recently."""
+        return {node: row.demand for node, row in self._rows.items() if self.is_alive(node, now)}
+
     def silent(self, members: Sequence[NodeId], now: float) -> tuple[NodeId, ...]:
         """Return members without a recent report, which includes the local node if listed."""
         return tuple(node_id for node_id in members if not self.is_alive(node_id, now))
@@ -426,7 +430,8 @@ def _sides(
         if 2 * lacking > shares_of(deadband_watts(row.demand), budget_watts):
             recipients[node_id] = lacking
     is_any_starved = any(
-        lacking > shares_of(burst_deadband_watts(rows[node_id].demand), budget_watts)
+        (demand := rows[node_id].demand).is_busy  # even a small deficit may set a job's pace
+        or lacking > shares_of(burst_deadband_watts(demand), budget_watts)
         for node_id, lacking in recipients.items()
     )
     bands = {node_id: deadband_watts(row.demand) for node_id, row in rows.items()}

@@ -10,6 +10,7 @@ the node uses at most its allowance plus its largest debt.
 Without a meter there is no slack, and the cap alone bounds the draw. Watts are at the inlet.
 """
 
+from collections import deque
 from enum import StrEnum
 from math import exp, inf
 
@@ -19,6 +20,8 @@ SLACK_RATIO_MAX = 0.3
 """Bounds the overdraw when an idle node becomes busy, however high the peak is."""
 _DEBT_SECONDS = 0.2
 """Debt is measured in seconds of the allowance. This much is tolerated."""
+_BUSY_DEBT_SECONDS = 0.3
+"""A busy node leaves this much more for its next pause to repay."""
 _EXCEEDED_SECONDS = 1.8
 """3 % of a minute, the default margin."""
 _DEBT_SECONDS_MAX = 6.0
@@ -26,8 +29,13 @@ _REPAY_SECONDS = 15.0
 _MEAN_SECONDS = 3.0
 _RESPONSE_SECONDS = 2.5
 """Time for a new cap to show in the meter."""
-_ROOM_RATIO_MIN = 0.012
+_ROOM_RATIO_MIN, _BUSY_ROOM_RATIO_MIN = 0.012, 0.005
 """Less unused allowance is not worth a write."""
+_PAUSE_SECONDS, _PAUSE_RATIO = 30.0, 0.15
+"""A draw this part of the cap below the highest of this period is a pause."""
+_BUSY_READINGS = 4
+_BUSY_EXCESS_RATIO = 0.015
+"""What a busy node may overdraw between pauses, as a part of its allowance."""
 _RAISE_GAIN = 0.7
 """Below 1, because fans and supplies add to every watt that a GPU draws."""
 
@@ -55,7 +63,10 @@ class MeanRegulator:
         self._debt_joules = 0.0
         self._error_watts = 0.0
         """The mean of draw minus allowance."""
-        self._allowance_watts = 0
+        self._allowance_watts = self._cap_watts = 0
+        self._cap_fell_seconds = -inf
+        self._gaps: deque[tuple[float, float]] = deque()
+        """(time, cap minus draw) of recent readings."""
         self._read_seconds = self._changed_seconds = self._lowered_seconds = -inf
 
     def control(self, now: float) -> BudgetControl:
@@ -84,8 +95,21 @@ class MeanRegulator:
         """Drop the slack at once."""
         self._read_seconds = -inf
 
-    def observe(self, draw_watts: float, cap_watts: int, allowance_watts: int, now: float) -> None:
-        """Handle a meter reading, taken while `cap_watts` was in force."""
+    def observe(
+        self,
+        draw_watts: float,
+        cap_watts: int,
+        allowance_watts: int,
+        now: float,
+        *,
+        is_busy: bool = False,
+    ) -> None:
+        """Handle a meter reading, taken while `cap_watts` was in force.
+
+        The slack of a node that `is_busy` does not grow in a pause. Its next iteration would
+        overdraw, and the repayment would slow every node of its job.
+        """
+        busy_gap_watts = self._busy_gap_watts(draw_watts, cap_watts, now)
         elapsed, error = now - self._read_seconds, draw_watts - allowance_watts
         if elapsed > _READING_SECONDS_MAX:
             elapsed, self._slack_watts, self._error_watts = 0.0, 0.0, error
@@ -95,6 +119,8 @@ class MeanRegulator:
         self.unused_watts = max(0.0, -error - self._debt_joules / elapsed) if elapsed > 0 else 0.0
         self._debt_joules = debt = min(debt, _DEBT_SECONDS_MAX * allowance_watts)
         self._error_watts = error + (self._error_watts - error) * exp(-elapsed / _MEAN_SECONDS)
+        if is_busy:
+            debt = max(0.0, debt - _BUSY_DEBT_SECONDS * allowance_watts)
         slack, repay_watts = self.slack_watts(allowance_watts, now), debt / _REPAY_SECONDS
         if debt > _DEBT_SECONDS * allowance_watts:
             lower = cap_watts - draw_watts - repay_watts
@@ -108,5 +134,25 @@ class MeanRegulator:
                 self._changed_seconds = self._lowered_seconds = now
         elif now - self._changed_seconds >= _RESPONSE_SECONDS:
             room_watts = -max(self._error_watts, error) - repay_watts
-            if room_watts > _ROOM_RATIO_MIN * allowance_watts:
+            if is_busy:
+                room_watts = min(
+                    room_watts, busy_gap_watts + _BUSY_EXCESS_RATIO * allowance_watts - slack
+                )
+            if (
+                room_watts
+                > (_BUSY_ROOM_RATIO_MIN if is_busy else _ROOM_RATIO_MIN) * allowance_watts
+            ):
                 self._slack_watts, self._changed_seconds = slack + _RAISE_GAIN * room_watts, now
+
+    def _busy_gap_watts(self, draw_watts: float, cap_watts: int, now: float) -> float:
+        """Record a reading, and return how far the cap overstates the draw between pauses."""
+        if cap_watts < self._cap_watts:
+            self._cap_fell_seconds = now
+        self._cap_watts = cap_watts
+        if now - self._cap_fell_seconds >= _RESPONSE_SECONDS:
+            self._gaps.append((now, cap_watts - draw_watts))
+        while self._gaps and now - self._gaps[0][0] > _PAUSE_SECONDS:
+            self._gaps.popleft()
+        gaps = [watts for _, watts in self._gaps]
+        most = min(gaps, default=0.0) + _PAUSE_RATIO * cap_watts
+        return min([watts for watts in gaps if watts < most][-_BUSY_READINGS:], default=inf)

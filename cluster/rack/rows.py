@@ -9,6 +9,8 @@ PRIORITY_WEIGHTS = (8, 4, 2, 1)
 """By priority class: 0 is served first."""
 GAIN_RATIO_MIN = 0.02
 GAIN_RATIO_MAX = 2.0
+_BUSY_RATIO = 0.7
+"""Below 1: a busy GPU node's CPUs seldom need their maximum, and a gang scales its gains."""
 STAMP_BITS = 32
 """Width of the counter in a report's stamp, below the incarnation."""
 
@@ -47,11 +49,21 @@ class PowerDemand:
     """Benefit of more power, from `GAIN_RATIO_MIN` to `GAIN_RATIO_MAX`; 1 if fully busy."""
     gang: str = ""
     """Shared by nodes that run one synchronous job; empty for none."""
+    gpu_model: str = ""
+    """A digest of a gang node's GPU model. On the wire, this and the need are part of `gang`."""
+    need_watts: int | None = None
+    """A gang divides its watts in proportion to this; None for an equal part."""
 
     @property
     def is_fixed(self) -> bool:
         """Whether the node is frozen at a static cap, which it reports as a gain of 0."""
         return self.gain_ratio == 0
+
+    @property
+    def is_busy(self) -> bool:
+        """Whether the node would use about any cap that it gets."""
+        is_saturated = self.demand_watts > _BUSY_RATIO * self.maximum_watts
+        return is_saturated and self.gain_ratio > _BUSY_RATIO
 
     @property
     def weight(self) -> float:

@@ -4,13 +4,13 @@ The rack divides power in proportion to each node's gain, up to its demand. Ever
 alike, so the result approximates a split of the whole rack's power over all its devices.
 """
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Mapping
 from math import ceil, exp, inf
 
 from cluster.rack.rows import GAIN_RATIO_MIN, PowerDemand
 from esnode.power.devices import PowerDevices
+from esnode.power.limits._gpu_uses import gpu_uses, model_digest
 from esnode.power.limits.forecast import marginal_value
-from esnode.power.limits.gang_demand import GangDemand
 from esnode.power.limits.split import NodePart, limit_at_value, maximum_watts
 from esnode.power.loads import NodeDraw, device_loads, gpus_without_limit
 from esnode.power.node_draw import NodeDrawTracker
@@ -28,10 +28,12 @@ class NodeDemandEstimator:
     def __init__(self, priority: int = 1, promised_watts: Callable[[], int] = lambda: 0) -> None:
         self.power_class: Callable[[], tuple[int, str]] = lambda: (priority, "")
         """Returns the node's priority and gang. Must not block."""
+        self.gpu_gangs: Callable[[], Mapping[str, str] | None] = lambda: None
+        """Returns the gang of each GPU in one; None if the node's gang has all. Must not block."""
         self._level: tuple[float, float] | None = None
         self._reported = (0, 1.0)
         """The last demand and gain."""
-        self._gang = GangDemand()
+        self._gpu_model = ""
         self.tracker = NodeDrawTracker()
         self.promised_watts = promised_watts
         """Power reserved for jobs above the devices' minimum limits."""
@@ -45,14 +47,13 @@ class NodeDemandEstimator:
         `is_settled` means that the cap has been enforced for the settle time.
         """
         devices.saw_gpus(gpus_without_limit(snapshot))
+        _, gang = self.power_class()
+        if (gangs := self.gpu_gangs()) is None:
+            gangs = {gpu.uuid: gang for gpu in snapshot.gpus if gang}
+        devices.draws.set_uses(gpu_uses(snapshot, gangs))
+        self._gpu_model = gang and model_digest(snapshot)
         lines = devices.loaded(device_loads(snapshot), now)
         self.draw = self.tracker.observe(snapshot, devices, is_settled=is_settled, now=now)
-        _, gang = self.power_class()
-        if gang != self._gang.gang:
-            self._gang = GangDemand(gang)
-        if gang and devices.cap_watts is not None:
-            self._gang.observe(devices.draws.recent_gpu_loads(), now)
-        devices.probe = self._gang.probe
         return lines
 
     def wants(
@@ -69,7 +70,7 @@ class NodeDemandEstimator:
         `fair_watts` is what a fully busy node would get; None if power is not scarce. The gain is
         the part of that which pays on this node. `is_short` is no longer used.
         """
-        parts, chassis = tuple(map(self._gang.adjust, devices.parts())), devices.chassis
+        parts, chassis = devices.parts(), devices.chassis
         maximum = max(0, maximum_watts(parts, chassis) - floor_watts)  # under current claims
 
         def above_floor(limits: Iterable[float]) -> float:
@@ -98,6 +99,7 @@ class NodeDemandEstimator:
         promised = self.promised_watts()
         minimum = min(maximum, max(0, devices.lowest_watts + promised - floor_watts))
         priority, gang = self.power_class()
+        is_balanced = gang and self._gpu_model and not devices.draws.reserves
         return PowerDemand(
             demand_watts=max(demand, minimum) if promised else demand,
             minimum_watts=minimum,
@@ -105,6 +107,8 @@ class NodeDemandEstimator:
             priority=priority,
             gain_ratio=gain,
             gang=gang,
+            gpu_model=gang and self._gpu_model,
+            need_watts=devices.draws.lockstep.need_watts if is_balanced else None,
         )
 
     def _smooth_level(self, ratio: float, now: float) -> float:

@@ -8,6 +8,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from math import inf
 
 from cluster.base.structs import dataclass
+from esnode.power.limits._lockstep import GpuUse, LockstepLoads
 from esnode.power.limits.compliance import ComplianceMonitor
 from esnode.power.limits.forecast import DemandCurve, DemandForecast, RecentLoad
 from esnode.power.limits.serving_reserve import ReserveRequest, ServingReserve
@@ -62,6 +63,7 @@ class DrawTracker:
         self._flagged_seconds: dict[str, float] = {}
         self.forecast_revision = 0
         """Increases whenever a device's demand curve changes."""
+        self.lockstep = LockstepLoads()
         self.reserves: Mapping[str, ServingReserve] = {}
         self.is_lending = False
         """Whether other nodes can borrow the power that the reserves leave unused."""
@@ -79,7 +81,7 @@ class DrawTracker:
         is_known = self._is_looked(device) or (load is not None and load.draw_watts is not None)
         curve = forecast.curve if forecast is not None and is_known else None
         if curve is None or device not in self.reserves:
-            return curve
+            return curve and (self.lockstep.curve(device) or curve)
         return self.reserves[device].adjust(curve, is_lending=self.is_lending)
 
     def set_reserves(self, requests: Mapping[str, ReserveRequest]) -> None:
@@ -90,6 +92,12 @@ class DrawTracker:
             for gpu, request in requests.items()
             if gpu in self._forecasts
         }
+
+    def set_uses(self, uses: Mapping[str, GpuUse]) -> None:
+        """Record each GPU's job. A server keeps its reserve, and an ended job leaves no demand."""
+        others = {gpu: use for gpu, use in uses.items() if gpu not in self.reserves}
+        for gpu in self.lockstep.set_uses(others):
+            self._forecasts[gpu] = DemandForecast(self._forecasts[gpu].range)
 
     def recent_gpu_loads(self) -> dict[str, RecentLoad]:
         """Return what the last seconds reveal about each GPU whose draw is known."""
@@ -110,11 +118,14 @@ class DrawTracker:
             is_throttled = limit is not None and load.draw_watts >= _AT_LIMIT_RATIO * limit
         elif limit is not None and now - self._flagged_seconds.get(device, -inf) < _FLICKER_SECONDS:
             is_throttled = load.draw_watts >= _FLICKER_RATIO * limit
-        if forecast.observe(load.draw_watts, is_throttled=is_throttled, now=now):
+        has_changed = forecast.observe(load.draw_watts, is_throttled=is_throttled, now=now)
+        if has_changed and self.lockstep.curve(device) is None:
             self.forecast_revision += 1
+        fastest = (self.snapshot_loads.get(device) or load).clock_max_hertz
+        ratio = load.clock_hertz / fastest if load.clock_hertz and fastest else None
+        throttled_watts = (limit or load.draw_watts) if is_throttled else None
+        self.lockstep.observe(forecast.range, load.draw_watts, throttled_watts, ratio, now)
         if (reserve := self.reserves.get(device)) is not None:
-            fastest = (self.snapshot_loads.get(device) or load).clock_max_hertz
-            ratio = load.clock_hertz / fastest if load.clock_hertz and fastest else None
             if is_throttled and load.is_capped is False and fastest:
                 return  # the flag has flickered, so the poll has no clock
             # A throttled GPU is at its limit, although its sensor may show a lower mean.
@@ -144,6 +155,8 @@ class DrawTracker:
                 draws[limit.device] = (float(limit.draw_watts), 0.0)
                 self._forecast(limit.device, load, now)
         self._check_draws(draws, now)
+        if draws:
+            self.forecast_revision += self.lockstep.update(now)
 
     def loaded(self, loads: Mapping[str, DeviceLoad], now: float) -> tuple[str, ...]:
         """Record draws from a snapshot and return new alarms for exceeded limits."""
@@ -159,6 +172,7 @@ class DrawTracker:
         for device, load in loads.items():
             if not self._is_looked(device):
                 self._forecast(device, load, now)
+        self.forecast_revision += self.lockstep.update(now)
         lines, self._lines = tuple(self._lines), []
         return lines
 

@@ -82,6 +82,12 @@ class SchedulerService:
         priority, gang = decisions.power_class(jobs, self._priorities, default)
         return min(priority, default) if self.deps.monitor.work.is_any_held else priority, gang
 
+    def gpu_gangs(self) -> dict[str, str] | None:
+        """Return the gang of each GPU in one; None while no job's GPUs are known."""
+        entries = [] if self._is_off else [one for one in self.jobs.running.values() if one.gpus]
+        gangs = {gpu: one.job.gang for one in entries if one.job.gang for gpu in one.gpus}
+        return gangs if entries else None
+
     def is_in_use(self) -> bool:
         """Whether the scheduler has jobs here, or may start some."""
         is_empty = not (self.jobs.running or self.error) and self.publisher.node.is_drained

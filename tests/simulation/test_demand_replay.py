@@ -8,6 +8,7 @@ from pathlib import Path
 
 import pytest
 
+from cluster.base.structs import replace
 from esnode.drivers.base import PowerLimitRefused
 from esnode.drivers.simulated.demand_traces import (
     DemandTrace,
@@ -21,6 +22,7 @@ from esnode.power.limits.gang_demand import GangDemand
 from esnode.power.limits.split import NodePart
 from esnode.readings.limits import LimitRange
 from simulations import replay
+from simulations.power.trace_node import TraceGpus
 from simulations.power.trace_rack import TraceRack, node_watts
 from simulations.replay import demand, demand_score
 
@@ -107,7 +109,16 @@ def test_new_job_reaches_its_equal_share():
     assert all(watts == pytest.approx(350, abs=12) for watts in limits[-1])
 
 
-def test_gang_stages_slow_down_equally_and_then_stay_put():
+class GpusWithClocks(TraceGpus):
+    def _megahertz(self, index):
+        return round(1980 * self.limits_watts[index] / self._demand()[index])
+
+    def _reading(self, index, limit):
+        return replace(super()._reading(index, limit), clock_sm_max_hertz=1980e6)
+
+
+def test_gang_stages_slow_down_equally_and_then_stay_put(monkeypatch):
+    monkeypatch.setattr("simulations.power.trace_rack.TraceGpus", GpusWithClocks)
     trace = trace_of(90, 418, 481, jobs=("gang", "gang"))
 
     _, limits = demand.evaluate(trace, budget_for(trace, 371))

@@ -1,11 +1,4 @@
-"""Measures the uncapped draw of a node that runs part of a multi-node job.
-
-Such a job runs at the pace of its slowest node, so its nodes must be capped in proportion to their
-demand, which throttling hides. The node therefore remembers the highest draw that it has seen
-unthrottled. If it has none, it probes: it raises one GPU's limit for a few seconds at the expense
-of the others, and assumes that they need the same. A starting job draws more and more, so probes
-repeat until two measurements agree.
-"""
+"""The probe that measured a gang's demand. The agent no longer uses it; see `_lockstep`."""
 
 from collections import deque
 from collections.abc import Mapping

@@ -18,8 +18,11 @@ DRAIN_TAINT = "esnode.io/drain"
 MIGRATION_TAINT = "esnode.io/migrating"
 HEADROOM = "esnode.io/power-headroom"
 """The key of both a label and a PreferNoSchedule taint."""
+_GANG = "esnode.io/gang"
+_COMPLETION_INDEX = "batch.kubernetes.io/job-completion-index"
+_RAY_CLUSTER = "ray.io/cluster"
+_ROLE_KEYS = ("jobset.sigs.k8s.io/replicatedjob-name", "volcano.sh/task-spec")
 _GANG_KEYS = (
-    "esnode.io/gang",
     "scheduling.k8s.io/group-name",
     "scheduling.x-k8s.io/pod-group",
     "pod-group-name",
@@ -61,14 +64,24 @@ def job_of(pod: Object) -> SchedulerJob:
 
 
 def _gang_of(pod: Object, marks: Object) -> str:
-    """Volcano also groups a Deployment's independent replicas, under the name of their owner."""
-    owner = controller_of(pod)
+    """Name the pods that wait for each other. Different roles of one workload do not.
+
+    Volcano also groups a Deployment's independent replicas, under the name of their owner.
+    """
+    owner, namespace = controller_of(pod), pod["metadata"]["namespace"]
+    if declared := marks.get(_GANG):
+        return f"{namespace}/{declared}"
+    if _RAY_CLUSTER in marks:
+        return ""
     is_replica = owner.get("kind") == "ReplicaSet" and (
         marks.get("scheduling.volcano.sh/group-min-member", "1") == "1"
     )
     ignored = ("", f"podgroup-{owner['uid']}") if is_replica else ("",)
     names = (marks[key] for key in _GANG_KEYS if marks.get(key, "") not in ignored)
-    return next((f"{pod['metadata']['namespace']}/{name}" for name in names), "")
+    is_indexed = owner.get("kind") == "Job" and _COMPLETION_INDEX in marks
+    name = next(names, owner["name"] if is_indexed else "")
+    roles = (marks[key] for key in _ROLE_KEYS if marks.get(key))
+    return "/".join((namespace, name, *roles)) if name else ""
 
 
 def runs_to_completion(pod: Object) -> bool:

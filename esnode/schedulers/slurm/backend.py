@@ -251,7 +251,7 @@ def _job_of(row: JobRecord, gpus: tuple[int, ...] | None) -> SchedulerJob:
         is_first_run=not row.restarts,
         classes=tuple(f"{key}:{text}" for key, text in labels.items()),
         labels=labels | {"user": str(row.uid)},
-        gang=row.heterogeneous_id or (row.id if len(expand(row.nodes)) > 1 else ""),
+        gang=row.id if len(expand(row.nodes)) > 1 else "",
         gpu_count=None if gpus is None else len(gpus),
         gpu_indices=gpus or (),
         opt_in=None if obstacle else parse_options(row.comment).migrate,

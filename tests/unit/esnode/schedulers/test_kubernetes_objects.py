@@ -67,3 +67,27 @@ def test_first_matching_exit_code_rule_decides(action, operator, values, retries
     job = {"spec": {"backoffLimit": retries, "podFailurePolicy": {"rules": rules}}}
 
     assert survives_eviction(job) is survives
+
+
+INDEX = {"batch.kubernetes.io/job-completion-index": "0"}
+JOB_SET = {
+    "jobset.sigs.k8s.io/jobset-name": "rl",
+    "jobset.sigs.k8s.io/replicatedjob-name": "actors",
+}
+
+
+@pytest.mark.parametrize(
+    ("marks", "gang"),
+    [
+        ({}, ""),
+        (INDEX, "ml/train"),
+        (INDEX | JOB_SET, "ml/rl/actors"),
+        ({GROUP: "ray-pg", "ray.io/cluster": "ray"}, ""),
+        ({"esnode.io/gang": "mine", "ray.io/cluster": "ray"}, "ml/mine"),
+    ],
+)
+def test_gang_covers_an_indexed_job_and_only_one_role(marks, gang):
+    worker = pod(marks, owner="Job")
+    worker["metadata"]["ownerReferences"][0]["name"] = "train"
+
+    assert job_of(worker).gang == gang

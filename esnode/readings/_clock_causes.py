@@ -1,0 +1,44 @@
+"""Names what holds a GPU's SM clock down."""
+
+from collections.abc import Iterable
+from typing import Literal, NamedTuple
+
+from esnode.readings.gpu import SW_POWER_CAP, GpuReading
+
+ClockCause = Literal["brake", "heat", "hardware", "lock", "power"]
+
+_CAUSES: dict[str, ClockCause] = {
+    "hw_power_brake_slowdown": "brake",
+    "hw_thermal_slowdown": "heat",
+    "sw_thermal_slowdown": "heat",
+    "hw_slowdown": "hardware",
+    "applications_clocks_setting": "lock",
+    "sync_boost": "lock",
+    SW_POWER_CAP: "power",
+}
+"""By throttle reason. The first applies: beside any other, a higher power limit would not help."""
+
+
+def clock_cause(reading: GpuReading) -> ClockCause | None:
+    """Return the main cause; None if the GPU reports none."""
+    reasons = reading.throttle_reasons or ()
+    return next((cause for reason, cause in _CAUSES.items() if reason in reasons), None)
+
+
+class SlowestGpu(NamedTuple):
+    """The throttled GPU with the lowest SM clock, which sets a synchronous job's pace."""
+
+    gpu_index: int
+    clock_megahertz: int
+    cause: str
+    """A `ClockCause`."""
+
+
+def slowest_gpu(readings: Iterable[GpuReading]) -> SlowestGpu | None:
+    """Return None unless a GPU is throttled and reports its clock."""
+    throttled = (
+        SlowestGpu(reading.identity.index, round(reading.clock_sm_hertz / 1e6), cause)
+        for reading in readings
+        if reading.clock_sm_hertz and (cause := clock_cause(reading))
+    )
+    return min(throttled, key=lambda gpu: gpu.clock_megahertz, default=None)
