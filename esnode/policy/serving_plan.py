@@ -10,7 +10,7 @@ from esnode.readings.app import AppReading
 from esnode.readings.snapshot import Snapshot
 
 _PROCESS_NAMES = {
-    "vllm": ("vllm", "tritonserver"),
+    "vllm": ("vllm", "tritonserver", "ray::rayworkerw"),
     "sglang": ("sglang",),
     "tgi": ("text-generation",),
     "triton": ("triton",),
@@ -18,6 +18,7 @@ _PROCESS_NAMES = {
     "llamacpp": ("llama",),
 }
 """How the names of each engine's GPU processes begin, where the engine names them."""
+_DECODE_PROMPT_RATIO = 0.05
 _ALWAYS_NAMED = ("llamacpp",)
 """Without such a process on a GPU, this engine runs on the CPU."""
 
@@ -37,9 +38,18 @@ def plan_reserves(
     """Return the reserves by GPU. A job's choice precedes the node's, unless that is ``off``."""
     if setting == OFF:
         return {}
+    servers = server_gpus(snapshot, workloads)
+    prefilling = {
+        gpu
+        for app in snapshot.app.endpoints
+        if not _is_decode_only(app)
+        for gpu in servers.get(app.endpoint, ())
+    }
     requests = {
-        gpu: ReserveRequest(reason=f"the inference server at {endpoint}")
-        for endpoint, gpus in server_gpus(snapshot, workloads).items()
+        gpu: ReserveRequest(
+            reason=f"the inference server at {endpoint}", is_decode_only=gpu not in prefilling
+        )
+        for endpoint, gpus in servers.items()
         for gpu in gpus
     }
     if setting != AUTO:
@@ -61,6 +71,15 @@ def plan_reserves(
             elif choice == OFF and gpu not in wanted:  # other users of the GPU may want it
                 requests.pop(gpu, None)
     return requests
+
+
+def _is_decode_only(app: AppReading) -> bool:
+    """Judge by the token counters, which omit the prompts that another worker computed."""
+    prompts, generated = (
+        [count.tokens_total for count in app.tokens if count.kind == kind]
+        for kind in ("prompt", "generation")
+    )
+    return bool(prompts) and sum(prompts) < _DECODE_PROMPT_RATIO * sum(generated)
 
 
 def _request(reason: str, choice: Reserve) -> ReserveRequest:

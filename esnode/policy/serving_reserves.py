@@ -1,16 +1,18 @@
 """Tells the power controller which GPUs serve requests. A reserve writes no limit of its own."""
 
-from collections.abc import Callable
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
+from math import inf
 from typing import TYPE_CHECKING
 
+import structlog
 import trio
 
 from cluster.base.structs import replace
 from cluster.rack.migration.messages import printable
 from esnode.control.executor import ActionExecutor
 from esnode.inputs.reserve import AUTO, Reserve
-from esnode.policy.serving_plan import plan_reserves
+from esnode.policy.serving_plan import plan_reserves, server_gpus
 from esnode.policy.workloads import list_workloads, scheduled_workloads
 from esnode.power.controller import PowerController
 from esnode.power.dependencies import NoPowerHardware
@@ -23,9 +25,11 @@ if TYPE_CHECKING:
     from esnode.readings.app import AppReading
     from esnode.schedulers.service import SchedulerService
 
+_log = structlog.get_logger("esnode.policy")
 _SILENT_SECONDS = 120.0
 """An overloaded server may miss scrapes just when it needs its reserve."""
 _CHECK_SECONDS = 5.0
+_PLACEMENT_SECONDS = 30.0
 
 
 class ServingReserves:
@@ -44,6 +48,9 @@ class ServingReserves:
         self._scheduler, self._executor = scheduler, executor
         self._servers: dict[str, tuple[AppReading, float]] = {}
         """The last scrape of each endpoint, and when it was seen."""
+        self._checked_seconds = -inf
+        self._unplaced: dict[str, int] = {}
+        """For each server without GPUs, the number of checks that found none."""
 
     def observe(self, snapshot: Snapshot) -> None:
         """Update the reserves from a snapshot."""
@@ -64,7 +71,23 @@ class ServingReserves:
             scheduled = scheduled_workloads(snapshot, scheduler) if scheduler else []
             workloads = list_workloads(snapshot, self._jobs.job_table.held(*LIVE), scheduled)
             requests = plan_reserves(snapshot, workloads, self._setting())
+            if now - self._checked_seconds >= _PLACEMENT_SECONDS and self._setting() == AUTO:
+                self._checked_seconds = now
+                self._warn_unplaced(server_gpus(snapshot, workloads) if workloads else {})
         hardware.devices.draws.set_reserves(requests)
+
+    def _warn_unplaced(self, servers: Mapping[str, Sequence[str]]) -> None:
+        """Warn at the second check: a starting server may answer before its GPUs are listed."""
+        self._unplaced = {
+            url: self._unplaced.get(url, 0) + 1 for url, gpus in servers.items() if not gpus
+        }
+        for url, checks in self._unplaced.items():
+            if checks == 2:
+                _log.warning(
+                    "serving_reserve_missing",
+                    detail=f"no GPU keeps a serving reserve for {url}, because its GPUs are "
+                    "unknown; add its systemd unit, Slurm job or pod to `app_metrics_url` as #NAME",
+                )
 
     async def run(self) -> None:
         """Report each invalid request of a scheduler's job once, until cancelled."""

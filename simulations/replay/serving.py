@@ -12,6 +12,7 @@ from esnode.inputs.reserve import AUTO, OFF
 from simulations.driver import Progress
 from simulations.replay import demand
 from simulations.replay import demand_score as score
+from simulations.replay._clock_curves import CLOCKS, DEFAULT_CLOCKS
 from simulations.replay.serving_plant import GPUS, NODES, STEPS, Plant, summarize
 from simulations.replay.serving_rack import LAYOUT, ServingRack
 from simulations.replay.serving_scenarios import (
@@ -35,6 +36,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     )
     option("--training", type=Path, metavar="FILE", help="a demand trace for the training nodes")
     option("--no-reserve", action="store_true", help='as with power_serving_reserve = "off"')
+    option("--clocks", choices=CLOCKS, default=DEFAULT_CLOCKS, help="the recorded SM clock curves")
     demand.add_rack_arguments(parser)
     demand.add_output_arguments(parser)
 
@@ -60,6 +62,7 @@ def replay(options: argparse.Namespace) -> dict[str, object]:
         Progress("replay").show,
         sensors=options.meter,
         has_reserve=not options.no_reserve,
+        clocks=getattr(options, "clocks", DEFAULT_CLOCKS),
     )
     demand.write_limits(options.limits, LAYOUT, limits)
     result: dict[str, object] = {}
@@ -84,10 +87,12 @@ def evaluate(
     *,
     sensors: Sensors = IDEAL,
     has_reserve: bool = True,
+    clocks: str = DEFAULT_CLOCKS,
 ) -> tuple[dict[str, Plant], list[list[int]]]:
     """Return the plant after the agents' limits and after each baseline's, and those limits."""
     demand.check_rack(LAYOUT, budget_watts, peak_watts)
     plant = new_plant()
+    plant.clocks = clocks
     rack = ServingRack(plant, budget_watts, peak_watts=peak_watts, seed=seed, sensors=sensors)
     for node in rack.nodes.values():
         node.serving_reserve = AUTO if has_reserve else OFF

@@ -10,6 +10,9 @@ from dataclasses import dataclass
 from heapq import heappop, heappush
 from itertools import pairwise
 
+from esnode.readings._speed_curves import LLM_INFERENCE, LLM_TRAINING
+from simulations.replay._clock_curves import CLOCKS, DEFAULT_CLOCKS
+
 NODES, GPUS, STEP_SECONDS, STEPS = 4, 8, 0.1, 3000
 WARM_UP_SECONDS = 20
 IDLE_WATTS = 120
@@ -23,15 +26,7 @@ _PREFILL_WATTS, _DECODE_WATTS = 690, 350
 
 _Curve = Sequence[tuple[float, float]]
 """(limit / uncapped draw, relative speed)"""
-_PREFILL_CURVE = (
-    (0.17, 0), (0.266, 0.225), (0.529, 0.781), (0.657, 0.871), (0.785, 0.931), (0.904, 0.976),
-    (1, 1),
-)  # fmt: skip
 _DECODE_CURVE = ((0.17, 0), (0.53, 0.81), (0.62, 0.90), (0.71, 0.96), (0.80, 0.98), (1, 1))
-_TRAINING_CURVE = (
-    (0.17, 0), (0.258, 0.175), (0.512, 0.626), (0.638, 0.787), (0.762, 0.874), (0.885, 0.935),
-    (1, 1),
-)  # fmt: skip
 
 Phases = Sequence[tuple[float, float]]
 """(seconds, uncapped watts per GPU) of each phase in a step."""
@@ -51,10 +46,14 @@ def load_of(phases: Phases, limit_watts: float) -> tuple[float, bool]:
     return joules / STEP_SECONDS, throttled >= STEP_SECONDS / 2
 
 
-def clock_ratio(phases: Phases, limit_watts: float) -> float:
-    """Return the mean SM clock, relative to the highest. Prefill's speed follows the clock."""
-    clocks = (seconds * _speed(_PREFILL_CURVE, limit_watts / watts) for seconds, watts in phases)
-    return sum(clocks) / STEP_SECONDS
+def clock_ratio(phases: Phases, limit_watts: float, clocks: str = DEFAULT_CLOCKS) -> float:
+    """Return the mean SM clock, relative to the highest, on the named recorded curves."""
+    compute, decode = CLOCKS[clocks]
+    ratios = (
+        seconds * _speed(decode if watts == _DECODE_WATTS else compute, limit_watts / watts)
+        for seconds, watts in phases
+    )
+    return sum(ratios) / STEP_SECONDS
 
 
 @dataclass(eq=False)
@@ -82,6 +81,8 @@ class Replica:
         self._running: list[tuple[int, int, Request]] = []
         self._prefilled: list[Request] = []
         self._decoders, self._iterations, self._started = decoders, 0, 0
+        self.prompt_tokens_total = self.generated_tokens_total = 0
+        """The tokens that this replica has computed."""
         self._left: list[float] = []
         """Uncapped seconds of prefill and decode; empty between iterations."""
 
@@ -109,6 +110,8 @@ class Replica:
             if not waiting[0].prompt_left:
                 self._prefilled.append(waiting.popleft())
         if tokens or running:  # reading the weights overlaps with prefill
+            self.prompt_tokens_total += tokens
+            self.generated_tokens_total += len(running)
             prefill = tokens * _PREFILL_SECONDS_PER_TOKEN
             reading = max(0, _ITERATION_SECONDS - prefill)
             self._left = [prefill, reading + _DECODE_SECONDS_PER_REQUEST * len(running)]
@@ -125,7 +128,7 @@ class Replica:
     def step(self, now: float, limit_watts: float) -> Phases:
         """Advance one step under the node's lowest limit."""
         speeds = (
-            _speed(_PREFILL_CURVE, limit_watts / _PREFILL_WATTS),
+            _speed(LLM_INFERENCE, limit_watts / _PREFILL_WATTS),
             _speed(_DECODE_CURVE, limit_watts / _DECODE_WATTS),
         )
         spent, end = [0.0, 0.0], now + STEP_SECONDS
@@ -158,7 +161,7 @@ class Training:
     def step(self, now: float, limit_watts: float) -> Phases:
         """Advance one step under the node's lowest limit."""
         watts = max(1.0, self._demand[int(self._position) % len(self._demand)])
-        pace = _speed(_TRAINING_CURVE, limit_watts / watts)
+        pace = _speed(LLM_TRAINING, limit_watts / watts)
         self._position += pace
         self.work += pace * max(0, watts - _TRAINING_IDLE_WATTS) * (now >= WARM_UP_SECONDS)
         return ((STEP_SECONDS, watts),)
@@ -173,6 +176,8 @@ class Plant:
         services: Sequence[tuple[Sequence[Request], Sequence[Replica]]],
     ) -> None:
         self.nodes, self._services = nodes, services
+        self.clocks = DEFAULT_CLOCKS
+        """Names the curves of the SM clock that agents read. They do not affect the speed."""
         self.phases: list[Phases] = [((STEP_SECONDS, IDLE_WATTS),)] * len(nodes)
         """What each node did in the last step."""
         self.gpu_watts: list[float] = []

@@ -10,9 +10,8 @@ from cluster.base.structs import replace
 from esnode.drivers.simulated.demand_traces import DemandTrace, TraceColumn
 from esnode.drivers.simulated.parts import H100
 from esnode.drivers.simulated.sensors import IDEAL, Sensors
-from esnode.readings.app import AppReading
+from esnode.readings.app import AppReading, TokenCount
 from esnode.readings.gpu import GpuProcess
-from esnode.readings.limits import EnforcedLimit
 from esnode.readings.snapshot import AppState, GpuState, Snapshot
 from simulations.power.trace_node import TraceGpus
 from simulations.power.trace_rack import TraceRack
@@ -58,22 +57,24 @@ class _PlantGpus(TraceGpus):
         app = AppReading(
             endpoint="http://127.0.0.1:8000/metrics",
             engine="vllm",
+            tokens=(
+                TokenCount(model="", kind="prompt", tokens_total=replica.prompt_tokens_total),
+                TokenCount(
+                    model="", kind="generation", tokens_total=replica.generated_tokens_total
+                ),
+            ),
             requests_running=replica.requests - len(replica.waiting),
             requests_waiting=len(replica.waiting),
         )
         gpus = tuple(map(_with_worker, snapshot.gpus))
         return replace(snapshot, gpus=gpus, app=AppState(endpoints=(app,)))
 
-    def enforced(self, device: str) -> EnforcedLimit:
-        """Add the SM clock while the GPU is throttled."""
-        limit = super().enforced(device)
-        if not limit.is_held_back:
-            return limit
-        phases, watts = self._plant.phases[self._node], self.stepped_watts[self._index[device]]
-        steps = (
-            model.clock_ratio(phases, watts) * H100.clock_max_hertz / 1e6 / _CLOCK_STEP_MEGAHERTZ
+    def _megahertz(self, index: int) -> int:
+        phases, watts = self._plant.phases[self._node], self.stepped_watts[index]
+        megahertz = (
+            model.clock_ratio(phases, watts, self._plant.clocks) * H100.clock_max_hertz / 1e6
         )
-        return replace(limit, clock_megahertz=round(steps) * _CLOCK_STEP_MEGAHERTZ)
+        return round(megahertz / _CLOCK_STEP_MEGAHERTZ) * _CLOCK_STEP_MEGAHERTZ
 
 
 def _with_worker(gpu: GpuState) -> GpuState:

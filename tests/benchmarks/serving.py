@@ -10,6 +10,7 @@ from pathlib import Path
 from esnode.drivers.simulated.sensors import parse_sensors
 from simulations.power.runs import PEAK_RATIO
 from simulations.replay import serving
+from simulations.replay._clock_curves import CLOCKS, DEFAULT_CLOCKS
 from simulations.replay.serving_plant import NODES
 from simulations.replay.serving_scenarios import SCENARIOS, make_plant, read_recordings
 from tests.benchmarks.allocation import NODE_WATTS
@@ -33,23 +34,27 @@ def main():
     parser.add_argument("--seeds", type=int, nargs="+", default=(1, 2, 3))
     parser.add_argument("--meter", type=parse_sensors, default="realistic")
     parser.add_argument("--no-reserve", action="store_true")
+    parser.add_argument("--clocks", action="store_true", help="`disaggregated` on each clock curve")
     options = parser.parse_args()
     print("| Scenario | Budget | Static caps | esnode | Highest minute |")
-    for scenario, ratio, has_peak in CASES:
+    cases = [(*case, DEFAULT_CLOCKS) for case in CASES]
+    if options.clocks:
+        cases = [("disaggregated", 0.6, False, clocks) for clocks in CLOCKS]
+    for scenario, ratio, has_peak, clocks in cases:
         recordings = read_recordings(scenario, options.arrivals, options.training)
         budget = round(ratio * NODE_WATTS * NODES)
         peak = round(PEAK_RATIO * budget) if has_peak else None
         runs = [
             serving.evaluate(
                 partial(make_plant, scenario, recordings, seed), budget, peak, seed,
-                sensors=options.meter, has_reserve=not options.no_reserve,
+                sensors=options.meter, has_reserve=not options.no_reserve, clocks=clocks,
             )[0]
             for seed in options.seeds
         ]  # fmt: skip
         names = "tuned_static" if has_peak else "static", "esnode"
         cells = " | ".join(cell([run[name] for run in runs]) for name in names)
         minute = max(serving.highest_minute_watts(run["esnode"], options.meter) for run in runs)
-        label = f"{ratio:.0%}" + ", peak" * has_peak
+        label = f"{ratio:.0%}" + ", peak" * has_peak + f", {clocks}" * options.clocks
         print(f"| `{scenario}` | {label} | {cells} | {minute / budget:.1%} |", flush=True)
 
 

@@ -4,7 +4,7 @@ Watts take seconds to move, and a request cannot wait that long. The reserve is 
 GPU's demand forecast: it competes like any other demand, and never outbids a busy GPU.
 
 Prefill and decode are both throttled under a low limit, but prefill could use twice the power. The
-SM clock tells them apart, so the forecast is also scaled towards the GPU's draw in a burst.
+server's token counters tell them apart, and the forecast is scaled towards the draw in a burst.
 """
 
 from collections import deque
@@ -28,8 +28,9 @@ _BURST_PROBABILITY = 0.4
 """The least weight of demand above the reserve, which lets it grow with a generous budget."""
 _LENDING_PROBABILITY = 0.8
 """The same under a peak, where the neighbours can borrow what the GPU does not use."""
-_CLOCK_EXPONENT = 2.0
-"""Power rises with frequency times voltage squared, and voltage is flat at low clocks."""
+_CLOCK_EXPONENT, _DECODE_CLOCK_EXPONENT = 2.0, 1.0
+"""The uncapped draw is the limit over this power of the clock's ratio. The square overstates it on
+the recorded curves, which protects prefill. The first power fits the recordings of decode."""
 _HEADROOM_RATIO = 1.04
 _MEMORY_SECONDS = 600.0
 """Counted only while the GPU is busy."""
@@ -46,6 +47,8 @@ class ReserveRequest:
     """The server or the setting that asks, for display."""
     watts: int | None = None
     """None leaves the size to the agent."""
+    is_decode_only: bool = False
+    """The server generates tokens, and leaves the prompts to other workers."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -102,7 +105,8 @@ class ServingReserve:
         elapsed, self._observed_seconds = max(0.0, now - self._observed_seconds), now
         watts = draw_watts
         if is_throttled:
-            watts = watts / min(1.0, clock_ratio) ** _CLOCK_EXPONENT if clock_ratio else high
+            exponent = _DECODE_CLOCK_EXPONENT if self.request.is_decode_only else _CLOCK_EXPONENT
+            watts = watts / min(1.0, clock_ratio) ** exponent if clock_ratio else high
         is_starved = is_throttled and watts >= _STARVED_RATIO * self._burst_watts
         self._starved_seconds = min(self._starved_seconds, now) if is_starved else inf
         if now - self._starved_seconds >= _ONSET_SECONDS:

@@ -6,6 +6,7 @@ from types import SimpleNamespace
 import pytest
 import trio
 from msgspec import structs
+from structlog.testing import capture_logs
 
 from cluster.base.structs import replace
 from esnode.inputs.errors import BadValue
@@ -13,6 +14,7 @@ from esnode.inputs.reserve import parse_reserve
 from esnode.policy.serving_plan import plan_reserves
 from esnode.policy.serving_reserves import ServingReserves
 from esnode.policy.workloads import Workload, list_workloads
+from esnode.readings.app import TokenCount
 from esnode.readings.gpu import GpuIdentity, GpuProcess, GpuReading
 from esnode.readings.sample import SourceStatus
 from esnode.readings.snapshot import AppState, GpuJob, GpuJobs, GpuState, Snapshot
@@ -213,3 +215,35 @@ async def test_invalid_request_is_reported_once(autojump_clock):
 
     line = "serving reserve left at its default: bad"
     assert calls == [(f"job 7: {line}",), (job, "PowerReserveInvalid", line)]
+
+
+@pytest.mark.parametrize(
+    ("counts", "is_decode_only"),
+    [
+        ({"prompt": 40, "generation": 9000}, True),
+        ({"prompt": 9000, "generation": 9000}, False),
+        ({"prompt": 0, "generation": 0}, False),
+        ({"generation": 9000}, False),
+    ],
+)
+def test_token_counters_tell_a_decode_worker(counts, is_decode_only):
+    tokens = tuple(TokenCount(model="m", kind=kind, tokens_total=n) for kind, n in counts.items())
+    snapshot = node(replace(scraped(VLLM_RECORDED), tokens=tokens), ("", "ray::RayWorkerW"))
+
+    assert plan_reserves(snapshot, [])["g0"].is_decode_only == is_decode_only
+
+
+def test_server_without_known_gpus_is_logged_once():
+    snapshot = node(scraped(VLLM_RECORDED), ("a", "python"), ("b", "python"))
+    devices = SimpleNamespace(draws=SimpleNamespace(set_reserves=len))
+    jobs = SimpleNamespace(is_any_held=False, job_table=SimpleNamespace(held=lambda *_: ()))
+    power = SimpleNamespace(hardware=SimpleNamespace(devices=devices))
+    reserves = ServingReserves(
+        lambda: "auto", power=power, jobs=jobs, scheduler=None, executor=None
+    )
+
+    with capture_logs() as logs:
+        for seconds in range(0, 200, 10):
+            reserves.observe(replace(snapshot, taken_at_seconds=seconds))
+
+    assert [URL in line["detail"] for line in logs] == [True]
