@@ -20,13 +20,14 @@ from esnode.accounting.usage import (
 )
 from esnode.migration.job_speed import Speed, estimate_speed
 from esnode.policy.workloads import SCHEDULED_KINDS, UNMANAGED, Workload
-from esnode.power.capacity.uncapped_draw import uncapped_draw_ratio
+from esnode.power.capacity.uncapped_draw import UncappedDraws
 from esnode.readings.gpu import GpuReading
 from esnode.readings.snapshot import GpuState, Snapshot
-from esnode.workloads.scheduler.curves import PowerCurve, replay_curve
+from esnode.workloads.scheduler._job_curve import running_curve
 
 if TYPE_CHECKING:
     from esnode.workloads.job import Job
+    from esnode.workloads.scheduler.curves import PowerCurve
 
 _STALE_SECONDS = 3.0
 """Readings show a job's load for this long after its exit."""
@@ -76,7 +77,10 @@ class GpuMark(msgspec.Struct):
 class UsageMeter:
     """Accumulates usage in `pending`. Persisting it together with `marks` makes restarts exact."""
 
-    def __init__(self, marks: Mapping[str, GpuMark] | None = None) -> None:
+    def __init__(
+        self, marks: Mapping[str, GpuMark] | None = None, draws: UncappedDraws | None = None
+    ) -> None:
+        self._draws = draws or UncappedDraws()
         self.marks = {uuid: _uncorrected(mark) for uuid, mark in (marks or {}).items()}
         self.pending: dict[Bucket, Usage] = {}
         self.speeds: dict[Consumer, Speed] = {}
@@ -85,7 +89,6 @@ class UsageMeter:
         """By kind and ID: consumers whose stored rows belong to a job that a scheduler lists."""
         self._aliases: dict[tuple[str, str], Consumer] = {}
         self._held_at: dict[str, float] = {}
-        self._draw_ratios: dict[Consumer, float] = {}
         self._optimizer_joules: Mapping[tuple[str, str], float] = {}
         self._latency = LatencyMeter()
 
@@ -95,6 +98,7 @@ class UsageMeter:
         """Account the time since each GPU's previous reading."""
         readings = {gpu.uuid: gpu.reading for gpu in snapshot.gpus if gpu.reading}
         consumers = [(workload, self._identify(workload)) for workload in workloads]
+        self._draws.observe(snapshot)
         saved_watts = self._estimate(consumers, readings, context)
         for workload, latency in self._latency.observe(snapshot, workloads):
             hour = int(context.unix_seconds // HOUR_SECONDS)
@@ -145,13 +149,12 @@ class UsageMeter:
         context: MeterContext,
     ) -> dict[Consumer, float]:
         """Update speeds and optimizer savings. Return what fixed policy limits save per GPU."""
-        known, self._draw_ratios, self.speeds, saved_watts = self._draw_ratios, {}, {}, {}
+        self.speeds, saved_watts = {}, {}
         for workload, consumer in consumers:
             own = [readings[uuid] for uuid in workload.gpus if uuid in readings]
-            if draw_ratio := uncapped_draw_ratio(own[0], known.get(consumer)) if own else None:
-                self._draw_ratios[consumer] = draw_ratio
+            draw_ratio = self._draws.ratio(own[0].identity.uuid) if own else None
             job = workload.job
-            curve = (context.curve_of(job) if job else None) or replay_curve(draw_ratio)
+            curve = (context.curve_of(job) if job else None) or running_curve(job, own, draw_ratio)
             expected = job and job.spec and job.spec.expected_watts
             if not draw_ratio and expected and own and own[0].power_limit_max_watts:
                 draw_ratio = expected / own[0].power_limit_max_watts

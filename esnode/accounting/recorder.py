@@ -22,6 +22,7 @@ from esnode.accounting.usage import (
     UsageQuery,
     UsageRow,
 )
+from esnode.power.capacity.uncapped_draw import UncappedDraws
 from esnode.readings.snapshot import Snapshot
 from esnode.runtime.clock import monotonic_seconds, unix_seconds
 from esnode.runtime.times import utc_text
@@ -49,12 +50,17 @@ class _Position(msgspec.Struct):
     marks: dict[str, GpuMark]
     losses: dict[str, tuple[float, float]] = {}
     """By reason: the Unix times between which usage was lost."""
+    uncapped_draws: dict[str, tuple[set[int], float | None]] = {}
+    """A capped job never shows this draw again, and its estimated speed depends on it."""
 
 
 class UsageRecorder:
     """The accounting controller. Only a worker thread touches the disk."""
 
-    def __init__(self, sources: UsageSources, store: UsageStore) -> None:
+    def __init__(
+        self, sources: UsageSources, store: UsageStore, draws: UncappedDraws | None = None
+    ) -> None:
+        self._draws = draws or UncappedDraws()
         self._sources = sources
         self._store = store
         self._meter: UsageMeter | None = None
@@ -81,7 +87,7 @@ class UsageRecorder:
             marks = await self._load_marks()
             self._downtime = trio.Event() if marks else None
             await self._sources.wait_until_ready()
-            self._meter = UsageMeter(marks)
+            self._meter = UsageMeter(marks, self._draws)
             if not marks:  # without a stored position, a crash would lose the downtime too
                 self._changed.set()
         try:
@@ -214,6 +220,7 @@ class UsageRecorder:
         if position.boot_id != self._boot_id:  # counters and the monotonic clock began again
             started = max(0.0, monotonic_seconds() - max(0, unix_seconds() - position.unix_seconds))
             return {uuid: GpuMark(started, 0.0, True, []) for uuid in position.marks}
+        self._draws.restore(position.uncapped_draws)
         return position.marks
 
     async def _write(self, meter: UsageMeter) -> None:
@@ -226,6 +233,7 @@ class UsageRecorder:
                 named = bucket._replace(consumer=self._named(bucket.consumer))
                 taken.setdefault(named, Usage()).add(usage)
             position = _Position(self._boot_id, unix_seconds(), copy.deepcopy(meter.marks))
+            position.uncapped_draws = self._draws.records()
             renamed, node_energy = dict(meter.renamed), copy.deepcopy(self._node_energy)
             meter.pending, self._is_writing = {}, True
 

@@ -35,6 +35,13 @@ if TYPE_CHECKING:
     from esnode.control.audit import AuditEntry
 
 _THROTTLE_FIRST = "Wait for the emergency throttle to end."
+_CLOCK_CAUSES = {
+    "power": "its power limit holds it",
+    "heat": "heat holds it, so more power would not help; check its cooling",
+    "brake": "a power brake holds it, so more power would not help; check the power supplies",
+    "hardware": "a hardware slowdown holds it; check the node's cooling and power supplies",
+    "lock": "a clock setting holds it, so more power would not help",
+}
 _LATENCIES = {"first_token_seconds": "to the first token", "next_token_seconds": "per later token"}
 
 
@@ -57,6 +64,8 @@ class _CurrentDecisions:
     """The job's rows of the usage report."""
     listed_jobs: tuple[dict[str, Any], ...] = ()
     """The job's rows of `esnode jobs`, if it is queued or has its own power limit."""
+    slowest_gpu: dict[str, Any] | None = None
+    """The job's throttled GPU with the lowest SM clock, on any node."""
     is_node: bool = False
     freeze: dict[str, Any] | None = None
     """The freeze of the subject's node, as its control status has it."""
@@ -123,6 +132,8 @@ def why(
                 echo(fitted(line))
         if now.usage and is_self_limited:
             echo("That does not count the power limit that the job asked for.")
+        if now.slowest_gpu:
+            echo(fitted(_slowest_line(now.slowest_gpu)))
         if now.power_cap:
             echo(power_cap_line(now.power_cap))
         if now.freeze:
@@ -132,7 +143,12 @@ def why(
             echo(format_incident(_under_throttle(incident) if is_throttled else incident))
         for line in (*map(run_line, now.scheduler_runs), *_decision_lines(now, before)):
             echo(fitted(named_gpus(line, now.gpu_indices)))
-    is_slowed = now.power_cap or now.slowdowns or any(row["slowdown_ratio"] for row in now.usage)
+    is_slowed = (
+        now.power_cap
+        or now.slowest_gpu
+        or now.slowdowns
+        or any(row["slowdown_ratio"] for row in now.usage)
+    )
     if now.is_node:
         note(f"{what} is a node: `esnode power explain {what}` explains its power cap")
     if not (now.decisions or before or is_slowed or now.scheduler_runs or now.listed_jobs):
@@ -151,6 +167,7 @@ def _document(what: str, now: _CurrentDecisions, before: "list[AuditEntry]") -> 
         "now": None if now.error else list(now.decisions),
         "power_cap": now.power_cap,
         **({"freeze": now.freeze} if now.freeze else {}),
+        "slowest_gpu": now.slowest_gpu,
         "usage": None if now.error else list(now.usage),
         "rca_events": None if now.error else list(now.slowdowns),
         **({"scheduler_runs": list(now.scheduler_runs)} if now.scheduler_runs else {}),
@@ -194,10 +211,14 @@ def _with_listing(
         )
     except (AgentRefused, AgentUnreachable):  # an older agent, or one that runs no jobs
         return now
-    jobs = (job for job in listing["jobs"] if job["id"] in now.job_ids)
+    jobs = [job for job in listing["jobs"] if job["id"] in (now.job_ids or (what,))]
+    slow = (job["slowest_gpu"] | {"node": job["node_name"]} for job in jobs if "slowest_gpu" in job)
     return replace(
         now,
-        listed_jobs=tuple(job for job in jobs if job["phase"] == "queued" or has_own_limit(job)),
+        slowest_gpu=min(slow, key=lambda gpu: gpu["clock_megahertz"], default=None),
+        listed_jobs=tuple(
+            job for job in jobs if now.is_job and (job["phase"] == "queued" or has_own_limit(job))
+        ),
         is_node=not now.is_job and any(node["name"] == what for node in listing["nodes"]),
     )
 
@@ -208,6 +229,13 @@ def _job_line(job: Mapping[str, Any]) -> str:
     if (speed := job.get("speed_ratio")) is not None:
         state = f"runs at {speed:.0%} of its full speed (estimated)"
     return one_line(f"{job['name']} {state}: {job['why'] or 'not evaluated by the scheduler yet'}")
+
+
+def _slowest_line(gpu: Mapping[str, Any]) -> str:
+    return one_line(
+        f"GPU {gpu['gpu_index']} on {gpu['node']} has the job's lowest SM clock, "
+        f"{gpu['clock_megahertz']:,} MHz: {_CLOCK_CAUSES.get(gpu['cause'], gpu['cause'])}."
+    )
 
 
 def _freeze_line(freeze: Mapping[str, Any]) -> str:

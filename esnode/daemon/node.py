@@ -283,7 +283,9 @@ class Node:
             lambda: self.config, jobs=self.work, power=self.power, policies=self.policies,
             curves=self.migration.scheduler.curves, scheduler=self.scheduler,
         )  # fmt: skip
-        return recorder.UsageRecorder(inputs, store.UsageStore(self._state_path))
+        return recorder.UsageRecorder(
+            inputs, store.UsageStore(self._state_path), self.power.uncapped_draws
+        )
 
     def _make_controllers(self) -> dict[str, Controller]:
         """Return all controllers, in the order in which they start and observe."""

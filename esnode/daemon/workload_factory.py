@@ -28,6 +28,7 @@ from esnode.workloads.draining import drain
 from esnode.workloads.gpu_contexts import GpuContexts
 from esnode.workloads.job import Job
 from esnode.workloads.journal import JobJournal
+from esnode.workloads.learned_curves import LearnedCurves
 from esnode.workloads.local import LocalProcesses
 from esnode.workloads.local_scheduler import LocalScheduler
 from esnode.workloads.machine import NodeName, PowerHeadroom, extra_watts
@@ -53,6 +54,7 @@ def make_workloads(
     """Build the workload manager, without I/O."""
     journal = JobJournal(state_folder, unix_seconds)
     placer = LocalScheduler(
+        curves=LearnedCurves(power.uncapped_draws),
         node=partial(_node_name, power),
         power=partial(_power_headroom, power),
         boot_id=power.deps.read_boot_id,

@@ -22,12 +22,13 @@ from esnode.migration.listing_wire import (
     select,
 )
 from esnode.migration.recovery import HeldBackup
+from esnode.readings._clock_causes import slowest_gpu
 from esnode.readings.totals import sum_if_complete
 from esnode.workloads.ids import JobId
 from esnode.workloads.job import LIVE
 from esnode.workloads.learned_curves import LearnedCurves
 from esnode.workloads.manager import WorkloadManager
-from esnode.workloads.scheduler.curves import replay_curve
+from esnode.workloads.scheduler._job_curve import running_curve
 
 LISTING = "job-list"
 """The peer RPC kind."""
@@ -114,8 +115,8 @@ class JobLister:
         if len(readings) < len(row.gpu_uuids):
             return row
         job = self.work.job_table.get(JobId(row.job))
-        curve = (job and self.curves.measured_curve_of(job)) or replay_curve(
-            self.uncapped_ratio(row.gpu_uuids[0])
+        curve = (job and self.curves.measured_curve_of(job)) or running_curve(
+            job, readings, self.uncapped_ratio(row.gpu_uuids[0])
         )
         watts = sum_if_complete([reading.power_watts for reading in readings])
         speed = estimate_speed(readings, curve, None, lambda uuid: "rack", self.own_limit)
@@ -123,6 +124,7 @@ class JobLister:
             row,
             power_watts=None if watts is None else round(watts),
             speed_percent=None if speed is None else round(100 * speed.ratio),
+            slowest_gpu=slowest_gpu(readings),
         )
 
     async def list_jobs(self, *, is_all: bool) -> ClusterJobs:

@@ -11,6 +11,7 @@ from cluster.base.errors import Malformed
 from cluster.base.structs import dataclass, replace
 from cluster.rack.migration.messages import REASON_CHARACTERS_MAX, printable
 from cluster.rack.migration.ownership import read_epoch, read_job
+from esnode.readings._clock_causes import SlowestGpu
 from esnode.runtime.times import optional_utc_text
 from esnode.workloads.document import JobView, state_word
 from esnode.workloads.job import HELD, LIVE, Phase
@@ -60,6 +61,7 @@ class ListedJob:
     is_cancelled: bool = False
     has_own_limit: bool | None = None
     """Whether the job runs with a power limit that it asked for; None from older agents."""
+    slowest_gpu: SlowestGpu | None = None
     gpu_uuids: tuple[str, ...] = ()
     """Of a running job of this node; not sent to peers."""
 
@@ -180,6 +182,7 @@ def describe_listed(one: ListedJob) -> dict[str, Any]:
         "has_own_limit": one.has_own_limit,
         "power_watts": one.power_watts,
         "speed_ratio": None if one.speed_percent is None else one.speed_percent / 100,
+        **({"slowest_gpu": one.slowest_gpu._asdict()} if one.slowest_gpu else {}),
         **({"scheduler": one.scheduler, **usage} if one.scheduler else {}),
     }
 
@@ -191,7 +194,8 @@ def _rank(job: ListedJob) -> tuple[int, bool]:
 def _row(job: ListedJob) -> tuple[str | int | None, ...]:
     """Encode positionally; new fields may only be appended."""
     newer = (job.power_watts, job.speed_percent, job.is_cancelled or None)
-    newest = () if job.has_own_limit is None else (job.has_own_limit,)
+    has_newest = job.has_own_limit is not None or job.slowest_gpu
+    newest = (job.has_own_limit, *(job.slowest_gpu or ())) if has_newest else ()
     has_newer = any(value is not None for value in (*newer, *newest))
     is_long = job.scheduler or has_newer
     return (
@@ -250,6 +254,7 @@ def _read_row(row: object, read_id: Callable[[str], str] = read_job) -> ListedJo
                 speed_percent=_read_number(speed, 101),
                 is_cancelled=is_cancelled is True,
                 has_own_limit=_read_flag(*newest),
+                slowest_gpu=_read_slowest_gpu(newest[1:]),
             )
         case _:
             raise Malformed("malformed job list entry")
@@ -257,6 +262,14 @@ def _read_row(row: object, read_id: Callable[[str], str] = read_job) -> ListedJo
 
 def _read_flag(value: object = None, *later: object) -> bool | None:
     return value if isinstance(value, bool) else None
+
+
+def _read_slowest_gpu(values: Sequence[object]) -> SlowestGpu | None:
+    match values:
+        case (int() as index, int() as megahertz, str() as cause, *_):
+            return SlowestGpu(index, megahertz, _text(cause, _NAME_CHARACTERS_MAX))
+        case _:
+            return None
 
 
 def _read_number(value: object, most: int = _NUMBER_MAX) -> int | None:

@@ -4,7 +4,8 @@ from esnode.migration.node_selection import NodeOption
 from esnode.readings.gpu import SW_POWER_CAP, GpuReading
 from esnode.readings.snapshot import Snapshot
 from esnode.workloads.job import Job
-from esnode.workloads.scheduler.curves import PowerCurve, default_curve, peak_work
+from esnode.workloads.scheduler._job_curve import running_curve
+from esnode.workloads.scheduler.curves import PowerCurve, peak_work
 
 SPEED = "speed"
 """The name of the scoring term."""
@@ -26,8 +27,7 @@ def speed_of(
         peak = peak_work(reading.identity.name, job.spec.load)
         if peak is None or limit is None or not highest:
             return None
-        expected = job.spec.expected_watts
-        curve = learned or default_curve(job.spec.load, expected and expected / highest)
+        curve = learned or running_curve(job, [reading], None)
         speed = peak * curve.work_ratio(limit / highest)
         slowest = speed if slowest is None else min(slowest, speed)
     return None if slowest is None else slowest * len(job.gpus)

@@ -4,11 +4,12 @@ import hashlib
 from collections.abc import Iterable
 
 from cluster.base.structs import replace
-from esnode.power.capacity.uncapped_draw import uncapped_draw_ratio
+from esnode.power.capacity.uncapped_draw import UncappedDraws
 from esnode.readings.snapshot import Snapshot
 from esnode.workloads.job import Job
 from esnode.workloads.machine import resource_request_of
-from esnode.workloads.scheduler.curves import MeasuredCurve, PowerCurve, default_curve
+from esnode.workloads.scheduler._job_curve import job_curve
+from esnode.workloads.scheduler.curves import MeasuredCurve, PowerCurve
 from esnode.workloads.scheduler.request import ResourceRequest
 
 CURVES_MAX = 200
@@ -17,10 +18,11 @@ CURVES_MAX = 200
 class LearnedCurves:
     """Curves from the power optimizer, and the uncapped draw of running jobs."""
 
-    def __init__(self) -> None:
+    def __init__(self, draws: UncappedDraws | None = None) -> None:
+        self._draws = draws or UncappedDraws()
         self.measured: dict[str, MeasuredCurve] = {}
         """By user, job name and command, so that later runs benefit. Oldest first."""
-        self._draw_ratios: dict[str, float] = {}
+        self._draw_ratios: dict[str, float | None] = {}
 
     def learn(self, job: Job, curve: MeasuredCurve) -> None:
         """Record a job's measured curve."""
@@ -30,12 +32,8 @@ class LearnedCurves:
 
     def observe(self, snapshot: Snapshot, running: Iterable[Job]) -> None:
         """Track the uncapped draw of each job's first GPU."""
-        readings = {gpu.uuid: gpu.reading for gpu in snapshot.gpus}
-        before, self._draw_ratios = self._draw_ratios, {}
-        for job in running:
-            reading = readings.get(job.gpus[0]) if job.gpus else None
-            if reading is not None and (ratio := uncapped_draw_ratio(reading, before.get(job.id))):
-                self._draw_ratios[job.id] = ratio
+        self._draws.observe(snapshot)
+        self._draw_ratios = {job.id: self._draws.ratio(job.gpus[0]) for job in running if job.gpus}
 
     def measured_curve_of(self, job: Job) -> MeasuredCurve | None:
         """Return the curve of a job whose throughput was measured."""
@@ -46,7 +44,7 @@ class LearnedCurves:
         if curve := self.measured_curve_of(job):
             return curve
         ratio = self._draw_ratios.get(job.id)
-        return None if ratio is None or job.spec is None else default_curve(job.spec.load, ratio)
+        return None if ratio is None or job.spec is None else job_curve(job.spec.load, ratio)
 
     def request_of(self, job: Job) -> ResourceRequest:
         """Build a job's scheduling request, with its learned curve."""

@@ -11,8 +11,8 @@ from esnode.drivers.simulated.demand_traces import DemandTrace
 from esnode.drivers.simulated.parts import H100
 from esnode.drivers.simulated.sensors import IDEAL, Fans, Sensors
 from esnode.power.admin.genesis_file import MARGIN_PPM_DEFAULT
-from esnode.power.capacity.model import SPEED_CURVE
 from esnode.power.uncapped_load import EFFICIENCY
+from esnode.readings._speed_curves import DEFAULT, Points
 from esnode.readings.interpolation import interpolate
 from simulations.power.trace_node import inlet_watts, lagging_inlet_watts
 from simulations.power.trace_rack import node_watts
@@ -62,7 +62,7 @@ def clairvoyant_limits(trace: DemandTrace, budget_watts: int) -> Iterator[Sequen
         yield [level] * len(row)
 
 
-def work_percent(trace: DemandTrace, limits: Limits) -> float | None:
+def work_percent(trace: DemandTrace, limits: Limits, curve: Points = DEFAULT) -> float | None:
     """Return the work done, in percent of uncapped; None if the trace has no work."""
     jobs: dict[str, list[int]] = {}
     for number, column in enumerate(trace.columns):
@@ -74,7 +74,7 @@ def work_percent(trace: DemandTrace, limits: Limits) -> float | None:
         for gpus in jobs.values():
             if weight := sum(max(0.0, demand[gpu] - _IDLE_WATTS) for gpu in gpus):
                 slowest = min(limit[gpu] / max(demand[gpu], 1.0) for gpu in gpus)
-                done += weight * interpolate(SPEED_CURVE, slowest)
+                done += weight * interpolate(curve, slowest)
                 possible += weight
     return 100 * done / possible if possible else None
 

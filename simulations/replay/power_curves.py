@@ -13,7 +13,8 @@ from esnode.drivers.simulated.sweeps import Sweep, points_of, read_sweeps
 from esnode.inputs.errors import BadValue
 from esnode.policy.parser import parse_slowdown
 from esnode.policy.search import Measurement, PowerSearch
-from esnode.workloads.scheduler.curves import default_curve
+from esnode.workloads.scheduler._job_curve import job_curve
+from esnode.workloads.scheduler.curves import PowerCurve, default_curve
 
 ATTEMPTS_MAX = 20
 
@@ -69,6 +70,8 @@ def evaluate(
         "probe_windows_over_allowance": sum(probe > highest for probe in probes) / len(outcomes),
         "probe_work_lost_ratio": fmean(max(0, probe) / (1 + probe) for probe in probes),
         "probe_slowdown_max_ratio": max(probes),
+        "speed_error_points": _curve_error(sweeps, job_curve, knows_draw=True),
+        "speed_error_points_without_draw": _curve_error(sweeps, job_curve, knows_draw=False),
         "default_curve_error_points": _curve_error(sweeps, knows_draw=True),
         "default_curve_error_points_without_draw": _curve_error(sweeps, knows_draw=False),
     }
@@ -94,10 +97,15 @@ def _best_saving(sweep: Sweep, allowance: float) -> float:
     return 1 - min(step.joules for step in allowed) / top.joules
 
 
-def _curve_error(sweeps: Collection[Sweep], *, knows_draw: bool) -> float | None:
+def _curve_error(
+    sweeps: Collection[Sweep],
+    curve_of: Callable[[str, float | None], PowerCurve] = default_curve,
+    *,
+    knows_draw: bool,
+) -> float | None:
     errors = []
     for *lower, top in map(points_of, sweeps):
-        curve = default_curve("mixed", top.draw_ratio if knows_draw else None)
+        curve = curve_of("mixed", top.draw_ratio if knows_draw else None)
         errors += [abs(curve.work_ratio(point.limit_ratio) - point.speed_ratio) for point in lower]
     return 100 * fmean(errors) if errors else None
 

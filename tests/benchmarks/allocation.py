@@ -12,8 +12,10 @@ from contextlib import ExitStack
 from pathlib import Path
 from statistics import fmean
 
+from cluster.base.structs import replace
 from esnode.drivers.simulated.demand_traces import read_demand_trace
 from esnode.drivers.simulated.sensors import REALISTIC, parse_sensors
+from esnode.readings._speed_curves import H100_TRAINING, MEASURED
 from simulations.driver import run_all
 from simulations.power.runs import PEAK_RATIO
 from simulations.replay import demand, demand_score
@@ -31,9 +33,16 @@ def replay(case):
     file, ratio = case
     trace = read_demand_trace(file)
     budget = round(ratio * NODE_WATTS * len(trace.nodes))
-    strict, peak = (
-        demand.evaluate(trace, budget, one, sensors=REALISTIC)[0]
+    (strict, strict_limits), (peak, peak_limits) = (
+        demand.evaluate(trace, budget, one, sensors=REALISTIC)
         for one in (None, int(PEAK_RATIO * budget))
+    )
+    static = list(demand_score.static_limits(trace, budget))
+    methods = (
+        static,
+        strict_limits,
+        list(demand_score.tuned_static_limits(trace, budget)),
+        peak_limits,
     )
     print(f"{file.name} {ratio:.0%}: {strict['work_percent']:.1f}", file=sys.stderr, flush=True)
     works = [strict[key] for key in KEYS]
@@ -42,7 +51,38 @@ def replay(case):
         peak["tuned_static_work_percent"],
         peak["work_percent"],
         peak["highest_minute_ratio"],
+        {
+            name: [demand_score.work_percent(trace, limits, curve) for limits in methods]
+            for name, curve in MEASURED.items()
+        },
+        list(job_speeds(trace, methods)) if ratio == METERS_RATIO else [],
     )
+
+
+def job_speeds(trace, methods):
+    """Yield each job's speed on the H100 curve, under the limits of each method."""
+    for job in dict.fromkeys(column.job for column in trace.columns):
+        own = [at for at, column in enumerate(trace.columns) if column.job == job]
+        rows, *limits = ([[row[at] for at in own] for row in one] for one in (trace.rows, *methods))
+        part = replace(trace, columns=[trace.columns[at] for at in own], rows=rows)
+        speeds = [demand_score.work_percent(part, one, H100_TRAINING) for one in limits]
+        if None not in speeds:
+            yield speeds
+
+
+def compare_curves(results):
+    print("| Curve | Strict, against static | Peak, against tuned | Strict, against tuned |")
+    for name in MEASURED:
+        static, strict, tuned, peak = map(
+            fmean, zip(*(one[6][name] for one in results), strict=True)
+        )
+        gains = (f"{one - 1:+.1%}" for one in (strict / static, peak / tuned, strict / tuned))
+        print(f"| {name} | {' | '.join(gains)} |")
+    for label, base in (("strict", 0), ("peak", 2)):
+        losses = [job[base] - job[base + 1] for one in results for job in one[7]]
+        slower = (sum(loss > points for loss in losses) for points in (1, 5))
+        print(f"{label}: of {len(losses)} jobs, over 1 and 5 points slower:", *slower)
+        print(f"{label}: the worst job loses {max(losses):.1f} points")
 
 
 def compare_replays(files, jobs):
@@ -64,6 +104,7 @@ def compare_replays(files, jobs):
     print(
         f"highest minute with a peak: {max(one[5] for one in results.values()):.1%} of the budget"
     )
+    compare_curves(results.values())
 
 
 def replay_behind(case):

@@ -61,7 +61,7 @@ def main(folder):
             print({key: round(fmean(run[key] for run in runs), 4) for key in runs[0]})
             print("most curves over:", max(run["curves_over_allowance"] for run in runs))
     for run, sweep, outcome in serving_runs(folder):
-        error = evaluate([sweep], 0.05)["default_curve_error_points"]
+        error = evaluate([sweep], 0.05)["speed_error_points"]
         print(
             f"{run}: {outcome.saved_ratio:.1%} saved, {outcome.slowdown_ratio:.1%} slower,",
             f"{len(outcome.probes)} windows, default curve error {error:.1f}",

@@ -1,5 +1,7 @@
 """Remembers what each GPU's work drew before a power limit hid its demand."""
 
+from collections.abc import Mapping
+
 from esnode.readings.gpu import SW_POWER_CAP, GpuReading
 from esnode.readings.snapshot import Snapshot
 
@@ -13,9 +15,13 @@ class UncappedDraws:
 
     def __init__(self) -> None:
         self._known: dict[str, tuple[set[int], float | None]] = {}
+        self._observed: Snapshot | None = None
 
     def observe(self, snapshot: Snapshot) -> None:
-        """Process a snapshot."""
+        """Process a snapshot, once: several parts of the agent share this object."""
+        if snapshot is self._observed:
+            return
+        self._observed = snapshot
         for gpu in snapshot.gpus:
             if gpu.reading is not None:
                 pids = {process.pid for process in gpu.reading.processes or ()}
@@ -23,6 +29,14 @@ class UncappedDraws:
                 is_same_work = pids == earlier or bool(pids & earlier)
                 ratio = uncapped_draw_ratio(gpu.reading, ratio if is_same_work else None)
                 self._known[gpu.uuid] = pids, ratio
+
+    def records(self) -> dict[str, tuple[set[int], float | None]]:
+        """Return each GPU's process IDs and ratio, for `restore` after the agent's restart."""
+        return dict(self._known)
+
+    def restore(self, records: Mapping[str, tuple[set[int], float | None]]) -> None:
+        """Continue from the records of the same boot. The next snapshot drops ended work."""
+        self._known |= {uuid: record for uuid, record in records.items() if record[1]}
 
     def ratio(self, uuid: str) -> float | None:
         """Return the draw as a part of the GPU's maximum limit; None if it was never seen."""
@@ -38,4 +52,6 @@ def uncapped_draw_ratio(reading: GpuReading, known: float | None) -> float | Non
     ratio = draw / highest
     if SW_POWER_CAP in reading.throttle_reasons and limit < highest:
         return known if known and known >= ratio else None  # the job outgrew the known draw
+    if known and limit < min(1.0, known) * highest:
+        return known  # only the job's pauses are visible below its limit
     return ratio if known is None else known + SMOOTHING_RATIO * (ratio - known)

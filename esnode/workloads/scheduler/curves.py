@@ -4,7 +4,7 @@ from functools import lru_cache
 
 from cluster.base.structs import dataclass
 from esnode.power.capacity.demand import BUSY_RATIO
-from esnode.power.capacity.model import SPEED_CURVE
+from esnode.readings._speed_curves import DEFAULT
 from esnode.readings.interpolation import interpolate
 
 
@@ -59,14 +59,14 @@ class TrainingCurve:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ReplayCurve:
-    """The curve of `power capacity` and the demand replay, for every speed that users see."""
+    """The curve of `power capacity` and the demand replay, and of a ``mixed`` job."""
 
     knee_ratio: float
     """Uncapped draw as a fraction of the maximum limit."""
 
     def work_ratio(self, power_ratio: float) -> float:
         """Return throughput at this limit, relative to uncapped throughput."""
-        return interpolate(SPEED_CURVE, power_ratio / self.knee_ratio)
+        return interpolate(DEFAULT, power_ratio / self.knee_ratio)
 
 
 def replay_curve(draw_ratio: float | None) -> ReplayCurve:
@@ -88,7 +88,7 @@ class MeasuredCurve:
         lowest, speed = self.points[0]
         if power_ratio >= lowest:
             return interpolate(self.points, power_ratio)
-        default = default_curve("mixed", self.knee_ratio)
+        default = replay_curve(self.knee_ratio)
         return speed * default.work_ratio(power_ratio) / (default.work_ratio(lowest) or 1.0)
 
 
@@ -105,7 +105,7 @@ CURVES: dict[str, PowerCurve] = {
 
 
 def default_curve(load: str, draw_ratio: float | None = None) -> PowerCurve:
-    """Return a workload type's curve, for ranking nodes. The uncapped draw refines ``mixed``."""
+    """Return a workload type's fitted curve. Kept for callers; esnode itself uses `job_curve`."""
     if load != "mixed" or draw_ratio is None:
         return CURVES[load]
     draw_ratio = min(1.0, draw_ratio)

@@ -7,7 +7,8 @@ lowest node id.
 from collections.abc import Sequence
 
 from cluster.base.structs import dataclass
-from esnode.workloads.scheduler.curves import CURVES, default_curve, peak_work
+from esnode.workloads.scheduler._job_curve import job_curve
+from esnode.workloads.scheduler.curves import CURVES, peak_work
 from esnode.workloads.scheduler.filters import Fit
 from esnode.workloads.scheduler.machine import GpuCapacity, NodeCapacity
 from esnode.workloads.scheduler.request import ResourceRequest
@@ -197,7 +198,7 @@ def _work_and_watts(
             return None, None
         limit = fit.minimum_watts[gpu.uuid] + extra
         expected = request.expected_watts or gpu.expected_watts
-        curve = request.curve or default_curve(request.load, expected and expected / highest)
+        curve = request.curve or job_curve(request.load, expected and expected / highest)
         ratio = curve.work_ratio(limit / highest)
         slowest = peak * ratio if slowest is None else min(slowest, peak * ratio)
         added += max(0.0, demand_watts - (gpu.idle_watts or 0.0))

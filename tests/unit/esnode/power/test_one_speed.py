@@ -49,3 +49,20 @@ def test_uncapped_draw_is_forgotten_when_other_work_takes_the_gpu():
     draws.observe(snapshot(690, 700))
     draws.observe(snapshot(500, 300, pid=2))
     assert draws.ratio("gpu") is None
+
+
+def test_pauses_of_a_capped_job_do_not_lower_its_uncapped_draw():
+    draws = UncappedDraws()
+    draws.observe(snapshot(690, 700))
+    for demand in (690, 125) * 50:
+        draws.observe(snapshot(demand, 403))
+    assert draws.ratio("gpu") == pytest.approx(690 / 700)
+
+
+@pytest.mark.parametrize(("pid", "ratio"), [(1, 690 / 700), (2, None)])
+def test_uncapped_draw_survives_a_restart_if_the_job_does(pid, ratio):
+    before, after = UncappedDraws(), UncappedDraws()
+    before.observe(snapshot(690, 700))
+    after.restore(before.records())
+    after.observe(snapshot(690, 403, pid=pid))
+    assert after.ratio("gpu") == ratio
