@@ -262,6 +262,9 @@ NAMES: dict[str, dict[str, str]] = {
     },
     "cluster.identity.operator_log": {
         "gather": "merge_records",
+        "meet": "admit",
+        "seek": "set_seeds",
+        "show": "push_records",
     },
     "cluster.identity.operator_records": {
         "Other": "OpaqueCommand",
@@ -603,12 +606,18 @@ MEMBERS: dict[str, dict[str, dict[str, str]]] = {
         "LogSyncTimer": {"has_lost_papers": "has_lost_records", "hear_answer": "record_sync"},
         "Peer": {
             "comparing": "sync_timer",
+            "give": "sync_response",
+            "give_records": "operator_records_response",
             "hear_operator": "submit_operator_record",
             "hear_papers": "merge_records",
         },
     },
     "cluster.membership.roster": {
-        "Roster": {"judge_record": "validate_record", "own_papers": "local_records"},
+        "Roster": {
+            "dossiers": "record_store",
+            "judge_record": "validate_record",
+            "own_papers": "local_records",
+        },
     },
     "cluster.node.host": {
         "ClusterHost": {

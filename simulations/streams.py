@@ -274,9 +274,9 @@ class Streams:
         """Deliver the response unless either process has exited."""
         parts: tuple[bytes, ...] | None = None
         if not call.is_cut and refused is None:
-            parts = call.called.give(call.request)
+            parts = call.called.sync_response(call.request)
         elif not call.is_cut and refused in _WITHDRAWN:
-            parts = call.called.give_records(call.request)
+            parts = call.called.operator_records_response(call.request)
         read_seconds = call.node.work(self._world.now, _RECORD_WORK * len(parts or ()))
         if read_seconds > 0.0:
             self._world.after(read_seconds, self._take, call, parts)
@@ -326,7 +326,7 @@ class Streams:
             Caller(chain=call.node.chain, address=call.node.address, offered=call.request.offered)
             for call in calls
         ]
-        effects, refused = first.called.meet(
+        effects, refused = first.called.admit(
             callers,
             self._driver.local(first.other),
             now_unix_seconds=self._driver.now_unix_seconds,

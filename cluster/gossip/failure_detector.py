@@ -383,6 +383,7 @@ class FailureDetector:
             target=target.node_id,
             view_digest=self._records.digest,
             is_bare=is_bare,
+            log_digest=self._records.log_digest.value,
         )
 
 

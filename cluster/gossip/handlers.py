@@ -9,7 +9,7 @@ import math
 
 from cluster.base.fields import DecodeError
 from cluster.base.ids import NodeId
-from cluster.gossip.effects import Deliver, OperatorRecordReceived
+from cluster.gossip.effects import Deliver, FetchCertificates, OperatorRecordReceived
 from cluster.gossip.entry import RecordSlot
 from cluster.gossip.envelope import DropReason, Envelope, parse_envelope
 from cluster.gossip.failure_detector import FailureDetector, claims
@@ -84,6 +84,7 @@ class GossipHandlers:
                 if self._detector.handle_ack(nonce, envelope.sender, envelope.datagram, now):
                     self._merger.authenticator.anchor(envelope.sender)
                     self._graceful_leave.handle_ack(nonce)
+                    self._compare_logs(message.log_digest, source, now)
                     if self._may_sync(envelope.sender, digest, now):
                         self._outbox.send(source, [self._reconciler.summary()])
             case PingRequest():
@@ -156,7 +157,9 @@ class GossipHandlers:
         digest = self._merger.records.digest
         if ping.target != self._merger.own_id:
             return
-        ack = Ack(nonce=ping.nonce, view_digest=digest)
+        ack = Ack(
+            nonce=ping.nonce, view_digest=digest, log_digest=self._merger.records.log_digest.value
+        )
         if ping.is_bare:
             self._outbox.send(source, [ack], has_news=False)
             return
@@ -167,6 +170,12 @@ class GossipHandlers:
         if self._may_sync(sender, ping.view_digest, now):
             reply.append(self._reconciler.summary())
         self._outbox.send(source, reply)
+        self._compare_logs(ping.log_digest, source, now)
+
+    def _compare_logs(self, digest: int, source: Address, now: float) -> None:
+        if self._merger.records.log_digest.is_sync_due(digest, now):
+            # Every sync brings the missing operator records.
+            self._outbox.emit(FetchCertificates(ask=source, node_ids=(self._merger.own_id,)))
 
     def _may_sync(self, sender: NodeId, digest: int, now: float) -> bool:
         member = self._merger.members.get(sender)

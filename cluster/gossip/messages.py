@@ -113,6 +113,8 @@ class Ping:
     view_digest: int
     is_bare: bool = False
     """Requests an ack without piggybacked messages, so that it can be relayed."""
+    log_digest: int = 0
+    """Of the sender's operator and limit records; 0 for none."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -121,6 +123,7 @@ class Ack:
 
     nonce: int
     view_digest: int
+    log_digest: int = 0
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

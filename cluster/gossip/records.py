@@ -8,6 +8,7 @@ from collections.abc import Iterator
 from enum import Enum
 
 from cluster.base.ids import NodeId
+from cluster.gossip._log_digest import LogDigest
 from cluster.gossip.entry import (
     RecordSlot,
     VersionedEntry,
@@ -35,6 +36,7 @@ class StatementTable:
     """The newest entry of each slot of each origin."""
 
     def __init__(self, ground: SharedBaseline = EMPTY_BASELINE) -> None:
+        self.log_digest = LogDigest()
         self._baseline = ground
         self._held: dict[RecordSlot, dict[NodeId, VersionedEntry | None]] = {
             slot: {} for slot in RecordSlot

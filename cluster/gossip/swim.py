@@ -163,6 +163,10 @@ class Swim:
         """The membership digest, equal on nodes with the same member records."""
         return self._merger.records.digest
 
+    def set_log_digest(self, digest: int) -> None:
+        """Announce the digest of the operator records, and sync with peers that have another."""
+        self._merger.records.log_digest.update(digest)
+
     def view(self, now: float) -> GossipView:
         """Return a full snapshot. `outlook` offers cheaper partial views."""
         return self.queries.view(now)

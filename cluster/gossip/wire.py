@@ -83,9 +83,9 @@ def decode_message(data: bytes) -> Message | None:
 def _fields(message: Message) -> Fields:
     match message:
         case Ping(nonce=nonce, target=target, view_digest=digest, is_bare=is_bare):
-            return (1, nonce, target, digest, is_bare)
+            return (1, nonce, target, digest, is_bare, *filter(None, [message.log_digest]))
         case Ack(nonce=nonce, view_digest=digest):
-            return (2, nonce, digest)
+            return (2, nonce, digest, *filter(None, [message.log_digest]))
         case PingRequest(nonce=nonce, target=target, address=address):
             return (3, nonce, target, address)
         case Nack(nonce=nonce):
@@ -127,12 +127,21 @@ def _read_ping(fields: Fields) -> Ping:
         target=read_node_id(target),
         view_digest=read_number(digest),
         is_bare=is_bare is True,
+        log_digest=_read_log_digest(*fields[4:]),
     )
 
 
 def _read_ack(fields: Fields) -> Ack:
     nonce, digest = take(fields, 2)
-    return Ack(nonce=read_number(nonce), view_digest=read_number(digest))
+    return Ack(
+        nonce=read_number(nonce),
+        view_digest=read_number(digest),
+        log_digest=_read_log_digest(*fields[2:]),
+    )
+
+
+def _read_log_digest(value: Value = 0, *later: Value) -> int:
+    return value if type(value) is int and value > 0 else 0
 
 
 def _read_ping_request(fields: Fields) -> PingRequest:

@@ -8,6 +8,7 @@ import math
 import random
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import field
+from hashlib import sha256
 from typing import TypeAlias
 
 from cluster.base.errors import Malformed, PeerFault
@@ -45,8 +46,8 @@ _OFFERS = 8
 """Stream fanout for records too large for a datagram. Each recipient forwards once."""
 _RELAYED_AT_START = 16
 """The newest records, which peers may have missed. A sync brings the others."""
-_PACE_SECONDS = 20.0
-_PACE_AFTER_LOSS_SECONDS = 1.0
+_SYNC_SECONDS = 20.0
+_SYNC_AFTER_LOSS_SECONDS = 1.0
 """Applies until a sync succeeds."""
 OFFERED_BYTES_MAX = 14 * 1024
 """Leaves room in one frame for the fingerprints."""
@@ -68,11 +69,11 @@ class LogSyncTimer:
 
     def start(self, now: float) -> None:
         """Schedule the first sync."""
-        wait_seconds = _PACE_SECONDS * self._rng.random()
+        wait_seconds = _SYNC_SECONDS * self._rng.random()
         self.due_seconds = now if self.has_lost_records else now + wait_seconds
 
     def hasten(self, now: float) -> None:
-        """Sync at once, because a peer has acted on a record that this node lacks."""
+        """Sync at once."""
         self.due_seconds = min(self.due_seconds, now)
 
     def take_turn(self, now: float) -> bool:
@@ -88,9 +89,9 @@ class LogSyncTimer:
         self._wait(now)
 
     def _wait(self, now: float) -> None:
-        pace_seconds = _PACE_AFTER_LOSS_SECONDS if self.has_lost_records else _PACE_SECONDS
+        interval_seconds = _SYNC_AFTER_LOSS_SECONDS if self.has_lost_records else _SYNC_SECONDS
         # Wide jitter desynchronizes nodes that joined together.
-        self.due_seconds = now + pace_seconds * (0.5 + self._rng.random())
+        self.due_seconds = now + interval_seconds * (0.5 + self._rng.random())
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -180,7 +181,7 @@ class Peer:
         self._own = own
         self._rng = rng
         self.sync_timer = LogSyncTimer(rng)
-        self._asked: dict[Address, float] = {}
+        self._synced_seconds: dict[Address, float] = {}
 
     @property
     def roster(self) -> Roster:
@@ -194,7 +195,10 @@ class Peer:
             effects += self._exclude(node_id, reason, now)
         for record in self._roster.log.records[-_RELAYED_AT_START:]:
             effects += self._relay(record, now)
-        effects += self._obey(self._roster.found(now_unix_seconds=now_unix_seconds), None, now)
+        effects += self._apply_delta(
+            self._roster.found(now_unix_seconds=now_unix_seconds), None, now
+        )
+        self._announce_log()
         effects += self._translate(self.gossip.start(now), now)
         self.sync_timer.start(now)
         return effects
@@ -207,7 +211,7 @@ class Peer:
         """Run due timers."""
         effects = self._translate(self.gossip.advance(now), now)
         if self.gossip.deadline() is not None and self.sync_timer.take_turn(now):
-            effects += self._offer((), 1, now)
+            effects += self._sync_with_some((), 1, now)
         return effects
 
     def deadline(self) -> float | None:
@@ -230,7 +234,7 @@ class Peer:
             operator_records_waiting_count=len(roster.log.waiting),
         )
 
-    def meet(
+    def admit(
         self, callers: Sequence[Caller], now: float, *, now_unix_seconds: int
     ) -> tuple[list[Effect], Mapping[Chain, ValidationFailure]]:
         """Admit eligible callers as a batch; return effects and rejections.
@@ -241,10 +245,10 @@ class Peer:
         delta = self._roster.learn(
             decode_membership_records(part for caller in callers for part in caller.offered)
         )
-        welcomed, refused = self._roster.welcome(
+        admitted, refused = self._roster.welcome(
             [caller.chain for caller in callers], now_unix_seconds=now_unix_seconds
         )
-        effects = self._obey(delta.joined(welcomed), None, now)
+        effects = self._apply_delta(delta.joined(admitted), None, now)
         for caller in callers:
             if caller.chain not in refused:
                 statements = parse_statements(caller.offered)
@@ -262,7 +266,7 @@ class Peer:
             )
         return identity
 
-    def give(self, request: SyncRequest) -> tuple[bytes, ...]:
+    def sync_response(self, request: SyncRequest) -> tuple[bytes, ...]:
         """Build the response to a member's sync request.
 
         It has the missing records of the requested nodes and of this node, their latest gossip
@@ -270,10 +274,10 @@ class Peer:
         rejected admissions, which gossip does not spread.
         """
         asked = (*request.node_ids, self._own.node_id) if request.node_ids else ()
-        strangers = self._roster.dossiers.strangers(asked, request.marks)
-        statements = self.gossip.words_about(dict.fromkeys((self._own.node_id, *strangers)))
+        unknown = self._roster.record_store.strangers(asked, request.marks)
+        statements = self.gossip.words_about(dict.fromkeys((self._own.node_id, *unknown)))
         flagged = (one.admission.record.node_id for one in self._roster.settlement.flagged)
-        given = (
+        parts = (
             *(
                 wrap_statement(statement.encoded)
                 for statement in statements
@@ -282,31 +286,31 @@ class Peer:
             *self._roster.give(asked and (*asked, *flagged), request.marks, request.digests),
             *(wrap_statement(statement.encoded) for statement in statements if statement.is_claim),
         )
-        lacking = self._roster.dossiers.lacking(request.marks)
-        return (*given, encode_wanted(lacking)) if lacking else given
+        lacking = self._roster.record_store.lacking(request.marks)
+        return (*parts, encode_wanted(lacking)) if lacking else parts
 
     def offers_for(self, parts: Sequence[bytes]) -> list[SyncRequest]:
         """Build follow-up requests carrying the records that a response asked for."""
-        records = self._roster.dossiers.by_marks(read_wanted(parts))
-        digests = self._roster.dossiers.summary()[0] if records else ()
+        records = self._roster.record_store.by_marks(read_wanted(parts))
+        digests = self._roster.record_store.summary()[0] if records else ()
         requests = build_push_requests(records, self._own.node_id)
         return [replace(request, digests=digests) for request in requests]
 
-    def give_records(self, request: SyncRequest) -> tuple[bytes, ...]:
+    def operator_records_response(self, request: SyncRequest) -> tuple[bytes, ...]:
         """Return only operator records, so that an excluded caller learns of its exclusion."""
         return self._roster.give_records(request.marks, request.digests)
 
     def request_for(self, exchange: StartSync) -> SyncRequest:
         """Build the request for a sync."""
-        words = (
+        statements = (
             wrap_statement(statement.encoded)
             for statement in self.gossip.words_about((self._own.node_id,))
         )
-        digests, marks = self._roster.dossiers.summary()
+        digests, marks = self._roster.record_store.summary()
         request = build_sync_request(
             exchange.node_ids,
             marks=marks,
-            papers=(*words, *exchange.offered, *self._roster.local_records()),
+            papers=(*statements, *exchange.offered, *self._roster.local_records()),
         )
         return replace(request, digests=digests)
 
@@ -319,9 +323,11 @@ class Peer:
         """
         if source is not None:
             self.sync_timer.record_sync(now)
-        new = (part for part in parts if not self._roster.dossiers.has(part))
+        new = (part for part in parts if not self._roster.record_store.has(part))
         delta = self._roster.learn(decode_membership_records(new))
-        return self._obey(delta, source, now, words=parse_statements(parts), are_news=are_news)
+        return self._apply_delta(
+            delta, source, now, statements=parse_statements(parts), should_broadcast=are_news
+        )
 
     def submit_operator_record(
         self, record: SignedRecord, now: float
@@ -332,7 +338,7 @@ class Peer:
             return [], refused
         addresses = {member.node_id: member.address for member in self.gossip.view(now).members}
         delta = self._roster.learn([record])
-        effects = self._obey(delta, None, now)
+        effects = self._apply_delta(delta, None, now)
         records = tuple(reversed(self._roster.give_records())) if delta.excluded else ()
         for node_id, _ in delta.excluded:
             # Notify the excluded node directly, since members now ignore it.
@@ -341,13 +347,13 @@ class Peer:
                 effects.append(StartSync(ask=address, node_ids=own, offered=records))
         return effects, None
 
-    def show(self, papers: Iterable[MembershipRecord], now: float) -> list[Effect]:
+    def push_records(self, papers: Iterable[MembershipRecord], now: float) -> list[Effect]:
         """Push local records, such as a renewed certificate, to several members."""
         delta = self._roster.learn(papers)
-        effects = self._obey(delta, None, now)
-        return effects + self._offer(self._roster.local_records(), _OFFERS, now)
+        effects = self._apply_delta(delta, None, now)
+        return effects + self._sync_with_some(self._roster.local_records(), _OFFERS, now)
 
-    def seek(self, seeds: Sequence[Address], now: float) -> list[Effect]:
+    def set_seeds(self, seeds: Sequence[Address], now: float) -> list[Effect]:
         """Replace the seed addresses."""
         return self._translate(self.gossip.seek(seeds, now), now)
 
@@ -386,35 +392,40 @@ class Peer:
 
     def _handle_record(self, data: bytes, source: Address, now: float) -> list[Effect]:
         try:
-            paper = decode_membership_record(data)
+            record = decode_membership_record(data)
         except Malformed:
             return []
-        if not isinstance(paper, SignedRecord):
+        if not isinstance(record, SignedRecord):
             return []
-        delta = self._roster.learn([paper])
-        effects = self._obey(delta, None, now)
-        is_waiting = any(record.hash == paper.hash for record in self._roster.log.waiting)
-        if (delta is EMPTY_DELTA or is_waiting) and now - self._asked.get(source, -math.inf) > 1.0:
+        if self._roster.record_store.has(data):
+            return []
+        delta = self._roster.learn([record])
+        effects = self._apply_delta(delta, None, now)
+        is_waiting = any(other.hash == record.hash for other in self._roster.log.waiting)
+        if (delta is EMPTY_DELTA or is_waiting) and now - self._synced_seconds.get(
+            source, -math.inf
+        ) > 1.0:
             # The signer or predecessor is unknown; sync with the sender.
-            if len(self._asked) > 1000:
-                self._asked.clear()
-            self._asked[source] = now
+            if len(self._synced_seconds) > 1000:
+                self._synced_seconds.clear()
+            self._synced_seconds[source] = now
             effects.append(StartSync(ask=source, node_ids=(self._own.node_id,)))
         return effects
 
-    def _obey(
+    def _apply_delta(
         self,
         delta: RosterDelta,
         source: Address | None,
         now: float,
         *,
-        words: Sequence[Statement] = (),
-        are_news: bool = True,
+        statements: Sequence[Statement] = (),
+        should_broadcast: bool = True,
     ) -> list[Effect]:
         """Apply a roster change, exclusions before additions."""
         effects: list[Effect] = []
         if delta.membership_records:
             effects.append(PersistRecords(papers=delta.membership_records))
+            self._announce_log()
         for record in delta.records:
             effects += self._relay(record, now)
             effects.append(OperatorRecordAccepted(record=record))
@@ -422,15 +433,21 @@ class Peer:
             effects += self._exclude(node_id, reason, now)
         for introduction in delta.readmitted:
             effects += self._translate(self.gossip.readmit(introduction, now), now)
-        if delta.introduced or words or source is not None:
+        if delta.introduced or statements or source is not None:
             # Also for a known peer, which may have lost track of this node.
             introduced = (*delta.introduced, *delta.readmitted)
             trust_effects = self.gossip.trust(
-                introduced, source, now, words=words, are_news=are_news
+                introduced, source, now, words=statements, are_news=should_broadcast
             )
             effects += self._translate(trust_effects, now)
         effects += [Alarm(line=line) for line in delta.alarms]
         return effects
+
+    def _announce_log(self) -> None:
+        """Digest the valid records. The log's heads stand for all records before them."""
+        roster = self._roster
+        hashes = sorted(record.hash for record in (*roster.log.heads, *roster.limit_log.records))
+        self.gossip.set_log_digest(int.from_bytes(sha256(b"".join(hashes)).digest()[:4]) or 1)
 
     def _exclude(self, node_id: NodeId, reason: str, now: float) -> list[Effect]:
         if node_id == self._own.node_id:
@@ -441,15 +458,15 @@ class Peer:
         encoded = encode_membership_record(record)
         if len(encoded) <= OPAQUE_BYTES_MAX:
             return self._translate(self.gossip.relay_operator_record(encoded, now), now)
-        return self._offer((encoded,), _OFFERS, now)
+        return self._sync_with_some((encoded,), _OFFERS, now)
 
-    def _offer(self, offered: tuple[bytes, ...], count: int, now: float) -> list[Effect]:
-        here = [
+    def _sync_with_some(self, offered: tuple[bytes, ...], count: int, now: float) -> list[Effect]:
+        addresses = [
             member.address
             for member in self.gossip.view(now).members
             if member.is_here and member.address
         ]
-        chosen = self._rng.sample(here, min(count, len(here)))
+        chosen = self._rng.sample(addresses, min(count, len(addresses)))
         own = (self._own.node_id,)
         return [StartSync(ask=address, node_ids=own, offered=offered) for address in chosen]
 
@@ -460,11 +477,11 @@ def build_sync_request(
     """Build a request with as many of the leading records as fit."""
     offered: list[bytes] = []
     left_bytes = OFFERED_BYTES_MAX
-    for paper in dict.fromkeys(papers):
-        left_bytes -= len(paper)
+    for record in dict.fromkeys(papers):
+        left_bytes -= len(record)
         if left_bytes < 0:
             break  # the peer can request the rest
-        offered.append(paper)
+        offered.append(record)
     return SyncRequest(node_ids=node_ids, marks=marks, offered=tuple(offered))
 
 
@@ -472,12 +489,12 @@ def build_push_requests(papers: Iterable[bytes], own_id: NodeId) -> list[SyncReq
     """Split records across as many requests as needed."""
     batches: list[list[bytes]] = []
     left_bytes = 0
-    for paper in papers:
-        if not batches or len(batches[-1]) >= OFFER_MAX or len(paper) > left_bytes:
+    for record in papers:
+        if not batches or len(batches[-1]) >= OFFER_MAX or len(record) > left_bytes:
             batches.append([])
             left_bytes = OFFERS_BYTES_MAX
-        batches[-1].append(paper)
-        left_bytes -= len(paper)
+        batches[-1].append(record)
+        left_bytes -= len(record)
     return [SyncRequest(node_ids=(own_id,), offered=tuple(batch)) for batch in batches]
 
 

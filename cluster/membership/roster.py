@@ -176,7 +176,7 @@ class Roster:
         return self._record_store.marks()
 
     @property
-    def dossiers(self) -> RecordStore:
+    def record_store(self) -> RecordStore:
         """The store of encoded records."""
         return self._record_store
 

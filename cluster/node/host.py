@@ -294,7 +294,7 @@ class ClusterHost:
 
     def show(self, papers: Iterable[MembershipRecord]) -> None:
         """Push local records, such as a renewed certificate, to peers."""
-        self.submit(self.peer.show(papers, self._clock()))
+        self.submit(self.peer.push_records(papers, self._clock()))
 
     def submit_operator_record(self, record: SignedRecord) -> str | None:
         """Submit an operator record; return the rejection message, or None."""
@@ -352,12 +352,12 @@ class ClusterHost:
         refused = await self._join_batcher.receive(one) if is_new else self._meet([one]).get(chain)
         if refused is not None:
             if request is not None and refused.rule in WITHDRAWN:
-                return self.peer.give_records(request)
+                return self.peer.operator_records_response(request)
             raise PeerFault(refused.line)
         if request is not None:
             if is_new and self.peer.roster.identity_by(chain) is None:  # excluded meanwhile
-                return self.peer.give_records(request)
-            return self.peer.give(request)
+                return self.peer.operator_records_response(request)
+            return self.peer.sync_response(request)
         answer = self._answers.get(kind)
         if answer is None:
             raise PeerFault(f"this agent does not support {kind!r} requests; update it")
@@ -365,7 +365,7 @@ class ClusterHost:
 
     def _meet(self, callers: Sequence[Caller]) -> Mapping[Chain, ValidationFailure]:
         unix_seconds = int(self._unix_clock())
-        effects, refused = self.peer.meet(callers, self._clock(), now_unix_seconds=unix_seconds)
+        effects, refused = self.peer.admit(callers, self._clock(), now_unix_seconds=unix_seconds)
         self.submit(effects)
         return refused
 
@@ -415,7 +415,7 @@ class ClusterHost:
         while True:
             await trio.sleep(RESOLVE_SECONDS if self._places() else RESOLVE_ALONE_SECONDS)
             if await self._seeds.refresh():
-                self.submit(self.peer.seek(self._seeds.all, self._clock()))
+                self.submit(self.peer.set_seeds(self._seeds.all, self._clock()))
             address = await self._find_address()
             if address != self._address:
                 self._address = address

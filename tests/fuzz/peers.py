@@ -129,8 +129,11 @@ class Peers:
             return
         request = decode_request(encode_request(node.peer.request_for(wish)))
         caller = Caller(chain=chain_of(node.keys), address=node.address, offered=request.offered)
-        effects, refused = other.peer.meet([caller], self.now, now_unix_seconds=NOW)
+        effects, refused = other.peer.admit([caller], self.now, now_unix_seconds=NOW)
         self._obey(other, effects)
         if not refused:
-            parts = (encode_membership_record(chain_of(other.keys)), *other.peer.give(request))
+            parts = (
+                encode_membership_record(chain_of(other.keys)),
+                *other.peer.sync_response(request),
+            )
             self._obey(node, node.peer.merge_records(parts, wish.ask, self.now))

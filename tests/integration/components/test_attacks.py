@@ -225,7 +225,7 @@ async def test_expired_invite_is_rejected(tmp_path: Path) -> None:
         await trio.sleep(2.1)
 
         caller = Caller(chain=chain_of(keys), address=None)
-        _, refused = target.peer.meet([caller], target.now, now_unix_seconds=unix_seconds())
+        _, refused = target.peer.admit([caller], target.now, now_unix_seconds=unix_seconds())
         with RogueSender(keys) as thief:
             thief.send(thief.datagram(thief.member_record(Version(epoch=1, sequence=1))), target)
             await until_rejected(nodes.machines[0], DropReason.UNKNOWN)

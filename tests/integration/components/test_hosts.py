@@ -94,7 +94,7 @@ async def test_seed_aliasing_a_known_node_is_contacted_once(tmp_path: Path, is_o
         async with second.running(host="0.0.0.0", gossip=often) as mate:
             await until(lambda: sees(founder) == {"n2": "alive"} and sees(mate) == {"n1": "alive"})
             asking = founder if is_own else mate
-            asking.submit(asking.peer.seek([Address(f"127.0.0.9:{port}")], asking.now))
+            asking.submit(asking.peer.set_seeds([Address(f"127.0.0.9:{port}")], asking.now))
             await trio.sleep(1.0)
             asked = asking.stream_client.exchanges_total["answered"]
             await trio.sleep(2.0)
@@ -108,7 +108,7 @@ async def test_shared_seed_that_resolves_to_self_is_retried(tmp_path: Path) -> N
     often = GossipSettings(reach_interval_seconds=0.1, join_interval_seconds=0.1)
     async with cluster.enrol("n2").running(host="0.0.0.0", gossip=often) as host:
         port = host.address.rpartition(":")[2]
-        host.submit(host.peer.seek([Address(f"127.0.0.9:{port}")], host.now))
+        host.submit(host.peer.set_seeds([Address(f"127.0.0.9:{port}")], host.now))
 
         await until(lambda: host.stream_client.exchanges_total["answered"] >= 3)
 

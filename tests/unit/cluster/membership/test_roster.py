@@ -307,12 +307,12 @@ def test_sync_responder_requests_the_records_it_lacks() -> None:
         club.admit(keys)
     poor = roster_of(club.newcomer("x1"))
 
-    lacking = poor.dossiers.lacking(club.roster.marks())
+    lacking = poor.record_store.lacking(club.roster.marks())
     wanted = read_wanted([b"junk", encode_wanted(lacking)])
-    poor.learn(decode_membership_records(club.roster.dossiers.by_marks(wanted)))
+    poor.learn(decode_membership_records(club.roster.record_store.by_marks(wanted)))
 
     assert names(poor) == names(club.roster)
-    assert poor.dossiers.lacking(club.roster.marks()) == ()
+    assert poor.record_store.lacking(club.roster.marks()) == ()
     assert read_wanted(club.roster.give(())) == ()
 
 

@@ -42,7 +42,7 @@ def test_sync_response_carries_statements_and_membership_records() -> None:
     peers.run_for(3.0)
     founder, *others = peers.nodes.values()
 
-    parts = founder.peer.give(build_sync_request((), marks=(), papers=()))
+    parts = founder.peer.sync_response(build_sync_request((), marks=(), papers=()))
 
     said = parse_statements(parts)
     assert {one.signer for one in said} == {one.keys.identity.node_id for one in (founder, *others)}
