@@ -483,7 +483,7 @@ NAMES: dict[str, dict[str, str]] = {
         "fetch_domain": "esnode.cli._legacy:fetch_domain",
     },
     "esnode.cli.power.genesis": {
-        "enforcement": "esnode.sdk._budgets:enforcement",
+        "enforcement": "esnode.cli._legacy:enforcement",
     },
     "esnode.cli.power.limit_preview": {
         "shortfalls": "esnode.sdk._limit_warnings:shortfalls",
@@ -567,7 +567,7 @@ NAMES: dict[str, dict[str, str]] = {
         "SCHEMA": "esnode.sdk._reclaim:WHEREABOUTS_SCHEMA",
     },
     "esnode.cli.power.budget": {
-        "budget_progress": "esnode.sdk._budgets:budget_progress",
+        "budget_progress": "esnode.cli._legacy:budget_progress",
         "obedience": "budget_progress",
     },
     "esnode.cli.power.client": {
@@ -597,8 +597,8 @@ NAMES: dict[str, dict[str, str]] = {
     "esnode.cli.power.members": {
         "closing": "retire_progress",
         "entry": "join_progress",
-        "join_progress": "esnode.sdk._members:join_progress",
-        "retire_progress": "esnode.sdk._members:retire_progress",
+        "join_progress": "esnode.cli._legacy:join_progress",
+        "retire_progress": "esnode.cli._legacy:retire_progress",
     },
     "esnode.cli.power.wizard": {
         "ask_all": "prompt_rack_spec",

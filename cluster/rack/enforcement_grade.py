@@ -43,6 +43,8 @@ class SlotObservation:
     """The node has stopped reporting, even if for less than `SILENT_SECONDS`."""
     cap_watts: float | None = None
     """The cap that the node last reported, including the floor."""
+    rack_grade: str | None = None
+    """If the static load is a whole rack: the grade of its own budget, or empty if unknown."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -73,7 +75,7 @@ def slot_state(fact: SlotObservation) -> SlotState:
     """Classify a slot's enforcement state."""
     if fact.is_proven_off:
         return "proven_off"
-    if fact.floor_watts is None:
+    if fact.floor_watts is None or fact.rack_grade in ("", "C"):
         return "missing"
     if fact.is_static:
         return "static"
@@ -121,7 +123,7 @@ def grade_enforcement(
     if missing or outside or not states or newest is None or is_below_floors or excess_watts:
         grade = "C"
     elif not (silent or unread) and (is_rack_metered or all(fact.is_metered for fact in enforcing)):
-        grade = "A"
+        grade = "B" if any(fact.rack_grade == "B" for fact in ordered) else "A"
     return EnforcementStatus(
         grade=grade,
         states=states,

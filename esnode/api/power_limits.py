@@ -4,7 +4,9 @@ import re
 
 import msgspec
 
+from cluster.identity.operator_log import OperatorLog, cached_per_log
 from cluster.rack.domain_ids import domain_id_of
+from cluster.rack.ledger.commands import RELEASE_EVIDENCE, RetireCommand, power_command_of
 from cluster.rack.ledger.domain_config import domain_configs_of
 from esnode.api.responses import error_response, json_response
 from esnode.api.web import App, Request, Response
@@ -23,7 +25,12 @@ def add_limit_routes(app: App, cluster: ClusterService, recorder: LimitRecorder)
         roster = cluster.running().peer.roster
         document = describe_limits(roster.limit_log.limits, unix_seconds())
         budgeted = domain_configs_of(roster.log)
-        for limit in document["limits"]:
+        for limit, signed in zip(document["limits"], roster.limit_log.limits, strict=True):
+            limit["departures_unix_seconds"] = {
+                domain_id: written
+                for written, domain_id in _departures(roster.log)
+                if domain_id in limit["rack_watts"] and written > signed.written_unix_seconds
+            }
             racks = () if limit["state"] in OVER else limit["rack_watts"]
             limit["unenforced_racks"] = [
                 rack for rack in racks if domain_id_of(rack) not in budgeted
@@ -44,3 +51,14 @@ def add_limit_routes(app: App, cluster: ClusterService, recorder: LimitRecorder)
                 "record": msgspec.to_builtins(chosen[-1]) if chosen else None,
             }
         )
+
+
+@cached_per_log
+def _departures(log: OperatorLog) -> list[tuple[int, str]]:
+    """Return when racks left which domain, newest first."""
+    return [
+        (signed.record.written_unix_seconds, command.domain_id)
+        for signed in reversed(log.records)
+        if isinstance(command := power_command_of(signed), RetireCommand)
+        and command.evidence == RELEASE_EVIDENCE
+    ]

@@ -5,6 +5,7 @@ from collections.abc import Callable, Sequence
 from typing import Any, ParamSpec, TypeVar
 
 from cluster.rack.ledger.commands import ChangePrepared
+from cluster.rack.units import PowerDomainId
 from esnode.cli.cluster.status import seconds_of
 from esnode.cli.power.client import PowerContext
 from esnode.cli.shared.context import EXIT_DEGRADED, EXIT_USAGE, fail
@@ -21,6 +22,7 @@ from esnode.sdk._limit_status import Compliance
 from esnode.sdk._plan import Run
 from esnode.sdk._progress import Check, poll
 from esnode.sdk._recovery_power import PowerRecovery as PowerRecovery
+from esnode.sdk._rollout import BudgetGoal, Goal, MemberGoal, RetirementGoal, rollout
 from esnode.sdk._session import Session
 
 _P = ParamSpec("_P")
@@ -102,3 +104,30 @@ def recover_power(
     for line in run.records:
         note(line)
     return errors
+
+
+def _progress(goal: Goal, power: dict[str, Any]) -> tuple[bool, str]:
+    result = rollout(goal, power)
+    return result.holds, result.reason
+
+
+def budget_progress(power: dict[str, Any], currency: str, before: int) -> tuple[bool, str]:
+    """Return whether a budget newer than `before` holds, and a progress line."""
+    return _progress(BudgetGoal(PowerDomainId(currency), before + 1), power)
+
+
+def enforcement(power: dict[str, Any], currency: PowerDomainId) -> tuple[bool, str]:
+    """Return whether the budget holds, and a progress line."""
+    return _progress(BudgetGoal(currency, 0), power)
+
+
+def join_progress(
+    power: dict[str, Any], currency: str, node_id: str, name: str
+) -> tuple[bool, str]:
+    """Return whether a new member enforces a cap, and a progress line."""
+    return _progress(MemberGoal(PowerDomainId(currency), node_id, name), power)
+
+
+def retire_progress(power: dict[str, Any], currency: str, before: int) -> tuple[bool, str]:
+    """Return whether epoch `before` has ended, and a progress line."""
+    return _progress(RetirementGoal(PowerDomainId(currency), before), power)

@@ -76,7 +76,9 @@ def _rack_without_nodes(rack: str) -> Any:
 
 
 def is_in_trouble(row: SiteRow) -> bool:
-    """Whether a budget is exceeded or not enforced."""
+    """Whether a budget is exceeded or not enforced, or its domain has another problem."""
+    if row.get("problem"):
+        return True
     bound = row["peak_watts"] or row["budget_watts"]
     return row["grade"] == "C" or (bound is not None and (row["draw_watts"] or 0) > bound)
 
@@ -103,6 +105,8 @@ def notes_of(row: SiteRow, watts_text: Callable[[int], str] = long_watts) -> str
         ("limited to", row["limit_watts"]),
     ):
         notes += [f"{label} {watts_text(watts)}"] if watts else []
+    if row["grade"] != "C" and (problem := row.get("problem")):
+        notes.append(shortened(cell_text(problem), 80))
     return "; ".join(notes)
 
 

@@ -128,7 +128,14 @@ def describe_cluster(
     """Build the cluster status document, including other members' `views` if given."""
     rows = node_rows(known)
     racks = rack_rows(known, rows)
-    warnings = find_warnings(rows, racks, known.troubles, own=known.own, domains=known.domains)
+    summaries = {
+        str(rack): domain_summary(one, known.cuts) for rack, one in known.rack_domains.items()
+    }
+    above = [domain_summary(one, known.cuts) for one in known.domains]
+    divided = divided_summaries(known.divided, [*above, *summaries.values()])
+    warnings = find_warnings(
+        rows, racks, known.troubles, own=known.own, domains=known.domains, divided=divided
+    )
     power = _sum_power([rack.state.power for rack in racks])
     unclaimed = sum_if_complete([rack.unclaimed_watts for rack in racks])
     budgets = {str(rack.rack): rack.state.power.budget_watts for rack in racks}
@@ -182,14 +189,10 @@ def describe_cluster(
         ],
         "warnings": warnings,
     }
-    summaries = {
-        str(rack): domain_summary(one, known.cuts) for rack, one in known.rack_domains.items()
-    }
     for rack in (one for one in document["racks"] if one["id"] in summaries):
         rack["domain"] = summaries[rack["id"]]
-    above = [domain_summary(one, known.cuts) for one in known.domains]
-    if above := [*divided_summaries(known.divided, [*above, *summaries.values()]), *above]:
-        document["domains"] = above
+    if divided or above:
+        document["domains"] = [*divided, *above]
     if views is not None:
         names = {row.node_id: row.name for row in rows}
         document["views"] = [_describe_other(view, names) for view in views]

@@ -6,6 +6,7 @@ from math import inf
 from cluster.rack.declarations import Declaration, leaves_of
 from cluster.rack.domain_ids import domain_argument
 from cluster.rack.units import PowerDomainId
+from esnode.power._verdict import domain_problem
 from esnode.readings.schemas.cluster import DomainSummary
 from esnode.readings.schemas.power import DomainStatus
 from esnode.readings.totals import sum_if_complete
@@ -36,6 +37,7 @@ def domain_summary(domain: DomainStatus, cuts: Mapping[PowerDomainId, int]) -> D
         "grade": domain["grade"],
         "is_binding": domain["is_binding"],
         "is_shadow": domain["is_shadow"],
+        "problem": domain_problem(domain),
         "cut_from_watts": before_cut if before_cut > domain["budget_watts"] else None,
     }
 
@@ -66,7 +68,11 @@ def divided_summaries(
             "caps_watts": None if caps is None else round(caps),
             "grade": max(one["grade"] for one in parts) if is_bounded and parts else "C",
             "is_binding": False,
-            "is_shadow": is_bounded and any(one["is_shadow"] for one in parts),
+            "is_shadow": is_bounded
+            and {one["is_shadow"] for one in parts if one["grade"] == "C"} == {True},
+            "problem": ""
+            if budgets <= whole.budget_watts and peaks <= whole.limit_watts
+            else "the budgets of its parts exceed its own",
             "parts": list(whole.parts),
         }
 

@@ -20,9 +20,10 @@ from esnode.federation.condition_flags import (
 from esnode.federation.freeze_status import freeze_warnings
 from esnode.federation.status_domains import domain_draw_watts
 from esnode.federation.status_rows import LIVE_STATES, STALE_SECONDS, NodeRow, RackRow, rack_state
+from esnode.power._verdict import bound_problem
 from esnode.power.shadow import is_observing
 from esnode.readings.codes import WarningCode, warning_code_of
-from esnode.readings.schemas.cluster import ClusterWarning
+from esnode.readings.schemas.cluster import ClusterWarning, DomainSummary
 from esnode.readings.schemas.power import DomainStatus
 
 KEY_CONTESTED = (
@@ -65,6 +66,7 @@ def find_warnings(
     *,
     own: NodeIdentity,
     domains: Sequence[DomainStatus] = (),
+    divided: Sequence[DomainSummary] = (),
 ) -> list[ClusterWarning]:
     """Return all warnings, most severe first."""
     warnings = [
@@ -72,6 +74,11 @@ def find_warnings(
         *_rack_warnings(racks, rows, troubles.now_unix_seconds),
         *freeze_warnings(troubles.freezes, rows, troubles.now_unix_seconds),
         *_domain_warnings(domains),
+        *(
+            _warning(WarningCode.DOMAIN_UNPROTECTED, "warning", one["id"], one["problem"])
+            for one in divided
+            if one["problem"]
+        ),
         *_node_warnings(rows),
         *_condition_warnings(rows, troubles.now_unix_seconds),
         *_name_warnings(rows, troubles),
@@ -178,13 +185,8 @@ def _domain_warnings(domains: Sequence[DomainStatus]) -> Iterator[ClusterWarning
         if draw is not None and draw > limit:
             text = f"draws {draw:,} W of a {bound} of {limit:,} W"
             yield _warning(WarningCode.DOMAIN_OVER_BUDGET, "critical", name, text)
-        problems = [domain["grade_reason"]] if domain["grade"] == "C" else []
-        if domain.get("guarantee") == "peak":
-            problems.append(domain["guarantee_reason"])
-        if (in_force := domain.get("limit")) and in_force["is_met"] is False:
-            problems.append(f"temporary limit {in_force['id']} is not met: {in_force['cause']}")
-        if problems:
-            text = f"{problems[0]}; see `esnode power status {name}`"
+        if problem := bound_problem(domain):
+            text = f"{problem}; see `esnode power status {name}`"
             yield _warning(WarningCode.DOMAIN_UNPROTECTED, "warning", name, text)
 
 

@@ -19,6 +19,7 @@ from cluster.rack.power_effects import PowerView
 from cluster.rack.regulator import BudgetControl
 from cluster.rack.rows import AccountReport
 from cluster.rack.units import PowerDomainId
+from esnode.power._fixed_racks import FixedRack
 from esnode.power.limits.serving_reserve import ReserveView
 from esnode.power.limits.settling import ObservedSettleTime
 from esnode.power.meters.rack_total import RackTotal
@@ -164,6 +165,8 @@ class PowerStatus:
     limit_compliances: Mapping[PowerDomainId, LimitCompliance] = field(
         repr=False, default_factory=dict
     )
+    fixed_racks: Mapping[str, FixedRack] = field(repr=False, default_factory=dict)
+    """The racks that count as static loads, by slot name."""
     peer_reports = FieldAlias[Mapping[NodeId, PeerPowerReport]]("mates")
 
     def ledger(self, currency: PowerDomainId) -> LedgerView | None:

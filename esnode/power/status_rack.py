@@ -24,6 +24,8 @@ from cluster.rack.limit_schedule import levels
 from cluster.rack.rebalancing import ROW_ALIVE_SECONDS, deadband_watts
 from cluster.rack.regulator import BudgetControl
 from cluster.rack.units import SHARES_TOTAL, PowerDomainId, watts_of
+from esnode.power._fixed_racks import FixedRack
+from esnode.power._reported_compliance import reported_compliance, silent_cap_watts
 from esnode.power.domain_total import domain_total
 from esnode.power.guarantee import Guarantee, current_guarantee
 from esnode.power.headroom import describe_headroom, live_reports, unclaimed_watts
@@ -171,9 +173,14 @@ def describe_domain(known: PowerStatus, currency: PowerDomainId) -> DomainStatus
     limits, now = known.limits, known.unix_seconds
     described = (describe_limit(one.limit, now) for one in limits)
     document["limits"] = [one for one in described if one["state"] not in OVER]
-    draw_watts, _ = rack_draw(config, known.peer_reports, document["metered_watts"])
+    draw_watts, _ = rack_draw(
+        config, known.peer_reports, document["metered_watts"], known.fixed_racks
+    )
+    if (draw_watts or 0) > config.limit_watts:
+        document["alarms"].append(f"the {noun} draws more than its {config.limit_watts:,} W")
+    compliance = known.limit_compliance or reported_compliance(known, config)
     document["limit"] = limit = limit_in_force(
-        limits, config, document, known.limit_compliance, now, draw_watts
+        limits, config, document, compliance, now, draw_watts
     )
     if limit is None:
         return document | {"headroom": describe_headroom(document, unclaimed)}
@@ -220,7 +227,10 @@ def _older_agent_alarms(status: PowerStatus, config: DomainConfig) -> list[str]:
 
 
 def rack_draw(
-    config: DomainConfig, reports: Mapping[NodeId, PeerPowerReport], metered_watts: float | None
+    config: DomainConfig,
+    reports: Mapping[NodeId, PeerPowerReport],
+    metered_watts: float | None,
+    fixed: Mapping[str, FixedRack] | None = None,
 ) -> tuple[int | None, str]:
     """Return the whole rack's draw and its source. Unread static loads count at their maximum."""
     if metered_watts is not None:
@@ -240,9 +250,22 @@ def rack_draw(
     accounted.update(config.retired_nodes)
     if any(node_id not in accounted and not one.has_left for node_id, one in reports.items()):
         return None, ""  # a node without a slot also draws power
-    static_watts = sum(slot.floor_watts for slot in unread if slot.is_static)
+    racks = [(slot, _fixed_rack(fixed, config, slot)) for slot in unread if slot.is_static]
+    if any(rack and rack.draw_watts is None and rack.grade in ("", "C") for _, rack in racks):
+        return None, ""
+    static_watts = sum((rack and rack.draw_watts) or slot.floor_watts for slot, rack in racks)
     is_estimated = any(report.is_draw_estimated for report in reports.values())
     return sum(draws.values()) + static_watts, "estimate" if is_estimated else "node meters"
+
+
+def _fixed_rack(
+    racks: Mapping[str, FixedRack] | None, config: DomainConfig, slot: Slot
+) -> FixedRack | None:
+    """Return the rack for which a static load stands, if it stands for one."""
+    is_rack = slot.is_static and slot.name != domain_argument(slot.name)
+    if racks is None or not is_rack or is_rack_domain(config.domain_id):
+        return None
+    return racks.get(slot.name, FixedRack())
 
 
 def _pending_changes(status: PowerStatus, config: DomainConfig) -> list[dict[str, Any]]:
@@ -392,6 +415,10 @@ def _fact(status: PowerStatus, config: DomainConfig, slot: Slot) -> SlotObservat
     complied = None
     if fact is not None and fact.row.version.sequence != NO_VERSION.sequence:
         complied = fact.row.version
+    rack = _fixed_rack(status.fixed_racks, config, slot)
+    cap_watts = None if report is None else report.cap_watts
+    if fact is not None and fact.age_seconds > ROW_ALIVE_SECONDS:
+        cap_watts = max(cap_watts or 0, slot.floor_watts + silent_cap_watts(fact.row, config))
     return SlotObservation(
         slot=slot.name,
         node_id=slot.node_id,
@@ -407,7 +434,8 @@ def _fact(status: PowerStatus, config: DomainConfig, slot: Slot) -> SlotObservat
         is_unset=report is not None and (report.is_unset or _is_outdated(config, report)),
         is_unread=report is not None and report.cap_watts is None and _is_fresh(report),
         is_silent=fact is not None and fact.age_seconds > ROW_ALIVE_SECONDS,
-        cap_watts=None if report is None else report.cap_watts,
+        cap_watts=cap_watts,
+        rack_grade=None if rack is None else rack.grade,
     )
 
 
@@ -430,6 +458,12 @@ def _describe_slot(
         reason = "; ".join(filter(None, (reason, _peak_note(state, control))))
     cap = whole(report.cap_watts) if report is not None and is_fresh else None
     is_observing = state == "missing" and report is not None and is_fresh and report.is_observing
+    cap = slot.floor_watts if is_fixed else cap
+    draw = whole(report.draw_watts) if report is not None and is_fresh else None
+    if rack := _fixed_rack(status.fixed_racks, config, slot):
+        cap, draw, is_observing = rack.caps_watts or cap, rack.draw_watts, rack.is_shadow
+        if not is_fixed:
+            reason = f"see `esnode power status {domain_argument(slot.name)}`"
     return {
         "slot": slot.name,
         "node": None if report is None else report.name,
@@ -438,8 +472,8 @@ def _describe_slot(
         "is_static": slot.is_static,
         "state": state,
         "share_watts": share,
-        "cap_watts": slot.floor_watts if is_fixed else cap,
-        "draw_watts": whole(report.draw_watts) if report is not None and is_fresh else None,
+        "cap_watts": cap,
+        "draw_watts": draw,
         "demand_watts": None if fact is None else slot.floor_watts + fact.row.demand.demand_watts,
         "minimum_watts": None if fact is None else slot.floor_watts + fact.row.demand.minimum_watts,
         "priority": None if fact is None else fact.row.demand.priority,

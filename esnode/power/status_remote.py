@@ -13,13 +13,15 @@ from cluster.base.structs import dataclass
 from cluster.identity.limit_records import TemporaryLimit
 from cluster.rack.domain_ids import is_rack_domain, rack_domain_id
 from cluster.rack.ledger.domain_config import DomainConfig
+from cluster.rack.ledger.nesting import fixed_racks
 from cluster.rack.limit_schedule import rack_limits
 from cluster.rack.model import NodeState
 from cluster.rack.units import PowerDomainId
+from esnode.power._fixed_racks import FixedRack
 from esnode.power.meters.rack_total import RackNode, RackTotalTracker
 from esnode.power.shadow import is_observing
 from esnode.power.status import PeerPowerReport, PowerStatus, RowFact
-from esnode.power.status_rack import describe_domain
+from esnode.power.status_rack import describe_domain, rack_draw
 from esnode.readings.schemas.power import DomainStatus
 from esnode.runtime.documents import Document
 
@@ -67,6 +69,7 @@ def describe_nested_domains(
     if not (nested := [domain_id for domain_id in configs if not is_rack_domain(domain_id)]):
         return []
     parts = [_rack_status(rack, configs, nodes, (), unix_seconds) for rack, nodes in racks.items()]
+    fixed = {rack for domain_id in nested for rack in fixed_racks(configs[domain_id])}
     status = PowerStatus(
         state="",
         detail="",
@@ -78,9 +81,25 @@ def describe_nested_domains(
         remote_metered_watts={
             part.rack: part.rack_meter.watts for part in parts if part.rack_meter
         },
+        fixed_racks={
+            key: _fixed_rack(part, config)
+            for part in parts
+            if part.rack in fixed
+            for key, config in part.charters.items()
+        },
         domain_limits={domain_id: rack_limits(limits, domain_id) for domain_id in nested},
     )
     return [describe_domain(status, domain_id) for domain_id in nested]
+
+
+def _fixed_rack(status: PowerStatus, config: DomainConfig) -> FixedRack:
+    rack = describe_domain(status, config.domain_id)
+    return FixedRack(
+        grade=rack["grade"],
+        caps_watts=rack["caps_watts"],
+        draw_watts=rack_draw(config, status.peer_reports, rack["metered_watts"])[0],
+        is_shadow=rack["is_shadow"],
+    )
 
 
 def _rack_status(

@@ -8,6 +8,7 @@ from cluster.rack.ledger.domain_config import DomainConfig
 from cluster.rack.model import RackBudgetSummary
 from cluster.rack.power_effects import PowerView
 from cluster.rack.units import PowerDomainId
+from esnode.power._fixed_racks import gossiped_fixed_racks
 from esnode.power.controller import PowerController, rack_domain
 from esnode.power.dependencies import NoPowerHardware
 from esnode.power.status import DeviceFact, PowerStatus
@@ -79,6 +80,7 @@ def power_status_of(powering: PowerController) -> PowerStatus:
             rack: draw.watts for rack, draw in deps.rack_state.remote_meters(now).items()
         },
         racks=deps.rack_state.racks,
+        fixed_racks=gossiped_fixed_racks(host, deps.rack_state.charters.values()) if host else {},
         domain_limits=deps.rack_state.domain_limits,
         limit_compliances={} if governor is None else governor.power.limit_compliances,
         unix_seconds=unix_seconds(),

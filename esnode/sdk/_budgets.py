@@ -8,7 +8,6 @@ from typing import Any
 from cluster.base.structs import replace
 from cluster.rack.declarations import Declaration
 from cluster.rack.domain_ids import domain_argument, is_rack_domain, rack_domain_id
-from cluster.rack.freeze import active_freezes, freeze_of
 from cluster.rack.ledger.commands import BudgetSet, PowerCommand
 from cluster.rack.ledger.domain_config import DomainConfig, domain_configs_of
 from cluster.rack.units import WATTS_MAX, PowerDomainId
@@ -21,7 +20,9 @@ from esnode.power.admin.inventory import InventoryNode, find_domain, read_domain
 from esnode.power.admin.peaks import check_peak, check_peak_range
 from esnode.power.admin.proposal import propose, read_local_bounds
 from esnode.power.admin.removal import plan_removal
+from esnode.power.site.changes import Budget, budget_of
 from esnode.power.site.divisions import check_divisions
+from esnode.sdk._bounds import check_division_holds, check_not_frozen, pending_limits
 from esnode.sdk._context import (
     PowerContext,
     fetch_context,
@@ -32,8 +33,9 @@ from esnode.sdk._context import (
 from esnode.sdk._errors import InvalidRequest, LogChanged, Rejected
 from esnode.sdk._log import VerifiedLog, log_heads
 from esnode.sdk._plan import Plan, Run
+from esnode.sdk._rollout import BudgetGoal
 from esnode.sdk._session import Session
-from esnode.sdk._text import ENFORCED, budget_text, parked_warnings
+from esnode.sdk._text import budget_text, parked_warnings
 
 
 @dataclass(frozen=True, kw_only=True, eq=False, repr=False)
@@ -48,22 +50,13 @@ class FirstBudgetPlan(Plan):
         command, session = self.effect.genesis, run.session
         domain_id, watts = command.domain_id, command.budget_watts
         run.append_power("create", command, self.context, is_last=self.peak_watts is None)
-        if self.peak_watts is None and not run.timeout_seconds:
-            return False
-        context = fetch_context(session)
         if self.peak_watts is not None:  # if interrupted here, the rack has the stricter budget
+            context = fetch_context(session)
             if not run.accepted_record("peak", context.log):
-                _check_current(context.log, domain_id, watts, None)
+                _check_current(context.log, domain_id, Budget(watts, None))
             peak = BudgetSet(currency=domain_id, budget_watts=watts, peak_watts=self.peak_watts)
             run.append_power("peak", peak, context)
-        return _confirm(
-            run,
-            context,
-            domain_id,
-            watts,
-            self.peak_watts,
-            partial(enforcement, currency=domain_id),
-        )
+        return _confirm(run, domain_id, Budget(watts, self.peak_watts), is_cut=True)
 
 
 @dataclass(frozen=True, kw_only=True, eq=False, repr=False)
@@ -78,15 +71,11 @@ class BudgetChangePlan(Plan):
     """None if the budget has this value already."""
 
     def _execute(self, run: Run) -> bool:
-        domain_id, version = self.config.domain_id, self.config.version.sequence
-        if self.effect is None:
-            version -= 1
-        else:
+        if self.effect is not None:
             run.append_power("budget", self.effect.command, self.context)
-        progress = partial(budget_progress, currency=domain_id, before=version)
-        if self.config.is_removed:
-            progress = partial(enforcement, currency=domain_id)
-        return _confirm(run, self.context, domain_id, self.watts, self.peak_watts, progress)
+        wanted = Budget(self.watts, self.peak_watts)
+        is_cut = wanted.at_most(budget_of(self.config)) == wanted
+        return _confirm(run, self.config.domain_id, wanted, is_cut=is_cut)
 
 
 @dataclass(frozen=True, kw_only=True, eq=False, repr=False)
@@ -190,6 +179,8 @@ def next_budget(
     ):
         return None
     _check_divisions(context, config, watts, peak_watts)
+    if watts > config.budget_watts or (peak_watts or watts) > config.limit_watts:
+        check_division_holds(session, context, config)
     peak_notes = _peak_notes(context, config.domain_id, watts, peak_watts, power)
     effect = budgets.plan_budget(
         config,
@@ -338,6 +329,11 @@ def plan_budget_removal(session: Session, rack: str) -> BudgetRemovalPlan:
         support=power.get("peak_support", {}),
         settles=context.unsettled_ends(config.domain_id),
     )
+    lifted = (
+        f"temporary limit {one.id} is then not enforced"
+        for one, _ in pending_limits(context, config)
+    )
+    notes = [*notes, *lifted]
     return plan(
         steps=(f"remove the budget of {config.domain_id}",),
         warnings=(*context.warnings, *notes),
@@ -346,122 +342,35 @@ def plan_budget_removal(session: Session, rack: str) -> BudgetRemovalPlan:
     )
 
 
-def check_not_frozen(context: PowerContext, config: DomainConfig, action: str = "") -> None:
-    """Refuse to remove a budget, or to do `action`, if that would raise a frozen rack's limits."""
-    holders, freezes = set(config.holders), active_freezes(context.log.log)
-    racks = {node.rack for node in context.machines if node.node_id in holders}
-    if is_rack_domain(config.domain_id):
-        racks = {domain_argument(config.domain_id)}
-    for rack in sorted(racks):
-        if freeze_of(freezes, rack):
-            whose = "its budget" if is_rack_domain(config.domain_id) else config.domain_id
-            action = action or f"removing {whose}"
-            raise Rejected(
-                f"{rack} is frozen, and {action} would raise its GPU limits; "
-                f"run `esnode cluster unfreeze --rack {rack}` first"
-            )
-
-
-def _confirm(
-    run: Run,
-    context: PowerContext,
-    domain_id: PowerDomainId,
-    watts: int,
-    peak_watts: int | None,
-    progress: Callable[[dict[str, Any]], tuple[bool, str]],
-) -> bool:
-    """Wait until the nodes enforce a budget, and check that it is still this one.
-
-    Nodes in shadow mode are not waited for, and the result is then False.
-    """
-    is_shadow = False
-
-    def check() -> tuple[bool, str]:
-        nonlocal is_shadow
-        power = read_domain_power(run.session, context, domain_id)
-        is_done, line = progress(power)
-        domain = {one["currency"]: one for one in power["currencies"]}.get(domain_id, {})
-        is_shadow = _is_observed(domain, watts, peak_watts)
-        if is_shadow and any(slot["state"] == "enforcing" for slot in domain["slots"]):
-            count = line.partition(";")[0]
-            return True, f"{count}; the others are in shadow mode, so the rack is unprotected"
-        if is_shadow:
-            return True, domain["grade_reason"]
-        if is_done and domain.get("grade") == "C":
-            return False, domain["grade_reason"]
-        return is_done, line
-
-    option = f" --rack {domain_argument(domain_id)}" if is_rack_domain(domain_id) else ""
-    failure = "the budget is signed, but its enforcement is not confirmed yet"
-    if not run.confirm(check, failure, f"see `esnode power status{option}`"):
+def _confirm(run: Run, domain_id: PowerDomainId, budget: Budget, *, is_cut: bool) -> bool:
+    """Wait until a budget holds, and check that it is still this one. False in shadow mode."""
+    if not run.timeout_seconds:
         return False
-    _check_current(run.session.read_log(), domain_id, watts, peak_watts)
-    if is_shadow:
-        run.session.note(
-            f"`esnode power status{option}` and `esnode report` predict the budget's effect. To "
+    session = run.session
+    config = _check_current(session.read_log(), domain_id, budget, is_cut=is_cut)
+    option = f"--rack {domain_argument(domain_id)}" if is_rack_domain(domain_id) else domain_id
+    (result,) = run.wait_for(
+        BudgetGoal(domain_id, config.version.sequence),
+        failure="the budget is signed, but its enforcement is not confirmed yet ({}); see "
+        f"`esnode power status {option}`",
+    )
+    _check_current(session.read_log(), domain_id, budget, is_cut=is_cut)
+    if result.is_shadow:
+        session.note(
+            f"`esnode power status {option}` and `esnode report` predict the budget's effect. To "
             'enforce it, restart each agent with power_control = "enforce"'
         )
-    return not is_shadow
-
-
-def _is_observed(domain: Mapping[str, Any], watts: int, peak_watts: int | None) -> bool:
-    """Whether every node that is not in shadow mode has applied this budget."""
-    return (
-        bool(domain.get("is_shadow"))
-        and (domain["budget_watts"], domain["peak_watts"]) == (watts, peak_watts)
-        and not any(slot["is_behind"] for slot in domain["slots"])
-    )
+    return result.holds
 
 
 def _check_current(
-    log: VerifiedLog, domain_id: PowerDomainId, watts: int, peak_watts: int | None
-) -> None:
-    config = domain_configs_of(log.log).get(domain_id)
-    if config is None or (config.budget_watts, config.peak_watts) != (watts, peak_watts):
-        now = "removed" if config is None else budget_text(config.budget_watts, config.peak_watts)
-        raise LogChanged(
-            f"another change replaced this one: the budget of {domain_id} is now {now}"
-        )
-
-
-def budget_progress(power: dict[str, Any], currency: str, before: int) -> tuple[bool, str]:
-    """Return whether all nodes enforce a budget newer than `before`, and a progress line."""
-    for domain in power["currencies"]:
-        if domain["currency"] != currency:
-            continue
-        newest = domain["version"]
-        if not isinstance(newest, int) or newest <= before:
-            return False, "waiting for the agent to load the budget"
-        uncapped = [slot for slot in domain["slots"] if slot["state"] == "missing"]
-        slots = [
-            slot for slot in domain["slots"] if isinstance(slot["version"], int) or slot in uncapped
-        ]
-        behind = [
-            slot
-            for slot in slots
-            if slot in uncapped or slot["is_behind"] or slot["version"] < newest
-        ]
-        line = f"{len(slots) - len(behind)} of {len(slots)} nodes enforce the new budget"
-        names = ", ".join(str(slot["node"] or slot["slot"]) for slot in behind[:4])
-        return not behind, f"{line}; waiting for {names}" if behind else line
-    return False, "the agent has not received the budget yet"
-
-
-def enforcement(power: dict[str, Any], currency: PowerDomainId) -> tuple[bool, str]:
-    """Return whether every slot is enforced, and a progress line."""
-    for domain in power["currencies"]:
-        if domain["currency"] == currency:
-            waiting = [
-                _describe_unenforced(slot)
-                for slot in domain["slots"]
-                if slot["state"] not in ENFORCED or slot.get("is_behind")
-            ]
-            total = len(domain["slots"])
-            line = f"{total - len(waiting)} of {total} slots enforced"
-            return not waiting, f"{line}; waiting for {', '.join(waiting[:4])}" if waiting else line
-    return False, "waiting for the agent to load the budget"
-
-
-def _describe_unenforced(slot: Mapping[str, Any]) -> str:
-    state = "on an older budget" if slot["state"] in ENFORCED else slot["state"]
-    return str(slot["slot"]) if state == "missing" else f"{slot['slot']} ({state})"
+    log: VerifiedLog, domain_id: PowerDomainId, budget: Budget, *, is_cut: bool = False
+) -> DomainConfig:
+    """Return the domain if it has this budget or, after a cut, a lower one."""
+    config, now = domain_configs_of(log.log).get(domain_id), "removed"
+    if config is not None:
+        present = budget_of(config)
+        if present == (present.at_most(budget) if is_cut else budget):
+            return config
+        now = budget_text(*present)
+    raise LogChanged(f"another change replaced this one: the budget of {domain_id} is now {now}")

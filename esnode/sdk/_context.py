@@ -196,11 +196,22 @@ def _read_domain_power(
     config = context.all_domain_configs.get(domain_id)
     members = [node for node in context.machines if config and node.node_id in config.holders]
     if not members or any(domain.currency == domain_id for domain in context.domains):
-        return read_power(session.endpoint)
-    power = read_first_power(session.endpoint, members)
-    if any(domain["currency"] == domain_id for domain in power["currencies"]):
+        power = read_power(session.endpoint)
+    else:
+        power = read_first_power(session.endpoint, members)
+    if is_complete_view(power, domain_id):
         return power
-    return read_rack_power(session.endpoint, domain_id, "")  # that node keeps no ledger
+    whole = read_rack_power(session.endpoint, domain_id, "")
+    return whole if whole["currencies"] else power
+
+
+def is_complete_view(power: Mapping[str, Any], domain_id: "PowerDomainId") -> bool:
+    """Whether a node hears every member of a domain. A rack in shadow mode sends it no reports."""
+    return any(
+        all(slot["state"] != "missing" for slot in domain["slots"])
+        for domain in power["currencies"]
+        if domain["currency"] == domain_id
+    )
 
 
 def fetch_context(session: Session) -> PowerContext:

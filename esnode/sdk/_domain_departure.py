@@ -19,15 +19,19 @@ from esnode.inputs.errors import shortened_list
 from esnode.power.admin.errors import PowerCommandError
 from esnode.power.admin.layout_changes import check_no_pending_change
 from esnode.power.admin.memberships import plan_release
-from esnode.power.admin.nested_domains import slots_by_rack
-from esnode.sdk._budgets import check_not_frozen
+from esnode.power.admin.nested_domains import racks_under, slots_by_rack
+from esnode.power.site.changes import budget_of
+from esnode.sdk._bounds import (
+    check_not_frozen,
+    check_racks_may_leave,
+)
 from esnode.sdk._context import PowerContext, fetch_context, member_state
 from esnode.sdk._domains import older_racks
-from esnode.sdk._errors import Rejected, TimedOut
+from esnode.sdk._errors import LogChanged, Rejected, TimedOut
 from esnode.sdk._log import log_heads
 from esnode.sdk._plan import Plan, Run
 from esnode.sdk._session import Session
-from esnode.sdk._slots import apply_change
+from esnode.sdk._slots import apply_change, check_ledgers_run
 
 
 @dataclass(frozen=True, kw_only=True, eq=False, repr=False)
@@ -44,6 +48,9 @@ class DeparturePlan(Plan):
         context = self._wait_for_epoch(run)
         config = context.domain_configs[domain_id]
         if leaving := _holders(config, self.change):
+            check_racks_may_leave(context, config, f"taking a rack out of {domain_id}")
+            if budget_of(config) != budget_of(self.context.domain_configs[domain_id]):
+                raise LogChanged(f"the budget of {domain_id} changed, so no rack has left it")
             known = member_state(session, context, config)
             release = plan_release(config, leaving, known=known, machines=context.machines)
             run.append_power("release", release, context, is_last=False)
@@ -90,7 +97,8 @@ def plan_departure(
     )
     if change not in config.layout.pending.values():
         check_no_pending_change(config)
-    check_not_frozen(context, config, f"taking a rack out of {domain_id}")
+    check = check_not_frozen if has_left(context, config, racks) else check_racks_may_leave
+    check(context, config, f"taking a rack out of {domain_id}")
     if older := sorted(older_racks(context).intersection(racks, slots)):
         raise Rejected(
             f"upgrade {shortened_list(older)} first: an older agent stays parked after its rack "
@@ -103,12 +111,21 @@ def plan_departure(
             f"a rack can leave only while the remaining nodes are up. Start "
             f"{shortened_list(down)}, or run `esnode cluster recover NODE --powered-off`"
         )
+    if leaving := _holders(config, change):
+        check_ledgers_run(
+            session, context, config, [one for one in config.holders if one not in leaving]
+        )
     return DeparturePlan(
         steps=(f"take {shortened_list(racks)} out of {domain_id}",),
         log_heads=log_heads(context.log),
         context=context,
         change=change,
     )
+
+
+def has_left(context: PowerContext, config: DomainConfig, racks: Sequence[str]) -> bool:
+    """Whether only the commit of an interrupted departure remains."""
+    return racks_under(config, context.machines).isdisjoint(racks)
 
 
 def _holders(config: DomainConfig, change: ChangePrepared) -> list[NodeId]:

@@ -2,25 +2,31 @@
 
 from collections.abc import Sequence
 from dataclasses import dataclass
-from functools import partial
 
 from cluster.base.ids import NodeId
 from cluster.base.structs import replace
 from cluster.rack.domain_ids import domain_argument, rack_domain_id
 from cluster.rack.ledger.commands import ChangePrepared, Slot
-from cluster.rack.ledger.domain_config import DomainConfig
+from cluster.rack.ledger.domain_config import DomainConfig, domain_configs_of
 from cluster.rack.units import PowerDomainId
 from esnode.power.admin.inventory import InventoryNode
 from esnode.power.admin.layout_changes import ChangePlan
 from esnode.power.admin.nested_domains import fixed_slot, nested_slots, racks_in
+from esnode.sdk._bounds import (
+    check_limits_fit,
+)
 from esnode.sdk._budgets import BudgetChangePlan
-from esnode.sdk._context import PowerContext, fetch_context, poll_context, read_domain_power
-from esnode.sdk._errors import Rejected, TimedOut
+from esnode.sdk._context import PowerContext, fetch_context, poll_context
+from esnode.sdk._errors import Rejected
 from esnode.sdk._log import log_heads
-from esnode.sdk._members import has_reported, join_progress, plan_one_join
+from esnode.sdk._members import has_reported, plan_one_join
 from esnode.sdk._plan import Plan, Run
+from esnode.sdk._rollout import (
+    BudgetGoal,
+    MemberGoal,
+)
 from esnode.sdk._session import Session
-from esnode.sdk._slots import apply_change, plan_layout
+from esnode.sdk._slots import apply_change, check_ledgers_run, plan_layout
 
 
 @dataclass(frozen=True, kw_only=True, eq=False, repr=False)
@@ -47,30 +53,23 @@ class DomainGrowthPlan(Plan):
             apply_change(run, context, change, is_last=not self.joins, covered=covered)
         for machine, slot in self.joins:
             self._join(run, machine, slot, is_last=machine is self.joins[-1][0])
-        if self.unfixed:
-            self._wait_for_members(run)
+        members = [MemberGoal(domain_id, str(one.node_id), one.name) for one in self.machines]
+        if self.unfixed:  # a rack's static load may go only once its nodes obey the domain
+            failure = "a rack still counts as a static load too ({}); run this again"
+            run.wait_for(*members, failure=failure, seconds=run.step_timeout_seconds)
             removal = ChangePrepared(currency=domain_id, removed=self.unfixed)
             context = fetch_context(session)
             apply_change(
                 run, context, removal, covered=plan_layout(session, context, removal).effect.covered
             )
-        failure = "the racks are added, but not all of their nodes enforce a cap yet"
-        advice = f"see `esnode power status {domain_id}`"
-        return run.confirm(partial(self._progress, session), failure, advice)
-
-    def _progress(self, session: Session) -> tuple[bool, str]:
-        power = read_domain_power(session, self.context, self.domain_id)
-        states = (
-            join_progress(power, self.domain_id, str(one.node_id), one.name)
-            for one in self.machines
+        config = domain_configs_of(session.read_log().log, include_removed=True)[domain_id]
+        results = run.wait_for(
+            *members,
+            BudgetGoal(domain_id, config.version.sequence),
+            failure="the racks are added, but the budget is not enforced yet ({}); see "
+            f"`esnode power status {domain_id}`",
         )
-        return next((one for one in states if not one[0]), (True, "every new node enforces a cap"))
-
-    def _wait_for_members(self, run: Run) -> None:
-        """A rack's static load may go only once each of its nodes obeys the domain."""
-        is_done, line = run.poll(partial(self._progress, run.session), run.step_timeout_seconds)
-        if not is_done:
-            raise TimedOut(f"a rack still counts as a static load too ({line}); run this again")
+        return all(result.holds for result in results)
 
     @property
     def machines(self) -> list[InventoryNode]:
@@ -143,6 +142,8 @@ def plan_growth(
         return budget
     if config.is_removed:
         raise Rejected(f"{config.domain_id} has no budget; set one without --racks first")
+    if joins:
+        check_ledgers_run(session, context, config, None)
     layout = None
     if slots:
         changed = replace(config, budget_watts=budget.watts, peak_watts=budget.peak_watts)
@@ -150,6 +151,7 @@ def plan_growth(
         layout = plan_layout(
             session, assumed, ChangePrepared(currency=config.domain_id, slots=tuple(slots))
         )
+        check_limits_fit(context, config, layout.effect.after)
     parked = "the new nodes are parked for a few seconds, and start at their floors"
     return DomainGrowthPlan(
         steps=(

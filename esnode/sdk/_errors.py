@@ -8,6 +8,10 @@ if TYPE_CHECKING:
     from esnode.client import AgentRefused
     from esnode.sdk._outcome import Outcome
 
+LOG_CHANGED = (
+    "the operator log changed since the preview; this command was not applied, run it again"
+)
+
 
 class EsnodeError(Exception):
     """The base of every error of the library."""
@@ -37,7 +41,7 @@ class Unreachable(EsnodeError):
 
 
 class LogChanged(EsnodeError):
-    """Another change was signed after the plan was made. Plan again."""
+    """A conflicting change was signed after the plan was made. Plan again."""
 
 
 class TimedOut(EsnodeError):

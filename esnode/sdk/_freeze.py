@@ -1,13 +1,12 @@
 """Freezes and unfreezes racks. Both are records in the operator log, which reach absent nodes."""
 
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from itertools import filterfalse
 from typing import Any
 
 from cluster.base.ids import RackId
 from cluster.identity.operator_records import NOTE_CHARACTERS_MAX
-from cluster.rack.conditions import ConditionKind
 from cluster.rack.declarations import leaves_of
 from cluster.rack.domain_ids import domain_argument, is_rack_domain
 from cluster.rack.freeze import (
@@ -18,15 +17,15 @@ from cluster.rack.freeze import (
     freeze_of,
 )
 from cluster.rack.units import PowerDomainId
-from esnode.federation.freeze_status import is_too_old
-from esnode.federation.status_rows import LIVE_STATES
 from esnode.inputs.errors import shortened, shortened_list
 from esnode.power.admin.nested_domains import racks_under
 from esnode.power.site.names import name_in_file
+from esnode.readings._features import Feature, who_lacks
 from esnode.sdk._context import PowerContext, fetch_context
 from esnode.sdk._errors import Incomplete, InvalidRequest, LogChanged, NotAllowed
 from esnode.sdk._log import log_heads
 from esnode.sdk._plan import Plan, Run
+from esnode.sdk._rollout import FreezeGoal, NodeProgress, members_in
 from esnode.sdk._session import Session
 
 _NAMES_MAX = 8
@@ -49,39 +48,23 @@ class FreezePlan(Plan):
         for command in self.commands:
             statement, is_last = encode_freeze_command(command), command is self.commands[-1]
             run.append(f"freeze {command.rack}", statement, is_last=is_last)
-        verb, nodes = "frozen" if self.is_freezing else "unfrozen", list[_Node]()
-
-        def check() -> tuple[bool, str]:
-            nodes[:] = self._read_nodes(run.session)
-            able = [n for n in nodes if n["state"] in LIVE_STATES and not is_too_old(n["version"])]
-            waiting = [node for node in able if not self._has_followed(node)]
-            line = f"{len(able) - len(waiting)} of {len(able)} nodes are {verb}"
-            return not waiting, line + (f", waiting for {_names(waiting)}" if waiting else "")
-
-        is_confirmed = run.confirm(
-            check,
-            f"not every node is {verb} yet",
+        (result,) = run.wait_for(
+            FreezeGoal(self.racks, self.is_freezing),
+            failure=f"not every node is {'frozen' if self.is_freezing else 'unfrozen'} yet ({{}}); "
             "the record stays in force; see `esnode cluster alerts`",
+            on_poll=lambda: self._check_current(run.session),
         )
-        if self.is_freezing and (older := [one for one in nodes if is_too_old(one["version"])]):
+        if result.is_stuck:
+            older = result.names(NodeProgress.TOO_OLD)
             raise Incomplete(f"the other nodes are frozen, but {_too_old(older)}")
-        return is_confirmed
+        return result.holds
 
-    def _read_nodes(self, session: Session) -> list[_Node]:
-        """Return the nodes in scope, after checking that the change still stands."""
-        nodes = _nodes_in(session.status(), self.racks)
+    def _check_current(self, session: Session) -> None:
         freezes = active_freezes(session.read_log().log)
-        for rack in {node["rack"] for node in nodes}:
+        for rack in self.racks or {node["rack"] for node in members_in(session.status(), None)}:
             if (freeze_of(freezes, rack) is not None) != self.is_freezing:
                 change = "unfrozen" if self.is_freezing else "frozen"
                 raise LogChanged(f"another command has {change} {rack}; see `esnode cluster log`")
-        return nodes
-
-    def _has_followed(self, node: _Node) -> bool:
-        flags = node["flags"] or ()
-        if not self.is_freezing:
-            return ConditionKind.FROZEN not in flags
-        return ConditionKind.FROZEN in flags and ConditionKind.FREEZE_PENDING not in flags
 
 
 def plan_freeze(session: Session, rack: str | None, reason: str) -> FreezePlan:
@@ -94,7 +77,7 @@ def plan_freeze(session: Session, rack: str | None, reason: str) -> FreezePlan:
     whole = next((one for one in freezes if one.rack is None and not one.except_racks), None)
     earlier = {one: freeze_of(freezes, one) if one else whole for one in racks or (None,)}
     notes = (f"already frozen by {one.operator} ({one.reason})" for one in earlier.values() if one)
-    gaps = _gaps(context, _nodes_in(session.status(), racks))
+    gaps = _gaps(context, members_in(session.status(), racks))
     commands = tuple(FreezeCommand(rack=one, reason=reason) for one in earlier if not earlier[one])
     step = f"freeze {place}: fix GPU limits; stop trading, migration and policies"
     return FreezePlan(
@@ -181,7 +164,7 @@ def _gaps(context: PowerContext, nodes: Sequence[_Node]) -> Iterator[str]:
     budgeted = {node["rack"] for node in nodes if node["id"] in covered}
     for rack in sorted({node["rack"] for node in nodes} - budgeted):
         yield f"{rack} has no power budget: its automatic actions stop, but its GPU limits stay"
-    if older := [node for node in nodes if is_too_old(node["version"])]:
+    if older := who_lacks(Feature.FREEZES, ((node["name"], node["version"]) for node in nodes)):
         yield _too_old(older)
     if observing := [node for node in nodes if "observe:power" in (node["flags"] or ())]:
         yield f'no limit is written where power_control = "observe": {_names(observing)}'
@@ -192,16 +175,12 @@ def _gaps(context: PowerContext, nodes: Sequence[_Node]) -> Iterator[str]:
         )
 
 
-def _too_old(nodes: Sequence[_Node]) -> str:
+def _too_old(names: Sequence[str]) -> str:
     return (
-        f"agents older than 0.4.0 cannot follow a freeze: {_names(nodes)}. They stay within the "
+        f"agents older than {Feature.FREEZES.version} cannot follow a freeze: "
+        f"{shortened_list(names, _NAMES_MAX)}. They stay within the "
         "budget, but keep trading power and acting automatically; upgrade them"
     )
-
-
-def _nodes_in(status: dict[str, Any], racks: Collection[str] | None) -> list[_Node]:
-    members = (node for node in status["nodes"] if node["state"] not in ("left", "removed"))
-    return [node for node in members if racks is None or node["rack"] in racks]
 
 
 def _names(nodes: Sequence[_Node]) -> str:

@@ -10,9 +10,10 @@ from esnode.inputs.errors import shortened
 from esnode.power.status_limits import OVER
 from esnode.readings.schemas.limits import LimitDocument, LimitList
 from esnode.runtime.times import utc_text
-from esnode.sdk._context import read_power, read_rack_power
 from esnode.sdk._errors import InvalidRequest, Rejected, TimedOut
 from esnode.sdk._progress import OnProgress, poll
+from esnode.sdk._rollout import LimitGoal
+from esnode.sdk._watch import Watch
 
 
 def fetch_limits(endpoint: AgentEndpoint) -> LimitList:
@@ -30,39 +31,21 @@ def find_limit(ids: Collection[str], text: str) -> str:
     return matches[0]
 
 
-class Compliance:
+class Compliance(Watch):
     """Tracks which racks have reported that they are within a limit."""
 
     def __init__(self, endpoint: AgentEndpoint, rack_watts: Mapping[str, int]) -> None:
-        self._endpoint, self._count = endpoint, len(rack_watts)
-        self._waiting = dict(rack_watts)
-        self._causes: dict[str, str] = {}
-
-    def check(self) -> tuple[bool, str]:
-        """Read the racks that are not within the limit yet."""
-        local = read_power(self._endpoint)
-        for rack, watts in list(self._waiting.items()):
-            domain_id, power = domain_id_of(rack), local
-            if rack != local["rack"] and all(
-                one["currency"] != domain_id for one in local["currencies"]
-            ):
-                power = read_rack_power(self._endpoint, rack, local["rack"])
-            domains = (one for one in power["currencies"] if one["currency"] == domain_id)
-            in_force = next((one.get("limit") for one in domains), None)
-            if in_force and in_force["watts"] <= watts and in_force["is_met"]:
-                del self._waiting[rack]
-            self._causes[rack] = (in_force or {}).get(
-                "cause"
-            ) or "no node of the rack reports the limit"
-        done = self._count - len(self._waiting)
-        return not self._waiting, f"{done} of {self._count} racks are within the limit"
+        goals = (LimitGoal(domain_id_of(rack), watts) for rack, watts in rack_watts.items())
+        super().__init__(endpoint, goals, "racks are within the limit")
+        self._racks = list(rack_watts)
 
     def failure(self, last_line: str) -> TimedOut:
         """Return the error for a wait that ended with this progress line."""
         return TimedOut(
             *(
-                f"{rack} is not within its limit yet: {self._causes.get(rack, last_line)}"
-                for rack in self._waiting
+                f"{rack} is not within its limit yet: {result.reason or last_line}"
+                for rack, result in zip(self._racks, self.results, strict=True)
+                if not result.holds
             )
         )
 

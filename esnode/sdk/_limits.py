@@ -24,7 +24,10 @@ from cluster.identity.limit_records import (
 )
 from cluster.identity.operator_records import NOTE_CHARACTERS_MAX, SignedRecord
 from cluster.rack.domain_ids import domain_argument
+from cluster.rack.ledger.domain_config import domain_configs_of
+from esnode.inputs.errors import shortened_list
 from esnode.power.admin.budgets import find_domain_config
+from esnode.power.admin.nested_domains import racks_under
 from esnode.power.curtailment.periods import cut_periods, plan_periods
 from esnode.power.curtailment.plan import RackTarget, divide_limit, target_watts
 from esnode.power.site.divisions import leaf_budgets, top_budgets
@@ -65,6 +68,7 @@ class LimitPlan(Plan):
                 now += 1  # the same terms in the same second would be that cancelled limit
             signed = records[-1]
             run.post("limit", records, limit_id=limit_id(signed.hash))
+        self._check_scope(log)
         terms = cast("LimitAdded", decode_limit_command(signed.record.statement))
         if not run.timeout_seconds or terms.periods[0].start_unix_seconds > now:
             return False
@@ -75,6 +79,18 @@ class LimitPlan(Plan):
         if self.unlimited:
             raise Incomplete(*self.shortfalls)
         return True
+
+    def _check_scope(self, log: VerifiedLog) -> None:
+        """Report the racks that have left a limited domain since the preview."""
+        configs, nodes = domain_configs_of(log.log), self.context.machines
+        for target in self.targets:
+            present = configs.get(target.config.domain_id)
+            kept = racks_under(present, nodes) if present else ()
+            if left := sorted(racks_under(target.config, nodes).difference(kept)):
+                raise Incomplete(
+                    f"the limit is signed, but {shortened_list(left)} left {target.rack} since the "
+                    "preview; run the command again"
+                )
 
     def _sign(self, session: Session, log: VerifiedLog, now: int) -> tuple[SignedRecord, ...]:
         terms = replace(self.terms, periods=_within_lifetime(session, self.periods_at(now)))

@@ -2,7 +2,6 @@
 
 from collections.abc import Mapping
 from dataclasses import dataclass, replace
-from typing import Any
 
 from cluster.rack.domain_ids import is_rack_domain, rack_domain_id
 from cluster.rack.ledger.commands import ChangePrepared, JoinCommand, Slot
@@ -20,12 +19,11 @@ from esnode.sdk._context import (
     fetch_context,
     member_state,
     poll_context,
-    read_domain_power,
-    read_power,
 )
 from esnode.sdk._errors import InvalidRequest
 from esnode.sdk._log import log_heads
 from esnode.sdk._plan import Plan, Run
+from esnode.sdk._rollout import MemberGoal, RetirementGoal
 from esnode.sdk._session import Session
 from esnode.sdk._slots import LayoutPlan, apply_change, configs_above, plan_layout
 from esnode.sdk._text import reserved_floor_hint
@@ -49,18 +47,12 @@ class JoinPlan(Plan):
             plan._sign(run, context, is_last=False)
             context = fetch_context(run.session)
         self._sign(run, context, is_last=True)
-
-        def check() -> tuple[bool, str]:
-            for plan in (*self.above, self):
-                power = read_domain_power(run.session, context, plan.command.domain_id)
-                is_done, line = join_progress(power, plan.command.domain_id, node_id, name)
-                if not is_done:
-                    break
-            return is_done, line
-
-        return run.confirm(
-            check, f"{name} does not enforce a cap yet", f"`esnode power explain {name}` says why"
+        results = run.wait_for(
+            *(MemberGoal(plan.command.domain_id, node_id, name) for plan in (*self.above, self)),
+            failure=f"{name} does not enforce a cap yet ({{}}); "
+            f"`esnode power explain {name}` says why",
         )
+        return all(result.holds for result in results)
 
     def _sign(self, run: Run, context: PowerContext, *, is_last: bool) -> None:
         session, command, step = run.session, self.command, f"join {self.command.domain_id}"
@@ -90,13 +82,9 @@ class RetirementPlan(Plan):
     def _execute(self, run: Run) -> bool:
         command = self.effect.decree
         run.append_power("retire", command, self.context)
-        return run.confirm(
-            lambda: retire_progress(
-                read_power(run.session.endpoint), command.domain_id, command.epoch.number
-            ),
-            "not every node has acknowledged yet",
-            "see `esnode power status`",
-        )
+        goal = RetirementGoal(command.domain_id, command.epoch.number)
+        failure = "not every node has acknowledged yet ({}); see `esnode power status`"
+        return run.wait_for(goal, failure=failure)[0].holds
 
 
 def plan_join(
@@ -269,38 +257,6 @@ def _join_command(
         machines=context.machines,
         creates_slot=creates_slot,
     )
-
-
-def join_progress(
-    power: dict[str, Any], currency: str, node_id: str, name: str
-) -> tuple[bool, str]:
-    """Return whether a new member enforces a cap, and a progress line."""
-    for domain in power["currencies"]:
-        for slot in domain["slots"] if domain["currency"] == currency else ():
-            if slot["node_id"] == node_id:
-                state = str(slot["state"])
-                return state in ("enforcing", "static"), f"{name} in slot {slot['slot']}: {state}"
-    return False, f"{name} is not in its slot yet"
-
-
-def retire_progress(power: dict[str, Any], currency: str, before: int) -> tuple[bool, str]:
-    """Return whether epoch `before` has ended, and a progress line."""
-    for domain in power["currencies"]:
-        if domain["currency"] == currency:
-            if domain["epoch"][0] > before:
-                return True, (
-                    "node decommissioned; the watts above its floor were redistributed. Its "
-                    "floor stays reserved for the slot until `esnode power slot remove`"
-                )
-            absent = (domain["closing"] or {}).get("absent") or ()
-            waits = ", ".join(str(name) for name in absent[:4])
-            return (
-                False,
-                f"waiting for acknowledgement from {waits}"
-                if waits
-                else "decommissioning is in progress",
-            )
-    return False, "this node is no longer in the power domain"
 
 
 def find_retiring_node(context: PowerContext, text: str) -> InventoryNode:

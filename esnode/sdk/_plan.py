@@ -3,7 +3,7 @@
 1. Planning reads the cluster and signs nothing.
 2. A plan remembers each record before it is posted. When the plan is applied again, a step whose
    record is in the log is skipped, so no step takes effect twice, even if a response was lost.
-3. A step that depends on a snapshot is signed only while the log is as the snapshot has it.
+3. A step that depends on a snapshot is signed only if no later record conflicts with it.
 """
 
 from abc import ABC, abstractmethod
@@ -13,14 +13,15 @@ from typing import TYPE_CHECKING, Any, TypeVar, cast
 
 from cluster.identity.operator_records import OpaqueCommand, OperatorStatement, SignedRecord
 from cluster.rack.ledger.commands import PowerCommand, encode_power_command
-from esnode.sdk._errors import EsnodeError, LogChanged, TimedOut, translated
-from esnode.sdk._log import VerifiedLog, log_heads, post_records
+from esnode.sdk._errors import EsnodeError, TimedOut, translated
+from esnode.sdk._log import VerifiedLog, post_records
 from esnode.sdk._outcome import Outcome
 from esnode.sdk._progress import POLL_SECONDS, Check, OnProgress, check_seconds, poll
 from esnode.sdk._session import Session
 
 if TYPE_CHECKING:
     from esnode.sdk._context import PowerContext
+    from esnode.sdk._rollout import Goal, Rollout
 
 _T = TypeVar("_T")
 
@@ -124,21 +125,14 @@ class Run:
         step: str,
         statement: OperatorStatement,
         *,
-        heads: frozenset[str] | None = None,
         by_authority: bool = False,
         is_last: bool = True,
     ) -> None:
-        """Sign and post a statement, unless that is done. With `heads`, the log must have them."""
+        """Sign and post a statement, unless that is done."""
         log = self.session.read_log()
         if self.accepted_record(step, log):
             return
-        if heads is None:
-            self.session.note_log_problems(log)
-        elif log_heads(log) != heads and not self._has_only_registered(log, heads):
-            raise LogChanged(
-                "the operator log changed since the preview; this command was not applied, run "
-                "it again"
-            )
+        self.session.note_log_problems(log)
         self.post(
             step, self.session.sign(log, statement, by_authority=by_authority), is_last=is_last
         )
@@ -147,15 +141,19 @@ class Run:
         self, step: str, command: PowerCommand, context: "PowerContext", *, is_last: bool = True
     ) -> None:
         """Append a power command that was validated against a snapshot."""
-        kind, body = encode_power_command(command)
-        self.append(
-            step, OpaqueCommand(kind=kind, body=body), heads=log_heads(context.log), is_last=is_last
-        )
+        from esnode.sdk._conflicts import rebase
 
-    def _has_only_registered(self, log: VerifiedLog, heads: frozenset[str]) -> bool:
-        """Whether the only change is the key's registration, from an interrupted attempt."""
-        own: set[str] = self._journal.get("registrations", set())
-        return bool(log_heads(log) & own) and log_heads(log) - own <= heads
+        log = self.session.read_log()
+        if self.accepted_record(step, log):
+            return
+        if (rebased := rebase(command, context, log)) is None:
+            line = f"another command has lowered {command.domain_id} further; that budget stays"
+            self.session.report("accepted" if is_last else "note", line)
+            return
+        kind, body = encode_power_command(rebased)
+        self.post(
+            step, self.session.sign(log, OpaqueCommand(kind=kind, body=body)), is_last=is_last
+        )
 
     def post(
         self,
@@ -167,9 +165,6 @@ class Run:
     ) -> None:
         """Post the records of a step, whose own record is the last, and report each."""
         self._journal.setdefault(step, []).append(records[-1])
-        self._journal.setdefault("registrations", set()).update(
-            one.hash.hex() for one in records[:-1]
-        )
         for record in records:
             (line,) = post_records(self.session.endpoint, [record])
             self.records.append(line)
@@ -182,6 +177,32 @@ class Run:
     def poll(self, check: Check, seconds: float) -> tuple[bool, str]:
         """Poll with this run's callback and interval."""
         return poll(check, seconds, self.session.on_progress, self.poll_seconds)
+
+    def wait_for(
+        self,
+        *goals: "Goal",
+        failure: str,
+        seconds: float | None = None,
+        summary: str = "",
+        on_poll: Callable[[], object] = lambda: None,
+    ) -> "list[Rollout]":
+        """Wait until the goals are final, or raise `TimedOut` with the reason at `{}` in `failure`.
+
+        Without `seconds`, this is the wait after the last record, which a timeout of 0 skips.
+        """
+        from esnode.sdk._watch import Watch
+
+        watch = Watch(self.session.endpoint, goals, summary)
+
+        def check() -> tuple[bool, str]:
+            on_poll()
+            return watch.check()
+
+        if goals and (seconds is not None or self.timeout_seconds):
+            is_done, line = self.poll(check, self.timeout_seconds if seconds is None else seconds)
+            if not is_done:
+                raise TimedOut(failure.replace("{}", line))
+        return watch.results
 
     def confirm(self, check: Check, failure: str, advice: str) -> bool:
         """Wait for the effect of the last record; return False at once if the timeout is 0."""

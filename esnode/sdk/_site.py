@@ -4,17 +4,17 @@ Each step is planned again just before it is signed, and a new plan starts from 
 interrupted run is resumed by applying the same file.
 """
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from functools import partial
 from math import inf
 
 from cluster.rack.declarations import Declaration, encode_declaration, leaves_of
 from cluster.rack.domain_ids import domain_argument, domain_kind, is_rack_domain, rack_domain_id
-from cluster.rack.ledger.domain_config import DomainConfig
+from cluster.rack.ledger.domain_config import DomainConfig, domain_configs_of
 from cluster.rack.ledger.layout import Layout
 from cluster.rack.ledger.nesting import nested_slot_name
-from cluster.rack.units import PowerDomainId
+from cluster.rack.units import WATTS_MAX, PowerDomainId
 from esnode.inputs.errors import first_errors, shortened_list
 from esnode.power.admin.budgets import oversized_notes
 from esnode.power.admin.cuts import within_cut
@@ -32,13 +32,20 @@ from esnode.power.site.changes import (
 from esnode.power.site.file import Site, SiteDomain
 from esnode.power.site.names import name_in_file
 from esnode.sdk import _budgets
-from esnode.sdk._context import PowerContext, fetch_context, read_domain_power
-from esnode.sdk._domain_departure import plan_departure
+from esnode.sdk._bounds import (
+    check_racks_may_leave,
+)
+from esnode.sdk._context import PowerContext, fetch_context
+from esnode.sdk._domain_departure import has_left, plan_departure
 from esnode.sdk._domains import older_racks, plan_domain
-from esnode.sdk._errors import EsnodeError, LogChanged, TimedOut, translated
+from esnode.sdk._errors import EsnodeError, LogChanged, Rejected, translated
 from esnode.sdk._log import log_heads
 from esnode.sdk._members import plan_join
 from esnode.sdk._plan import Plan, Run
+from esnode.sdk._rollout import (
+    BudgetGoal,
+    SiteGoal,
+)
 from esnode.sdk._session import Session
 from esnode.sdk._slots import plan_slot
 from esnode.sdk._text import budget_text
@@ -63,7 +70,13 @@ class SitePlan(Plan):
         if run.timeout_seconds:
             changed = (one.domain_id for one in self.changes if one.layout is not None)
             _wait_for_bounds(run, changed, "every change is signed")
-        return self._confirm(run)
+        # The whole site, since an earlier run may have ended before its nodes followed.
+        (result,) = run.wait_for(
+            SiteGoal(tuple(self.site)),
+            failure="the budgets match the file, but are not all enforced ({}); see "
+            "`esnode power site status`",
+        )
+        return result.holds
 
     def _apply_stages(self, run: Run, first: float, end: float) -> None:
         for number, change in enumerate(self.changes):
@@ -78,30 +91,6 @@ class SitePlan(Plan):
             grown = (one for one in self.changes if one.action is Action.CHANGE_RACKS)
             leaving.update(rack for one in grown for rack in one.racks)
         return (key for key, one in self.site.items() if leaving.intersection(one.racks))
-
-    def _confirm(self, run: Run) -> bool:
-        """Check the whole site, since an earlier run may have ended before its nodes followed."""
-        observed: list[str] = []
-
-        def check() -> tuple[bool, str]:
-            status = run.session.status()
-            known = {one["id"]: one for one in status.get("domains", ())}
-            for rack in status["racks"]:
-                known[rack_domain_id(rack["id"])] = rack.get("domain") or rack["power"]
-            # Without a node in the cluster, a rack has no grade to wait for.
-            keys = (key for key in self.site if key in known or not is_rack_domain(key))
-            states = [(self.site[key].name, known.get(key, {})) for key in keys]
-            observed[:] = [name for name, state in states if state.get("is_shadow")]
-            names = [name for name, state in states if state.get("grade") not in ("A", "B")]
-            line = f"{len(states) - len(names)} of {len(states)} budgets are enforced"
-            waiting = [name for name in names if name not in observed]
-            return not waiting, line + f"; waiting for {shortened_list(waiting)}" * bool(waiting)
-
-        failure = "the budgets match the file, but are not all enforced"
-        is_confirmed = run.confirm(check, failure, "see `esnode power site status`")
-        if observed:
-            run.session.note(f"in shadow mode, and so not enforced: {shortened_list(observed, 8)}")
-        return is_confirmed and not observed
 
     def _bounds_before_raising(self) -> Iterator[PowerDomainId]:
         """Yield what this plan tightens, and whatever an interrupted one may have tightened."""
@@ -119,40 +108,74 @@ class SitePlan(Plan):
             yield from leaves if changed & {domain_id, *leaves} else ()
 
     def _apply(self, run: Run, change: SiteChange) -> None:
-        session, name, after = run.session, domain_argument(change.domain_id), change.after
+        session, name = run.session, domain_argument(change.domain_id)
         session.report("status", describe(change))
-        context = fetch_context(session)
-        present = context.divided_domains.get(change.domain_id)
-        present_budget = present or context.domain_configs.get(change.domain_id)
-        if change.before and (present_budget and budget_of(present_budget)) not in (
-            change.before,
-            after,
-        ):
-            raise LogChanged(f"the budget of {name} changed since the preview; run this again")
-        if change.action is Action.FIXED_RACK:
-            _check_fixed_rack(context, *change.load)
-        if change.action in (Action.STATIC_LOAD, Action.FIXED_RACK):
-            step: Plan = plan_slot(
-                session, name, *change.load, is_static=True, node=None, exists=None
-            )
-        elif change.action is Action.REMOVE_RACKS:
-            step = plan_departure(session, change.domain_id, change.racks)
-        elif change.action in (Action.DIVIDE, Action.METERS) or (present and after is None):
+        with session.snapshot():  # a cut must not arrive between this check and the step's plan
+            context = fetch_context(session)
+            after = self._within_concurrent_cut(session, context, change)
+            step = _plan_step(session, context, change, after)
+        if step is None:
             run.append(f"{change.action.name} {name}", encode_declaration(_declaration(change)))
             return
-        elif after is None:
-            step = _budgets.plan_budget_removal(session, name)
-        else:
-            if change.action is Action.LOWER:
-                declaration = encode_declaration(_declaration(change))
-                run.append(f"declare {name} {after}", declaration, is_last=False)
-            step = _plan_budget(session, change, after)
+        if change.action is Action.LOWER and after == change.after:
+            declaration = encode_declaration(_declaration(change))
+            run.append(f"declare {name} {after}", declaration, is_last=False)
         # Enforcement is awaited later, for all domains at once and despite failed nodes.
         inner = Run(session, 0, run.step_timeout_seconds, run.poll_seconds)
         try:
             inner.execute(step)
         finally:
             run.records += inner.records
+
+    def _within_concurrent_cut(
+        self, session: Session, context: PowerContext, change: SiteChange
+    ) -> Budget | None:
+        """Return the budget for a step, or stop if it could undo another operator's change."""
+        key, after = change.domain_id, change.after
+        earlier = reversed(self.changes[: self.changes.index(change)])
+        planned = (one.after for one in earlier if one.domain_id == key and one.after)
+        expected, present = next(planned, _budget_in(self.context, key)), _budget_in(context, key)
+        if present in (expected, after):
+            return after
+        line = f"the budget of {domain_argument(key)} changed since the preview"
+        is_lifting = change.action in (
+            Action.DIVIDE,
+            Action.RAISE,
+            Action.REMOVE_RACKS,
+            Action.REMOVE,
+        )
+        if is_lifting or present is None:
+            raise LogChanged(f"{line}; run this again")
+        if after and after.at_most(present) != after:
+            session.note(f"{line}, and is not raised above {present.watts:,} W")
+        return after and after.at_most(present)
+
+
+def _budget_in(context: PowerContext, domain_id: PowerDomainId) -> Budget | None:
+    present = context.divided_domains.get(domain_id) or context.domain_configs.get(domain_id)
+    return None if present is None else budget_of(present)
+
+
+def _plan_step(
+    session: Session, context: PowerContext, change: SiteChange, budget: Budget | None
+) -> Plan | None:
+    """Return None for a step that is only a declaration."""
+    key, name = change.domain_id, domain_argument(change.domain_id)
+    if change.action is Action.FIXED_RACK:
+        _check_fixed_rack(context, *change.load)
+    if change.action in (Action.STATIC_LOAD, Action.FIXED_RACK):
+        return plan_slot(session, name, *change.load, is_static=True, node=None, exists=None)
+    if change.action is Action.REMOVE_RACKS:
+        return plan_departure(session, key, change.racks)
+    if change.action in (Action.DIVIDE, Action.METERS):
+        return None
+    if budget is not None:
+        return _plan_budget(session, change, budget)
+    if key in context.divided_domains:
+        return None
+    if key in context.domain_configs:
+        check_racks_may_leave(context, context.domain_configs[key], f"removing {key}")
+    return _budgets.plan_budget_removal(session, name)
 
 
 def _declaration(change: SiteChange) -> Declaration:
@@ -193,44 +216,14 @@ def _plan_budget(session: Session, change: SiteChange, budget: Budget) -> Plan:
 
 def _wait_for_bounds(run: Run, domain_ids: Iterable[PowerDomainId], so_far: str) -> None:
     """Wait until the caps of each domain are within its budget. A failed node need not answer."""
-    context = fetch_context(run.session)
-    waiting = {one: "" for one in domain_ids if one in context.domain_configs}
-    if not (count := len(waiting)):
-        return
-
-    def check() -> tuple[bool, str]:
-        for domain_id in list(waiting):
-            waiting[domain_id] = _why_unbounded(run.session, context, domain_id)
-            if not waiting[domain_id]:
-                del waiting[domain_id]
-        first = (f"; {name_in_file(key)}: {why}" for key, why in waiting.items())
-        return (
-            not waiting,
-            f"{count - len(waiting)} of {count} changed budgets hold{next(first, '')}",
-        )
-
-    is_done, line = run.poll(check, max(run.timeout_seconds, run.step_timeout_seconds))
-    if not is_done:
-        raise TimedOut(f"{so_far}, but only {line}. Apply the file again to go on")
-
-
-def _why_unbounded(session: Session, context: PowerContext, domain_id: PowerDomainId) -> str:
-    config = context.domain_configs[domain_id]
-    power = read_domain_power(session, context, domain_id)
-    for domain in (one for one in power["currencies"] if one["currency"] == domain_id):
-        if domain["version"] < config.version.sequence:
-            break
-        if domain.get("is_shadow"):
-            return ""
-        if domain["grade"] == "C":
-            return str(domain["grade_reason"])
-        # Below grade C, the others have made up for the last cap of each silent node.
-        reachable = [slot for slot in domain["slots"] if slot["state"] != "silent"]
-        is_done, line = _budgets.budget_progress(
-            {"currencies": [{**domain, "slots": reachable}]}, domain_id, config.version.sequence - 1
-        )
-        return "" if is_done else line
-    return "no node has reported the budget yet"
+    configs = domain_configs_of(run.session.read_log().log)
+    keys = (key for key in dict.fromkeys(domain_ids) if key in configs)
+    run.wait_for(
+        *(BudgetGoal(key, configs[key].version.sequence) for key in keys),
+        summary="changed budgets hold",
+        seconds=max(run.timeout_seconds, run.step_timeout_seconds),
+        failure=f"{so_far}, but only {{}}. Apply the file again to go on",
+    )
 
 
 def plan_site(
@@ -258,8 +251,10 @@ def plan_site(
     changes = [one for one in changes if has_racks or not is_rack_domain(one.domain_id)]
     raise_if_any(first_errors(_refusals(session, context, site, changes)))
     for change in changes:
-        if change.action is Action.REMOVE and change.domain_id in context.domain_configs:
-            _budgets.check_not_frozen(context, context.domain_configs[change.domain_id])
+        if config := context.domain_configs.get(change.domain_id):
+            if change.action is Action.REMOVE:
+                check_racks_may_leave(context, config, f"removing {config.domain_id}")
+            _check_cut_stays(context, site, change, allowed)
         if change.layout and change.after and change.action is not Action.LOWER:
             slots, noun = change.layout.slots, domain_kind(change.domain_id)
             notes = oversized_notes(change.after.watts, slots, context.machines, noun)
@@ -272,6 +267,28 @@ def plan_site(
         site=site,
         changes=tuple(changes),
     )
+
+
+def _check_cut_stays(
+    context: PowerContext,
+    site: Site,
+    change: SiteChange,
+    allowed: Callable[[DomainConfig, Budget], Budget],
+) -> None:
+    """Refuse to take racks out of a domain that was cut outside the file."""
+    config = context.domain_configs[change.domain_id]
+    if change.action is Action.REMOVE:
+        wanted = Budget(WATTS_MAX, None)
+    elif change.action is Action.REMOVE_RACKS and not has_left(context, config, change.racks):
+        wanted = budget_of(site[change.domain_id])
+    else:
+        return
+    if allowed(config, wanted) != wanted:
+        raise Rejected(
+            f"{name_in_file(change.domain_id)} was cut to {budget_text(*budget_of(config))} "
+            f"outside the file, and racks would escape the cut ({describe(change)}). "
+            "End the cut first, or pass --undo-cuts"
+        )
 
 
 def _whole_racks(context: PowerContext, config: DomainConfig) -> tuple[str, ...]:
@@ -344,7 +361,19 @@ def _refusals(
 ) -> Iterator[str]:
     """Try each step that does not depend on an earlier one, so that none fails half-way."""
     lowered = {one.domain_id for one in changes if one.action is Action.LOWER}
+    pending = {key for key, one in context.domain_configs.items() if one.layout.pending}
+    reshaped: set[PowerDomainId] = set()
     for change in changes:
+        racks = {*change.racks, *(site[change.domain_id].racks if change.domain_id in site else ())}
+        if config := context.domain_configs.get(change.domain_id):
+            racks.update(racks_in(config, context.machines))
+        involved = {change.domain_id, *map(rack_domain_id, racks)}
+        # An earlier step may finish what an interrupted run has left pending.
+        is_resumed = involved & pending and involved & reshaped
+        if change.action in (Action.STATIC_LOAD, Action.CHANGE_RACKS, Action.FIXED_RACK):
+            reshaped.add(change.domain_id)
+        if is_resumed:
+            continue
         names = (rack_domain_id(rack) for rack in change.racks)
         needed = (*names, *[change.domain_id] * (change.action is Action.CHANGE_RACKS))
         is_ready = change.layout is not None and all(

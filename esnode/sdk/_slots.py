@@ -6,7 +6,6 @@ The domains above a rack have the same slots, and change first.
 from collections.abc import Collection
 from dataclasses import dataclass, replace
 from fractions import Fraction
-from typing import Any
 
 from cluster.base.ids import NodeId
 from cluster.base.structs import replace as replace_fields
@@ -15,6 +14,7 @@ from cluster.rack.ledger.commands import MILLION, ChangeFinished, ChangePrepared
 from cluster.rack.ledger.domain_config import DomainConfig
 from cluster.rack.ledger.layout import change_text
 from cluster.rack.units import PowerDomainId
+from esnode.inputs.errors import shortened_list
 from esnode.power.admin.budgets import find_domain_config
 from esnode.power.admin.errors import raise_if_any
 from esnode.power.admin.inventory import InventoryDomain, find_domain, read_domains
@@ -25,15 +25,17 @@ from esnode.power.admin.layout_changes import (
     find_slot,
     floor_for,
     plan_change,
-    rack_argument,
     slot_name,
 )
 from esnode.power.admin.nested_domains import domains_above, nested_change
 from esnode.power.admin.node_lookup import check_rack, find_machine
-from esnode.sdk._context import PowerContext, fetch_context, read_domain_power
+from esnode.sdk._context import PowerContext, fetch_context, is_complete_view, read_domain_power
 from esnode.sdk._errors import InvalidRequest, LogChanged, Rejected, TimedOut, parsing_response
 from esnode.sdk._log import log_heads
 from esnode.sdk._plan import Plan, Run
+from esnode.sdk._rollout import (
+    LayoutGoal,
+)
 from esnode.sdk._session import Session
 from esnode.sdk._text import parked_warnings
 
@@ -53,8 +55,7 @@ class LayoutPlan(Plan):
         for effect in self.above:
             apply_change(run, context, effect.change, is_last=False, covered=effect.covered)
             context = fetch_context(run.session)
-        apply_change(run, context, self.effect.change, covered=self.effect.covered)
-        return True
+        return apply_change(run, context, self.effect.change, covered=self.effect.covered)
 
 
 @dataclass(frozen=True, kw_only=True, eq=False, repr=False)
@@ -216,7 +217,8 @@ def fetch_domain(
     session: Session, context: PowerContext, domain_id: PowerDomainId
 ) -> InventoryDomain:
     """Return the state of any power domain."""
-    if find_domain(context.domains, domain_id):
+    is_heard = is_rack_domain(domain_id) or is_complete_view(context.power, domain_id)
+    if is_heard and find_domain(context.domains, domain_id):
         return context.member_domain(domain_id)
     power = read_domain_power(session, context, domain_id)
     with parsing_response(session.endpoint.shown):
@@ -230,6 +232,25 @@ def fetch_domain(
     return domain
 
 
+def check_ledgers_run(
+    session: Session, context: PowerContext, config: DomainConfig, needed: Collection[NodeId] | None
+) -> None:
+    """Refuse to change a domain's racks if a `needed` node, or else every member, only observes."""
+    domains = read_domain_power(session, context, config.domain_id)["currencies"]
+    slots = (
+        slot for one in domains if one["currency"] == config.domain_id for slot in one["slots"]
+    )
+    observing = {slot["node_id"] for slot in slots if slot.get("is_observing")}
+    nodes = config.holders if needed is None else needed
+    names = [context.names.get(one, one.short) for one in nodes if one.hex() in observing]
+    if names and (needed is not None or len(names) == len(nodes)):
+        raise Rejected(
+            f"the racks of {config.domain_id} cannot change in shadow mode "
+            f"({shortened_list(names)}), in which no power is traded. "
+            "Rename the domain in the site file, and apply with --prune"
+        )
+
+
 def apply_change(
     run: Run,
     context: PowerContext,
@@ -237,32 +258,33 @@ def apply_change(
     *,
     is_last: bool = True,
     covered: Collection[str] = (),
-) -> None:
-    """Apply a validated change, or resume it if it is pending. It does not wait for `covered`."""
+) -> bool:
+    """Apply or resume a validated change, without waiting for `covered`. False in shadow mode."""
     session, domain_id = run.session, change.domain_id
     if run.accepted_record(f"commit {change}", session.read_log()):
-        return
+        return True
     if change not in context.domain_configs[domain_id].layout.pending.values():
         run.append_power(f"prepare {change}", change, context, is_last=False)
         context = fetch_context(session)
-    change_id = _pending_id(context, change)
-
-    def check() -> tuple[bool, str]:
-        return _progress(read_domain_power(session, context, domain_id), change_id, covered)
-
-    run.poll(check, run.step_timeout_seconds)
-    context = fetch_context(session)
-    change_id, config = _pending_id(context, change), context.domain_configs[domain_id]
-    is_acknowledged, line = check()
-    if not is_acknowledged:
-        raise TimedOut(
-            f"timed out after {run.step_timeout_seconds:g}s {line}. The change is pending and caps "
-            "stay lowered. Run this command again to finish it, or "
-            f"`esnode power slot cancel {rack_argument(config)}`"
+    try:
+        (result,) = run.wait_for(
+            LayoutGoal(domain_id, _pending_id(context, change), covered),
+            seconds=run.step_timeout_seconds,
+            failure=f"timed out after {run.step_timeout_seconds:g}s {{}}. The change is pending "
+            "and caps stay lowered. Run this command again to finish it, or "
+            f"`esnode power slot cancel {domain_argument(domain_id)}`",
         )
+    except TimedOut:
+        _pending_id(fetch_context(session), change)  # another operator may have ended it
+        raise
+    before, context = context.domain_configs[domain_id], fetch_context(session)
+    change_id, config = _pending_id(context, change), context.domain_configs[domain_id]
+    if change_id not in before.layout.pending or config.holders != before.holders:
+        return apply_change(run, context, change, is_last=is_last, covered=covered)
     check_room(config, change)
     commit = ChangeFinished(currency=domain_id, change_id=change_id, is_committed=True)
     run.append_power(f"commit {change}", commit, context, is_last=is_last)
+    return result.holds
 
 
 def _pending_id(context: PowerContext, change: ChangePrepared) -> str:
@@ -276,14 +298,3 @@ def _pending_id(context: PowerContext, change: ChangePrepared) -> str:
             "another operator committed or cancelled the change; check `esnode power status`"
         )
     return change_id
-
-
-def _progress(power: dict[str, Any], change_id: str, covered: Collection[str]) -> tuple[bool, str]:
-    for domain in power["currencies"]:
-        for change in domain.get("pending_changes", ()):
-            if change["id"] != change_id:
-                continue
-            if names := [name for name in change["waiting_for"] if name not in covered]:
-                return False, f"waiting for {', '.join(names)} to acknowledge"
-            return True, "all nodes acknowledged the change"
-    return False, "waiting for the rack to report the change"

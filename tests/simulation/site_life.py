@@ -205,7 +205,7 @@ def divide(site):
     Path("site.toml").write_text(text[text.index("[domains.row-a]") :])
     assert "--prune removes it" in site.apply()
     site.apply(options="--prune")
-    assert "site:main" not in site.tree()
+    site.until(lambda: "site:main" not in site.tree())
 
 
 def reconcile(site):

@@ -18,6 +18,8 @@ Membership and budget never depend on liveness, so nodes with the same records a
   later budget resumes the same ledgers.
 7. A node that is retired from a domain above racks while the removal of its slot is pending is
   *released*: its rack leaves the domain, and the node keeps running. It may join a later epoch.
+8. A rack that counts as a static load above is charged its highest budget since that domain last
+  changed, because an older command can raise the rack without raising the load.
 """
 
 from collections.abc import Container, Iterable, Mapping
@@ -219,7 +221,31 @@ def read_domain_configs(
         config = _read_domain_config(several, branches, siblings - {domain_id})
         if config is not None:
             configs[domain_id] = replace(config, meters=meters.get(domain_id, ()))
-    return configs
+    return {key: _charge_fixed_racks(config, decreed) for key, config in configs.items()}
+
+
+def _charge_fixed_racks(
+    config: DomainConfig, commands: Mapping[PowerDomainId, list[tuple[SignedRecord, PowerCommand]]]
+) -> DomainConfig:
+    """Apply rule 8. The version keeps its sequence, at which a ledger accepts only lower watts."""
+    raised = []
+    for slot in () if is_rack_domain(config.domain_id) else config.layout.slots:
+        rack_id, highest = PowerDomainId(slot.name), 0
+        is_fixed = slot.is_static and is_rack_domain(rack_id)
+        for signed, command in reversed(commands.get(rack_id, []) if is_fixed else []):
+            if isinstance(command, BudgetSet) and command.budget_watts != WATTS_MAX:
+                highest = max(highest, command.peak_watts or command.budget_watts)
+                if signed.record.sequence < config.version.sequence:
+                    break
+        if highest > slot.floor_watts:
+            raised.append(replace(slot, floor_watts=highest))
+    if not raised:
+        return config
+    layout = config.layout.applying(ChangePrepared(currency=config.domain_id, slots=tuple(raised)))
+    version = replace(config.version, watts=layout.shared_watts(config.limit_watts))
+    return replace(
+        config, changed_layout=layout, version=version, budgets=(*config.budgets, version)
+    )
 
 
 def _read_domain_config(

@@ -78,6 +78,7 @@ def drain(
         wait_seconds=wait_seconds,
         poll_seconds=FOLLOW_SECONDS,
         on_interrupt=on_interrupt,
+        is_timeout_an_error=False,
     ):
         ctx.exit(EXIT_DEGRADED)
 

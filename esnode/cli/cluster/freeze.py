@@ -104,5 +104,4 @@ def _apply(operator: "Operator", plan: "FreezePlan", wait_seconds: float, *, as_
         wait_seconds=wait_seconds,
         poll_seconds=FOLLOW_SECONDS,
         on_interrupt="the signed change still applies; follow it with `esnode cluster status`",
-        is_timeout_an_error=True,
     )

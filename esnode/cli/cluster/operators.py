@@ -205,7 +205,8 @@ def log(ctx: click.Context, as_json: bool) -> None:
     """Show the log of signed operator commands.
 
     Each record references its predecessor. Two records with the same predecessor are a fork, caused
-    by concurrent commands or a copied key. Both are kept, and the exit code is 1.
+    by concurrent commands or a copied key. Both are kept, and the next command merges them. Until
+    then, the exit code is 1 if both branches change the same thing.
 
     \b
     esnode cluster log

@@ -91,7 +91,12 @@ def reclaim(
     )
     on_interrupt = f"the reclaim still applies; check `esnode job show {plan.command.job}`"
     if not apply_plan(
-        session, plan, as_json=as_json, wait_seconds=FOLLOW_SECONDS, on_interrupt=on_interrupt
+        session,
+        plan,
+        as_json=as_json,
+        wait_seconds=FOLLOW_SECONDS,
+        on_interrupt=on_interrupt,
+        is_timeout_an_error=False,
     ):
         ctx.exit(EXIT_DEGRADED)
 

@@ -87,8 +87,12 @@ def fetch_power_context(speaks: Session) -> PowerContext:
 @exiting
 def sign(speaks: Session, look: _context.PowerContext, decree: "PowerCommand") -> list[str]:
     """Sign and submit a command; exit if the log has changed since the snapshot."""
+    from esnode.sdk._errors import LOG_CHANGED, LogChanged
+    from esnode.sdk._log import log_heads
     from esnode.sdk._plan import Run
 
+    if log_heads(speaks.read_log()) != log_heads(look.log):
+        raise LogChanged(LOG_CHANGED)
     run = Run(speaks, 0)
     run.append_power("record", decree, look)
     return run.records

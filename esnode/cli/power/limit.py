@@ -131,9 +131,7 @@ def add(
         confirm("Add this limit?", is_sure=is_sure)
         seconds = 0.0 if plan.shortfalls else seconds_of("--wait", wait)
         try:
-            apply_plan(
-                operator, plan, as_json=as_json, wait_seconds=seconds, is_timeout_an_error=True
-            )
+            apply_plan(operator, plan, as_json=as_json, wait_seconds=seconds)
         except TimedOut as error:
             added = error.outcome and error.outcome.limit_id
             for line in error.lines:

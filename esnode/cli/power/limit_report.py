@@ -98,6 +98,11 @@ def report(
     if limit["state"] == "scheduled" and not records:
         start = utc_text(limit["start_unix_seconds"])
         fail(f"limit {limit_id} has no record; it next starts at {start}", code=EXIT_DEGRADED)
+    for rack in racks:  # an older or a concurrent command is not stopped by the limit
+        left = limit.get("departures_unix_seconds", {}).get(rack["rack"])
+        if left and rack["record"] and left < rack["record"]["end_unix_seconds"]:
+            rack["is_met"] = False if rack["is_met"] is False else None
+            rack["causes"].append(f"a rack left at {utc_text(left)}, and was no longer limited")
     document: LimitReport = {
         "schema": "esnode.power_limit_report/1",
         "limit": limit,

@@ -68,7 +68,6 @@ def reset(
             as_json=as_json,
             step_seconds=seconds,
             on_interrupt=UNFINISHED,
-            is_timeout_an_error=True,
         )
 
 

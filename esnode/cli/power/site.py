@@ -146,7 +146,6 @@ def apply(
         as_json=False,
         wait_seconds=seconds,
         on_interrupt="the signed changes stay; run the command again to go on",
-        is_timeout_an_error=True,
     )
 
 

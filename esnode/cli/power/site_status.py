@@ -18,7 +18,8 @@ from esnode.cli.shared.text import echo
 def status(ctx: click.Context, domain: str | None, as_json: bool) -> None:
     """Show the tree of budgets below DOMAIN, or all of it, and which budgets hold nodes back.
 
-    Exits with 1 if a budget is exceeded or not enforced. `-` means unknown, `~` a partial sum.
+    Exits with 1 if `esnode power status` would for any of these domains.
+    `-` means unknown, `~` a partial sum.
 
     \b
     esnode power site status

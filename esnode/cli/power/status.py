@@ -18,6 +18,7 @@ from esnode.cli.shared.options import exits_on_error, note, parsing_response, qu
 from esnode.cli.shared.text import echo, echo_colored, terminal_width
 from esnode.display.cluster_text import Units, colored, plain
 from esnode.display.table import TableStyle
+from esnode.power._verdict import domain_problem
 from esnode.runtime.clock import monotonic_seconds
 
 if TYPE_CHECKING:
@@ -98,18 +99,14 @@ def status(
 def exit_code(document: dict[str, Any]) -> int:
     """Return 1 if the budget is not enforced, an alarm is active or this node is faulty."""
     if "asked_rack" in document:
-        domains = (document["rack"].get("power") or {}).get("currencies") or ()
-        return (
-            EXIT_DEGRADED
-            if any(
-                domain["grade"] == "C" or domain.get("guarantee") == "peak" for domain in domains
-            )
-            else 0
-        )
+        power = document["rack"].get("power") or {}
+        domains = power.get("currencies") or ()
+        is_bad = any(map(domain_problem, domains)) if domains else power.get("grade") == "C"
+        return EXIT_DEGRADED if is_bad else 0
     is_bad = (
         document["state"] in BAD_STATES
         or bool(document.get("alarms"))
-        or any(domain["grade"] == "C" or domain.get("alarms") for domain in document["currencies"])
+        or any(map(domain_problem, document["currencies"]))
     )
     return EXIT_DEGRADED if is_bad else 0
 

@@ -86,9 +86,9 @@ def apply_plan(
     step_seconds: float | None = None,
     poll_seconds: float = POLL_SECONDS,
     on_interrupt: str = STILL_APPLIES,
-    is_timeout_an_error: bool = False,
+    is_timeout_an_error: bool = True,
 ) -> "Outcome | None":
-    """Apply a plan. If only the wait after its last record times out, print a note; return None."""
+    """Apply a plan. Without `is_timeout_an_error`, a timeout after its last record returns None."""
     from esnode.sdk._plan import apply
 
     printer = ProgressPrinter(as_json=as_json)

@@ -250,7 +250,7 @@ def _notes(
         names = ", ".join(node.name for node in silent)
         notes.append(
             f"{names}: not reporting and may still use the old caps; the other nodes lower theirs "
-            "to compensate"
+            "to compensate, as far as their floors allow"
         )
     lowest = {node.node_id: (node.name, ceil(node.lowest_watts or 0)) for node in machines}
     for change in changes:

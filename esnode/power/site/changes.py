@@ -226,6 +226,8 @@ def _interim_budget(
     needed = membership.interim.lowest_budget_watts
     if needed <= allowed.watts:
         return allowed
+    if config.budget_watts < needed <= config.layout.lowest_budget_watts:
+        return budget_of(config)  # a fixed rack was raised outside the file
     if needed > config.budget_watts:
         raise PowerCommandError(_two_steps(needed))
     return Budget(needed, allowed.peak_watts if allowed.limit_watts > needed else None)

@@ -145,6 +145,8 @@ class _DomainTotals(TypedDict):
     grade: str
     is_binding: bool
     is_shadow: NotRequired[bool]
+    problem: NotRequired[str]
+    """Why `esnode power status` exits with 1 for this domain; empty if it does not."""
     cut_from_watts: NotRequired[int | None]
     """The earlier budget, while a cut that `esnode power site apply` would keep is in force."""
     parts: NotRequired[list[str]]

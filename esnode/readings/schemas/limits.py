@@ -21,6 +21,8 @@ class LimitDocument(TypedDict):
     """Whether the limit bounds each minute's mean draw instead of the caps."""
     unenforced_racks: NotRequired[list[str]]
     """Racks in which a limit that is not over has no effect, because they have no budget."""
+    departures_unix_seconds: NotRequired[dict[str, int]]
+    """By domain: when a rack first left it, and so the limit, after the limit was signed."""
 
 
 class LimitList(TypedDict):

@@ -7,6 +7,8 @@ from pathlib import Path
 
 import pytest
 
+from cluster.identity.operator_records import OpaqueCommand
+from cluster.rack.ledger.commands import BudgetSet, encode_power_command
 from esnode import sdk
 from esnode.sdk import (
     Agent,
@@ -134,6 +136,28 @@ def test_plan_is_not_signed_after_another_change(operator, server):
 
     assert error.value.outcome.records == ()
     assert charter(server).budget_watts == 9000
+
+
+@pytest.mark.parametrize(("other_watts", "watts"), [(30_000, 12_000), (9000, 9000)])
+def test_cut_succeeds_after_another_change_and_the_lower_budget_stays(
+    operator, server, other_watts, watts
+):
+    cut = operator.plan_budget("r01", 12_000)
+    operator.apply(operator.plan_budget("r01", other_watts), timeout_seconds=0)
+
+    operator.apply(cut, timeout_seconds=0)
+
+    assert charter(server).budget_watts == watts
+
+
+def test_raise_succeeds_after_a_change_to_another_rack(operator, server):
+    plan = operator.plan_budget("r01", 30_000)
+    kind, body = encode_power_command(BudgetSet(currency="rack:r02", budget_watts=1000))
+    operator._session.submit(OpaqueCommand(kind=kind, body=body))
+
+    operator.apply(plan, timeout_seconds=0)
+
+    assert charter(server).budget_watts == 30_000
 
 
 def test_budget_that_another_replaced_during_the_wait_is_not_confirmed(operator, server):

@@ -2,7 +2,7 @@
   ansible.builtin.command: >-
     {{ esnode_bin }} power budget set {{ esnode_host.rack | quote }} {{ esnode_budgets[esnode_rack] | quote }}
     {{ '--peak ' ~ esnode_peaks[esnode_rack] | quote if esnode_rack in esnode_peaks else '' }}
-    --if-changed --keep-cut --min-nodes {{ esnode_rack_hosts | length }} --yes --json {{ esnode_keys }}
+    --if-changed --keep-cut --min-nodes {{ esnode_rack_hosts | length }} --wait 0s --yes --json {{ esnode_keys }}
   delegate_to: "{{ esnode_operator_host }}"
   when: esnode_is_first_in_rack and esnode_rack in esnode_budgets
   throttle: 1  # concurrent signatures would fork the operator log
@@ -58,7 +58,7 @@
 
     - name: Give the node a slot
       ansible.builtin.command: >-
-        {{ esnode_bin }} power join {{ node.name | quote }} --slot {{ esnode_slot | quote }} --yes --operator-dir {{ keys }}
+        {{ esnode_bin }} power join {{ node.name | quote }} --slot {{ esnode_slot | quote }} --wait 0s --yes --operator-dir {{ keys }}
       delegate_to: "{{ signer | default(esnode_operator_host) }}"
       throttle: 1
       register: esnode_slot_result

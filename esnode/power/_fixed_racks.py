@@ -1,0 +1,64 @@
+"""The real state of racks that count as static loads in a domain above them."""
+
+from collections.abc import Iterable
+from contextlib import suppress
+from typing import TYPE_CHECKING
+
+from cluster.base.errors import Malformed
+from cluster.base.ids import RackId
+from cluster.base.structs import dataclass
+from cluster.rack.domain_ids import is_rack_domain, rack_domain_id
+from cluster.rack.ledger.domain_config import DomainConfig, domain_configs_of
+from cluster.rack.ledger.nesting import fixed_racks
+from cluster.rack.model import RackState, Total
+from cluster.rack.wire import decode_rack_state
+
+if TYPE_CHECKING:
+    from cluster.node.host import ClusterHost
+
+_FRESH_SECONDS = 20.0
+"""Racks gossip their summaries every 5 s."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class FixedRack:
+    """Totals include the rack's own static loads. An unknown grade is empty."""
+
+    grade: str = ""
+    caps_watts: int | None = None
+    draw_watts: int | None = None
+    is_shadow: bool = False
+
+
+def gossiped_fixed_racks(
+    host: "ClusterHost", domains: Iterable[DomainConfig]
+) -> dict[str, FixedRack]:
+    """Return the fixed racks of these domains by slot name, from the racks' summaries."""
+    above = (config for config in domains if not is_rack_domain(config.domain_id))
+    if not (names := {RackId(name) for config in above for name in fixed_racks(config)}):
+        return {}
+    summaries, configs = host.view().gossip.racks, domain_configs_of(host.peer.roster.log)
+    racks: dict[str, FixedRack] = {}
+    for name in names & summaries.keys():
+        with suppress(Malformed):
+            if config := configs.get(rack_domain_id(name)):
+                state = decode_rack_state(summaries[name].payload)
+                racks[config.domain_id] = _from_summary(state, summaries[name].age_seconds, config)
+    return racks
+
+
+def _from_summary(state: RackState, age_seconds: float, config: DomainConfig) -> FixedRack:
+    static_watts = sum(one.floor_watts for one in config.slots if one.is_static and not one.node_id)
+
+    def total(nodes: Total) -> int | None:
+        if nodes.value is None or nodes.known_count < len(config.holders):
+            return None
+        return round(nodes.value) + static_watts
+
+    caps_watts = total(state.power_cap_watts)
+    # The rack may not have its latest budget, and older agents do not grade by their caps.
+    graded_watts = state.power.peak_watts or state.power.budget_watts or 0
+    grade = "C" if (caps_watts or graded_watts) > config.limit_watts else state.power.grade
+    if age_seconds > _FRESH_SECONDS:
+        return FixedRack(grade=grade and max(grade, "B"))
+    return FixedRack(grade=grade, caps_watts=caps_watts, draw_watts=total(state.power_draw_watts))

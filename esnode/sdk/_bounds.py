@@ -1,0 +1,83 @@
+"""Refuses changes to the structure of a site that would lift a freeze, a limit or a cut."""
+
+from collections.abc import Iterator
+
+from cluster.identity.limit_records import TemporaryLimit
+from cluster.rack.declarations import leaves_of
+from cluster.rack.domain_ids import domain_argument, is_rack_domain
+from cluster.rack.freeze import active_freezes, freeze_of
+from cluster.rack.ledger.domain_config import DomainConfig
+from cluster.rack.ledger.layout import Layout
+from esnode.power.admin.errors import PowerCommandError
+from esnode.power.site.names import name_in_file
+from esnode.runtime.clock import unix_seconds
+from esnode.sdk._context import PowerContext
+from esnode.sdk._errors import Rejected
+from esnode.sdk._rollout import SiteGoal, rollout
+from esnode.sdk._session import Session
+
+
+def pending_limits(
+    context: PowerContext, config: DomainConfig
+) -> Iterator[tuple[TemporaryLimit, int]]:
+    """Yield the active and coming limits on a domain, with their watts."""
+    for limit in context.log.limit_log.limits:
+        for name, watts in limit.terms.rack_watts if limit.is_pending(unix_seconds()) else ():
+            if name == domain_argument(config.domain_id):
+                yield limit, watts
+
+
+def check_racks_may_leave(context: PowerContext, config: DomainConfig, action: str) -> None:
+    """Refuse an action that would take racks out of a freeze or a temporary limit."""
+    check_not_frozen(context, config, action)
+    for limit, _ in pending_limits(context, config):
+        raise Rejected(
+            f"{action} would lift temporary limit {limit.id} ({limit.terms.reason}). Wait until it "
+            f"ends, or limit the racks themselves and run `esnode power limit cancel {limit.id}`"
+        )
+
+
+def check_limits_fit(context: PowerContext, config: DomainConfig, layout: Layout) -> None:
+    """Refuse more racks if a temporary limit could not hold their floors."""
+    for limit, watts in pending_limits(context, config):
+        if layout.lowest_budget_watts > max(watts, config.layout.lowest_budget_watts):
+            raise Rejected(
+                f"{config.domain_id} would need {layout.lowest_budget_watts:,} W, more "
+                f"than temporary limit {limit.id} allows ({watts:,} W). Wait until that limit ends"
+            )
+
+
+def check_division_holds(session: Session, context: PowerContext, config: DomainConfig) -> None:
+    """Refuse to raise a part of a divided domain while another may still use a higher budget."""
+    divided, configs = context.divided_domains, context.domain_configs
+    for whole in divided:
+        leaves = leaves_of(whole, divided)
+        others = (configs[key] for key in leaves if key in configs and key != config.domain_id)
+        lowered = [
+            one.domain_id
+            for one in others
+            if any(version.watts > one.version.watts for version in one.budgets)
+        ]
+        if config.domain_id not in leaves or not lowered:
+            continue
+        if not (result := rollout(SiteGoal(lowered), session.status())).is_final:
+            raise PowerCommandError(
+                f"{name_in_file(config.domain_id)} cannot be raised until the lowered parts of "
+                f"{name_in_file(whole)} hold ({result.reason}); see `esnode power site status`"
+            )
+
+
+def check_not_frozen(context: PowerContext, config: DomainConfig, action: str = "") -> None:
+    """Refuse to remove a budget, or to do `action`, if that would raise a frozen rack's limits."""
+    holders, freezes = set(config.holders), active_freezes(context.log.log)
+    racks = {node.rack for node in context.machines if node.node_id in holders}
+    if is_rack_domain(config.domain_id):
+        racks = {domain_argument(config.domain_id)}
+    for rack in sorted(racks):
+        if freeze_of(freezes, rack):
+            whose = "its budget" if is_rack_domain(config.domain_id) else config.domain_id
+            action = action or f"removing {whose}"
+            raise Rejected(
+                f"{rack} is frozen, and {action} would raise its GPU limits; "
+                f"run `esnode cluster unfreeze --rack {rack}` first"
+            )

@@ -1,0 +1,276 @@
+"""Decides, without I/O, how far a signed change has taken effect. Every wait for one uses this.
+
+Only the nodes' own reports count: that a node has a record does not prove that it enforces it.
+"""
+
+from collections.abc import Collection, Iterator, Mapping
+from dataclasses import field
+from enum import Enum, auto
+from typing import Any, TypeAlias
+
+from cluster.base.structs import dataclass, replace
+from cluster.rack.conditions import ConditionKind
+from cluster.rack.domain_ids import domain_argument, is_rack_domain, rack_domain_id
+from cluster.rack.units import PowerDomainId
+from esnode.federation.status_rows import LIVE_STATES
+from esnode.inputs.errors import shortened_list
+from esnode.power.site.names import name_in_file
+from esnode.readings._features import Feature, lacks
+from esnode.readings.schemas.power import DomainStatus, SlotStatus
+
+
+class NodeProgress(Enum):
+    """How one node stands to a change."""
+
+    APPLIED = auto()
+    PENDING = auto()
+    UNREACHABLE = auto()
+    OBSERVING = auto()
+    TOO_OLD = auto()
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Rollout:
+    """The progress of a change."""
+
+    reason: str
+    nodes: Mapping[str, NodeProgress] = field(default_factory=dict)
+    holds: bool = False
+    """The bound holds, if only because peers compensate."""
+    is_shadow: bool = False
+    """Only nodes in shadow mode keep the bound from holding."""
+    is_stuck: bool = False
+    """Only an upgrade can make the bound hold."""
+
+    @property
+    def is_final(self) -> bool:
+        """Whether waiting longer is pointless."""
+        return self.holds or self.is_shadow or self.is_stuck
+
+    def names(self, progress: NodeProgress) -> list[str]:
+        """Return the nodes in one state."""
+        return [name for name, state in self.nodes.items() if state is progress]
+
+
+@dataclass(frozen=True, slots=True)
+class BudgetGoal:
+    """A domain's caps are within the budget of this version, or of a later one."""
+
+    domain_id: PowerDomainId
+    sequence: int
+
+
+@dataclass(frozen=True, slots=True)
+class LimitGoal:
+    """A domain meets a temporary limit of at most these watts."""
+
+    domain_id: PowerDomainId
+    watts: int
+
+
+@dataclass(frozen=True, slots=True)
+class MemberGoal:
+    """A node enforces a cap in a domain."""
+
+    domain_id: PowerDomainId
+    node_id: str
+    name: str
+
+
+@dataclass(frozen=True, slots=True)
+class LayoutGoal:
+    """The nodes have lowered their caps for a prepared change, except the `covered` ones."""
+
+    domain_id: PowerDomainId
+    change_id: str
+    covered: Collection[str] = ()
+
+
+@dataclass(frozen=True, slots=True)
+class RetirementGoal:
+    """An epoch has ended."""
+
+    domain_id: PowerDomainId
+    epoch_number: int
+
+
+@dataclass(frozen=True, slots=True)
+class FreezeGoal:
+    """These racks, or all, are frozen or unfrozen."""
+
+    racks: Collection[str] | None
+    is_frozen: bool
+
+
+@dataclass(frozen=True, slots=True)
+class SiteGoal:
+    """These domains are enforced. A rack without a node in the cluster has no grade to wait for."""
+
+    domain_ids: Collection[PowerDomainId]
+
+
+ClusterGoal: TypeAlias = FreezeGoal | SiteGoal
+Goal: TypeAlias = BudgetGoal | LimitGoal | MemberGoal | LayoutGoal | RetirementGoal | ClusterGoal
+
+
+def rollout(goal: Goal, status: Mapping[str, Any]) -> Rollout:
+    """Judge a `ClusterGoal` by the cluster status, and any other goal by a power document."""
+    if isinstance(goal, ClusterGoal):
+        return _freeze(goal, status) if isinstance(goal, FreezeGoal) else _site(goal, status)
+    domain = next((one for one in status["currencies"] if one["currency"] == goal.domain_id), None)
+    if domain is None:
+        return Rollout(reason=f"no node has reported {domain_argument(goal.domain_id)} yet")
+    match goal:
+        case BudgetGoal():
+            return _budget(goal, domain)
+        case LimitGoal():
+            return _limit(goal, domain)
+        case MemberGoal():
+            return _member(goal, domain)
+        case LayoutGoal():
+            return _layout(goal, domain)
+        case RetirementGoal():
+            return _retirement(goal, domain)
+
+
+def _node_slots(domain: DomainStatus) -> Iterator[tuple[str, SlotStatus]]:
+    slots = (one for one in domain["slots"] if one["state"] not in ("static", "empty", "off"))
+    return ((slot["node"] or slot["slot"], slot) for slot in slots)
+
+
+def _progress(slot: SlotStatus, *, is_applied: bool) -> NodeProgress:
+    if slot.get("is_observing"):
+        return NodeProgress.OBSERVING
+    if slot["state"] == "silent":
+        return NodeProgress.UNREACHABLE
+    return NodeProgress.APPLIED if is_applied else NodeProgress.PENDING
+
+
+def _counted(nodes: Mapping[str, NodeProgress], verb: str) -> Rollout:
+    result = Rollout(nodes=nodes, reason="")
+    line = f"{len(result.names(NodeProgress.APPLIED))} of {len(nodes)} nodes {verb}"
+    for label, progress in (
+        ("waiting for", NodeProgress.PENDING),
+        ("not reachable:", NodeProgress.UNREACHABLE),
+    ):
+        line += f"; {label} {shortened_list(names)}" if (names := result.names(progress)) else ""
+    return replace(result, reason=line)
+
+
+def _budget(goal: BudgetGoal, domain: DomainStatus) -> Rollout:
+    if (domain["version"] or 0) < goal.sequence:
+        return Rollout(reason="waiting for the agent to load the budget")
+
+    def is_applied(slot: SlotStatus) -> bool:
+        is_current = not slot["is_behind"] and (slot["version"] or 0) >= domain["version"]
+        return is_current and slot["state"] != "missing"
+
+    nodes = {name: _progress(one, is_applied=is_applied(one)) for name, one in _node_slots(domain)}
+    result = _counted(nodes, "enforce the new budget")
+    if result.names(NodeProgress.PENDING):
+        return result
+    if domain["grade"] != "C":  # the others have made up for each silent node
+        return replace(result, holds=True)
+    is_shadow, reason = bool(domain.get("is_shadow")), domain["grade_reason"]
+    if is_shadow and result.names(NodeProgress.APPLIED):
+        reason = f"{result.reason}; the others are in shadow mode, so the rack is unprotected"
+    return replace(result, is_shadow=is_shadow, reason=reason)
+
+
+def _limit(goal: LimitGoal, domain: DomainStatus) -> Rollout:
+    """A limit answers an emergency, so shadow mode does not excuse it."""
+    limit = domain.get("limit")
+    if not limit or limit["watts"] > goal.watts:
+        return Rollout(reason="no node of the rack reports the limit")
+    holds = bool(limit["is_met"])
+    nodes = {name: _progress(slot, is_applied=holds) for name, slot in _node_slots(domain)}
+    return Rollout(nodes=nodes, holds=holds, reason=limit["cause"])
+
+
+def _member(goal: MemberGoal, domain: DomainStatus) -> Rollout:
+    for slot in (one for one in domain["slots"] if one["node_id"] == goal.node_id):
+        holds, is_shadow = slot["state"] in ("enforcing", "static"), bool(slot.get("is_observing"))
+        state = "shadow mode" if is_shadow else slot["state"]
+        return Rollout(
+            nodes={goal.name: _progress(slot, is_applied=holds)},
+            holds=holds,
+            is_shadow=is_shadow,
+            reason=f"{goal.name} in slot {slot['slot']}: {state}",
+        )
+    return Rollout(reason=f"{goal.name} is not in its slot yet")
+
+
+def _layout(goal: LayoutGoal, domain: DomainStatus) -> Rollout:
+    """A node in shadow mode has no cap to lower, and reads the log before it sets its first."""
+    observing = {name for name, slot in _node_slots(domain) if slot.get("is_observing")}
+    for change in (one for one in domain.get("pending_changes", ()) if one["id"] == goal.change_id):
+        if names := [
+            one for one in change["waiting_for"] if one not in {*goal.covered, *observing}
+        ]:
+            nodes = dict.fromkeys(names, NodeProgress.PENDING)
+            return Rollout(nodes=nodes, reason=f"waiting for {', '.join(names)} to acknowledge")
+        if observing:
+            return Rollout(is_shadow=True, reason="nodes in shadow mode need not acknowledge")
+        return Rollout(holds=True, reason="all nodes acknowledged the change")
+    return Rollout(reason="waiting for the rack to report the change")
+
+
+def _retirement(goal: RetirementGoal, domain: DomainStatus) -> Rollout:
+    if domain["epoch"] and domain["epoch"][0] > goal.epoch_number:
+        reason = (
+            "node decommissioned; the watts above its floor were redistributed. Its floor stays "
+            "reserved for the slot until `esnode power slot remove`"
+        )
+        return Rollout(holds=True, reason=reason)
+    absent: Any = (domain["closing"] or {}).get("absent") or ()
+    waiting = f"waiting for acknowledgement from {shortened_list(absent)}"
+    return Rollout(
+        nodes=dict.fromkeys(absent, NodeProgress.PENDING),
+        reason=waiting if absent else "decommissioning is in progress",
+    )
+
+
+def members_in(status: Mapping[str, Any], racks: Collection[str] | None) -> list[dict[str, Any]]:
+    """Return the cluster's members in these racks, or in all."""
+    members = (node for node in status["nodes"] if node["state"] not in ("left", "removed"))
+    return [node for node in members if racks is None or node["rack"] in racks]
+
+
+def _freeze(goal: FreezeGoal, status: Mapping[str, Any]) -> Rollout:
+    """Frozen nodes hold the allocation of an absent peer still; an absent rack keeps trading."""
+
+    def progress(node: Mapping[str, Any]) -> NodeProgress:
+        if lacks(Feature.FREEZES, node["version"]):
+            return NodeProgress.TOO_OLD
+        if node["state"] not in LIVE_STATES:
+            return NodeProgress.UNREACHABLE
+        flags = node["flags"] or ()
+        is_settling = goal.is_frozen and ConditionKind.FREEZE_PENDING in flags
+        is_applied = (ConditionKind.FROZEN in flags) == goal.is_frozen and not is_settling
+        return NodeProgress.APPLIED if is_applied else NodeProgress.PENDING
+
+    # A reimaged node shares its name with its failed predecessor, and must come last.
+    members = sorted(members_in(status, goal.racks), key=lambda node: node["state"] in LIVE_STATES)
+    verb = "are frozen" if goal.is_frozen else "are unfrozen"
+    result = _counted({node["name"]: progress(node) for node in members}, verb)
+    is_reached = {node["rack"]: node["state"] in LIVE_STATES for node in members}
+    if result.names(NodeProgress.PENDING) or (goal.is_frozen and not all(is_reached.values())):
+        return result
+    is_stuck = goal.is_frozen and bool(result.names(NodeProgress.TOO_OLD))
+    return replace(result, holds=not is_stuck, is_stuck=is_stuck)
+
+
+def _site(goal: SiteGoal, status: Mapping[str, Any]) -> Rollout:
+    known = {one["id"]: one for one in status.get("domains", ())}
+    for rack in status["racks"]:
+        known[rack_domain_id(rack["id"])] = rack.get("domain") or rack["power"]
+    keys = (key for key in goal.domain_ids if key in known or not is_rack_domain(key))
+    states = [(name_in_file(key), known.get(key, {})) for key in keys]
+    observed = [name for name, state in states if state.get("is_shadow")]
+    names = [name for name, state in states if state.get("grade") not in ("A", "B")]
+    line = f"{len(states) - len(names)} of {len(states)} budgets are enforced"
+    if waiting := [name for name in names if name not in observed]:
+        return Rollout(reason=f"{line}; waiting for {shortened_list(waiting)}")
+    if observed:
+        line += f"; in shadow mode, and so not enforced: {shortened_list(observed, 8)}"
+    return Rollout(holds=not observed, is_shadow=bool(observed), reason=line)

@@ -1,0 +1,47 @@
+"""Reads the status documents by which goals are judged."""
+
+from collections.abc import Callable, Iterable, Mapping
+from functools import cache
+from typing import Any
+
+from cluster.rack.domain_ids import domain_argument
+from esnode.client import AgentEndpoint, request_document
+from esnode.power.site.names import name_in_file
+from esnode.sdk._context import is_complete_view, read_power, read_rack_power
+from esnode.sdk._rollout import ClusterGoal, Goal, RetirementGoal, Rollout, rollout
+
+
+class Watch:
+    """Follows goals until each is final. `summary` completes a progress line, "2 of 3 ..."."""
+
+    def __init__(self, endpoint: AgentEndpoint, goals: Iterable[Goal], summary: str = "") -> None:
+        self._endpoint, self._summary = endpoint, summary
+        self.goals = list(goals)
+        self.results = [Rollout(reason="")] * len(self.goals)
+
+    def check(self) -> tuple[bool, str]:
+        """Read the open goals; return whether none remains, and a progress line."""
+        read = cache(self._read_power)
+        for position, goal in enumerate(self.goals):
+            if not self.results[position].is_final:
+                self.results[position] = rollout(goal, self._document(goal, read))
+        waiting = [one for one in zip(self.goals, self.results, strict=True) if not one[1].is_final]
+        if not self._summary:
+            return not waiting, (waiting[0][1] if waiting else self.results[-1]).reason
+        line = f"{sum(one.holds for one in self.results)} of {len(self.goals)} {self._summary}"
+        for goal, result in waiting[:1]:
+            name = "" if isinstance(goal, ClusterGoal) else f"{name_in_file(goal.domain_id)}: "
+            line += f"; {name}{result.reason}"
+        return not waiting, line
+
+    def _read_power(self, name: str) -> dict[str, Any]:
+        return read_rack_power(self._endpoint, name, "") if name else read_power(self._endpoint)
+
+    def _document(self, goal: Goal, read: Callable[[str], dict[str, Any]]) -> Mapping[str, Any]:
+        if isinstance(goal, ClusterGoal):
+            return request_document(self._endpoint, "/v1/cluster", schema="esnode.cluster_status/")
+        local, name = read(""), domain_argument(goal.domain_id)
+        is_local = name == local["rack"] or isinstance(goal, RetirementGoal)
+        if is_local or is_complete_view(local, goal.domain_id):
+            return local
+        return whole if (whole := read(name))["currencies"] else local
