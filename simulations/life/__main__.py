@@ -10,6 +10,7 @@ from collections.abc import Iterator, Sequence
 from functools import partial
 
 from simulations.driver import OK, VIOLATED, Parser, emit, run_all
+from simulations.life._coverage import Coverage
 from simulations.life.mutants import MUTANTS
 from simulations.life.operations import NODES, OPERATIONS
 from simulations.life.runner import Plan, Result, run_life, shrink
@@ -46,11 +47,13 @@ def main(arguments: Sequence[str]) -> int:
         for seed in range(options.seed, options.seed + options.seeds)
     ]  # fmt: skip
     play = partial(_play, shrinks=not options.no_shrink and options.steps is None)
-    failed_count = 0
+    failed_count, coverage = 0, Coverage()
     for plan, result in zip(plans, run_all(play, plans, options.jobs), strict=True):
         failed_count += bool(result.invariant)
+        coverage.add(result.steps)
         emit(json.dumps(_document(plan, result)) if options.json else _text(plan, result))
     if len(plans) > 1 and not options.json:
+        emit(coverage.describe())
         emit(f"{len(plans) - failed_count} of {len(plans)} seeds are clean")
     return VIOLATED if failed_count else OK
 

@@ -23,8 +23,8 @@ def _possible_watts(life: Cluster, rack: str) -> float:
 
 
 def check_budget_applied(life: Cluster, rack: str, outcome: Outcome) -> None:
-    """If `budget set` ends its wait without a note, the limits fit the new budget."""
-    if outcome.exit_code or outcome.output.splitlines()[-1].startswith("note:"):
+    """If `budget set` ends its wait with 0 outside shadow mode, the limits fit the new budget."""
+    if outcome.exit_code or any(server.is_observing for server in life.rack(rack)):
         return
     watts = _possible_watts(life, rack)
     if watts > (allowed := life.expected.budget(rack).caps_watts):
@@ -72,7 +72,7 @@ def check_limit_met(life: Cluster, rack: str, watts: int, outcome: Outcome) -> N
 def check_limit_report(life: Cluster, limit: Limit, outcome: Outcome) -> None:
     """A limit that is reported as met was not exceeded after the reported time to comply."""
     for rack in outcome.document.get("racks", ()):
-        if not rack["is_met"]:
+        if not rack["is_met"] or rack["rack"] != limit.rack:
             continue
         start = limit.signed_seconds + (rack["record"]["complied_after_seconds"] or 0)
         draws = [watts for at, watts in life.draws[limit.rack] if start <= at < limit.end_seconds]

@@ -4,7 +4,7 @@ import json
 import random
 import sys
 from collections import defaultdict
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from functools import partial
 from math import inf
@@ -13,11 +13,14 @@ from typing import Any
 
 from click.testing import CliRunner
 
+from cluster.identity.operator_log import merge_records
+from cluster.identity.operator_records import SignedRecord
 from cluster.rack.domain_ids import domain_argument, domain_id_of, is_rack_domain
-from cluster.rack.ledger.domain_config import DomainConfig, domain_configs_of
+from cluster.rack.ledger.domain_config import DomainConfig, domain_configs_of, read_domain_configs
 from cluster.rack.ledger.nesting import contained_racks, fixed_racks
 from cluster.rack.units import PowerDomainId
 from esnode.cli import cli
+from esnode.sdk._log import POST_PATH
 from simulations.life import sandbox
 from simulations.life.expectations import Budget, Expectations, StaticCap
 from simulations.life.hardware import Hardware, Process
@@ -74,15 +77,34 @@ class Cluster:
         self._folder, self._trace = folder, trace
         self.site_file = folder / "site.toml"
         self._signing: Server | None = None
-        self._records: set[bytes] = set()
+        self._records = dict[bytes, SignedRecord]()
+        """Of every branch. Removing a key voids none of them."""
+        self._last_log: object = None
+        self.command = ""
+        """The running command that signs."""
+        self.may_fork = False
+        self.on_sign: Callable[[], None] = lambda: None
+        self.on_change: Callable[[Server, DomainConfig | None, DomainConfig], None] = lambda *_: (
+            None
+        )
+        self.on_record: Callable[[], None] = lambda: None
+        """Called between two requests of a command, after each record: a second operator's turn."""
         self._configs: dict[PowerDomainId, DomainConfig] = {}
         self.network = Network(random.Random(f"{seed}/network"))
         self.loop = sandbox.install(seed, self.servers, partial(self.fail, "no-error"))
+        self._send = sandbox.patch("esnode.client:_send", self._send_and_note)
         self._rng = random.Random(f"{seed}/servers")
         self._racks = self._rng.choice(_LAYOUTS)
         self._sensors = random.Random(f"{seed}/sensors").choice(("realistic", "realistic", "ideal"))
         self._gpus_count = self._rng.choice((1, 1, 2))
         self._observing_ratio = self._rng.choice((0, 0, 0, 0, 0, 0, 0.5, 1))
+
+    def _send_and_note(self, endpoint: object, method: str, path: str, **options: object) -> object:
+        response = self._send(endpoint, method, path, **options)
+        if path == POST_PATH:
+            self.read_log()
+            self.on_record()
+        return response
 
     @property
     def now(self) -> float:
@@ -191,7 +213,7 @@ class Cluster:
     def is_current(self, server: Server) -> bool:
         """Whether an agent has the whole operator log, so that signing there causes no fork."""
         member = server.member
-        return member is not None and self._records <= _log_hashes(server)
+        return member is not None and self._records.keys() <= _log_hashes(server)
 
     def key_folder(self, key: str) -> Path:
         """Return where an operator key is stored."""
@@ -215,25 +237,38 @@ class Cluster:
 
     def sign(self, server: Server, command: str, key: str = ADMIN) -> Outcome:
         """Run a command that needs an operator key, or skip the operation if it would fork."""
-        if not self.is_current(server) or not self.key_folder(key).exists():
+        is_ready = self.is_current(server) or (self.may_fork and server.member)
+        if not is_ready or not self.key_folder(key).exists():
             raise Skip
-        self._signing = server
+        outer, self._signing, self.command = (self._signing, self.command), server, command
+        self.on_sign()
         outcome = self.run(server, f"{command} --operator-dir {self.key_folder(key)}")
         self.read_log()
-        self._signing = None
+        self._signing, self.command = outer
         return outcome
 
     def read_log(self) -> None:
         """Note the records that the running command has signed so far."""
         server = self._signing
         member = server and server.member
-        if not server or not member or self._records >= _log_hashes(server):
+        if not server or not member or (log := member.peer.roster.log) is self._last_log:
             return
-        self._records |= _log_hashes(server)
-        self._configs = dict(domain_configs_of(member.peer.roster.log, include_removed=True))
+        self._last_log = log
+        if self._records.keys() >= _log_hashes(server):
+            return
+        self._records |= {signed.hash: signed for signed in log.records}
+        before = self._configs
+        self._configs = dict(read_domain_configs(merge_records(self._records.values())))
+        self._note_budgets(domain_configs_of(log, include_removed=True))  # of this branch alone
+        self._note_budgets(self._configs)
         for domain_id, config in self._configs.items():
+            self.expected.note_members(domain_argument(domain_id), config.holders, self.now)
+            if config != before.get(domain_id):
+                self.on_change(server, before.get(domain_id), config)
+
+    def _note_budgets(self, configs: Mapping[PowerDomainId, DomainConfig]) -> None:
+        for domain_id, config in configs.items():
             rack = domain_argument(domain_id)
-            self.expected.note_members(rack, config.holders, self.now)
             watts, last = (
                 inf if config.is_removed else config.budget_watts,
                 self.expected.budget(rack),
@@ -242,15 +277,17 @@ class Cluster:
                 budget = Budget(watts=watts, peak_watts=config.peak_watts, signed_seconds=self.now)
                 self.expected.budgets.setdefault(rack, []).append(budget)
         for rack in {*self._racks, *(server.rack for server in self.servers.values())}:
-            now = self._static_cap(rack), rack in self.expected.frozen
+            now = (
+                self._static_cap(rack, configs.get(domain_id_of(rack))),
+                rack in self.expected.frozen,
+            )
             before = self.expected.static_caps_since(rack, inf)[-1]
             if now != (before.watts, before.is_frozen):
                 cap = StaticCap(watts=now[0], is_frozen=now[1], signed_seconds=self.now)
                 self.expected.static_caps.setdefault(rack, []).append(cap)
 
-    def _static_cap(self, rack: str) -> float:
+    def _static_cap(self, rack: str, config: DomainConfig | None) -> float:
         """Return what an operator would give each node by hand, above its floor."""
-        config = self.config(rack)
         if rack not in self.expected.frozen or not config or config.is_removed:
             return inf
         return config.layout.shared_watts(config.budget_watts) / max(1, len(config.holders))

@@ -11,6 +11,7 @@ from esnode.drivers.simulated.machine import Gpu
 from esnode.drivers.simulated.parts import SUPPLY_EFFICIENCY_RATIO
 from esnode.drivers.simulated.physics import chassis_power_watts
 from esnode.power.view import rack_power_of
+from simulations.life._intent import IntentCheck
 from simulations.life.cluster import Cluster
 from simulations.life.expectations import Limit
 from simulations.life.hardware import MODEL, Process
@@ -59,6 +60,15 @@ class Invariants:
         self._governed_since: dict[str, tuple[object, float]] = {}
         cluster.on_join = self._watch
         cluster.loop.start(self._run)
+        IntentCheck(cluster, self._capped_watts)
+
+    def _capped_watts(self, domain: str) -> float:
+        """Return what a domain's capped servers can draw; 0 in shadow mode."""
+        servers = self._powered(domain)
+        capped = (
+            () if any(one.is_observing for one in servers) else filter(self._is_capped, servers)
+        )
+        return wall_watts(limit_watts(gpu) for server in capped for gpu in server.hardware.gpus)
 
     def _watch(self, server: Server) -> None:
         server.hardware.on_write = partial(self._check_write, server)
@@ -78,6 +88,9 @@ class Invariants:
                     self._expected.informed_seconds[server.name] = cluster.now - SPREAD_SECONDS
             for rack in sorted({server.rack for server in powered}):
                 self._check_minute(rack)
+            for domain in cluster.domains:
+                machines = (server.hardware.machine for server in self._powered(domain))
+                cluster.draws[domain].append((cluster.now, sum(map(chassis_power_watts, machines))))
             for server in powered:
                 self._check_hardware(server)
                 self._check_grade(server)

@@ -6,6 +6,7 @@ from typing import Any
 
 import trio
 
+from esnode.power.governor import NOT_SET
 from simulations.life.sandbox import patch
 
 
@@ -84,6 +85,22 @@ def _close_backups_once() -> None:
     patch("esnode.migration.backup_store:BackupStore._reconcile_appeared", skip)
 
 
+def _open_gate_at_start() -> None:
+    def close(original: Callable[..., None], gate: Any, reason: str, **named: bool) -> None:
+        gate.open(**named) if reason == NOT_SET else original(gate, reason, **named)
+
+    _wrap("esnode.power.gate:PowerGate.close", close)
+
+
+def _ignore_limits_on_rows() -> None:
+    _wrap(
+        "cluster.rack.power:RackPower.apply_limits",
+        lambda apply, power, limits, *given, domain_id: apply(
+            power, [] if domain_id.startswith("row:") else limits, *given, domain_id=domain_id
+        ),
+    )
+
+
 def _returning(target: str, value: object) -> Callable[[], object]:
     return lambda: patch(target, lambda *_: value)
 
@@ -131,6 +148,25 @@ MUTANTS: Mapping[str, Mutant] = {
     ),
     "cap-ignores-row": Mutant(
         summary="a node's cap follows its rack and the site, but not its row", inject=_ignore_rows
+    ),
+    "limits-not-persisted": Mutant(
+        summary="temporary limits are not written to disk",
+        inject=_returning("cluster.node.state_store:retain_limit_records", ()),
+    ),
+    "gate-opens-early": Mutant(
+        summary="a starting governor opens the gate before its cap is set",
+        inject=_open_gate_at_start,
+    ),
+    "cap-ignores-row-limit": Mutant(
+        summary="the governor ignores temporary limits on rows", inject=_ignore_limits_on_rows
+    ),
+    "apply-undoes-cuts": Mutant(
+        summary="site apply always undoes cuts",
+        inject=lambda: patch("esnode.sdk._site:within_cut", lambda *budget, **_: budget),
+    ),
+    "apply-raises-early": Mutant(
+        summary="site apply raises without waiting for its cuts",
+        inject=_returning("esnode.sdk._site:SitePlan._bounds_before_raising", ()),
     ),
     "usage-loss-forgotten": Mutant(
         summary="the report is complete after the usage file was damaged",

@@ -255,7 +255,8 @@ def cancel_limit(life: Cluster, node: str, key: str) -> None:
     active = [one for one in life.expected.limits if life.now < one.end_seconds]
     if not active:
         raise Skip
-    _lift(life, active[:1], life.running(node), f"power limit cancel {active[0].id} --yes", key)
+    parts = [one for one in active if one.id == active[0].id]
+    _lift(life, parts, life.running(node), f"power limit cancel {active[0].id} --yes", key)
 
 
 @operation("limits", 2, node=NODES)

@@ -18,13 +18,16 @@ _RACK_RATIO = 0.8
 _RESUME_SECONDS = 15
 
 
-def _site_text(life: Cluster, rows: str, ratio: float, site_ratio: float) -> str:
+def _site_text(
+    life: Cluster, rows: str, ratio: float, site_ratio: float, static_watts: int = 0
+) -> str:
     """The rows have less than their racks, and the site less or more than its rows."""
     racks = sorted({server.rack for server in life.servers.values()})
     domains = {
         name: [one for one in inside if one in racks] for name, inside in _ROWS[rows].items()
     }
     tables = [f"[racks.{one}]\nbudget = {rack_watts(life, one, _RACK_RATIO)}" for one in racks]
+    tables[0] += f"\nstatic = {{ switch = {static_watts} }}" * bool(static_watts)
     for name, inside in (domains | {"site": racks}).items():
         watts = sum(
             rack_watts(life, one, site_ratio if name == "site" else ratio) for one in inside
@@ -34,9 +37,9 @@ def _site_text(life: Cluster, rows: str, ratio: float, site_ratio: float) -> str
     return "\n".join(tables)
 
 
-def _apply(life: Cluster, node: str, wait_seconds: int) -> Outcome:
+def _apply(life: Cluster, node: str, wait_seconds: int, options: str = "--undo-cuts") -> Outcome:
     server = life.running(node)
-    command = f"power site apply {life.site_file} --yes --prune --undo-cuts --wait {wait_seconds}s"
+    command = f"power site apply {life.site_file} --yes --prune {options} --wait {wait_seconds}s"
     return life.sign(server, command)
 
 
@@ -55,13 +58,17 @@ def apply_site(
     """Apply a site file, which may move racks between rows. A short wait interrupts it."""
     if not life.is_current(life.running(node)):
         raise Skip
-    if {*life.servers, *life.destroyed} == {"n1", "n2"}:
-        life.add("n3", "r02")
-        operations.wait(life, 3)
+    _add_second_rack(life)
     life.site_file.write_text(_site_text(life, rows, ratio, site_ratio))
     with suppress(Skip):
         if _apply(life, node, wait_seconds).exit_code == 0:
             _check_applied(life, node)
+
+
+def _add_second_rack(life: Cluster) -> None:
+    if {*life.servers, *life.destroyed} == {"n1", "n2"}:
+        life.add("n3", "r02")
+        operations.wait(life, 3)
 
 
 def _check_applied(life: Cluster, node: str) -> None:

@@ -3,14 +3,14 @@
 import random
 from collections.abc import Iterable, Iterator
 
-from simulations.life import site_operations  # noqa: F401  # registers its operations
+from simulations.life import _operator_operations  # noqa: F401  # registers its and the site's operations
 from simulations.life.operations import OPERATIONS
 
 Step = tuple[str, ...]
 """An operation's name and its arguments."""
 
 _FEATURE_RATIO = 0.35
-_RARE_FEATURES = {"maintenance": 0.2, "rows": 0.15}
+_RARE_FEATURES = {"maintenance": 0.2, "operators": 0.25, "rows": 0.3}
 _JOINT_FEATURES = (
     "base", "calibration", "heat", "jobs", "join", "keys", "ledgers", "limits", "losses", "modes",
     "partitions", "policies", "reboots", "remove", "restarts", "usage",

@@ -18,6 +18,7 @@ from tests.support.harness.slow_cases import slow_cases
 # The seed decides which servers there are.
 TWO_NODES, TWO_RACKS, SITE_LIMIT, OBSERVERS = 42, 24, 7, 62
 BUDGET = "budget n1 0.4 0 admin 8"
+SITE = "apply-site n1 together 0.6 0.7 15"
 
 FAULTS = {
     "observer-loses-ledger": (OBSERVERS, "budget n1 0.4 0 admin 0; wait 3", "trading"),
@@ -76,6 +77,23 @@ FAULTS = {
         "apply-site n1 together 0.3 0.7 15; wait 10",
         "bound",
     ),
+    "limits-not-persisted": (
+        TWO_NODES,
+        f"{BUDGET}; limit n1 0.1 3600 admin; wait 10; reboot-site; wait 10",
+        "bound",
+    ),
+    "gate-opens-early": (TWO_NODES, f"{BUDGET}; wait 10; reboot-site; wait 3", "bound"),
+    "cap-ignores-row-limit": (TWO_RACKS, f"{SITE}; limit-row n1 row:a 0.1 3600; wait 3", "bound"),
+    "apply-undoes-cuts": (
+        TWO_RACKS,
+        f"{SITE}; edit-site n1 together 0.6 0 cut row:a 0",
+        "unasked-raise",
+    ),
+    "apply-raises-early": (
+        TWO_RACKS,
+        "apply-site n1 together 0.6 0.4 15; apply-site n1 together 0.3 0.7 15",
+        "unasked-raise",
+    ),
     "usage-loss-forgotten": (
         TWO_NODES,
         "load n1 1.0; wait 30; restart n1 stop; wait 3; damage-usage n1; wait 3",
@@ -84,7 +102,12 @@ FAULTS = {
 }
 
 
-SLOW_FAULTS = ["cap-ignores-row"]
+SLOW_FAULTS = [
+    "cap-ignores-row",
+    "cap-ignores-row-limit",
+    "apply-undoes-cuts",
+    "apply-raises-early",
+]
 MUTANT_CASES = [*(name for name in FAULTS if name not in SLOW_FAULTS), *slow_cases(SLOW_FAULTS)]
 
 

@@ -1,0 +1,76 @@
+"""Checks, after each signed record, that no bound rises unless the running command asked for it."""
+
+from collections.abc import Callable
+from math import inf
+
+from cluster.rack.domain_ids import domain_argument
+from cluster.rack.ledger.domain_config import DomainConfig
+from esnode.power.site.file import load_site
+from simulations.life.cluster import Cluster
+from simulations.life.server import Server
+
+_APPLY = "power site apply "
+
+
+class IntentCheck:
+    """Knows the commands' text, and none of the product's rules for cuts."""
+
+    def __init__(self, life: Cluster, capped_watts: Callable[[str], float]) -> None:
+        self._life, self._capped_watts = life, capped_watts
+        self._cuts: dict[str, int] = {}
+        """The budgets that were lowered by hand."""
+        self._tightened: dict[str, int] = {}
+        """The bounds that the running `site apply` has lowered or created."""
+        life.on_sign, life.on_change = self._begin, self._check
+
+    def _begin(self) -> None:
+        if self._life.command.startswith(_APPLY):
+            self._tightened.clear()
+            if "--undo-cuts" in self._life.command:
+                self._cuts.clear()
+
+    def _check(self, server: Server, before: DomainConfig | None, after: DomainConfig) -> None:
+        name, command = domain_argument(after.domain_id), self._life.command
+        before = None if before is None or before.is_removed else before
+        if command.startswith(_APPLY):
+            self._check_apply(server, name, before, after)
+        elif before is None:
+            return
+        elif command.startswith((f"power budget set {name} ", f"power budget remove {name} ")):
+            if after.budget_watts < before.budget_watts:
+                self._cuts[name] = after.budget_watts
+            elif after.budget_watts > before.budget_watts:
+                self._cuts.pop(name, None)
+                self._tightened.pop(name, None)
+        elif after.budget_watts > before.budget_watts or after.limit_watts > before.limit_watts:
+            self._fail(f"`{command}` raises {name} to {after.limit_watts} W")
+
+    def _check_apply(
+        self, server: Server, name: str, before: DomainConfig | None, after: DomainConfig
+    ) -> None:
+        if before is None or after.limit_watts < before.limit_watts:
+            self._tightened[name] = after.limit_watts
+        elif after.is_removed or after.released - before.released:
+            self._check_departure(server, name, after)
+        elif after.budget_watts > self._cuts.get(name, inf):
+            self._fail(f"site apply raises {name} above its cut to {self._cuts[name]} W")
+        elif after.budget_watts > before.budget_watts:
+            for other, allowed in self._tightened.items():
+                if (watts := self._capped_watts(other)) > allowed:
+                    self._fail(
+                        f"{name} is raised while {other} may draw {watts:.0f} of {allowed} W"
+                    )
+
+    def _check_departure(self, server: Server, name: str, config: DomainConfig) -> None:
+        life, member = self._life, server.member
+        self._tightened.clear()  # the later steps wait for nothing that is checked here
+        declared = load_site(str(life.site_file)).get(config.domain_id)
+        if self._cuts.get(name, inf) < (declared.budget_watts if declared else inf):
+            self._fail(f"site apply takes a rack out of the cut of {name}")
+        known = {one.id for one in member.peer.roster.limit_log.limits} if member else set()
+        for limit in life.expected.limits:
+            if limit.rack == name and limit.id in known and life.now < limit.end_seconds - 1:
+                self._fail(f"site apply takes a rack out of limit {limit.id} on {name}")
+
+    def _fail(self, detail: str) -> None:
+        self._life.fail("unasked-raise", detail)

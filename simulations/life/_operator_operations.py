@@ -1,0 +1,234 @@
+"""Operators whose changes meet. `operations` describes how to write an operation."""
+
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
+from itertools import count
+from math import inf
+
+from cluster.base.structs import replace
+from cluster.identity.credentials import load_operator
+from cluster.identity.operator_records import OpaqueCommand, sign_record
+from cluster.membership.records import encode_membership_record
+from cluster.rack.domain_ids import domain_id_of
+from cluster.rack.ledger.commands import BudgetSet, encode_power_command
+from esnode.display.site_tree import is_in_trouble
+from simulations.life import claims, operations, site_operations
+from simulations.life.cluster import ADMIN, Cluster, Skip
+from simulations.life.expectations import Limit
+from simulations.life.operations import NODES, operation, rack_watts
+from simulations.life.server import CURRENT, Server
+from simulations.life.site_operations import _DOMAINS, _ROWS
+
+_VERDICT_SECONDS = 20
+"""Views may disagree for this long: they are of different age."""
+
+
+@contextmanager
+def second_operator(
+    life: Cluster, after_records: int, action: Callable[[], object]
+) -> Iterator[None]:
+    """Act in the middle of a command, once it has signed this many records."""
+    numbers = count(1)
+
+    def on_record() -> None:
+        if next(numbers) == after_records:
+            with suppress(Skip):
+                action()
+
+    before, life.on_record = life.on_record, on_record
+    try:
+        yield
+    finally:
+        life.on_record = before
+
+
+@contextmanager
+def forked(life: Cluster, node: str) -> Iterator[None]:
+    """Cut a node off, and allow commands on both sides."""
+    operations.isolate(life, node)
+    life.may_fork = True
+    try:
+        yield
+    finally:
+        life.may_fork = False
+        operations.heal(life)
+
+
+def _budgeted(life: Cluster, node: str) -> Server:
+    server = life.running(node)
+    if life.expected.budget(server.rack).watts == inf or not life.is_current(server):
+        raise Skip
+    return server
+
+
+@operation("rows", 4, node=NODES, domain=(*_DOMAINS, "--all"), ratio=(0.1, 0.2), seconds=(30, 3600))
+def limit_row(
+    life: Cluster, node: str, domain: str, ratio: float, seconds: int, wait_seconds: int = 10
+) -> None:
+    """Limit a row, the site or all racks, and wait until the limit is met."""
+    server, now = _budgeted(life, node), life.now
+    if domain == "--all":
+        racks = {one.rack for one in life.servers.values()}
+        watts = sum(rack_watts(life, rack, ratio) for rack in racks)
+    else:
+        watts = site_operations._domain_watts(life, domain, ratio)
+    options = f"--to {watts}W --for {seconds}s --reason test --yes --json --wait {wait_seconds}s"
+    outcome = life.sign(server, f"power limit add {domain} {options}")
+    known = {one.id for one in life.expected.limits}
+    for one in life.run(server, "power limit list --json").document.get("limits", ()):
+        if one["id"] != outcome.document.get("limit_id") or one["id"] in known:
+            continue
+        parts = one["rack_watts"]
+        life.expected.limits += (
+            Limit(
+                id=one["id"],
+                rack=name,
+                key=ADMIN,
+                watts=part,
+                signed_seconds=life.now,
+                end_seconds=now + seconds,
+            )
+            for name, part in parts.items()
+        )
+        caps = sum(claims._possible_watts(life, name) for name in parts)
+        if wait_seconds and outcome.exit_code == 0 and caps > watts:
+            life.fail("true-met", f"limit add succeeds at {caps:.0f} W of {watts} W")
+
+
+@operation(
+    "rows", 5, node=NODES, rows=tuple(_ROWS), ratio=(0.3, 0.6), static_watts=(0, 30),
+    other=("cut", "cut", "limit", "freeze", "nothing"), domain=_DOMAINS,
+    after_records=(0, 0, 1, 2, 4),
+)  # fmt: skip
+def edit_site(
+    life: Cluster,
+    node: str,
+    rows: str,
+    ratio: float,
+    static_watts: int,
+    other: str,
+    domain: str,
+    after_records: int,
+) -> None:
+    """Apply a file that keeps cuts. Another operator acts before it, or between two records."""
+    if not life.is_current(life.running(node)):
+        raise Skip
+    actions: dict[str, Callable[[], None]] = {
+        "cut": lambda: site_operations.cut_row(life, node, domain, 0.2),
+        "limit": lambda: limit_row(life, node, domain, 0.2, 30, 0),
+        "freeze": lambda: site_operations.freeze_row(life, node, domain, "freeze"),
+        "nothing": lambda: None,
+    }
+    site_operations._add_second_rack(life)
+    life.site_file.write_text(
+        site_operations._site_text(life, rows, ratio, 1 - ratio, static_watts)
+    )
+    if not after_records:
+        with suppress(Skip):
+            actions[other]()
+    with suppress(Skip), second_operator(life, after_records, actions[other]):
+        site_operations._apply(life, node, 15, options="")
+
+
+@operation("operators", 2, node=NODES, key=(ADMIN, "ops"))
+def static_load(life: Cluster, node: str, key: str) -> None:
+    """Add a pump to a node's rack, or remove it."""
+    server = _budgeted(life, node)
+    config, change = life.config(server.rack), f"add {server.rack} pump --static 40W"
+    if config and config.layout.slot("pump"):
+        change = f"remove {server.rack} pump"
+    life.sign(server, f"power slot {change} --yes --timeout 8s", key)
+
+
+@operation(
+    "operators",
+    6,
+    node=NODES,
+    via=NODES,
+    change=("cut", "raise", "pump", "freeze"),
+    ratio=(0.2, 0.7),
+)
+def fork(life: Cluster, node: str, via: str, change: str, ratio: float) -> None:
+    """Change NODE's rack, with `ops` if it exists, while VIA's gets a budget on another branch."""
+    if _budgeted(life, node) is _budgeted(life, via):
+        raise Skip
+    key = "ops" if life.key_folder("ops").exists() else ADMIN
+    with forked(life, node), suppress(Skip):
+        if change == "pump":
+            static_load(life, node, key)
+        elif change == "freeze":
+            operations.freeze(life, node, "rack", 0)
+        else:
+            operations.budget(life, node, 0.2 if change == "cut" else 0.7, 0, key, 0)
+        operations.budget(life, via, ratio, 0, ADMIN, 0)
+
+
+@operation("operators", 0.2, node=NODES, records=(1100,))
+def long_log(life: Cluster, node: str, records: int) -> None:
+    """Repeat the budget of a node's rack, as weeks of automation do."""
+    server = _budgeted(life, node)
+    config, keys = life.config(server.rack), load_operator(life.key_folder(ADMIN)).operator_keys
+    if not (config and keys and server.member) or len(server.member.peer.roster.log.heads) > 1:
+        raise Skip
+    command = BudgetSet(
+        currency=config.domain_id, budget_watts=config.budget_watts, peak_watts=config.peak_watts
+    )
+    kind, body = encode_power_command(command)
+    log, parts = server.member.peer.roster.log, []
+    if keys.operator.operator_id not in log.operators:
+        raise Skip
+    last = log.records[-1]
+    for _ in range(records):
+        record = replace(
+            last.record, sequence=last.record.sequence + 1, previous=last.hash,
+            statement=OpaqueCommand(kind=kind, body=body), signed_by=keys.operator.operator_id,
+        )  # fmt: skip
+        last = sign_record(record, keys.signer)
+        parts.append(encode_membership_record(last))
+    host, agent = server.member, server.agent
+    assert agent is not None
+
+    async def store() -> None:
+        CURRENT.set(agent)
+        host.submit(host.peer.merge_records(parts, None, host.now))
+
+    life.loop.call(store)
+    life.sign(server, "cluster operator list")  # lets the model read the log
+    life.disturb(seconds=5)
+    operations.wait(life, 3)
+
+
+def _verdicts(life: Cluster, server: Server, domain: str) -> dict[str, bool]:
+    """Return whether each view on a server says that a domain needs attention."""
+    status = life.run(server, f"power status {domain} --json")
+    rows = life.run(server, f"power site status {domain} --json").document.get("domains")
+    is_bad = bool(status.exit_code)
+    for one in status.document.get("currencies", ()):  # this exit code is also about the node
+        if one["currency"] == domain_id_of(domain):
+            is_bad = one["grade"] == "C" or bool(one["alarms"])
+    verdicts = {f"power status on {server.name}": is_bad}
+    return verdicts | ({f"site status on {server.name}": is_in_trouble(rows[0])} if rows else {})
+
+
+@operation("operators", 3, node=NODES, domain=("r01", "r02", *_DOMAINS))
+def compare_views(life: Cluster, node: str, domain: str) -> None:
+    """Check that the views of a domain agree on a node and, while all agents run, on all nodes."""
+    servers = [life.running(node)]
+    if life.expected.budget(domain).watts == inf or not life.rack(domain):
+        raise Skip
+    is_whole = not (life.network.isolated or life.destroyed)
+    if is_whole and all(map(life.is_current, life.servers.values())):
+        servers = list(life.servers.values())
+    verdicts: dict[str, bool] = {}
+
+    def agree() -> bool:
+        for server in servers:
+            verdicts.update(_verdicts(life, server, domain))
+        return len(set(verdicts.values())) == 1
+
+    for _ in range(_VERDICT_SECONDS // 2):
+        if agree():
+            return
+        operations.wait(life, 2)
+    bad = ", ".join(view for view, is_bad in verdicts.items() if is_bad)
+    life.fail("one-verdict", f"{domain} needs attention only according to {bad}")

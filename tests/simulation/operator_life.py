@@ -1,0 +1,276 @@
+"""Operators' changes that meet faults and each other: whole agents in virtual time.
+
+Run as a program, because the sandbox cannot be undone. It prints each command and its output.
+"""
+
+import os
+import sys
+import tempfile
+import traceback
+from contextlib import contextmanager
+from pathlib import Path
+
+from simulations.life import operations
+from simulations.life._operator_operations import forked, second_operator
+from simulations.life.cluster import Cluster
+from simulations.life.sandbox import patch
+from tests.simulation.row_life import SEED
+from tests.simulation.site_life import Site
+
+
+class BusySite(Site):
+    """A busy node with one H100 for each rack name. Its floor is about 550 W."""
+
+    def __init__(self, *racks, observing=()):
+        self.life = Cluster(
+            SEED, Path.cwd(), lambda line: print(line, file=sys.__stdout__, flush=True)
+        )
+        self.bounds, self._observing = {}, observing
+        self.life.on_join = self._watch
+        for number, rack in enumerate(racks, 1):
+            self.life.add(f"n{number}", rack)
+        self.load(1.0, *self.life.servers)
+        self.wait(5)
+
+    def _watch(self, server):
+        super()._watch(server)
+        server.is_observing = server.name in self._observing
+
+    def declare(self, rack_watts=1100, static="", **rows):
+        racks = sorted({server.rack for server in self.life.servers.values()})
+        tables = [f"[racks.{rack}]\nbudget = {rack_watts}\n{static}" for rack in racks]
+        for name, (watts, *inside) in rows.items():
+            tables.append(f"[domains.row-{name}]\nbudget = {watts}\ncontains = {inside}")
+        Path("site.toml").write_text("\n".join(tables))
+
+    def budget(self, domain):
+        return self.life.config(domain).budget_watts
+
+    def add_limit(self, options, exit_code=0):
+        command = f"power limit add {options} --for 1h --reason test --json --wait 15s"
+        return self.sign("n1", command, exit_code).document["limit_id"]
+
+    def exit_codes(self, *commands):
+        running = (name for name, server in self.life.servers.items() if server.agent)
+        return {self.run(name, command).exit_code for name in running for command in commands}
+
+    def restart_as(self, name, version):
+        server = self.life.servers[name]
+        server.stop()
+        server.old_version = version
+        self.life.start(server)
+        self.wait(8)
+
+
+@contextmanager
+def without(*checks):
+    """Sign as an older command does, which lacks these checks."""
+    originals = {check: patch(check, lambda *_: None) for check in checks}
+    yield
+    for check, original in originals.items():
+        patch(check, original)
+
+
+def cut_survives_site_apply():
+    site = BusySite("r01", "r02", "r03")
+    site.declare(a=(2000, "r01", "r02"), b=(2000, "r03"))
+    site.apply()
+    site.declare(a=(1500, "r01"), b=(2000, "r02", "r03"))
+    with second_operator(site.life, 1, lambda: site.sign("n1", "power budget set row-b 1400W")):
+        assert "is not raised above 1,400 W" in site.apply()
+    assert site.budget("row:b") == 1400
+    site.keep({("r02", "r03"): 1400})
+    site.declare(a=(1500, "r01", "r02"), b=(2000, "r03"))
+    assert "would escape the cut" in site.apply(exit_code=1)
+    site.declare(a=(1500, "r01"), c=(2000, "r02", "r03"))
+    assert "would escape the cut" in site.apply(options="--prune", exit_code=1)
+    site.keep({})
+    site.apply(options="--prune --undo-cuts")
+
+
+def limit_keeps_its_racks():
+    site = BusySite("r01", "r02")
+    site.declare(a=(2000, "r01", "r02"))
+    site.apply()
+    site.declare(a=(2000, "r01"), b=(1100, "r02"))
+    coming = site.add_limit("--all --to 1400W --from +2h --daily")
+    assert f"would lift temporary limit {coming}" in site.apply(exit_code=1)
+    site.sign("n1", f"power limit cancel {coming}")
+    added = []
+    with second_operator(site.life, 2, lambda: added.append(site.add_limit("--all --to 1400W"))):
+        assert "would lift temporary limit" in site.apply(exit_code=1)
+    site.keep({("r01", "r02"): 1400})
+    site.declare(c=(2000, "r01", "r02"))
+    assert "would lift temporary limit" in site.apply(options="--prune", exit_code=1)
+    site.keep({})
+    site.declare(a=(2000, "r01"), b=(1100, "r02"))
+    with without("esnode.sdk._domain_departure:check_racks_may_leave"):
+        site.apply()
+    report = site.run("n1", f"power limit report {added[0]}")
+    assert (report.exit_code, "a rack left" in report.output) == (1, True)
+
+
+def removed_key_keeps_its_commands():
+    site = BusySite("r01", "r02")
+    life = site.life
+    site.declare(rack_watts=900)
+    site.apply()
+    operations.add_key(life, "n1")
+    site.wait(6)
+    with forked(life, "n2"):
+        for command in ("budget set r02 1000W", "slot add r02 pump --static 200W"):
+            assert life.sign(life.servers["n2"], f"power {command} --yes", "ops").exit_code == 0
+        for watts in range(997, 1001):
+            life.sign(life.servers["n1"], f"power budget set r01 {watts}W --yes --wait 0s")
+    site.until(lambda: all(map(life.is_current, life.servers.values())))
+    assert (site.budget("r01"), site.budget("r02")) == (1000, 1000)
+    assert site.exit_codes("cluster log") == {0}
+    site.keep({("r02",): 800})
+    site.restart_as("n2", "0.4.0")
+    assert "static load 200 W" in site.sign("n1", "cluster operator remove ops", 1).output
+    site.restart_as("n2", "")
+    site.sign("n1", "cluster operator remove ops")
+    site.sign("n2", "power budget set r02 1000W")
+    site.restart_as("n2", "")
+    assert "pump" in site.run("n2", "power status").output
+
+
+def row_counts_a_fixed_rack_as_it_is():
+    site = BusySite("r01", "r02")
+    site.restart_as("n2", "0.3.0")
+    site.declare(rack_watts=800, a=(1600, "r01", "r02"))
+    site.apply()
+    with without("esnode.sdk._budgets:check_divisions"):
+        site.sign("n1", "power budget set r02 950W")
+        site.until(lambda: site.caps_in(("r01", "r02")) < 1550)
+        site.sign("n1", "power budget set r02 1300W")
+    assert site.exit_codes("power status row:a", "power site status") == {1}
+    site.apply()
+    site.until(lambda: site.exit_codes("power status row:a") == {0})
+    row, *racks = site.run("n1", "power site status --json").document["domains"]
+    assert row["draw_watts"] == sum(rack["draw_watts"] for rack in racks)
+    operations.switch_mode(site.life, "n2")
+    site.until(lambda: site.domain("n1")["grade"] == "C")
+    site.add_limit("row-a --to 1500W", exit_code=1)
+
+
+def divided_domain_waits_for_a_cut():
+    site = BusySite("r01", "r02")
+    patch("esnode.power.site.changes:fits_genesis", lambda name, _: name.startswith("rack:"))
+    site.declare(rack_watts=850, a=(1700, "r01", "r02"))
+    site.apply()
+    site.keep({("r01", "r02"): 1700})
+    operations.down(site.life, "n2", "kill")
+    site.sign("n1", "power budget set r02 650W --wait 8s", 1)
+    assert "cannot be raised until" in site.sign("n1", "power budget set r01 1050W", 1).output
+    operations.up(site.life, "n2")
+    site.until(lambda: site.run("n1", "power status r02").exit_code == 0)
+    site.sign("n1", "power budget set r01 1050W")
+
+
+def site_applies_in_shadow_mode(*observing):
+    site = BusySite("r01", "r02", observing=observing)
+    for watts in (50, 80):
+        site.declare(static=f"static = {{ switch = {watts} }}", a=(1800, "r01", "r02"))
+        assert "shadow mode" in site.apply(options="--wait 15s")
+    site.declare(a=(1100, "r02"), b=(1100, "r01"))
+    assert "Rename the domain" in site.apply(exit_code=1)
+    site.declare(b=(900, "r01"), c=(900, "r02"))
+    site.apply(options="--prune --wait 15s")
+    for name in observing:
+        operations.switch_mode(site.life, name)
+    assert "Nothing to change" in site.apply()
+    site.keep({("r01", "r02"): 1800 - 160})
+
+
+def second_apply_finishes_the_first():
+    def interrupt():
+        raise KeyboardInterrupt
+
+    site = BusySite("r01", "r02")
+    for watts, rows in (
+        (20, {"a": (1800, "r01"), "b": (1800, "r02")}),
+        (40, {"a": (1700, "r02"), "b": (1900, "r01")}),
+    ):
+        site.declare(static=f"static = {{ switch = {watts} }}", **rows)
+        for _ in range(40):
+            is_lowering = watts == 40 and site.budget("row:a") == 1800  # this takes two records
+            with second_operator(site.life, 1 + is_lowering, interrupt):
+                outcome = site.keyed("n1", "power site apply site.toml --yes")
+            if outcome.exit_code == 0:
+                break
+        assert "Nothing to change" in outcome.output
+
+
+def unmet_limit_has_one_verdict():
+    site = BusySite("r01", "r02")
+    site.declare(a=(2000, "r01", "r02"))
+    site.apply()
+    for domain, watts in (("row:a", 900), ("r02", 400)):
+        views = (f"power status {domain}", "power site status")
+        site.until(lambda views=views: site.exit_codes(*views) == {0})
+        added = site.add_limit(f"{domain} --to {watts}W", exit_code=1)
+        site.wait(15)
+        assert site.exit_codes(*views) == {1}
+        assert f"limit {added}" in site.run("n1", "cluster alerts").output
+        assert "is not met" in site.run("n1", "power site status").output
+        site.sign("n1", f"power limit cancel {added}")
+
+
+def exit_codes_match_the_hardware(fault):
+    """Run every kind of change from r02 on r01, whose busy node n3 has this fault."""
+    site = BusySite("r02", "r01", "r01", observing=["n3"] * (fault == "observing"))
+    life, is_absent = site.life, fault in ("dead", "partitioned")
+    site.load(0.0, "n2")
+    site.sign("n1", "power budget set r01 1900W")
+    site.wait(5)
+    if fault == "older":
+        site.restart_as("n3", "0.3.0")
+    elif is_absent:
+        operations.down(life, "n3", "kill") if fault == "dead" else operations.isolate(life, "n3")
+
+    def cut(command, watts):
+        exit_code = site.keyed("n1", f"power {command} --yes --wait 12s").exit_code
+        holds = site.caps_in(("r01",)) <= watts
+        if fault == "observing":  # nothing bounds that node
+            assert exit_code == command.startswith("limit")
+        else:
+            assert exit_code == (not holds) == (is_absent and watts < 1500), life.describe_limits()
+
+    for watts in (1850, 1400):  # the idle node can make up for the first cuts only
+        cut(f"budget set r01 {watts}W", watts)
+        Path("site.toml").write_text(f"[racks.r01]\nbudget = {watts - 20}")
+        cut("site apply site.toml", watts - 20)
+        cut(f"limit add r01 --to {watts - 40}W --for 1h --reason test", watts - 40)
+    site.sign("n1", "power slot add r01 pump --static 100W --timeout 12s", is_absent)
+    assert is_absent or fault == "observing" or site.caps_in(("r01",)) <= 1260
+    freeze = site.keyed("n1", "cluster freeze --rack r01 --reason test --wait 15s")
+    assert freeze.exit_code == (fault == "older")
+    assert fault != "healthy" or abs(site.limit("n2") - site.limit("n3")) < 15
+    assert site.keyed("n1", "cluster unfreeze --wait 15s").exit_code == 0
+    site.sign("n1", "power budget set r01 2500W")
+    life.add("n4", "r01")
+    site.wait(5)
+    site.sign("n2", "power join n4 --slot u9 --timeout 12s --wait 12s", is_absent)
+    assert life.has_slot(life.servers["n4"]) != is_absent
+    if is_absent:
+        for name in ("n2", "n4"):
+            operations.down(life, name, "kill")
+        site.wait(20)
+        assert site.keyed("n1", "cluster freeze --rack r01 --reason test --wait 2s").exit_code == 1
+
+
+def main(scenario, *arguments):
+    with tempfile.TemporaryDirectory() as folder:
+        os.chdir(folder)
+        Path("esnode.toml").touch()
+        try:
+            globals()[scenario](*arguments)
+        except Exception:
+            traceback.print_exc(file=sys.__stderr__)
+            return 1
+    return 0
+
+
+if __name__ == "__main__":
+    os._exit(main(*sys.argv[1:]))

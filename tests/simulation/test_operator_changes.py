@@ -1,0 +1,40 @@
+"""Operators' changes that meet faults and each other, on whole agents in virtual time."""
+
+import subprocess
+import sys
+
+import pytest
+
+from tests.support.harness.agents import REPOSITORY
+
+
+def play(*scenario):
+    command = [sys.executable, "-m", "tests.simulation.operator_life", *scenario]
+    done = subprocess.run(command, capture_output=True, text=True, cwd=REPOSITORY, check=False)
+    assert done.returncode == 0, done.stdout[-3000:] + done.stderr
+
+
+@pytest.mark.parametrize("node", ["healthy", "dead", "partitioned", "observing", "older"])
+def test_exit_code_of_every_change_matches_the_hardware(node):
+    play("exit_codes_match_the_hardware", node)
+
+
+@pytest.mark.parametrize("observing", ["n2", "n1 n2"])
+def test_site_file_applies_in_shadow_mode(observing):
+    play("site_applies_in_shadow_mode", *observing.split())
+
+
+@pytest.mark.parametrize(
+    "scenario",
+    [
+        "cut_survives_site_apply",
+        "limit_keeps_its_racks",
+        "removed_key_keeps_its_commands",
+        "row_counts_a_fixed_rack_as_it_is",
+        "divided_domain_waits_for_a_cut",
+        "second_apply_finishes_the_first",
+        "unmet_limit_has_one_verdict",
+    ],
+)
+def test_overlapping_changes_keep_every_bound(scenario):
+    play(scenario)
