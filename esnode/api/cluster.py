@@ -83,7 +83,7 @@ def describe_log(peering: ClusterService, after: str | None = None) -> Document:
     skipped = int(count) if count.isdecimal() and log_position(shown[: int(count)]) == after else 0
 
     def describe(signed: SignedRecord) -> Document:
-        described = {
+        described: Document = {
             "payload": base64.b64encode(signed.payload).decode(),
             "signature": base64.b64encode(signed.signature).decode(),
         }

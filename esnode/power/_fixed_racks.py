@@ -14,7 +14,7 @@ from cluster.rack.model import RackState, Total
 from cluster.rack.wire import decode_rack_state
 
 if TYPE_CHECKING:
-    from cluster.node.host import ClusterHost
+    from cluster.membership.peer import Peer
 
 _FRESH_SECONDS = 20.0
 """Racks gossip their summaries every 5 s."""
@@ -31,13 +31,13 @@ class FixedRack:
 
 
 def gossiped_fixed_racks(
-    host: "ClusterHost", domains: Iterable[DomainConfig]
+    peer: "Peer", domains: Iterable[DomainConfig], now: float
 ) -> dict[str, FixedRack]:
     """Return the fixed racks of these domains by slot name, from the racks' summaries."""
     above = (config for config in domains if not is_rack_domain(config.domain_id))
     if not (names := {RackId(name) for config in above for name in fixed_racks(config)}):
         return {}
-    summaries, configs = host.view().gossip.racks, domain_configs_of(host.peer.roster.log)
+    summaries, configs = peer.gossip.view(now).racks, domain_configs_of(peer.roster.log)
     racks: dict[str, FixedRack] = {}
     for name in names & summaries.keys():
         with suppress(Malformed):

@@ -7,6 +7,7 @@ from msgspec import to_builtins
 
 from cluster.base.ids import NodeId
 from cluster.base.structs import replace
+from cluster.rack._gangs import gang_name
 from cluster.rack.domain_ids import domain_argument, domain_kind, is_rack_domain, rack_domain_id
 from cluster.rack.enforcement_grade import (
     SILENT_SECONDS,
@@ -477,7 +478,7 @@ def _describe_slot(
         "demand_watts": None if fact is None else slot.floor_watts + fact.row.demand.demand_watts,
         "minimum_watts": None if fact is None else slot.floor_watts + fact.row.demand.minimum_watts,
         "priority": None if fact is None else fact.row.demand.priority,
-        "gang": None if fact is None else fact.row.demand.gang or None,
+        "gang": None if fact is None else gang_name(fact.row.demand) or None,
         "version": None if fact is None else fact.row.version.sequence or None,
         "epoch": None if fact is None else list(fact.row.epoch),
         "is_behind": slot.name in graded.late,

@@ -80,7 +80,9 @@ def power_status_of(powering: PowerController) -> PowerStatus:
             rack: draw.watts for rack, draw in deps.rack_state.remote_meters(now).items()
         },
         racks=deps.rack_state.racks,
-        fixed_racks=gossiped_fixed_racks(host, deps.rack_state.charters.values()) if host else {},
+        fixed_racks=gossiped_fixed_racks(host.peer, deps.rack_state.charters.values(), host.now)
+        if host
+        else {},
         domain_limits=deps.rack_state.domain_limits,
         limit_compliances={} if governor is None else governor.power.limit_compliances,
         unix_seconds=unix_seconds(),

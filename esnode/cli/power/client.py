@@ -88,10 +88,9 @@ def fetch_power_context(speaks: Session) -> PowerContext:
 def sign(speaks: Session, look: _context.PowerContext, decree: "PowerCommand") -> list[str]:
     """Sign and submit a command; exit if the log has changed since the snapshot."""
     from esnode.sdk._errors import LOG_CHANGED, LogChanged
-    from esnode.sdk._log import log_heads
     from esnode.sdk._plan import Run
 
-    if log_heads(speaks.read_log()) != log_heads(look.log):
+    if speaks.read_log().log.heads != look.log.log.heads:
         raise LogChanged(LOG_CHANGED)
     run = Run(speaks, 0)
     run.append_power("record", decree, look)

@@ -156,7 +156,9 @@ class LimitRecorder:
         deps = self._power.deps
         if self._domain_id is not None:
             status = scoped_to(power_status_of(self._power), config)
-            return rack_draw(config, status.peer_reports, metered_watts(status, config))
+            return rack_draw(
+                config, status.peer_reports, metered_watts(status, config), status.fixed_racks
+            )
         reports, meter = deps.rack_state.peer_reports(deps.clock()), deps.meters.rack
         return rack_draw(config, reports, meter.watts if meter else None)
 
