@@ -12,9 +12,9 @@ import click
 
 from cluster.rack.conditions import Severity
 from esnode.cli.cluster.status import SCHEMA
-from esnode.cli.power.rack_reader import relay_endpoint
 from esnode.cli.shared.context import EXIT_DEGRADED, EXIT_ISOLATED, wants_color
 from esnode.cli.shared.options import (
+    control_endpoint,
     exits_on_error,
     parsing_response,
     query_endpoint,
@@ -56,7 +56,8 @@ def alerts(ctx: click.Context, as_json: bool, severity: str) -> None:
     endpoint = query_endpoint(ctx)
     status = cast("ClusterStatus", request_document(endpoint, "/v1/cluster", schema=SCHEMA))
     with parsing_response(endpoint.shown):
-        document = read_alerts(status, relay_endpoint(ctx))
+        has_socket = not (ctx.find_root().obj or {}).get("agent_url")
+        document = read_alerts(status, control_endpoint(ctx) if has_socket else None)
     below = _SEVERITIES[_SEVERITIES.index(severity) + 1 :]
     listed = [alert for alert in document["alerts"] if alert["severity"] not in below]
     if as_json:
