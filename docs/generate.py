@@ -27,6 +27,7 @@ from esnode.metrics import ALIASES, GROUPS, METRICS, PROFILES, Metric
 from esnode.metrics.aliases import KUBERNETES
 from esnode.metrics.aliases_system import NOT_SERVED
 from esnode.policy.schema import json_schema
+from esnode.readings._features import Feature
 from esnode.readings.codes import EventCode, ReasonCode, warning_meanings
 from esnode.readings.schemas.cluster import ClusterStatus
 from esnode.readings.schemas.power import NodePowerStatus, SitePlanDocument
@@ -696,7 +697,18 @@ def render_architecture() -> str:
     return page
 
 
+def render_maintenance() -> str:
+    """Return `maintenance.md` with the current table of features. The rest is written by hand."""
+    page = (FOLDER / "operating/maintenance.md").read_text(encoding="utf-8")
+    rows = (
+        f"| {one.title} | {one.version} | {one.older_agent} | {one.handling} |\n" for one in Feature
+    )
+    body = "|---|---|---|---|\n" + "".join(rows)
+    return re.sub(r"(?m)^(\| Feature \| Since .*\n)(\|.*\n)*", lambda match: match[1] + body, page)
+
+
 PAGES = {
+    "operating/maintenance.md": render_maintenance,
     "architecture.md": render_architecture,
     "cli.md": render_cli,
     "http-api.md": render_http,

@@ -148,7 +148,8 @@ def _progress(slot: SlotStatus, *, is_applied: bool) -> NodeProgress:
 
 def _counted(nodes: Mapping[str, NodeProgress], verb: str) -> Rollout:
     result = Rollout(nodes=nodes, reason="")
-    line = f"{len(result.names(NodeProgress.APPLIED))} of {len(nodes)} nodes {verb}"
+    reachable = len(nodes) - len(result.names(NodeProgress.UNREACHABLE))
+    line = f"{len(result.names(NodeProgress.APPLIED))} of {reachable} nodes {verb}"
     for label, progress in (
         ("waiting for", NodeProgress.PENDING),
         ("not reachable:", NodeProgress.UNREACHABLE),

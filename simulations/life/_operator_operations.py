@@ -19,6 +19,8 @@ from simulations.life.operations import NODES, operation, rack_watts
 from simulations.life.server import CURRENT, Server
 from simulations.life.site_operations import _DOMAINS, _ROWS
 
+_SIGN_SECONDS = 2
+"""A command has signed after this long, even if another rack does not answer."""
 _VERDICT_SECONDS = 20
 """Views may disagree for this long: they are of different age."""
 
@@ -85,7 +87,7 @@ def limit_row(
                 rack=name,
                 key=ADMIN,
                 watts=part,
-                signed_seconds=life.now,
+                signed_seconds=min(life.now, now + _SIGN_SECONDS),
                 end_seconds=now + seconds,
             )
             for name, part in parts.items()
