@@ -17,7 +17,7 @@ TRIES_MAX = 4
 RETRY_SECONDS = 0.3
 RETRY_SECONDS_MAX = 5.0
 POLL_AGE_SECONDS_MAX = 1.5
-"""How long a poll is valid, from its start. Polls run several times per second."""
+"""How long a poll is valid, from its start. Slow polls extend this up to twofold."""
 NONCOMPLIANCE_SECONDS = 5.0
 """A draw above the cap for longer than this is non-compliance, not meter lag."""
 RAISE_WATTS_MIN = 5
@@ -101,10 +101,14 @@ class Actuator:
         """A draw above the cap, measured after the cap was set."""
         self._drawn_since_seconds: float | None = None
         self._is_cap_ignored = False
+        self._poll_age_seconds_max = POLL_AGE_SECONDS_MAX
+        self._is_driver_busy = False
+        self._is_timed_out = False
+        """Whether a busy driver, and not the hardware, has kept the cap from being lowered."""
 
     @property
     def is_refusing(self) -> bool:
-        """Whether the hardware rejects a lower cap or keeps drawing more."""
+        """Whether a lower cap cannot be set, or the hardware keeps drawing more."""
         return self._takes_no_cap or self._is_cap_ignored
 
     @property
@@ -118,6 +122,17 @@ class Actuator:
         """Record that the hardware accepts reductions again."""
         self._failures_count, self._takes_no_cap = 0, False
         self._retry_seconds = RETRY_SECONDS
+
+    def expect_poll_delay(self, seconds: float) -> None:
+        """Keep the last poll valid for longer, because the next is planned later or is slow."""
+        self._poll_age_seconds_max = POLL_AGE_SECONDS_MAX + min(seconds, POLL_AGE_SECONDS_MAX)
+
+    def set_driver_busy(self, *, is_busy: bool) -> None:
+        """Record whether all driver calls time out. The hardware keeps its limits meanwhile."""
+        if self._is_driver_busy and not is_busy:
+            self._due_seconds, self._retry_seconds = None, RETRY_SECONDS
+            self._failures_count = 0
+        self._is_driver_busy = is_busy
 
     def want(self, watts: int, now: float) -> list[Effect]:
         """Set the target cap, clamped to the hardware maximum."""
@@ -161,16 +176,23 @@ class Actuator:
             self._wait(now, is_failed=is_short_of_asked)
         elif requested_watts is not None and self.is_lower_wanted(requested_watts):
             self._wait(now, is_failed=False)  # superseded before it could take effect
+        elif self._is_driver_busy and not self.is_lower_wanted(self._last_bound_watts()):
+            self._wait(now, is_failed=True)  # nothing had to be lowered
         elif target_watts is not None:
             self._failures_count += 1
             self._wait(now, is_failed=self._failures_count >= TRIES_MAX)
         effects: list[Effect] = []
         if self._failures_count == TRIES_MAX and target_watts is not None:
-            self._takes_no_cap = True
-            effects.append(
-                HardwareRefused(wanted_watts=target_watts, in_force_watts=in_force_watts)
-            )
+            self._takes_no_cap, self._is_timed_out = True, self._is_driver_busy
+            if not self._is_timed_out:
+                effects.append(
+                    HardwareRefused(wanted_watts=target_watts, in_force_watts=in_force_watts)
+                )
         return effects + self.advance(now)
+
+    def _last_bound_watts(self) -> int:
+        known = self._maximum_watts if self._in_force_watts is None else self._in_force_watts
+        return max([known, *(watts for _, watts in self._past)])
 
     def observed(
         self,
@@ -208,7 +230,7 @@ class Actuator:
         """Return when `advance` or a poll is next due."""
         times = [until for until, _ in self._past]
         if self._in_force_watts is not None:
-            times.append(self._polled_seconds + POLL_AGE_SECONDS_MAX)
+            times.append(self._polled_seconds + self._poll_age_seconds_max)
         times = [at for at in times if at > self._advanced_seconds]
         if self._due_seconds is not None and self._writing_watts is None:
             times.append(self._due_seconds)  # a retry
@@ -221,7 +243,7 @@ class Actuator:
             in_force_watts=self._in_force_watts if self._is_seen(now) else None,
             bound_watts=self.bound_watts(now),
             is_gate_open=self._is_gate_open,
-            is_refusing=self.is_refusing,
+            is_refusing=self._is_cap_ignored or (self._takes_no_cap and not self._is_timed_out),
             is_settled=all(until <= self._polled_seconds for until, _ in self._past),
         )
 
@@ -253,7 +275,7 @@ class Actuator:
 
     def _is_seen(self, now: float) -> bool:
         """Whether the last poll is still valid."""
-        return now - self._polled_seconds <= POLL_AGE_SECONDS_MAX
+        return now - self._polled_seconds <= self._poll_age_seconds_max
 
     def _extend_bound(self, seen_watts: int | None, writing_watts: int, started_at: float) -> None:
         """Keep the bound valid during a write, which can outlast a poll's validity.

@@ -22,7 +22,7 @@ def sample_gpus(
     samples = {}
     for gpu in snapshot.gpus:
         if (reading := gpu.reading) is None:
-            if gpu.is_up is False:
+            if gpu.is_up is False and not gpu.is_driver_busy:
                 samples[gpu.uuid] = GpuSample(index=gpu.index, is_lost=True)
             continue
         own = [job for job in jobs if gpu.uuid in job.gpus]

@@ -117,7 +117,7 @@ def _host_measures(
 
 
 def _gpu_signals(gpu: GpuState, rates: CounterRates, now: float) -> Iterator[Signal]:
-    if gpu.is_up is False:
+    if gpu.is_up is False and not gpu.is_driver_busy:
         yield Signal(
             cause=Cause.GPU_FAULT,
             key="lost",

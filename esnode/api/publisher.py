@@ -13,6 +13,7 @@ from esnode import __version__
 from esnode.api.snapshot_cache import CachedSnapshot, SnapshotCache
 from esnode.api.status import describe
 from esnode.config import Config
+from esnode.drivers._call_stats import NVML_CALLS
 from esnode.metrics import (
     AgentStats,
     ClusterStats,
@@ -151,6 +152,7 @@ class SnapshotPublisher:
         times = os.times()
         counts = self._counts
         failures = sorted(counts.controller_failures_total.items())
+        calls = sorted(NVML_CALLS.totals.copy().items())
         return AgentStats(
             version=__version__,
             python_version=platform.python_version(),
@@ -164,6 +166,9 @@ class SnapshotPublisher:
             config_last_reload_successful=counts.is_last_reload_successful,
             event_clients=self._snapshots.event_clients,
             controller_failures_total=tuple(((name,), count) for name, count in failures),
+            nvml_calls_total=tuple(((name,), count) for name, (count, _) in calls),
+            nvml_call_seconds_total=tuple(((name,), seconds) for name, (_, seconds) in calls),
+            is_nvml_slow=NVML_CALLS.is_slow if calls else None,
             conditions=tuple(
                 ((condition.kind, condition.severity.value, condition.subject), 1)
                 for condition in counts.conditions

@@ -208,7 +208,7 @@ class ActionExecutor:
         while True:
             may_act = any(self.rules.mode(name) is Mode.ENFORCE for name in self.rules.features)
             if may_act:
-                await trio.sleep(POLL_SECONDS)  # bounds the delay before a pause takes effect
+                await sleep_aligned(POLL_SECONDS)  # bounds the delay before a pause takes effect
             else:
                 await sleep_aligned(IDLE_POLL_SECONDS)
             offsets = self._offsets()

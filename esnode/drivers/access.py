@@ -10,6 +10,7 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from typing import Protocol
 
+from esnode.drivers._limits_only import read_limits_only, read_range_only
 from esnode.drivers.base import DriverUnavailable, GpuDriver, PowerLimitRefused
 from esnode.drivers.clocks import set_clock_limit
 from esnode.readings.events import GpuEvent
@@ -120,6 +121,16 @@ class GatedGpuDriver:
         """Read a device's power limits and draw."""
         with self._access.admitted(self._driver):
             return self._driver.read_power_limit(gpu)
+
+    def read_limits_only(self, gpu: GpuIdentity) -> EnforcedLimit:
+        """Read a device's power limits, without its load where that saves calls."""
+        with self._access.admitted(self._driver):
+            return read_limits_only(self._driver, gpu)
+
+    def read_range_only(self, gpu: GpuIdentity) -> GpuReading:
+        """Read a device's limit range, without other metrics where that saves calls."""
+        with self._access.admitted(self._driver):
+            return read_range_only(self._driver, gpu)
 
     def set_power_limit(self, gpu: GpuIdentity, watts: int) -> None:
         """Set a power limit. Blocked access raises `PowerLimitRefused`."""

@@ -7,6 +7,7 @@ NVIDIA comes first, so that its indices match its own tools. Per-driver versions
 from collections.abc import Sequence
 
 from cluster.base.structs import replace
+from esnode.drivers._limits_only import read_limits_only, read_range_only
 from esnode.drivers.base import DriverUnavailable, GpuDriver, PowerLimitRefused
 from esnode.drivers.clocks import set_clock_limit
 from esnode.readings.events import GpuEvent
@@ -97,6 +98,14 @@ class CompositeGpuDriver:
         """Read a device's power limits and draw."""
         driver, own = self._own(gpu)
         return driver.read_power_limit(own)
+
+    def read_limits_only(self, gpu: GpuIdentity) -> EnforcedLimit:
+        """Read a device's power limits, without its load where that saves calls."""
+        return read_limits_only(*self._own(gpu))
+
+    def read_range_only(self, gpu: GpuIdentity) -> GpuReading:
+        """Read a device's limit range, without other metrics where that saves calls."""
+        return read_range_only(*self._own(gpu))
 
     def set_power_limit(self, gpu: GpuIdentity, watts: int) -> None:
         """Set a power limit. An unavailable driver raises `PowerLimitRefused`."""

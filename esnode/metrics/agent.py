@@ -95,6 +95,12 @@ AGENT = (
         ("agent_controller_failing", "gauge", "1 if the advisory controller raised an exception and has not recovered; /status gives the error.", lambda view: view.agent.controllers_failing),
         ("agent_controller_failures_total", "counter", "Exceptions in the advisory controller.", lambda view: view.agent.controller_failures_total),
     ),
+    *_family(
+        ("process",),
+        ("agent_nvml_calls_total", "counter", "Finished NVML device calls, by process (agent, helper).", lambda view: view.agent.nvml_calls_total),
+        ("agent_nvml_call_seconds_total", "counter", "Total duration of finished NVML device calls, including waits for the driver's locks.", lambda view: view.agent.nvml_call_seconds_total),
+    ),
+    *_family((), ("agent_nvml_slow", "gauge", "1 while most NVML calls take over 3 ms, so that secondary GPU telemetry is read less often.", agent(lambda a: a.is_nvml_slow))),
     *_family(("version", "python"), ("agent_build_info", "info", "Version of the agent.", _build)),
     *_family(("tag", "value"), ("agent_tag_info", "info", "Configured tags.", each(_tags))),
     *_family(

@@ -58,6 +58,9 @@ class AgentStats:
     controller_failures_total: tuple[Sample, ...] = ()
     controllers_failing: tuple[Sample, ...] = ()
     conditions: tuple[Sample, ...] = ()
+    nvml_calls_total: tuple[Sample, ...] = ()
+    nvml_call_seconds_total: tuple[Sample, ...] = ()
+    is_nvml_slow: bool | None = None
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -18,6 +18,10 @@ from esnode.readings.snapshot import Snapshot
 
 REBALANCE_SECONDS = 1.0
 _PROBE_SECONDS = 3.0
+_STEADY_SECONDS = 10.0
+"""Polls slow down once no demand forecast has changed for this long."""
+_STEADY_DELAY_SECONDS = 0.8
+_BURST_WATTS = 100
 
 
 @dataclass(slots=True, kw_only=True, eq=False)
@@ -31,6 +35,8 @@ class CapLink:
     clock: Callable[[], float]
     execute: Callable[[list[Effect]], None]
     has_rebooted: Callable[[], bool] = lambda: False
+    wake: Callable[[], None] = lambda: None
+    """Ends the caller's wait for the next step."""
     on_poll: Callable[[], None] = lambda: None
     on_write: Callable[[SetCap, int | None, int | None], None] = lambda request, before, after: None
     estimator: NodeDemandEstimator | None = None
@@ -45,6 +51,12 @@ class CapLink:
     _probe_due_seconds: float = 0.0
     _unmet_watts: int = 0
     """The last cap that the hardware did not reach."""
+    poll_delay_seconds: float = 0.0
+    """How much longer than usual the caller waits for the next step, unless a cap is requested."""
+    _poll_seconds: float = 0.0
+    """The longest recent poll."""
+    _changed: tuple[int, float] = (-1, 0.0)
+    """The latest forecast revision, and when it appeared."""
 
     async def start(self) -> None:
         """Report the cap that was in force before this run, and the demand.
@@ -60,6 +72,7 @@ class CapLink:
     async def step(self) -> None:
         """Write the pending cap, or else poll the devices."""
         request, self.pending = self.pending, None
+        self.poll_delay_seconds = 0.0
         if request is not None:
             await self._write(request)
         elif not self.has_rebooted():
@@ -88,6 +101,13 @@ class CapLink:
         tracker = self.estimator.tracker
         self.meter = tracker.meter
         draws = self.writer.devices.draws
+        if self.poll_delay_seconds and any(
+            (load.draw_watts or 0.0) > (polled.draw_watts or 0.0) + _BURST_WATTS
+            for device, load in draws.snapshot_loads.items()
+            if (polled := draws.newest(device))
+        ):
+            self.poll_delay_seconds = 0.0  # telemetry has seen a burst first
+            self.wake()
         self.power.may_lend = bool(draws.reserves) and not self.writer.devices.is_frozen
         draws.is_lending = self.power.budget_control(now) is not BudgetControl.CAP
         self.execute(
@@ -103,6 +123,8 @@ class CapLink:
         wants = estimator.wants(
             devices, self.floor_watts, now=now, fair_watts=self.power.fair_watts(now)
         )
+        if self.writer.journal_fault:  # watts that the node gave away could not be used again
+            wants = replace(wants, demand_watts=wants.maximum_watts, gain_ratio=1.0)
         if devices.is_frozen:  # see `PowerDemand.is_fixed`
             wants = replace(wants, gain_ratio=0.0)
         elif self.power.older_peers:  # they would compute other targets from a gain
@@ -111,8 +133,14 @@ class CapLink:
 
     async def _poll(self) -> None:
         started_at = self.clock()
-        self._report(await self.writer.poll(), started_at)
+        in_force = await self.writer.poll()
+        self._report(in_force, started_at)
         devices, now = self.writer.devices, self.clock()
+        if in_force is not None:
+            self.poll_delay_seconds = _STEADY_DELAY_SECONDS if self._is_steady(now) else 0.0
+            # Until the next result, a slow driver must serve this poll, a write and another poll.
+            self._poll_seconds = max(now - started_at, 0.95 * self._poll_seconds)
+            self.actuator.expect_poll_delay(self.poll_delay_seconds + 4 * self._poll_seconds)
         revision = devices.draws.forecast_revision
         is_due = (
             devices.is_raise_waiting
@@ -124,6 +152,17 @@ class CapLink:
         elif is_due and self.pending is None:
             self._rebalanced_seconds, self._arranged_revision = now, revision
             await self.writer.arrange("rebalancing under the same cap")
+
+    def _is_steady(self, now: float) -> bool:
+        """Whether nothing changes or settles, and no GPU serves requests, which come in bursts."""
+        devices, view = self.writer.devices, self.actuator.view(now)
+        if devices.draws.forecast_revision != self._changed[0]:
+            self._changed = devices.draws.forecast_revision, now
+        return (
+            now - self._changed[1] >= _STEADY_SECONDS
+            and view.bound_watts == view.in_force_watts
+            and not (devices.is_raise_waiting or devices.draws.reserves)
+        )
 
     async def _write(self, request: SetCap) -> None:
         devices = self.writer.devices
@@ -143,6 +182,7 @@ class CapLink:
             self._unmet_watts = max(
                 self.floor_watts + request.watts, 0 if after else devices.lowest_watts
             )
+        self.actuator.set_driver_busy(is_busy=self.writer.is_driver_busy)
         taken, now = devices.lowered_seconds, self.clock()
         self.execute(self.power.written(self._above_floor(after), now, taken_seconds=taken))
 
@@ -152,6 +192,7 @@ class CapLink:
 
     def _report(self, in_force_watts: int | None, started_at: float) -> None:
         in_force, now = self._above_floor(in_force_watts), self.clock()
+        self.actuator.set_driver_busy(is_busy=self.writer.is_driver_busy)
         drawn = self._above_floor(self.writer.devices.drawn_watts(now))
         self.execute(self.power.observed(in_force, now, begun=started_at, drawn_watts=drawn))
         revision = self.writer.devices.draws.forecast_revision

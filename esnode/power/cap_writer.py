@@ -46,6 +46,11 @@ RECENT_NOTICES_MAX = 200
 """Size of the deduplication window; an external writer can cause endless distinct messages."""
 APPLY_SECONDS_MIN = 2.0
 """Minimum wait for a device to apply a lower limit, regardless of settle time."""
+_JOURNAL_RETRY_SECONDS = 3.0
+_DRIVER_BUSY = (
+    "the GPU driver is busy: calls to all GPUs time out. Power limits stay in force, and job "
+    "starts wait. If this lasts for minutes, check `esnode events` for an Xid"
+)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -82,6 +87,9 @@ class CapWriter:
         self.error: str | None = None
         """The current setter error, if any."""
         self.journal_fault: str | None = None
+        self._written_seconds = 0.0
+        self.is_driver_busy = False
+        """Whether the last poll timed out on all of several GPUs."""
         self.before_write: Callable[[], Awaitable[None]] | None = None
         """Persists which limits are this agent's."""
         self.is_any_missing = False
@@ -97,9 +105,14 @@ class CapWriter:
             for device, line in self._contested.items()
             if self.devices.external_writers.is_given_up(device)
         )
-        problems = [line for line in (self.error, self._journal_line) if line]
+        problems = [line for line in (self.error, self.busy_reason, self._journal_line) if line]
         problems += self.devices.refused_reductions()
         return (*problems, *given_up, *self.devices.draws.compliance.alarms)
+
+    @property
+    def busy_reason(self) -> str:
+        """Describes a busy driver; otherwise empty."""
+        return _DRIVER_BUSY if self.is_driver_busy else ""
 
     @property
     def _journal_line(self) -> str:
@@ -165,7 +178,13 @@ class CapWriter:
         """Poll device limits and return the enforced cap, or None if unknown."""
         reply = await self._ask(ReadLimits())
         if not isinstance(reply, LimitsRead):
+            self.is_driver_busy = False
             return None
+        late = {one.what for one in reply.absent if one.code == ReasonCode.TIMED_OUT}
+        gpus = self.devices.gpu_names if late else ()
+        self.is_driver_busy = len(gpus) > 1 and all(f"limit:{gpu}" in late for gpu in gpus)
+        if self.is_driver_busy:
+            self.devices.forget_timeouts()
         findings = self.devices.seen(reply.limits, self._clock())
         for finding in findings:
             self._handle_finding(finding)
@@ -219,16 +238,28 @@ class CapWriter:
         return in_force is not None and in_force <= cap_watts
 
     async def _order(self, reason: str, source: str = "rack") -> None:
-        await self.write(self.devices.plan(self._clock()), reason, source)
+        if self.is_driver_busy:
+            return  # read the limits again before changing any
+        devices, now = self.devices, self._clock()
+        limits = devices.plan(now, can_raise=self.journal_fault is None)
+        is_retry = self.journal_fault and now - self._written_seconds >= _JOURNAL_RETRY_SECONDS
+        if limits or is_retry:
+            is_optional = not limits or devices.is_within_bounds
+            await self._send(
+                SetLimits(limits=limits, reason=reason, source=source, is_optional=is_optional)
+            )
 
     async def write(self, limits: tuple[Limit, ...], reason: str, source: str = "rack") -> None:
         """Write device limits. The caller must ensure that they fit the node's cap."""
-        if not limits:
-            return
-        self.devices.asked(limits, self._clock())
+        if limits:
+            await self._send(SetLimits(limits=limits, reason=reason, source=source))
+
+    async def _send(self, request: SetLimits) -> None:
+        self._written_seconds = self._clock()
+        self.devices.asked(request.limits, self._written_seconds)
         if self.before_write is not None:
             await self.before_write()
-        reply = await self._ask(SetLimits(limits=limits, reason=reason, source=source))
+        reply = await self._ask(request)
         if isinstance(reply, LimitsSet):
             self.devices.answered(reply.outcomes, self._clock())
             was_fine, self.journal_fault = self.journal_fault is None, reply.journal_fault

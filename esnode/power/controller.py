@@ -186,7 +186,12 @@ class PowerController:
         if self._is_cap_confirmed:
             return ""
         devices = self.hardware.devices
-        faults = (self.hardware.error, *devices.unbounded, *devices.refused_reductions())
+        faults = (
+            self.hardware.error,
+            self.hardware.busy_reason,
+            *devices.unbounded,
+            *devices.refused_reductions(),
+        )
         return next(filter(None, faults), "")
 
     def _standing(self) -> Iterator[str]:
@@ -392,6 +397,7 @@ class PowerController:
                 await trio.sleep(DISCOVER_SOON_SECONDS)
                 # An unresponsive GPU is unbounded, so report it to the rack promptly.
                 is_silent = self.hardware.devices.in_force_watts is None
+                is_silent = is_silent and not self.hardware.is_driver_busy
                 if self._unsettable or self.hardware.is_any_missing or is_silent:
                     break
                 if self.governor is None:  # which polls by itself

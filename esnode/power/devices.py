@@ -185,6 +185,11 @@ class PowerDevices:
         return tuple(self._ranges)
 
     @property
+    def gpu_names(self) -> tuple[str, ...]:
+        """The GPUs that have a limit range."""
+        return tuple(device for device, entry in self._ranges.items() if entry.kind == "gpu")
+
+    @property
     def rest(self) -> UncappedLoadEstimator:
         """The meter-based estimate of uncapped load."""
         return self._uncapped_load.rest
@@ -260,6 +265,20 @@ class PowerDevices:
         return bound if self.cap_watts is None else max(bound, self.cap_watts)
 
     @property
+    def is_within_bounds(self) -> bool:
+        """Whether the limits are this agent's, and meet the node's cap and every claim."""
+        if self.cap_watts is None or self.in_force_watts != self.cap_watts:
+            return False
+        return all(
+            (self.pending_lower_watts(device) or self.upper_bound_watts(device) or 0)
+            <= min(
+                self._allowed(entry).maximum_watts, self.external_writers.ours_watts(device) or 0
+            )
+            for device, entry in self._ranges.items()
+            if not self._is_locked(entry)
+        )
+
+    @property
     def is_held_above(self) -> bool:
         """Whether an external writer holds devices too high for the others to compensate."""
         given_up = any(map(self.external_writers.is_given_up, self._ranges))
@@ -305,7 +324,9 @@ class PowerDevices:
 
     def seen(self, limits: Iterable[EnforcedLimit], now: float) -> tuple[Finding, ...]:
         """Record polled limits and return new findings about external writers."""
-        known = [entry for entry in limits if entry.device in self._ranges]
+        known = [
+            self._with_throttle_flag(entry) for entry in limits if entry.device in self._ranges
+        ]
         for entry in known:
             self._note_current(entry.device, now)
             if was_lowered_unconfirmed(self._limits.get(entry.device), entry):
@@ -324,8 +345,20 @@ class PowerDevices:
                 self._reductions[entry.device] = [one for one in reductions if one[1] < shows]
             minimum = self._ranges[entry.device].minimum_watts
             self.draws.compliance.limited(entry.device, entry.shows_watts, now, minimum)
+            self.draws.compliance.averaged(entry.device, entry.mean_draw_watts, now)
         self.draws.seen(known, now)
         return self.external_writers.detect(known, now)
+
+    def _with_throttle_flag(self, poll: EnforcedLimit) -> EnforcedLimit:
+        """Take a missing flag from telemetry: a job with gaps is throttled well below its limit."""
+        if poll.is_held_back is not None or 2 * (poll.draw_watts or 0) < (poll.enforced_watts or 0):
+            return poll
+        load = self.draws.snapshot_loads.get(poll.device)
+        return replace(poll, is_held_back=True) if load and load.is_capped else poll
+
+    def forget_timeouts(self) -> None:
+        """Stop reporting the writes that a busy driver left unanswered as refusals."""
+        self._refusals = {d: one for d, one in self._refusals.items() if not one.is_result_unknown}
 
     def asked(self, limits: Iterable[Limit], now: float) -> None:
         """Record limits about to be written. Raises count from this moment."""
@@ -389,13 +422,15 @@ class PowerDevices:
         """Return the devices as input for `split`."""
         return tuple(map(self._part, self._ranges.values()))
 
-    def plan(self, now: float) -> tuple[Limit, ...]:
+    def plan(self, now: float, *, can_raise: bool = True) -> tuple[Limit, ...]:
         """Return the limits that can safely be written now to approach the cap."""
         self.is_raise_waiting = False
         if self.cap_watts is None:
             return self._claimed(now)
         cap_watts = min(self.cap_watts, self.lowest_watts) if self.unbounded else self.cap_watts
         parts, chassis = self.parts(), self.chassis
+        if not can_raise and not self.is_within_bounds:  # lower no more than the cap needs
+            parts = tuple(map(_without_raise, parts))
         settable = [part for part in parts if part.is_settable]
         room = (
             chassis.allowed_load_watts(cap_watts)
@@ -717,3 +752,11 @@ class PowerDevices:
         ):
             return "esnode"
         return "default" if limit.enforced_watts == limits.default_watts else "other"
+
+
+def _without_raise(part: NodePart) -> NodePart:
+    watts = part.requested_watts or part.enforced_watts
+    if watts is None or not part.is_settable:
+        return part
+    claim = LimitClaim(source=ClaimSource.DEVICE, watts=max(watts, part.range.minimum_watts))
+    return replace(part, range=narrow(part.range, claim))

@@ -138,6 +138,7 @@ class PowerGovernor:
             execute=self._execute_all,
             has_rebooted=self._has_rebooted,
             estimator=deps.demand_estimator,
+            wake=lambda: self._cap_requested.set(),
             on_write=self._audit_write,
         )
 
@@ -209,7 +210,10 @@ class PowerGovernor:
     async def _enforce_cap(self) -> None:
         """Write requested caps and poll the hardware in between."""
         while True:
-            with trio.move_on_after(POLL_SECONDS):
+            # Slow polls fall on the half second, between two telemetry rounds.
+            aligned_seconds = 1.0 - (trio.current_time() - 0.5) % 1.0
+            longest_seconds = POLL_SECONDS + self._link.poll_delay_seconds
+            with trio.move_on_after(min(max(aligned_seconds, POLL_SECONDS), longest_seconds)):
                 await self._cap_requested.wait()
             self._cap_requested = trio.Event()
             await self._link.step()

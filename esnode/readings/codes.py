@@ -86,6 +86,7 @@ class ReasonCode(_Code):
     POWER_BRAKE = "power-brake", "The chassis asserts the GPU's power brake"
     CLOCK_LOCKED = "clock-locked", "The GPU's clock is locked"
     NVML_MISSING = "nvml-missing", "NVIDIA's management library cannot be loaded"
+    TIMED_OUT = "timed-out", "A call to a device's driver has not returned"
 
 
 INTENDED_LIMITS = (ReasonCode.LIMITED_BY_BUDGET, ReasonCode.LIMITED_BY_POLICY)

@@ -61,6 +61,8 @@ class EnforcedLimit:
     """The limit on that superchip's GPUs and CPU together; ``None`` if unknown."""
     clock_megahertz: int | None = None
     """The SM clock, read only while the limit throttles the device."""
+    mean_draw_watts: int | None = None
+    """The driver's average over the last second; set only if this or the draw exceeds the limit."""
 
     @property
     def shows_watts(self) -> int | None:

@@ -127,6 +127,8 @@ class GpuState:
     """
     reason: str = ""
     """Why the GPU is not up."""
+    is_driver_busy: bool = False
+    """The reads of all GPUs have stalled together, which is no sign of a fault in this one."""
     index: int | None = None
     last_identity: GpuIdentity | None = None
     """Last known identity of a GPU that is not up."""

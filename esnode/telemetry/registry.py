@@ -72,6 +72,7 @@ class Hardware:
         self._config = config
         self._environment = environment
         self._driver: GpuDriver | None = None
+        self._reuse_seconds = 0.0
         self.access = GpuAccess()
         self.access.is_wanted = config.enable_gpu
         self.programs = ProcessRunner()
@@ -88,6 +89,11 @@ class Hardware:
         if self._driver is None:
             self._driver = self._make()
         return self._driver
+
+    def plan_reads(self, interval_seconds: float, scrape_seconds: float) -> None:
+        """Read the GPU values that no controller needs only once per scrape interval."""
+        is_quick = interval_seconds < scrape_seconds
+        self._reuse_seconds = scrape_seconds - interval_seconds / 2 if is_quick else 0.0
 
     def another_driver(self) -> GpuDriver:
         """Create a separate driver session; each allows one call per device at a time."""
@@ -113,7 +119,11 @@ class Hardware:
         from esnode.drivers.nvml import NvmlDriver
 
         procfs, sysfs = Path(self._config.procfs_path), Path(self._config.sysfs_path)
-        drivers: list[GpuDriver] = [NvmlDriver(procfs_path=procfs, sysfs_path=sysfs)]
+        drivers: list[GpuDriver] = [
+            NvmlDriver(
+                procfs_path=procfs, sysfs_path=sysfs, reuse_seconds=lambda: self._reuse_seconds
+            )
+        ]
         if system.IS_LINUX and self._config.enable_gpu_amd:
             drivers.append(DrmDriver(Amd(procfs=procfs, sysfs=sysfs), procfs=procfs, sysfs=sysfs))
         if system.IS_LINUX:
@@ -139,6 +149,7 @@ def make_plan(
     also polled between its sensor listings.
     """
     every = min(config.scrape_interval, QUICK_INTERVAL_SECONDS if is_quick else 3600)
+    hardware.plan_reads(every, config.scrape_interval)
     root = HostRoot(procfs=config.procfs_path, sysfs=config.sysfs_path, rootfs=config.rootfs_path)
     planned: list[ScheduledCollector] = []
     disabled: list[str] = []

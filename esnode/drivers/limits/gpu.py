@@ -13,6 +13,7 @@ from collections.abc import Callable
 from typing import TypeVar
 
 from cluster.base.structs import replace
+from esnode.drivers._limits_only import read_limits_only, read_range_only
 from esnode.drivers.base import DeviceFault, DriverUnavailable, GpuDriver, PowerLimitRefused
 from esnode.drivers.clocks import set_clock_limit
 from esnode.drivers.limits.base import LOWEST_RATIO, FoundDevices
@@ -49,7 +50,7 @@ class GpuLimits:
         Raises:
             DeviceFault: the device or its range is temporarily unreadable.
         """
-        reading = self._ask(device, self._driver.read)
+        reading = self._ask(device, lambda gpu: read_range_only(self._driver, gpu))
         self._plausible_watts[device] = reading.plausible_watts_max
         low, high = reading.power_limit_min_watts, reading.power_limit_max_watts
         if low == 0.0 and high is not None:
@@ -77,8 +78,14 @@ class GpuLimits:
             DeviceFault: the device did not answer.
         """
         limit = self._ask(device, self._driver.read_power_limit)
-        is_plausible = (limit.draw_watts or 0) <= self._plausible_watts.get(device, math.inf)
-        return limit if is_plausible else replace(limit, draw_watts=None)
+        highest = self._plausible_watts.get(device, math.inf)
+        if (limit.mean_draw_watts or 0) > highest:
+            limit = replace(limit, mean_draw_watts=None)
+        return limit if (limit.draw_watts or 0) <= highest else replace(limit, draw_watts=None)
+
+    def limits_only(self, device: str) -> EnforcedLimit:
+        """Like `enforced`, for a caller that does not need the GPU's load."""
+        return self._ask(device, lambda gpu: read_limits_only(self._driver, gpu))
 
     def set_limit(self, device: str, watts: int) -> None:
         """Request a power limit.

@@ -134,6 +134,7 @@ def read_bar1(identity: GpuIdentity, fields: NvmlFieldReader) -> Values:
 
 def read_temperatures(identity: GpuIdentity, fields: NvmlFieldReader) -> Values:
     """Read the core temperature and its margin to the limit."""
+    celsius = _take_core_temperature(fields)
     margin: int | None = None
     if hasattr(pynvml, "nvmlDeviceGetMarginTemperature"):
         margin = fields.take(
@@ -145,7 +146,7 @@ def read_temperatures(identity: GpuIdentity, fields: NvmlFieldReader) -> Values:
             "this version of nvidia-ml-py has no nvmlDeviceGetMarginTemperature",
         )
     return {
-        "temperature_celsius": to_float(_take_core_temperature(fields)),
+        "temperature_celsius": to_float(celsius),
         "temperature_margin_celsius": to_float(margin),
     }
 
@@ -202,27 +203,26 @@ def read_limits_in_force(identity: GpuIdentity, fields: NvmlFieldReader) -> Valu
         return from_milli(fields.take(what, function, fields.handle))
 
     return {
-        "power_limit_requested_watts": take(
-            "power_limit_requested_watts", pynvml.nvmlDeviceGetPowerManagementLimit
-        ),
         "power_limit_enforced_watts": take(
             "power_limit_enforced_watts", pynvml.nvmlDeviceGetEnforcedPowerLimit
+        ),
+        "power_limit_requested_watts": take(
+            "power_limit_requested_watts", pynvml.nvmlDeviceGetPowerManagementLimit
         ),
     }
 
 
 def read_draw_now(identity: GpuIdentity, fields: NvmlFieldReader) -> Values:
-    """Read instantaneous draw and throttle reasons."""
-    instant: FieldId = (pynvml.NVML_FI_DEV_POWER_INSTANT, pynvml.NVML_POWER_SCOPE_GPU)
-    milliwatts = fields.take_field_values({"power_instant_watts": instant}).get(
-        "power_instant_watts"
-    )
+    """Read the instantaneous and the average draw, and throttle reasons."""
+    draws = fields.take_field_values({name: _DRAW_FIELDS[name] for name in _POWER_FIELDS})
+    milliwatts = draws.get("power_instant_watts")
     if milliwatts is None and not is_power_usage_averaged(identity):
         milliwatts = fields.take(
             "power_instant_watts.usage", pynvml.nvmlDeviceGetPowerUsage, fields.handle
         )
     return {
         "power_instant_watts": from_milli(milliwatts),
+        "power_average_watts": from_milli(draws.get("power_average_watts")),
         "throttle_reasons": _take_throttle_reasons(fields),
     }
 

@@ -74,7 +74,10 @@ class NvmlDriver:
         procfs_path: Path = Path("/proc"),
         sysfs_path: Path = Path("/sys"),
         clock: Callable[[], float] = monotonic_seconds,
+        reuse_seconds: Callable[[], float] = lambda: 0.0,
     ) -> None:
+        """`reuse_seconds` returns how old the values that no controller needs may be."""
+        self._reuse_seconds = reuse_seconds
         self._clock = clock
         self._procfs_path = procfs_path
         self._sysfs_path = sysfs_path
@@ -114,7 +117,7 @@ class NvmlDriver:
             DriverUnavailable: NVML is not open.
         """
         with self._calling(gpu.uuid) as session:
-            reading = session.read(gpu, self._read_process_name)
+            reading = session.read(gpu, self._read_process_name, self._reuse_seconds())
         return self._with_link(reading)
 
     def read_detail(self, gpu: GpuIdentity, *, has_instances: bool = True) -> GpuDetail:
@@ -143,6 +146,16 @@ class NvmlDriver:
         """
         with self._calling(gpu.uuid) as session:
             return session.read_power_limit(gpu)
+
+    def read_limits_only(self, gpu: GpuIdentity) -> EnforcedLimit:
+        """Read a device's power limits, without its load where that saves calls."""
+        with self._calling(gpu.uuid) as session:
+            return session.read_limits_only(gpu)
+
+    def read_range_only(self, gpu: GpuIdentity) -> GpuReading:
+        """Read a device's limit range, without other metrics where that saves calls."""
+        with self._calling(gpu.uuid) as session:
+            return session.read_range_only(gpu)
 
     def set_power_limit(self, gpu: GpuIdentity, watts: int) -> None:
         """Request a power limit.

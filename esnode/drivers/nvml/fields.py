@@ -2,11 +2,13 @@
 
 from collections.abc import Callable
 from ctypes import Array, Structure
+from time import perf_counter
 from typing import Any, ParamSpec, TypeVar
 
 import pynvml
 
 from cluster.base.structs import replace
+from esnode.drivers._call_stats import NVML_CALLS
 from esnode.drivers.nvml.faults import UNSUPPORTED_CODES, describe, raise_if_gone
 from esnode.readings.host import Absence
 
@@ -99,7 +101,7 @@ class NvmlFieldReader:
         if skipped is not None:
             self.mark_absent(what, skipped)
             return None
-        name = getattr(function, "__name__", "NVML")
+        name, started = getattr(function, "__name__", "NVML"), perf_counter()
         try:
             return function(*args, **kwargs)
         except pynvml.NVMLError as error:
@@ -107,6 +109,8 @@ class NvmlFieldReader:
         except ValueError as error:
             # Invalid UTF-8 from a corrupt InfoROM.
             self.mark_absent(what, f"{name}: the answer is unreadable ({error})")
+        finally:
+            NVML_CALLS.record(started)
         return None
 
     def take_field_values(self, wanted: dict[str, FieldId]) -> dict[str, float]:
@@ -124,7 +128,7 @@ class NvmlFieldReader:
                 self.mark_absent(what, skipped)
         if not requested:
             return {}
-        name = "nvmlDeviceGetFieldValues"
+        name, started = "nvmlDeviceGetFieldValues", perf_counter()
         try:
             answers: Array[pynvml.c_nvmlFieldValue_t] = pynvml.nvmlDeviceGetFieldValues(
                 self.handle, list(requested.values())
@@ -133,6 +137,8 @@ class NvmlFieldReader:
             for what in requested:
                 self.refuse(what, name, error.value)
             return {}
+        finally:
+            NVML_CALLS.record(started)
         values: dict[str, float] = {}
         plain = (_FieldValue * len(requested)).from_buffer(answers)
         for (what, (field_id, _)), answer in zip(requested.items(), plain, strict=True):

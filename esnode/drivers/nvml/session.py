@@ -4,14 +4,18 @@ from collections.abc import Callable
 from contextlib import AbstractContextManager
 from dataclasses import field
 from functools import partial
+from math import inf
+from time import perf_counter
 from typing import TypeVar
 
 import pynvml
 
 from cluster.base.structs import dataclass, replace
+from esnode.drivers._call_stats import NVML_CALLS
 from esnode.drivers.base import DeviceFault, PowerLimitRefused
 from esnode.drivers.calls import DeviceCalls, DeviceCallTimeout
 from esnode.drivers.clocks import ClockLimitRefused
+from esnode.drivers.nvml._refresh import refreshed
 from esnode.drivers.nvml.activity import (
     read_clocks,
     read_draw,
@@ -24,6 +28,7 @@ from esnode.drivers.nvml.activity import (
     read_utilization,
     violation_fields,
 )
+from esnode.drivers.nvml.bounds import read_limit_range
 from esnode.drivers.nvml.detail import DetailCache, read_detail
 from esnode.drivers.nvml.errors import DeviceGone
 from esnode.drivers.nvml.events import EventSet
@@ -37,16 +42,18 @@ from esnode.drivers.nvml.fields import NvmlFieldReader, UnsupportedFields, from_
 from esnode.drivers.nvml.identity import MODULE_LIMIT, read_identity
 from esnode.drivers.nvml.library import begin_session, end_session, take_replacement
 from esnode.drivers.nvml.processes import ReadName, read_processes
-from esnode.drivers.nvml.slow_fields import SlowFieldCache
+from esnode.drivers.nvml.slow_fields import CACHE_SECONDS, SlowFieldCache
 from esnode.readings.events import GpuEvent
 from esnode.readings.gpu import SW_POWER_CAP, GpuIdentity, GpuInventory, GpuReading
 from esnode.readings.gpu_detail import GpuDetail
 from esnode.readings.host import Absence
 from esnode.readings.limits import EnforcedLimit, round_up
+from esnode.runtime.clock import monotonic_seconds
 
 IDENTITY_ROUNDS = 60
 """Number of discoveries for which an identity is cached; reading it takes 12 calls."""
 
+_TURN_SECONDS = 2.0
 _MILLIWATTS = 1000
 
 _MILLIWATTS_MAX = 2**32 - 1
@@ -60,6 +67,13 @@ _STEPS = (
     read_energy,
     read_limits_in_force,
     read_clocks,
+)
+
+_SLOW_DRIVER = Absence(
+    what="fast telemetry",
+    reason="NVML calls are slow, so under a budget or with jobs, utilization, clocks, limits and "
+    "error counts are collected from one GPU every 2 s",
+    is_passing=True,
 )
 
 T = TypeVar("T")
@@ -79,6 +93,8 @@ class Device:
     is_mig_enabled: bool | None = None
     """As last read."""
     seldom: SlowFieldCache
+    last: GpuReading | None = None
+    full_read_seconds: float = -inf
 
 
 def open_session(module_version: Callable[[], str | None]) -> "Session":
@@ -116,6 +132,7 @@ class Session:
 
     def __init__(self, ticket: object) -> None:
         self._ticket = ticket
+        self._turn_seconds = -inf
         self.has_void_handles = False
         """A device was lost at the last discovery: only another session may find it again."""
         self._devices: dict[str, Device] = {}
@@ -153,6 +170,9 @@ class Session:
 
         answers = calls.run({f"gpu:{index}": partial(find, index) for index in range(count)})
         self.has_void_handles = False
+        is_stalled = all(isinstance(answer, DeviceCallTimeout) for answer in answers.values())
+        if is_stalled and len(self._devices) == count > 1:  # the driver is busy; no GPU is lost
+            devices, answers = self._devices, {}
         for what, answer in answers.items():
             if isinstance(answer, Device):
                 devices[answer.identity.uuid] = answer
@@ -172,15 +192,22 @@ class Session:
             gpus=tuple(device.identity for device in devices.values()),
             lost=tuple(lost),
             found_count=count,
+            absent=(_SLOW_DRIVER,) if NVML_CALLS.is_slow else (),
         )
 
-    def read(self, gpu: GpuIdentity, read_name: ReadName) -> GpuReading:
-        """Read a device's regular metrics.
+    def read(self, gpu: GpuIdentity, read_name: ReadName, reuse_seconds: float = 0.0) -> GpuReading:
+        """Read a device's regular metrics. Secondary ones may be `reuse_seconds` old.
 
         Raises:
             DeviceGone: the device or the session is invalid.
         """
         device = self._recall(gpu)
+        last, now = device.last, monotonic_seconds()
+        if last and not self._claim_full_read(device, reuse_seconds, now):
+            fields = NvmlFieldReader(device.handle, device.unsupported)
+            if reading := refreshed(last, fields, read_name):
+                device.last = reading
+                return reading
         fields = NvmlFieldReader(device.handle, device.unsupported)
         values = device.seldom.recall(device.identity, fields)
         device.is_mig_enabled = values["is_mig_enabled"]
@@ -188,7 +215,29 @@ class Session:
         for step in _STEPS:
             values |= step(device.identity, fields)
         processes = read_processes(fields, read_name, values["memory_total_bytes"])
-        return GpuReading(identity=gpu, processes=processes, absent=tuple(fields.absent), **values)
+        reading = GpuReading(
+            identity=gpu, processes=processes, absent=tuple(fields.absent), **values
+        )
+        device.last, device.full_read_seconds = reading, now
+        return reading
+
+    def _claim_full_read(self, device: Device, reuse_seconds: float, now: float) -> bool:
+        """Return whether a full read is due. On a slow driver the GPUs take turns."""
+        if now - device.full_read_seconds < min(reuse_seconds, CACHE_SECONDS):
+            return False
+        if reuse_seconds and NVML_CALLS.is_slow:
+            is_recent = now - device.full_read_seconds < _TURN_SECONDS * len(self._devices)
+            if is_recent or now - self._turn_seconds < _TURN_SECONDS / 2:
+                return False
+        self._turn_seconds = now
+        return True
+
+    def read_range_only(self, gpu: GpuIdentity) -> GpuReading:
+        """Read a device's limit range. Raises `DeviceGone`."""
+        device = self._recall(gpu)
+        fields = NvmlFieldReader(device.handle, device.unsupported)
+        values = read_limit_range(gpu, fields) | read_limits_in_force(gpu, fields)
+        return GpuReading(identity=gpu, absent=tuple(fields.absent), **values)
 
     def read_detail(self, gpu: GpuIdentity, *, has_instances: bool) -> GpuDetail:
         """Read a device's expensive metrics.
@@ -211,6 +260,16 @@ class Session:
             has_instances=has_instances,
         )
 
+    def read_limits_only(self, gpu: GpuIdentity) -> EnforcedLimit:
+        """Read a device's power limits. Raises `DeviceGone`."""
+        device = self._recall(gpu)
+        limits = read_limits_in_force(gpu, NvmlFieldReader(device.handle, device.unsupported))
+        return EnforcedLimit(
+            device=gpu.uuid,
+            enforced_watts=round_up(limits["power_limit_enforced_watts"]),
+            requested_watts=round_up(limits["power_limit_requested_watts"]),
+        )
+
     def read_power_limit(self, gpu: GpuIdentity) -> EnforcedLimit:
         """Read a device's power limits and draw.
 
@@ -223,6 +282,8 @@ class Session:
         draw = read_draw_now(device.identity, fields)
         reasons = draw["throttle_reasons"]
         is_throttled = None if reasons is None else SW_POWER_CAP in reasons
+        mean, enforced = draw["power_average_watts"], limits["power_limit_enforced_watts"]
+        is_over = max(mean or 0, draw["power_instant_watts"] or 0) > (enforced or inf)
         module, module_milliwatts = "", None
         if device.identity.is_superchip:
             module = device.identity.serial or gpu.uuid  # the GPUs of one GB200 share a serial
@@ -232,6 +293,7 @@ class Session:
             enforced_watts=round_up(limits["power_limit_enforced_watts"]),
             requested_watts=round_up(limits["power_limit_requested_watts"]),
             draw_watts=round_up(draw["power_instant_watts"]),
+            mean_draw_watts=round_up(mean) if is_over else None,
             is_held_back=is_throttled,
             clock_megahertz=read_sm_megahertz(fields) if is_throttled else None,
             module=module,
@@ -252,7 +314,7 @@ class Session:
             raise PowerLimitRefused(f"{watts} W is not a valid power limit")
         device = self._recall(gpu)
         try:
-            pynvml.nvmlDeviceSetPowerManagementLimit(device.handle, milliwatts)
+            _call(pynvml.nvmlDeviceSetPowerManagementLimit, device.handle, milliwatts)
         except pynvml.NVMLError as error:
             raise_if_gone(function, error.value)
             description = describe(function, error.value)
@@ -276,9 +338,9 @@ class Session:
         handle = self._recall(gpu).handle
         try:
             if megahertz is None:
-                pynvml.nvmlDeviceResetGpuLockedClocks(handle)
+                _call(pynvml.nvmlDeviceResetGpuLockedClocks, handle)
             else:
-                pynvml.nvmlDeviceSetGpuLockedClocks(handle, 0, megahertz)
+                _call(pynvml.nvmlDeviceSetGpuLockedClocks, handle, 0, megahertz)
         except pynvml.NVMLError as error:
             function = f"nvmlDevice{'Reset' if megahertz is None else 'Set'}GpuLockedClocks"
             raise_if_gone(function, error.value)
@@ -348,9 +410,9 @@ class Session:
         """Open a device and read its identity unless cached. Raises `DeviceGone` on failure."""
         function = "nvmlDeviceGetHandleByIndex_v2"
         try:
-            handle = pynvml.nvmlDeviceGetHandleByIndex(index)
+            handle = _call(pynvml.nvmlDeviceGetHandleByIndex, index)
             function = "nvmlDeviceGetUUID"
-            uuid = pynvml.nvmlDeviceGetUUID(handle)
+            uuid = _call(pynvml.nvmlDeviceGetUUID, handle)
         except pynvml.NVMLError as error:
             raise_if_gone(function, error.value)
             raise DeviceGone(describe(function, error.value), is_session_void=False) from error
@@ -360,12 +422,21 @@ class Session:
         if known is None or known.identity.index != index:
             return self._device(handle, read_identity(handle, uuid=uuid, index=index))
         if known.identity_rounds_left > 1:
-            rounds_left = known.identity_rounds_left - 1
-            return replace(known, handle=handle, identity_rounds_left=rounds_left)
+            known.handle = handle  # in place: a concurrent read is updating this record
+            known.identity_rounds_left -= 1
+            return known
         identity = read_identity(handle, uuid=uuid, index=index)
         return replace(
             known, handle=handle, identity=identity, identity_rounds_left=IDENTITY_ROUNDS
         )
+
+
+def _call(function: Callable[..., T], *arguments: object) -> T:
+    started = perf_counter()
+    try:
+        return function(*arguments)
+    finally:
+        NVML_CALLS.record(started)
 
 
 def _try_call(function: Callable[[], T]) -> T | None:

@@ -7,15 +7,18 @@
 3. A reading taken after the settle time counts until another contradicts it.
 4. Two such readings in a row raise one alarm, which clears when the device meets that limit.
 5. Devices limit their average draw, not its peaks. Once a limit has settled, a reading is the mean
-  over `AVERAGE_SECONDS`; an alarm always needs that mean to be excessive.
+  over `AVERAGE_SECONDS`; an alarm always needs that mean to be excessive. The driver's own average
+  is preferred. An excess that the readings' ripple explains does not count.
 6. Some devices cannot reach their lowest limit. A sustained excess close to that limit raises no
   alarm. The draw counts as the device's minimum until a minute after the load has gone, or
   the device has met a lower limit.
 """
 
+from collections import deque
 from collections.abc import Mapping
 from dataclasses import field
-from math import ceil, inf
+from itertools import pairwise, takewhile
+from math import ceil, inf, sqrt
 
 from cluster.base.structs import dataclass
 from esnode.power.limits.settling import ERROR_RATIO
@@ -24,6 +27,10 @@ WAIT_SECONDS = 2.0
 """Two rounds of readings."""
 ALARM_READINGS = 2
 AVERAGE_SECONDS = 1.0
+_RIPPLE_READINGS_MIN, _RIPPLE_READINGS_MAX = 4, 100
+_STANDARD_ERRORS = 3.5
+_DEVIATION_MAX = 0.12
+_BUSY_RATIO = 0.7
 _NEAR_MINIMUM_RATIO = 1.4
 _LOWEST_DRAW_SECONDS = 60.0
 _LOWEST_DRAW_HEADROOM_RATIO = 1.02
@@ -47,6 +54,10 @@ class _DeviceState:
     lowered_seconds: float = -inf
     recent: list[tuple[float, float]] = field(default_factory=list)
     """(time, watts) of the readings within `AVERAGE_SECONDS`."""
+    ratios: deque[float] = field(default_factory=lambda: deque(maxlen=_RIPPLE_READINGS_MAX))
+    """The last readings, each relative to the limit of its time; newest first."""
+    driver_mean: tuple[float, int] = (-inf, 0)
+    """(time, watts)."""
     minimum_watts: int = 0
     lowest_draw_watts: int | None = None
     lowest_draw_seconds: float = -inf
@@ -59,8 +70,29 @@ class _DeviceState:
         ]
         mean = sum(entry for _, entry in self.recent) / len(self.recent)
         is_settled = self.recent[0][0] >= self.lowered_seconds + settle_seconds
+        self.ratios.appendleft(watts / (self.limit_watts or inf))
+        if not _allows(self.limit_watts, mean):
+            averaged_at, average = self.driver_mean
+            if at - averaged_at < AVERAGE_SECONDS:
+                mean = average if is_settled else min(mean, average)
+            if self.alarm_watts is None and self._is_ripple():
+                mean = min(mean, self.limit_watts)
         self.draw_watts, self.read_seconds = mean if is_settled else watts, at
         return mean
+
+    def _is_ripple(self) -> bool:
+        """Whether no recent period has an excess that is significant beside the scatter."""
+        ratios = list(takewhile(lambda ratio: ratio > _BUSY_RATIO, self.ratios))
+        if len(ratios) < _RIPPLE_READINGS_MIN:
+            return False
+        steps = sorted(abs(one - other) for one, other in pairwise(ratios))
+        # The median ignores changes of load and limit.
+        deviation = min(steps[len(steps) // 2], _DEVIATION_MAX)
+        periods = ratios[: len(self.recent)], ratios[: _RIPPLE_READINGS_MAX // 4], ratios
+        return deviation > ERROR_RATIO / 2 and all(
+            _allows(1.0, sum(one) / len(one) - _STANDARD_ERRORS * deviation / sqrt(len(one)))
+            for one in periods
+        )
 
     def limited(self, watts: float, now: float) -> None:
         """Record a new limit."""
@@ -93,6 +125,11 @@ class ComplianceMonitor:
         limit_watts = inf if watts is None else watts
         if watch.limit_watts != limit_watts:
             watch.limited(limit_watts, now)
+
+    def averaged(self, device: str, watts: int | None, now: float) -> None:
+        """Record the driver's average that belongs to the next reading, after `limited`."""
+        if watts:
+            self._watches[device].driver_mean = now, watts
 
     def drew(self, draws: Mapping[str, tuple[float, float]], now: float) -> tuple[str, ...]:
         """Record (watts, reading age) per device and return new alarms."""

@@ -10,10 +10,12 @@ import threading
 from collections.abc import Callable
 from typing import NoReturn
 
+from cluster.base.structs import replace
+from esnode.drivers._call_stats import NVML_CALLS, OWN
 from esnode.drivers.access import GpuAccess
 from esnode.drivers.base import DriverUnavailable
 from esnode.drivers.calls import DeviceCalls
-from esnode.power.setter.messages import ListRanges, Reply, Request
+from esnode.power.setter.messages import LimitsRead, ListRanges, Reply, Request
 from esnode.power.setter.remote import (
     DEADLINE_SECONDS,
     RemoteSetter,
@@ -34,8 +36,21 @@ def serve_helper(
     while True:
         connection, _ = listener.accept()
         with connection:
-            serve_setter(connection.recv, connection.sendall, setter)
+            serve_setter(connection.recv, connection.sendall, _WithCallTotals(setter))
             calls.run({"close": close_devices})
+
+
+class _WithCallTotals:
+    """Adds the helper's NVML calls to each poll, for the agent's metrics."""
+
+    def __init__(self, setter: Setter) -> None:
+        self._setter = setter
+
+    def ask(self, request: Request) -> Reply:
+        reply = self._setter.ask(request)
+        if isinstance(reply, LimitsRead) and (totals := NVML_CALLS.totals.get(OWN)):
+            return replace(reply, driver_calls=(totals[0], round(1000 * totals[1])))
+        return reply
 
 
 class HelperClient:
@@ -60,7 +75,7 @@ class HelperClient:
             try:
                 with self._access.admitted(self):
                     self._session = self._session or self._connect()
-                    return self._session[1].ask(request)
+                    reply = self._session[1].ask(request)
             except DriverUnavailable as error:
                 raise SetterUnavailable(str(error)) from None
             except SetterUnavailable as error:
@@ -68,6 +83,9 @@ class HelperClient:
                 raise SetterUnavailable(
                     f"{error}; check `systemctl status esnode-power.socket esnode-power`"
                 ) from None
+        if isinstance(reply, LimitsRead) and reply.driver_calls:
+            NVML_CALLS.record_helper(reply.driver_calls[0], reply.driver_calls[1] / 1000)
+        return reply
 
     def release(self) -> None:
         """Disconnect, and wait until the helper has closed the GPUs."""

@@ -16,6 +16,8 @@ from esnode.power.setter.setter import PowerSetter
 from esnode.readings.gpu import GpuIdentity
 from esnode.telemetry.registry import Hardware
 
+_ARCHIVE_BYTES_MAX = 64 << 20
+
 
 class _TrackedGpuLimits(GpuLimits):
     """Remembers every GPU that the driver has listed, also across a driver reload."""
@@ -36,12 +38,13 @@ def make_local_setter(config: Config, hardware: Hardware, journal_folder: Path) 
     """Build a setter that writes to the hardware directly. Opens no device."""
     gpus = _TrackedGpuLimits(hardware.another_driver())
     make_calls = partial(DeviceCalls, start_thread=_start_cached_thread)
+    journal = Journal(journal_folder, archive_bytes_max=_ARCHIVE_BYTES_MAX)
     if hardware.is_simulated:
-        return PowerSetter((gpus,), Journal(journal_folder), make_calls=make_calls)
+        return PowerSetter((gpus,), journal, make_calls=make_calls)
     scanner = AcceleratorScanner(Path(config.sysfs_path))
     return PowerSetter(
         (gpus, RaplLimits(config.sysfs_path, memory=journal_folder)),
-        Journal(journal_folder),
+        journal,
         make_calls=make_calls,
         scan_bus=lambda: scanner.unbounded(gpus.seen.values()),
     )

@@ -56,6 +56,8 @@ class SetLimits:
     """Recorded in the journal."""
     source: str
     """Which claim binds: ``rack``, ``thermal``, ``profile``, ``operator`` ..."""
+    is_optional: bool = False
+    """No cap or claim needs the reductions, so they are skipped if the journal blocks raises."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -90,6 +92,8 @@ class LimitsRead:
     limits: tuple[EnforcedLimit, ...]
     absent: tuple[Absence, ...] = ()
     """Why an entry is unknown."""
+    driver_calls: tuple[int, int] | None = None
+    """The count and total milliseconds of a separate setter process's NVML calls."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -129,7 +133,8 @@ def encode_request(request: Request) -> bytes:
         case SetLimits():
             limits = tuple((limit.device, limit.watts) for limit in request.limits)
             reason, source = _cut(request.reason), _cut(request.source, NAME_MAX)
-            return encode_document((VERSION, _SET, limits, reason, source))
+            optional = (True,) if request.is_optional else ()
+            return encode_document((VERSION, _SET, limits, reason, source, *optional))
 
 
 def decode_request(data: bytes) -> Request:
@@ -150,6 +155,7 @@ def decode_request(data: bytes) -> Request:
             ),
             reason=_text(fields, 1, TEXT_MAX),
             source=_text(fields, 2, NAME_MAX),
+            is_optional=_optional_truth(fields, 3) or False,
         )
     raise Malformed(f"unknown request tag {tag}")
 
@@ -181,7 +187,8 @@ def encode_reply(reply: Reply) -> bytes:
                 )
                 for limit in reply.limits
             )
-            return encode_document((VERSION, _LIMITS, limits, _absences(reply.absent)))
+            calls = reply.driver_calls or ()
+            return encode_document((VERSION, _LIMITS, limits, _absences(reply.absent), *calls))
         case LimitsSet():
             outcomes = tuple(_outcome(outcome) for outcome in reply.outcomes)
             fault = None if reply.journal_fault is None else _cut(reply.journal_fault)
@@ -197,6 +204,8 @@ def encode_reply(reply: Reply) -> bytes:
 def _later_fields(limit: EnforcedLimit) -> Document:
     """Return the fields that older agents ignore, up to the last one that is set."""
     module = _cut(limit.module, NAME_MAX), limit.module_watts
+    if limit.mean_draw_watts is not None:
+        return *module, limit.clock_megahertz, limit.mean_draw_watts
     if limit.clock_megahertz:
         return *module, limit.clock_megahertz
     return module if limit.module else ()
@@ -219,10 +228,13 @@ def decode_reply(data: bytes) -> Reply:
                 module=_text(item, 5, NAME_MAX) if len(item) > 6 else "",
                 module_watts=_optional_watts(item, 6) if len(item) > 6 else None,
                 clock_megahertz=_optional_watts(item, 7) if len(item) > 7 else None,
+                mean_draw_watts=_optional_watts(item, 8) if len(item) > 8 else None,
             )
             for item in _items(fields, 0)
         )
-        return LimitsRead(limits=limits, absent=_read_absences(fields, 1))
+        return LimitsRead(
+            limits=limits, absent=_read_absences(fields, 1), driver_calls=_read_calls(fields)
+        )
     if tag == _OUTCOMES:
         outcomes = tuple(_read_outcome(item) for item in _items(fields, 0))
         fault = None if _field(fields, 1) is None else _text(fields, 1, TEXT_MAX)
@@ -283,6 +295,14 @@ def _read_outcome(item: Document) -> LimitOutcome:
             may_have_applied=_optional_truth(item, 6) or False,
         )
     raise Malformed("unknown outcome kind")
+
+
+def _read_calls(fields: Document) -> tuple[int, int] | None:
+    match fields[2:4]:
+        case (int(count), int(milliseconds)):
+            return count, milliseconds
+        case _:
+            return None
 
 
 def _read_range(item: Document) -> LimitRange:

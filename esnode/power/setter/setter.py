@@ -7,7 +7,8 @@
   next request.
 4. Every write is read back, and the reply holds the enforced value. The caller handles settling and
   retries.
-5. The journal is written before and after. If it fails, only reductions proceed.
+5. The journal is written before and after. If it fails, only reductions that a cap or claim
+  needs proceed.
 6. A device with an unknown limit counts at its maximum, so any write to it is a reduction.
 7. A hung device delays a request by one deadline, once, while the others are set. Its write may
   still take effect, so its limit is unknown until it responds.
@@ -20,7 +21,7 @@ from itertools import count
 
 from cluster.base.structs import dataclass, replace
 from esnode.drivers.base import DeviceFault, PowerLimitRefused
-from esnode.drivers.calls import DeviceCalls, QuickReads
+from esnode.drivers.calls import DeviceCalls, DeviceCallTimeout, QuickReads
 from esnode.drivers.clocks import ClockLimitRefused
 from esnode.drivers.limits.base import FoundDevices, LimitDevices
 from esnode.drivers.limits.gpu import GpuLimits
@@ -41,6 +42,7 @@ from esnode.power.setter.messages import (
     SetClockLimit,
     SetLimits,
 )
+from esnode.readings.codes import ReasonCode
 from esnode.readings.host import Absence
 from esnode.readings.limits import (
     RESULT_UNKNOWN,
@@ -219,7 +221,12 @@ class PowerSetter:
         with self._turn:
             outcomes: dict[str, LimitOutcome] = {}
             allowed = [limit for limit in order.limits if self._is_allowed(limit, outcomes)]
-            answers = self._device_calls.run(self._reads(limit.device for limit in allowed))
+            answers = self._device_calls.run(
+                {
+                    one.device: partial(_read_limit, self._homes[one.device], one.device)
+                    for one in allowed
+                }
+            )
             original_limits = {
                 device: answer if isinstance(answer, EnforcedLimit) else _unknown(device)
                 for device, answer in answers.items()
@@ -264,7 +271,7 @@ class PowerSetter:
         """Write reductions, then raises. Return the journal error, if any."""
         number = next(self._orders)
         fault = None
-        if lowerings or raises:
+        if lowerings or raises or (order.is_optional and not order.limits):  # tests the journal
             fault = self._note(
                 entry_before(
                     number, self._wall_seconds(), order, (*lowerings, *raises), original_limits
@@ -272,6 +279,8 @@ class PowerSetter:
             )
         elif all(isinstance(outcome, LimitWritten) for outcome in outcomes.values()):
             return None
+        if fault is not None and order.is_optional:
+            lowerings, raises = (), (*lowerings, *raises)
         self._write(lowerings, original_limits, outcomes)
         if fault is not None:
             reason: str | None = f"raise postponed because the journal write failed: {fault}"
@@ -322,6 +331,10 @@ class PowerSetter:
         return None if error is None else _error_text(error)
 
 
+def _read_limit(home: LimitDevices, device: str) -> EnforcedLimit:
+    return home.limits_only(device) if isinstance(home, GpuLimits) else home.enforced(device)
+
+
 def _set_and_read(home: LimitDevices, limit: Limit) -> _Change:
     refusal, may_have_applied = None, False
     try:
@@ -331,7 +344,7 @@ def _set_and_read(home: LimitDevices, limit: Limit) -> _Change:
     except DeviceFault as error:
         refusal, may_have_applied = f"{RESULT_UNKNOWN}: {error.reason}", True
     try:
-        enforced = home.enforced(limit.device).enforced_watts
+        enforced = _read_limit(home, limit.device).enforced_watts
     except DeviceFault:
         enforced = None
     return _Change(refusal=refusal, enforced_watts=enforced, may_have_applied=may_have_applied)
@@ -382,6 +395,8 @@ def _unknown(device: str) -> EnforcedLimit:
 
 
 def _absence(what: str, answer: Absence | Exception) -> Absence:
+    if isinstance(answer, DeviceCallTimeout):
+        return Absence(what=what, reason=_error_text(answer), code=ReasonCode.TIMED_OUT.value)
     return answer if isinstance(answer, Absence) else Absence(what=what, reason=_error_text(answer))
 
 

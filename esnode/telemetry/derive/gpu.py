@@ -1,8 +1,9 @@
 """Per-GPU derived counters: throttled time, energy and new ECC errors."""
 
+from collections.abc import Collection
 from dataclasses import field
 
-from cluster.base.structs import dataclass
+from cluster.base.structs import dataclass, replace
 from esnode.readings.gpu import GpuIdentity, GpuReading
 from esnode.readings.gpu_detail import GpuDetail
 from esnode.readings.sample import Reading, Sample, SourceStatus
@@ -13,6 +14,7 @@ from esnode.telemetry.derive.gpu_energy import CheckedEnergy
 
 ECC_MEMORY_SECONDS = 600.0
 """How long new uncorrected errors keep a GPU flagged: long enough to be seen by an alert rule."""
+_BUSY = "the driver is busy, and no GPU answers"
 
 
 @dataclass(slots=True)
@@ -51,6 +53,13 @@ class GpuDeriver:
             states.append(
                 self._state(uuid, device, reading.gpus.get(uuid), detail, status, now=now)
             )
+        if _have_stalled_together(statuses.values()):
+            states = [
+                one
+                if one.is_up
+                else replace(one, is_driver_busy=True, reason=f"{one.reason}; {_BUSY}")
+                for one in states
+            ]
         # GPUs with an unknown index sort last.
         states.sort(key=lambda state: (state.index is None, state.index or 0, state.uuid))
         return tuple(states)
@@ -175,3 +184,12 @@ def total_draw_watts(reading: Reading, states: tuple[GpuState, ...], *, now: flo
         if (gpu := state.reading) and (gpu.power_watts is not None or gpu.is_secondary_die)
     ]
     return sum(draws) if len(draws) == max(inventory.found_count, len(states)) else None
+
+
+def _have_stalled_together(statuses: Collection[SourceStatus]) -> bool:
+    """Whether several reads have stalled, and no GPU has answered or failed since."""
+    stalls = [at for one in statuses if (at := one.stalled_since_seconds) is not None]
+    return len(stalls) > 1 and all(
+        one.state != "failed" and (one.last_success_at_seconds or 0.0) <= min(stalls)
+        for one in statuses
+    )

@@ -1,5 +1,7 @@
 """Whether devices keep their limits, by what they draw, also while limits move."""
 
+import random
+
 import pytest
 
 from esnode.power.limits.compliance import WAIT_SECONDS, ComplianceMonitor
@@ -115,3 +117,22 @@ def test_a_settled_limit_is_judged_by_the_mean_draw(cycle, alarms):
 
     assert len(lines) == alarms
     assert (obedience.drawn_watts("gpu0", 602.5) is not None) == bool(alarms)
+
+
+@pytest.mark.parametrize("poll_seconds", [0.2, 1.0])
+@pytest.mark.parametrize(("mean_watts", "has_alarm"), [(382, False), (396, False), (460, True)])
+def test_ripple_raises_an_alarm_only_with_an_excessive_mean(poll_seconds, mean_watts, has_alarm):
+    rng = random.Random(1)
+    draws = [(poll_seconds * step, mean_watts * rng.uniform(0.85, 1.15)) for step in range(3000)]
+
+    assert bool(play([(0.0, 400)], draws, 3000)[1]) == has_alarm
+
+
+@pytest.mark.parametrize(("average_watts", "has_alarm"), [(390, False), (560, True)])
+def test_driver_average_overrides_readings_that_hit_bursts(average_watts, has_alarm):
+    monitor, _ = play([(0.0, 400)], [], 0)
+    for now in range(10, 20):
+        monitor.averaged("gpu0", average_watts, now)
+        monitor.drew({"gpu0": (570, 0.0)}, now)
+
+    assert bool(monitor.alarms) == has_alarm

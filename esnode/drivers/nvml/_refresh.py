@@ -1,0 +1,50 @@
+"""Refreshes a reading between two full reads, with five calls while the load is steady."""
+
+import pynvml
+
+from cluster.base.structs import replace
+from esnode.drivers._call_stats import NVML_CALLS
+from esnode.drivers.nvml import activity
+from esnode.drivers.nvml.fields import NvmlFieldReader, Values, to_float, to_hertz
+from esnode.drivers.nvml.processes import ReadName, read_processes
+from esnode.readings.gpu import GpuReading
+
+_STEADY_RATIO = 0.03
+
+
+def refreshed(last: GpuReading, fields: NvmlFieldReader, read_name: ReadName) -> GpuReading | None:
+    """Read what control needs, and what has probably changed with it.
+
+    Return None if a value has appeared or vanished; a full read then records the reason.
+    """
+    gpu = last.identity
+    values = activity.read_draw(gpu, fields) | activity.read_energy(gpu, fields)
+    values["throttle_reasons"] = activity._take_throttle_reasons(fields)
+    values["temperature_celsius"] = celsius = to_float(activity._take_core_temperature(fields))
+    if celsius != last.temperature_celsius:
+        values |= activity.read_temperatures(gpu, fields)
+    values |= activity.read_memory(gpu, fields)
+    if values["memory_used_bytes"] != last.memory_used_bytes:
+        values["processes"] = read_processes(fields, read_name, last.memory_total_bytes)
+    if not NVML_CALLS.is_slow and ("processes" in values or not _is_steady(last, values)):
+        values |= _read_utilization(fields) | activity.read_limits_in_force(gpu, fields)
+        values["clock_sm_hertz"] = to_hertz(activity.read_sm_megahertz(fields))
+    if any((value is None) != (getattr(last, name) is None) for name, value in values.items()):
+        return None
+    return replace(last, **values)
+
+
+def _is_steady(last: GpuReading, values: Values) -> bool:
+    name = "power_average_watts" if last.power_average_watts else "power_instant_watts"
+    before, watts = getattr(last, name) or 0.0, values[name] or 0.0
+    is_close = abs(watts - before) < _STEADY_RATIO * before
+    return is_close and values["throttle_reasons"] == last.throttle_reasons
+
+
+def _read_utilization(fields: NvmlFieldReader) -> Values:
+    rates = fields.take("utilization_ratio", pynvml.nvmlDeviceGetUtilizationRates, fields.handle)
+    parts = {"utilization_ratio": "gpu", "memory_utilization_ratio": "memory"}
+    return {
+        name: activity._to_ratio(name, getattr(rates, part, None), fields)
+        for name, part in parts.items()
+    }
