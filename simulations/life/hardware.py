@@ -23,6 +23,7 @@ from esnode.drivers.simulated.store import Plan, StoreFailed
 from esnode.workloads.adapters import AdapterFailed, AttemptStatus, JobAllocation
 from esnode.workloads.ids import JobId
 from esnode.workloads.job import Job
+from simulations.power._defects import Defects
 
 MODEL = PARTS["h100"]
 _PIDS = count(5_000_000)
@@ -58,6 +59,7 @@ class Hardware:
         )
         self._machine = apply_event(None, created, self.clocks.now_seconds())
         self.processes: dict[JobId, Process] = {}
+        self.defects = Defects()
         self.background_ratio = 0.0
         """The load of work that esnode does not run, on every GPU without a job."""
         self.site_watts: int | None = None

@@ -3,6 +3,7 @@
 from dataclasses import field
 
 from cluster.base.structs import dataclass
+from simulations.power._defects import KINDS, STALL
 from simulations.power.layout_changes import LayoutChanges
 from simulations.power.machine import BASE_WATTS
 from simulations.power.measure import stranded_ratio
@@ -46,6 +47,7 @@ class PowerChaos:
                 chance.uniform(20, end), site.set_budget, budget * chance.uniform(low, high)
             )
         self._plan_deaths(end)
+        self._plan_defects(end)
         site.world.at(chance.uniform(10, end * 0.5), site.join)
         LayoutChanges(site, end + CALM_SECONDS / 2).schedule()
         site.world.at(1.0, self._sample, end)
@@ -111,6 +113,14 @@ class PowerChaos:
         else:
             node.machine.demand_watts = int(site.chance.uniform(0, 1) * node.machine.maximum_watts)
             node.push_wants()
+
+    def _plan_defects(self, end: float) -> None:
+        """Give each defect to one machine for a while. Those of the driver need a `GpuNode`."""
+        world, rng = self.site.world, self.site.world.chance("defects")
+        for kind in (*KINDS, STALL):
+            active, start = rng.choice(self.site.machines).defects.active, rng.uniform(5, end)
+            world.at(start, active.add, kind)
+            world.at(min(end, start + rng.uniform(5, 40)), active.discard, kind)
 
     def _toggle_meter(self) -> None:
         machine = self.site.chance.choice(self.site.machines)

@@ -37,11 +37,13 @@ class Disk:
         chance: random.Random,
         *,
         on_disk: Callable[[PowerDomainId, LedgerEntry], None],
+        delay_seconds: Callable[[], float] = lambda: 0.0,
     ) -> None:
         """`on_disk` is called when an entry becomes durable."""
         self._world = world
         self._chance = chance
         self._on_disk = on_disk
+        self._delay_seconds = delay_seconds
         self.logs: dict[PowerDomainId, list[bytes]] = {}
         self._queue: list[Write] = []
         self._writing: list[Write] = []
@@ -69,7 +71,7 @@ class Disk:
                 if incarnation == self._incarnation:
                     on_persisted(write.domain_id, write.number)
 
-        self._world.after(self._chance.uniform(*WRITE_SECONDS), end)
+        self._world.after(self._chance.uniform(*WRITE_SECONDS) + self._delay_seconds(), end)
 
     def crash(self) -> None:
         """Persist a random prefix of the current batch and drop the rest."""

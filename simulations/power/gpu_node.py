@@ -26,6 +26,7 @@ from esnode.power.limits.originals import OriginalLimits, OriginalRecord
 from esnode.power.setter import Reply, Request, SetLimits
 from esnode.power.setter.journal import Journal, JournalFailed
 from esnode.power.setter.setter import PowerSetter
+from simulations.power._defects import Defects
 from simulations.power.gpu_machine import (
     GPU_WATTS_MAX,
     GPU_WATTS_MIN,
@@ -94,6 +95,7 @@ class VirtualWriter(CapWriter):
             [driver], journal or _NoJournal(Path()), wall_seconds=clock, make_calls=_InlineCalls
         )
         super().__init__(setter, devices, clock=clock, tell=lambda notice: None)
+        self.defects = Defects()
         self._chance = chance
 
     async def _sleep(self, seconds: float) -> None:
@@ -102,8 +104,11 @@ class VirtualWriter(CapWriter):
     async def _call_setter(self, request: Request) -> Reply:
         if isinstance(request, SetLimits):
             self._check_claims(request)
-        await virtual_sleep(self._chance.uniform(*CALL_SECONDS))
-        reply = self._setter.ask(request)
+        defects, gpus = self.defects, self.devices.names
+        await virtual_sleep(
+            self._chance.uniform(*CALL_SECONDS) + defects.call_seconds(request, gpus)
+        )
+        reply = defects.answer(request, gpus, self._setter.ask)
         await virtual_sleep(self._chance.uniform(0, REPLY_SECONDS_MAX))
         return reply
 
@@ -131,9 +136,10 @@ class CappingNode(PowerNode, ABC):
         """Start other tasks, once the devices are discovered."""
 
     def _attach(self, power: RackPower, actuator: Actuator) -> None:
-        incarnation = self._incarnation
+        incarnation, writer = self._incarnation, self._make_writer()
+        writer.defects = self.machine.defects
         self._link = CapLink(
-            writer=self._make_writer(),
+            writer=writer,
             power=power,
             actuator=actuator,
             floor_watts=FLOOR_WATTS + self.floor_offset_watts,
@@ -163,6 +169,9 @@ class CappingNode(PowerNode, ABC):
         await link.start()
         while True:
             await virtual_sleep(POLL_SECONDS if link.pending is None else CALL_SECONDS[0])
+            for _ in range(round(link.poll_delay_seconds / POLL_SECONDS)):
+                if link.pending is None and link.poll_delay_seconds:
+                    await virtual_sleep(POLL_SECONDS)
             await link.step()
 
 

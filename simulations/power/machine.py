@@ -4,6 +4,7 @@ import random
 from collections.abc import Callable
 
 from esnode.drivers.simulated.sensors import IDEAL, Fans, Sensors, SimulatedMeter
+from simulations.power._defects import Defects
 from simulations.world import World
 
 MAXIMUM_WATTS = 4000
@@ -33,6 +34,7 @@ class Machine:
         self.is_on = True
         self.is_stuck = False
         """If set, limit changes are silently ignored."""
+        self.defects = Defects()
         self.has_meter = True
         self.demand_watts = 0
         self.uncapped_watts = 0

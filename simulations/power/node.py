@@ -131,7 +131,10 @@ class PowerNode:
         self.step_crash_ratio = step_crash_ratio
         self._crash = crash
         self.disk = Disk(
-            world, chance, on_disk=lambda domain_id, entry: on_disk(self, domain_id, entry)
+            world,
+            chance,
+            on_disk=lambda domain_id, entry: on_disk(self, domain_id, entry),
+            delay_seconds=machine.defects.fsync_seconds,
         )
         self._incarnation = 0
         self.floor_offset_watts = 0

@@ -17,7 +17,8 @@ from esnode.drivers.simulated.sensors import Fans, GpuSensors, SimulatedMeter, p
 from simulations.power.trace_node import lagging_inlet_watts
 from tests.support.fakes.nvml_library.library import NvmlLibrary
 from tests.support.fakes.slow_disk import SlowDisk
-from tests.support.harness.power_racks import boottime_seconds
+from tests.support.harness.agents import REPOSITORY
+from tests.support.harness.power_racks import NAMES, PowerRack, boottime_seconds
 from tests.support.harness.trace_racks import TraceRack
 
 GPUS_AND_FANS = "gpu-mean=1,flicker=0.2,fans=20"
@@ -86,6 +87,30 @@ class NvmlMachine:
         microwatts = round(self._meter.read(true_watts, now)) * 10**6
         os.pwrite(self._meter_file, f"{microwatts:<12}\n".encode(), 0)
         return true_watts
+
+
+class SteadyRack(PowerRack):
+    """Nodes of eight H100s without a meter, whose load changes only when a test changes it."""
+
+    def __init__(self, folder, stack, names=NAMES, checkout=REPOSITORY):
+        super().__init__(folder, stack, names)
+        self._flags = ("--cluster-bind", "127.0.0.1:0", "--enable-ipmi", "false")
+        self._checkout, self.libraries = checkout, {}
+        for name in names:
+            (folder / name).mkdir(parents=True)
+            self.libraries[name] = NvmlLibrary(folder / name, gpu_count=8)
+            self.libraries[name].change({"count_calls_every": 50})
+        self.disk = SlowDisk(folder)
+
+    def start(self, name, **more):
+        environment = self.libraries[name].environment | self.disk.environment
+        return super().start(name, PYTHONPATH=str(self._checkout), **environment, **more)
+
+    def saturate(self):
+        """Throttle every GPU at its present limit."""
+        for library in self.libraries.values():
+            for gpu, watts in enumerate(library.limits_watts()):
+                library.set_load(gpu, watts, is_throttled=True, megahertz=1400)
 
 
 @dataclass

@@ -21,9 +21,8 @@ void pause_briefly(void)
     nanosleep(&(struct timespec){.tv_nsec = 5000000}, NULL);
 }
 
-static void sleep_seconds(const char *text)
+static void sleep_seconds(double seconds)
 {
-    double seconds = strtod(text, NULL);
     struct timespec time = {.tv_sec = (time_t)seconds};
     time.tv_nsec = (long)((seconds - (double)time.tv_sec) * 1e9);
     nanosleep(&time, NULL);
@@ -33,23 +32,23 @@ static void sleep_seconds(const char *text)
 static void occupy_driver(const char *function)
 {
     static pthread_mutex_t queue = PTHREAD_MUTEX_INITIALIZER;
-    static pthread_cond_t advanced = PTHREAD_COND_INITIALIZER;
-    static unsigned long long calls, finished;
+    static unsigned long long calls;
+    static double busy_until;
     char text[TEXT_SIZE];
     unsigned long long step;
+    struct timespec time;
+    clock_gettime(CLOCK_MONOTONIC, &time);
+    double now = (double)time.tv_sec + (double)time.tv_nsec / 1e9, wait = 0;
     pthread_mutex_lock(&queue);
-    for (unsigned long long ticket = calls++; ticket != finished;)
-        pthread_cond_wait(&advanced, &queue);
     if (state_text(text, "serial_delay.%s", strstr(function, "DeviceSet") ? "write" : "read")) {
-        pthread_mutex_unlock(&queue);
-        sleep_seconds(text);
-        pthread_mutex_lock(&queue);
+        busy_until = (busy_until > now ? busy_until : now) + strtod(text, NULL);
+        wait = busy_until - now;
     }
-    finished++;
-    if (state_number(&step, "count_calls_every") && finished % step == 0)
-        state_set(finished, "calls");
-    pthread_cond_broadcast(&advanced);
+    if (state_number(&step, "count_calls_every") && ++calls % step == 0)
+        state_set(calls, "calls");
     pthread_mutex_unlock(&queue);
+    if (wait > 0)
+        sleep_seconds(wait);
 }
 
 /* Delay, hang and code by function, under `scope`, which is empty or `gpu.N.`. */
@@ -59,7 +58,7 @@ static int misbehave(const char *scope, const char *function)
     unsigned long long number;
     state_refresh();
     if (state_text(text, "%sdelay.%s", scope, function))
-        sleep_seconds(text);
+        sleep_seconds(strtod(text, NULL));
     while (state_number(&number, "%shang.%s", scope, function) ||
            state_number(&number, "%shang", scope)) {
         pause_briefly();

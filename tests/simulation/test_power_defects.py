@@ -1,0 +1,61 @@
+"""Agents with a slow disk, a slow or stalled driver, or misleading draws."""
+
+import pytest
+
+from esnode.drivers.simulated.demand_traces import read_demand_trace
+from simulations.power._defects import KINDS, STALL
+from simulations.power.trace_rack import TraceRack, node_watts
+
+HEADER = "seconds,a:0:j1,a:1:j2,b:0:j3,b:1:j4\n"
+STATIC_WATTS = 450
+
+
+def rack_of(folder, demand):
+    """Two nodes with two GPUs each. `demand` gives the four draws for each second."""
+    rows = (f"{at},{','.join(map(str, demand(at)))}\n" for at in range(90))
+    (folder / "trace.csv").write_text(HEADER + "".join(rows))
+    budget_watts = round(2 * node_watts(2, STATIC_WATTS) / 0.97)
+    rack = TraceRack(read_demand_trace(folder / "trace.csv"), budget_watts)
+    rack.world.run_until(10)
+    return rack, next(iter(rack.nodes.values()))
+
+
+@pytest.mark.parametrize("kind", KINDS)
+def test_defective_node_regains_its_static_limits_without_alarms(tmp_path, kind):
+    rack, node = rack_of(tmp_path, lambda at: [70 if at < 15 else 700, 700, 700, 700])
+    node.machine.defects.active.add(kind)
+
+    for at in range(11, 80):
+        rack.world.run_until(at)
+        assert node._link.actuator.view(node.now).is_gate_open
+
+    assert min(node.gpus.limits_watts) >= STATIC_WATTS - 15
+    assert not node.alarms
+
+
+def test_stalled_driver_is_no_refusal_and_keeps_its_limits(tmp_path):
+    rack, node = rack_of(tmp_path, lambda at: [700] * 4)
+    rack.world.run_until(30)
+    limits = list(node.gpus.limits_watts)
+    node.machine.defects.active.add(STALL)
+    rack.world.at(60, node.machine.defects.active.clear)
+
+    for at in range(31, 66):
+        rack.world.run_until(at)
+        assert not node._link.actuator.is_refusing
+        assert node.gpus.limits_watts == limits
+        assert not (35 < at < 60 and node._link.actuator.view(node.now).is_gate_open)
+
+    assert node._link.actuator.view(node.now).is_gate_open
+
+
+def test_polls_slow_down_until_a_burst(tmp_path):
+    rack, node = rack_of(tmp_path, lambda at: [70 if at < 40 else 700, 70, 700, 700])
+    rack.world.run_until(35)
+    assert node._link.poll_delay_seconds
+
+    while node.gpus._demand()[0] == 70:
+        rack.world.run_until(rack.world.now + 0.1)
+    rack.world.run_until(rack.world.now + 1.1)
+
+    assert not node._link.poll_delay_seconds
