@@ -47,4 +47,6 @@ def _peer_needs(own: PowerDemand, peers: Mapping[NodeId, PowerDemand]) -> dict[N
                     needs[node_id] = int(need)
             case [own.gang, *_]:
                 return {}
+            case _:
+                pass
     return needs

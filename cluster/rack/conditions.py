@@ -59,6 +59,7 @@ class ConditionKind(StrEnum):
     POWER_CAPPED = "power_capped"
     POWER_SHORTAGE = "power_shortage"
     OVER_ENVELOPE = "over_envelope"
+    AGENT_STOPPED = "agent_stopped"
     DRAINING = "draining"
     DRAINED = "drained"
     MOVING = "moving"
@@ -118,6 +119,7 @@ KIND_TRAITS: dict[str, KindTraits] = {
     _K.JOB_LIMIT_NOT_APPLIED: KindTraits(_INFO, "A job's own limit is not applied", has_flag=False),
     _K.POWER_SHORTAGE: KindTraits(_INFO, "Power demand exceeds the node's cap", has_flag=False),
     _K.OVER_ENVELOPE: KindTraits(_INFO, "The node draws more than its power envelope"),
+    _K.AGENT_STOPPED: KindTraits(_INFO, "The agent was stopped cleanly"),
     _K.DRAINING: KindTraits(_INFO, "The node is being drained"),
     _K.DRAINED: KindTraits(_INFO, "The node is drained"),
     _K.MOVING: KindTraits(_INFO, "A job is migrating from the node"),

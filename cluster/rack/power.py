@@ -45,6 +45,8 @@ DECIDE_SECONDS = 0.03
 """Delay that batches demand changes before rebalancing."""
 ROUNDS_MAX = 4
 """Iterations between actuator and ledgers. Two suffice unless changes overlap."""
+_LOAN_SECONDS = 30.0
+"""For this long after a loan, the cap follows the energy on offer, also in a pause."""
 _UNCOVERED_SECONDS_MAX = 10.0
 """Time for a node without a meter to obtain an allowance that covers its floor."""
 
@@ -100,6 +102,7 @@ class RackPower:
         self._effects: list[Effect] = []
         self._decide_delay_seconds = decide_seconds
         self._regulator = MeanRegulator()
+        self._loan_seconds = float("-inf")
         self._loans = Loans()
         self.may_lend = False
         """Whether to lend unused allowance, as a node does that holds shares for a burst."""
@@ -268,6 +271,11 @@ class RackPower:
             for domain_id, domain in self._domains.items()
             if domain.limits.compliance is not None
         }
+
+    @property
+    def outdated(self) -> list[PowerDomainId]:
+        """The domains in which a peer has shown this node's ledger to be an old copy."""
+        return [key for key, domain in self._domains.items() if domain.ledger.is_outdated]
 
     @property
     def quarantined(self) -> list[PowerDomainId]:
@@ -483,7 +491,9 @@ class RackPower:
             self._loans.suspend()
         else:
             own_watts = draw_watts - self._loans.borrowed_watts
-            is_busy = self._demand.is_busy and not (self.may_lend or self._loans.borrowed_watts)
+            if self.may_lend or self._loans.borrowed_watts:
+                self._loan_seconds = now
+            is_busy = self._demand.is_busy and now - self._loan_seconds > _LOAN_SECONDS
             self._regulator.observe(
                 own_watts, self._floor_watts + in_force, allowance, now, is_busy=is_busy
             )

@@ -170,9 +170,11 @@ class ConditionMonitor:
         governor = self.power.governor
         if governor is None:
             return
-        for domain_id in governor.power.quarantined:
+        faults = dict.fromkeys(governor.power.outdated, "an old copy, according to a peer")
+        faults |= dict.fromkeys(governor.power.quarantined, "quarantined")
+        for domain_id, fault in faults.items():
             message = (
-                "Held at its floor, because its power ledger is quarantined: run `esnode power "
+                f"Held at its floor, because its power ledger is {fault}: run `esnode power "
                 f"reset {domain_argument(domain_id)}`"
             )
             yield Condition.of(ConditionKind.POWER_QUARANTINED, message)

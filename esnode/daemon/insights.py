@@ -70,7 +70,7 @@ class Insights:
                 )
             )
         self._aiops_api = aiops_api.AiopsApi(self.aiops, peers)
-        self.stop_notices = StopNotices(cluster.events, peers)
+        self.stop_notices = StopNotices(cluster.events, peers, cluster.publish_stop)
         cluster.more_answers[STOP_NOTICE_RPC] = self.stop_notices.answer
         cluster.more_answers[timeline_log.RPC] = self.timeline.answer
         cluster.more_answers[aiops_api.RPC] = self._aiops_api.answer

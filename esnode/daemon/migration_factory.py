@@ -77,7 +77,12 @@ def make_migration_service(
     checkpoints, offers, serving = _checkpoint_transfer(config, work, placer, peers, state_folder)
     answering = _inbound(config, work, placer, peers, checkpoints, tell)
     ownership = OwnershipMonitor(
-        work=work, neighbours=peers, unix_clock=unix_seconds, tell=tell, roster=peers.roster
+        work=work,
+        neighbours=peers,
+        unix_clock=unix_seconds,
+        tell=tell,
+        roster=peers.roster,
+        is_state_outdated=lambda: bool(power.governor and power.governor.power.outdated),
     )
     backups, recovery = _backups(ownership, answering.judge, peers, peering)
 

@@ -191,7 +191,12 @@ def _source(row: Row) -> str:
 NODE_COLUMNS: tuple[Column, ...] = (
     _text("NODE", "name", keeps=ALWAYS),
     _text("RACK", "rack", keeps=12),
-    _text("STATE", "state", keeps=ALWAYS),
+    Column(
+        name="STATE",
+        write=lambda row, _: "stopped" if row.get("is_stopped") else cell_text(row.get("state")),
+        read=lambda row: row.get("state"),
+        keeps=ALWAYS,
+    ),
     Column(
         name="SEEN",
         write=lambda row, _: _seen(row),

@@ -31,6 +31,7 @@ from cluster.rack.ledger.commands import (
     decode_power_command,
 )
 from cluster.rack.ledger.layout import change_text
+from cluster.rack.migration._cancellation import is_cancellation
 from cluster.rack.migration.commands import KINDS as WORK_KINDS
 from cluster.rack.migration.commands import Drain, Reclaim, decode_workload_command
 from cluster.rack.units import WATTS_MAX
@@ -170,6 +171,8 @@ def _describe_job_command(kind: str, body: bytes, call: NodeNameLookup) -> str:
             return f"node {call(node_id)} is to be drained{_note_suffix(reason)}"
         case Drain(node_id=node_id):
             return f"node {call(node_id)} accepts jobs again"
+        case Reclaim(job=job, from_node=of) as reclaim if is_cancellation(reclaim):
+            return f"job {job} of the removed node {call(of)} was cancelled"
         case Reclaim(job=job, from_node=of, to_node=to, evidence=evidence):
             given = f"job {job} was reassigned from powered-off {call(of)} to {call(to)}"
             return given + _note_suffix(evidence)

@@ -16,6 +16,7 @@ from cluster.base.durable import StorageError
 from cluster.base.errors import Malformed, PeerFault
 from cluster.base.files import CredentialsError, node_folder
 from cluster.base.ids import NodeId, OperatorId, parse_node_name
+from cluster.base.structs import replace
 from cluster.gossip.effects import Rejected
 from cluster.identity.chains import NodeIdentity
 from cluster.identity.credentials import load_node
@@ -26,6 +27,7 @@ from cluster.membership.peer import Effect
 from cluster.node import lifecycle
 from cluster.node.host import ClusterHost, HostSettings, MemberRpcHandler
 from cluster.node.lifecycle import EnrolmentRefused, enrol_node, has_left, is_node
+from cluster.rack.conditions import ConditionKind
 from cluster.rack.migration.messages import printable
 from cluster.rack.model import NodeState, RackBudgetSummary
 from cluster.rack.report import RACK, VIEW
@@ -82,6 +84,7 @@ class ClusterService:
         self.changing = trio.Lock()
         """Guards changes to the identity on disk."""
         self._running = trio.CancelScope()
+        self._is_stopping = False
         self._summary_due_seconds = 0.0
         self.events = ClusterEvents(unix_seconds, self._incarnation_of)
         self.host: ClusterHost | None = None
@@ -287,7 +290,15 @@ class ClusterService:
         if host.now >= self._summary_due_seconds and host.standing().is_speaker:
             self._summary_due_seconds = host.now + SUMMARY_SECONDS
             summary = encode_rack_state(own_summary(host, state, self.rack_power))
+        if self._is_stopping:
+            state = replace(state, flags=(ConditionKind.AGENT_STOPPED.value, *state.flags))
         host.publish(encode_node_state(state), summary)
+
+    def publish_stop(self) -> None:
+        """Mark this node's last states, so that peers can tell a clean stop from a failure."""
+        self._is_stopping = True
+        if self._make_state is not None:
+            self.publish(self._make_state)
 
     @property
     def rack_power(self) -> RackBudgetSummary:

@@ -7,6 +7,7 @@ from collections.abc import Mapping
 from cluster.base.ids import RackId
 from cluster.gossip.view import GossipView
 from cluster.node.host import ClusterHost
+from esnode.federation._key_expiry import latest_keys
 from esnode.federation.service import ClusterService
 from esnode.metrics.model import ClusterStats, Sample
 
@@ -45,6 +46,10 @@ def cluster_stats(peering: ClusterService) -> ClusterStats | None:
         signature_checks_total=gossip.checks_total,
         operator_records=len(host.peer.roster.log.records),
         certificate_end_time_seconds=float(identity.window.end_unix_seconds),
+        operator_key_end_times_seconds=tuple(
+            ((name,), window.end_unix_seconds)
+            for name, window in latest_keys(host.peer.roster.log.operators.values()).items()
+        ),
         view_comparisons_total=(
             (("equal",), gossip.views_equal_total),
             (("different",), gossip.views_different_total),

@@ -12,6 +12,7 @@ from cluster.base.structs import dataclass, replace
 from cluster.gossip.view import MemberView
 from cluster.identity.chains import NodeIdentity
 from cluster.identity.validity import certificate_status
+from cluster.rack.conditions import ConditionKind
 from cluster.rack.model import JobCounts, NodeState, RackBudgetSummary, RackState, Total, count_of
 from cluster.rack.summary import ObservedNode, summarise
 from esnode.federation.condition_flags import OVERHEATING, THERMAL_SLOWDOWN, conditions_of
@@ -48,6 +49,11 @@ class NodeRow:
     round_trip_seconds: float | None = None
     is_quarantined: bool = False
     identity: NodeIdentity | None = field(repr=False, default=None)
+
+    @property
+    def is_stopped(self) -> bool:
+        """Whether the node's agent announced a clean stop in its last state."""
+        return self.state is not None and ConditionKind.AGENT_STOPPED in self.state.flags
 
     @property
     def is_overheating(self) -> bool:
@@ -135,6 +141,7 @@ def describe_node(row: NodeRow, *, now_unix_seconds: float) -> MemberStatus:
         "name": row.name,
         "rack": row.rack,
         "state": row.status,
+        "is_stopped": row.is_stopped,
         "is_asked": row.is_asked,
         "last_heard_seconds": _rounded(row.heard_age_seconds),
         "state_seconds": _rounded(row.status_age_seconds),

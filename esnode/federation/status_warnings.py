@@ -4,11 +4,12 @@ from collections.abc import Iterator, Mapping, Sequence
 
 from cluster.base.ids import NodeId, NodeName
 from cluster.base.structs import dataclass
-from cluster.identity.chains import NodeIdentity
+from cluster.identity.chains import NodeIdentity, OperatorIdentity
 from cluster.identity.validity import Validity, certificate_status
 from cluster.rack.conditions import KIND_TRAITS, Condition, ConditionKind, Severity
 from cluster.rack.freeze import Freeze
 from cluster.rack.model import NodeState
+from esnode.federation._key_expiry import key_warnings
 from esnode.federation.condition_flags import (
     OBSERVE,
     OVERHEATING,
@@ -57,6 +58,7 @@ class ClusterFaults:
     """Another machine is using this node's key."""
     now_unix_seconds: float = 0.0
     freezes: tuple[Freeze, ...] = ()
+    operators: tuple[OperatorIdentity, ...] = ()
 
 
 def find_warnings(
@@ -276,6 +278,8 @@ def _why_failed(row: NodeRow, is_long: bool) -> str:
     jobs = ""
     if jobs_count:
         jobs = f" (it holds {jobs_count} {'job' if jobs_count == 1 else 'jobs'})"
+    if row.is_stopped:
+        return f"its agent was stopped{jobs}; its caps and jobs stay in place"
     if is_long:
         return (
             f"is not responding and was declared failed{jobs}; if it is permanently gone, "
@@ -335,6 +339,8 @@ def _certificate_warnings(
         if status.alarm is not None:
             code = WarningCode(f"certificate-{status.validity}")
             yield _warning(code, severities[status.validity], row.name, status.alarm)
+    for code, severity, text in key_warnings(problems.operators, problems.now_unix_seconds):
+        yield _warning(code, severity, "cluster", text)
 
 
 def _version_warnings(rows: Sequence[NodeRow]) -> Iterator[ClusterWarning]:

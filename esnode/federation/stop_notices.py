@@ -1,6 +1,6 @@
 """Tells peers that this agent stops on purpose, so that their timelines record no failure."""
 
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 
 from cluster.identity.chains import NodeIdentity
 from esnode.federation.cluster_peers import ClusterPeers
@@ -14,13 +14,20 @@ _SECONDS_MAX = 0.5
 class StopNotices:
     """Sends this agent's notice and records those of peers. Failure detection is unaffected."""
 
-    def __init__(self, events: ClusterEvents, peers: ClusterPeers) -> None:
-        self._events, self._peers = events, peers
+    def __init__(
+        self,
+        events: ClusterEvents,
+        peers: ClusterPeers,
+        publish_stop: Callable[[], None] | None = None,
+    ) -> None:
+        self._events, self._peers, self._publish_stop = events, peers, publish_stop
 
     async def announce(self) -> None:
         """Notify a few peers, rack first. The merged timeline applies their record to all nodes."""
         if (own := self._peers.own()) is None:
             return
+        if self._publish_stop is not None:
+            self._publish_stop()
         live = [peer for peer in self._peers.members() if peer.is_here]
         nearest = sorted(live, key=lambda peer: peer.rack != own.rack)[:AT_ONCE]
         await ask_peers(self._peers, nearest, STOP_NOTICE_RPC, b"", bytes, all_seconds=_SECONDS_MAX)

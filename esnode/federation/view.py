@@ -161,6 +161,7 @@ class ClusterView:
                 is_unanswered=gossip.is_isolated,
                 is_contested=gossip.is_contested,
                 now_unix_seconds=now,
+                operators=tuple(host.peer.roster.log.operators.values()),
                 freezes=active_freezes(host.peer.roster.log),
             ),
             now_unix_seconds=now,

@@ -47,6 +47,7 @@ CLUSTER = (
         ("cluster_operator_records", "gauge", "Accepted records in this node's operator log.", _one(lambda c: c.operator_records)),
         ("cluster_certificate_end_time_seconds", "gauge", "Unix time at which this node's certificate expires.", _one(lambda c: c.certificate_end_time_seconds)),
     ),
+    *_family(("operator",), ("cluster_operator_key_end_time_seconds", "gauge", "Unix time at which an operator's key expires.", _each(lambda c: c.operator_key_end_times_seconds))),
     *_family(("result",), ("cluster_view_comparisons_total", "counter", "Membership digests in pings and acks compared with the local digest, by result (equal, different).", _each(lambda c: c.view_comparisons_total))),
     *_family(("node",), ("cluster_state_age_seconds", "gauge", "Age of the last state received from each rack peer.", _each(lambda c: c.state_ages_seconds))),
     *_family(

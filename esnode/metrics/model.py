@@ -83,6 +83,7 @@ class ClusterStats:
     loop_lag_seconds: float | None = None
     signature_checks_total: int = 0
     operator_records: int = 0
+    operator_key_end_times_seconds: tuple[Sample, ...] = ()
     certificate_end_time_seconds: float | None = None
     """Unix time."""
     view_comparisons_total: tuple[Sample, ...] = ()

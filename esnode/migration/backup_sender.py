@@ -20,6 +20,7 @@ import trio
 from cluster.base.ids import NodeId
 from cluster.base.structs import dataclass, replace
 from esnode.federation.peers import MigrationPeers, PeerNode, PeerRequestFailed
+from esnode.migration._outdated import ALREADY_ENDED, OUTDATED_JOURNAL
 from esnode.migration.backups import BACKUP_RPC, JobBackup, backup_of, encode_backup, public_refusal
 from esnode.migration.job_wire import JobTooLarge, encode_job
 from esnode.runtime.timer import next_aligned_time
@@ -101,11 +102,16 @@ class BackupSender:
         """Return the queued jobs that must not start yet, with the reason."""
         if not self.peers.has_others():
             return {}
-        return {
-            job.id: "backing up the job's spec on a peer"
-            for job in self.work.job_table.held(Phase.QUEUED)
-            if self._current(job) is None and not _has_just_arrived(job)
-        }
+        waiting = {}
+        for job in self.work.job_table.held(Phase.QUEUED):
+            sent = self._current(job)
+            # After a boot, the first search can precede the first contact with a peer.
+            is_unsent = sent is None or (not sent.present and self._ranked_peers())
+            if is_unsent and not _has_just_arrived(job):
+                waiting[job.id] = "backing up the job's spec on a peer"
+            elif sent is not None and sent.reason == OUTDATED_JOURNAL:
+                waiting[job.id] = sent.reason
+        return waiting
 
     def status(self, job: Job) -> tuple[str, str]:
         """Return the name of the peer that holds a job's spec, or else why no peer does."""
@@ -217,7 +223,7 @@ class BackupSender:
             for job in due[:_BATCH]:
                 nursery.start_soon(back_up, job)
         # Released together, so that response times do not reorder the queue.
-        is_any_new = any(self._current(job) is None for job in due[:_BATCH])
+        is_any_new = not all(sent and sent.present for sent in map(self._current, due[:_BATCH]))
         self._sent |= results
         self._finish()
         if is_any_new:
@@ -230,6 +236,8 @@ class BackupSender:
 
     def _is_due(self, job: Job, present: frozenset[NodeId], remote: frozenset[NodeId]) -> bool:
         sent = self._current(job)
+        if sent is not None and sent.reason == OUTDATED_JOURNAL:
+            return False  # another peer would accept the backup, and let the job start
         if sent is None or sent.backup.attempts != job.history.attempts:
             return True
         is_changed = sent.holder not in present if sent.holder else bool(present - sent.present)
@@ -288,7 +296,8 @@ class BackupSender:
             lost = f"it has no backup; the last attempt ended with: {reason}" if work else reason
             if holder:
                 lost = f"its only backup was on {self.peers.name_of(holder)}"
-            await self._request(witness, encode_backup(backup.public(lost)))
+            if await self._request(witness, encode_backup(backup.public(lost))) == ALREADY_ENDED:
+                reason = OUTDATED_JOURNAL
             informed.add(witness)
         interval = _RUNNING_SECONDS if job.is_live else _QUEUED_SECONDS
         if holder is None and work:
@@ -340,6 +349,8 @@ class BackupSender:
                     refusal = refusal or await self._request(node, encode_backup(backup))
                     if not refusal:
                         return node, ""
+                    if refusal == ALREADY_ENDED:
+                        return None, OUTDATED_JOURNAL
                     refusals.append(f"{peer.name}: {refusal}")
         if not any(groups):
             return None, "no peer that could run the job is reachable"

@@ -17,6 +17,7 @@ from cluster.base.files import CredentialsError, replace_file, sync_folder
 from cluster.base.ids import NodeId
 from cluster.base.structs import dataclass
 from esnode.federation.peers import PeerNode, PeerRequestFailed
+from esnode.migration._outdated import ALREADY_ENDED
 from esnode.migration.admission import JobAdmission
 from esnode.migration.backups import (
     JobBackup,
@@ -95,6 +96,9 @@ class BackupStore:
             raise PeerFault("a node can back up only its own jobs")
         if not self.loaded.is_set():
             return b"its agent is starting"
+        stored = self._backups.get(backup.job, {}).get(backup.node)
+        if stored and stored.is_closed and not backup.is_closed and stored.version > backup.version:
+            return ALREADY_ENDED.encode()
         if is_probe:
             await self.admission.resolve_user(backup.uid)
             return self.admission.why_not_as(

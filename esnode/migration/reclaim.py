@@ -20,11 +20,13 @@ from cluster.base.errors import Malformed
 from cluster.base.files import CredentialsError, replace_file
 from cluster.base.ids import NodeId
 from cluster.base.structs import dataclass, replace
+from cluster.rack.migration._cancellation import is_cancellation
 from cluster.rack.migration.commands import Reclaim
 from cluster.rack.migration.messages import REASON_CHARACTERS_MAX, printable
 from cluster.rack.migration.ownership import read_epoch, read_job
 from esnode.federation.fanout import ask_peers
 from esnode.federation.peers import MigrationPeers, PeerNode, PeerRequestFailed
+from esnode.migration._outdated import OUTDATED_JOURNAL
 from esnode.migration.backups import JobBackup, recovery_records
 from esnode.runtime.timer import sleep_aligned
 from esnode.workloads.ids import JobId
@@ -118,6 +120,8 @@ class OwnershipMonitor:
     """Returns this node's latest backup of a job."""
     roster: Callable[[], Sequence[PeerNode]] | None = None
     """Returns the peers that must agree to a reclaim; by default those that may run jobs."""
+    is_state_outdated: Callable[[], bool] = lambda: False
+    """Whether the power ledger has shown that the state directory is an old copy."""
     waiting: dict[str, str] = field(default_factory=dict)
     """Why this node has not yet taken each job that was reclaimed for it."""
     _busy: set[str] = field(default_factory=set)
@@ -146,14 +150,15 @@ class OwnershipMonitor:
             for job, _ in self._reclaimed_away()
             if job.phase is Phase.QUEUED
         }
-        if self.cleared.is_set():
+        is_outdated = self.is_state_outdated()
+        if self.cleared.is_set() and not is_outdated:
             return reclaimed
         line = (
             "the job's node rebooted and is waiting for a peer to confirm that its jobs were not "
             "reclaimed; remove permanently offline nodes with `esnode cluster recover`"
         )
         return {
-            job.id: line
+            job.id: OUTDATED_JOURNAL if is_outdated else line
             for job in self.work.job_table.held(Phase.QUEUED)
             if self._before is None or job.id in self._before
         } | reclaimed
@@ -371,13 +376,16 @@ class OwnershipMonitor:
     async def _give_up(self, job: Job, command: Reclaim) -> None:
         """Persist that another node reclaimed the job, then kill its local processes."""
         name = self.peers.name_of(command.to_node)
+        action = (
+            "cancelled the job" if is_cancellation(command) else f"reassigned the job to {name}"
+        )
         record = ReclaimedByPeer(
             job=job.id,
             epoch=command.epoch,
             at_unix_seconds=self.unix_clock(),
             to_node=command.to_node.hex(),
             to_name=name,
-            reason=f"an operator reassigned the job to {name} while its node was off",
+            reason=f"an operator {action} while its node was off",
         )
         if await self._persist(record):
             await trio.to_thread.run_sync(self.work.deps.adapter.kill, job, abandon_on_cancel=True)

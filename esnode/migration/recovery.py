@@ -13,6 +13,7 @@ import trio
 from cluster.base.errors import Malformed
 from cluster.base.ids import NodeId
 from cluster.base.structs import dataclass, replace
+from cluster.rack.migration._cancellation import is_cancellation
 from cluster.rack.migration.commands import Reclaim
 from esnode.federation.fanout import ask_peers, json_parts
 from esnode.federation.peers import PeerNode, PeerRequestFailed
@@ -229,7 +230,10 @@ class RecoveryPlanner:
                     by_job.setdefault(one.backup.job, []).append((node, one))
             elif not result.is_refused:  # an older agent holds no backups
                 errors[node] = str(result)
-        return by_job, errors
+        reclaims = cluster.decrees().reclaimed
+        return {
+            job: held for job, held in by_job.items() if not is_cancellation(reclaims.get(job))
+        }, errors
 
     async def _held(self, query: _Query) -> list[HeldBackup]:
         with trio.move_on_after(FILES_SECONDS):

@@ -100,6 +100,8 @@ class WarningCode(_Code):
     AWAITS_APPROVAL = "awaits-approval", "A node needs `esnode cluster approve`"
     CERTIFICATE_ENDED = "certificate-ended", "A node's certificate has expired"
     CERTIFICATE_ENDING = "certificate-ending", "A node's certificate expires soon"
+    OPERATOR_KEY_ENDED = "operator-key-ended", "An operator's key has expired"
+    OPERATOR_KEY_ENDING = "operator-key-ending", "An operator's key expires within 30 days"
     CERTIFICATE_NOT_YET = "certificate-not-yet", "A node's certificate is not valid yet"
     CLUSTER_FROZEN = "cluster-frozen", "An operator froze the cluster"
     CONTROLLER_OBSERVING = "controller-observing", "A controller would act, but may not"

@@ -16,6 +16,7 @@ _SEVERITIES = ("critical", "warning", "info")
 _LIVE_STATES = ("alive", "degraded", "suspect")
 _THREADS = 16
 _DETAIL_SECONDS = 3.0
+_REPLACE_KEY = "Make a new key with `esnode cluster operator add`, then remove the old one."
 _K = ConditionKind
 _RACK_KINDS = (
     _K.POWER_LIMIT,
@@ -88,6 +89,8 @@ _NEXT_STEPS = {
     "identity": "Review `esnode cluster log`.",
     "certificate-ending": "Run `esnode cluster renew` on {node}.",
     "certificate-ended": "Run `esnode cluster renew` on {node}.",
+    "operator-key-ending": _REPLACE_KEY,
+    "operator-key-ended": _REPLACE_KEY,
     "certificate-not-yet": "Correct the clock of {node}.",
     **dict.fromkeys(
         ("disk-busy", "disk-latency", "network-drops", "tcp-retransmissions", "swap"), _STATUS

@@ -12,8 +12,8 @@ from esnode.client import AgentEndpoint, AgentRefused, AgentStopped, AgentUnreac
 from esnode.readings.older_agents import is_program_missing
 from esnode.runtime.clock import monotonic_seconds, unix_seconds
 from esnode.sdk._errors import InvalidRequest, Rejected, TimedOut, Unreachable
-from esnode.sdk._job_search import LocatedJob, locate_job
-from esnode.sdk._jobs import JOB_SCHEMA, PATH, explain_if_migrated, fetch_job
+from esnode.sdk._job_search import JobNode, LocatedJob, held_jobs, locate_job
+from esnode.sdk._jobs import JOB_SCHEMA, PATH, explain_if_migrated, fetch_job, only_job
 from esnode.sdk._plan import Plan, Run
 from esnode.sdk._session import Session
 from esnode.workloads.requirements import NO_PROGRAM
@@ -104,6 +104,38 @@ class ResumePlan(Plan):
         return True
 
 
+@dataclass(frozen=True, kw_only=True, eq=False, repr=False)
+class HeldJobCancellation(StopPlan):
+    """The cancellation of a removed node's job: one record, which outranks any recovery."""
+
+    def _execute(self, run: Run) -> bool:
+        from cluster.base.ids import NodeId
+        from cluster.identity.operator_records import OpaqueCommand
+        from cluster.rack.migration._cancellation import NO_NODE
+        from cluster.rack.migration.commands import (
+            TEXT_CHARACTERS_MAX,
+            Reclaim,
+            encode_workload_command,
+        )
+        from cluster.rack.migration.messages import printable
+        from cluster.rack.migration.ownership import EPOCH_MAX
+
+        run.session.require_operator()
+        run.job_id, row = self.job.id, self.job.owner.record
+        command = Reclaim(
+            job=self.job.id,
+            epoch=EPOCH_MAX,
+            from_node=NodeId.parse(row["node"]),
+            to_node=NO_NODE,
+            evidence=printable(self.reason)[:TEXT_CHARACTERS_MAX],
+        )
+        kind, body = encode_workload_command(command)
+        run.append("cancel", OpaqueCommand(kind=kind, body=body))
+        ended = {"phase": "ended", "state": "stopped", "is_cancelled": True, "why": self.reason}
+        run.document = {"schema": "esnode.cancelled_job/1", **row, **ended}
+        return True
+
+
 def plan_job(session: Session, spec: Mapping[str, Any] | JobSpec, *, force: bool) -> JobPlan:
     """Validate a job and, unless `force`, check that some node could run it."""
     from esnode.workloads.ids import make_job_id
@@ -128,9 +160,33 @@ def plan_job(session: Session, spec: Mapping[str, Any] | JobSpec, *, force: bool
 
 def plan_stop(session: Session, text: str, purpose: str, reason: str) -> StopPlan:
     """Plan the stop of a job; `purpose` is ``end``, ``requeue`` or ``cancel``."""
-    job = locate_job(session, text)
+    try:
+        job = locate_job(session, text)
+    except Unreachable:
+        if purpose == "cancel" and (plan := _plan_held_cancellation(session, text, reason)):
+            return plan
+        raise
     verb = {"end": "stop", "requeue": "stop and requeue"}.get(purpose, purpose)
     return StopPlan(steps=(f"{verb} job {job.id}",), job=job, purpose=purpose, reason=reason)
+
+
+def _plan_held_cancellation(session: Session, text: str, reason: str) -> StopPlan | None:
+    """Return None unless the job's node is removed: an unreachable member may still run the job."""
+    rows = held_jobs(session.endpoint, text)
+    if not rows:
+        return None
+    only_job(text, [row["id"] for row in rows])
+    row, revocations = rows[0], session.read_log().log.revocations
+    removed = revocations.node_ids | {node_id for node_id, _ in revocations.removals}
+    if bytes.fromhex(row["node"]) not in removed:
+        return None
+    owner = JobNode(name=row["node_name"], door=session.endpoint, record=row)
+    return HeldJobCancellation(
+        steps=(f"cancel job {row['id']} of the removed node {owner.name}",),
+        job=LocatedJob(id=row["id"], nodes=(owner,)),
+        purpose="cancel",
+        reason=reason,
+    )
 
 
 def plan_resume(session: Session, text: str, *, restart: bool) -> ResumePlan:

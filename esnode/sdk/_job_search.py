@@ -70,8 +70,8 @@ def locate_job(session: Session, text: str, *, with_history: bool = False) -> Lo
     return jobs[0]
 
 
-def _check_not_held(endpoint: "AgentEndpoint", text: str) -> None:
-    """Raise with advice if the job is on a node that is down, and is known from its backup."""
+def held_jobs(endpoint: "AgentEndpoint", text: str) -> list[dict[str, Any]]:
+    """Return the matching jobs whose node is down, and which are known from their backups."""
     from esnode.client import AgentRefused, request_document
 
     try:
@@ -82,8 +82,14 @@ def _check_not_held(endpoint: "AgentEndpoint", text: str) -> None:
             timeout_seconds=LOCATE_SECONDS,
         )
     except AgentRefused:
-        return
-    for job in matching_jobs([job for job in listing["jobs"] if job["state"] == "held"], text):
+        return []
+    return list(
+        map(dict, matching_jobs([job for job in listing["jobs"] if job["state"] == "held"], text))
+    )
+
+
+def _check_not_held(endpoint: "AgentEndpoint", text: str) -> None:
+    for job in held_jobs(endpoint, text):
         raise Unreachable(
             f"job {job['id']} ({job['name']}) is on {job['node_name']}, which is unreachable; "
             f"{job['why']}"

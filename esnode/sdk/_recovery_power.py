@@ -1,13 +1,14 @@
 """The power step of a recovery: retire a dead node, and give its slot to another."""
 
+import math
 import time
 from collections.abc import Callable, Sequence, Set
 from functools import partial
 
 from cluster.base.ids import NodeId
 from cluster.base.structs import dataclass
-from cluster.rack.domain_ids import domain_argument
-from cluster.rack.ledger.commands import JoinCommand, RetireCommand
+from cluster.rack.domain_ids import domain_argument, is_rack_domain
+from cluster.rack.ledger.commands import JoinCommand, RetireCommand, Slot
 from cluster.rack.ledger.domain_config import DomainConfig
 from cluster.rack.units import PowerDomainId
 from esnode.power.admin.errors import PowerCommandError
@@ -33,6 +34,8 @@ class PowerRecovery:
     line: str
     error: str = ""
     """Why the step cannot be applied at present."""
+    misfit: str = ""
+    """Why the replacement does not get the slot."""
 
 
 def plan_power_recovery(
@@ -66,7 +69,8 @@ def plan_power_recovery(
             session.note(line)
             continue
         assignment, line = None, f"finish the retirement in {domain_id}"
-        if slot is not None and replacement is not None:
+        misfit = _why_too_large(replacement, slot, domain_id) if slot and replacement else ""
+        if slot is not None and replacement is not None and not misfit:
             assignment = SlotAssignment(machine=replacement, slot=slot.name)
             new = f"{replacement.name} ({replacement.node_id.short})"
             line = f"give slot {slot.name} of {domain_id} to {new}"
@@ -84,8 +88,25 @@ def plan_power_recovery(
             line += f". NOT possible now: {error}"
         else:
             _next_command(session, context, step(replacement=assignment, line=""), "")
-        steps.append(step(replacement=assignment, line=line, error=error))
+        line += f". {misfit}" if misfit else ""
+        steps.append(step(replacement=assignment, line=line, error=error, misfit=misfit))
     return steps
+
+
+def _why_too_large(node: InventoryNode, slot: Slot, domain_id: PowerDomainId) -> str:
+    floor_watts = math.ceil(node.lowest_watts or 0)
+    if floor_watts <= slot.floor_watts:
+        return ""
+    remedy = f"`esnode power join {node.name} --slot {slot.name} --floor {floor_watts}`"
+    return (
+        f"{node.name} needs a floor of {floor_watts:,} W, so it cannot take slot {slot.name} of "
+        f"{domain_id} with {slot.floor_watts:,} W. After the recovery, "
+        + (
+            f"run {remedy} in that rack"
+            if is_rack_domain(domain_id)
+            else "join it to its rack with that floor"
+        )
+    )
 
 
 def recover_power(
@@ -113,7 +134,7 @@ def recover_power(
         error or _retry(partial(check, step), seconds)
         for step, error in zip(steps, errors, strict=True)
     ]
-    return list(dict.fromkeys(filter(None, errors)))
+    return list(dict.fromkeys(filter(None, [*errors, *(step.misfit for step in steps)])))
 
 
 def _retry(action: Callable[[], None], seconds: float) -> str:

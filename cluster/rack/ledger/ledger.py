@@ -330,6 +330,11 @@ class Ledger:
         return entry, self._run_enabled_steps(now)
 
     @property
+    def is_outdated(self) -> bool:
+        """Whether a peer has records that this ledger lacks, which holds the node at its floor."""
+        return bool(self._rollback_detector.claims)
+
+    @property
     def _is_unverified(self) -> bool:
         """Whether the ledger may be rolled back, so no closing statement may be signed."""
         return self._rollback_detector.is_asking or bool(self._account.held)

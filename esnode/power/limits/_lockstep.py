@@ -223,7 +223,7 @@ class LockstepLoads:
         # A shift of the node's cap would also reach the GPUs of other work.
         need = means[0] if len(means) == 1 else None
         if need is None or abs(need - (self.need_watts or 0)) > _NEED_CHANGE_RATIO * need:
-            self.need_watts = need and round(need)
+            self.need_watts = None if need is None else round(need)
 
     def _shifts_for(self, needs: Mapping[str, float]) -> dict[str, float]:
         """Return each limit relative to the mean, with the watts above the lowest split by need."""

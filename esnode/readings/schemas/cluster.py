@@ -42,6 +42,7 @@ class MemberStatus(MemberIdentity):
     """One node."""
 
     state: str
+    is_stopped: NotRequired[bool]
     is_asked: bool
     last_heard_seconds: float | None
     state_seconds: float | None

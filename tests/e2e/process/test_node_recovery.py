@@ -84,6 +84,8 @@ def test_reimaged_node_is_replaced_and_its_jobs_resume(rack):
     assert "not listed" not in rack.run("cluster", "jobs", with_stderr=True)
     again = json.loads(rack.run(*RECOVER, "--json", code=1))
     assert [job["name"] for job in again["jobs"]] == ["pinned"]
+    assert "is cancelled" in rack.run("job", "cancel", "pinned")
+    assert json.loads(rack.run(*RECOVER, "--json"))["jobs"] == []
     assert len(rack.judge()) == 3
 
 

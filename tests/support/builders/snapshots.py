@@ -318,6 +318,7 @@ CLUSTER_STATS = ClusterStats(
     loop_lag_seconds=0.001,
     signature_checks_total=12_345,
     operator_records=2,
+    operator_key_end_times_seconds=((("ups",), 1_830_000_000),),
     certificate_end_time_seconds=1_860_000_000.0,
     view_comparisons_total=((("equal",), 900), (("different",), 12)),
     state_ages_seconds=((("node-08",), 0.4),),

@@ -1,0 +1,105 @@
+"""Faults that must show in status, alerts or an exit code. Run as a program, like `row_life`."""
+
+import os
+import shutil
+import sys
+import tempfile
+import traceback
+from pathlib import Path
+
+from tests.simulation.row_life import Row
+
+
+def member(row, name):
+    nodes = row.run("n1", "cluster status --json").document["nodes"]
+    return next(node for node in nodes if node["name"] == name)
+
+
+def clean_stop(row):
+    stopped, killed = row.life.servers["n4"], row.life.servers["n2"]
+    stopped.stop()
+    killed.kill()
+    row.wait(15)
+    assert (member(row, "n4")["state"], member(row, "n4")["is_stopped"]) == ("failed", True)
+    assert (member(row, "n2")["state"], member(row, "n2")["is_stopped"]) == ("failed", False)
+    assert "agent was stopped" in row.run("n1", "cluster alerts").output
+    row.life.start(stopped)
+    row.wait(5)
+    assert not member(row, "n4")["is_stopped"]
+
+
+def expiring_key(row):
+    command = f"cluster operator add ups --role curtail --ttl 20d --to {row.life.key_folder('ups')}"
+    assert row.life.sign(row.life.servers["n1"], command).exit_code == 0
+    assert "operator ups expires at" in row.run("n1", "cluster alerts").output
+
+
+def pinned_job(row):
+    row.run("n4", "job submit --name pinned --node n4 --gpus 1 -- true")
+    row.wait(5)
+    row.life.servers.pop("n4").power_off()
+    row.wait(15)
+    operator = row.life.servers["n1"]
+    assert row.life.sign(operator, "job cancel pinned").exit_code == 3
+    row.sign("n1", "cluster recover n4 --powered-off", exit_code=1)
+    assert "is cancelled" in row.life.sign(operator, "job cancel pinned").output
+    row.wait(3)
+    assert "pinned" not in row.run("n3", "jobs").output
+
+
+def larger_replacement(row):
+    row.life.servers.pop("n4").power_off()
+    row.life._gpus_count += 2
+    row.life.add("n5", "r02")
+    row.wait(15)
+    output = row.sign(
+        "n1", "cluster recover n4 --powered-off --replace-with n5", exit_code=1
+    ).output
+    row.sign("n3", " ".join(output.split()).rpartition("`esnode ")[2].partition("`")[0])
+    row.until(lambda: row.run("n5", "power status").exit_code == 0)
+
+
+def restored_state(row, has_traded=True):
+    server = row.life.servers["n2"]
+    row.sign("n1", "power budget set r01 1.7kW" if has_traded else "power budget remove r01")
+    for name in ("first", "second"):
+        row.run("n2", f"job submit --name {name} --node n2 --gpus 1 -- true")
+    row.wait(15)
+    shutil.copytree(server.folder, "copy", ignore=shutil.ignore_patterns("*.sock"))
+    for name in ("first", "second"):
+        server.hardware.end(row.life.process(name)[1], "exited")
+        row.wait(10)
+    row.load(1.0, "n1")
+    row.wait(25)
+    server.power_off()
+    shutil.rmtree(server.folder)
+    shutil.move("copy", server.folder)
+    row.life.start(server)
+    row.wait(30)
+    (job,) = row.run("n1", "jobs --json").document["jobs"]
+    assert (job["state"], "old copy" in job["why"]) == ("queued", True)
+    if has_traded:
+        alerts = row.run("n3", "cluster alerts")
+        assert (alerts.exit_code, "old copy" in alerts.output) == (1, True)
+        row.sign("n1", "power reset r01")
+        row.until(lambda: row.run("n2", "power status").exit_code == 0)
+
+
+def restored_state_without_budget(row):
+    restored_state(row, has_traded=False)
+
+
+def main(scenario):
+    with tempfile.TemporaryDirectory() as folder:
+        os.chdir(folder)
+        Path("esnode.toml").touch()
+        try:
+            globals()[scenario](Row(Path(folder)))
+        except Exception:
+            traceback.print_exc(file=sys.__stderr__)
+            return 1
+    return 0
+
+
+if __name__ == "__main__":
+    os._exit(main(sys.argv[1]))

@@ -1,0 +1,27 @@
+"""Runs the scenarios of `fault_life`."""
+
+import subprocess
+import sys
+
+import pytest
+
+from tests.support.harness.agents import REPOSITORY
+
+
+@pytest.mark.parametrize(
+    "scenario",
+    [
+        "clean_stop",
+        "expiring_key",
+        "pinned_job",
+        "larger_replacement",
+        "restored_state",
+        "restored_state_without_budget",
+    ],
+)
+def test_fault_shows_and_its_remedy_works(scenario):
+    command = [sys.executable, "-m", "tests.simulation.fault_life", scenario]
+
+    done = subprocess.run(command, capture_output=True, text=True, cwd=REPOSITORY, check=False)
+
+    assert done.returncode == 0, done.stdout[-3000:] + done.stderr
