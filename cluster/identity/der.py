@@ -11,9 +11,9 @@ _TEXT_BYTES_MAX = 255
 _NUMBER_BYTES_MAX = 8
 
 
-def encode_text(text: str) -> bytes:
+def encode_text(text: str, bytes_max: int = _TEXT_BYTES_MAX) -> bytes:
     """Encode a UTF8String."""
-    return _element(UTF8_TEXT, text.encode())
+    return _element(UTF8_TEXT, text.encode(), bytes_max)
 
 
 def encode_number(number: int) -> bytes:
@@ -90,7 +90,7 @@ def _only(data: bytes, expected: int, what: str) -> bytes:
     return data[start:end]
 
 
-def _element(tag: int, content: bytes) -> bytes:
-    if len(content) > _TEXT_BYTES_MAX:
-        raise Misuse(f"DER value has {len(content)} bytes; at most {_TEXT_BYTES_MAX} are allowed")
+def _element(tag: int, content: bytes, bytes_max: int = _TEXT_BYTES_MAX) -> bytes:
+    if len(content) > bytes_max:
+        raise Misuse(f"DER value has {len(content)} bytes; at most {bytes_max} are allowed")
     return write_element(tag, content)

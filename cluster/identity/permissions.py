@@ -14,6 +14,8 @@ from cluster.identity.operator_records import (
     OperatorStatement,
 )
 
+_NAMED_RACKS_MAX = 12
+
 
 class OperatorRole(StrEnum):
     """Each role includes those before it. The values are stored in certificates."""
@@ -56,6 +58,8 @@ class Permissions:
     def describe(self) -> str:
         """Return the role and scope, and what they permit."""
         scope = f" for {', '.join(self.racks)}" if self.racks else ""
+        if len(self.racks) > _NAMED_RACKS_MAX:
+            scope = f" for {len(self.racks)} racks ({self.racks[0]}, ..., {self.racks[-1]})"
         if self.role is OperatorRole.CURTAIL:
             may = "only add temporary limits and cancel its own"
         elif self.racks:

@@ -107,7 +107,20 @@ spec:
             - {name: tmp, mountPath: /tmp}
       volumes:
         - {name: config, configMap: {name: esnode}}
-        - {name: invites, secret: {secretName: "esnode-invites", optional: true}}
+        - name: invites
+          projected:
+            # The last source wins, so a leftover from a longer list of racks replaces no invite.
+            sources:
+              - secret: {name: "esnode-invites-10", optional: true}
+              - secret: {name: "esnode-invites-9", optional: true}
+              - secret: {name: "esnode-invites-8", optional: true}
+              - secret: {name: "esnode-invites-7", optional: true}
+              - secret: {name: "esnode-invites-6", optional: true}
+              - secret: {name: "esnode-invites-5", optional: true}
+              - secret: {name: "esnode-invites-4", optional: true}
+              - secret: {name: "esnode-invites-3", optional: true}
+              - secret: {name: "esnode-invites-2", optional: true}
+              - secret: {name: "esnode-invites", optional: true}
         - {name: state, hostPath: {path: "/var/lib/esnode", type: DirectoryOrCreate}}
         - {name: tsdb, hostPath: {path: "/var/lib/esnode/tsdb", type: DirectoryOrCreate}}
         - {name: host, hostPath: {path: /}}

@@ -1,22 +1,24 @@
 """Signs the contents of the Helm chart's Secrets: invites, issuers and a restricted key."""
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 
 from cluster.base.ids import RackId, parse_node_name
 from cluster.identity.credentials import OperatorCredentials
 from cluster.identity.enrolment import AuthorityKeys
 from cluster.identity.operator_log import OperatorLog
-from cluster.identity.permissions import OperatorRole, Permissions
-from cluster.identity.templates import INVITE_LIFETIME_DAYS, RACKS_PER_ISSUER_MAX
+from cluster.identity.permissions import OperatorRole
+from cluster.identity.templates import INVITE_LIFETIME_DAYS
 from cluster.identity.tokens import format_token
 from esnode.runtime.clock import unix_seconds
 from esnode.sdk._authority import create_invite, create_issuer
 from esnode.sdk._errors import InvalidRequest
 from esnode.sdk._log import VerifiedLog, next_records
-from esnode.sdk._operators import new_operator
+from esnode.sdk._operators import new_operator, parse_permissions
 from esnode.sdk._session import Session
 
 _DAY_SECONDS = 86_400
+_SECRET_BYTES_MAX = 180_000
+"""`kubectl apply` copies a Secret, in base64, into an annotation of at most 256 KiB."""
 _OPERATOR = "helm"
 
 
@@ -45,6 +47,19 @@ def invite_files(
     return files
 
 
+def split_files(files: Mapping[str, bytes]) -> list[dict[str, bytes]]:
+    """Divide files among as few Secrets as `kubectl apply` accepts."""
+    secrets: list[dict[str, bytes]] = [{}]
+    size = 0
+    for name, data in files.items():
+        if size > _SECRET_BYTES_MAX:
+            secrets.append({})
+            size = 0
+        secrets[-1][name] = data
+        size += len(name) + len(data)
+    return secrets
+
+
 def operator_files(
     authority: AuthorityKeys, racks: Sequence[RackId], session: Session | None
 ) -> tuple[dict[str, bytes], list[str]]:
@@ -53,8 +68,8 @@ def operator_files(
     A restricted key cannot register itself. It is registered through `session` or, for a cluster
     that does not run yet, gets a first record that is signed in advance.
     """
-    scope = tuple(sorted(racks)) if len(racks) <= RACKS_PER_ISSUER_MAX else ()
-    permissions = Permissions(role=OperatorRole.OPERATOR, racks=scope)
+    alternative = "add --site-key for a key to the whole cluster"
+    permissions = parse_permissions(OperatorRole.OPERATOR, tuple(racks), alternative)
     keys, files, registration = new_operator(authority, parse_node_name(_OPERATOR), permissions)
     lines = [f"operator {_OPERATOR} ({keys.operator.serial:x}) has {permissions.describe()}"]
     if session is not None:

@@ -14,10 +14,10 @@ from cluster.base.files import (
 from cluster.base.ids import NodeName, parse_node_name, parse_rack
 from cluster.identity.chains import OperatorIdentity
 from cluster.identity.enrolment import AuthorityKeys, OperatorKeys, add_operator
+from cluster.identity.extensions import _RACKS_BYTES_MAX
 from cluster.identity.keyring import write_certificates_pem
 from cluster.identity.operator_records import CertificateRevoked, OperatorAdded
 from cluster.identity.permissions import OperatorRole, Permissions
-from cluster.identity.templates import RACKS_PER_ISSUER_MAX
 from esnode.client import AgentUnreachable
 from esnode.runtime.clock import unix_seconds
 from esnode.runtime.times import utc_text
@@ -135,13 +135,20 @@ def plan_operator_removal(session: Session, name: str, reason: str) -> OperatorR
     )
 
 
-def parse_permissions(role: str, racks: tuple[str, ...]) -> Permissions:
+def parse_permissions(
+    role: str,
+    racks: tuple[str, ...],
+    alternative: str = "make several keys, or omit --rack for a key to the whole cluster",
+) -> Permissions:
     """Validate a role and its racks."""
     names = sorted({parse_rack(name) for text in racks for name in text.split(",")})
     if names and role == OperatorRole.ADMIN:
         raise InvalidRequest("--rack needs --role curtail or --role operator")
-    if len(names) > RACKS_PER_ISSUER_MAX:
-        raise InvalidRequest(f"a key can name at most {RACKS_PER_ISSUER_MAX} racks")
+    if (size := len(",".join(names))) > _RACKS_BYTES_MAX:
+        raise InvalidRequest(
+            f"the names of {len(names)} racks have {size:,} characters, and a key holds at most "
+            f"{_RACKS_BYTES_MAX:,}; {alternative}"
+        )
     return Permissions(role=OperatorRole(role), racks=tuple(names))
 
 

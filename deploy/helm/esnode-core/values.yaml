@@ -16,6 +16,8 @@ cluster:
   # `esnode cluster kubernetes secrets` prints both Secrets.
   # Holds `rack.RACK` and `issuer.RACK` for each rack, and the founding invite as `node.NODE`.
   inviteSecret: esnode-invites
+  # About 70 racks fit one Secret. Further ones end in -2, -3 and so on, and may be absent.
+  inviteSecretCount: 10
   rackLabel: esnode/rack
   # Holds authority.crt, operator.crt and operator.key. Needed only for `budgets` or `site`.
   operatorSecret: esnode-operator

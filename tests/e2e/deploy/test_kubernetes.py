@@ -395,3 +395,22 @@ def test_required_gate_rejects_only_gpu_pods_without_it(cluster):
 )
 def test_a_value_that_cannot_work_is_refused_before_installing(values, message):
     assert message in run(HELM, "template", "e", CHART, "-f", "-", input=values, code=1)
+
+
+def test_secrets_of_500_racks_apply_and_are_all_mounted(cluster, tmp_path):
+    racks = [f"dc1-h2-r{number:04}" for number in range(500)]
+    run_esnode(tmp_path, "cluster", "init", "big", "--keys-only")
+    words = ("cluster", "kubernetes", "secrets", "-n", "big", "--founder=n1", "--rack")
+    made = run_esnode(tmp_path, *words, ",".join(racks), timeout_seconds=300)
+    assert "role operator for 500 racks" in made.stderr
+    (tmp_path / "secrets.json").write_text(made.stdout)
+
+    cluster.kubectl("apply", "-f", tmp_path / "secrets.json")
+
+    rendered = filter(None, yaml.safe_load_all(run(HELM, "template", "e", CHART)))
+    pod = next(one for one in rendered if one["kind"] == "DaemonSet")["spec"]["template"]["spec"]
+    volume = next(one for one in pod["volumes"] if one["name"] == "invites")
+    mounted = {source["secret"]["name"] for source in volume["projected"]["sources"]}
+    secrets = cluster.get("secrets", "-n", "big")["items"]
+    files = {key for one in secrets if one["metadata"]["name"] in mounted for key in one["data"]}
+    assert files > {f"{kind}.{rack}" for kind in ("rack", "issuer") for rack in racks}

@@ -61,9 +61,9 @@ def _value(cluster, pod, variable):
     return variable["value"]
 
 
-def _secret(cluster, pod, name):
-    selector = f"--field-selector=metadata.name={name}"
-    found = cluster.get("secrets", selector, "-n", pod["metadata"]["namespace"])["items"]
+def _secret(cluster, pod, *names):
+    listed = cluster.get("secrets", "-n", pod["metadata"]["namespace"])["items"]
+    found = [one for name in names for one in listed if one["metadata"]["name"] == name]
     return {k: base64.b64decode(v).decode() for one in found for k, v in one["data"].items()}
 
 
@@ -76,6 +76,8 @@ def _materialize(cluster, pod, volume, folder):
             return source
         case {"configMap": {"name": name}}:
             files = cluster.get("configmap", name, *namespace)["data"]
+        case {"projected": {"sources": sources}} if all("secret" in one for one in sources):
+            files = _secret(cluster, pod, *(one["secret"]["name"] for one in sources))
         case {"secret": {"secretName": name}}:
             files = _secret(cluster, pod, name)
         case {"projected": _}:

@@ -102,7 +102,14 @@ spec:
             {{- end }}
       volumes:
         - {name: config, configMap: {name: {{ .Release.Name }}}}
-        - {name: invites, secret: {secretName: {{ .Values.cluster.inviteSecret | quote }}, optional: true}}
+        - name: invites
+          projected:
+            # The last source wins, so a leftover from a longer list of racks replaces no invite.
+            sources:
+              {{- range untilStep (int (.Values.cluster.inviteSecretCount | default 10)) 1 -1 }}
+              - secret: {name: {{ printf "%s-%d" $.Values.cluster.inviteSecret . | quote }}, optional: true}
+              {{- end }}
+              - secret: {name: {{ .Values.cluster.inviteSecret | quote }}, optional: true}
         - {name: state, hostPath: {path: {{ .Values.state.hostPath | quote }}, type: DirectoryOrCreate}}
         {{- with .Values.tsdb.hostPath }}
         - {name: tsdb, hostPath: {path: {{ quote . }}, type: DirectoryOrCreate}}

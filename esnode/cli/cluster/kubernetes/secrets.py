@@ -18,8 +18,17 @@ from esnode.cli.shared.options import (
 )
 from esnode.cli.shared.text import echo
 from esnode.display.cluster_text import utc_time
-from esnode.sdk._helm_secrets import check_invite_lifetime, invite_files, operator_files
+from esnode.inputs.errors import shortened_list
+from esnode.sdk._helm_secrets import (
+    check_invite_lifetime,
+    invite_files,
+    operator_files,
+    split_files,
+)
 from esnode.sdk._keys import require_authority
+
+_CHART_SECRETS = 10
+"""The default of `cluster.inviteSecretCount`."""
 
 
 @click.command()
@@ -85,6 +94,9 @@ def secrets(
         session = operator_session(ctx, keys["operator_dir"], keys["cluster_name"], socket_path)
     files, lines = operator_files(authority, () if is_for_site else names, session)
     note("\n".join(lines))
+    first, *more = split_files(invites)
+    if len(more) >= _CHART_SECRETS:
+        note(f"install the chart with --set cluster.inviteSecretCount={len(more) + 1}")
     labels = {"pod-security.kubernetes.io/enforce": "privileged"}
     items = [
         {
@@ -92,10 +104,13 @@ def secrets(
             "kind": "Namespace",
             "metadata": {"name": namespace, "labels": labels},
         },
-        _secret(namespace, "esnode-invites", invites),
+        _secret(namespace, "esnode-invites", first),
+        *(_secret(namespace, f"esnode-invites-{at}", part) for at, part in enumerate(more, 2)),
         _secret(namespace, "esnode-operator", files),
     ]
-    note(f"invites to {', '.join(names)} expire at {utc_time(now_unix_seconds() + ttl_seconds)}")
+    note(
+        f"invites to {shortened_list(names)} expire at {utc_time(now_unix_seconds() + ttl_seconds)}"
+    )
     echo(json.dumps({"apiVersion": "v1", "kind": "List", "items": items}, indent=2))
 
 

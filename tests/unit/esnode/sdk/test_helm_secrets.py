@@ -33,3 +33,16 @@ def test_secrets_register_a_key_for_the_named_racks(tmp_path, monkeypatch, is_ne
     assert "authority.key" not in key
     assert sorted(invites) == ["issuer.r01", "issuer.r02", "rack.r01", "rack.r02"]
     assert open_invite(parse_token(invites["rack.r02"])).rights.racks == ("r02",)
+
+
+@pytest.mark.parametrize(("count", "exit_code"), [(218, 0), (219, 2)])
+def test_key_covers_exactly_its_racks_or_is_refused(tmp_path, monkeypatch, count, exit_code):
+    racks = tuple(f"r{number:031}" for number in range(count))
+    machine = operators_machine(tmp_path, monkeypatch)
+    with rack_agent(machine) as agent:
+        socket = f"--socket={agent.socket_path}"
+        result = machine.run("kubernetes", "secrets", "--rack", ",".join(racks), socket)
+
+    assert (result.exit_code, "--site-key" in result.stderr) == (exit_code, bool(exit_code))
+    scopes = [operator.permissions.racks for operator in agent.log().operators.values()]
+    assert scopes == ([] if exit_code else [racks])
