@@ -18,6 +18,9 @@ from esnode.cli.shared.lazy import LazyCommands
 from esnode.cli.shared.text import echo
 from esnode.runtime.optional_imports import block_optional_imports
 
+_ALLOCATIONS_PER_COLLECTION = 20_000
+"""At the default of 700, collections take a tenth of the time of imports."""
+
 COMMANDS = {
     "agent": "esnode.cli.agent:agent",
     "daemon": "esnode.cli.agent:agent",
@@ -308,6 +311,7 @@ def main() -> None:
     """The `esnode` command."""
     # Skip the garbage collection at exit, which takes a tenth of a short command's time.
     atexit.register(gc.freeze)
+    gc.set_threshold(_ALLOCATIONS_PER_COLLECTION)
     _open_closed_streams()
     if system.IS_WINDOWS:
         _write_utf8()

@@ -44,6 +44,7 @@ def agent(ctx: click.Context, /, live: bool, **options: Any) -> None:
     loaded = config_or_exit(ctx)
     # Nearly all objects created at start-up stay alive; collecting took a sixth of the start time.
     gc.disable()
+    gc.set_threshold(700)  # the default, which `main` raises for short commands
     from esnode.api.listener import ListenError
     from esnode.daemon.node import run_agent
     from esnode.runtime.state_dir import StateInUse

@@ -5,8 +5,12 @@ from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
 from typing import Any
 
-import httpcore
 import httpx
+
+from esnode.runtime.optional_imports import _synchronous_httpcore
+
+with _synchronous_httpcore():
+    import httpcore
 
 Remaining = Callable[[], float]
 """Seconds until the deadline."""
