@@ -430,8 +430,8 @@ def _sides(
         if 2 * lacking > shares_of(deadband_watts(row.demand), budget_watts):
             recipients[node_id] = lacking
     is_any_starved = any(
-        (demand := rows[node_id].demand).is_busy  # even a small deficit may set a job's pace
-        or lacking > shares_of(burst_deadband_watts(demand), budget_watts)
+        rows[node_id].demand.is_busy  # even a small deficit may set a job's pace
+        or lacking > shares_of(burst_deadband_watts(rows[node_id].demand), budget_watts)
         for node_id, lacking in recipients.items()
     )
     bands = {node_id: deadband_watts(row.demand) for node_id, row in rows.items()}

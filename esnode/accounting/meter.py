@@ -23,7 +23,7 @@ from esnode.policy.workloads import SCHEDULED_KINDS, UNMANAGED, Workload
 from esnode.power.capacity.uncapped_draw import UncappedDraws
 from esnode.readings.gpu import GpuReading
 from esnode.readings.snapshot import GpuState, Snapshot
-from esnode.workloads.scheduler._job_curve import running_curve
+from esnode.workloads._running_curve import running_curve
 
 if TYPE_CHECKING:
     from esnode.workloads.job import Job

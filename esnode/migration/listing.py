@@ -24,11 +24,11 @@ from esnode.migration.listing_wire import (
 from esnode.migration.recovery import HeldBackup
 from esnode.readings._clock_causes import slowest_gpu
 from esnode.readings.totals import sum_if_complete
+from esnode.workloads._running_curve import running_curve
 from esnode.workloads.ids import JobId
 from esnode.workloads.job import LIVE
 from esnode.workloads.learned_curves import LearnedCurves
 from esnode.workloads.manager import WorkloadManager
-from esnode.workloads.scheduler._job_curve import running_curve
 
 LISTING = "job-list"
 """The peer RPC kind."""

@@ -3,8 +3,8 @@
 from esnode.migration.node_selection import NodeOption
 from esnode.readings.gpu import SW_POWER_CAP, GpuReading
 from esnode.readings.snapshot import Snapshot
+from esnode.workloads._running_curve import running_curve
 from esnode.workloads.job import Job
-from esnode.workloads.scheduler._job_curve import running_curve
 from esnode.workloads.scheduler.curves import PowerCurve, peak_work
 
 SPEED = "speed"
