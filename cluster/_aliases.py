@@ -262,9 +262,6 @@ NAMES: dict[str, dict[str, str]] = {
     },
     "cluster.identity.operator_log": {
         "gather": "merge_records",
-        "meet": "admit",
-        "seek": "set_seeds",
-        "show": "push_records",
     },
     "cluster.identity.operator_records": {
         "Other": "OpaqueCommand",
@@ -610,6 +607,9 @@ MEMBERS: dict[str, dict[str, dict[str, str]]] = {
             "give_records": "operator_records_response",
             "hear_operator": "submit_operator_record",
             "hear_papers": "merge_records",
+            "meet": "admit",
+            "seek": "set_seeds",
+            "show": "push_records",
         },
     },
     "cluster.membership.roster": {

@@ -7,9 +7,12 @@ the other classes in priority order. Items within a class are sent round-robin.
 import math
 from dataclasses import field
 from enum import IntEnum
+from itertools import islice
 
 from cluster.base.structs import dataclass
 
+_TRIED_MAX = 64
+"""A datagram is filled from the head of the queue, however long the queue is."""
 _SLACK_BYTES = 2
 """Size of each message's length prefix."""
 
@@ -97,7 +100,7 @@ class BroadcastQueue:
     ) -> int:
         items = self._classes[urgency]
         used = 0
-        for key in list(items)[: max(0, len(items) - taken[urgency])]:
+        for key in list(islice(items, min(_TRIED_MAX, max(0, len(items) - taken[urgency])))):
             item = items[key]
             size = len(item.encoded) + _SLACK_BYTES
             if used + size > free_bytes:

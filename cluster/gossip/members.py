@@ -164,6 +164,8 @@ class MemberList:
         self._forgotten: dict[NodeId, None] = {}
         """Baseline members that were reaped."""
         self._began_seconds = 0.0
+        self.revision = 0
+        """Increases when a member is added or reaped, or changes its status."""
         self.partings_total = 0
         """Graceful leaves observed."""
         self.roll = IndexedNodeSet(ground.order, ground.places)
@@ -196,6 +198,7 @@ class MemberList:
     def forget(self, member: Member) -> None:
         """Reap a removed member."""
         node_id = member.node_id
+        self.revision += 1
         self._members.pop(node_id, None)
         self._racks.get(member.identity.rack, {}).pop(node_id, None)
         if node_id in self._baseline.places:
@@ -237,6 +240,11 @@ class MemberList:
         self.partings_total += after is MemberStatus.LEFT
         self._place(member)
         return MemberChanged(node_id=member.node_id, before=before, after=after, reason=reason)
+
+    @property
+    def racks_count(self) -> int:
+        """About how many racks have members."""
+        return max(len(self._racks), len(self._baseline.racks))
 
     @property
     def here_count(self) -> int:
@@ -296,7 +304,7 @@ class MemberList:
         newest.pop(self._own_id, None)
         newest.update(floors)
         for member in self._members.values():
-            floor = floors.get(member.node_id, HighWaterMark(node_id=member.node_id))
+            floor = floors.get(member.node_id) or HighWaterMark(node_id=member.node_id)
             newest[member.node_id] = HighWaterMark(
                 node_id=member.node_id,
                 member=max(member.version, floor.member),
@@ -328,6 +336,7 @@ class MemberList:
 
     def _place(self, member: Member) -> None:
         """Update the status indexes for a member."""
+        self.revision += 1
         node_id, status = member.node_id, member.status
         if member.is_here:
             self.roll.add(node_id)

@@ -3,10 +3,12 @@
 from dataclasses import fields
 
 from cluster.base.ids import NodeId, RackId
+from cluster.gossip.effects import MemberStatus
 from cluster.gossip.failure_detector import FailureDetector
 from cluster.gossip.graceful_leave import GracefulLeave
 from cluster.gossip.handlers import GossipHandlers
 from cluster.gossip.local_node import LocalMember
+from cluster.gossip.members import Member, MemberList
 from cluster.gossip.refutation import Refuter
 from cluster.gossip.settings import GossipSettings
 from cluster.gossip.state_merge import StateMerger
@@ -79,6 +81,16 @@ class GossipQueries:
         """Return the local rack's members in any status, sorted by ID."""
         in_order = sorted(self._members.rack_members(), key=lambda member: member.node_id)
         return tuple(view_member(member, self._settings, now) for member in in_order)
+
+    @property
+    def members(self) -> MemberList:
+        """The live list, for reading. Unlike `view`, it copies nothing."""
+        return self._members
+
+    def statuses(self, now: float) -> list[tuple[Member, MemberStatus]]:
+        """Return the members of `view` with their status, at a fraction of its cost."""
+        members = (*self._members, *self._merger.absent(now))
+        return [(member, member.shown(now, self._settings)) for member in members]
 
     def chain_named_by(self, node_id: NodeId) -> bytes:
         """Return the certificate chain hash that a member advertises; empty if unknown."""

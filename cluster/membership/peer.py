@@ -226,7 +226,7 @@ class Peer:
             gossip=self.gossip.view(now),
             identities=roster.identities(),
             withdrawn=roster.withdrawals(),
-            shared_names=roster.settlement.shared_names(roster.log.forgotten),
+            shared_names=roster.shared_names(),
             waiting=roster.waiting(),
             forgotten=roster.log.forgotten,
             alarms=roster.standing_alarms(),
@@ -336,7 +336,7 @@ class Peer:
         refused = self._roster.validate_record(record)
         if refused is not None:
             return [], refused
-        addresses = {member.node_id: member.address for member in self.gossip.view(now).members}
+        addresses = self.gossip.reconnector.places()
         delta = self._roster.learn([record])
         effects = self._apply_delta(delta, None, now)
         records = tuple(reversed(self._roster.give_records())) if delta.excluded else ()
@@ -461,12 +461,8 @@ class Peer:
         return self._sync_with_some((encoded,), _OFFERS, now)
 
     def _sync_with_some(self, offered: tuple[bytes, ...], count: int, now: float) -> list[Effect]:
-        addresses = [
-            member.address
-            for member in self.gossip.view(now).members
-            if member.is_here and member.address
-        ]
-        chosen = self._rng.sample(addresses, min(count, len(addresses)))
+        members = self.gossip.queries.members.draw(self._rng, count)
+        chosen = filter(None, (member.address for member in members))
         own = (self._own.node_id,)
         return [StartSync(ask=address, node_ids=own, offered=offered) for address in chosen]
 

@@ -27,7 +27,7 @@ WANTED_MAX = 512
 """Records that one response may ask the caller for."""
 _WANTED = "wanted"
 _STATEMENT = "statement"
-_HEADS = {kind: encode_document((_FORMAT, kind))[1:] for kind in (_WANTED, _STATEMENT)}
+_HEADS = {kind: encode_document((_FORMAT, kind))[1:] for kind in (_WANTED, _STATEMENT, "next")}
 FINGERPRINTS_MAX = 6000
 """Fingerprints per request (48 kB). Records beyond this are resent and ignored."""
 
@@ -128,17 +128,21 @@ class SyncRequest:
     """Encoded records pushed to the peer, including the caller's proof of membership."""
     digests: tuple[bytes, ...] = field(repr=False, default=())
     """Of the old blocks of the caller's operator log. Agents before 0.5.0 resend those blocks."""
+    offset: int | None = None
+    """Asks for the page that starts at this part of the response."""
 
 
 def encode_request(request: SyncRequest) -> bytes:
     """Encode a sync request."""
+    offset = () if request.offset is None else (request.offset,)
     return encode_document(
         (
             _FORMAT,
             b"".join(request.node_ids),
             b"".join(request.marks[: FINGERPRINTS_MAX - len(request.digests)]),
             request.offered[:OFFER_MAX],
-            *([b"".join(request.digests)] if request.digests else []),
+            *([b"".join(request.digests)] if request.digests or offset else []),
+            *offset,
         )
     )
 
@@ -153,6 +157,7 @@ def decode_request(body: bytes) -> SyncRequest:
                 node_ids=tuple(NodeId(record) for record in _split(ids, KEY_ID_BYTES)),
                 marks=_split(marks, FINGERPRINT_BYTES),
                 offered=records[:OFFER_MAX],
+                offset=max(0, rest[1]) if rest[1:] and isinstance(rest[1], int) else None,
                 digests=()
                 if len(digests) % FINGERPRINT_BYTES
                 else _split(digests, FINGERPRINT_BYTES),

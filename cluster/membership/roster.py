@@ -12,7 +12,7 @@
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import field
 
-from cluster.base.ids import NodeId
+from cluster.base.ids import NodeId, NodeName
 from cluster.base.signatures import CachingVerifier, Signer, Verifier
 from cluster.base.structs import dataclass
 from cluster.gossip.members import MemberIdentity
@@ -34,6 +34,7 @@ from cluster.identity.operator_log import (
 )
 from cluster.identity.operator_records import SignedRecord
 from cluster.identity.refusals import ValidationFailure
+from cluster.identity.validity import Revocations
 from cluster.membership.admission_store import AdmissionStore
 from cluster.membership.certificate_store import CertificateStore, ChainValidator, ValidatedChain
 from cluster.membership.record_store import RecordStore
@@ -87,6 +88,10 @@ class Roster:
         self._alarmed: dict[str, None] = {}
         self._weighed: tuple[object, ...] = ()
         """Inputs of the last admission evaluation."""
+        self._compared = AdmissionResults(), Revocations()
+        """Inputs of the last `_compare`, beside the nodes with new chains."""
+        self._new_chains: set[NodeId] = set()
+        self._shared_names: tuple[object, Mapping[NodeName, tuple[NodeId, ...]]] = None, {}
         self.log = OperatorLog()
         self.limit_log = LimitLog()
         self.settlement = AdmissionResults()
@@ -109,6 +114,18 @@ class Roster:
     def identities(self) -> Mapping[NodeId, NodeIdentity]:
         """Return the identities of all members."""
         return {node_id: self._choose(node_id, held) for node_id, held in self._standing.items()}
+
+    @property
+    def member_ids(self) -> Collection[NodeId]:
+        """The IDs of all members."""
+        return self._standing.keys()
+
+    def shared_names(self) -> Mapping[NodeName, tuple[NodeId, ...]]:
+        """Return the names that several keys use."""
+        inputs = self.settlement, self.log.forgotten
+        if self._shared_names[0] != inputs:
+            self._shared_names = inputs, self.settlement.shared_names(self.log.forgotten)
+        return self._shared_names[1]
 
     def waiting(self) -> tuple[NodeIdentity, ...]:
         """Return nodes awaiting operator approval."""
@@ -302,6 +319,7 @@ class Roster:
             ),
         )
         if identity is not None:
+            self._new_chains.add(identity.node_id)
             self._record_store.keep_chain(identity.node_id, encoded)
         return identity is not None
 
@@ -399,12 +417,16 @@ class Roster:
     ) -> tuple[
         tuple[MemberIdentity, ...], tuple[MemberIdentity, ...], tuple[tuple[NodeId, str], ...]
     ]:
+        changed = self._changed_nodes()
         before, was_out = self._standing, self._out
         self._standing, self._out = {}, {}
         introduced: list[MemberIdentity] = []
         readmitted: list[MemberIdentity] = []
         excluded: list[tuple[NodeId, str]] = []
         for node_id in self._chains:
+            if node_id in before and node_id not in changed:
+                self._standing[node_id] = before[node_id]
+                continue
             valid, reason = self._standing_of(node_id)
             was_in = node_id in before or was_out.get(node_id) == _LOST
             if not valid and reason is None and was_in and node_id != self._own.node_id:
@@ -425,6 +447,20 @@ class Roster:
                 excluded.append((node_id, self._out[node_id]))
         self._certificate_store.count_strangers(self._standing.keys())
         return tuple(introduced), tuple(readmitted), tuple(excluded)
+
+    def _changed_nodes(self) -> Collection[NodeId]:
+        """Return the nodes whose valid chains may have changed since the last call."""
+        (old, revocations), new = self._compared, self.settlement
+        changed, self._new_chains = self._new_chains, set()
+        self._compared = new, self.log.revocations
+        if revocations != self.log.revocations:
+            return self._chains
+        if new is not old:
+            changed.update(node_id for node_id, _ in new.pairs ^ old.pairs)
+            changed.update(
+                key for key, one in new.by_node.items() if old.by_node.get(key) is not one
+            )
+        return changed
 
     def _standing_of(self, node_id: NodeId) -> tuple[tuple[ValidatedChain, ...], str | None]:
         """Return a node's valid chains, and any revocation reason if there are none."""

@@ -17,7 +17,7 @@ import trio.lowlevel
 from cluster.base.errors import PeerFault
 from cluster.base.files import node_folder
 from cluster.base.ids import NodeId
-from cluster.base.structs import dataclass
+from cluster.base.structs import dataclass, replace
 from cluster.gossip.effects import LeaveEnded, PersistEpoch, PersistHighWaterMarks, Send
 from cluster.gossip.inputs import Input
 from cluster.gossip.messages import Address
@@ -27,6 +27,7 @@ from cluster.identity.chains import NodeIdentity
 from cluster.identity.enrolment import NodeKeys
 from cluster.identity.operator_records import SignedRecord
 from cluster.identity.refusals import ValidationFailure, ValidationRule
+from cluster.membership._pages import PAGES_MAX, next_offset, page_of
 from cluster.membership.peer import (
     Alarm,
     Caller,
@@ -43,6 +44,7 @@ from cluster.membership.records import (
     decode_request,
     encode_membership_record,
     encode_request,
+    unwrap_statements,
 )
 from cluster.membership.sync_scheduler import narrow_sync
 from cluster.node.factory import chain_of, make_peer
@@ -61,7 +63,7 @@ from cluster.transport.resolver import (
     own_address,
 )
 from cluster.transport.seeds import Seeds
-from cluster.transport.stream import StreamClient, StreamServer
+from cluster.transport.stream import RpcResponse, StreamClient, StreamServer
 from cluster.transport.stream_frames import Hello
 from cluster.transport.udp import UdpDriver
 
@@ -357,7 +359,7 @@ class ClusterHost:
         if request is not None:
             if is_new and self.peer.roster.identity_by(chain) is None:  # excluded meanwhile
                 return self.peer.operator_records_response(request)
-            return self.peer.sync_response(request)
+            return page_of(self.peer.sync_response(request), request.offset)
         answer = self._answers.get(kind)
         if answer is None:
             raise PeerFault(f"this agent does not support {kind!r} requests; update it")
@@ -375,19 +377,32 @@ class ClusterHost:
     def _narrow(self, request: StartSync) -> StartSync | None:
         return narrow_sync(request, self.peer, self.keys.identity.node_id)
 
+    async def _fetch_pages(self, exchange: StartSync) -> RpcResponse:
+        request, parts = replace(self.peer.request_for(exchange), offset=0), list[bytes]()
+        for _ in range(PAGES_MAX):
+            answer = await self.stream_client.ask(exchange.ask, SYNC_RPC, encode_request(request))
+            parts += answer.parts
+            request = replace(request, offset=next_offset(answer.parts))
+            if request.offset is None:
+                break
+        if len(parts) > len(
+            answer.parts
+        ):  # gossip holds only a few thousand statements of unknown nodes
+            parts.sort(key=lambda part: bool(unwrap_statements([part])))
+        return replace(answer, parts=tuple(parts))
+
     async def _exchange(self, exchange: StartSync) -> None:
         """Run one membership sync as the client."""
         if exchange.ask == self._address:
             return
-        request = encode_request(self.peer.request_for(exchange))
-        answer = await self.stream_client.ask(exchange.ask, SYNC_RPC, request)
+        answer = await self._fetch_pages(exchange)
         hello = answer.peer.hello
         self._observed.note(exchange.ask, hello.seen)
         chain = Chain(node_der=hello.certificate, issuer_der=hello.issuer_certificate)
         parts = (encode_membership_record(chain), *answer.parts)
         end = 0
         while end < len(parts):
-            known_count = len(self.peer.roster.identities())
+            known_count = len(self.peer.roster.member_ids)
             begin, end = end, end + min(SYNC_BATCH_MAX, max(SYNC_BATCH_MIN, known_count))
             source = exchange.ask if end >= len(parts) else None
             effects = self.peer.merge_records(

@@ -1,8 +1,10 @@
 """Implements the peer client on top of gossip, certificates and streams."""
 
 import socket
+from bisect import bisect_left
+from collections.abc import Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, NamedTuple
 
 import trio
 
@@ -11,7 +13,7 @@ from cluster.base.files import node_folder
 from cluster.base.ids import WORK, NodeId, RackId
 from cluster.base.structs import replace
 from cluster.gossip.effects import MemberStatus
-from cluster.gossip.view import MemberView
+from cluster.gossip.members import Member
 from cluster.identity.chains import NodeIdentity
 from cluster.identity.keyring import Ed25519Verifier
 from cluster.identity.operator_records import NameForgotten, NodeRemoved, NodeRevoked
@@ -36,6 +38,16 @@ if TYPE_CHECKING:
     from cluster.identity.operator_records import SignedRecord
 
 RPC_TIMEOUT_SECONDS = 10.0
+_CACHED_MEMBERS_MIN = 128
+_CACHE_SECONDS_PER_MEMBER = 0.005
+"""Bounds the age of other racks' free GPUs. A change of membership shows at once."""
+
+
+class _PeerCache(NamedTuple):
+    key: object = None
+    until_seconds: float = 0.0
+    peers: Sequence[PeerNode] = ()
+    workers: Sequence[PeerNode] = ()
 
 
 class ClusterPeers:
@@ -44,6 +56,7 @@ class ClusterPeers:
     def __init__(self, peering: ClusterService, state_folder: Path) -> None:
         self._cluster = peering
         self._folder = node_folder(state_folder)
+        self._cache = _PeerCache()
         self._verifier = Ed25519Verifier()
         self._commands: tuple[tuple[SignedRecord, ...], WorkloadCommands] = ((), WorkloadCommands())
 
@@ -62,7 +75,7 @@ class ClusterPeers:
 
     def others(self) -> tuple[PeerNode, ...]:
         """Return all known peers that may run jobs, sorted by id."""
-        return tuple(peer for peer in self.members() if WORK in self._roles_of(peer.node_id))
+        return self._peers(only_workers=True)
 
     def why_cut_off(self) -> str:
         """Return why a member of a cluster cannot name its peers; empty for any other node."""
@@ -84,22 +97,32 @@ class ClusterPeers:
 
     def members(self) -> tuple[PeerNode, ...]:
         """Return all known peers, sorted by id."""
+        return self._peers(only_workers=False)
+
+    def _peers(self, *, only_workers: bool) -> tuple[PeerNode, ...]:
+        """Controllers ask every second, so a large cluster's other racks come from a cache."""
         host = self._host()
         if host is None:
             return ()
-        view = host.view()
-        free = _free_of_racks(host)
-        rack = host.keys.identity.rack
-        return tuple(
-            _neighbour(
-                member,
-                is_mate=member.rack == rack,
-                free=free,
-                is_forgotten=(member.name, member.node_id) in view.forgotten,
-                has_expired=_has_expired(view.identities.get(member.node_id)),
+        queries, roster = host.peer.gossip.queries, host.peer.roster
+        count = len(roster.member_ids)
+        key = host, queries.members.revision, count, roster.log.forgotten
+        cache = self._cache
+        if count < _CACHED_MEMBERS_MIN or key != cache.key or host.now >= cache.until_seconds:
+            free = _free_of_racks(host)
+            peers = sorted(
+                (_peer_node(host, *entry, free) for entry in queries.statuses(host.now)),
+                key=lambda peer: peer.node_id,
             )
-            for member in sorted(view.gossip.members, key=lambda member: member.node_id)
-        )
+            workers = [peer for peer in peers if WORK in self._roles_of(peer.node_id)]
+            until_seconds = host.now + count * _CACHE_SECONDS_PER_MEMBER
+            cache = self._cache = _PeerCache(key, until_seconds, peers, workers)
+        peers = list(cache.workers if only_workers else cache.peers)
+        for member in host.rack_peers():
+            at = bisect_left(peers, member.node_id, key=lambda peer: peer.node_id)
+            if at < len(peers) and peers[at].node_id == member.node_id:
+                peers[at] = replace(peers[at], state=state_of(member))
+        return tuple(peers)
 
     def roster(self) -> tuple[PeerNode, ...]:
         """Return every admitted peer, including those not heard from since the agent started."""
@@ -144,8 +167,7 @@ class ClusterPeers:
         host = self._host()
         if host is None:
             return is_node(self._folder) and not has_left(self._folder)
-        identities = host.peer.roster.identities()
-        return any(node_id != host.keys.identity.node_id for node_id in identities)
+        return any(node_id != host.keys.identity.node_id for node_id in host.peer.roster.member_ids)
 
     def why_not_now(self) -> str:
         """Return why cluster scheduling is suspended; empty if it is not."""
@@ -201,7 +223,8 @@ class ClusterPeers:
             host = self._cluster.running()
         except NotInCluster as error:
             raise PeerRequestFailed(str(error)) from None
-        address = host.peer.gossip.reconnector.places().get(node_id)
+        member = host.peer.gossip.queries.members.get(node_id)
+        address = None if member is None else member.address
         if address is None:
             raise PeerRequestFailed(f"no known address for {self.name_of(node_id)}")
         try:
@@ -232,25 +255,20 @@ def _has_expired(identity: NodeIdentity | None) -> bool:
     return identity is not None and identity.window.end_unix_seconds < unix_seconds()
 
 
-def _neighbour(
-    member: MemberView,
-    *,
-    is_mate: bool,
-    free: dict[RackId, int],
-    is_forgotten: bool,
-    has_expired: bool,
+def _peer_node(
+    host: ClusterHost, member: Member, status: MemberStatus, free: dict[RackId, int]
 ) -> PeerNode:
+    roster, identity, is_here = host.peer.roster, member.identity, member.is_here
     return PeerNode(
-        node_id=member.node_id,
-        name=member.name,
-        rack=member.rack,
-        is_here=member.is_here,
-        is_fine=member.status is MemberStatus.ALIVE,
-        state=state_of(member) if is_mate else None,
-        free_gpus_of_rack=None if is_mate else free.get(member.rack),
-        has_left=member.status in (MemberStatus.LEFT, MemberStatus.REMOVED),
-        is_replaced=is_forgotten and not member.is_here,
-        has_expired=has_expired,
+        node_id=identity.node_id,
+        name=identity.name,
+        rack=identity.rack,
+        is_here=is_here,
+        is_fine=status is MemberStatus.ALIVE,
+        free_gpus_of_rack=free.get(identity.rack),
+        has_left=status in (MemberStatus.LEFT, MemberStatus.REMOVED),
+        is_replaced=not is_here and (identity.name, identity.node_id) in roster.log.forgotten,
+        has_expired=_has_expired(roster.identity_of(identity.node_id)),
     )
 
 

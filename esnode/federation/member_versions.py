@@ -4,6 +4,8 @@ from collections.abc import Callable, Mapping
 from contextlib import suppress
 from pathlib import Path
 
+import trio
+
 from cluster.base.errors import Malformed
 from cluster.base.structs import dataclass
 from cluster.gossip.effects import MemberStatus
@@ -21,6 +23,8 @@ Release = tuple[int, int]
 """A major and a minor version."""
 
 _POLL_SECONDS = 5.0
+_MEMBERS_PER_SECOND = 30
+"""A poll reads every member, so a large cluster polls less often. A command always reads afresh."""
 _GONE = (MemberStatus.LEFT, MemberStatus.REMOVED)
 
 
@@ -57,6 +61,7 @@ class MemberVersions:
             if running := host():
                 self.update(running)
                 await self._file.save(self._releases)
+                await trio.sleep(len(running.peer.roster.member_ids) // _MEMBERS_PER_SECOND)
 
     def update(self, host: ClusterHost) -> list[MemberVersion]:
         """Return every other member, including those not heard from since the agent started."""

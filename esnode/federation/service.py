@@ -27,6 +27,7 @@ from cluster.membership.peer import Effect
 from cluster.node import lifecycle
 from cluster.node.host import ClusterHost, HostSettings, MemberRpcHandler
 from cluster.node.lifecycle import EnrolmentRefused, enrol_node, has_left, is_node
+from cluster.rack._summary_pace import CHECK_SECONDS, SummaryPace
 from cluster.rack.conditions import ConditionKind
 from cluster.rack.migration.messages import printable
 from cluster.rack.model import NodeState, RackBudgetSummary
@@ -51,7 +52,7 @@ log = structlog.get_logger("esnode.cluster")
 UNAVAILABLE = "cluster-unavailable"
 """Error code of a failure that is retried."""
 RETRY_SECONDS = 5.0
-SUMMARY_SECONDS = 5.0
+SUMMARY_SECONDS = CHECK_SECONDS
 """Interval at which a rack's speaker publishes the rack summary."""
 PERSIST_TIMEOUT_SECONDS = 3.0
 """Timeout for persisting an operator record."""
@@ -85,6 +86,7 @@ class ClusterService:
         """Guards changes to the identity on disk."""
         self._running = trio.CancelScope()
         self._is_stopping = False
+        self._summary_pace = SummaryPace()
         self._summary_due_seconds = 0.0
         self.events = ClusterEvents(unix_seconds, self._incarnation_of)
         self.host: ClusterHost | None = None
@@ -243,8 +245,8 @@ class ClusterService:
         log.info("cluster_event", **{f"event_{name}": value for name, value in shown.items()})
 
     def _incarnation_of(self, node_id: NodeId) -> int | None:
-        members = self.host.view().gossip.members if self.host else ()
-        return next((one.version.epoch for one in members if one.node_id == node_id), None)
+        member = self.host.peer.gossip.queries.members.get(node_id) if self.host else None
+        return None if member is None else member.version.epoch
 
     def operator_of(self, signer: OperatorId) -> str:
         """Return the name of a record's signer, or its short ID if it was revoked."""
@@ -289,7 +291,10 @@ class ClusterService:
         summary = None
         if host.now >= self._summary_due_seconds and host.standing().is_speaker:
             self._summary_due_seconds = host.now + SUMMARY_SECONDS
-            summary = encode_rack_state(own_summary(host, state, self.rack_power))
+            rack = own_summary(host, state, self.rack_power)
+            racks_count = host.peer.gossip.queries.members.racks_count
+            if self._summary_pace.take_turn(rack, racks_count, host.now):
+                summary = encode_rack_state(rack)
         if self._is_stopping:
             state = replace(state, flags=(ConditionKind.AGENT_STOPPED.value, *state.flags))
         host.publish(encode_node_state(state), summary)

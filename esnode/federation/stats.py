@@ -2,10 +2,10 @@
 
 import statistics
 from collections import Counter
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 
 from cluster.base.ids import RackId
-from cluster.gossip.view import GossipView
+from cluster.gossip.view import GossipView, MemberView
 from cluster.node.host import ClusterHost
 from esnode.federation._key_expiry import latest_keys
 from esnode.federation.service import ClusterService
@@ -18,11 +18,11 @@ def cluster_stats(peering: ClusterService) -> ClusterStats | None:
     if host is None:
         return None
     identity = host.keys.identity
-    gossip = host.view().gossip
+    gossip, statuses = host.standing(), host.peer.gossip.queries.statuses(host.now)
     trips = [
-        member.round_trip_seconds
-        for member in gossip.members
-        if member.round_trip_seconds is not None
+        seconds
+        for member, _ in statuses
+        if (seconds := member.round_trips.mean_seconds) is not None
     ]
     return ClusterStats(
         identity=(
@@ -32,7 +32,7 @@ def cluster_stats(peering: ClusterService) -> ClusterStats | None:
             identity.node_id.hex(),
             identity.rack,
         ),
-        members=_members(gossip),
+        members=_members(Counter(status for _, status in statuses)),
         is_isolated=gossip.is_isolated,
         epoch=gossip.version.epoch,
         health_score=gossip.health_score,
@@ -54,7 +54,7 @@ def cluster_stats(peering: ClusterService) -> ClusterStats | None:
             (("equal",), gossip.views_equal_total),
             (("different",), gossip.views_different_total),
         ),
-        state_ages_seconds=state_ages(gossip, identity.rack),
+        state_ages_seconds=_state_ages(host.rack_peers()),
         datagrams_total=_by_direction(host, "datagrams_total"),
         datagram_bytes_total=_by_direction(host, "bytes_total"),
         datagram_errors_total=_labelled(host.datagrams.errors_total),
@@ -66,8 +66,7 @@ def cluster_stats(peering: ClusterService) -> ClusterStats | None:
     )
 
 
-def _members(gossip: GossipView) -> tuple[Sample, ...]:
-    counts = Counter(str(member.status) for member in gossip.members)
+def _members(counts: Counter[str]) -> tuple[Sample, ...]:
     counts["alive"] += 1
     states = ("alive", "degraded", "suspect", "failed", "left", "removed")
     return tuple(((state,), counts[state]) for state in states)
@@ -75,10 +74,12 @@ def _members(gossip: GossipView) -> tuple[Sample, ...]:
 
 def state_ages(gossip: GossipView, rack: RackId) -> tuple[Sample, ...]:
     """Return each rack peer's state age; the newest wins if keys share a name (reimaged node)."""
+    return _state_ages(member for member in gossip.members if member.rack == rack)
+
+
+def _state_ages(members: Iterable[MemberView]) -> tuple[Sample, ...]:
     ages: dict[str, float | None] = {}
-    for member in gossip.members:
-        if member.rack != rack:
-            continue
+    for member in members:
         known = [
             age for age in (ages.get(member.name), member.state_age_seconds) if age is not None
         ]

@@ -161,7 +161,7 @@ class BackupStore:
     async def _reconcile_appeared(self) -> None:
         """Ask the owners that were out of reach at once, because they may fail before a poll."""
         if backups := [backup for backup in self if not backup.is_closed]:
-            present = {peer.node_id.hex() for peer in self.roster() if peer.is_here}
+            present = {peer.node_id.hex() for peer in self.ownership.peers.others() if peer.is_here}
             self._reconciled &= present
             appeared = present - self._reconciled
             if due := [
@@ -171,6 +171,8 @@ class BackupStore:
 
     async def _reconcile(self, held: Sequence[JobBackup]) -> set[tuple[str, str]]:
         """Close the backups whose end this node missed; return those that no node knows."""
+        if all(backup.is_closed for backup in held):
+            return set()
         peers = {peer.node_id.hex(): peer for peer in self.roster()}
         present = [peer for peer in peers.values() if peer.is_here]
         by_node: dict[str, list[JobBackup]] = {}

@@ -13,6 +13,7 @@ from cluster.gossip.settings import GossipSettings
 from cluster.identity.operator_records import NodeRevoked, OpaqueCommand
 from cluster.membership.peer import Alarm
 from cluster.node.host import ClusterHost
+from cluster.transport.stream import StreamClient
 from tests.support.harness.hosts import Cluster, HostState, sees, until
 
 
@@ -303,3 +304,24 @@ async def test_revocation_lost_on_disk_is_refetched_from_a_member(tmp_path: Path
 
             assert "operator.log" in again.losses[0]
             assert any(isinstance(one, Alarm) and "damaged" in one.line for one in second.heard)
+
+
+async def test_join_succeeds_when_the_records_exceed_one_response(tmp_path, monkeypatch):
+    monkeypatch.setattr("cluster.membership._pages.PAGE_BYTES", 500)
+    ask, sizes = StreamClient.ask, []
+
+    async def measured_ask(*arguments):
+        answer = await ask(*arguments)
+        sizes.append(sum(map(len, answer.parts)))
+        return answer
+
+    monkeypatch.setattr(StreamClient, "ask", measured_ask)
+    cluster = Cluster(tmp_path)
+    async with AsyncExitStack() as stack:
+        founder = await stack.enter_async_context(cluster.enrol("n1", may_found=True).running())
+        for number in range(2, 5):
+            node = cluster.enrol(f"n{number}", seeds=(founder.address,))
+            host = await stack.enter_async_context(node.running())
+            await until(lambda: len(sees(host)) == number - 1)  # noqa: B023
+
+    assert max(sizes) < 2500 < sum(sizes)

@@ -159,7 +159,7 @@ def test_long_log_is_verified_once_and_syncs_only_the_difference(monkeypatch):
         log.sign(budget(R01, 1000 + hour))
     peer = roster_of(log.founder)
     peer.learn(log.records)
-    digests, marks = peer.dossiers.summary()
+    digests, marks = peer.record_store.summary()
     request = decode_request(encode_request(SyncRequest(marks=marks, digests=digests)))
     checks, verify = [], Ed25519Verifier.verify
     monkeypatch.setattr(

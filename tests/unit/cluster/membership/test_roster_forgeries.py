@@ -148,7 +148,7 @@ def test_conflicting_certificates_are_resolved_by_asking_the_member(lab: Lab) ->
     founder, victim = peer_of(lab.founder, "10.0.0.1:7947"), peer_of(lab.victim, "10.0.0.2:7947")
     offered = victim.request_for(StartSync(ask=Address("10.0.0.1:7947"))).offered
     caller = Caller(chain=chain_of(lab.victim), address=Address("10.0.0.2:7947"), offered=offered)
-    founder.meet([caller], 0.0, now_unix_seconds=NOW)
+    founder.admit([caller], 0.0, now_unix_seconds=NOW)
     forged = lab.forge(lab.used, serial=1 << 126, begin=NOW + 10)
 
     founder.merge_records([encode_membership_record(forged)], None, 1.0)

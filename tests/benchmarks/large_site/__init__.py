@@ -1,0 +1,1 @@
+"""One real agent among thousands of stand-in members."""

@@ -1,0 +1,85 @@
+"""`python -m tests.benchmarks.large_site`: one real agent, and commands, in a large cluster.
+
+The agent has 8 simulated GPUs. A second process stands in for all other members, each on its own
+loopback address. They are idle, and follow every budget, limit and freeze at once.
+
+Figures are CPU seconds. A stall is the CPU time of the longest step of the agent's event loop.
+The stand-ins share one core, so judge a timeout by the agent's CPU time.
+"""
+
+import argparse
+import signal
+import sys
+import time
+
+from tests.benchmarks.large_site.site import Site
+from tests.benchmarks.large_site.stand_ins import RACK_WATTS
+
+
+def main():
+    parser = argparse.ArgumentParser(
+        description=__doc__, formatter_class=argparse.RawTextHelpFormatter
+    )
+    for name, default in (
+        ("nodes", 1008),
+        ("rack-nodes", 8),
+        ("row-nodes", 144),
+        ("seconds", 30),
+        ("timeout", 300),
+    ):
+        parser.add_argument(f"--{name}", type=int, default=default)
+    parser.add_argument("--down", type=int, default=0, help="the number of members that fail")
+    for name, text in {
+        "first-apply": "`site apply` creates every budget",
+        "no-summaries": "racks publish no summaries",
+        "join": "a second real agent joins through the first, and is measured instead",
+        "hold": "stay up, and print the environment for commands",
+    }.items():
+        parser.add_argument(f"--{name}", action="store_true", help=text)
+    options = parser.parse_args()
+    sys.stdout.reconfigure(line_buffering=True)
+    with Site(
+        options.nodes,
+        options.rack_nodes,
+        options.row_nodes,
+        not options.first_apply,
+        not options.no_summaries,
+    ) as site:
+
+        def show(command):
+            result = vars(site.run(*command.split(), seconds=options.timeout))
+            last = result.pop("text").strip().rpartition("\n")[2][:200]
+            print(command.replace(f"{site.root}/", ""), result, last if result["exit"] else "")
+
+        site.start()
+        print("start: CPU seconds and MiB", site.usage(), "stall", site.stall(0))
+        show(f"power site apply {site.site_file()} --yes")
+        print({name: (site.state / name).stat().st_size for name in ("operator.log", "roster.log")})
+        site.fail_members(options.down)
+        if options.join:
+            print("join: seconds", site.join(), "CPU and MiB", site.usage(), "stall", site.stall(0))
+        time.sleep(5)
+        print("steady", vars(site.steady(options.seconds)))
+        if options.hold:
+            print(
+                "export",
+                *(f"{key}={value}" for key, value in site.env.items() if key != "PATH"),
+                f"AGENT_PID={site.agent.pid}",
+            )
+            signal.pause()
+        top = "site" if site.count > 256 else "row-n0"
+        for command in (
+            "cluster status",
+            "cluster alerts",
+            "power site status",
+            f"power site plan {site.site_file()}",
+            f"power site plan {site.site_file(RACK_WATTS - 500)}",
+            f"power limit add {top} --reduce 10% --for 1h --reason grid --yes",
+            "cluster freeze --reason test --yes",
+        ):
+            show(command)
+        print("end: CPU seconds and MiB", site.usage())
+
+
+if __name__ == "__main__":
+    main()

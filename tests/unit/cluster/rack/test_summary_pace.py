@@ -1,0 +1,17 @@
+"""How often a rack's summary is broadcast."""
+
+import pytest
+
+from cluster.rack._summary_pace import SummaryPace
+from cluster.rack.model import RackBudgetSummary, RackState, Total
+
+
+@pytest.mark.parametrize(("racks", "times"), [(3, list(range(0, 200, 5))), (800, [0, 100, 130])])
+def test_large_cluster_gets_readings_seldom_and_a_new_grade_at_once(racks, times):
+    def rack_at(now):
+        power = RackBudgetSummary(budget_watts=9000, grade="A" if now < 130 else "C")
+        return RackState(rack="r01", power=power, power_draw_watts=Total(value=5000 + now))
+
+    pace = SummaryPace()
+
+    assert [now for now in range(0, 200, 5) if pace.take_turn(rack_at(now), racks, now)] == times
