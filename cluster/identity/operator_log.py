@@ -347,10 +347,14 @@ class _LogEvaluation:
         """Return the hashes of a record's known ancestors.
 
         Only the CA's merges count: a stolen key could merge a record that it publishes later.
+        While an ancestor is missing, any earlier record may be one, and may hold a bound.
         """
         hashes, waiting = set[bytes](), [signed.record.previous]
         while waiting:
-            at = self._signed.get(waiting.pop())
+            at = self._signed.get(key := waiting.pop())
+            if at is None and key != log_root(self._authority.cluster_id):
+                sequence = signed.record.sequence
+                return {one.hash for one in self._signed.values() if one.record.sequence < sequence}
             if at is not None and at.hash not in hashes:
                 hashes.add(at.hash)
                 waiting.append(at.record.previous)

@@ -231,6 +231,7 @@ class RackStateCache:
                 acknowledged_changes=state.acknowledged_changes,
                 budget_control=state.budget_control,
                 is_observing=is_observing(state),
+                is_quarantined=ConditionKind.POWER_QUARANTINED in state.flags,
                 domain_meters=state.domain_meters,
                 has_left=node_id in self._departed,
                 reading_age_seconds=0.0

@@ -82,6 +82,8 @@ class PeerPowerReport:
     is_observing: bool = False
     """The node is in shadow mode."""
     supports_nested_domains: bool = False
+    is_quarantined: bool = False
+    """The node reports that one of its ledgers is quarantined."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

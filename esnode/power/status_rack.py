@@ -123,6 +123,12 @@ def describe_domain(known: PowerStatus, currency: PowerDomainId) -> DomainStatus
         *((reason,) if guarantee is Guarantee.PEAK else ()),
         *config.alarms,
         *(() if ledger is None else ledger.alarms),
+        *(
+            f"the ledger of {slot['node']} is quarantined; run `esnode power reset "
+            f"{domain_argument(currency)}`"
+            for slot in slots
+            if slot["state"] == "quarantined" and slot["node"] != known.node
+        ),
         *(_pending_line(currency, change) for change in pending),
     )
     document: DomainStatus = {
@@ -402,6 +408,7 @@ def _outside(status: PowerStatus, config: DomainConfig) -> dict[NodeId, PeerPowe
     if is_rack_domain(config.domain_id) and config.domain_id != rack_domain_id(status.rack):
         return {}
     standing = {slot.node_id: not _is_retired(config, slot) for slot in config.slots}
+    standing = dict.fromkeys(config.retired_nodes - config.released, False) | standing
     return {
         node_id: report
         for node_id, report in status.peer_reports.items()
@@ -418,7 +425,7 @@ def _fact(status: PowerStatus, config: DomainConfig, slot: Slot) -> SlotObservat
         complied = fact.row.version
     rack = _fixed_rack(status.fixed_racks, config, slot)
     cap_watts = None if report is None else report.cap_watts
-    if fact is not None and fact.age_seconds > ROW_ALIVE_SECONDS:
+    if fact and fact.age_seconds > ROW_ALIVE_SECONDS and not _is_quarantined(fact, report):
         cap_watts = max(cap_watts or 0, slot.floor_watts + silent_cap_watts(fact.row, config))
     return SlotObservation(
         slot=slot.name,
@@ -521,6 +528,8 @@ def _state(
     if slot.node_id == status.node_id and ledger is not None and ledger.quarantine:
         return "quarantined", ledger.quarantine
     report = _peer_report(status, slot.node_id)
+    if slot.node_id != status.node_id and _is_quarantined(fact, report):
+        return "quarantined", "held at its floor; its allocation stays reserved"
     closed = f"gate closed: {report.gate_reason}" if report and report.gate_reason else ""
     if fact is None:
         if slot.node_id == status.node_id and status.detail:
@@ -538,13 +547,19 @@ def _state(
         return "closing", "the node awaits a decommissioning or is verifying its ledger"
     if claimed == "missing":
         return "missing", closed or "the cap is not set and settled yet"
+    if slot.name in graded.unread:
+        return "unread", "the cap cannot be read; the node keeps its last cap"
     if fact.row.is_refusing:
         if fact.row.demand.minimum_watts > watts_of(fact.row.shares, config.version.watts):
             return "refusing", "the node cannot be capped this low; raise its floor or the budget"
         return "refusing", "the hardware rejects a lower cap"
-    if slot.name in graded.unread:
-        return "unread", "the cap cannot be read; the node keeps its last cap"
     return "enforcing", closed
+
+
+def _is_quarantined(fact: RowFact | None, report: PeerPowerReport | None) -> bool:
+    """A node's flag names no domain, but only a quarantined ledger stops reporting."""
+    is_silent = fact is None or fact.age_seconds > ROW_ALIVE_SECONDS
+    return is_silent and report is not None and report.is_quarantined and _is_fresh(report)
 
 
 def _closing(

@@ -11,6 +11,7 @@ from msgspec import to_builtins
 from cluster.base.ids import NodeId, RackId
 from cluster.base.structs import dataclass
 from cluster.identity.limit_records import TemporaryLimit
+from cluster.rack.conditions import ConditionKind
 from cluster.rack.domain_ids import is_rack_domain, rack_domain_id
 from cluster.rack.ledger.domain_config import DomainConfig
 from cluster.rack.ledger.nesting import fixed_racks
@@ -137,6 +138,7 @@ def _rack_status(
                 age_seconds=node.age_seconds,
                 is_unset=node.state.is_power_unset,
                 is_observing=is_observing(node.state),
+                is_quarantined=ConditionKind.POWER_QUARANTINED in node.state.flags,
                 supports_layout_changes=node.state.supports_layout_changes,
                 supports_nested_domains=node.state.supports_nested_domains,
                 acknowledged_changes=node.state.acknowledged_changes,

@@ -25,6 +25,7 @@ from esnode.sdk._log import log_heads
 from esnode.sdk._plan import Plan, Run
 from esnode.sdk._rollout import MemberGoal, RetirementGoal
 from esnode.sdk._session import Session
+from esnode.sdk._slot_lock import absent_holders, lock_slot, unlock_slot
 from esnode.sdk._slots import LayoutPlan, apply_change, configs_above, plan_layout
 from esnode.sdk._text import reserved_floor_hint
 
@@ -40,6 +41,8 @@ class JoinPlan(Plan):
     notes: tuple[str, ...]
     above: tuple["JoinPlan", ...] = ()
     """The joins that come first. The node stays parked until the last one."""
+    can_lock: bool = False
+    """False if an agent is too old to acknowledge a claim."""
 
     def _execute(self, run: Run) -> bool:
         context, node_id, name = self.context, str(self.machine.node_id), self.machine.name
@@ -57,15 +60,22 @@ class JoinPlan(Plan):
     def _sign(self, run: Run, context: PowerContext, *, is_last: bool) -> None:
         session, command, step = run.session, self.command, f"join {self.command.domain_id}"
         if run.accepted_record(step, session.read_log()):
+            unlock_slot(run, command)
             return
         if self.layout is not None:
             effect = self.layout.effect
             apply_change(run, context, effect.change, is_last=False, covered=effect.covered)
             context = fetch_context(session)
+        if self.can_lock:
+            context = lock_slot(run, context, command)
         if context is not self.context:
             config = find_domain_config(command.domain_id, context.domain_configs, context.racks)
+            if self.can_lock and command.node_id in config.holders:  # the reconciler was faster
+                unlock_slot(run, command)
+                return
             command = _join_command(session, context, config, self.machine, command.slot)
         run.append_power(step, command, context, is_last=is_last)
+        unlock_slot(run, command)
 
 
 @dataclass(frozen=True, kw_only=True, eq=False, repr=False)
@@ -125,6 +135,8 @@ def plan_join(
         for one, name in reversed(places)
     )
     plans = (*reversed(others), last)
+    for plan in (one for one in plans if one.can_lock):
+        absent_holders(context, context.domain_configs[plan.command.domain_id])
     return replace(
         last,
         steps=tuple(step for plan in plans for step in plan.steps),
@@ -160,6 +172,7 @@ def plan_one_join(
             f"{machine.name} runs an older esnode agent that ignores the peak and every budget "
             "set with one; the other nodes will lower their caps to compensate. Upgrade it first"
         )
+    layout_support = _known(session, context, config).layout_support
     return JoinPlan(
         steps=(
             *(layout.steps if layout else ()),
@@ -171,6 +184,7 @@ def plan_one_join(
         machine=machine,
         command=command,
         layout=layout,
+        can_lock=bool(layout_support and all(layout_support.values())),
         notes=tuple(notes),
     )
 

@@ -141,7 +141,7 @@ def _node_slots(domain: DomainStatus) -> Iterator[tuple[str, SlotStatus]]:
 def _progress(slot: SlotStatus, *, is_applied: bool) -> NodeProgress:
     if slot.get("is_observing"):
         return NodeProgress.OBSERVING
-    if slot["state"] == "silent":
+    if slot["state"] in ("silent", "quarantined"):
         return NodeProgress.UNREACHABLE
     return NodeProgress.APPLIED if is_applied else NodeProgress.PENDING
 

@@ -263,6 +263,22 @@ def apply_change(
     session, domain_id = run.session, change.domain_id
     if run.accepted_record(f"commit {change}", session.read_log()):
         return True
+    before, holds = prepare_change(run, context, change, covered)
+    context = fetch_context(session)
+    change_id, config = _pending_id(context, change), context.domain_configs[domain_id]
+    if change_id not in before.layout.pending or config.holders != before.holders:
+        return apply_change(run, context, change, is_last=is_last, covered=covered)
+    check_room(config, change)
+    commit = ChangeFinished(currency=domain_id, change_id=change_id, is_committed=True)
+    run.append_power(f"commit {change}", commit, context, is_last=is_last)
+    return holds
+
+
+def prepare_change(
+    run: Run, context: PowerContext, change: ChangePrepared, covered: Collection[str]
+) -> tuple[DomainConfig, bool]:
+    """Prepare a change unless it is pending, and wait. Return the domain and `Rollout.holds`."""
+    session, domain_id = run.session, change.domain_id
     if change not in context.domain_configs[domain_id].layout.pending.values():
         run.append_power(f"prepare {change}", change, context, is_last=False)
         context = fetch_context(session)
@@ -277,14 +293,7 @@ def apply_change(
     except TimedOut:
         _pending_id(fetch_context(session), change)  # another operator may have ended it
         raise
-    before, context = context.domain_configs[domain_id], fetch_context(session)
-    change_id, config = _pending_id(context, change), context.domain_configs[domain_id]
-    if change_id not in before.layout.pending or config.holders != before.holders:
-        return apply_change(run, context, change, is_last=is_last, covered=covered)
-    check_room(config, change)
-    commit = ChangeFinished(currency=domain_id, change_id=change_id, is_committed=True)
-    run.append_power(f"commit {change}", commit, context, is_last=is_last)
-    return result.holds
+    return context.domain_configs[domain_id], result.holds
 
 
 def _pending_id(context: PowerContext, change: ChangePrepared) -> str:

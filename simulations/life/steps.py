@@ -3,7 +3,7 @@
 import random
 from collections.abc import Iterable, Iterator
 
-from simulations.life import _operator_operations  # noqa: F401  # registers its and the site's operations
+from simulations.life import _defect_operations, _operator_operations  # noqa: F401  # they register
 from simulations.life.operations import OPERATIONS
 
 Step = tuple[str, ...]

@@ -4,6 +4,7 @@ Run as a program, because the sandbox cannot be undone. It prints each command a
 """
 
 import os
+import re
 import sys
 import tempfile
 import traceback
@@ -215,6 +216,37 @@ def unmet_limit_has_one_verdict():
         assert f"limit {added}" in site.run("n1", "cluster alerts").output
         assert "is not met" in site.run("n1", "power site status").output
         site.sign("n1", f"power limit cancel {added}")
+
+
+def two_joins_cannot_take_one_slot():
+    site = BusySite("r01", "r01")
+    life = site.life
+    site.sign("n1", "power budget set r01 2400W")
+    site.sign("n1", "power slot add r01 spare --floor 560W")
+    for name in ("n3", "n4"):
+        life.add(name, "r01")
+    site.wait(5)
+    with forked(life, "n2"):
+        life.network.isolated.add(life.servers["n4"].host)
+        for pause_seconds, first_exit_code in ((0, 1), (25, 0)):  # until failures are declared
+            site.wait(pause_seconds)
+            joins = (("n1", "n3"), ("n2", "n4"))
+            options = "--slot spare --yes --timeout 2s --wait 0s"
+            outcomes = [
+                life.sign(life.servers[via], f"power join {new} {options}") for via, new in joins
+            ]
+            assert [one.exit_code for one in outcomes] == [first_exit_code, 1]
+    assert len(life.config("r01").joined) == 1
+
+
+def peers_show_a_quarantined_node():
+    site = BusySite("r01", "r01", "r02")
+    site.declare(rack_watts=2000, a=(2800, "r01", "r02"))
+    site.apply()
+    operations.lose_ledger(site.life, "n2")
+    site.wait(10)
+    for name in ("n1", "n3"):
+        assert re.search(r"n2 .*quarantined", site.run(name, "power status r01").output)
 
 
 def exit_codes_match_the_hardware(fault):

@@ -33,6 +33,8 @@ def test_site_file_applies_in_shadow_mode(observing):
         "row_counts_a_fixed_rack_as_it_is",
         "divided_domain_waits_for_a_cut",
         "second_apply_finishes_the_first",
+        "two_joins_cannot_take_one_slot",
+        "peers_show_a_quarantined_node",
         "unmet_limit_has_one_verdict",
     ],
 )

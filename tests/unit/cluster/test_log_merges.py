@@ -132,6 +132,17 @@ def test_revocation_spares_only_the_branches_that_the_authority_merged():
     assert log.budgets() == [(1500, True), (2000, True)]
 
 
+def test_revocation_that_overtakes_its_predecessor_keeps_the_earlier_budgets():
+    log = TwoRackLog()
+    log.sign(budget(R01, 1500))
+    log.sign(CertificateRevoked(serial=log.operator.operator.serial), by_authority=True)
+    peer = roster_of(log.founder)
+
+    peer.learn([*log.records[:-2], log.records[-1]])
+
+    assert (len(domain_configs_of(peer.log)), peer.log.operators) == (2, {})
+
+
 @settings(max_examples=40)
 @given(st.lists(st.tuples(st.integers(1, 3), st.integers(0, 6), st.booleans()), max_size=10))
 def test_incremental_log_and_history_match_their_definitions(steps):

@@ -1,0 +1,75 @@
+"""Locks a slot for a manual join, with the claim of `cluster.rack.ledger.claims`.
+
+Unlike the reconciler, it goes on without failed nodes if the others are a majority, so that at most
+one side of a partition can join. Of two halves, the one with the first occupied slot counts.
+"""
+
+from cluster.base.ids import NodeId
+from cluster.rack.domain_ids import domain_argument
+from cluster.rack.ledger.claims import claim_slot, claimant_of
+from cluster.rack.ledger.commands import ChangeFinished, JoinCommand
+from cluster.rack.ledger.domain_config import DomainConfig
+from esnode.inputs.errors import shortened_list
+from esnode.power.admin.budgets import find_domain_config
+from esnode.power.admin.layout_changes import find_slot
+from esnode.sdk._context import PowerContext, fetch_context, read_first_power
+from esnode.sdk._errors import LogChanged, Rejected
+from esnode.sdk._plan import Run
+from esnode.sdk._slots import prepare_change
+
+
+def absent_holders(context: PowerContext, config: DomainConfig) -> list[NodeId]:
+    """Return the members that need not acknowledge a claim, or refuse if they are too many."""
+    reporting = {node.node_id for node in context.machines if node.is_reporting}
+    absent = [node_id for node_id in config.holders if node_id not in reporting]
+    if absent and 2 * len(absent) + (config.holders[0] in absent) > len(config.holders):
+        names = shortened_list([context.names.get(one, one.short) for one in absent])
+        raise Rejected(
+            f"most nodes of {config.domain_id} must confirm that the slot is free; not reporting: "
+            f"{names}. Start their agents, or run `esnode cluster recover NODE --powered-off`"
+        )
+    return absent
+
+
+def lock_slot(run: Run, context: PowerContext, join: JoinCommand) -> PowerContext:
+    """Claim the slot of a join, and return a snapshot in which no other node competes for it."""
+    config = find_domain_config(join.domain_id, context.domain_configs, context.racks)
+    claim = claim_slot(join.domain_id, find_slot(config, join.slot), join.node_id)
+    absent = absent_holders(context, config)
+    names = [name for one in absent for name in (one.short, context.names.get(one, one.short))]
+    prepare_change(run, context, claim, names)
+    holders = (node for node in context.machines if node.node_id in config.holders)
+    domains = read_first_power(run.session.endpoint, holders)["currencies"]
+    context = fetch_context(run.session)
+    config = find_domain_config(join.domain_id, context.domain_configs, context.racks)
+    pending, holder = config.layout.pending, find_slot(config, join.slot).node_id
+    is_contested = (holder in config.holders and holder != join.node_id) or any(
+        change != claim and any(slot.name == join.slot for slot in change.slots)
+        for change in pending.values()
+    )
+    is_behind = any(
+        change["id"] not in pending
+        for domain in domains
+        if domain["currency"] == join.domain_id
+        for change in domain["pending_changes"]
+    )
+    if holder != join.node_id and (is_contested or is_behind):
+        unlock_slot(run, join)
+        raise LogChanged(
+            f"another command is changing slot {join.slot}, so the node was not added; see "
+            f"`esnode power status {domain_argument(join.domain_id)}`"
+        )
+    return context
+
+
+def unlock_slot(run: Run, join: JoinCommand) -> None:
+    """End the node's claim, if it has one."""
+    context = fetch_context(run.session)
+    config = context.all_domain_configs[join.domain_id]
+    for change_id, change in config.layout.pending.items():
+        if claimant_of(change) == join.node_id:
+            is_joined = config.has_slot(join.node_id)
+            end = ChangeFinished(
+                currency=join.domain_id, change_id=change_id, is_committed=is_joined
+            )
+            run.append_power(f"unlock {change_id}", end, fetch_context(run.session), is_last=False)
