@@ -26,6 +26,8 @@ _TOGETHER_RATIO = 0.75
 _DUTY_SECONDS = 25.0
 _DUTY_ON_RATIO, _DUTY_OFF_RATIO = 0.6, 0.25
 """The part of the time that GPUs must be busy together to become, and to stay, one load."""
+_ALONE_SECONDS = 8.0
+"""GPUs without a common owner are no one job if one idles this long while half of them compute."""
 _BUSY_RATIO = 0.85
 """A GPU above this part of the limit that last throttled it is still computing."""
 _VISIBLE_SECONDS = 5.0
@@ -65,6 +67,8 @@ class _Rank:
         self._throttled_watts = inf
         self._free_seconds = 0.0
         """Time spent computing since the GPU was last throttled."""
+        self.alone_seconds = 0.0
+        """Time spent idle beside computing GPUs since the GPU last computed."""
         self._peaks: deque[tuple[float, float]] = deque()
         """(time, watts) with falling watts."""
         self._need_watts = self._need_seconds = 0.0
@@ -85,7 +89,7 @@ class _Rank:
         self.is_busy = self.is_throttled or draw_watts >= _BUSY_RATIO * self._throttled_watts
         if not self.is_busy:
             return
-        self.busy_seconds = now
+        self.busy_seconds, self.alone_seconds = now, 0.0
         self._free_seconds += 0.0 if self.is_throttled else elapsed
         while self._peaks and self._peaks[-1][1] <= draw_watts:
             self._peaks.pop()
@@ -175,13 +179,13 @@ class LockstepLoads:
 
     def update(self, now: float) -> bool:
         """Process the readings of all GPUs, and return whether any demand changed."""
-        rate = 1 - exp(-min(now - self._updated_seconds, _GAP_SECONDS_MAX) / _DUTY_SECONDS)
+        elapsed = min(now - self._updated_seconds, _GAP_SECONDS_MAX)
         self._updated_seconds = now
         jobs: dict[str, list[str]] = {}
         for gpu, rank in self._ranks.items():
             if now - rank.busy_seconds <= PAUSE_SECONDS_MAX:
                 jobs.setdefault(self._uses[gpu].job, []).append(gpu)
-        self._duties = {job: self._duty(job, gpus, rate) for job, gpus in jobs.items()}
+        self._duties = {job: self._duty(job, gpus, elapsed) for job, gpus in jobs.items()}
         if now - self._balanced_seconds >= _BALANCE_SECONDS:
             self._balanced_seconds = now
             self._balance(jobs.values(), now)
@@ -197,10 +201,16 @@ class LockstepLoads:
         self._curves = {gpu: _curve(self._ranks[gpu].range, *one) for gpu, one in demands.items()}
         return True
 
-    def _duty(self, job: str, gpus: Sequence[str], rate: float) -> tuple[float, bool]:
+    def _duty(self, job: str, gpus: Sequence[str], elapsed: float) -> tuple[float, bool]:
         duty, is_one_load = self._duties.get(job, (_DUTY_OFF_RATIO, False))
         ranks = [self._ranks[gpu] for gpu in gpus]
         busy = sum(rank.is_busy if is_one_load else rank.is_throttled for rank in ranks)
+        if not job and 2 * busy >= len(ranks):
+            for rank in ranks:
+                rank.alone_seconds += 0.0 if rank.is_busy else elapsed
+            if any(rank.alone_seconds > _ALONE_SECONDS for rank in ranks):
+                return 0.0, False
+        rate = 1 - exp(-elapsed / _DUTY_SECONDS)
         duty += rate * ((busy >= max(2, _TOGETHER_RATIO * len(ranks))) - duty)
         least = _DUTY_OFF_RATIO if is_one_load else _DUTY_ON_RATIO
         return duty, duty > least or self._uses[gpus[0]].is_gang

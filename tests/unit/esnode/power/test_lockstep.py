@@ -169,3 +169,11 @@ def test_slowest_gpu_is_the_throttled_one_with_the_lowest_clock(reasons, cause):
     node.overrides[2] = {"clock_sm_hertz": 9e8, "throttle_reasons": reasons}
 
     assert slowest_gpu(node.reading(index, 665) for index in range(4)) == (2, 900, cause)
+
+
+def test_single_gpu_job_that_pauses_alone_releases_its_watts():
+    node = CappedNode(jobs="abcd")
+    node.run(665, 665, 665, 665)
+
+    assert node.run(IDLE_WATTS, 665, 665, 665, seconds=5) == about(EQUAL_WATTS)
+    assert node.run(IDLE_WATTS, 665, 665, 665, seconds=8)[0] < 330
