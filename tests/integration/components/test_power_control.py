@@ -207,7 +207,7 @@ class Rack:
         assert self.first.host is not None
         if not self.cluster.records:
             assert self.first.host.submit_operator_record(self.cluster.introduce_operator()) is None
-        kind, body = encode_power_command(decree)
+        kind, body = decree if isinstance(decree, OpaqueCommand) else encode_power_command(decree)
         record = self.cluster.say(OpaqueCommand(kind=kind, body=body))
         assert self.first.host.submit_operator_record(record) is None
 

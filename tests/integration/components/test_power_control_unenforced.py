@@ -7,6 +7,7 @@ from pathlib import Path
 import pytest
 import trio
 
+from cluster.rack.freeze import FreezeCommand, encode_freeze_command
 from cluster.rack.ledger.commands import BudgetSet
 from cluster.rack.model import NodeState
 from cluster.rack.wire import decode_node_state, encode_node_state
@@ -309,3 +310,16 @@ async def test_message_to_a_stopped_power_session_is_harmless(rack: Rack) -> Non
 
         first.wished_watts = 650.0  # news for the rack, which are sent twice
         ended.tick(first.snapshot(), [])
+
+
+async def test_freeze_reaches_the_planner_and_allows_the_smallest_raise(rack):
+    async with rack.first.running() as node:
+        rack.sign(rack.genesis(150, node))
+        await until(lambda: node.state == "enforcing")
+        power = node.powering
+        assert power.governor.actuator.raise_watts_min > 1
+
+        rack.sign(encode_freeze_command(FreezeCommand(rack=None, reason="a test")))
+
+        await until(lambda: power.hardware.devices.is_frozen)
+        assert power.governor.actuator.raise_watts_min == 1

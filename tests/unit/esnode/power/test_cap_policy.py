@@ -1,0 +1,40 @@
+"""What a freeze, older peers and serving reserves change in a node's plan and demand."""
+
+import pytest
+
+from esnode.power.limits.serving_reserve import ReserveRequest
+from tests.simulation.test_power_defects import rack_of
+
+
+@pytest.fixture
+def bursty(tmp_path):
+    """A node with one busy GPU and an idle one, beside a busy node."""
+    return rack_of(tmp_path, lambda at: [700, 70, 700, 700])
+
+
+def apply(node, *, is_frozen=False, older_peers=()):
+    node._link.writer.devices.is_frozen, node.power.older_peers = is_frozen, older_peers
+
+
+@pytest.mark.parametrize("is_frozen", [False, True])
+@pytest.mark.parametrize("has_reserve", [False, True])
+def test_node_lends_only_with_a_reserve_and_without_a_freeze(bursty, has_reserve, is_frozen):
+    rack, node = bursty
+    requests = {"gpu1": ReserveRequest(reason="a test")} if has_reserve else {}
+    node._link.writer.devices.draws.set_reserves(requests)
+    apply(node, is_frozen=is_frozen)
+    rack.world.run_until(12)
+
+    assert node.power.may_lend == (has_reserve and not is_frozen)
+
+
+def test_gain_is_neutral_beside_older_peers_and_zero_while_frozen(bursty):
+    (rack, node), gains = bursty, []
+    for policy in ({}, {"older_peers": tuple(rack.nodes)[1:]}, {"is_frozen": True}):
+        apply(node, **policy)
+        rack.world.run_until(rack.world.now + 10)
+        gains.append(node.power.view(node.now).wants.gain_ratio)
+
+    assert 0 < gains[0] < 1
+    assert gains[1:] == [1, 0]
+    assert len(set(node.gpus.limits_watts)) == 1
