@@ -228,9 +228,8 @@ class Node:
         self._controllers = {name: one for name, one in self._controllers.items() if name in kept}
         advice = "; select a node with --socket ssh://NODE"
         self.cluster_service.error = system.needs_linux("cluster membership") + advice
-        self.power.error = system.needs_linux("power control") + advice
+        self.power.deps.record(ledger_error=system.needs_linux("power control") + advice)
         self.work.error = system.needs_linux("job scheduling")
-        self.power.deps.gate.close(self.power.error)
 
     def _freeze_pause(self) -> Pause | None:
         return self._freeze.pause()

@@ -19,6 +19,7 @@ from cluster.rack.ledger.state import LedgerState
 from cluster.rack.model import NodeState
 from cluster.rack.regulator import BudgetControl
 from cluster.rack.units import PowerDomainId
+from esnode.power._mode import OFFLINE, Budget, governed_fault
 from esnode.power.audit import sync_gate_file
 from esnode.power.boot_records import (
     check_gpu_count,
@@ -50,14 +51,6 @@ DISCOVER_SECONDS = 60.0
 DISCOVER_SOON_SECONDS = 5.0
 """Used while a device is missing or unresponsive, or none supports limits."""
 
-OFFLINE = (
-    "this node has a rack power ledger but is not connected to its cluster: its cap is not set; "
-    "see `esnode cluster status`"
-)
-CAP_NOT_ENFORCED = (
-    "this node holds a rack power allocation but enforces no cap: {reason}. The rack is "
-    "unprotected until the node enforces a cap or is retired"
-)
 _UNCONFIRMED = "the node has not confirmed its cap yet"
 GPUS_RELEASED = (
     "the GPUs were released by an operator; run `esnode release --resume` to reopen them"
@@ -82,8 +75,6 @@ class PowerController:
         self.uncapped_draws = UncappedDraws()
         self._unsettable = ""
         """Why no device supports limits; otherwise empty."""
-        self.error = ""
-        """Why the ledger is unusable; otherwise empty."""
         self.governor: PowerGovernor | None = None
         self.host: ClusterHost | None = None
         self.host_error = ""
@@ -103,6 +94,16 @@ class PowerController:
         """Domains in which the on-disk operator log gave this node shares at host start."""
         self._is_folder_intact = False
         self.reset_tokens = ResetTokens(means.rng)
+        means.record(is_observing=means.terms.is_observing, static_reason=self.static_reason)
+
+    @property
+    def error(self) -> str:
+        """Why the ledger is unusable; otherwise empty."""
+        return self.deps.facts.ledger_error
+
+    @error.setter
+    def error(self, error: str) -> None:
+        self.deps.record(ledger_error=error)
 
     @property
     def hold_reason(self) -> str:
@@ -118,6 +119,7 @@ class PowerController:
         """Attach a newly started cluster host, whose state is still that on disk."""
         self.host, self.host_error, self._removed_host = host, "", None
         self._governor_scope.cancel()  # stop the offline governor
+        self.deps.record(is_connected=True)
         self.deps.rack_state.forget()
         self.deps.rack_state.read_charters(host, rack_domain(host))
         self._named = self._founded_domains(host)
@@ -132,6 +134,7 @@ class PowerController:
             peer = OfflinePeer(roster=self.host.peer.roster)
             self._removed_host = OfflineHost(keys=self.host.keys, peer=peer)
         self.host, self.governor = None, None
+        self.deps.record(is_connected=False)
         self._governor_scope.cancel()
         self._host_changed.set()
 
@@ -166,7 +169,8 @@ class PowerController:
             )
         if self._is_cap_confirmed:
             self._capped_boot = self.deps.read_boot_id()
-        self.deps.gate.set_fault(self.gate_fault)
+        if self.governor is not None and isinstance(self.hardware, CapWriter):
+            self._record_faults(self.governor, self.hardware)
         for line in self._standing():
             self.deps.alarm(line, is_standing=True)
 
@@ -178,30 +182,26 @@ class PowerController:
     @property
     def gate_fault(self) -> str:
         """The fault that keeps a node with a budget from starting work; otherwise empty."""
-        if self.governor is None or isinstance(self.hardware, NoPowerHardware):
-            return ""
+        return "" if self.governor is None else governed_fault(self.deps.facts)
+
+    def _record_faults(self, governor: PowerGovernor, writer: CapWriter) -> None:
         host_error = None if self.host is None else self.host.disk_error
-        if error := self.deps.ledger_store.error or host_error or self._disk_error:
-            return f"the node cannot persist its state: {error}"
-        if self._is_cap_confirmed:
-            return ""
-        devices = self.hardware.devices
-        faults = (
-            self.hardware.error,
-            self.hardware.busy_reason,
-            *devices.unbounded,
-            *devices.refused_reductions(),
-        )
-        return next(filter(None, faults), "")
+        devices, fault, lowest_watts = writer.devices, "", 0
+        if not self._is_cap_confirmed:
+            faults = writer.error, writer.busy_reason, *devices.unbounded
+            fault = next(filter(None, (*faults, *devices.refused_reductions())), "")
+            is_too_low = governor.actuator.is_lower_wanted(
+                devices.lowest_watts - governor.floor_watts
+            )
+            lowest_watts = devices.lowest_watts if is_too_low and not devices.is_held_above else 0
+        disk_error = self.deps.ledger_store.error or host_error or self._disk_error
+        self.deps.record(disk_error=disk_error, device_fault=fault, lowest_watts=lowest_watts)
 
     def _standing(self) -> Iterator[str]:
         """Yield the ongoing alarms."""
-        yield from filter(None, (self.error, self.hold_reason, self._hold.restore_error))
+        yield from filter(None, (self.deps.mode.alarm, self._hold.restore_error))
         is_throttled = self.governor is not None and self.governor.power.is_throttled
         yield from self.deps.meters.alarms(is_throttled=is_throttled)
-        not_kept = CAP_NOT_ENFORCED.format(reason=self.static_reason)
-        if self.static_reason and self.deps.gate.reason == not_kept:
-            yield not_kept
         if isinstance(self.hardware, NoPowerHardware):
             return
         yield from self.hardware.standing
@@ -332,8 +332,8 @@ class PowerController:
     async def run_without_state(self, error: str) -> None:
         """Keep the gate closed until cancelled, and the limits lowest if a budget may apply."""
         deps, store = self.deps, self.deps.ledger_store
-        self._hold.reason = reason = f"the state directory is unusable: {error}"
-        deps.gate.close(reason)
+        reason = f"the state directory is unusable: {error}"
+        deps.record(hold_reason=reason)
         try:
             holds_any = await store.in_thread(store.holds_any)
             if holds_any or deps.terms.budget_racks:
@@ -343,7 +343,7 @@ class PowerController:
                     await self._hold.hold(reason)
             await trio.sleep_forever()
         finally:
-            self._hold.reason = ""
+            deps.record(hold_reason="")
 
     async def _wait_for_budget(self, host: ClusterHost | OfflineHost) -> None:
         """Wait for the rack's budget, with the gate open unless a budget is required."""
@@ -366,6 +366,7 @@ class PowerController:
         """Discover devices, and restart the governor if there are new ones."""
         if isinstance(self.hardware, NoPowerHardware):
             self._unsettable = self.hardware.reason
+            self.deps.record(static_reason=self.static_reason)
             return
         before, was_static = len(self.hardware.devices.parts()), bool(self._unsettable)
         absent = await self.hardware.discover()
@@ -374,6 +375,7 @@ class PowerController:
         self._unsettable = ""
         if not devices.is_any_settable:
             self._unsettable = absent[0] if absent else "no device supports power limits"
+        self.deps.record(static_reason=self.static_reason)
         if self.governor is not None and len(devices.parts()) > before:
             self.governor.request_restart()  # restart with all devices
         elif was_static and not self._unsettable:
@@ -415,10 +417,10 @@ class PowerController:
                 await self._hold.release()
             return
         if holds_any and self.static_reason:
-            self._alarm_cap_not_enforced()
+            deps.record(budget=Budget.WATCHED, has_ledger=True)
             return
         if holds_any and not deps.gate.is_governed:
-            deps.gate.close(OFFLINE, is_governed=True)
+            deps.record(budget=Budget.EXPECTED)
         with trio.move_on_after(OFFLINE_DELAY_SECONDS):
             await self._host_changed.wait()
             return
@@ -458,26 +460,23 @@ class PowerController:
             await self._govern(host, domain_id, books, is_lost=is_lost)
 
     async def _run_static(self, host: ClusterHost | OfflineHost, domain_id: PowerDomainId) -> None:
-        """Operate the gate of a node that cannot set limits, until cancelled."""
+        """Follow the operator log on a node that sets no limits, until cancelled."""
         deps, rack_state = self.deps, self.deps.rack_state
-
-        def is_removed() -> bool:
-            return bool(rack_state.removed) and not rack_state.charters
-
         while True:
-            holds_any = await deps.ledger_store.in_thread(deps.ledger_store.holds_any)
+            self._wakeup = trio.Event()
+            has_ledger = await deps.ledger_store.in_thread(deps.ledger_store.holds_any)
             rack_state.read_charters(host, domain_id)
-            if is_removed():
+            is_required = not has_ledger and self._hold.why_budget_required(host)
+            if not rack_state.charters and (rack_state.removed or is_required):
                 await self._wait_for_budget(host)
                 continue
-            if holds_any:
-                self._alarm_cap_not_enforced()
-            else:
-                if self._hold.why_budget_required(host) and not rack_state.charters:
-                    await self._wait_for_budget(host)
-                if self._hold.was_held or not deps.gate.is_governed:
-                    deps.gate.open()
-            await self._watch(host, domain_id, until=is_removed)
+            has_slot = any(
+                slot.node_id == host.keys.identity.node_id and not slot.is_static
+                for config in rack_state.charters.values()
+                for slot in config.slots
+            )
+            deps.record(budget=Budget.WATCHED, has_ledger=has_ledger, has_capped_slot=has_slot)
+            await self._wakeup.wait()
 
     async def _read_ledgers(
         self, host: ClusterHost | OfflineHost, domain_id: PowerDomainId
@@ -522,9 +521,7 @@ class PowerController:
         return bool(void)
 
     async def _wait_unusable(self, line: str) -> None:
-        self.error = line
-        self.deps.alarm(line, is_standing=True)
-        self.deps.gate.close(line, is_governed=True)
+        self.deps.record(budget=Budget.EXPECTED, ledger_error=line)
         with trio.move_on_after(READ_AGAIN_SECONDS):
             await self._hold_lowest(line)
 
@@ -537,12 +534,6 @@ class PowerController:
             floor = None if local_id is None else floor_of(configs, local_id)
             await hold_lowest(self.hardware, floor, reason)
         await trio.sleep_forever()
-
-    def _alarm_cap_not_enforced(self) -> None:
-        """Raise an alarm and close the gate: the node has a ledger but cannot enforce a cap."""
-        line = CAP_NOT_ENFORCED.format(reason=self.static_reason)
-        self.deps.alarm(line, is_standing=True)
-        self.deps.gate.close(line, is_governed=True)
 
     async def _govern(
         self,
@@ -565,9 +556,6 @@ class PowerController:
             await governor.run()
         finally:
             self.governor = None
-            if fault := self.deps.gate.reason:
-                self.deps.gate.close(fault)
-            self.deps.gate.set_fault("")
 
     async def _watch(
         self,

@@ -5,11 +5,13 @@ from collections import Counter
 from collections.abc import Callable
 from contextlib import AbstractContextManager, nullcontext
 from dataclasses import field
+from typing import Any
 
 import structlog
 
 from cluster._compat import FieldAlias
-from cluster.base.structs import dataclass
+from cluster.base.structs import dataclass, replace
+from esnode.power._mode import NodeFacts, NodeMode, node_mode
 from esnode.power.audit import PowerAudit
 from esnode.power.cap_writer import CapWriter
 from esnode.power.demand_estimator import NodeDemandEstimator
@@ -63,11 +65,26 @@ class PowerDependencies:
     heard: RackStateCache = field(default_factory=RackStateCache)
     meters: MeterService = field(default_factory=MeterService)
     counts: Counter[str] = field(default_factory=Counter)
+    facts: NodeFacts = field(default_factory=NodeFacts)
     _alarms: dict[str, float] = field(default_factory=dict)
     """Expiry time by message."""
     demand_estimator = FieldAlias[NodeDemandEstimator]("wishes")
     ledger_store = FieldAlias[LedgerStore]("logs")
     rack_state = FieldAlias[RackStateCache]("heard")
+
+    @property
+    def mode(self) -> NodeMode:
+        """The node's power mode."""
+        return node_mode(self.facts)
+
+    def record(self, **facts: Any) -> None:
+        """Change fields of `facts`. Nothing else opens or closes the agent's gate."""
+        before, self.facts = self.mode, replace(self.facts, **facts)
+        mode = self.mode
+        if (mode.gate_reason, mode.is_governed) != (before.gate_reason, before.is_governed):
+            self.gate.update(mode.gate_reason, is_governed=mode.is_governed)
+        if mode.alarm and mode.is_governed:
+            self.alarm(mode.alarm, is_standing=True)
 
     @property
     def alarms(self) -> tuple[str, ...]:

@@ -1,6 +1,6 @@
 """The power gate blocks new workloads until the node's draw is known to be within its cap.
 
-Jobs, simulated loads and boot-time units wait on the gate. Only rack power changes it.
+Jobs, simulated loads and boot-time units wait on the gate. `esnode.power._mode` decides it.
 """
 
 import json
@@ -63,28 +63,27 @@ class PowerGate:
         """Wait until the gate's state or reason changes."""
         await self._changed.wait()
 
+    def update(self, reason: str, *, is_governed: bool) -> None:
+        """Replace the gate's state. An empty reason opens it."""
+        before = self.reason, self.is_governed
+        self._reason, self.is_governed = reason, is_governed
+        self._notify(before)
+
     def open(self, *, is_governed: bool = False) -> None:
         """Allow new workloads."""
-        self._set("", is_governed=is_governed)
+        self.close("", is_governed=is_governed)
 
     def open_ungoverned(self) -> None:
         """Allow new workloads, also after a reboot, because no budget applies any more."""
-        before = self.reason, self.is_governed
-        self._reason, self.is_governed = "", False
-        self._notify(before)
+        self.update("", is_governed=False)
 
     def close(self, reason: str, *, is_governed: bool = False) -> None:
         """Block new workloads."""
-        self._set(reason, is_governed=is_governed)
+        self.update(reason, is_governed=is_governed or self.is_governed)
 
     def set_fault(self, fault: str) -> None:
         """Keep the gate closed for this reason, even after `open`, until the fault is empty."""
         before, self._fault = (self.reason, self.is_governed), fault
-        self._notify(before)
-
-    def _set(self, reason: str, *, is_governed: bool) -> None:
-        before = self.reason, self.is_governed
-        self._reason, self.is_governed = reason, is_governed or self.is_governed
         self._notify(before)
 
     def _notify(self, before: tuple[str, bool]) -> None:

@@ -42,6 +42,7 @@ from cluster.rack.power_effects import (
     SetCap,
 )
 from cluster.rack.units import PowerDomainId
+from esnode.power._mode import NOT_SET, Budget
 from esnode.power.cap_link import REBALANCE_SECONDS, CapLink
 from esnode.power.cap_writer import CapWriter
 from esnode.power.dependencies import PowerDependencies, log
@@ -69,7 +70,6 @@ MAXIMUM_FACTOR = 1.25
 """Headroom in case uncapped load grows after the governor starts."""
 _LIMIT_SYNC_SECONDS = 5.0
 """The least time between syncs for a peer's lower limit, which a wrong clock can also cause."""
-NOT_SET = "this node's power cap is not set and settled yet"
 
 
 class PowerGovernor:
@@ -149,7 +149,7 @@ class PowerGovernor:
     async def run(self) -> None:
         """Run until cancelled or a restart is needed."""
         deps, now = self._deps, self._deps.clock()
-        deps.gate.close(NOT_SET, is_governed=True)
+        deps.record(budget=Budget.GOVERNED, cap_problem=NOT_SET, floor_watts=self._slot_floor or 0)
         log.info("power_governed", rack=self._domain_id, floor_watts=self.floor_watts)
         with self._scope:
             async with trio.open_nursery() as nursery:
@@ -233,7 +233,7 @@ class PowerGovernor:
         if self._deps.read_boot_id() == self._boot_id:
             return False
         self._deps.alarm("the node rebooted and lost its power limits")
-        self._deps.gate.close(NOT_SET, is_governed=True)
+        self._deps.record(cap_problem=NOT_SET)
         self._scope.cancel()
         return True
 
@@ -472,10 +472,10 @@ def report_effect(effect: Effect, means: PowerDependencies) -> None:
         case PowerAlarm(line=line):
             deps.alarm(line)
         case GateOpened():
-            deps.gate.open(is_governed=True)
+            deps.record(budget=Budget.GOVERNED, cap_problem="")
             deps.audit.add("gate", is_open=True)
         case GateClosed(reason=reason):
-            deps.gate.close(reason, is_governed=True)
+            deps.record(budget=Budget.GOVERNED, cap_problem=reason)
             deps.audit.add("gate", is_open=False, reason=reason)
         case HardwareRefused(wanted_watts=target_watts, in_force_watts=in_force):
             deps.counts["refusals"] += 1

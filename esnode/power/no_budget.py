@@ -1,10 +1,11 @@
-"""The gate and limits of a node that knows no budget: it is missing, unreadable or removed."""
+"""The limits of a node that knows no budget: it is missing, unreadable or removed."""
 
 from collections.abc import Callable
 
 import trio
 
 from cluster.node.host import ClusterHost
+from esnode.power._mode import Budget
 from esnode.power.boot_records import (
     has_budget_limits,
     has_held_limits,
@@ -40,10 +41,17 @@ class NoBudgetHold:
         self._hardware = hardware
         self._is_settable = is_settable
         self._limits_before_hold: tuple[Limit, ...] = ()
-        self.reason = ""
-        """Why the node is held; otherwise empty."""
         self.was_held = False
         self.restore_error = ""
+
+    @property
+    def reason(self) -> str:
+        """Why the node is held; otherwise empty."""
+        return self._deps.facts.hold_reason
+
+    @reason.setter
+    def reason(self, reason: str) -> None:
+        self._deps.record(hold_reason=reason)
 
     def forget(self) -> None:
         """Drop what a hold would restore, because a budget has taken over or was removed."""
@@ -51,8 +59,8 @@ class NoBudgetHold:
 
     async def hold(self, reason: str) -> None:
         """Close the gate and keep every device that accepts a limit lowest, until cancelled."""
-        self._deps.gate.close(reason, is_governed=True)
-        self.reason, self.was_held, writer = reason, True, self._hardware
+        self._deps.record(budget=Budget.EXPECTED, hold_reason=reason)
+        self.was_held, writer = True, self._hardware
         try:
             if isinstance(writer, NoPowerHardware) or self._deps.terms.is_observing:
                 await trio.sleep_forever()
@@ -91,10 +99,10 @@ class NoBudgetHold:
         was_capped = await store.in_thread(has_budget_limits, store.folder)
         was_capped = was_capped or await store.in_thread(has_held_limits, store.folder)
         if writer is None or is_static or not (was_capped or writer.devices.cap_watts):
-            deps.gate.open_ungoverned()
+            deps.record(budget=Budget.NONE)
             return
         is_restored = await limits.restore_defaults(reason)
-        deps.gate.open_ungoverned()
+        deps.record(budget=Budget.NONE)
         try:
             while not is_restored:
                 self.restore_error = _NOT_RESTORED
@@ -120,10 +128,8 @@ class NoBudgetHold:
                 await store.in_thread(record_held_limits, store.folder, False)
             for limit in limits:
                 writer.devices.external_writers.forget(limit.device)
-        if self.was_held:
-            self.forget()
-            self._deps.gate.is_governed = False
-        self._deps.gate.open()
+        self.forget()
+        self._deps.record(budget=Budget.NONE)
 
 
 async def hold_lowest(hardware: CapWriter, floor_watts: int | None, reason: str) -> None:

@@ -9,11 +9,14 @@ from cluster.rack.model import RackBudgetSummary
 from cluster.rack.power_effects import PowerView
 from cluster.rack.units import PowerDomainId
 from esnode.power._fixed_racks import gossiped_fixed_racks
+from esnode.power._mode import Mode
 from esnode.power.controller import PowerController, rack_domain
 from esnode.power.dependencies import NoPowerHardware
 from esnode.power.status import DeviceFact, PowerStatus
 from esnode.power.status_rack import grade, stranded_watts
 from esnode.runtime.clock import unix_seconds
+
+_STATES = {Mode.OBSERVING: "observing", Mode.UNABLE: "static", Mode.HELD_LOWEST: "unavailable"}
 
 
 def throttle_watts_of(controller: PowerController) -> int:
@@ -124,17 +127,11 @@ def rack_power_of(powering: PowerController) -> RackBudgetSummary:
 
 def _state(controller: PowerController, view: PowerView | None) -> tuple[str, str]:
     """Return the node's power state and an explanation."""
-    deps = controller.deps
-    if deps.terms.is_observing:
-        return "observing", controller.static_reason
-    if controller.static_reason:
-        return "static", controller.static_reason
-    if controller.error:
-        return "unavailable", controller.error
-    if controller.hold_reason:
-        return "unavailable", controller.hold_reason
+    mode = controller.deps.mode
+    if mode.mode in _STATES:
+        return _STATES[mode.mode], mode.reason
     if view is None:
-        if controller.host is None and deps.gate.is_governed:
+        if controller.host is None and mode.is_governed:
             if controller.host_error:  # failed, not merely starting
                 return "unavailable", f"the cluster service cannot run: {controller.host_error}"
             return "starting", "the cluster service is not running; the last cap stays in place"
@@ -150,7 +147,7 @@ def _state(controller: PowerController, view: PowerView | None) -> tuple[str, st
         return "parked", view.reason
     is_begun = [ledger.epoch is not None and ledger.complied.sequence for ledger in view.ledgers]
     if not (is_begun and all(is_begun)):
-        return "starting", controller.gate_fault or "the cap is not set and settled yet"
+        return "starting", mode.reason or "the cap is not set and settled yet"
     governor, hardware = controller.governor, controller.hardware
     if governor is not None and not isinstance(hardware, NoPowerHardware):
         lowest = hardware.devices.lowest_watts

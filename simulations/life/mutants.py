@@ -6,7 +6,7 @@ from typing import Any
 
 import trio
 
-from esnode.power.governor import NOT_SET
+from esnode.power._mode import NOT_SET
 from simulations.life.sandbox import patch
 
 
@@ -86,10 +86,10 @@ def _close_backups_once() -> None:
 
 
 def _open_gate_at_start() -> None:
-    def close(original: Callable[..., None], gate: Any, reason: str, **named: bool) -> None:
-        gate.open(**named) if reason == NOT_SET else original(gate, reason, **named)
+    def update(original: Callable[..., None], gate: Any, reason: str, **named: bool) -> None:
+        original(gate, "" if reason == NOT_SET else reason, **named)
 
-    _wrap("esnode.power.gate:PowerGate.close", close)
+    _wrap("esnode.power.gate:PowerGate.update", update)
 
 
 def _ignore_limits_on_rows() -> None:

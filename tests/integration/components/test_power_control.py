@@ -207,8 +207,10 @@ class Rack:
         assert self.first.host is not None
         if not self.cluster.records:
             assert self.first.host.submit_operator_record(self.cluster.introduce_operator()) is None
-        kind, body = decree if isinstance(decree, OpaqueCommand) else encode_power_command(decree)
-        record = self.cluster.say(OpaqueCommand(kind=kind, body=body))
+        if not isinstance(decree, OpaqueCommand):
+            kind, body = encode_power_command(decree)
+            decree = OpaqueCommand(kind=kind, body=body)
+        record = self.cluster.say(decree)
         assert self.first.host.submit_operator_record(record) is None
 
     def genesis(self, shared_watts: int, *nodes: Node) -> GenesisCommand:
@@ -362,7 +364,7 @@ async def test_a_node_that_may_not_write_opens_no_ledger_and_shows_its_rack(
         await until(lambda: bool(power_status_of(powering).charters))
 
         assert node.state == state
-        assert powering.deps.gate.is_open
+        assert powering.deps.gate.is_open == terms.is_observing
         assert node.device.requested_watts == 700
         assert not list((node.machine.folder / "power").glob("ledger-*"))
 

@@ -16,6 +16,7 @@ from esnode.power import devices as devices_module
 from esnode.power.controller import PowerController
 from esnode.power.dependencies import NodePowerSettings
 from esnode.power.limits import external_writers as foreign_module
+from esnode.power.readiness import power_gate_of
 from esnode.power.status_rack import describe_power
 from esnode.power.view import power_status_of
 from esnode.readings.snapshot import Snapshot
@@ -323,3 +324,23 @@ async def test_freeze_reaches_the_planner_and_allows_the_smallest_raise(rack):
 
         await until(lambda: power.hardware.devices.is_frozen)
         assert power.governor.actuator.raise_watts_min == 1
+
+
+async def test_diskless_node_with_a_slot_closes_the_gate_for_jobs_and_schedulers(rack):
+    settings = NodePowerSettings(settle_seconds=SETTLE_SECONDS, static_reason="state is on tmpfs")
+    async with rack.first.running(settings) as node:
+        gate = node.powering.deps.gate
+        await until(lambda: gate.is_open)
+
+        rack.sign(rack.genesis(150, node))
+
+        await until(lambda: "tmpfs" in gate.reason)
+        assert power_gate_of(node.powering) == (False, gate.reason)
+
+
+async def test_gate_of_a_larger_machine_names_the_floor_that_it_needs(rack):
+    rack.first.device.minimum_watts = 600
+    async with rack.first.running() as node:
+        rack.sign(rack.genesis(150, node))
+
+        await until(lambda: "--floor 700W" in node.powering.deps.gate.reason)

@@ -1,0 +1,143 @@
+"""Decides the node's power mode, and with it why the gate is closed. No I/O.
+
+The controller and the governor only record facts. The gate, the mode's alarm and the state in
+`esnode power status` all derive from `node_mode`.
+"""
+
+from enum import Enum, auto
+
+from cluster.base.structs import dataclass
+
+STARTING = "the agent is starting"
+NOT_SET = "this node's power cap is not set and settled yet"
+OFFLINE = (
+    "this node has a rack power ledger but is not connected to its cluster: its cap is not set; "
+    "see `esnode cluster status`"
+)
+CAP_NOT_ENFORCED = (
+    "this node holds a rack power allocation but enforces no cap: {reason}. The rack is "
+    "unprotected until the node enforces a cap or is retired"
+)
+_FLOOR_TOO_LOW = (
+    "this node cannot be capped below {lowest} W, but its slot's floor is {floor} W; raise it with "
+    "`esnode power slot set RACK SLOT --floor {lowest}W`"
+)
+
+
+class Budget(Enum):
+    """What the node knows about its budget."""
+
+    UNKNOWN = auto()
+    """The state directory has not been read."""
+    NONE = auto()
+    """No budget applies, and none has left limits behind."""
+    EXPECTED = auto()
+    """A ledger or `power_budget_racks` implies a budget, but no governor has started."""
+    WATCHED = auto()
+    """The node follows the operator log, but writes no limits."""
+    GOVERNED = auto()
+    """A governor has started. Its cap stays in force after it stops."""
+
+
+class Mode(Enum):
+    """What the node does about its power."""
+
+    UNBUDGETED = auto()
+    OBSERVING = auto()
+    UNABLE = auto()
+    """The node cannot enforce a cap, or cannot keep a ledger."""
+    HELD_LOWEST = auto()
+    """The allocation is unknown, so the devices stay at their minimum if a budget may apply."""
+    GOVERNED = auto()
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class NodeFacts:
+    """The inputs of `node_mode`. An empty reason or error means that there is none."""
+
+    budget: Budget = Budget.UNKNOWN
+    is_connected: bool = False
+    is_observing: bool = False
+    static_reason: str = ""
+    """Why the node writes no limits."""
+    hold_reason: str = ""
+    """The state directory, the node's identity or a required budget is missing."""
+    ledger_error: str = ""
+    has_ledger: bool = False
+    has_capped_slot: bool = False
+    """A budget relies on this node to enforce a cap."""
+    cap_problem: str = ""
+    """Why the protocol core blocks work: the cap is unconfirmed, or the node is parked."""
+    device_fault: str = ""
+    disk_error: str = ""
+    floor_watts: int = 0
+    lowest_watts: int = 0
+    """The lowest enforceable cap, if the wanted cap is below it; otherwise 0."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class NodeMode:
+    """A mode and its consequences."""
+
+    mode: Mode
+    reason: str
+    """Why the node has this mode; for a governed node, its fault."""
+    gate_reason: str
+    """Why no work may start; empty if the gate is open."""
+    is_governed: bool
+    """Whether the gate must also be closed after a reboot, until the agent opens it."""
+    alarm: str
+
+
+def node_mode(facts: NodeFacts) -> NodeMode:
+    """Return the mode for these facts."""
+    held = facts.ledger_error or facts.hold_reason
+    alarm, fault = held, governed_fault(facts)
+    if not held and facts.static_reason and _owes_cap(facts):
+        alarm = CAP_NOT_ENFORCED.format(reason=facts.static_reason)
+    is_governed = facts.budget in (Budget.EXPECTED, Budget.GOVERNED) or _owes_cap(facts)
+    if facts.is_observing or facts.static_reason:
+        mode, reason = Mode.OBSERVING if facts.is_observing else Mode.UNABLE, facts.static_reason
+    elif held:
+        mode, reason = Mode.HELD_LOWEST, held
+    else:
+        mode, reason = Mode.GOVERNED if is_governed else Mode.UNBUDGETED, fault
+    return NodeMode(
+        mode=mode,
+        reason=reason,
+        gate_reason=alarm or fault or _pending(facts),
+        is_governed=is_governed,
+        alarm=alarm,
+    )
+
+
+def _owes_cap(facts: NodeFacts) -> bool:
+    """Shadow mode blocks no work, unless the node has enforced before and so may hold shares."""
+    has_slot = facts.has_capped_slot and not facts.is_observing
+    return facts.budget is Budget.WATCHED and (facts.has_ledger or has_slot)
+
+
+def governed_fault(facts: NodeFacts) -> str:
+    """Return the fault that keeps a governed node from starting work; otherwise empty."""
+    if facts.budget is not Budget.GOVERNED:
+        return ""
+    if facts.disk_error:
+        return f"the node cannot persist its state: {facts.disk_error}"
+    if not facts.cap_problem:
+        return ""
+    if facts.lowest_watts and facts.floor_watts and not facts.device_fault:
+        return _FLOOR_TOO_LOW.format(lowest=facts.lowest_watts, floor=facts.floor_watts)
+    return facts.device_fault
+
+
+def _pending(facts: NodeFacts) -> str:
+    """Return what a node without a fault still waits for."""
+    match facts.budget:
+        case Budget.UNKNOWN:
+            return STARTING
+        case Budget.EXPECTED:
+            return NOT_SET if facts.is_connected else OFFLINE
+        case Budget.GOVERNED:
+            return facts.cap_problem
+        case Budget.NONE | Budget.WATCHED:
+            return NOT_SET if _owes_cap(facts) else ""
