@@ -127,6 +127,10 @@ class Actuator:
         """Keep the last poll valid for longer, because the next is planned later or is slow."""
         self._poll_age_seconds_max = POLL_AGE_SECONDS_MAX + min(seconds, POLL_AGE_SECONDS_MAX)
 
+    def set_exact(self, *, is_exact: bool) -> None:
+        """Write even the smallest increase, or skip those below `RAISE_WATTS_MIN`."""
+        self.raise_watts_min = 1 if is_exact else RAISE_WATTS_MIN
+
     def set_driver_busy(self, *, is_busy: bool) -> None:
         """Record whether all driver calls time out. The hardware keeps its limits meanwhile."""
         if self._is_driver_busy and not is_busy:

@@ -119,13 +119,8 @@ def make_local_controllers(
             ("signal-other-users", (THERMAL.name, PREEMPTION.name), signal_permission_error),
         )
     )
-    sharing = PriorityThrottler(acting, work, share_power=partial(_share_power, power))
+    sharing = PriorityThrottler(acting, work, share_power=power.share_power)
     return LocalControllers(acting, cooling, sharing, abilities)
-
-
-def _share_power(power: PowerController, weights: Mapping[str, int]) -> None:
-    if not isinstance(power.hardware, NoPowerHardware):
-        power.hardware.devices.weights = weights
 
 
 def _node_name(power: PowerController) -> NodeName:

@@ -13,6 +13,7 @@ from cluster.rack.power_effects import Effect, SetCap
 from cluster.rack.regulator import BudgetControl
 from esnode.power.cap_writer import CapWriter
 from esnode.power.demand_estimator import NodeDemandEstimator
+from esnode.power.limits._policy import CapPolicy
 from esnode.power.node_meter import NodeMeterCheck
 from esnode.readings.snapshot import Snapshot
 
@@ -57,6 +58,18 @@ class CapLink:
     """The longest recent poll."""
     _changed: tuple[int, float] = (-1, 0.0)
     """The latest forecast revision, and when it appeared."""
+
+    def apply(self, policy: CapPolicy) -> None:
+        """Give the planner, the actuator and the protocol core their parts of a policy."""
+        devices = self.writer.devices
+        devices.set_policy(policy)
+        self.actuator.set_exact(is_exact=policy.is_frozen)
+        self.power.older_peers = policy.older_peers
+
+    def request(self, cap: SetCap) -> None:
+        """Write this cap in the next step."""
+        self.pending = cap
+        self.wake()
 
     async def start(self) -> None:
         """Report the cap that was in force before this run, and the demand.
@@ -108,8 +121,8 @@ class CapLink:
         ):
             self.poll_delay_seconds = 0.0  # telemetry has seen a burst first
             self.wake()
-        self.power.may_lend = bool(draws.reserves) and not self.writer.devices.is_frozen
-        draws.is_lending = self.power.budget_control(now) is not BudgetControl.CAP
+        self.power.may_lend = bool(draws.reserves) and not self.writer.devices.policy.is_frozen
+        draws.set_lending(is_lending=self.power.budget_control(now) is not BudgetControl.CAP)
         self.execute(
             self.power.node_metered(
                 tracker.feedback_watts, now, reserve_watts=tracker.unused_reserve_watts
@@ -125,9 +138,9 @@ class CapLink:
         )
         if self.writer.journal_fault:  # watts that the node gave away could not be used again
             wants = replace(wants, demand_watts=wants.maximum_watts, gain_ratio=1.0)
-        if devices.is_frozen:  # see `PowerDemand.is_fixed`
+        if devices.policy.is_frozen:  # see `PowerDemand.is_fixed`
             wants = replace(wants, gain_ratio=0.0)
-        elif self.power.older_peers:  # they would compute other targets from a gain
+        elif self.power.older_peers:
             wants = replace(wants, gain_ratio=1.0)
         self.execute(self.power.want(wants, now))
 
@@ -148,7 +161,7 @@ class CapLink:
             or now - self._rebalanced_seconds >= REBALANCE_SECONDS
         )
         if devices.cap_watts is None:  # otherwise claims alone could raise limits
-            devices.cap_watts = devices.in_force_watts
+            devices.set_cap(devices.in_force_watts)
         elif is_due and self.pending is None:
             self._rebalanced_seconds, self._arranged_revision = now, revision
             await self.writer.arrange("rebalancing under the same cap")

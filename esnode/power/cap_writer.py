@@ -19,6 +19,7 @@ from esnode.power.limits.external_writers import (
     LimitContested,
     LimitReset,
 )
+from esnode.power.original_store import OriginalStore
 from esnode.power.setter import (
     LimitsRead,
     LimitsSet,
@@ -118,6 +119,16 @@ class CapWriter:
     def _journal_line(self) -> str:
         return "" if self.journal_fault is None else f"power setter: {self.journal_fault}"
 
+    def track_originals(self, store: OriginalStore) -> None:
+        """Persist which limits are this agent's before each write."""
+        self.devices.track_originals(store.originals)
+        self.before_write = store.save
+
+    def report_missing(self, message: str) -> None:
+        """Count a GPU that discovery cannot see as unbounded, until the next discovery."""
+        self.devices.set_unlisted((message,))
+        self.is_any_missing = True
+
     async def discover(self) -> tuple[str, ...]:
         """Discover devices and return the reasons why any cannot be limited."""
         reply = await self._ask(ListRanges())
@@ -129,7 +140,7 @@ class CapWriter:
                 if absence.what.startswith("gpu:")
             }
             self.devices.found(reply.ranges, lost=lost)
-            self.devices.unlisted = tuple(self._unlisted(reply.absent))
+            self.devices.set_unlisted(self._unlisted(reply.absent))
             self.nvml_problem = ""
             if any(absence.code == ReasonCode.NVML_MISSING for absence in reply.absent):
                 supported = [a for a in reply.absent if not a.what.startswith(UNSUPPORTED)]
@@ -210,7 +221,7 @@ class CapWriter:
         `seen` receives the result and start time of each poll. The wait ends as soon as
         `is_overtaken` reports that a lower cap is pending.
         """
-        self.devices.cap_watts = cap_watts
+        self.devices.set_cap(cap_watts)
         await self._order(reason)
         # The result counts as a poll. A write's read-back is not enough: it omits the other
         # devices, and a lower BMC limit hides a write that was ignored.

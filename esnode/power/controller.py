@@ -81,6 +81,7 @@ class PowerController:
         """Why the cluster host cannot start; empty if it is merely still starting."""
         self._hold = NoBudgetHold(means, hardware, lambda: not self._unsettable)
         self._disk_error = ""
+        self._weights: Mapping[str, int] = {}
         self._removed_host: OfflineHost | None = None
         """A removed node's last records. Its retirement may not have reached the disk."""
         self._capped_boot: str | None = None
@@ -114,6 +115,10 @@ class PowerController:
     def static_reason(self) -> str:
         """Why this node does not trade power; otherwise empty."""
         return self.deps.terms.static_reason or self._unsettable
+
+    def share_power(self, weights: Mapping[str, int]) -> None:
+        """Set each GPU's share of the node's cap under contention, from the next tick on."""
+        self._weights = weights
 
     def begin(self, host: ClusterHost) -> None:
         """Attach a newly started cluster host, whose state is still that on disk."""
@@ -322,7 +327,7 @@ class PowerController:
             return
         ledgers = self.deps.ledger_store
         store = await ledgers.in_thread(OriginalStore, ledgers.folder, self.deps.read_boot_id())
-        self.hardware.devices.originals, self.hardware.before_write = store.originals, store.save
+        self.hardware.track_originals(store)
         await store.save()
         nursery.start_soon(store.run)
 
@@ -390,7 +395,7 @@ class PowerController:
         count = sum(part.range.kind == "gpu" for part in writer.devices.parts())
         has_budget = bool(self.deps.rack_state.charters)
         if line := await store.in_thread(check_gpu_count, store.folder, count, has_budget):
-            writer.devices.unlisted, writer.is_any_missing = (line,), True
+            writer.report_missing(line)
 
     async def _discovery_loop(self) -> None:
         while not isinstance(self.hardware, NoPowerHardware):
@@ -549,7 +554,13 @@ class PowerController:
         store = self.deps.ledger_store
         await store.in_thread(record_budget_limits, store.folder, True)
         governor = PowerGovernor(
-            self.deps, self.hardware, host, domain_id, books, may_found=not is_lost
+            self.deps,
+            self.hardware,
+            host,
+            domain_id,
+            books,
+            may_found=not is_lost,
+            weights=lambda: self._weights,
         )
         self.governor = governor
         try:

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING
 
 from cluster.base.structs import dataclass, replace
 from esnode.power.draws import DeviceLoad, DrawTracker
+from esnode.power.limits._policy import CapPolicy, policy_field
 from esnode.power.limits.arbiter import ClaimSource, LimitClaim, arbitrate, narrow
 from esnode.power.limits.external_writers import SETTLE_SECONDS, ExternalWriters, Finding
 from esnode.power.limits.rejected_raises import TRY_WATTS, RejectedRaises
@@ -99,23 +100,40 @@ class PowerDevices:
         """`split` depends only on its immutable arguments, which repeat under a steady load."""
         self._modules: dict[str, tuple[str, int | None]] = {}
         """Each superchip GPU's module, and the module's limit."""
-        self.slot_floor_watts: int | None = None
         self._gpus: Mapping[str, bool] = {}
         self._lost: Mapping[str, str] = {}
         self.unlisted: tuple[str, ...] = ()
         """One message per accelerator that this node has, but no driver lists."""
         self._claims: dict[tuple[ClaimSource, str], LimitClaim] = {}
-        self.weights: Mapping[str, int] = {}  # share under contention; default 1
+        self.policy = CapPolicy()
         self.probe: tuple[str, float] | None = None
         """Unused; kept for compatibility."""
-        self.is_frozen = False
-        """Whether the cap is divided equally, and never above a device's original limit."""
         self.cap_watts: int | None = None
         """The last requested node cap, at the inlet."""
         self.lowered_seconds: float | None = None
         """When a device last accepted a lower limit, or was first seen with one."""
         self.is_raise_waiting = False
         """A raise is waiting for another device to settle."""
+
+    is_frozen = policy_field("is_frozen")
+    slot_floor_watts = policy_field("slot_floor_watts")
+    weights = policy_field("weights")
+
+    def set_policy(self, policy: CapPolicy) -> None:
+        """Plan under this policy from now on."""
+        self.policy = policy
+
+    def set_cap(self, watts: int | None) -> None:
+        """Plan towards this cap at the inlet; None ends the cap."""
+        self.cap_watts = watts
+
+    def set_unlisted(self, messages: Iterable[str]) -> None:
+        """Record the accelerators that the node has, but no driver lists."""
+        self.unlisted = tuple(messages)
+
+    def track_originals(self, originals: "OriginalLimits") -> None:
+        """Respect and maintain the persisted original limits."""
+        self.originals = originals
 
     def claim(self, source: ClaimSource, claims: Mapping[str, LimitClaim]) -> None:
         """Replace all of a source's claims.
@@ -230,11 +248,11 @@ class PowerDevices:
 
         Such a slot was sized before the reserve was scaled, so it keeps the unscaled reserve.
         """
-        if self.slot_floor_watts is None or not (extra := self._extra_reserve_watts()):
+        if self.policy.slot_floor_watts is None or not (extra := self._extra_reserve_watts()):
             return None
         load_watts = sum(entry.minimum_watts for entry in self._ranges.values()) + extra
         needed = round_up(self.efficiency.wall_watts(load_watts + self._uncapped_load.figure_watts))
-        return needed if needed > self.slot_floor_watts else None
+        return needed if needed > self.policy.slot_floor_watts else None
 
     @property
     def lowest_watts(self) -> int:
@@ -462,7 +480,7 @@ class PowerDevices:
         return (*targets, *self._fit(raises, room, now), *self._lowered_again(cap_watts))
 
     def _split(self, cap_watts: int, parts: tuple[NodePart, ...]) -> tuple[Limit, ...]:
-        if not self.is_frozen:
+        if not self.policy.is_frozen:
             return self._cached_split(cap_watts, parts, self.chassis)
         highest = {device: entry.maximum_watts for device, entry in self._ranges.items()}
         return split_equally(cap_watts, parts, self.chassis, highest)
@@ -601,7 +619,7 @@ class PowerDevices:
             demand_watts=demand,
             is_settable=True,
             enforced_watts=self.upper_bound_watts(device),
-            weight=self.weights.get(device, 1),
+            weight=self.policy.weights.get(device, 1),
             curve=curve,
             requested_watts=self.pending_lower_watts(device),
         )
@@ -610,7 +628,7 @@ class PowerDevices:
         """Narrow a range to the lowest claim and the original limit."""
         claims = self._claims_on(limits.device, is_free=is_free)
         original = self.original_watts(limits.device)
-        may_exceed = self._may_exceed_originals and not self.is_frozen
+        may_exceed = self._may_exceed_originals and not self.policy.is_frozen
         if original is not None and original < limits.maximum_watts and not (is_free or may_exceed):
             claims.append(LimitClaim(source=ClaimSource.OTHER, watts=original))
         if module_watts := self._module_watts(limits.device):  # a higher limit would be wasted

@@ -1,4 +1,4 @@
-"""Tracks device draw from limit polls (five per second) and telemetry snapshots.
+"""Tracks device draw from limit polls (one to five per second) and telemetry snapshots.
 
 Decisions use polls if a device reports its draw in them. Comparisons with the node meter use
 snapshots, which sample meter and devices together.
@@ -92,6 +92,10 @@ class DrawTracker:
             for gpu, request in requests.items()
             if gpu in self._forecasts
         }
+
+    def set_lending(self, *, is_lending: bool) -> None:
+        """Record whether other nodes can borrow unused reserves."""
+        self.is_lending = is_lending
 
     def set_uses(self, uses: Mapping[str, GpuUse]) -> None:
         """Record each GPU's job. A server keeps its reserve, and an ended job leaves no demand."""

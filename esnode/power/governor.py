@@ -8,7 +8,7 @@ removed or restored, or its rack leaves a domain or returns; the next one starts
 import itertools
 import random
 from collections import deque
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
 
 import trio
@@ -21,7 +21,7 @@ from cluster.gossip.effects import Deliver
 from cluster.gossip.messages import Application
 from cluster.identity.keyring import Ed25519Verifier
 from cluster.node.host import ClusterHost
-from cluster.rack.actuator import RAISE_WATTS_MIN, Actuator, GateClosed, GateOpened, HardwareRefused
+from cluster.rack.actuator import Actuator, GateClosed, GateOpened, HardwareRefused
 from cluster.rack.domain_ids import is_rack_domain
 from cluster.rack.equal_shares import static_watts
 from cluster.rack.freeze import Freeze, active_freezes, freeze_of
@@ -47,6 +47,7 @@ from esnode.power.cap_link import REBALANCE_SECONDS, CapLink
 from esnode.power.cap_writer import CapWriter
 from esnode.power.dependencies import PowerDependencies, log
 from esnode.power.ledger_audit import describe_entry
+from esnode.power.limits._policy import CapPolicy
 from esnode.power.metering import rack_reading
 from esnode.power.offline import OfflineHost
 from esnode.power.rack_state import Rows, floor_of
@@ -84,16 +85,18 @@ class PowerGovernor:
         books: Mapping[PowerDomainId, LedgerState],
         *,
         may_found: bool,
+        weights: Callable[[], Mapping[str, int]] = dict,
     ) -> None:
         deps = self._deps = means
-        self._hardware = hardware
         self._host = host
         self._domain_id = currency
         self.identity = host.keys.identity
         self._node_id: NodeId = self.identity.node_id
         devices = hardware.devices
         floor = floor_of(deps.rack_state.charters.values(), self._node_id)
-        self._slot_floor = devices.slot_floor_watts = floor
+        self._slot_floor, self._weights = floor, weights
+        self.freeze: Freeze | None = None
+        devices.set_policy(self._policy())  # the node's range depends on its floor
         self._standing = deps.rack_state.removed, deps.rack_state.readmitted
         self.floor_watts = devices.lowest_watts if floor is None else floor
         """AC watts. A node without a slot uses its lowest enforceable cap."""
@@ -127,8 +130,6 @@ class PowerGovernor:
             decide_seconds=DECIDE_SECONDS,
             awaits_configs=not all(map(is_rack_domain, deps.rack_state.charters)),
         )
-        self.freeze: Freeze | None = None
-        self._read_freeze()
         self._link = CapLink(
             writer=hardware,
             power=self.power,
@@ -141,6 +142,7 @@ class PowerGovernor:
             wake=lambda: self._cap_requested.set(),
             on_write=self._audit_write,
         )
+        self._read_freeze()
 
     def _public_key_of(self, node_id: NodeId) -> bytes | None:
         identity = self._host.peer.roster.identity_of(node_id)
@@ -171,8 +173,15 @@ class PowerGovernor:
 
     def _read_freeze(self) -> None:
         self.freeze = freeze_of(active_freezes(self._host.peer.roster.log), self.identity.rack)
-        self._hardware.devices.is_frozen = self.freeze is not None
-        self.actuator.raise_watts_min = 1 if self.freeze else RAISE_WATTS_MIN
+        self._link.apply(self._policy())
+
+    def _policy(self) -> CapPolicy:
+        return CapPolicy(
+            is_frozen=self.freeze is not None,
+            weights=self._weights(),
+            slot_floor_watts=self._slot_floor,
+            older_peers=self._deps.rack_state.older_peers(),
+        )
 
     def _constrain(self) -> None:
         """Bound the cap by the node's own limit and, if frozen, by each domain's static cap."""
@@ -346,7 +355,7 @@ class PowerGovernor:
     def tick(self, snapshot: Snapshot, rows: Rows) -> None:
         """Process the latest snapshot and peer ledger rows. Called every second."""
         deps, now = self._deps, self._deps.clock()
-        self.power.older_peers = deps.rack_state.older_peers()
+        self._link.apply(self._policy())
         for line in self._link.observe(snapshot):
             deps.alarm(line, is_standing=True)
         for domain_id, row in rows:
@@ -408,8 +417,7 @@ class PowerGovernor:
             case SendMessage():
                 self._send(effect)
             case SetCap():
-                self._link.pending = effect
-                self._cap_requested.set()
+                self._link.request(effect)
             case PowerAlarm(line=line, is_listed=True):
                 deps.alarm(line, is_standing=True)  # the domain's status lists it while it applies
             case EmergencyChanged(reason=reason, witness=witness) if witness is not None:

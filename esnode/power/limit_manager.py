@@ -131,7 +131,7 @@ class LimitManager:
             await writer.poll()
             self._share_originals(writer)
             limits = devices.restored_limits()
-            devices.cap_watts = None
+            devices.set_cap(None)
             await writer.write(limits, reason)
             written = {limit.device for limit in limits}
             for device in written - self.table.gpus.keys():

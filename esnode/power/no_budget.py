@@ -123,7 +123,7 @@ class NoBudgetHold:
             if was_held and not await store.in_thread(has_budget_limits, store.folder):
                 limits = writer.devices.restored_limits()  # the hold may be an earlier agent's
             if limits:
-                writer.devices.cap_watts = None
+                writer.devices.set_cap(None)
                 await writer.write(limits, "no power budget applies")
                 await store.in_thread(record_held_limits, store.folder, False)
             for limit in limits:

@@ -152,7 +152,7 @@ class CappingNode(PowerNode, ABC):
         self._carry_out(power.start(self.now))
 
     def _set_cap(self, request: SetCap) -> None:
-        self._link.pending = request
+        self._link.request(request)
 
     def _poll_limit(self) -> None:
         """Do nothing: `_enforce` polls on its own schedule."""

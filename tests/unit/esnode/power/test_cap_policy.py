@@ -2,6 +2,7 @@
 
 import pytest
 
+from esnode.power.limits._policy import CapPolicy
 from esnode.power.limits.serving_reserve import ReserveRequest
 from tests.simulation.test_power_defects import rack_of
 
@@ -12,17 +13,13 @@ def bursty(tmp_path):
     return rack_of(tmp_path, lambda at: [700, 70, 700, 700])
 
 
-def apply(node, *, is_frozen=False, older_peers=()):
-    node._link.writer.devices.is_frozen, node.power.older_peers = is_frozen, older_peers
-
-
 @pytest.mark.parametrize("is_frozen", [False, True])
 @pytest.mark.parametrize("has_reserve", [False, True])
 def test_node_lends_only_with_a_reserve_and_without_a_freeze(bursty, has_reserve, is_frozen):
     rack, node = bursty
     requests = {"gpu1": ReserveRequest(reason="a test")} if has_reserve else {}
     node._link.writer.devices.draws.set_reserves(requests)
-    apply(node, is_frozen=is_frozen)
+    node._link.apply(CapPolicy(is_frozen=is_frozen))
     rack.world.run_until(12)
 
     assert node.power.may_lend == (has_reserve and not is_frozen)
@@ -31,7 +28,7 @@ def test_node_lends_only_with_a_reserve_and_without_a_freeze(bursty, has_reserve
 def test_gain_is_neutral_beside_older_peers_and_zero_while_frozen(bursty):
     (rack, node), gains = bursty, []
     for policy in ({}, {"older_peers": tuple(rack.nodes)[1:]}, {"is_frozen": True}):
-        apply(node, **policy)
+        node._link.apply(CapPolicy(**policy))
         rack.world.run_until(rack.world.now + 10)
         gains.append(node.power.view(node.now).wants.gain_ratio)
 

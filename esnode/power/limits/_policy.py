@@ -1,0 +1,28 @@
+"""Everything but readings and claims that decides how a node plans its limits."""
+
+from collections.abc import Collection, Mapping
+from dataclasses import field
+
+from cluster.base.ids import NodeId
+from cluster.base.structs import dataclass, replace
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class CapPolicy:
+    """The planner's input from other features. The governor builds one on each tick."""
+
+    is_frozen: bool = False
+    """The cap is divided equally, and never above a device's original limit."""
+    weights: Mapping[str, int] = field(default_factory=dict)
+    """Each device's share under contention; 1 by default."""
+    slot_floor_watts: int | None = None
+    older_peers: Collection[NodeId] = ()
+    """Peers that would compute other targets from a gain."""
+
+
+def policy_field(name: str) -> property:
+    """Return a released attribute that is now a field of its owner's `policy`."""
+    return property(
+        lambda owner: getattr(owner.policy, name),
+        lambda owner, value: owner.set_policy(replace(owner.policy, **{name: value})),
+    )
