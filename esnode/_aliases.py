@@ -1189,6 +1189,7 @@ NAMES: dict[str, dict[str, str]] = {
         "STANDING_SECONDS": "ONGOING_ALARM_SECONDS",
     },
     "esnode.power.devices": {
+        "DeviceView": "esnode.power._device_views:DeviceView",
         "Devices": "PowerDevices",
     },
     "esnode.power.draws": {

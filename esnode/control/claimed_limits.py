@@ -7,9 +7,9 @@ from collections.abc import Mapping
 from pathlib import Path
 
 from cluster.base.structs import dataclass
+from esnode.power._device_views import DeviceView
 from esnode.power.controller import PowerController
 from esnode.power.dependencies import NoPowerHardware
-from esnode.power.devices import DeviceView
 from esnode.power.limits.arbiter import ClaimSource
 
 

@@ -17,13 +17,13 @@ from cluster.node.host import ClusterHost
 from cluster.rack.domain_ids import rack_domain_id
 from cluster.rack.ledger.state import LedgerState
 from cluster.rack.model import NodeState
-from cluster.rack.regulator import BudgetControl
 from cluster.rack.units import PowerDomainId
+from esnode.power._discovery import DeviceDiscovery
+from esnode.power._gossip_state import gossiped_power
+from esnode.power._ledger_loader import LedgerLoader
 from esnode.power._mode import OFFLINE, Budget, governed_fault
 from esnode.power.audit import sync_gate_file
 from esnode.power.boot_records import (
-    check_gpu_count,
-    has_budget_limits,
     has_gate_file,
     record_budget_limits,
     was_capped_this_boot,
@@ -41,7 +41,6 @@ from esnode.power.offline import OfflineHost, OfflinePeer, open_offline_host
 from esnode.power.original_store import OriginalStore
 from esnode.power.rack_state import floor_of
 from esnode.power.reset import ResetTokens
-from esnode.power.truncation import fit_state
 from esnode.readings.snapshot import Snapshot
 
 READ_AGAIN_SECONDS = 10.0
@@ -73,13 +72,12 @@ class PowerController:
         self.hardware = hardware
         self.limits = LimitManager(self)
         self.uncapped_draws = UncappedDraws()
-        self._unsettable = ""
-        """Why no device supports limits; otherwise empty."""
+        self._discovery = DeviceDiscovery(means, hardware, self._on_devices_found)
         self.governor: PowerGovernor | None = None
         self.host: ClusterHost | None = None
         self.host_error = ""
         """Why the cluster host cannot start; empty if it is merely still starting."""
-        self._hold = NoBudgetHold(means, hardware, lambda: not self._unsettable)
+        self._hold = NoBudgetHold(means, hardware, lambda: not self._discovery.unsettable_reason)
         self._disk_error = ""
         self._weights: Mapping[str, int] = {}
         self._removed_host: OfflineHost | None = None
@@ -91,10 +89,9 @@ class PowerController:
         self._wakeup = trio.Event()
         self._persistence_warnings: tuple[str, ...] = ()
         """Warnings for GPUs without persistence mode."""
-        self._named: frozenset[PowerDomainId] = frozenset()
-        """Domains in which the on-disk operator log gave this node shares at host start."""
-        self._is_folder_intact = False
         self.reset_tokens = ResetTokens(means.rng)
+        self._ledgers = LedgerLoader(means, self.reset_tokens)
+        self._is_folder_intact = False
         means.record(is_observing=means.terms.is_observing, static_reason=self.static_reason)
 
     @property
@@ -114,7 +111,7 @@ class PowerController:
     @property
     def static_reason(self) -> str:
         """Why this node does not trade power; otherwise empty."""
-        return self.deps.terms.static_reason or self._unsettable
+        return self.deps.terms.static_reason or self._discovery.unsettable_reason
 
     def share_power(self, weights: Mapping[str, int]) -> None:
         """Set each GPU's share of the node's cap under contention, from the next tick on."""
@@ -127,7 +124,7 @@ class PowerController:
         self.deps.record(is_connected=True)
         self.deps.rack_state.forget()
         self.deps.rack_state.read_charters(host, rack_domain(host))
-        self._named = self._founded_domains(host)
+        self._ledgers.expect_founded(host)
         self._host_changed.set()
 
     def end(self, trouble: str = "") -> None:
@@ -162,20 +159,17 @@ class PowerController:
         rows = [] if host is None else self.deps.rack_state.record_peer_states(host, now)
         with self.deps.guard("meters"):
             self.deps.meters.tick(snapshot, host, self.deps.rack_state, now)
-        if not isinstance(self.hardware, NoPowerHardware):
-            self._monitor_devices(self.hardware.devices, snapshot)
-        if self.governor is not None:
-            self.governor.tick(snapshot, rows)
-            if any(map(self.reset_tokens.is_due, self.deps.rack_state.charters.values())):
-                self.governor.request_restart()
-        elif not isinstance(self.hardware, NoPowerHardware):
-            self.deps.demand_estimator.take(
-                snapshot, self.hardware.devices, is_settled=False, now=now
-            )
+        if writer := self.limits.writer:
+            self._monitor_devices(writer.devices, snapshot)
+            if governor := self.governor:
+                governor.tick(snapshot, rows)
+                self._record_faults(governor, writer)
+                if any(map(self.reset_tokens.is_due, self.deps.rack_state.charters.values())):
+                    governor.request_restart()
+            else:
+                self.deps.demand_estimator.take(snapshot, writer.devices, is_settled=False, now=now)
         if self._is_cap_confirmed:
             self._capped_boot = self.deps.read_boot_id()
-        if self.governor is not None and isinstance(self.hardware, CapWriter):
-            self._record_faults(self.governor, self.hardware)
         for line in self._standing():
             self.deps.alarm(line, is_standing=True)
 
@@ -227,33 +221,9 @@ class PowerController:
 
     def with_power_state(self, state: NodeState) -> NodeState:
         """Add this node's cap and ledger rows to its gossip state."""
-        governor, host, now = self.governor, self.host, self.deps.clock()
-        state = replace(
-            self._with_bounds(state),
-            is_power_unset=bool(self.unset_reason),
-            supports_layout_changes=True,
-            supports_nested_domains=True,
-            budget_control=governor.power.budget_control(now) if governor else BudgetControl.CAP,
-            meters=self.deps.meters.reports,
-            domain_meters=self.deps.meters.domain_reports,
-        )
-        if (draw := self.deps.demand_estimator.draw).age_seconds is not None:
-            state = replace(
-                state,
-                power_draw_watts=draw.watts,
-                power_draw_source=draw.source,
-                is_power_draw_estimated=draw.is_estimated,
-                power_draw_age_seconds=draw.age_seconds,
-            )
-        if governor is not None:
-            in_force = governor.actuator.view(now).in_force_watts
-            cap = None if in_force is None else float(governor.floor_watts + in_force)
-            state = replace(
-                state, power_cap_watts=cap, acknowledged_changes=governor.power.acknowledged
-            )
-            state = fit_state(state, governor.power.rows(now))
-        elif state.meters or state.domain_meters:
-            state = fit_state(state, ())
+        state = replace(state, is_power_unset=bool(self.unset_reason))
+        state = gossiped_power(state, self.deps, self.limits.writer, self.governor)
+        host, now = self.host, self.deps.clock()
         if host is not None:
             identity = host.keys.identity
             self.deps.rack_state.record_local_state(identity.name, identity.node_id, state, now)
@@ -283,19 +253,6 @@ class PowerController:
         is_confirmed = self._capped_boot == self.deps.read_boot_id()
         return "" if is_confirmed else self.gate_fault or _UNCONFIRMED
 
-    def _with_bounds(self, state: NodeState) -> NodeState:
-        """Add the node's lowest enforceable cap and maximum draw."""
-        if isinstance(self.hardware, NoPowerHardware) or not self.hardware.devices.names:
-            return state
-        devices = self.hardware.devices
-        if devices.unlisted:
-            return state
-        return replace(
-            state,
-            power_lowest_watts=float(devices.lowest_watts) if devices.is_any_settable else None,
-            power_highest_watts=float(devices.highest_watts),
-        )
-
     async def run(self) -> None:
         """Control this node's power until cancelled."""
         deps, store, boot_id = self.deps, self.deps.ledger_store, self.deps.read_boot_id()
@@ -308,7 +265,7 @@ class PowerController:
             nursery.start_soon(
                 sync_gate_file, deps.gate, store.folder, deps.read_boot_id, self._record_disk_error
             )
-            await self._discover()
+            await self._discovery.discover()
             nursery.start_soon(self._discovery_loop)
             while True:
                 self._host_changed = trio.Event()
@@ -342,7 +299,7 @@ class PowerController:
         try:
             holds_any = await store.in_thread(store.holds_any)
             if holds_any or deps.terms.budget_racks:
-                await self._discover()
+                await self._discovery.discover()
                 async with trio.open_nursery() as nursery:
                     nursery.start_soon(self._discovery_loop)
                     await self._hold.hold(reason)
@@ -367,49 +324,18 @@ class PowerController:
             )
             nursery.cancel_scope.cancel()
 
-    async def _discover(self) -> None:
-        """Discover devices, and restart the governor if there are new ones."""
-        if isinstance(self.hardware, NoPowerHardware):
-            self._unsettable = self.hardware.reason
-            self.deps.record(static_reason=self.static_reason)
-            return
-        before, was_static = len(self.hardware.devices.parts()), bool(self._unsettable)
-        absent = await self.hardware.discover()
-        devices = self.hardware.devices
-        await self._check_gpu_count(self.hardware)
-        self._unsettable = ""
-        if not devices.is_any_settable:
-            self._unsettable = absent[0] if absent else "no device supports power limits"
+    def _on_devices_found(self, has_new: bool, has_become_settable: bool) -> None:
         self.deps.record(static_reason=self.static_reason)
-        if self.governor is not None and len(devices.parts()) > before:
-            self.governor.request_restart()  # restart with all devices
-        elif was_static and not self._unsettable:
+        if self.governor is not None and has_new:
+            self.governor.request_restart()
+        elif has_become_settable:
             self._governor_scope.cancel()
             self._host_changed.set()
 
-    async def _check_gpu_count(self, writer: CapWriter) -> None:
-        """Count a GPU that has vanished from the bus as unbounded: it may return uncapped."""
-        if writer.error is not None or writer.devices.unlisted:
-            return
-        store = self.deps.ledger_store
-        count = sum(part.range.kind == "gpu" for part in writer.devices.parts())
-        has_budget = bool(self.deps.rack_state.charters)
-        if line := await store.in_thread(check_gpu_count, store.folder, count, has_budget):
-            writer.report_missing(line)
-
     async def _discovery_loop(self) -> None:
-        while not isinstance(self.hardware, NoPowerHardware):
-            due = self.deps.clock() + DISCOVER_SECONDS
-            while self.deps.clock() < due:
-                await trio.sleep(DISCOVER_SOON_SECONDS)
-                # An unresponsive GPU is unbounded, so report it to the rack promptly.
-                is_silent = self.hardware.devices.in_force_watts is None
-                is_silent = is_silent and not self.hardware.is_driver_busy
-                if self._unsettable or self.hardware.is_any_missing or is_silent:
-                    break
-                if self.governor is None:  # which polls by itself
-                    await self.hardware.poll()
-            await self._discover()
+        await self._discovery.run(
+            DISCOVER_SECONDS, DISCOVER_SOON_SECONDS, lambda: self.governor is not None
+        )
 
     async def _start_offline(self) -> None:
         """Without a host, enforce the cap from the local ledger if it may hold shares."""
@@ -443,22 +369,17 @@ class PowerController:
 
     async def _run_governors(self, host: ClusterHost | OfflineHost) -> None:
         deps, domain_id = self.deps, rack_domain(host)
-        if self.static_reason or isinstance(self.hardware, NoPowerHardware):
+        if self.static_reason:
             await self._run_static(host, domain_id)
         while True:
             self._wakeup = trio.Event()
             try:
-                books, is_lost = await self._read_ledgers(host, domain_id)
-                if await self._complete_resets(books):
-                    continue
-                deps.rack_state.read_charters(host, domain_id)
-                if await self._replace_void_ledgers(books):
-                    continue
+                books, is_lost = await self._ledgers.load(
+                    host, domain_id, is_folder_intact=self._is_folder_intact
+                )
             except LedgerUnusable as error:
                 await self._wait_unusable(str(error))
                 continue
-            self._named = frozenset()  # from now on, a missing log may belong to a new domain
-            books = {key: book for key, book in books.items() if key not in deps.rack_state.removed}
             if not deps.rack_state.charters and not any(state.is_open for state in books.values()):
                 await self._wait_for_budget(host)
                 continue
@@ -482,48 +403,6 @@ class PowerController:
             )
             deps.record(budget=Budget.WATCHED, has_ledger=has_ledger, has_capped_slot=has_slot)
             await self._wakeup.wait()
-
-    async def _read_ledgers(
-        self, host: ClusterHost | OfflineHost, domain_id: PowerDomainId
-    ) -> tuple[Mapping[PowerDomainId, LedgerState], bool]:
-        store, named = self.deps.ledger_store, self._named
-        if self._is_folder_intact:
-            # A node that only observed, or could set no limit, has yet to create these ledgers.
-            # One that it did create has left a marker.
-            has_governed = await store.in_thread(has_budget_limits, store.folder)
-            named &= {domain_id} if has_governed else set()
-        ledgers = await store.in_thread(store.begin, host.keys.identity.node_id, domain_id, named)
-        self.error = ""
-        for note in ledgers.notes:
-            self.deps.alarm(note)
-        # Skip ledgers that were never started.
-        initialized = {
-            power_domain_id: state
-            for power_domain_id, state in ledgers.books.items()
-            if state.incarnation
-        }
-        return initialized, ledgers.is_lost
-
-    async def _complete_resets(self, books: Mapping[PowerDomainId, LedgerState]) -> bool:
-        """Replace the ledgers whose reset is complete, and return whether there were any."""
-        store, tokens = self.deps.ledger_store, self.reset_tokens
-        due = list(filter(tokens.is_due, self.deps.rack_state.charters.values()))
-        for config in due:
-            if state := tokens.redeem(config, books.get(config.domain_id)):
-                await store.in_thread(store.replace, state)
-        return bool(due)
-
-    async def _replace_void_ledgers(self, books: Mapping[PowerDomainId, LedgerState]) -> bool:
-        """Empty the ledgers from before this node left a domain; return whether there were any."""
-        store = self.deps.ledger_store
-        void = [
-            LedgerState(node_id=old.node_id, currency=domain_id, incarnation=old.incarnation)
-            for domain_id, epoch in self.deps.rack_state.readmitted.items()
-            if (old := books.get(domain_id)) and old.epoch and old.epoch < epoch
-        ]
-        for state in void:
-            await store.in_thread(store.replace, state)
-        return bool(void)
 
     async def _wait_unusable(self, line: str) -> None:
         self.deps.record(budget=Budget.EXPECTED, ledger_error=line)
@@ -550,7 +429,7 @@ class PowerController:
     ) -> None:
         assert not isinstance(self.hardware, NoPowerHardware)
         self._hold.forget()
-        await self._check_gpu_count(self.hardware)
+        await self._discovery.check_gpu_count(self.hardware)
         store = self.deps.ledger_store
         await store.in_thread(record_budget_limits, store.folder, True)
         governor = PowerGovernor(
@@ -582,15 +461,6 @@ class PowerController:
             self.deps.rack_state.read_charters(host, domain_id)
             if until():
                 return
-
-    def _founded_domains(self, host: ClusterHost) -> frozenset[PowerDomainId]:
-        """Return the domains whose genesis gave this node shares."""
-        local_id = host.keys.identity.node_id
-        return frozenset(
-            domain_id
-            for domain_id, config in self.deps.rack_state.charters.items()
-            if any(node_id == local_id and shares for node_id, shares in config.genesis.shares)
-        )
 
 
 def rack_domain(host: ClusterHost | OfflineHost) -> PowerDomainId:

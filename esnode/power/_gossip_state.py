@@ -1,0 +1,56 @@
+"""What a node tells its peers about its power: range, draw, cap, meters and ledger reports."""
+
+from cluster.base.structs import replace
+from cluster.rack.model import NodeState
+from cluster.rack.regulator import BudgetControl
+from esnode.power.cap_writer import CapWriter
+from esnode.power.dependencies import PowerDependencies
+from esnode.power.devices import PowerDevices
+from esnode.power.governor import PowerGovernor
+from esnode.power.truncation import fit_state
+
+
+def gossiped_power(
+    state: NodeState,
+    deps: PowerDependencies,
+    writer: CapWriter | None,
+    governor: PowerGovernor | None,
+) -> NodeState:
+    """Return the state with its power fields."""
+    now = deps.clock()
+    state = replace(
+        _with_bounds(state, writer.devices) if writer else state,
+        supports_layout_changes=True,
+        supports_nested_domains=True,
+        budget_control=governor.power.budget_control(now) if governor else BudgetControl.CAP,
+        meters=deps.meters.reports,
+        domain_meters=deps.meters.domain_reports,
+    )
+    if (draw := deps.demand_estimator.draw).age_seconds is not None:
+        state = replace(
+            state,
+            power_draw_watts=draw.watts,
+            power_draw_source=draw.source,
+            is_power_draw_estimated=draw.is_estimated,
+            power_draw_age_seconds=draw.age_seconds,
+        )
+    if governor is not None:
+        in_force = governor.actuator.view(now).in_force_watts
+        cap = None if in_force is None else float(governor.floor_watts + in_force)
+        state = replace(
+            state, power_cap_watts=cap, acknowledged_changes=governor.power.acknowledged
+        )
+        state = fit_state(state, governor.power.rows(now))
+    elif state.meters or state.domain_meters:
+        state = fit_state(state, ())
+    return state
+
+
+def _with_bounds(state: NodeState, devices: PowerDevices) -> NodeState:
+    if devices.unlisted or not devices.names:
+        return state
+    return replace(
+        state,
+        power_lowest_watts=float(devices.lowest_watts) if devices.is_any_settable else None,
+        power_highest_watts=float(devices.highest_watts),
+    )
