@@ -49,6 +49,7 @@ from esnode.migration.service import MigrationService, why_closed
 from esnode.power.controller import PowerController
 from esnode.runtime.clock import boottime_seconds, unix_seconds
 from esnode.runtime.state_file import StateFile
+from esnode.workloads._cluster_hooks import ClusterHooks
 from esnode.workloads.ids import JobId
 from esnode.workloads.local_scheduler import LocalScheduler
 from esnode.workloads.manager import WorkloadManager
@@ -76,7 +77,9 @@ def make_migration_service(
     )
     checkpoints, offers, serving = _checkpoint_transfer(config, work, placer, peers, state_folder)
     answering = _inbound(config, work, placer, peers, checkpoints, tell)
+    recovery: RecoveryPlanner
     ownership = OwnershipMonitor(
+        backup_of=lambda job: recovery.store.latest(job),
         work=work,
         neighbours=peers,
         unix_clock=unix_seconds,
@@ -169,13 +172,18 @@ def make_migration_service(
         recovery=recovery,
         gpus=gpus,
     )
-    # These services are built from the workload manager, so they cannot be its arguments.
-    placer.refusals = partial(_excluded_gpus, monitor, acting)
-    placer.why_held_back = migration.why_held_back
-    placer.pace_elsewhere = scheduler.pace_elsewhere
-    work.deps.power_shortfall = monitor.power_shortfall
-    work.deps.cluster_wait_reason = scheduler.wait_reason
-    work.deps.lay_out = checkpoints.lay_out
+    hooks = ClusterHooks(
+        excluded_gpus=partial(_excluded_gpus, monitor, acting),
+        why_held_back=migration.why_held_back,
+        speed_elsewhere=scheduler.pace_elsewhere,
+        power_shortfall=monitor.power_shortfall,
+        wait_reason=scheduler.wait_reason,
+        restore_checkpoint=checkpoints.lay_out,
+        wait_for_backup=backups.wait,
+        backup_of=backups.status,
+    )
+    placer.attach(hooks)
+    work.deps.attach(hooks)
     peering.more_answers |= _rpc_handlers(answering, ownership, replacer, staying, listing)
     peering.more_answers |= {CHECKPOINT_RPC: serving.answer, GPU_LIST_RPC: gpus.answer}
     peering.more_answers[drain_plan.REQUEST] = lambda requester, body: drain_plan.answer_peer(
@@ -193,9 +201,6 @@ def _backups(
     store = BackupStore(ownership=ownership, admission=admission, roster=peers.roster)
     planner = RecoveryPlanner(store=store, admission=replace(admission, why_closed=lambda: ""))
     sender = BackupSender(work=ownership.work, peers=peers)
-    ownership.backup_of = store.latest
-    ownership.work.deps.wait_for_backup = sender.wait
-    ownership.work.deps.backup_of = sender.status
 
     async def back_up(requester: NodeIdentity, body: bytes) -> Iterable[bytes]:
         if WORK not in requester.roles:

@@ -75,8 +75,7 @@ def make_scheduler(
         describe_own_limit=describe_own_limit,
         is_own_limit_binding=is_own_limit_binding,
     )
-    power.deps.demand_estimator.power_class = service.power_class
-    power.deps.demand_estimator.gpu_gangs = service.gpu_gangs
+    power.deps.demand_estimator.attach_scheduler(service)
     migration.listing.scheduler_jobs = partial(status.listed_jobs, service)
     migration.is_used_by_scheduler = service.is_in_use
     migration.scheduler_migrations = partial(status.describe_migrations, service)

@@ -53,7 +53,9 @@ def make_workloads(
 ) -> WorkloadManager:
     """Build the workload manager, without I/O."""
     journal = JobJournal(state_folder, unix_seconds)
+    workloads: WorkloadManager
     placer = LocalScheduler(
+        saved_at=lambda job: workloads.saved_at(job),
         curves=LearnedCurves(power.uncapped_draws),
         node=partial(_node_name, power),
         power=partial(_power_headroom, power),
@@ -84,9 +86,8 @@ def make_workloads(
         is_own_limit_binding=is_own_limit_binding,
     )
     workloads = WorkloadManager(deps)
-    placer.saved_at = workloads.saved_at
-    power.deps.demand_estimator.promised_watts = lambda: extra_watts(
-        workloads.job_table, workloads.snapshot
+    power.deps.demand_estimator.attach_jobs(
+        lambda: extra_watts(workloads.job_table, workloads.snapshot)
     )
     return workloads
 

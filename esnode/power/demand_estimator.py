@@ -6,6 +6,7 @@ alike, so the result approximates a split of the whole rack's power over all its
 
 from collections.abc import Callable, Iterable, Mapping
 from math import ceil, exp, inf
+from typing import Protocol
 
 from cluster.rack.rows import GAIN_RATIO_MIN, PowerDemand
 from esnode.power.devices import PowerDevices
@@ -20,6 +21,11 @@ _LEVEL_SECONDS = 4.0
 _LEVEL_RATIO_MIN = 0.15
 """Near the lowest limits, the gain would be a ratio of two tiny numbers."""
 _CHANGE_RATIO = 0.025
+
+
+class _SchedulerHooks(Protocol):
+    def power_class(self) -> tuple[int, str]: ...
+    def gpu_gangs(self) -> Mapping[str, str] | None: ...
 
 
 class NodeDemandEstimator:
@@ -38,6 +44,14 @@ class NodeDemandEstimator:
         self.promised_watts = promised_watts
         """Power reserved for jobs above the devices' minimum limits."""
         self.draw = NodeDraw(watts=None, source="", is_estimated=True)
+
+    def attach_jobs(self, promised_watts: Callable[[], int]) -> None:
+        """Include the power that this agent's jobs have reserved."""
+        self.promised_watts = promised_watts
+
+    def attach_scheduler(self, scheduler: _SchedulerHooks) -> None:
+        """Take the node's priority and gangs from Slurm or Kubernetes."""
+        self.power_class, self.gpu_gangs = scheduler.power_class, scheduler.gpu_gangs
 
     def take(
         self, snapshot: Snapshot, devices: PowerDevices, *, is_settled: bool, now: float

@@ -8,6 +8,7 @@ from cluster._compat import FieldAlias
 from cluster.base.structs import dataclass
 from esnode.power.gate import WorkloadGate
 from esnode.runtime.clock import monotonic_seconds
+from esnode.workloads._cluster_hooks import ClusterHooks
 from esnode.workloads.adapters import Adapter
 from esnode.workloads.decisions import JobScheduler, PreemptionGuardrails
 from esnode.workloads.engine_health import EngineHealth
@@ -70,3 +71,9 @@ class WorkloadDependencies:
     cluster_wait_reason: Callable[[Job, str], str] = lambda job, local_reason: ""
     """Why no node starts a queued job, given this node's reason; empty if unknown."""
     scheduler = FieldAlias[JobScheduler]("placer")
+
+    def attach(self, hooks: ClusterHooks) -> None:
+        """Replace the defaults of a node without cluster services."""
+        self.power_shortfall, self.cluster_wait_reason = hooks.power_shortfall, hooks.wait_reason
+        self.wait_for_backup, self.backup_of = hooks.wait_for_backup, hooks.backup_of
+        self.lay_out = hooks.restore_checkpoint

@@ -7,6 +7,7 @@ from typing import Any
 
 from cluster.base.structs import dataclass, replace
 from esnode.readings.snapshot import Snapshot
+from esnode.workloads._cluster_hooks import ClusterHooks
 from esnode.workloads.adapters import JobAllocation
 from esnode.workloads.decisions import PreemptionRequest, ScheduledStart, SchedulingResult
 from esnode.workloads.ids import JobId
@@ -80,6 +81,11 @@ class LocalScheduler:
     """The node on which capacity is being freed for each job."""
     _latest: tuple[Sequence[ResourceRequest], Sequence[Decision]] = ((), ())
     """The requests and decisions of the last pass."""
+
+    def attach(self, hooks: ClusterHooks) -> None:
+        """Replace the defaults of a node without cluster services."""
+        self.refusals, self.why_held_back = hooks.excluded_gpus, hooks.why_held_back
+        self.pace_elsewhere = hooks.speed_elsewhere
 
     def freed(self, gpus: Sequence[str], now_unix_seconds: float) -> None:
         """Mark GPUs as confirmed free, overriding older telemetry."""
