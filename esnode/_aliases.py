@@ -1701,6 +1701,7 @@ MEMBERS: dict[str, dict[str, dict[str, str]]] = {
             "acting": "executor",
             "heat": "thermal_monitor",
             "moves": "migration",
+            "own_acts": "local_controllers",
             "peering": "cluster_service",
         },
     },
@@ -1762,8 +1763,8 @@ MEMBERS: dict[str, dict[str, dict[str, str]]] = {
             "trouble": "error",
         },
     },
-    "esnode.power.devices": {
-        "PowerDevices": {"foreign": "external_writers", "may_show": "upper_bound_watts"},
+    "esnode.power._device_states": {
+        "DeviceStates": {"foreign": "external_writers", "may_show": "upper_bound_watts"},
     },
     "esnode.power.draws": {
         "DrawTracker": {
@@ -1796,6 +1797,7 @@ MEMBERS: dict[str, dict[str, dict[str, str]]] = {
             "hear_row": "handle_report",
             "hear_states": "record_peer_states",
             "mates": "peer_reports",
+            "read_charters": "read_domain_configs",
         },
     },
     "esnode.readings.gpu": {

@@ -15,6 +15,7 @@ from typing import TypeVar
 import structlog
 import trio
 
+from cluster._compat import FieldAlias
 from cluster.base.files import CredentialsError
 from cluster.base.structs import dataclass
 from esnode.control.audit import AuditFailed, AuditJournal
@@ -86,6 +87,8 @@ class Clocks:
 
 class ActionExecutor:
     """Authorizes and audits this node's automatic actions. Does no I/O before `run`."""
+
+    status_sections = FieldAlias[dict[str, Callable[[], object]]]("more")
 
     def __init__(
         self,

@@ -71,9 +71,9 @@ class Insights:
             )
         self._aiops_api = aiops_api.AiopsApi(self.aiops, peers)
         self.stop_notices = StopNotices(cluster.events, peers, cluster.publish_stop)
-        cluster.more_answers[STOP_NOTICE_RPC] = self.stop_notices.answer
-        cluster.more_answers[timeline_log.RPC] = self.timeline.answer
-        cluster.more_answers[aiops_api.RPC] = self._aiops_api.answer
+        cluster.rpc_handlers[STOP_NOTICE_RPC] = self.stop_notices.answer
+        cluster.rpc_handlers[timeline_log.RPC] = self.timeline.answer
+        cluster.rpc_handlers[aiops_api.RPC] = self._aiops_api.answer
 
     def controllers(self) -> dict[str, Controller]:
         """Return the loops of the enabled components."""

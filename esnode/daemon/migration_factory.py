@@ -69,30 +69,33 @@ def make_migration_service(
     monitor: ConditionMonitor | None = None,
 ) -> MigrationService:
     """Build the migration service, without I/O."""
-    placer = work.deps.scheduler
-    assert isinstance(placer, LocalScheduler)
-    peers = ClusterPeers(peering, state_folder)
+    cluster, emit = peering, tell
+    local_scheduler = work.deps.scheduler
+    assert isinstance(local_scheduler, LocalScheduler)
+    peers = ClusterPeers(cluster, state_folder)
     monitor = monitor or ConditionMonitor(
         neighbours=peers, heat=heat, power=power, work=work, clock=boottime_seconds
     )
-    checkpoints, offers, serving = _checkpoint_transfer(config, work, placer, peers, state_folder)
-    answering = _inbound(config, work, placer, peers, checkpoints, tell)
+    checkpoints, offers, serving = _checkpoint_transfer(
+        config, work, local_scheduler, peers, state_folder
+    )
+    inbound = _inbound(config, work, local_scheduler, peers, checkpoints, emit)
     recovery: RecoveryPlanner
     ownership = OwnershipMonitor(
         backup_of=lambda job: recovery.store.latest(job),
         work=work,
         neighbours=peers,
         unix_clock=unix_seconds,
-        tell=tell,
+        tell=emit,
         roster=peers.roster,
         is_state_outdated=lambda: bool(power.governor and power.governor.power.outdated),
     )
-    backups, recovery = _backups(ownership, answering.judge, peers, peering)
+    backups, recovery = _backups(ownership, inbound.judge, peers, cluster)
 
-    def tell_outbound(kind: str, job: JobId, line: str) -> None:
+    def emit_outbound(kind: str, job: JobId, line: str) -> None:
         if kind == "moved":
             recovery.store.keep_migrated(job)
-        tell(kind, job, line)
+        emit(kind, job, line)
 
     outbound = OutboundManager(
         work=work,
@@ -100,15 +103,15 @@ def make_migration_service(
         clock=boottime_seconds,
         unix_clock=unix_seconds,
         checkpoint_of=offers,
-        tell=tell_outbound,
+        tell=emit_outbound,
     )
-    checker = FeasibilityChecker(answering.judge, peers, is_sending=config.jobs_to_peers)
-    peering.more_answers[FEASIBILITY_RPC] = checker.answer
+    checker = FeasibilityChecker(inbound.judge, peers, is_sending=config.jobs_to_peers)
+    cluster.rpc_handlers[FEASIBILITY_RPC] = checker.answer
     scheduler = ClusterScheduler(
         checker=checker,
         work=work,
-        curves=placer.curves,
-        placer=placer,
+        curves=local_scheduler.curves,
+        placer=local_scheduler,
         neighbours=peers,
         mover=outbound,
         clock=boottime_seconds,
@@ -122,7 +125,7 @@ def make_migration_service(
         copies=outbound.copies,
         is_leaving=lambda job: job in outbound.migrations,
         unix_clock=unix_seconds,
-        tell=tell,
+        tell=emit,
     )
     rules = EvictionAuthorizer(
         acting, interval_seconds=config.scrape_interval, on_heat_evacuation=heat.exclude
@@ -137,7 +140,7 @@ def make_migration_service(
         unix_clock=unix_seconds,
         history_file=StateFile(state_folder / "evacuations.json", list[float]),
     )
-    staying = BlockedJobs(
+    blocked_jobs = BlockedJobs(
         work=work,
         held=lambda: [
             migration
@@ -151,7 +154,7 @@ def make_migration_service(
         neighbours=peers,
         clock=boottime_seconds,
         held_jobs=recovery.held_jobs,
-        curves=placer.curves,
+        curves=local_scheduler.curves,
         uncapped_ratio=power.uncapped_draws.ratio,
         own_limit=power.limits.job_limit_watts,
     )
@@ -160,11 +163,11 @@ def make_migration_service(
         mover=outbound,
         seeker=scheduler,
         evacuator=evacuator,
-        answering=answering,
+        answering=inbound,
         luggage=checkpoints,
         standing=ownership,
         replacer=replacer,
-        staying=staying,
+        staying=blocked_jobs,
         listing=listing,
         neighbours=peers,
         is_sending=config.jobs_to_peers,
@@ -182,11 +185,11 @@ def make_migration_service(
         wait_for_backup=backups.wait,
         backup_of=backups.status,
     )
-    placer.attach(hooks)
+    local_scheduler.attach(hooks)
     work.deps.attach(hooks)
-    peering.more_answers |= _rpc_handlers(answering, ownership, replacer, staying, listing)
-    peering.more_answers |= {CHECKPOINT_RPC: serving.answer, GPU_LIST_RPC: gpus.answer}
-    peering.more_answers[drain_plan.REQUEST] = lambda requester, body: drain_plan.answer_peer(
+    cluster.rpc_handlers |= _rpc_handlers(inbound, ownership, replacer, blocked_jobs, listing)
+    cluster.rpc_handlers |= {CHECKPOINT_RPC: serving.answer, GPU_LIST_RPC: gpus.answer}
+    cluster.rpc_handlers[drain_plan.REQUEST] = lambda requester, body: drain_plan.answer_peer(
         scheduler, requester, body, migration.plan_scheduler_drain
     )
     return migration
@@ -207,8 +210,8 @@ def _backups(
             raise PeerFault("the node's certificate does not allow it to run jobs")
         return [await store.answer(requester.node_id, body)]
 
-    cluster.more_answers[BACKUP_RPC] = back_up
-    cluster.more_answers[BACKUPS_RPC] = lambda requester, body: planner.answer(body)
+    cluster.rpc_handlers[BACKUP_RPC] = back_up
+    cluster.rpc_handlers[BACKUPS_RPC] = lambda requester, body: planner.answer(body)
     return sender, planner
 
 
@@ -222,7 +225,7 @@ def _excluded_gpus(monitor: ConditionMonitor, executor: ActionExecutor) -> dict[
 def _inbound(
     config: Config,
     workloads: WorkloadManager,
-    placer: LocalScheduler,
+    local_scheduler: LocalScheduler,
     peers: ClusterPeers,
     receiver: CheckpointReceiver,
     emit_event: Callable[[str, JobId, str], None],
@@ -233,7 +236,7 @@ def _inbound(
 
     admission = JobAdmission(
         work=workloads,
-        placer=placer,
+        placer=local_scheduler,
         account=LocalAccounts(own_uid=system.user_id(), name_of=_name_of),
         takes=config.jobs_from_peers,
         unix_clock=unix_seconds,
@@ -242,7 +245,7 @@ def _inbound(
     )
     return InboundMigrations(
         work=workloads,
-        placer=placer,
+        placer=local_scheduler,
         neighbours=peers,
         arrivals=_destination(workloads, admission, peers, receiver),
         clock=boottime_seconds,
@@ -257,7 +260,7 @@ def _inbound(
 def _checkpoint_transfer(
     config: Config,
     workloads: WorkloadManager,
-    placer: LocalScheduler,
+    local_scheduler: LocalScheduler,
     peers: ClusterPeers,
     state_folder: Path,
 ) -> tuple[CheckpointReceiver, CheckpointSender, CheckpointServer]:
@@ -277,7 +280,7 @@ def _checkpoint_transfer(
         clock=boottime_seconds,
         unix_clock=unix_seconds,
         rng=random.Random(secrets.randbits(64)),
-        kept_job=lambda job: placer.kept.get(job),
+        kept_job=lambda job: local_scheduler.kept.get(job),
         settings=FetchSettings(rate_bytes_per_second_max=rate),
     )
     serving = CheckpointServer(secret=secrets.token_bytes(SECRET_BYTES), threads=threads)
@@ -303,39 +306,39 @@ def _destination(
 
 
 def _rpc_handlers(
-    answering: InboundMigrations,
+    inbound: InboundMigrations,
     ownership: OwnershipMonitor,
     replacer: Replacer,
-    staying: BlockedJobs,
+    blocked_jobs: BlockedJobs,
     listing: JobLister,
 ) -> dict[str, MemberRpcHandler]:
     """Return the peer RPC handlers by kind."""
 
     async def job(requester: NodeIdentity, body: bytes) -> Iterable[bytes]:
-        return [await answering.answer_job(requester.node_id, body)]
+        return [await inbound.answer_job(requester.node_id, body)]
 
     async def machine(requester: NodeIdentity, body: bytes) -> Iterable[bytes]:
-        return [await answering.answer_machine(body)]
+        return [await inbound.answer_machine(body)]
 
-    async def stands(requester: NodeIdentity, body: bytes) -> Iterable[bytes]:
+    async def owner(requester: NodeIdentity, body: bytes) -> Iterable[bytes]:
         return [ownership.answer(body)]
 
-    async def serving(requester: NodeIdentity, body: bytes) -> Iterable[bytes]:
+    async def readiness(requester: NodeIdentity, body: bytes) -> Iterable[bytes]:
         return [await replacer.answer(body)]
 
-    async def stays(requester: NodeIdentity, body: bytes) -> Iterable[bytes]:
-        return [staying.answer(body)]
+    async def blocked(requester: NodeIdentity, body: bytes) -> Iterable[bytes]:
+        return [blocked_jobs.answer(body)]
 
-    async def lists(requester: NodeIdentity, body: bytes) -> Iterable[bytes]:
+    async def job_list(requester: NodeIdentity, body: bytes) -> Iterable[bytes]:
         return [listing.answer(body)]
 
     return {
         JOB: job,
         CAPACITY_RPC: machine,
-        OWNERSHIP_RPC: stands,
-        READINESS_RPC: serving,
-        BLOCKED_JOBS_RPC: stays,
-        LISTING: lists,
+        OWNERSHIP_RPC: owner,
+        READINESS_RPC: readiness,
+        BLOCKED_JOBS_RPC: blocked,
+        LISTING: job_list,
     }
 
 

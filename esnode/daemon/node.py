@@ -147,7 +147,7 @@ class Node:
         self._last_read_at = -1.0
         self._stop = trio.Event()
         self._replan = trio.Event()
-        self._asked: tuple[bool, bool, tuple[str, ...]] = (False, False, ())
+        self._collection_needs: tuple[bool, bool, tuple[str, ...]] = (False, False, ())
         self._quick_until = 0.0
         self.power = make_power_controller(
             loaded.config, self._hardware, self._state_path, partial(self._emit, "power"),
@@ -176,7 +176,7 @@ class Node:
             risk_scores=self._risk_scores, is_own_limit_binding=self._is_own_limit_binding,
             describe_own_limit=lambda job: self._describe_own_limit(OWN, job.id),
         )  # fmt: skip
-        self.own_acts = make_local_controllers(
+        self.local_controllers = make_local_controllers(
             loaded.config, self.executor, self.thermal_monitor, self.power, self.work,
             partial(self._emit, "heat"),
         )  # fmt: skip
@@ -192,7 +192,9 @@ class Node:
             self.power,
             self._state_path, self._emit_migration_event, self._monitor,
         )  # fmt: skip
-        self.executor.more["conditions"] = lambda: [c.describe() for c in self._monitor.conditions]
+        self.executor.status_sections["conditions"] = lambda: [
+            c.describe() for c in self._monitor.conditions
+        ]
         self.insights = Insights(
             loaded.config, environment, state_folder=self._state_path, cache=self._cache,
             cluster=self.cluster_service, power=self.power, work=self.work,
@@ -213,7 +215,7 @@ class Node:
         )
         self._usage = self._make_usage_recorder()
         self._report = ReportApi(self._usage, ClusterPeers(self.cluster_service, self._state_path))
-        self.cluster_service.more_answers[collector.RPC] = self._report.answer
+        self.cluster_service.rpc_handlers[collector.RPC] = self._report.answer
         self._controllers = self._make_controllers() | make_kubernetes_controllers(
             loaded.config, environment, self._state_path, self.cluster_service, self.power
         )
@@ -315,7 +317,7 @@ class Node:
             ),
             # These four restore their limits before the power controller writes any.
             "thermal": advisory(
-                run=self.own_acts.cooling.run,
+                run=self.local_controllers.cooling.run,
                 observe=lambda snapshot: self.thermal_monitor.tick(snapshot, self._clock()),
                 reports_started=True,
             ),
@@ -333,8 +335,8 @@ class Node:
             ),
             "calibration": advisory(run=self._calibrator.run, reports_started=True),
             "serving": advisory(run=self._reserves.run, observe=self._reserves.observe),
-            "sharing": advisory(run=self.own_acts.throttler.run),
-            "capabilities": advisory(run=self.own_acts.prober.run),
+            "sharing": advisory(run=self.local_controllers.throttler.run),
+            "capabilities": advisory(run=self.local_controllers.prober.run),
             "conditions": advisory(run=trio.sleep_forever, observe=self._observe_conditions),
             "power": Controller(
                 run=self.power.run,
@@ -463,7 +465,7 @@ class Node:
             await self._supervisor.start(nursery, "meters", meters)
             reporter = Controller(run=self._gate_reporter.run, is_advisory=True)
             await self._supervisor.start(nursery, "gate_reports", reporter)
-            nursery.start_soon(self._tick_for_ever)
+            nursery.start_soon(self._tick_forever)
             nursery.start_soon(self.events.run, state is not None)
             for number in system.signals("SIGUSR2"):
                 signal.signal(number, signal.SIG_IGN)
@@ -509,7 +511,7 @@ class Node:
         """Run the collectors, restarting them when the configuration changes."""
         while True:
             replan = self._replan = trio.Event()
-            is_quick, is_capping, job_urls = self._asked
+            is_quick, is_capping, job_urls = self._collection_needs
             config = with_job_urls(self.config, job_urls)
             plan = make_plan(config, self._hardware, is_quick=is_quick, is_capping=is_capping)
             async with trio.open_nursery() as nursery:
@@ -526,7 +528,7 @@ class Node:
                 self._hardware.release, abandon_on_cancel=True, limiter=trio.CapacityLimiter(1)
             )
 
-    async def _tick_for_ever(self) -> None:
+    async def _tick_forever(self) -> None:
         due = self._clock() + FIRST_TICK_SECONDS
         is_in_step = False
         while True:
@@ -603,8 +605,8 @@ class Node:
             self._quick_until = now + QUICK_SECONDS
         urls = metrics_urls_of(self.work.job_table.held(*LIVE))
         asked = now < self._quick_until, is_capping, urls
-        if asked != self._asked:
-            self._asked = asked
+        if asked != self._collection_needs:
+            self._collection_needs = asked
             self._replan.set()
 
     def _emit(self, kind: str, line: str) -> None:

@@ -80,7 +80,7 @@ def make_scheduler(
     migration.is_used_by_scheduler = service.is_in_use
     migration.scheduler_migrations = partial(status.describe_migrations, service)
     migration.plan_scheduler_drain = partial(status.plan_drain, service)
-    cluster.more_answers[rack.RPC] = service.answer
+    cluster.rpc_handlers[rack.RPC] = service.answer
     return service
 
 

@@ -54,7 +54,7 @@ def make_workloads(
     """Build the workload manager, without I/O."""
     journal = JobJournal(state_folder, unix_seconds)
     workloads: WorkloadManager
-    placer = LocalScheduler(
+    local_scheduler = LocalScheduler(
         saved_at=lambda job: workloads.saved_at(job),
         curves=LearnedCurves(power.uncapped_draws),
         node=partial(_node_name, power),
@@ -68,7 +68,7 @@ def make_workloads(
     deps = WorkloadDependencies(
         journal=journal,
         adapter=_adapter(hardware, journal),
-        placer=placer,
+        placer=local_scheduler,
         gate=power.deps.gate,
         room_rules=PreemptionAuthorizer(
             acting, interval_seconds=config.scrape_interval, unix_clock=unix_seconds
@@ -101,9 +101,10 @@ def make_local_controllers(
     tell: Callable[[str], None],
 ) -> LocalControllers:
     """Build the cooling and priority throttling controllers, without I/O."""
+    executor = acting
     limits = ThermalLimits(power)
     cooling = CoolingController(
-        acting=acting,
+        acting=executor,
         heat=heat,
         limits=limits,
         work=work,
@@ -112,7 +113,7 @@ def make_local_controllers(
         tell=tell,
     )
     adapter = work.deps.adapter
-    abilities = CapabilityProber(
+    prober = CapabilityProber(
         (
             ("set-power-limits", (THERMAL.name,), limits.node_error),
             ("group-jobs", (THERMAL.name, PREEMPTION.name), adapter.why_no_groups),
@@ -120,8 +121,8 @@ def make_local_controllers(
             ("signal-other-users", (THERMAL.name, PREEMPTION.name), signal_permission_error),
         )
     )
-    sharing = PriorityThrottler(acting, work, share_power=power.share_power)
-    return LocalControllers(acting, cooling, sharing, abilities)
+    sharing = PriorityThrottler(executor, work, share_power=power.share_power)
+    return LocalControllers(executor, cooling, sharing, prober)
 
 
 def _node_name(power: PowerController) -> NodeName:

@@ -12,6 +12,7 @@ from pathlib import Path
 import structlog
 import trio
 
+from cluster._compat import FieldAlias
 from cluster.base.durable import StorageError
 from cluster.base.errors import Malformed, PeerFault
 from cluster.base.files import CredentialsError, node_folder
@@ -68,6 +69,8 @@ class NotInCluster(Exception):
 
 class ClusterService:
     """Runs the agent's cluster membership."""
+
+    rpc_handlers = FieldAlias[dict[str, MemberRpcHandler]]("more_answers")
 
     def __init__(
         self,

@@ -45,7 +45,7 @@ class DeviceDiscovery:
         if writer.error is not None or writer.devices.unlisted:
             return
         store, count = self._deps.ledger_store, len(writer.devices.gpu_names)
-        has_budget = bool(self._deps.rack_state.charters)
+        has_budget = bool(self._deps.rack_state.domain_configs)
         if message := await store.in_thread(check_gpu_count, store.folder, count, has_budget):
             writer.report_missing(message)
 

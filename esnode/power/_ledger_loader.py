@@ -25,7 +25,7 @@ class LedgerLoader:
         local_id = host.keys.identity.node_id
         self._founded = frozenset(
             domain_id
-            for domain_id, config in self._deps.rack_state.charters.items()
+            for domain_id, config in self._deps.rack_state.domain_configs.items()
             if any(node_id == local_id and shares for node_id, shares in config.genesis.shares)
         )
 
@@ -38,7 +38,7 @@ class LedgerLoader:
             states, is_lost = await self._read_ledgers(host, domain_id, is_folder_intact)
             if await self._complete_resets(states):
                 continue
-            rack_state.read_charters(host, domain_id)
+            rack_state.read_domain_configs(host, domain_id)
             if not await self._replace_void_ledgers(states):
                 break
         self._founded = frozenset()  # from now on, a missing log may belong to a new domain
@@ -68,7 +68,7 @@ class LedgerLoader:
     async def _complete_resets(self, states: Mapping[PowerDomainId, LedgerState]) -> bool:
         """Replace the ledgers whose reset is complete, and return whether there were any."""
         store, tokens = self._deps.ledger_store, self._tokens
-        due = list(filter(tokens.is_due, self._deps.rack_state.charters.values()))
+        due = list(filter(tokens.is_due, self._deps.rack_state.domain_configs.values()))
         for config in due:
             if state := tokens.redeem(config, states.get(config.domain_id)):
                 await store.in_thread(store.replace, state)

@@ -36,8 +36,8 @@ def reported_compliance(status: PowerStatus, config: DomainConfig) -> LimitCompl
     rows, unconfirmed = [], set()
     for node_id in config.holders:
         fact = status.rows.get((config.domain_id, node_id))
-        is_heard = fact and fact.row.version.sequence and now - fact.age_seconds >= since
-        if fact and is_heard and fact.row.version.watts <= watts:
+        is_reported = fact and fact.row.version.sequence and now - fact.age_seconds >= since
+        if fact and is_reported and fact.row.version.watts <= watts:
             rows.append(fact.row)
         else:
             unconfirmed.add(node_id)

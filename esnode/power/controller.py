@@ -111,7 +111,7 @@ class PowerController:
     @property
     def static_reason(self) -> str:
         """Why this node does not trade power; otherwise empty."""
-        return self.deps.terms.static_reason or self._discovery.unsettable_reason
+        return self.deps.settings.static_reason or self._discovery.unsettable_reason
 
     def share_power(self, weights: Mapping[str, int]) -> None:
         """Set each GPU's share of the node's cap under contention, from the next tick on."""
@@ -123,7 +123,7 @@ class PowerController:
         self._governor_scope.cancel()  # stop the offline governor
         self.deps.record(is_connected=True)
         self.deps.rack_state.forget()
-        self.deps.rack_state.read_charters(host, rack_domain(host))
+        self.deps.rack_state.read_domain_configs(host, rack_domain(host))
         self._ledgers.expect_founded(host)
         self._host_changed.set()
 
@@ -164,13 +164,13 @@ class PowerController:
             if governor := self.governor:
                 governor.tick(snapshot, rows)
                 self._record_faults(governor, writer)
-                if any(map(self.reset_tokens.is_due, self.deps.rack_state.charters.values())):
+                if any(map(self.reset_tokens.is_due, self.deps.rack_state.domain_configs.values())):
                     governor.request_restart()
             else:
                 self.deps.demand_estimator.take(snapshot, writer.devices, is_settled=False, now=now)
         if self._is_cap_confirmed:
             self._capped_boot = self.deps.read_boot_id()
-        for line in self._standing():
+        for line in self._ongoing_alarms():
             self.deps.alarm(line, is_standing=True)
 
     @property
@@ -196,7 +196,7 @@ class PowerController:
         disk_error = self.deps.ledger_store.error or host_error or self._disk_error
         self.deps.record(disk_error=disk_error, device_fault=fault, lowest_watts=lowest_watts)
 
-    def _standing(self) -> Iterator[str]:
+    def _ongoing_alarms(self) -> Iterator[str]:
         """Yield the ongoing alarms."""
         yield from filter(None, (self.deps.mode.alarm, self._hold.restore_error))
         is_throttled = self.governor is not None and self.governor.power.is_throttled
@@ -211,7 +211,7 @@ class PowerController:
             yield from self._persistence_warnings
 
     def _monitor_devices(self, devices: PowerDevices, snapshot: Snapshot) -> None:
-        if self.deps.is_let_go():
+        if self.deps.is_released():
             devices.release()
         self.uncapped_draws.observe(snapshot)
         forget = gpus_without_persistence(snapshot)
@@ -237,7 +237,7 @@ class PowerController:
         if isinstance(self.hardware, NoPowerHardware):
             return self.static_reason or self.hardware.reason
         devices = self.hardware.devices
-        if self.static_reason or self.deps.is_let_go():
+        if self.static_reason or self.deps.is_released():
             return self.static_reason or GPUS_RELEASED
         if devices.is_held_above:
             return HELD_ABOVE
@@ -246,7 +246,7 @@ class PowerController:
 
     def _why_unconfirmed(self, devices: PowerDevices) -> str:
         """Report limits that a reboot or a driver reload has reset and that are not back yet."""
-        if not self.deps.rack_state.charters or self._is_cap_confirmed:
+        if not self.deps.rack_state.domain_configs or self._is_cap_confirmed:
             return ""
         if refused := devices.refused_reductions(only_uncapped=True):
             return refused[0]
@@ -298,7 +298,7 @@ class PowerController:
         deps.record(hold_reason=reason)
         try:
             holds_any = await store.in_thread(store.holds_any)
-            if holds_any or deps.terms.budget_racks:
+            if holds_any or deps.settings.budget_racks:
                 await self._discovery.discover()
                 async with trio.open_nursery() as nursery:
                     nursery.start_soon(self._discovery_loop)
@@ -320,7 +320,7 @@ class PowerController:
             else:
                 await self._hold.release()
             await self._watch(
-                host, rack_domain(host), until=lambda: bool(self.deps.rack_state.charters)
+                host, rack_domain(host), until=lambda: bool(self.deps.rack_state.domain_configs)
             )
             nursery.cancel_scope.cancel()
 
@@ -343,7 +343,7 @@ class PowerController:
         holds_any = await deps.ledger_store.in_thread(deps.ledger_store.holds_any)
         if self.host is not None:
             return
-        if not holds_any and not deps.terms.budget_racks:
+        if not holds_any and not deps.settings.budget_racks:
             if self._hold.was_held or not deps.gate.is_governed:
                 await self._hold.release()
             return
@@ -374,16 +374,18 @@ class PowerController:
         while True:
             self._wakeup = trio.Event()
             try:
-                books, is_lost = await self._ledgers.load(
+                ledger_states, is_lost = await self._ledgers.load(
                     host, domain_id, is_folder_intact=self._is_folder_intact
                 )
             except LedgerUnusable as error:
                 await self._wait_unusable(str(error))
                 continue
-            if not deps.rack_state.charters and not any(state.is_open for state in books.values()):
+            if not deps.rack_state.domain_configs and not any(
+                state.is_open for state in ledger_states.values()
+            ):
                 await self._wait_for_budget(host)
                 continue
-            await self._govern(host, domain_id, books, is_lost=is_lost)
+            await self._govern(host, domain_id, ledger_states, is_lost=is_lost)
 
     async def _run_static(self, host: ClusterHost | OfflineHost, domain_id: PowerDomainId) -> None:
         """Follow the operator log on a node that sets no limits, until cancelled."""
@@ -391,14 +393,14 @@ class PowerController:
         while True:
             self._wakeup = trio.Event()
             has_ledger = await deps.ledger_store.in_thread(deps.ledger_store.holds_any)
-            rack_state.read_charters(host, domain_id)
+            rack_state.read_domain_configs(host, domain_id)
             is_required = not has_ledger and self._hold.why_budget_required(host)
-            if not rack_state.charters and (rack_state.removed or is_required):
+            if not rack_state.domain_configs and (rack_state.removed or is_required):
                 await self._wait_for_budget(host)
                 continue
             has_slot = any(
                 slot.node_id == host.keys.identity.node_id and not slot.is_static
-                for config in rack_state.charters.values()
+                for config in rack_state.domain_configs.values()
                 for slot in config.slots
             )
             deps.record(budget=Budget.WATCHED, has_ledger=has_ledger, has_capped_slot=has_slot)
@@ -412,7 +414,7 @@ class PowerController:
     async def _hold_lowest(self, reason: str) -> None:
         """Enforce the lowest cap until cancelled, if the node may hold shares."""
         deps, local_id = self.deps, None if self.host is None else self.host.keys.identity.node_id
-        configs = deps.rack_state.charters.values()
+        configs = deps.rack_state.domain_configs.values()
         may_hold = bool(configs) or await deps.ledger_store.in_thread(deps.ledger_store.holds_any)
         if may_hold and not isinstance(self.hardware, NoPowerHardware):
             floor = None if local_id is None else floor_of(configs, local_id)
@@ -423,7 +425,7 @@ class PowerController:
         self,
         host: ClusterHost | OfflineHost,
         domain_id: PowerDomainId,
-        books: Mapping[PowerDomainId, LedgerState],
+        ledger_states: Mapping[PowerDomainId, LedgerState],
         *,
         is_lost: bool,
     ) -> None:
@@ -437,7 +439,7 @@ class PowerController:
             self.hardware,
             host,
             domain_id,
-            books,
+            ledger_states,
             may_found=not is_lost,
             weights=lambda: self._weights,
         )
@@ -458,7 +460,7 @@ class PowerController:
         while True:
             await self._wakeup.wait()
             self._wakeup = trio.Event()
-            self.deps.rack_state.read_charters(host, domain_id)
+            self.deps.rack_state.read_domain_configs(host, domain_id)
             if until():
                 return
 

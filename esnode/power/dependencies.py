@@ -69,6 +69,8 @@ class PowerDependencies:
     _alarms: dict[str, float] = field(default_factory=dict)
     """Expiry time by message."""
     demand_estimator = FieldAlias[NodeDemandEstimator]("wishes")
+    is_released = FieldAlias[Callable[[], bool]]("is_let_go")
+    settings = FieldAlias[NodePowerSettings]("terms")
     ledger_store = FieldAlias[LedgerStore]("logs")
     rack_state = FieldAlias[RackStateCache]("heard")
 

@@ -53,7 +53,7 @@ class DrawTracker:
         self.compliance = ComplianceMonitor(settle_seconds)
         self.snapshot_loads: Mapping[str, DeviceLoad] = {}
         """Loads from the latest snapshot."""
-        self._looked: dict[str, list[tuple[DeviceLoad, float]]] = {}
+        self._polls: dict[str, list[tuple[DeviceLoad, float]]] = {}
         self._known: dict[str, DeviceLoad] = {}
         """Loads as last reported by `has_changed`."""
         self._lines: list[str] = []
@@ -78,7 +78,7 @@ class DrawTracker:
     def curve(self, device: str) -> DemandCurve | None:
         """Return a device's demand forecast; None while its draw is unknown."""
         load, forecast = self.snapshot_loads.get(device), self._forecasts.get(device)
-        is_known = self._is_looked(device) or (load is not None and load.draw_watts is not None)
+        is_known = self._is_polled(device) or (load is not None and load.draw_watts is not None)
         curve = forecast.curve if forecast is not None and is_known else None
         if curve is None or device not in self.reserves:
             return curve and (self.lockstep.curve(device) or curve)
@@ -152,10 +152,10 @@ class DrawTracker:
                 )
                 recent = [
                     known
-                    for known in self._looked.get(limit.device, [])
+                    for known in self._polls.get(limit.device, [])
                     if now - known[1] < PEAK_SECONDS
                 ]
-                self._looked[limit.device] = [*recent, (load, now)]
+                self._polls[limit.device] = [*recent, (load, now)]
                 draws[limit.device] = (float(limit.draw_watts), 0.0)
                 self._forecast(limit.device, load, now)
         self._check_draws(draws, now)
@@ -170,11 +170,11 @@ class DrawTracker:
             for device, load in loads.items()
             if load.draw_watts is not None
             and load.age_seconds is not None
-            and not self._is_looked(device)
+            and not self._is_polled(device)
         }
         self._check_draws(draws, now)
         for device, load in loads.items():
-            if not self._is_looked(device):
+            if not self._is_polled(device):
                 self._forecast(device, load, now)
         self.forecast_revision += self.lockstep.update(now)
         lines, self._lines = tuple(self._lines), []
@@ -182,9 +182,9 @@ class DrawTracker:
 
     def newest(self, device: str) -> DeviceLoad | None:
         """Return the device's current load, or None if unknown."""
-        if not self._is_looked(device):
+        if not self._is_polled(device):
             return self.snapshot_loads.get(device)
-        loads = [load for load, _ in self._looked[device]]
+        loads = [load for load, _ in self._polls[device]]
         return DeviceLoad(
             draw_watts=max(load.draw_watts or 0.0 for load in loads),
             is_capped=None
@@ -209,15 +209,15 @@ class DrawTracker:
     def has_changed(self) -> bool:
         """Whether any device's throttle state or draw changed notably since last reported."""
         is_new = False
-        for device, load in self.loads(self._looked).items():
+        for device, load in self.loads(self._polls).items():
             known = self._known.get(device)
             if known is None or known.is_capped != load.is_capped or _is_far(known, load):
                 self._known[device], is_new = load, True
         return is_new
 
-    def _is_looked(self, device: str) -> bool:
-        looked = self._looked.get(device, [])
-        return bool(looked) and self._now_seconds - looked[-1][1] <= POLL_AGE_SECONDS_MAX
+    def _is_polled(self, device: str) -> bool:
+        polls = self._polls.get(device, [])
+        return bool(polls) and self._now_seconds - polls[-1][1] <= POLL_AGE_SECONDS_MAX
 
     def _check_draws(self, draws: Mapping[str, tuple[float, float]], now: float) -> None:
         self.settling.drew(draws, now)

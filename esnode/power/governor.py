@@ -93,7 +93,7 @@ class PowerGovernor:
         self.identity = host.keys.identity
         self._node_id: NodeId = self.identity.node_id
         devices = hardware.devices
-        floor = floor_of(deps.rack_state.charters.values(), self._node_id)
+        floor = floor_of(deps.rack_state.domain_configs.values(), self._node_id)
         self._slot_floor, self._weights = floor, weights
         self.freeze: Freeze | None = None
         devices.set_policy(self._policy())  # the node's range depends on its floor
@@ -128,7 +128,7 @@ class PowerGovernor:
             public_key_of=self._public_key_of,
             rng=random.Random(deps.rng.getrandbits(64)),
             decide_seconds=DECIDE_SECONDS,
-            awaits_configs=not all(map(is_rack_domain, deps.rack_state.charters)),
+            awaits_configs=not all(map(is_rack_domain, deps.rack_state.domain_configs)),
         )
         self._link = CapLink(
             writer=hardware,
@@ -187,10 +187,10 @@ class PowerGovernor:
         """Bound the cap by the node's own limit and, if frozen, by each domain's static cap."""
         bounds = [
             (static_watts(config), f"frozen at its equal part of the budget of {domain_id}")
-            for domain_id, config in self._deps.rack_state.charters.items()
+            for domain_id, config in self._deps.rack_state.domain_configs.items()
             if self.freeze is not None
         ]
-        if (limit_watts := self._deps.terms.limit_watts) is not None:
+        if (limit_watts := self._deps.settings.limit_watts) is not None:
             watts = max(0, limit_watts - self.floor_watts)
             bounds.append((watts, "power_limit_watts of this node"))
         lowest = next((Constraint(watts=watts, reason=why) for watts, why in sorted(bounds)), None)
@@ -278,8 +278,8 @@ class PowerGovernor:
 
     def _apply_operator_log(self, *, are_kept: bool) -> None:
         rack_state = self._deps.rack_state
-        rack_state.read_charters(self._host, self._domain_id)
-        floor = floor_of(rack_state.charters.values(), self._node_id)
+        rack_state.read_domain_configs(self._host, self._domain_id)
+        floor = floor_of(rack_state.domain_configs.values(), self._node_id)
         if (
             floor != self._slot_floor
             or (rack_state.removed, rack_state.readmitted) != self._standing
@@ -290,7 +290,9 @@ class PowerGovernor:
         self._constrain()
         now = self._deps.clock()
         self.power.set_racks(rack_state.racks)
-        self._execute_all(self.power.apply_configs(rack_state.charters, now, are_kept=are_kept))
+        self._execute_all(
+            self.power.apply_configs(rack_state.domain_configs, now, are_kept=are_kept)
+        )
         self._apply_limits()
 
     def _apply_limits(self) -> None:
@@ -364,14 +366,14 @@ class PowerGovernor:
         self._fetch_missed_records(rows)
         self._apply_limits()
         metered = deps.meters.rack.draw() if deps.meters.rack else None
-        for domain_id in deps.rack_state.charters:
+        for domain_id in deps.rack_state.domain_configs:
             self._measure(domain_id, metered, now)
         self._execute_all(self.power.metered(metered, now))
-        for domain_id in itertools.filterfalse(is_rack_domain, deps.rack_state.charters):
+        for domain_id in itertools.filterfalse(is_rack_domain, deps.rack_state.domain_configs):
             total = deps.meters.domains.get(domain_id)
             draw = None if total is None else total.draw()
             self._execute_all(self.power.metered(draw, now, domain_id=domain_id))
-        if not all(map(is_rack_domain, deps.rack_state.charters)):
+        if not all(map(is_rack_domain, deps.rack_state.domain_configs)):
             self._execute_all(self.power.report_rack(deps.rack_state.loads(now), metered, now))
 
     def _measure(self, domain_id: PowerDomainId, metered: MeteredDraw | None, now: float) -> None:
@@ -383,7 +385,7 @@ class PowerGovernor:
 
     def _fetch_missed_records(self, rows: Rows) -> None:
         """Sync if a peer has a newer budget or a lower limit. The periodic sync can take 30 s."""
-        configs, host = self._deps.rack_state.charters, self._host
+        configs, host = self._deps.rack_state.domain_configs, self._host
         if isinstance(host, OfflineHost):
             return
         if any(
@@ -400,7 +402,7 @@ class PowerGovernor:
     @property
     def meter_problem(self) -> str:
         """Why this node cannot use a peak; empty if it can, or if there is none."""
-        configs = self._deps.rack_state.charters.values()
+        configs = self._deps.rack_state.domain_configs.values()
         return self._link.meter.problem if any(config.peak_watts for config in configs) else ""
 
     def _execute_all(self, effects: list[Effect]) -> None:

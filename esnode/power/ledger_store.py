@@ -122,6 +122,7 @@ class LedgerStore:
         Raises:
             LedgerUnusable: no shares may be used.
         """
+        rack_domain_id = rack_currency
         number = self._last_read = next(self._reads)
         with self._in_use:
             if number != self._last_read:
@@ -138,18 +139,18 @@ class LedgerStore:
             for path in paths:
                 self._read(path, own, notes)
             try:
-                self._rack_domain_id = rack_currency
+                self._rack_domain_id = rack_domain_id
                 is_lost = self._is_any_lost(named)
-                if rack_currency not in self._logs and not is_lost:
-                    self._found(own, rack_currency)
-                for domain_id in (rack_currency, *sorted(self._logs)):
+                if rack_domain_id not in self._logs and not is_lost:
+                    self._found(own, rack_domain_id)
+                for domain_id in (rack_domain_id, *sorted(self._logs)):
                     _touch(self._mark(domain_id))
             except (StorageError, OSError) as error:
                 raise LedgerUnusable(f"{self.folder}: cannot create a ledger: {error}") from None
-            books = {domain_id: log.state for domain_id, log in self._logs.items()}
+            ledger_states = {domain_id: log.state for domain_id, log in self._logs.items()}
             notes += self._cuts
             self._cuts = []
-            return LoadedLedgers(books=books, is_lost=is_lost, notes=tuple(notes))
+            return LoadedLedgers(books=ledger_states, is_lost=is_lost, notes=tuple(notes))
 
     def _is_any_lost(self, named: frozenset[PowerDomainId]) -> bool:
         """Whether a log implied by a marker file or by `named` is missing."""

@@ -126,12 +126,12 @@ class MeterService:
         own = self._own_state(snapshot, nodes.get(own_id))
         nodes[own_id] = RackNode(name=name, state=own, age_seconds=0.0)
         self._lower_peers = [node for node_id, node in nodes.items() if node_id < own_id]
-        config = rack_state.charters.get(rack_domain_id(rack))
+        config = rack_state.domain_configs.get(rack_domain_id(rack))
         self.rack = self._tracker.update(nodes, config, now, name)
         self.pue = compute_pue(self.local, lambda: cluster_watts(host, nodes.values(), self.rack))
 
     def _update_domains(self, rack_state: RackStateCache, now: float) -> None:
-        configs = [config for config in rack_state.charters.values() if config.meters]
+        configs = [config for config in rack_state.domain_configs.values() if config.meters]
         reports = (
             rack_state.remote_reports(now) | {**rack_state.peer_reports(now)} if configs else {}
         )

@@ -62,7 +62,7 @@ class NoBudgetHold:
         self._deps.record(budget=Budget.EXPECTED, hold_reason=reason)
         self.was_held, writer = True, self._hardware
         try:
-            if isinstance(writer, NoPowerHardware) or self._deps.terms.is_observing:
+            if isinstance(writer, NoPowerHardware) or self._deps.settings.is_observing:
                 await trio.sleep_forever()
             assert isinstance(writer, CapWriter)
             while not self._is_settable():  # noqa: ASYNC110  # discovery is polled too
@@ -82,7 +82,7 @@ class NoBudgetHold:
 
     def why_budget_required(self, host: ClusterHost | OfflineHost | None) -> str:
         """Return why a node that knows no budget must start no work; empty if it may."""
-        racks, folder = self._deps.terms.budget_racks, self._deps.ledger_store.state_folder
+        racks, folder = self._deps.settings.budget_racks, self._deps.ledger_store.state_folder
         if not racks or (host is not None and host.keys.identity.rack not in racks):
             return ""
         if host is None:
@@ -112,13 +112,13 @@ class NoBudgetHold:
             self.restore_error = ""
         await store.in_thread(record_budget_limits, store.folder, False)
         await store.in_thread(record_held_limits, store.folder, False)
-        await trio.sleep(deps.terms.settle_seconds)
+        await trio.sleep(deps.settings.settle_seconds)
         await writer.poll()  # devices apply a limit late
 
     async def release(self) -> None:
         """Open the gate, after undoing a hold that turned out to be unnecessary."""
         store, writer, limits = self._deps.ledger_store, self._hardware, self._limits_before_hold
-        if isinstance(writer, CapWriter) and not self._deps.terms.static_reason:
+        if isinstance(writer, CapWriter) and not self._deps.settings.static_reason:
             was_held = await store.in_thread(has_held_limits, store.folder)
             if was_held and not await store.in_thread(has_budget_limits, store.folder):
                 limits = writer.devices.restored_limits()  # the hold may be an earlier agent's

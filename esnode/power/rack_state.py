@@ -2,6 +2,7 @@
 
 from collections.abc import Iterable, Mapping
 
+from cluster._compat import FieldAlias
 from cluster.base.ids import NodeId
 from cluster.base.structs import replace
 from cluster.gossip.effects import MemberStatus
@@ -31,21 +32,23 @@ Rows = list[tuple[PowerDomainId, AccountReport]]
 class RackStateCache:
     """Cache of the latest domain configurations, ledger rows and peer states."""
 
+    charters = FieldAlias[Mapping[PowerDomainId, DomainConfig]]("domain_configs")
+
     def __init__(self) -> None:
-        self.charters: Mapping[PowerDomainId, DomainConfig] = {}
+        self.domain_configs: Mapping[PowerDomainId, DomainConfig] = {}
         """The rack's domain and any others that include this node or its rack."""
         self.rack_config: DomainConfig | None = None
         self.limits: tuple[RackLimit, ...] = ()
         """The rack's temporary limits, including those that are over."""
         self.domain_limits: Mapping[PowerDomainId, tuple[RackLimit, ...]] = {}
-        """The same for each domain in `charters`."""
+        """The same for each domain in `domain_configs`."""
         self.racks: Mapping[NodeId, str] = {}
         """Each node's rack; empty while the cluster has only rack budgets."""
         self._remote: dict[NodeId, tuple[str, NodeLoad, float]] = {}
         """Name, load and its time, of the nodes that other racks have reported."""
         self._remote_meters: dict[str, tuple[float, float]] = {}
         self.removed: frozenset[PowerDomainId] = frozenset()
-        """Domains that would be in `charters` if their budget had not been removed, and those that
+        """The node's domains whose budget was removed, and those that
         have released this node. Their ledgers are not used."""
         self.readmitted: Mapping[PowerDomainId, Epoch] = {}
         """The domains that this node has left and joined again, with the epoch of the join."""
@@ -58,7 +61,9 @@ class RackStateCache:
         """Name and reason of nodes that reported a closed gate while they could not gossip."""
         self.own_id: NodeId | None = None
 
-    def read_charters(self, host: ClusterHost | OfflineHost, rack_currency: PowerDomainId) -> None:
+    def read_domain_configs(
+        self, host: ClusterHost | OfflineHost, rack_currency: PowerDomainId
+    ) -> None:
         """Rebuild the domain configurations from the operator log."""
         identity, roster = host.keys.identity, host.peer.roster
         configs = domain_configs_of(roster.log, include_removed=True)
@@ -72,25 +77,25 @@ class RackStateCache:
             or identity.rack in contained_racks(config, self.racks)
         }
         left = {key for key, config in own.items() if identity.node_id in config.released}
-        self.charters = {
+        self.domain_configs = {
             key: config
             for key, config in own.items()
             if not config.is_removed
             and (key not in left or identity.rack in contained_racks(config, self.racks))
         }
-        self.removed = frozenset(own.keys() - self.charters.keys() | left)
+        self.removed = frozenset(own.keys() - self.domain_configs.keys() | left)
         self.readmitted = {
             key: epoch
-            for key, config in self.charters.items()
+            for key, config in self.domain_configs.items()
             if (epoch := config.readmitted.get(identity.node_id))
         }
         # A row from before the removal would show an uncapped node as capped.
         self._rows = {key: row for key, row in self._rows.items() if key[0] not in self.removed}
-        self.rack_config = self.charters.get(rack_currency)
+        self.rack_config = self.domain_configs.get(rack_currency)
         self.limits = rack_limits(roster.limit_log.limits, identity.rack)
         self.domain_limits = {
             domain_id: rack_limits(roster.limit_log.limits, domain_argument(domain_id))
-            for domain_id in self.charters
+            for domain_id in self.domain_configs
         }
 
     def record_peer_states(self, host: ClusterHost, now: float) -> Rows:
@@ -122,12 +127,13 @@ class RackStateCache:
 
     def handle_report(self, currency: PowerDomainId, row: AccountReport, now: float) -> bool:
         """Store an authenticated row if it is newer; return whether it was stored."""
-        if currency not in self.charters:
+        domain_id = currency
+        if domain_id not in self.domain_configs:
             return False
-        previous = self._rows.get((currency, row.node_id))
+        previous = self._rows.get((domain_id, row.node_id))
         if previous is not None and previous[0].stamp >= row.stamp:
             return False
-        self._rows[(currency, row.node_id)] = (row, now)
+        self._rows[(domain_id, row.node_id)] = (row, now)
         return True
 
     def record_remote(
@@ -136,7 +142,7 @@ class RackStateCache:
         """Record a node of another rack, with its ledger row as of `row_seconds`."""
         self._remote[node_id] = name, load, now - load.age_seconds
         for domain_id, row in rows:
-            if domain_id in self.charters:
+            if domain_id in self.domain_configs:
                 self._rows[domain_id, node_id] = row, row_seconds
 
     def record_remote_meter(self, rack: str, report: RackReport, now: float) -> None:
@@ -256,7 +262,7 @@ class RackStateCache:
 
     def older_peers(self) -> frozenset[NodeId]:
         """Return the budget's members whose agents know neither peaks nor demand forecasts."""
-        holders = {node_id for config in self.charters.values() for node_id in config.holders}
+        holders = {node_id for config in self.domain_configs.values() for node_id in config.holders}
         return frozenset(
             node_id
             for node_id, (_, state, _) in self._rack_peers.items()
@@ -278,7 +284,7 @@ class RackStateCache:
 
     def forget(self) -> None:
         """Clear the cache when cluster membership restarts."""
-        self.charters, self.rack_config, self.limits = {}, None, ()
+        self.domain_configs, self.rack_config, self.limits = {}, None, ()
         self.removed, self.domain_limits, self.racks = frozenset(), {}, {}
         self.readmitted = {}
         self._rows.clear()
@@ -291,11 +297,12 @@ class RackStateCache:
 
 def nodes_of(charter: DomainConfig) -> tuple[NodeId, ...]:
     """Return the domain's past, present and pending members and slot occupants."""
+    config = charter
     return (
-        *(node_id for node_id, _ in charter.genesis.shares),
-        *(join.node_id for join in charter.joined),
-        *(node_id for record in charter.retired for node_id, _ in record.added),
-        *(slot.node_id for slot in charter.slots if slot.node_id is not None),
+        *(node_id for node_id, _ in config.genesis.shares),
+        *(join.node_id for join in config.joined),
+        *(node_id for record in config.retired for node_id, _ in record.added),
+        *(slot.node_id for slot in config.slots if slot.node_id is not None),
     )
 
 

@@ -21,9 +21,10 @@ GRADES = ("A", "B", "C")
 
 def count_power(powering: PowerController) -> RackPowerStats | None:
     """Return node and rack power metrics, or None if there is no budget."""
-    if not powering.deps.rack_state.charters and powering.governor is None:
+    controller = powering
+    if not controller.deps.rack_state.domain_configs and controller.governor is None:
         return None
-    status = power_status_of(powering)
+    status = power_status_of(controller)
     view = status.view
     actuator = None if view is None else view.actuator
     domains = {
@@ -31,8 +32,8 @@ def count_power(powering: PowerController) -> RackPowerStats | None:
     }
     limits = {name: limit for name, domain in domains.items() if (limit := domain.get("limit"))}
     coming = {name: due for name, domain in domains.items() if (due := _next_limit(domain))}
-    governor = powering.governor
-    lowest = governor and governor.power.binding_domain(powering.deps.clock())
+    governor = controller.governor
+    lowest = governor and governor.power.binding_domain(controller.deps.clock())
     return RackPowerStats(
         state=status.state,
         cap_wanted_watts=None if actuator is None else status.cap_watts(actuator.wanted_watts),

@@ -34,21 +34,24 @@ def binding_domain_of(controller: PowerController) -> str:
 
 def power_status_of(powering: PowerController) -> PowerStatus:
     """Return a snapshot of the controller's state."""
-    deps, governor, host = powering.deps, powering.governor, powering.host
+    controller = powering
+    deps, governor, host = controller.deps, controller.governor, controller.host
     now = deps.clock()
     view = None if governor is None else governor.power.view(now)
-    state, detail = _state(powering, view)
+    state, detail = _state(controller, view)
     identity = None if host is None else host.keys.identity
     if identity is None and governor is not None:
         identity = governor.identity
-    devices = None if isinstance(powering.hardware, NoPowerHardware) else powering.hardware.devices
+    devices = (
+        None if isinstance(controller.hardware, NoPowerHardware) else controller.hardware.devices
+    )
     is_found = devices is not None and bool(devices.names)
     error = deps.ledger_store.error
     draw = deps.demand_estimator.draw
     return PowerStatus(
         state=state,
         detail=detail,
-        unset_reason=powering.unset_reason,
+        unset_reason=controller.unset_reason,
         node="" if identity is None else identity.name,
         rack="" if identity is None else identity.rack,
         node_id=None if identity is None else identity.node_id,
@@ -59,14 +62,14 @@ def power_status_of(powering: PowerController) -> PowerStatus:
         highest_watts=devices.highest_watts if devices is not None and is_found else None,
         is_calibrated=None if devices is None else devices.is_rest_configured,
         needed_floor_watts=None if devices is None else devices.needed_floor_watts,
-        settle_seconds=deps.terms.settle_seconds,
+        settle_seconds=deps.settings.settle_seconds,
         draw_watts=draw.watts,
         draw_source=draw.source,
         is_draw_measured=devices is not None and devices.is_draw_measured,
         settle_seen=None if devices is None else devices.draws.settling.seen,
         view=view,
-        devices=() if devices is None else _device_facts(powering),
-        charters=observable_configs(powering),
+        devices=() if devices is None else _device_facts(controller),
+        charters=observable_configs(controller),
         rows=deps.rack_state.rows(now),
         mates=deps.rack_state.peer_reports(now),
         alarms=(*deps.alarms, *(() if error is None else (error,))),
@@ -83,13 +86,15 @@ def power_status_of(powering: PowerController) -> PowerStatus:
             rack: draw.watts for rack, draw in deps.rack_state.remote_meters(now).items()
         },
         racks=deps.rack_state.racks,
-        fixed_racks=gossiped_fixed_racks(host.peer, deps.rack_state.charters.values(), host.now)
+        fixed_racks=gossiped_fixed_racks(
+            host.peer, deps.rack_state.domain_configs.values(), host.now
+        )
         if host
         else {},
         domain_limits=deps.rack_state.domain_limits,
         limit_compliances={} if governor is None else governor.power.limit_compliances,
         unix_seconds=unix_seconds(),
-        reset_tokens=powering.reset_tokens.issue(deps.rack_state.charters, view),
+        reset_tokens=controller.reset_tokens.issue(deps.rack_state.domain_configs, view),
         node_meter=deps.demand_estimator.tracker.describe_meter(devices, now)
         if devices is not None and is_found
         else None,
@@ -102,7 +107,7 @@ def observable_configs(controller: PowerController) -> Mapping[PowerDomainId, Do
     ledgers = () if controller.governor is None else controller.governor.power.domain_ids
     return {
         domain_id: config
-        for domain_id, config in rack_state.charters.items()
+        for domain_id, config in rack_state.domain_configs.items()
         if domain_id in ledgers
         or is_rack_domain(domain_id)
         or len(set(map(rack_state.racks.get, config.holders))) <= 1
@@ -111,12 +116,13 @@ def observable_configs(controller: PowerController) -> Mapping[PowerDomainId, Do
 
 def rack_power_of(powering: PowerController) -> RackBudgetSummary:
     """Return the budget, stranded power and grade of this node's rack."""
-    if powering.host is None:
+    controller = powering
+    if controller.host is None:
         return RackBudgetSummary()
-    config = powering.deps.rack_state.charters.get(rack_domain(powering.host))
+    config = controller.deps.rack_state.domain_configs.get(rack_domain(controller.host))
     if config is None:
         return RackBudgetSummary()
-    status = power_status_of(powering)
+    status = power_status_of(controller)
     return RackBudgetSummary(
         budget_watts=config.budget_watts,
         stranded_watts=stranded_watts(status, config),
@@ -185,7 +191,7 @@ def _has_static_slot(controller: PowerController) -> bool:
     local_id = None if host is None else host.keys.identity.node_id
     return any(
         slot.is_static and slot.node_id == local_id
-        for config in controller.deps.rack_state.charters.values()
+        for config in controller.deps.rack_state.domain_configs.values()
         for slot in config.slots
     )
 

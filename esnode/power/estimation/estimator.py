@@ -207,12 +207,14 @@ class DrawEstimator:
             return None
         devices, matched, slope = self._devices, self.fit.last.devices, self.fit.slope
         watts, error = self.fit.predict(devices.watts, now)
-        doubt = self.fit.upward_error(devices.watts, now, _HIGH_DEVIATIONS)
+        uncertainty = self.fit.upward_error(devices.watts, now, _HIGH_DEVIATIONS)
         if self.timing.is_period_assumed:
             untested = self._distinct_fit.upward_error(devices.watts, now, _HIGH_DEVIATIONS)
-            doubt = max(doubt, min(untested, _HIGH_DEVIATIONS * _UNTESTED_RATIO * watts))
+            uncertainty = max(
+                uncertainty, min(untested, _HIGH_DEVIATIONS * _UNTESTED_RATIO * watts)
+            )
         fans = max(0.0, _FANS_SLOPE - slope) * max(0.0, devices.watts - matched.watts)
-        high = watts + max(fans, doubt - _COVERED_RATIO * watts)
+        high = watts + max(fans, uncertainty - _COVERED_RATIO * watts)
         low = watts - _LOW_DEVIATIONS * error
         if devices.range_watts is not None:
             unknown, first = slope * matched.unknown_ratio, self.history.first_watts

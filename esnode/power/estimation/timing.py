@@ -124,9 +124,9 @@ class MeterTiming:
             for at, watts in readings
         }
         series = list(zip(*rows.values(), strict=True))
-        scores = {means: log_likelihood(meter_watts, means) for means in set(series)}
-        self._set_scores([scores[means] for means in series])
-        return [self._weigh(history, at, means) for at, means in rows.items()]
+        scores = {deps: log_likelihood(meter_watts, deps) for deps in set(series)}
+        self._set_scores([scores[deps] for deps in series])
+        return [self._weigh(history, at, deps) for at, deps in rows.items()]
 
     def match(
         self, history: DrawHistory, at_seconds: float, implied: tuple[float, float] | None
@@ -135,16 +135,16 @@ class MeterTiming:
 
         `implied` is the devices' draw that would explain the reading, and its variance.
         """
-        means = _candidate_means(history, at_seconds, implied[0] if implied else None)
+        deps = _candidate_means(history, at_seconds, implied[0] if implied else None)
         if implied is not None:
-            self._score(means, *implied)
-        return self._weigh(history, at_seconds, means)
+            self._score(deps, *implied)
+        return self._weigh(history, at_seconds, deps)
 
-    def _weigh(self, history: DrawHistory, at_seconds: float, means: list[float]) -> MatchedDraw:
+    def _weigh(self, history: DrawHistory, at_seconds: float, deps: list[float]) -> MatchedDraw:
         """Average the candidates' draws by their scores."""
         known_seconds = at_seconds - history.start_seconds
         total = first = second = reach = unknown = 0.0
-        for score, mean, (lag, window) in zip(self._scores, means, _CANDIDATES, strict=True):
+        for score, mean, (lag, window) in zip(self._scores, deps, _CANDIDATES, strict=True):
             if score > 2 * _PLAUSIBLE_SCORE:
                 weight = exp(score)
                 total, first = total + weight, first + weight * mean
@@ -153,7 +153,7 @@ class MeterTiming:
                     unknown += weight * min(1.0, (lag + window - known_seconds) / (window or 1))
         best = self._scores.index(0.0)
         longer_lag, longer_window = (seconds * (1 + _GRID_RATIO) for seconds in _CANDIDATES[best])
-        off_grid = history.mean_watts(at_seconds - longer_lag, longer_window) - means[best]
+        off_grid = history.mean_watts(at_seconds - longer_lag, longer_window) - deps[best]
         lag, window = _CANDIDATES[best]
         later, earlier = (
             history.mean_watts(at_seconds - lag + shift, window)
@@ -169,11 +169,11 @@ class MeterTiming:
             unknown_ratio=unknown / total,
         )
 
-    def _score(self, means: list[float], implied_watts: float, variance: float) -> None:
+    def _score(self, deps: list[float], implied_watts: float, variance: float) -> None:
         scale, exponent = _DEGREES_OF_FREEDOM * variance, (_DEGREES_OF_FREEDOM + 1) / 2
         scores = [
             score - exponent * log1p((mean - implied_watts) ** 2 / scale)
-            for score, mean in zip(self._scores, means, strict=True)
+            for score, mean in zip(self._scores, deps, strict=True)
         ]
         self._set_scores(scores)
 
@@ -197,14 +197,14 @@ def _candidate_means(
 ) -> list[float]:
     """Return the devices' draw over each candidate's period."""
     points = {offset: history.at(at_seconds - offset) for offset in _OFFSETS}
-    means = [
+    deps = [
         (points[lag][1] - points[lag + window][1]) / window if window else points[lag][0]
         for lag, window in _CANDIDATES
     ]
     if implied_watts is not None:
         low, high = _instant_range(history, at_seconds)
-        means[0] = min(high, max(low, implied_watts))
-    return means
+        deps[0] = min(high, max(low, implied_watts))
+    return deps
 
 
 def _instant_range(history: DrawHistory, at_seconds: float) -> tuple[float, float]:

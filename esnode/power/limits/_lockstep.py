@@ -217,7 +217,7 @@ class LockstepLoads:
 
     def _balance(self, jobs: Iterable[Sequence[str]], now: float) -> None:
         shifts: dict[str, float] = {}
-        means: list[float | None] = []
+        deps: list[float | None] = []
         for gpus in jobs:
             needs = {
                 gpu: need
@@ -225,13 +225,13 @@ class LockstepLoads:
                 if self._uses[gpu].is_gang and (need := self._ranks[gpu].need_watts(now))
             }
             shifts |= self._shifts_for(needs) if needs else {}
-            means.append(fmean(needs.values()) if needs else None)
+            deps.append(fmean(needs.values()) if needs else None)
         if shifts.keys() != self._shifts.keys() or any(
             abs(shift - self._shifts[gpu]) > _SHIFT_CHANGE_RATIO for gpu, shift in shifts.items()
         ):
             self._shifts = shifts
         # A shift of the node's cap would also reach the GPUs of other work.
-        need = means[0] if len(means) == 1 else None
+        need = deps[0] if len(deps) == 1 else None
         if need is None or abs(need - (self.need_watts or 0)) > _NEED_CHANGE_RATIO * need:
             self.need_watts = None if need is None else round(need)
 

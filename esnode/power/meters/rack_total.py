@@ -159,7 +159,8 @@ class RackTotalTracker:
         own_name: str = "",
     ) -> RackTotal | None:
         """Return the total, or None if no member has a meter and the domain names none."""
-        retired = charter.retired_nodes if charter else frozenset()
+        config = charter
+        retired = config.retired_nodes if config else frozenset()
         nodes = {
             node_id: node
             for node_id, node in nodes.items()
@@ -169,13 +170,13 @@ class RackTotalTracker:
         read = {report.id for node in nodes.values() for report in node.state.meters}
         meters += tuple(
             RackMeter(id=name, state=MeterState.NO_READER, watts=None, age_seconds=None, readers=())
-            for name in (charter.meters if charter else ())
+            for name in (config.meters if config else ())
             if name not in read
         )
         if not meters:
             return None
         summed = sum_of_nodes(map(_node_draw, nodes.values()), 0)
-        slots = charter.slots if charter else ()
+        slots = config.slots if config else ()
         absent = [
             slot for slot in slots if slot.node_id not in nodes and slot.node_id not in retired
         ]
@@ -188,7 +189,7 @@ class RackTotalTracker:
             static_watts=sum(slot.floor_watts for slot in absent if slot.is_static),
         )
         maximum = sum(node.state.power_highest_watts or 0.0 for node in nodes.values())
-        most_watts = max(maximum + total.static_watts, charter.budget_watts) if charter else None
+        most_watts = max(maximum + total.static_watts, config.budget_watts) if config else None
         return self._validate(total, summed, most_watts, now)
 
     def _validate(

@@ -29,7 +29,7 @@ async def cap_at_350_watts(rack, node):
 
 
 def is_ungoverned(node):
-    gate = node.powering.deps.gate
+    gate = node.controller.deps.gate
     return node.state == "ungoverned" and gate.is_open and not gate.is_governed
 
 
@@ -54,7 +54,7 @@ async def test_refused_default_limit_is_reported_and_retried(rack):
         await cap_at_350_watts(rack, node)
         node.device.refuses = True
         rack.sign(REMOVAL)
-        await until(lambda: any("not accepted" in line for line in node.powering.deps.alarms))
+        await until(lambda: any("not accepted" in line for line in node.controller.deps.alarms))
         node.device.refuses = False
         await until(lambda: node.device.enforced_watts == 700)
 
@@ -62,7 +62,7 @@ async def test_refused_default_limit_is_reported_and_retried(rack):
 async def test_thermal_limit_outlasts_the_budget_and_ends_at_the_default(rack):
     async with rack.first.running() as node:
         await cap_at_350_watts(rack, node)
-        limits, source = node.powering.limits, ClaimSource.THERMAL
+        limits, source = node.controller.limits, ClaimSource.THERMAL
         limits.table.claim(source, "gpu", 300, found_watts=350)
         await limits.sync(source, "test")
         await until(lambda: node.device.enforced_watts == 300)
@@ -79,7 +79,7 @@ async def test_node_that_requires_a_budget_stays_lowest(rack):
     async with rack.first.running(settings) as node:
         await cap_at_350_watts(rack, node)
         rack.sign(REMOVAL)
-        await until(lambda: "power_budget_racks" in node.powering.deps.gate.reason)
+        await until(lambda: "power_budget_racks" in node.controller.deps.gate.reason)
         await until(lambda: node.device.enforced_watts == 200)
         assert await node.host.kept() is None
 
@@ -92,7 +92,7 @@ async def test_gate_of_a_node_without_power_control_follows_the_budget(rack):
         await cap_at_350_watts(rack, node)
 
     async with node.running(NodePowerSettings(settle_seconds=1, static_reason="not root")):
-        gate = node.powering.deps.gate
+        gate = node.controller.deps.gate
         await until(lambda: "enforces no cap" in gate.reason)
         rack.sign(REMOVAL)
         await until(lambda: gate.is_open)
@@ -104,7 +104,7 @@ async def test_other_domain_keeps_its_cap(rack):
     async with rack.first.running() as node:
         await cap_at_350_watts(rack, node)
         rack.sign(replace(rack.genesis(300, node), currency=PowerDomainId("feed-a:r01")))
-        await until(lambda: len(node.powering.deps.rack_state.charters) == 2)
+        await until(lambda: len(node.controller.deps.rack_state.charters) == 2)
 
         rack.sign(REMOVAL)
         await until(lambda: node.state == "enforcing" and node.device.enforced_watts == 500)

@@ -57,12 +57,12 @@ class PowerEffectRouter(list[Effect]):
 
     def __init__(self) -> None:
         super().__init__()
-        self.powering: PowerController | None = None
+        self.controller: PowerController | None = None
 
     def append(self, effect: Effect) -> None:
         super().append(effect)
-        if self.powering is not None:
-            self.powering.handle_effect(effect)
+        if self.controller is not None:
+            self.controller.handle_effect(effect)
 
 
 @dataclass
@@ -74,13 +74,13 @@ class Node:
     device: MemoryDevice = field(default_factory=MemoryDevice)
     others: dict[str, MemoryDevice] = field(default_factory=dict)
     """GPUs beside the first, which have no work."""
-    wished_watts: float = 80.0
+    demand_watts: float = 80.0
     drawn_watts: float | None = None
     """What the first GPU draws whatever its limit says."""
     has_meter: bool = True
     host: ClusterHost | None = None
-    powering: PowerController | None = None
-    told: list[str] = field(default_factory=list)
+    controller: PowerController | None = None
+    notices: list[str] = field(default_factory=list)
 
     @property
     def node_id(self) -> NodeId:
@@ -88,12 +88,12 @@ class Node:
 
     @property
     def state(self) -> str:
-        return "" if self.powering is None else power_status_of(self.powering).state
+        return "" if self.controller is None else power_status_of(self.controller).state
 
     @property
     def share_watts(self) -> int:
-        assert self.powering is not None
-        view = power_status_of(self.powering).view
+        assert self.controller is not None
+        view = power_status_of(self.controller).view
         return 0 if view is None else view.ledgers[0].own_watts
 
     def make(self, terms: NodePowerSettings) -> PowerController:
@@ -107,24 +107,27 @@ class Node:
             efficiency=Efficiency(points=((0, 1.0),)),
         )
         hardware = CapWriter(
-            setter, devices, clock=boottime_seconds, tell=lambda told: self.told.append(told.line)
+            setter,
+            devices,
+            clock=boottime_seconds,
+            tell=lambda told: self.notices.append(told.line),
         )
-        means = PowerDependencies(
+        deps = PowerDependencies(
             terms=terms,
             gate=PowerGate(),
-            logs=LedgerStore(folder, self.told.append),
+            logs=LedgerStore(folder, self.notices.append),
             audit=PowerAudit(folder / "power", lambda: float(unix_seconds())),
             clock=boottime_seconds,
             rng=random.Random(self.name),
             read_boot_id=lambda: "boot",
-            tell=self.told.append,
+            tell=self.notices.append,
         )
-        return PowerController(means, hardware)
+        return PowerController(deps, hardware)
 
     def snapshot(self) -> Snapshot:
         cap = self.device.enforced_watts
-        draw = min(self.wished_watts, float(cap)) if self.drawn_watts is None else self.drawn_watts
-        reasons = ("sw_power_cap",) if self.wished_watts > cap else ()
+        draw = min(self.demand_watts, float(cap)) if self.drawn_watts is None else self.drawn_watts
+        reasons = ("sw_power_cap",) if self.demand_watts > cap else ()
         identity = GpuIdentity(uuid="gpu", index=0, name="a GPU", vendor="nobody")
         reading = GpuReading(identity=identity, power_average_watts=draw, throttle_reasons=reasons)
         return Snapshot(
@@ -146,35 +149,35 @@ class Node:
 
     async def tick_for_ever(self) -> None:
         while True:
-            assert self.powering is not None
-            self.powering.tick(self.snapshot())
-            state = self.powering.with_power_state(NodeState(agent_version="0"))
+            assert self.controller is not None
+            self.controller.tick(self.snapshot())
+            state = self.controller.with_power_state(NodeState(agent_version="0"))
             if self.host is not None:
                 self.host.publish(encode_node_state(state), None)
             await trio.sleep(0.2)
 
     @asynccontextmanager
     async def running(self, terms: NodePowerSettings | None = None) -> AsyncIterator["Node"]:
-        ears = PowerEffectRouter()
-        self.machine.heard = ears
-        self.powering = self.make(terms or NodePowerSettings(settle_seconds=SETTLE_SECONDS))
-        ears.powering = self.powering
+        router = PowerEffectRouter()
+        self.machine.heard = router
+        self.controller = self.make(terms or NodePowerSettings(settle_seconds=SETTLE_SECONDS))
+        router.controller = self.controller
         async with self.machine.running() as host, trio.open_nursery() as nursery:
             self.host = host
-            self.powering.begin(host)
-            nursery.start_soon(self.powering.run)
+            self.controller.begin(host)
+            nursery.start_soon(self.controller.run)
             nursery.start_soon(self.tick_for_ever)
             yield self
             nursery.cancel_scope.cancel()
-        self.powering.end()
+        self.controller.end()
         self.host = None
 
     @asynccontextmanager
     async def alone(self) -> AsyncIterator["Node"]:
         """The same agent while its part of the cluster cannot begin."""
-        self.powering = self.make(NodePowerSettings(settle_seconds=SETTLE_SECONDS))
+        self.controller = self.make(NodePowerSettings(settle_seconds=SETTLE_SECONDS))
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(self.powering.run)
+            nursery.start_soon(self.controller.run)
             nursery.start_soon(self.tick_for_ever)
             yield self
             nursery.cancel_scope.cancel()
@@ -239,8 +242,8 @@ async def test_no_limit_is_written_without_a_budget(rack: Rack) -> None:
         await until(lambda: node.state == "ungoverned")
         await trio.sleep(0.5)
 
-        assert node.powering is not None
-        assert node.powering.deps.gate.is_open
+        assert node.controller is not None
+        assert node.controller.deps.gate.is_open
         assert node.device.requested_watts == 700
 
 
@@ -252,7 +255,7 @@ async def test_two_nodes_keep_a_budget_rebalance_and_obey_a_cut(rack: Rack) -> N
         await until(lambda: all(node.state == "enforcing" for node in rack.nodes))
         await until(lambda: [node.device.enforced_watts for node in rack.nodes] == [400, 400])
 
-        second.wished_watts = 650.0
+        second.demand_watts = 650.0
         await until(lambda: second.share_watts > 330, seconds=20)
         assert first.device.enforced_watts + second.device.enforced_watts <= 2 * 200 + 400
 
@@ -261,7 +264,7 @@ async def test_two_nodes_keep_a_budget_rebalance_and_obey_a_cut(rack: Rack) -> N
             lambda: first.device.enforced_watts + second.device.enforced_watts <= 2 * 200 + 200
         )
 
-        assert first.told == second.told == []
+        assert first.notices == second.notices == []
 
 
 async def test_restarted_node_keeps_its_shares_and_cap(rack: Rack) -> None:
@@ -272,8 +275,8 @@ async def test_restarted_node_keeps_its_shares_and_cap(rack: Rack) -> None:
 
     node.device.enforced_watts = node.device.requested_watts = 700  # a reboot
     async with node.running():
-        assert node.powering is not None
-        gate = node.powering.deps.gate
+        assert node.controller is not None
+        gate = node.controller.deps.gate
         await until(lambda: gate.is_governed)
         assert not gate.is_open
         await until(lambda: gate.is_open)
@@ -289,26 +292,26 @@ async def test_share_holder_keeps_its_cap_without_its_cluster(rack: Rack) -> Non
     node.device.enforced_watts = node.device.requested_watts = 700  # a reboot
 
     async with node.alone():
-        assert node.powering is not None
-        powering = node.powering
-        gate = powering.deps.gate
+        assert node.controller is not None
+        controller = node.controller
+        gate = controller.deps.gate
         await until(lambda: gate.is_governed)
         assert not gate.is_open
-        powering.end()  # a host tried to begin, and could not bind
+        controller.end()  # a host tried to begin, and could not bind
         await until(lambda: gate.is_open)
         assert node.device.enforced_watts == 350
-        known = power_status_of(powering)
+        known = power_status_of(controller)
         assert (known.state, known.node) == ("enforcing", "gpu-01")
         assert "the cluster service is not running" in known.detail
 
         async with node.machine.running() as host:
-            powering.begin(host)
-            await until(lambda: powering.governor is not None and powering.host is host)
+            controller.begin(host)
+            await until(lambda: controller.governor is not None and controller.host is host)
             await until(
-                lambda: power_status_of(powering).detail == "its part of the budget of rack:r01"
+                lambda: power_status_of(controller).detail == "its part of the budget of rack:r01"
             )
             assert node.device.enforced_watts == 350
-            powering.end()
+            controller.end()
 
 
 async def test_lost_ledger_gives_no_shares(rack: Rack) -> None:
@@ -324,21 +327,21 @@ async def test_lost_ledger_gives_no_shares(rack: Rack) -> None:
         await until(lambda: node.state == "quarantined")
         await until(lambda: node.device.enforced_watts == 200)
 
-    assert any("its ledger is missing" in line for line in node.told)
+    assert any("its ledger is missing" in line for line in node.notices)
 
 
 async def test_refusing_hardware_keeps_its_shares_and_closes_the_gate(rack: Rack) -> None:
     rack.first.device.refuses = True
     async with rack.first.running() as node:
         rack.sign(rack.genesis(150, node))
-        assert node.powering is not None
-        means = node.powering.deps
-        await until(lambda: means.counts["refusals"] > 0, seconds=20)
+        assert node.controller is not None
+        deps = node.controller.deps
+        await until(lambda: deps.counts["refusals"] > 0, seconds=20)
 
-        view = power_status_of(node.powering).view
+        view = power_status_of(node.controller).view
         assert view is not None
         assert view.actuator.is_refusing
-        assert not means.gate.is_open
+        assert not deps.gate.is_open
 
 
 @pytest.mark.parametrize(
@@ -359,12 +362,12 @@ async def test_a_node_that_may_not_write_opens_no_ledger_and_shows_its_rack(
 ) -> None:
     async with rack.first.running(terms) as node:
         rack.sign(rack.genesis(150, node))
-        assert node.powering is not None
-        powering = node.powering
-        await until(lambda: bool(power_status_of(powering).charters))
+        assert node.controller is not None
+        controller = node.controller
+        await until(lambda: bool(power_status_of(controller).charters))
 
         assert node.state == state
-        assert powering.deps.gate.is_open == terms.is_observing
+        assert controller.deps.gate.is_open == terms.is_observing
         assert node.device.requested_watts == 700
         assert not list((node.machine.folder / "power").glob("ledger-*"))
 
@@ -377,9 +380,9 @@ async def test_member_without_a_slot_is_parked_at_its_minimum(rack: Rack) -> Non
         await until(lambda: second.state == "parked")
         await until(lambda: second.device.enforced_watts == 200)
 
-        assert second.powering is not None
-        assert power_status_of(second.powering).view is not None
-        gate = second.powering.deps.gate
+        assert second.controller is not None
+        assert power_status_of(second.controller).view is not None
+        gate = second.controller.deps.gate
         await until(lambda: "has no slot" in gate.reason)
         assert not gate.is_open
 
@@ -392,19 +395,19 @@ async def test_disk_failure_delays_a_transfer_until_it_is_persisted(
         first, second = rack.nodes
         rack.sign(rack.genesis(400, first, second))
         await until(lambda: all(node.state == "enforcing" for node in rack.nodes))
-        assert first.powering is not None
-        logs = first.powering.deps.ledger_store
+        assert first.controller is not None
+        logs = first.controller.deps.ledger_store
         await until(lambda: not any(logs._queues.values()))
         ledger = logs.folder / "ledger-rack:r01.log"
         aside = ledger.with_name("aside")
         ledger.rename(aside)
         ledger.mkdir()
 
-        second.wished_watts = 650.0
+        second.demand_watts = 650.0
         await until(lambda: logs.error is not None, seconds=20)
         await trio.sleep(1.0)
         during = (first.share_watts, second.share_watts, second.device.enforced_watts)
-        known = power_status_of(first.powering)
+        known = power_status_of(first.controller)
         ledger.rmdir()
         aside.rename(ledger)
         await until(lambda: second.share_watts > 330, seconds=20)

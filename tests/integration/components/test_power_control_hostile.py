@@ -22,8 +22,8 @@ async def test_hostile_power_messages_do_not_crash_a_peer(
         first, second = rack.nodes
         rack.sign(rack.genesis(400, first, second))
         await until(lambda: all(node.state == "enforcing" for node in rack.nodes))
-        assert first.powering is not None
-        governed = first.powering.governor
+        assert first.controller is not None
+        governed = first.controller.governor
         assert governed is not None
         word = ("closing-statement", "x" * 60, bytes(16), (1, 0), 0, bytes(16), 0, (), ())
         stated = ("stated", encode_document((1, *word)), bytes(64))
@@ -33,7 +33,7 @@ async def test_hostile_power_messages_do_not_crash_a_peer(
             raise ValueError("a mistake in this code")
 
         monkeypatch.setattr(governed.power, "receive", fail)
-        counts = first.powering.deps.counts
+        counts = first.controller.deps.counts
         host = second.host
         assert host is not None
         for one in (payload, encode_message(RACK, OverloadReport(stamp=1, cut_ppm=0))):
@@ -41,5 +41,5 @@ async def test_hostile_power_messages_do_not_crash_a_peer(
             host.submit(host.peer.send_application(first.node_id, message, host.now))
         await until(lambda: counts["faults"] >= 1 and counts["malformed"] >= 1)
 
-        assert first.powering.governor is governed
-        assert any("dropped a power message" in line for line in first.told)
+        assert first.controller.governor is governed
+        assert any("dropped a power message" in line for line in first.notices)

@@ -43,8 +43,8 @@ async def test_resumed_thermal_limit_never_exceeds_the_power_share(
     device.asked_watts.clear()
 
     async with rack.first.running() as node, trio.open_nursery() as nursery:
-        assert node.powering is not None
-        limits = ThermalLimits(node.powering)
+        assert node.controller is not None
+        limits = ThermalLimits(node.controller)
         limits.resume("gpu", 600, 700)
 
         async def hold() -> None:

@@ -22,7 +22,7 @@ async def test_caps_and_ledger_are_written_with_the_default_pool_exhausted(tmp_p
             rack.sign(ChangePrepared(currency=RACK, slots=(pump,)))
 
             # An acknowledgement needs the cap, the ledger and the operator log to be written.
-            await until(lambda: node.powering.governor.power.acknowledged)
+            await until(lambda: node.controller.governor.power.acknowledged)
             assert node.device.requested_watts <= 300
         finally:
             for borrower in borrowers:

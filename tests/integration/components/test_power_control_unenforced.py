@@ -41,19 +41,19 @@ def _soon(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(driver_module, "DISCOVER_SOON_SECONDS", 0.3)
 
 
-def powering_of(node: Node) -> PowerController:
-    assert node.powering is not None
-    return node.powering
+def controller_of(node: Node) -> PowerController:
+    assert node.controller is not None
+    return node.controller
 
 
 def slot_of(node: Node, name: str) -> dict[str, object]:
-    described = describe_power(power_status_of(powering_of(node)))
-    currencies = described["currencies"]
-    assert isinstance(currencies, list)
-    if not currencies:
+    described = describe_power(power_status_of(controller_of(node)))
+    domains = described["currencies"]
+    assert isinstance(domains, list)
+    if not domains:
         return {}
-    slots = {slot["slot"]: slot for slot in currencies[0]["slots"]}
-    return {"grade": currencies[0]["grade"], **slots[name]}
+    slots = {slot["slot"]: slot for slot in domains[0]["slots"]}
+    return {"grade": domains[0]["grade"], **slots[name]}
 
 
 async def govern(rack: Rack, node: Node, shared_watts: int = 150) -> None:
@@ -80,7 +80,7 @@ async def test_unusable_ledger_holds_the_node_at_its_minimum(rack: Rack) -> None
     async with node.running():
         await until(lambda: node.state == "unavailable")
         await until(lambda: node.device.enforced_watts == 200)
-        gate = powering_of(node).deps.gate
+        gate = controller_of(node).deps.gate
         reason = gate.reason
         node.device.enforced_watts = node.device.requested_watts = 700  # a driver is loaded anew
         await until(lambda: node.device.enforced_watts == 200)
@@ -100,7 +100,7 @@ async def test_possible_share_holder_without_identity_is_held_at_its_minimum(
     async with node.alone():
         await until(lambda: node.device.enforced_watts == 200)
 
-        assert not powering_of(node).deps.gate.is_open
+        assert not controller_of(node).deps.gate.is_open
 
 
 async def test_a_member_whose_devices_are_gone_keeps_its_gate_shut_until_they_are_found(
@@ -112,16 +112,16 @@ async def test_a_member_whose_devices_are_gone_keeps_its_gate_shut_until_they_ar
         rack.sign(rack.genesis(400, first, second))
         await until(lambda: all(node.state == "enforcing" for node in rack.nodes))
         await until(lambda: slot_of(first, "gpu-02").get("grade") == "A")
-        powering = powering_of(second)
+        controller = controller_of(second)
         second.device.is_lost = True
-        hardware = powering.hardware
-        powering.end()
+        hardware = controller.hardware
+        controller.end()
         host = second.host
         assert host is not None
-        await until(lambda: powering.governor is None)
-        second.powering = again = second.make(NodePowerSettings(settle_seconds=SETTLE_SECONDS))
+        await until(lambda: controller.governor is None)
+        second.controller = again = second.make(NodePowerSettings(settle_seconds=SETTLE_SECONDS))
         second.device.enforced_watts = second.device.requested_watts = 700  # a reboot
-        second.machine.heard.powering = again  # type: ignore[attr-defined]  # the ears of this test
+        second.machine.heard.controller = again  # type: ignore[attr-defined]  # the ears of this test
         async with trio.open_nursery() as nursery:
             again.begin(host)
             nursery.start_soon(again.run)
@@ -142,7 +142,7 @@ async def test_a_member_whose_devices_are_gone_keeps_its_gate_shut_until_they_ar
     assert hardware is not again.hardware
     assert during == (False, "C")
     assert after == 400
-    assert any("enforces no cap" in line for line in second.told)
+    assert any("enforces no cap" in line for line in second.notices)
 
 
 async def test_observing_node_with_an_account_keeps_its_gate_closed(rack: Rack) -> None:
@@ -153,8 +153,8 @@ async def test_observing_node_with_an_account_keeps_its_gate_closed(rack: Rack) 
     )
 
     async with node.running(terms):
-        await until(lambda: "enforces no cap: observe" in powering_of(node).deps.gate.reason)
-        state = powering_of(node).with_power_state(NodeState(agent_version="0"))
+        await until(lambda: "enforces no cap: observe" in controller_of(node).deps.gate.reason)
+        state = controller_of(node).with_power_state(NodeState(agent_version="0"))
 
         assert state.is_power_unset
         assert slot_of(node, "gpu-01")["grade"] == "C"
@@ -182,7 +182,7 @@ async def test_externally_raised_gpu_is_unprotected_and_lowered_repeatedly(
             nursery.cancel_scope.cancel()
         await until(lambda: node.device.enforced_watts == held)
 
-    assert any("find and stop it" in line for line in node.told)
+    assert any("find and stop it" in line for line in node.notices)
 
 
 async def test_a_gpu_that_forgets_its_limit_without_its_agent_makes_the_rack_unprotected(
@@ -207,7 +207,7 @@ async def test_a_gpu_that_forgets_its_limit_without_its_agent_makes_the_rack_unp
 
     assert "persistence mode is off" in why
     assert "nvidia-smi -pm 1" in why
-    assert why in node.told
+    assert why in node.notices
 
 
 async def test_a_gpu_that_was_silent_at_the_start_is_found_and_counted(rack: Rack) -> None:
@@ -216,15 +216,15 @@ async def test_a_gpu_that_was_silent_at_the_start_is_found_and_counted(rack: Rac
     node.others["gpu-b"] = other = MemoryDevice(is_lost=True)
 
     async with node.running():
-        gate = powering_of(node).deps.gate
-        await until(lambda: any("gpu-b" in line for line in node.told))
+        gate = controller_of(node).deps.gate
+        await until(lambda: any("gpu-b" in line for line in node.notices))
         await trio.sleep(3 * SETTLE_SECONDS)
         silent = (gate.is_open, slot_of(node, "gpu-01")["grade"])
         other.is_lost = False
         await until(lambda: gate.is_open, seconds=20)
         await until(lambda: slot_of(node, "gpu-01")["grade"] == "B")
-        means = powering_of(node).deps
-        await until(lambda: not any("gpu-b" in line for line in means.alarms), seconds=10)
+        deps = controller_of(node).deps
+        await until(lambda: not any("gpu-b" in line for line in deps.alarms), seconds=10)
 
     assert silent == (False, "C")
     assert node.device.enforced_watts + other.enforced_watts <= 600
@@ -241,11 +241,11 @@ async def test_a_gpu_that_falls_silent_leaves_its_rack_unprotected_within_second
         await until(lambda: slot_of(node, "gpu-01").get("grade") == "B", seconds=20)
         other.is_gone = True
         await until(lambda: slot_of(node, "gpu-01")["grade"] == "C", seconds=15)
-        await until(lambda: bool(power_status_of(powering_of(node)).alarms))
-        during = power_status_of(powering_of(node))
+        await until(lambda: bool(power_status_of(controller_of(node)).alarms))
+        during = power_status_of(controller_of(node))
         other.is_gone = False
         await until(lambda: slot_of(node, "gpu-01")["grade"] == "B", seconds=20)
-        await until(lambda: not power_status_of(powering_of(node)).alarms, seconds=10)
+        await until(lambda: not power_status_of(controller_of(node)).alarms, seconds=10)
 
     assert any("gpu-b" in line for line in during.alarms)
     assert "gpu-b" in during.detail
@@ -259,7 +259,7 @@ async def test_device_drawing_above_its_lowered_limit_has_not_complied(rack: Rac
         node.drawn_watts = 690.0
         rack.sign(BudgetSet(currency=RACK, budget_watts=FLOOR_WATTS + 100))
         await until(lambda: node.device.enforced_watts == 300)
-        await until(lambda: any("the measured draw is counted" in line for line in node.told))
+        await until(lambda: any("the measured draw is counted" in line for line in node.notices))
         await trio.sleep(1.0)
         during = complied(node)
         node.drawn_watts = None
@@ -269,7 +269,7 @@ async def test_device_drawing_above_its_lowered_limit_has_not_complied(rack: Rac
 
 
 def complied(node: Node) -> int:
-    view = power_status_of(powering_of(node)).view
+    view = power_status_of(controller_of(node)).view
     return 0 if view is None else view.ledgers[0].complied.sequence
 
 
@@ -293,8 +293,8 @@ async def test_lost_ledger_gives_no_shares_without_a_cluster(rack: Rack) -> None
 
     async with node.alone():
         await until(lambda: node.device.enforced_watts == 200)
-        assert node.powering is not None
-        assert not node.powering.deps.gate.is_open
+        assert node.controller is not None
+        assert not node.controller.deps.gate.is_open
 
 
 async def test_message_to_a_stopped_power_session_is_harmless(rack: Rack) -> None:
@@ -303,13 +303,13 @@ async def test_message_to_a_stopped_power_session_is_harmless(rack: Rack) -> Non
         first, second = rack.nodes
         rack.sign(rack.genesis(400, first, second))
         await until(lambda: all(node.state == "enforcing" for node in rack.nodes))
-        assert first.powering is not None
-        ended = first.powering.governor
+        assert first.controller is not None
+        ended = first.controller.governor
         assert ended is not None
         ended.request_restart()
-        await until(lambda: first.powering.governor is not ended)  # type: ignore[union-attr]
+        await until(lambda: first.controller.governor is not ended)  # type: ignore[union-attr]
 
-        first.wished_watts = 650.0  # news for the rack, which are sent twice
+        first.demand_watts = 650.0  # news for the rack, which are sent twice
         ended.tick(first.snapshot(), [])
 
 
@@ -317,7 +317,7 @@ async def test_freeze_reaches_the_planner_and_allows_the_smallest_raise(rack):
     async with rack.first.running() as node:
         rack.sign(rack.genesis(150, node))
         await until(lambda: node.state == "enforcing")
-        power = node.powering
+        power = node.controller
         assert power.governor.actuator.raise_watts_min > 1
 
         rack.sign(encode_freeze_command(FreezeCommand(rack=None, reason="a test")))
@@ -329,13 +329,13 @@ async def test_freeze_reaches_the_planner_and_allows_the_smallest_raise(rack):
 async def test_diskless_node_with_a_slot_closes_the_gate_for_jobs_and_schedulers(rack):
     settings = NodePowerSettings(settle_seconds=SETTLE_SECONDS, static_reason="state is on tmpfs")
     async with rack.first.running(settings) as node:
-        gate = node.powering.deps.gate
+        gate = node.controller.deps.gate
         await until(lambda: gate.is_open)
 
         rack.sign(rack.genesis(150, node))
 
         await until(lambda: "tmpfs" in gate.reason)
-        assert power_gate_of(node.powering) == (False, gate.reason)
+        assert power_gate_of(node.controller) == (False, gate.reason)
 
 
 async def test_gate_of_a_larger_machine_names_the_floor_that_it_needs(rack):
@@ -343,4 +343,4 @@ async def test_gate_of_a_larger_machine_names_the_floor_that_it_needs(rack):
     async with rack.first.running() as node:
         rack.sign(rack.genesis(150, node))
 
-        await until(lambda: "--floor 700W" in node.powering.deps.gate.reason)
+        await until(lambda: "--floor 700W" in node.controller.deps.gate.reason)

@@ -34,21 +34,21 @@ async def running_row(folder: Path) -> AsyncIterator[list[Node]]:
 
 
 def row_status(node: Node) -> DomainStatus:
-    assert node.powering is not None
-    return describe_domain(power_status_of(node.powering), ROW)
+    assert node.controller is not None
+    return describe_domain(power_status_of(node.controller), ROW)
 
 
 async def test_row_above_its_budget_throttles_every_rack(tmp_path: Path) -> None:
     async with running_row(tmp_path) as nodes:
         for node in nodes:
-            node.wished_watts, node.drawn_watts = 650.0, 360.0  # 1,800 W at the inlets
+            node.demand_watts, node.drawn_watts = 650.0, 360.0  # 1,800 W at the inlets
 
         await until(
-            lambda: all(node.powering and throttle_watts_of(node.powering) for node in nodes),
+            lambda: all(node.controller and throttle_watts_of(node.controller) for node in nodes),
             seconds=WAIT_SECONDS,
         )
 
-        assert any("row:a: emergency power throttle" in line for line in nodes[-1].told)
+        assert any("row:a: emergency power throttle" in line for line in nodes[-1].notices)
 
 
 async def test_healthy_row_shows_every_node_and_its_whole_draw(tmp_path: Path) -> None:

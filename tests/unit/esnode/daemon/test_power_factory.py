@@ -38,11 +38,11 @@ SIMULATED = Config(hardware="simulated:h100x2")
 def test_configuration_that_prevents_rebalancing_gives_a_reason(
     tmp_path: Path, config: Config, reason: str
 ) -> None:
-    powering = make_power_controller(config, Hardware(config, {}), tmp_path, lambda line: None)
+    controller = make_power_controller(config, Hardware(config, {}), tmp_path, lambda line: None)
 
-    assert powering.static_reason == reason
-    assert powering.deps.terms.is_observing == (config.power_control != "enforce")
-    assert isinstance(powering.hardware, NoPowerHardware) == (not config.enable_gpu)
+    assert controller.static_reason == reason
+    assert controller.deps.terms.is_observing == (config.power_control != "enforce")
+    assert isinstance(controller.hardware, NoPowerHardware) == (not config.enable_gpu)
     assert list(tmp_path.iterdir()) == []
 
 
@@ -55,12 +55,12 @@ def test_configured_power_values_reach_the_components(tmp_path: Path) -> None:
         power_rest_watts=900.0,
     )
 
-    powering = make_power_controller(config, Hardware(config, {}), tmp_path, lambda line: None)
+    controller = make_power_controller(config, Hardware(config, {}), tmp_path, lambda line: None)
 
-    terms = powering.deps.terms
+    terms = controller.deps.terms
     assert (terms.settle_seconds, terms.priority, terms.limit_watts) == (3.5, 2, 4000)
-    assert not isinstance(powering.hardware, NoPowerHardware)
-    assert powering.hardware.devices.chassis.rest_watts == 900
+    assert not isinstance(controller.hardware, NoPowerHardware)
+    assert controller.hardware.devices.chassis.rest_watts == 900
 
 
 def test_boot_id_is_kept_when_its_file_becomes_unreadable(
@@ -70,9 +70,9 @@ def test_boot_id_is_kept_when_its_file_becomes_unreadable(
     boot_id.write_text("this-boot\n")
     monkeypatch.setattr(power_factory, "BOOT_ID", boot_id)
     config = Config(enable_gpu=False)
-    means = make_power_controller(config, Hardware(config, {}), tmp_path, lambda line: None).deps
+    deps = make_power_controller(config, Hardware(config, {}), tmp_path, lambda line: None).deps
 
-    before = means.read_boot_id()
+    before = deps.read_boot_id()
     boot_id.unlink()
 
-    assert (before, means.read_boot_id()) == ("this-boot", "this-boot")
+    assert (before, deps.read_boot_id()) == ("this-boot", "this-boot")

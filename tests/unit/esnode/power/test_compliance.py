@@ -15,17 +15,17 @@ def play(
     until: float,
 ) -> tuple[ComplianceMonitor, list[str]]:
     """A GPU at 700 W takes these limits, and draws so much, each at its time."""
-    obedience, lines = ComplianceMonitor(SETTLE_SECONDS), []
-    obedience.limited("gpu0", 700, -100.0)
+    monitor, lines = ComplianceMonitor(SETTLE_SECONDS), []
+    monitor.limited("gpu0", 700, -100.0)
     events = sorted([(at, 0, watts) for at, watts in limits] + [(at, 1, w) for at, w in draws])
     for at, is_draw, watts in events:
         if at > until:
             break
         if is_draw:
-            lines += obedience.drew({"gpu0": (watts, 0.0)}, at)
+            lines += monitor.drew({"gpu0": (watts, 0.0)}, at)
         else:
-            obedience.limited("gpu0", watts, at)
-    return obedience, lines
+            monitor.limited("gpu0", watts, at)
+    return monitor, lines
 
 
 def each(seconds: float, watts: float, since: float, until: float) -> list[tuple[float, float]]:
@@ -46,16 +46,16 @@ def each(seconds: float, watts: float, since: float, until: float) -> list[tuple
     ],
 )
 def test_changing_limit_does_not_reset_the_noncompliance_timer(limits, expected):
-    obedience, _ = play(limits, each(0.2, 600.0, -1.0, 2.0), 2.0)
+    monitor, _ = play(limits, each(0.2, 600.0, -1.0, 2.0), 2.0)
 
-    assert obedience.drawn_watts("gpu0", 2.0) == expected
+    assert monitor.drawn_watts("gpu0", 2.0) == expected
 
 
 def test_reading_before_a_small_limit_change_still_counts():
-    obedience, _ = play([(0.0, 350), (1.9, 370)], [(1.8, 600.0)], 2.0)
+    monitor, _ = play([(0.0, 350), (1.9, 370)], [(1.8, 600.0)], 2.0)
 
-    assert obedience.drawn_watts("gpu0", 2.0) == 600
-    assert obedience.drawn_watts("gpu0", 2.1 + WAIT_SECONDS) is None
+    assert monitor.drawn_watts("gpu0", 2.0) == 600
+    assert monitor.drawn_watts("gpu0", 2.1 + WAIT_SECONDS) is None
 
 
 def test_device_following_falling_limits_is_compliant():
@@ -63,8 +63,8 @@ def test_device_following_falling_limits_is_compliant():
     draws = [(at + 1.9, float(watts)) for at, watts in limits]  # slow, and in time
 
     for until in (at for at, _ in draws):
-        obedience, lines = play(limits, draws, until)
-        assert obedience.drawn_watts("gpu0", until) is None
+        monitor, lines = play(limits, draws, until)
+        assert monitor.drawn_watts("gpu0", until) is None
         assert lines == []
 
 
@@ -99,12 +99,12 @@ def test_device_is_reported_again_after_a_compliant_period(between, expected):
 
 
 def test_reading_older_than_the_limit_is_ignored():
-    obedience, _ = play([(0.0, 350)], [(-0.1, 340.0)], 1.0)
-    assert not obedience.is_measured("gpu0")
+    monitor, _ = play([(0.0, 350)], [(-0.1, 340.0)], 1.0)
+    assert not monitor.is_measured("gpu0")
 
-    obedience.drew({"gpu0": (340.0, 0.0)}, 1.0)
+    monitor.drew({"gpu0": (340.0, 0.0)}, 1.0)
 
-    assert obedience.is_measured("gpu0")
+    assert monitor.is_measured("gpu0")
 
 
 @pytest.mark.parametrize(
@@ -113,10 +113,10 @@ def test_reading_older_than_the_limit_is_ignored():
 def test_a_settled_limit_is_judged_by_the_mean_draw(cycle, alarms):
     draws = [(600 + 0.2 * step, watts) for step, watts in enumerate(cycle * 5)]
 
-    obedience, lines = play([(0.0, 400)], draws, 602.5)
+    monitor, lines = play([(0.0, 400)], draws, 602.5)
 
     assert len(lines) == alarms
-    assert (obedience.drawn_watts("gpu0", 602.5) is not None) == bool(alarms)
+    assert (monitor.drawn_watts("gpu0", 602.5) is not None) == bool(alarms)
 
 
 @pytest.mark.parametrize("poll_seconds", [0.2, 1.0])

@@ -68,8 +68,8 @@ class LimitMachine(RuleBasedStateMachine):
         devices = PowerDevices(settle_seconds=2, rest_watts=100)
         writer = InlineCapWriter(setter, devices, clock=lambda: self.now, tell=lambda notice: None)
         trio.run(writer.discover)
-        means = SimpleNamespace(gate=PowerGate())
-        self.power = SimpleNamespace(hardware=writer, governor=None, static_reason="", deps=means)
+        deps = SimpleNamespace(gate=PowerGate())
+        self.power = SimpleNamespace(hardware=writer, governor=None, static_reason="", deps=deps)
         self.power.limits = LimitManager(self.power)
         self.views = {source: ClaimedLimits(self.power, source, "test") for source in SOURCES}
         self.wanted = {}

@@ -38,8 +38,8 @@ def node(*meters, draw=1000, age=0.5):
 
 def total(*nodes, tracker=None, now=0, retired=()):
     named = {at: replace(one, name=f"n{at}") for at, one in enumerate(nodes)}
-    charter = SimpleNamespace(slots=[SWITCH], retired_nodes=retired, meters=(), budget_watts=5000)
-    return (tracker or RackTotalTracker()).update(named, charter, now)
+    config = SimpleNamespace(slots=[SWITCH], retired_nodes=retired, meters=(), budget_watts=5000)
+    return (tracker or RackTotalTracker()).update(named, config, now)
 
 
 A, B = report("a", 1200), report("b", 1300)

@@ -147,13 +147,15 @@ def test_noncompliant_device_is_reported_once_at_second_reading() -> None:
     machine = Machine()
     lower(machine)
 
-    told = [
+    reported = [
         draw(machine, 690.0 if second < 20 else 440.0, float(second), float(second))
         for second in (11, 12, 13, 14, 15, 20)
     ]
 
-    assert [len(lines) for lines in told] == [0, 0, 1, 0, 0, 0]
-    assert told[2][0].startswith("gpu0: draws 690 W, 3.0 s after its limit was lowered (now 450 W)")
+    assert [len(lines) for lines in reported] == [0, 0, 1, 0, 0, 0]
+    assert reported[2][0].startswith(
+        "gpu0: draws 690 W, 3.0 s after its limit was lowered (now 450 W)"
+    )
     assert machine.devices.drawn_watts(20.0) is None
 
 
@@ -211,7 +213,7 @@ def test_cap_raise_blocked_by_journal_failure_is_withdrawn(tmp_path: Path) -> No
     bench = SetterBench(tmp_path, gpu=at(300))
     devices = PowerDevices(settle_seconds=2.0, rest_watts=100, efficiency=EXACT)
     devices.found(bench.ranges().ranges)
-    wishes = NodeDemandEstimator()
+    estimator = NodeDemandEstimator()
     held_back = snapshot(300, 400, reasons=("sw_power_cap",))
     bench.journal.path.unlink(missing_ok=True)
     bench.journal.path.mkdir()  # nothing can be written there
@@ -225,8 +227,8 @@ def test_cap_raise_blocked_by_journal_failure_is_withdrawn(tmp_path: Path) -> No
         if plan:
             devices.asked(plan, now)
             devices.answered(bench.order(**{one.device: one.watts for one in plan}).outcomes, now)
-        wishes.take(held_back, devices, is_settled=True, now=now)
-        wanted.append(wishes.wants(devices, 300, is_short=False, now=now).maximum_watts)
+        estimator.take(held_back, devices, is_settled=True, now=now)
+        wanted.append(estimator.wants(devices, 300, is_short=False, now=now).maximum_watts)
 
     assert bench.devices.devices["gpu"].enforced_watts == 300
     assert wanted[0] == 500

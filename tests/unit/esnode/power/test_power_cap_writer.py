@@ -64,13 +64,13 @@ async def test_superseded_cap_is_not_awaited(
 
 
 async def test_external_writer_notices_are_bounded(tmp_path: Path) -> None:
-    device, now, told = MemoryDevice(), [0.0], list[str]()
+    device, now, reported = MemoryDevice(), [0.0], list[str]()
     devices = PowerDevices(
         settle_seconds=0.2, rest_watts=100, efficiency=Efficiency(points=((0, 1.0),))
     )
     setter = PowerSetter([MemoryDevices({"gpu": device})], Journal(tmp_path))
     hardware = CapWriter(
-        setter, devices, clock=lambda: now[0], tell=lambda one: told.append(one.line)
+        setter, devices, clock=lambda: now[0], tell=lambda one: reported.append(one.line)
     )
     await hardware.discover()
     await hardware.set_cap(800, "a test", lambda *_: None, is_overtaken=lambda: True)
@@ -80,5 +80,5 @@ async def test_external_writer_notices_are_bounded(tmp_path: Path) -> None:
         device.enforced_watts = device.requested_watts = watts
         await hardware.poll()
 
-    assert len(told) == RECENT_NOTICES_MAX + 20
+    assert len(reported) == RECENT_NOTICES_MAX + 20
     assert len(hardware._recent_notices) == RECENT_NOTICES_MAX

@@ -51,12 +51,12 @@ def test_stale_fast_samples_fall_back_to_the_snapshot() -> None:
 
 def test_load_start_and_end_each_signal_one_change() -> None:
     draws = DrawTracker(2.0)
-    news = []
+    changes = []
     for at, watts in ((10.0, 80), (10.2, 600), (10.4, 605), (10.6, 80), (11.2, 80), (11.4, 80)):
         look(draws, watts, at)
-        news.append(draws.has_changed())
+        changes.append(draws.has_changed())
 
-    assert news == [True, True, False, False, True, False]
+    assert changes == [True, True, False, False, True, False]
 
 
 def test_throttled_device_signals_change_at_constant_draw() -> None:

@@ -212,10 +212,12 @@ def test_zeroed_ledger_error_explains_the_cost_of_removal(disk: Disk) -> None:
     disk.begin()
     disk.path.write_bytes(bytes(disk.path.stat().st_size))
 
-    with pytest.raises(LedgerUnusable, match="holds no shares; restore the original file") as told:
+    with pytest.raises(
+        LedgerUnusable, match="holds no shares; restore the original file"
+    ) as reported:
         Disk(disk.folder).begin()
 
-    assert "moving the file away quarantines the node" in str(told.value)
+    assert "moving the file away quarantines the node" in str(reported.value)
 
 
 async def test_torn_tail_is_reported_even_after_an_earlier_read(
@@ -295,8 +297,8 @@ async def test_long_ledger_is_compacted_to_one_entry(disk: Disk) -> None:
     await disk.write(Started(incarnation=1), OPENED, *many)
     before = disk.path.stat().st_size
 
-    book = Disk(disk.folder).begin().books[RACK]
+    ledger_state = Disk(disk.folder).begin().books[RACK]
 
     assert disk.path.stat().st_size < before / 10
-    assert Disk(disk.folder).begin().books[RACK] == book
-    assert book.own_shares == SHARES_TOTAL
+    assert Disk(disk.folder).begin().books[RACK] == ledger_state
+    assert ledger_state.own_shares == SHARES_TOTAL

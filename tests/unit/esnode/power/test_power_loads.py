@@ -149,15 +149,15 @@ def test_held_back_watts_are_the_room_above_a_throttled_limit(
 def test_demand_is_relative_to_floor_and_within_hardware_range() -> None:
     devices = PowerDevices(settle_seconds=2.0, rest_watts=100, efficiency=EXACT)
     devices.found([LimitRange(device="gpu", kind="gpu", minimum_watts=200, maximum_watts=700)])
-    wishes = NodeDemandEstimator(priority=2)
+    estimator = NodeDemandEstimator(priority=2)
     busy = snapshot(650, 750, reasons=("sw_power_cap",))
 
-    wishes.take(busy, devices, is_settled=False, now=1.0)
-    wants = wishes.wants(devices, 300, is_short=False, now=1.0)
+    estimator.take(busy, devices, is_settled=False, now=1.0)
+    wants = estimator.wants(devices, 300, is_short=False, now=1.0)
 
     assert (wants.maximum_watts, wants.minimum_watts, wants.priority) == (500, 0, 2)
     assert wants.demand_watts == 500
-    assert wishes.draw.watts == 750
+    assert estimator.draw.watts == 750
 
 
 def test_watts_reserved_for_jobs_count_as_demand_while_idle() -> None:
@@ -166,9 +166,9 @@ def test_watts_reserved_for_jobs_count_as_demand_while_idle() -> None:
     idle = snapshot(60, 160)
     wants = []
     for promised in (0, 150):
-        wishes = NodeDemandEstimator(promised_watts=lambda promised=promised: promised)
-        wishes.take(idle, devices, is_settled=False, now=1.0)
-        wants.append(wishes.wants(devices, 300, is_short=False, now=1.0))
+        estimator = NodeDemandEstimator(promised_watts=lambda promised=promised: promised)
+        estimator.take(idle, devices, is_settled=False, now=1.0)
+        wants.append(estimator.wants(devices, 300, is_short=False, now=1.0))
 
     assert [one.minimum_watts for one in wants] == [0, 150]
     assert wants[0].demand_watts < 150
@@ -197,12 +197,12 @@ def test_surplus_is_measured_from_when_the_cap_settled() -> None:
     devices.found([LimitRange(device="gpu", kind="gpu", minimum_watts=200, maximum_watts=700)])
     devices.cap_watts = 600
     devices.seen([EnforcedLimit(device="gpu", enforced_watts=500, requested_watts=500)], 0.0)
-    wishes = NodeDemandEstimator()
+    estimator = NodeDemandEstimator()
     surplus: list[int] = []
 
     for now in range(-10, 5):  # the GPU draws 100 W more than its limit
         over = snapshot(600, 700 + now % 2 / 10, meter_age_seconds=0.5)
-        wishes.take(over, devices, is_settled=now >= 2, now=float(now))
+        estimator.take(over, devices, is_settled=now >= 2, now=float(now))
         surplus.append(devices.rest.surplus_watts)
 
     assert not any(surplus[:-2])

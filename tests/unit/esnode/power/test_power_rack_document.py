@@ -117,14 +117,14 @@ FEED = PowerDomainId("feed-a:r01")
 def test_live_rack_node_without_a_slot_is_listed(
     age_seconds: float, grade: str, outside: list[str]
 ) -> None:
-    mates = {**KNOWN.peer_reports, C: mate("gpu-09", age_seconds=age_seconds)}
+    peers = {**KNOWN.peer_reports, C: mate("gpu-09", age_seconds=age_seconds)}
 
-    described = currency(replace(KNOWN, mates=mates))
+    described = currency(replace(KNOWN, mates=peers))
 
     assert (described["grade"], described["outside_nodes"]) == (grade, outside)
     assert described["missing_slots"] == []
     more_watts = described["draw_watts"] - currency(KNOWN)["draw_watts"]
-    assert more_watts == (int(mates[C].draw_watts or 0) if outside else 0)
+    assert more_watts == (int(peers[C].draw_watts or 0) if outside else 0)
     assert ("gpu-09 is not included" in described["grade_reason"]) == bool(outside)
 
 
@@ -139,11 +139,11 @@ def test_retired_node_that_still_gossips_gives_grade_c() -> None:
 
 
 def test_feed_domain_may_omit_nodes_of_the_rack() -> None:
-    mates = {**KNOWN.peer_reports, C: mate("gpu-09")}
+    peers = {**KNOWN.peer_reports, C: mate("gpu-09")}
     feed = replace(CHARTER, founded=replace(FOUNDED, currency=FEED))
     rows = {(FEED, one): fact for (_, one), fact in KNOWN.rows.items()}
 
-    described = currency(replace(KNOWN, mates=mates, rows=rows, charters={FEED: feed}))
+    described = currency(replace(KNOWN, mates=peers, rows=rows, charters={FEED: feed}))
 
     assert (described["grade"], described["outside_nodes"]) == ("A", [])
 
@@ -171,9 +171,9 @@ def test_retired_node_strands_no_watts_in_the_next_epoch() -> None:
 
 
 def test_modelled_draws_are_grade_b() -> None:
-    mates = {A: mate("gpu-01"), B: mate("gpu-02", is_draw_estimated=True)}
+    peers = {A: mate("gpu-01"), B: mate("gpu-02", is_draw_estimated=True)}
 
-    assert currency(replace(KNOWN, mates=mates))["grade"] == "B"
+    assert currency(replace(KNOWN, mates=peers))["grade"] == "B"
 
 
 @pytest.mark.parametrize(
@@ -201,9 +201,9 @@ def test_slot_state_reflects_node_facts(known: PowerStatus, state: str, grade: s
 
 
 def test_node_reporting_uncapped_draw_is_not_enforced() -> None:
-    mates = {A: mate("gpu-01"), B: mate("gpu-02", is_unset=True)}
+    peers = {A: mate("gpu-01"), B: mate("gpu-02", is_unset=True)}
 
-    described = currency(replace(KNOWN, mates=mates))
+    described = currency(replace(KNOWN, mates=peers))
 
     assert (described["grade"], described["missing_slots"]) == ("C", ["u02"])
     assert described["slots"][1]["state"] == "missing"
@@ -217,17 +217,17 @@ def test_node_reporting_uncapped_draw_is_not_enforced() -> None:
 def test_a_cap_that_cannot_be_read_is_not_claimed_to_be_enforced(
     age_seconds: float, state: str, grade: str
 ) -> None:
-    mates = {**KNOWN.peer_reports, B: mate("gpu-02", cap_watts=None, age_seconds=age_seconds)}
+    peers = {**KNOWN.peer_reports, B: mate("gpu-02", cap_watts=None, age_seconds=age_seconds)}
 
-    described = currency(replace(KNOWN, mates=mates))
+    described = currency(replace(KNOWN, mates=peers))
 
     assert (described["slots"][1]["state"], described["grade"]) == (state, grade)
 
 
 def test_budget_below_the_floors_leaves_the_rack_unprotected() -> None:
-    charter = replace(CHARTER, budget_watts=2800, version=replace(VERSION, watts=0))
+    config = replace(CHARTER, budget_watts=2800, version=replace(VERSION, watts=0))
 
-    described = currency(replace(KNOWN, charters={RACK: charter}))
+    described = currency(replace(KNOWN, charters={RACK: config}))
 
     assert described["grade"] == "C"
     assert "below the sum of the slot floors" in described["grade_reason"]

@@ -39,9 +39,9 @@ def test_remote_rack_is_graded_from_its_own_nodes_reports(
 ) -> None:
     described: Any = describe_remote_rack_power(R01, {RACK: CHARTER}, nodes)
 
-    (currency,) = described["currencies"]
-    assert currency["grade"] == grade
-    assert [slot["state"] for slot in currency["slots"]][:2] == states
+    (domain_id,) = described["currencies"]
+    assert domain_id["grade"] == grade
+    assert [slot["state"] for slot in domain_id["slots"]][:2] == states
 
 
 @pytest.mark.parametrize(

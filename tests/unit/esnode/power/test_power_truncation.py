@@ -55,10 +55,10 @@ def test_oversized_row_drops_promises_but_keeps_shares() -> None:
 
     assert data is not None
     assert len(data) <= OPAQUE_BYTES_MAX
-    _, told = decode_message(data)
-    assert isinstance(told, AccountUpdate)
-    assert told.row.shares == 10**9
-    assert 6 <= len(told.row.promises) < 24
+    _, reported = decode_message(data)
+    assert isinstance(reported, AccountUpdate)
+    assert reported.row.shares == 10**9
+    assert 6 <= len(reported.row.promises) < 24
 
 
 def test_a_state_of_16_gpus_still_carries_the_account() -> None:
@@ -67,8 +67,8 @@ def test_a_state_of_16_gpus_still_carries_the_account() -> None:
     data = encode_node_state(dressed)
 
     assert len(data) <= STATE_BYTES_MAX
-    ((currency, row),) = decode_node_state(data).power_rows
-    assert currency == RACK
+    ((domain_id, row),) = decode_node_state(data).power_rows
+    assert domain_id == RACK
     assert row.shares == 10**9
 
 
