@@ -253,6 +253,14 @@ class RackPower:
                 return BudgetControl.METER if is_metered else BudgetControl.CAP
         return BudgetControl.EXCEEDED
 
+    def set_older_peers(self, peers: Collection[NodeId]) -> None:
+        """Record the members whose agents ignore a peak."""
+        self.older_peers = peers
+
+    def set_lending(self, *, may_lend: bool) -> None:
+        """Allow or forbid loans of unused allowance."""
+        self.may_lend = may_lend
+
     def shows_lower_limit(self, domain_id: PowerDomainId, row: AccountReport) -> bool:
         """Whether a peer with this node's budget has confirmed a lower temporary limit."""
         domain = self._domains.get(domain_id)

@@ -76,10 +76,12 @@ def make_scheduler(
         is_own_limit_binding=is_own_limit_binding,
     )
     power.deps.demand_estimator.attach_scheduler(service)
-    migration.listing.scheduler_jobs = partial(status.listed_jobs, service)
-    migration.is_used_by_scheduler = service.is_in_use
-    migration.scheduler_migrations = partial(status.describe_migrations, service)
-    migration.plan_scheduler_drain = partial(status.plan_drain, service)
+    migration.listing.attach_scheduler(partial(status.listed_jobs, service))
+    migration.attach_scheduler(
+        is_in_use=service.is_in_use,
+        migrations=partial(status.describe_migrations, service),
+        plan_drain=partial(status.plan_drain, service),
+    )
     cluster.rpc_handlers[rack.RPC] = service.answer
     return service
 

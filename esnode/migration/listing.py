@@ -83,6 +83,10 @@ class JobLister:
     """Expiry time and cached result, by `is_all`."""
     peers = FieldAlias[MigrationPeers]("neighbours")
 
+    def attach_scheduler(self, jobs: Callable[[bool], list[ListedJob]]) -> None:
+        """Also list Slurm's or Kubernetes' jobs."""
+        self.scheduler_jobs = jobs
+
     def answer(self, body: bytes) -> bytes:
         """Serve this node's job list to a peer. Raises `Malformed`."""
         match decode_document(body):

@@ -85,6 +85,17 @@ class MigrationService:
     receiver = FieldAlias[CheckpointReceiver]("luggage")
     scheduler = FieldAlias[ClusterScheduler]("seeker")
 
+    def attach_scheduler(
+        self,
+        *,
+        is_in_use: Callable[[], bool],
+        migrations: Callable[[], list[Document]],
+        plan_drain: SchedulerPlan,
+    ) -> None:
+        """Include Slurm's or Kubernetes' jobs in drains. Call once, before `run`."""
+        self.is_used_by_scheduler, self.scheduler_migrations = is_in_use, migrations
+        self.plan_scheduler_drain = plan_drain
+
     async def run(self) -> None:
         """Run all components until cancelled."""
         async with trio.open_nursery() as nursery:

@@ -64,7 +64,7 @@ class CapLink:
         devices = self.writer.devices
         devices.set_policy(policy)
         self.actuator.set_exact(is_exact=policy.is_frozen)
-        self.power.older_peers = policy.older_peers
+        self.power.set_older_peers(policy.older_peers)
 
     def request(self, cap: SetCap) -> None:
         """Write this cap in the next step."""
@@ -121,7 +121,9 @@ class CapLink:
         ):
             self.poll_delay_seconds = 0.0  # telemetry has seen a burst first
             self.wake()
-        self.power.may_lend = bool(draws.reserves) and not self.writer.devices.policy.is_frozen
+        self.power.set_lending(
+            may_lend=bool(draws.reserves) and not self.writer.devices.policy.is_frozen
+        )
         draws.set_lending(is_lending=self.power.budget_control(now) is not BudgetControl.CAP)
         self.execute(
             self.power.node_metered(
