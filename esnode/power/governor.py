@@ -69,8 +69,6 @@ INBOX_MAX = 2000
 STEP_SECONDS_MIN = 0.001
 MAXIMUM_FACTOR = 1.25
 """Headroom in case uncapped load grows after the governor starts."""
-_LIMIT_SYNC_SECONDS = 5.0
-"""The least time between syncs for a peer's lower limit, which a wrong clock can also cause."""
 
 
 class PowerGovernor:
@@ -103,7 +101,6 @@ class PowerGovernor:
         self._inbox: deque[Deliver] = deque(maxlen=INBOX_MAX)
         self._input_arrived = trio.Event()
         self._is_log_new = True
-        self._limit_sync_seconds = 0.0
         self._deadline: float | None = None
         self._deadline_changed = trio.Event()
         self._cap_requested = trio.Event()
@@ -339,7 +336,6 @@ class PowerGovernor:
             rows = [] if row is None else [(domain_id, row)]
             row_seconds = now - (self.power.row_age_seconds(domain_id, node_id, now) or 0.0)
             rack_state.record_remote(node_id, name, node.load, rows, row_seconds, now)
-            self._fetch_missed_records(rows)
 
     @contextmanager
     def _guarded(self, sender: str) -> Iterator[None]:
@@ -363,7 +359,6 @@ class PowerGovernor:
         for domain_id, row in rows:
             with self._guarded(row.node_id.short):
                 self._execute_all(self.power.handle_reports([(domain_id, row)], now))
-        self._fetch_missed_records(rows)
         self._apply_limits()
         metered = deps.meters.rack.draw() if deps.meters.rack else None
         for domain_id in deps.rack_state.domain_configs:
@@ -382,22 +377,6 @@ class PowerGovernor:
             self._execute_all(
                 self.power.measured(domain_id, reading.watts, reading.age_seconds, now)
             )
-
-    def _fetch_missed_records(self, rows: Rows) -> None:
-        """Sync if a peer has a newer budget or a lower limit. The periodic sync can take 30 s."""
-        configs, host = self._deps.rack_state.domain_configs, self._host
-        if isinstance(host, OfflineHost):
-            return
-        if any(
-            domain_id in configs and row.version.sequence > configs[domain_id].version.sequence
-            for domain_id, row in rows
-        ):
-            host.peer.sync_timer.hasten(host.now)
-        elif host.now >= self._limit_sync_seconds and any(
-            self.power.shows_lower_limit(domain_id, row) for domain_id, row in rows
-        ):
-            self._limit_sync_seconds = host.now + _LIMIT_SYNC_SECONDS
-            host.peer.sync_timer.hasten(host.now)
 
     @property
     def meter_problem(self) -> str:
