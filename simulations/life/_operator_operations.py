@@ -132,6 +132,15 @@ def edit_site(
         site_operations._apply(life, node, 15, options="")
 
 
+@operation("rows", 5, node=NODES, rows=tuple(_ROWS))
+def shift_watts(life: Cluster, node: str, rows: str) -> None:
+    """Apply a site file, and then one that lowers the rows far and raises the site."""
+    site_operations.apply_site(life, node, rows, 0.6, 0.6, 15)
+    operations.wait(life, 3)
+    with suppress(Skip):
+        site_operations.apply_site(life, node, rows, 0.15, 0.7, 15)
+
+
 @operation("operators", 2, node=NODES, key=(ADMIN, "ops"))
 def static_load(life: Cluster, node: str, key: str) -> None:
     """Add a pump to a node's rack, or remove it."""
