@@ -152,15 +152,15 @@ MODULES = {
     "esnode.collectors.textfile": "esnode.telemetry.collectors.textfile",
     "esnode.collectors.units": "esnode.telemetry.collectors.systemd",
     "esnode.collectors.work": "esnode.telemetry.collectors.cgroups",
-    "esnode.control.arbiter": "esnode.power.limits.arbiter",
-    "esnode.control.foreign": "esnode.power.limits.external_writers",
+    "esnode.control.arbiter": "esnode.power.plan.arbiter",
+    "esnode.control.foreign": "esnode.power.plan.external_writers",
     "esnode.control.heat": "esnode.readings.thermal_severity",
-    "esnode.control.obeying": "esnode.power.limits.compliance",
-    "esnode.control.refusing": "esnode.power.limits.rejected_raises",
-    "esnode.control.rest": "esnode.power.limits.uncapped_load",
-    "esnode.control.settling": "esnode.power.limits.settling",
-    "esnode.control.split": "esnode.power.limits.split",
-    "esnode.control.supply": "esnode.power.limits.supply",
+    "esnode.control.obeying": "esnode.power.measure.compliance",
+    "esnode.control.refusing": "esnode.power.plan.rejected_raises",
+    "esnode.control.rest": "esnode.power.measure.uncapped_estimate",
+    "esnode.control.settling": "esnode.power.measure.settling",
+    "esnode.control.split": "esnode.power.plan.split",
+    "esnode.control.supply": "esnode.power.measure.supply",
     "esnode.control.thermal": "esnode.control.cooling.policy",
     "esnode.control_socket": "esnode.api.control_socket",
     "esnode.control_stats": "esnode.control.stats",
@@ -271,6 +271,69 @@ MODULES = {
     "esnode.placing.scoring": "esnode.workloads.scheduler.scoring",
     "esnode.plan": "esnode.telemetry.registry",
     "esnode.plight": "esnode.control.conditions",
+    "esnode.power.audit": "esnode.power.report.audit",
+    "esnode.power.boot_records": "esnode.power.enforce.boot_records",
+    "esnode.power.cap_link": "esnode.power.enforce.cap_link",
+    "esnode.power.cap_writer": "esnode.power.enforce.cap_writer",
+    "esnode.power.demand_estimator": "esnode.power.plan.node_demand",
+    "esnode.power.devices": "esnode.power.plan.device_limits",
+    "esnode.power.domain_total": "esnode.power.report.domain_total",
+    "esnode.power.draws": "esnode.power.measure.device_draws",
+    "esnode.power.estimation": "esnode.power.measure.node_estimate",
+    "esnode.power.estimation.estimator": "esnode.power.measure.node_estimate.estimator",
+    "esnode.power.estimation.fit": "esnode.power.measure.node_estimate.fit",
+    "esnode.power.estimation.history": "esnode.power.measure.node_estimate.history",
+    "esnode.power.estimation.noise": "esnode.power.measure.node_estimate.noise",
+    "esnode.power.estimation.timing": "esnode.power.measure.node_estimate.timing",
+    "esnode.power.guarantee": "esnode.power.report.guarantee",
+    "esnode.power.headroom": "esnode.power.report.headroom",
+    "esnode.power.ledger_audit": "esnode.power.report.ledger_audit",
+    "esnode.power.ledger_store": "esnode.power.rack.ledger_store",
+    "esnode.power.limits": "esnode.power.plan",
+    "esnode.power.limits.arbiter": "esnode.power.plan.arbiter",
+    "esnode.power.limits.compliance": "esnode.power.measure.compliance",
+    "esnode.power.limits.external_writers": "esnode.power.plan.external_writers",
+    "esnode.power.limits.forecast": "esnode.power.measure.demand.forecast",
+    "esnode.power.limits.gang_demand": "esnode.power._legacy",
+    "esnode.power.limits.originals": "esnode.power.plan.originals",
+    "esnode.power.limits.rejected_raises": "esnode.power.plan.rejected_raises",
+    "esnode.power.limits.serving_reserve": "esnode.power.measure.demand.serving_reserve",
+    "esnode.power.limits.settling": "esnode.power.measure.settling",
+    "esnode.power.limits.split": "esnode.power.plan.split",
+    "esnode.power.limits.supply": "esnode.power.measure.supply",
+    "esnode.power.limits.table": "esnode.power.plan.claim_table",
+    "esnode.power.limits.uncapped_load": "esnode.power.measure.uncapped_estimate",
+    "esnode.power.loads": "esnode.power.measure.snapshot_loads",
+    "esnode.power.meter_service": "esnode.power.rack.meter_service",
+    "esnode.power.metering": "esnode.power.rack.domain_draw",
+    "esnode.power.meters": "esnode.power.measure.external_meters",
+    "esnode.power.meters.cluster_draw": "esnode.power.measure.external_meters.cluster_draw",
+    "esnode.power.meters.poller": "esnode.power.measure.external_meters.poller",
+    "esnode.power.meters.pue": "esnode.power.measure.external_meters.pue",
+    "esnode.power.meters.rack_total": "esnode.power.measure.external_meters.rack_total",
+    "esnode.power.mounts": "esnode.power.rack.mounts",
+    "esnode.power.no_budget": "esnode.power.lifecycle.no_budget",
+    "esnode.power.node_draw": "esnode.power.plan.draw_feedback",
+    "esnode.power.node_meter": "esnode.power.measure.node_meter_check",
+    "esnode.power.node_racks": "esnode.power.rack.node_racks",
+    "esnode.power.offline": "esnode.power.rack.offline",
+    "esnode.power.original_store": "esnode.power.enforce.original_store",
+    "esnode.power.rack_state": "esnode.power.rack.rack_state",
+    "esnode.power.reset": "esnode.power.rack.reset",
+    "esnode.power.setter": "esnode.power.enforce.setter",
+    "esnode.power.setter.helper": "esnode.power.enforce.setter.helper",
+    "esnode.power.setter.journal": "esnode.power.enforce.setter.journal",
+    "esnode.power.setter.local": "esnode.power.enforce.setter.local",
+    "esnode.power.setter.messages": "esnode.power.enforce.setter.messages",
+    "esnode.power.setter.remote": "esnode.power.enforce.setter.remote",
+    "esnode.power.setter.setter": "esnode.power.enforce.setter.setter",
+    "esnode.power.shadow": "esnode.power.report.shadow",
+    "esnode.power.status": "esnode.power.report.status",
+    "esnode.power.status_limits": "esnode.power.report.status_limits",
+    "esnode.power.status_rack": "esnode.power.report.status_rack",
+    "esnode.power.status_remote": "esnode.power.report.status_remote",
+    "esnode.power.truncation": "esnode.power.rack.truncation",
+    "esnode.power.uncapped_load": "esnode.power.measure.uncapped_bound",
     "esnode.power_orders": "esnode.power.admin",
     "esnode.power_orders.budgets": "esnode.power.admin.budgets",
     "esnode.power_orders.founding": "esnode.power.admin.genesis",
@@ -286,36 +349,36 @@ MODULES = {
     "esnode.power_parts": "esnode.daemon.power_factory",
     "esnode.power_stats": "esnode.power.stats",
     "esnode.powering": "esnode.power",
-    "esnode.powering.alone": "esnode.power.offline",
-    "esnode.powering.audit": "esnode.power.audit",
-    "esnode.powering.besides": "esnode.power.uncapped_load",
-    "esnode.powering.device_view": "esnode.power.devices",
-    "esnode.powering.devices": "esnode.power.devices",
-    "esnode.powering.draws": "esnode.power.draws",
+    "esnode.powering.alone": "esnode.power.rack.offline",
+    "esnode.powering.audit": "esnode.power.report.audit",
+    "esnode.powering.besides": "esnode.power.measure.uncapped_bound",
+    "esnode.powering.device_view": "esnode.power.plan.device_limits",
+    "esnode.powering.devices": "esnode.power.plan.device_limits",
+    "esnode.powering.draws": "esnode.power.measure.device_draws",
     "esnode.powering.driver": "esnode.power.controller",
-    "esnode.powering.entries": "esnode.power.ledger_audit",
-    "esnode.powering.fitting": "esnode.power.truncation",
+    "esnode.powering.entries": "esnode.power.report.ledger_audit",
+    "esnode.powering.fitting": "esnode.power.rack.truncation",
     "esnode.powering.governing": "esnode.power.governor",
-    "esnode.powering.hardware": "esnode.power.cap_writer",
-    "esnode.powering.heard": "esnode.power.rack_state",
+    "esnode.powering.hardware": "esnode.power.enforce.cap_writer",
+    "esnode.powering.heard": "esnode.power.rack.rack_state",
     "esnode.powering.holding": "esnode.power.controller",
     "esnode.powering.known": "esnode.power.view",
-    "esnode.powering.loads": "esnode.power.loads",
-    "esnode.powering.logs": "esnode.power.ledger_store",
+    "esnode.powering.loads": "esnode.power.measure.snapshot_loads",
+    "esnode.powering.logs": "esnode.power.rack.ledger_store",
     "esnode.powering.means": "esnode.power.dependencies",
-    "esnode.powering.metering": "esnode.power.metering",
-    "esnode.powering.mounts": "esnode.power.mounts",
+    "esnode.powering.metering": "esnode.power.rack.domain_draw",
+    "esnode.powering.mounts": "esnode.power.rack.mounts",
     "esnode.powering.telling": "esnode.power.governor",
-    "esnode.powering.wishes": "esnode.power.demand_estimator",
+    "esnode.powering.wishes": "esnode.power.plan.node_demand",
     "esnode.releasing": "esnode.drivers.release",
     "esnode.renewing": "esnode.federation.renewal",
     "esnode.serving": "esnode.api.publisher",
-    "esnode.setter": "esnode.power.setter",
-    "esnode.setter.entries": "esnode.power.setter.setter",
-    "esnode.setter.journal": "esnode.power.setter.journal",
-    "esnode.setter.messages": "esnode.power.setter.messages",
-    "esnode.setter.remote": "esnode.power.setter.remote",
-    "esnode.setter.setter": "esnode.power.setter.setter",
+    "esnode.setter": "esnode.power.enforce.setter",
+    "esnode.setter.entries": "esnode.power.enforce.setter.setter",
+    "esnode.setter.journal": "esnode.power.enforce.setter.journal",
+    "esnode.setter.messages": "esnode.power.enforce.setter.messages",
+    "esnode.setter.remote": "esnode.power.enforce.setter.remote",
+    "esnode.setter.setter": "esnode.power.enforce.setter.setter",
     "esnode.sharing": "esnode.control.priority_throttling",
     "esnode.signals": "esnode.runtime.signals",
     "esnode.snapshot": "esnode.readings.snapshot",
@@ -328,9 +391,9 @@ MODULES = {
     "esnode.status.events": "esnode.api.status.events",
     "esnode.status.gpu": "esnode.api.status.gpu",
     "esnode.status.gpu_detail": "esnode.api.status.gpu_detail",
-    "esnode.status.power": "esnode.power.status",
-    "esnode.status.power_elsewhere": "esnode.power.status_remote",
-    "esnode.status.power_rack": "esnode.power.status_rack",
+    "esnode.status.power": "esnode.power.report.status",
+    "esnode.status.power_elsewhere": "esnode.power.report.status_remote",
+    "esnode.status.power_rack": "esnode.power.report.status_rack",
     "esnode.status.times": "esnode.runtime.times",
     "esnode.user_directory": "esnode.runtime.user_directory",
     "esnode.work_parts": "esnode.daemon.workload_factory",
@@ -1159,10 +1222,10 @@ NAMES: dict[str, dict[str, str]] = {
         "Proposal": "RackProposal",
         "read_own": "read_local_bounds",
     },
-    "esnode.power.audit": {
+    "esnode.power.report.audit": {
         "keep_gate_file": "sync_gate_file",
     },
-    "esnode.power.cap_writer": {
+    "esnode.power.enforce.cap_writer": {
         "OBEY_SECONDS_MIN": "APPLY_SECONDS_MIN",
         "PowerHardware": "CapWriter",
         "TOLD_MAX": "RECENT_NOTICES_MAX",
@@ -1173,13 +1236,13 @@ NAMES: dict[str, dict[str, str]] = {
         "ALONE": "OFFLINE",
         "ALONE_SECONDS": "OFFLINE_DELAY_SECONDS",
         "FORGETS": "PERSISTENCE_OFF",
-        "HOLD_SECONDS": "esnode.power.no_budget:HOLD_SECONDS",
+        "HOLD_SECONDS": "esnode.power.lifecycle.no_budget:HOLD_SECONDS",
         "LET_GO": "GPUS_RELEASED",
         "NOT_KEPT": "esnode.power._mode:CAP_NOT_ENFORCED",
         "Powering": "PowerController",
         "rack_currency": "rack_domain",
     },
-    "esnode.power.demand_estimator": {
+    "esnode.power.plan.node_demand": {
         "Wishes": "NodeDemandEstimator",
     },
     "esnode.power.dependencies": {
@@ -1188,11 +1251,11 @@ NAMES: dict[str, dict[str, str]] = {
         "PowerTerms": "NodePowerSettings",
         "STANDING_SECONDS": "ONGOING_ALARM_SECONDS",
     },
-    "esnode.power.devices": {
-        "DeviceView": "esnode.power._device_views:DeviceView",
+    "esnode.power.plan.device_limits": {
+        "DeviceView": "esnode.power.plan._device_views:DeviceView",
         "Devices": "PowerDevices",
     },
-    "esnode.power.draws": {
+    "esnode.power.measure.device_draws": {
         "Draws": "DrawTracker",
         "LOOK_SECONDS_MAX": "POLL_AGE_SECONDS_MAX",
         "NEWS_WATTS": "SIGNIFICANT_CHANGE_WATTS",
@@ -1200,26 +1263,29 @@ NAMES: dict[str, dict[str, str]] = {
     "esnode.power.gate": {
         "Gate": "PowerGate",
     },
+    "esnode.power.plan.split": {
+        "Chassis": "esnode.power.measure.supply:Chassis",
+    },
     "esnode.power.governor": {
         "ARRANGE_SECONDS": "REBALANCE_SECONDS",
         "Governed": "PowerGovernor",
         "LOOK_SECONDS": "POLL_SECONDS",
         "tell_of": "report_effect",
     },
-    "esnode.power.ledger_store": {
+    "esnode.power.rack.ledger_store": {
         "Kept": "OnPersisted",
         "Ledgers": "LoadedLedgers",
         "PowerLogs": "LedgerStore",
     },
-    "esnode.power.limits.arbiter": {
+    "esnode.power.plan.arbiter": {
         "Claim": "LimitClaim",
         "Source": "ClaimSource",
     },
-    "esnode.power.limits.compliance": {
+    "esnode.power.measure.compliance": {
         "Obedience": "ComplianceMonitor",
         "TOLD_READINGS": "ALARM_READINGS",
     },
-    "esnode.power.limits.external_writers": {
+    "esnode.power.plan.external_writers": {
         "CameBack": "LimitReset",
         "ForeignWriters": "ExternalWriters",
         "GivenUp": "LimitContested",
@@ -1227,55 +1293,55 @@ NAMES: dict[str, dict[str, str]] = {
         "LowerRespected": "ExternallyLowered",
         "PEACE_SECONDS": "QUIET_SECONDS",
     },
-    "esnode.power.limits.rejected_raises": {
+    "esnode.power.plan.rejected_raises": {
         "RefusedRaises": "RejectedRaises",
     },
-    "esnode.power.limits.settling": {
+    "esnode.power.measure.settling": {
         "SettleSeen": "ObservedSettleTime",
         "Settling": "SettleTimeTracker",
         "has_come_down_unheard": "was_lowered_unconfirmed",
     },
-    "esnode.power.limits.uncapped_load": {
+    "esnode.power.measure.uncapped_estimate": {
         "Rest": "UncappedLoadEstimator",
     },
-    "esnode.power.loads": {
+    "esnode.power.measure.snapshot_loads": {
         "Learning": "esnode.power._legacy:UncappedLoadSampler",
         "STILL_RATIO": "esnode.power._legacy:STILL_RATIO",
         "UncappedLoadSampler": "esnode.power._legacy:UncappedLoadSampler",
         "held_back_watts": "esnode.power._legacy:held_back_watts",
         "gpus_that_forget": "gpus_without_persistence",
     },
-    "esnode.power.mounts": {
+    "esnode.power.rack.mounts": {
         "FLEETING": "EPHEMERAL_FILE_SYSTEMS",
         "fleeting_line": "ephemeral_reason",
     },
-    "esnode.power.offline": {
+    "esnode.power.rack.offline": {
         "Alone": "OfflineHost",
         "LonePeer": "OfflinePeer",
         "open_alone": "open_offline_host",
     },
-    "esnode.power.rack_state": {
+    "esnode.power.rack.rack_state": {
         "Heard": "RackStateCache",
     },
-    "esnode.power.setter": {
+    "esnode.power.enforce.setter": {
         "SetterGone": "SetterUnavailable",
     },
-    "esnode.power.setter.remote": {
+    "esnode.power.enforce.setter.remote": {
         "SetterGone": "SetterUnavailable",
     },
-    "esnode.power.status": {
+    "esnode.power.report.status": {
         "MateFact": "PeerPowerReport",
         "PowerKnown": "PowerStatus",
         "Slots": "BudgetConsumers",
     },
-    "esnode.power.status_rack": {
+    "esnode.power.report.status_rack": {
         "describe_currency": "describe_domain",
     },
-    "esnode.power.status_remote": {
+    "esnode.power.report.status_remote": {
         "ToldNode": "RemoteNodeReport",
         "describe_power_elsewhere": "describe_remote_rack_power",
     },
-    "esnode.power.uncapped_load": {
+    "esnode.power.measure.uncapped_bound": {
         "Besides": "UncappedLoadBound",
     },
     "esnode.power.view": {
@@ -1750,7 +1816,7 @@ MEMBERS: dict[str, dict[str, dict[str, str]]] = {
     "esnode.power.admin.inventory": {
         "InventoryNode": {"is_heard": "is_reporting"},
     },
-    "esnode.power.cap_writer": {
+    "esnode.power.enforce.cap_writer": {
         "CapWriter": {"look": "poll", "trouble": "error"},
     },
     "esnode.power.controller": {
@@ -1763,10 +1829,10 @@ MEMBERS: dict[str, dict[str, dict[str, str]]] = {
             "trouble": "error",
         },
     },
-    "esnode.power._device_states": {
+    "esnode.power.plan._device_states": {
         "DeviceStates": {"foreign": "external_writers", "may_show": "upper_bound_watts"},
     },
-    "esnode.power.draws": {
+    "esnode.power.measure.device_draws": {
         "DrawTracker": {
             "has_news": "has_changed",
             "obedience": "compliance",
@@ -1782,16 +1848,16 @@ MEMBERS: dict[str, dict[str, dict[str, str]]] = {
             "hear_set_back": "handle_newer_incarnation",
         },
     },
-    "esnode.power.ledger_store": {
+    "esnode.power.rack.ledger_store": {
         "LedgerStore": {"trouble": "error"},
     },
-    "esnode.power.limits.compliance": {
+    "esnode.power.measure.compliance": {
         "ComplianceMonitor": {"told": "alarms"},
     },
-    "esnode.power.limits.external_writers": {
+    "esnode.power.plan.external_writers": {
         "ExternalWriters": {"judge": "detect"},
     },
-    "esnode.power.rack_state": {
+    "esnode.power.rack.rack_state": {
         "RackStateCache": {
             "hear_own": "record_local_state",
             "hear_row": "handle_report",

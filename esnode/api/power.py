@@ -5,7 +5,7 @@ from esnode.api.web import App, Request, Response
 from esnode.control.freeze import FreezeMonitor
 from esnode.federation.freeze_status import describe_freeze
 from esnode.power.controller import PowerController
-from esnode.power.status_rack import describe_power
+from esnode.power.report.status_rack import describe_power
 from esnode.power.view import power_status_of
 
 

@@ -12,7 +12,7 @@ from esnode.api.responses import error_response, json_response
 from esnode.api.web import App, Request, Response
 from esnode.federation.service import ClusterService
 from esnode.power.curtailment.recorder import LimitRecorder
-from esnode.power.status_limits import OVER, describe_limits
+from esnode.power.report.status_limits import OVER, describe_limits
 from esnode.runtime.clock import unix_seconds
 from esnode.runtime.times import utc_text
 

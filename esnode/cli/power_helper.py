@@ -34,8 +34,8 @@ def power_helper(ctx: click.Context, journal_dir: Path) -> None:
     \b
     esnode power-helper --journal-dir /var/lib/esnode-power
     """
-    from esnode.power.setter.helper import serve_helper
-    from esnode.power.setter.local import make_local_setter
+    from esnode.power.enforce.setter.helper import serve_helper
+    from esnode.power.enforce.setter.local import make_local_setter
     from esnode.telemetry.registry import Hardware
 
     if (os.environ.get("LISTEN_PID"), os.environ.get("LISTEN_FDS")) != (str(os.getpid()), "1"):

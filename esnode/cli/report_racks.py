@@ -22,7 +22,7 @@ from esnode.inputs.errors import shortened_list
 from esnode.power.admin.inventory import InventoryNode, read_machines
 from esnode.power.capacity import record
 from esnode.power.capacity.timeline import RackTimeline, rack_timeline
-from esnode.power.shadow import OBSERVING_FLAG
+from esnode.power.report.shadow import OBSERVING_FLAG
 from esnode.sdk._text import budget_text
 
 if TYPE_CHECKING:

@@ -7,10 +7,10 @@ from collections.abc import Mapping
 from pathlib import Path
 
 from cluster.base.structs import dataclass
-from esnode.power._device_views import DeviceView
 from esnode.power.controller import PowerController
 from esnode.power.dependencies import NoPowerHardware
-from esnode.power.limits.arbiter import ClaimSource
+from esnode.power.plan._device_views import DeviceView
+from esnode.power.plan.arbiter import ClaimSource
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -19,7 +19,7 @@ from esnode.control.status_conditions import gpu_names
 from esnode.federation.peers import MigrationPeers
 from esnode.migration.service import MOVING, why_closed
 from esnode.power.controller import PowerController
-from esnode.power.status_rack import describe_domain
+from esnode.power.report.status_rack import describe_domain
 from esnode.power.view import power_status_of
 from esnode.readings.codes import EventCode, EventMessage
 from esnode.runtime.clock import unix_seconds

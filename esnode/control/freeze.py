@@ -9,8 +9,8 @@ from cluster.rack.freeze import Freeze, active_freezes, freeze_of
 from cluster.rack.ledger.domain_config import DomainConfig
 from cluster.rack.rebalancing import GRACE_SECONDS, ROW_ALIVE_SECONDS
 from esnode.control.guardrails.rules import Pause
-from esnode.power.cap_writer import CapWriter
 from esnode.power.controller import PowerController
+from esnode.power.enforce.cap_writer import CapWriter
 from esnode.power.governor import PowerGovernor
 from esnode.runtime.times import utc_text
 

@@ -8,7 +8,7 @@ from cluster.base.structs import replace
 from cluster.rack.conditions import Condition, ConditionKind
 from esnode.control.status_conditions import gpu_names
 from esnode.power.controller import PowerController
-from esnode.power.status_rack import FRESH_SECONDS
+from esnode.power.report.status_rack import FRESH_SECONDS
 from esnode.readings.snapshot import Snapshot
 from esnode.runtime.clock import unix_seconds
 

@@ -10,22 +10,22 @@ from pathlib import Path
 from cluster.base import system
 from esnode.config import Config
 from esnode.drivers.base import DriverUnavailable
-from esnode.power.audit import PowerAudit
-from esnode.power.cap_writer import CapWriter, DeviceNotice
 from esnode.power.controller import PowerController
-from esnode.power.demand_estimator import NodeDemandEstimator
 from esnode.power.dependencies import (
     MachineHardware,
     NodePowerSettings,
     NoPowerHardware,
     PowerDependencies,
 )
-from esnode.power.devices import PowerDevices
+from esnode.power.enforce.cap_writer import CapWriter, DeviceNotice
+from esnode.power.enforce.setter.remote import Setter
 from esnode.power.gate import FOLDER, PowerGate
-from esnode.power.ledger_store import LedgerStore
-from esnode.power.limits.supply import Efficiency
-from esnode.power.mounts import ephemeral_reason
-from esnode.power.setter.remote import Setter
+from esnode.power.measure.supply import Efficiency
+from esnode.power.plan.device_limits import PowerDevices
+from esnode.power.plan.node_demand import NodeDemandEstimator
+from esnode.power.rack.ledger_store import LedgerStore
+from esnode.power.rack.mounts import ephemeral_reason
+from esnode.power.report.audit import PowerAudit
 from esnode.runtime.clock import boottime_seconds, unix_seconds
 from esnode.telemetry.registry import Hardware
 
@@ -113,10 +113,10 @@ def _make_hardware(
 
 def _make_setter(config: Config, hardware: Hardware, state_folder: Path) -> Setter:
     if config.power_helper_socket is not None:
-        from esnode.power.setter.helper import HelperClient
+        from esnode.power.enforce.setter.helper import HelperClient
 
         return HelperClient(config.power_helper_socket, hardware.access)
-    from esnode.power.setter.local import make_local_setter
+    from esnode.power.enforce.setter.local import make_local_setter
 
     return make_local_setter(config, hardware, state_folder / FOLDER)
 

@@ -18,7 +18,7 @@ from esnode.control.preemption import PreemptionAuthorizer
 from esnode.control.priority_throttling import PriorityThrottler
 from esnode.power.controller import PowerController
 from esnode.power.dependencies import NoPowerHardware
-from esnode.power.headroom import spare_watts
+from esnode.power.report.headroom import spare_watts
 from esnode.power.view import binding_domain_of, power_status_of, throttle_watts_of
 from esnode.runtime.clock import unix_seconds
 from esnode.telemetry.registry import Hardware

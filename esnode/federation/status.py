@@ -38,8 +38,8 @@ from esnode.federation.status_rows import (
     member_row,
 )
 from esnode.federation.status_warnings import ClusterFaults, find_warnings
-from esnode.power.headroom import unclaimed_watts
-from esnode.power.status import BudgetConsumers
+from esnode.power.report.headroom import unclaimed_watts
+from esnode.power.report.status import BudgetConsumers
 from esnode.readings.schemas.cluster import ClusterStatus, ClusterWarning
 from esnode.readings.schemas.power import DomainStatus
 from esnode.readings.totals import sum_if_complete

@@ -6,7 +6,7 @@ from math import inf
 from cluster.rack.declarations import Declaration, leaves_of
 from cluster.rack.domain_ids import domain_argument
 from cluster.rack.units import PowerDomainId
-from esnode.power._verdict import domain_problem
+from esnode.power.report._verdict import domain_problem
 from esnode.readings.schemas.cluster import DomainSummary
 from esnode.readings.schemas.power import DomainStatus
 from esnode.readings.totals import sum_if_complete

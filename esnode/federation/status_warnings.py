@@ -21,8 +21,8 @@ from esnode.federation.condition_flags import (
 from esnode.federation.freeze_status import freeze_warnings
 from esnode.federation.status_domains import domain_draw_watts
 from esnode.federation.status_rows import LIVE_STATES, STALE_SECONDS, NodeRow, RackRow, rack_state
-from esnode.power._verdict import bound_problem
-from esnode.power.shadow import is_observing
+from esnode.power.report._verdict import bound_problem
+from esnode.power.report.shadow import is_observing
 from esnode.readings.codes import WarningCode, warning_code_of
 from esnode.readings.schemas.cluster import ClusterWarning, DomainSummary
 from esnode.readings.schemas.power import DomainStatus

@@ -42,9 +42,9 @@ from esnode.federation.status import (
 )
 from esnode.federation.status_warnings import ClusterFaults
 from esnode.power.admin.cuts import budgets_before_cuts
-from esnode.power.status_rack import slots_of
-from esnode.power.status_remote import SCHEMA as POWER_SCHEMA
-from esnode.power.status_remote import (
+from esnode.power.report.status_rack import slots_of
+from esnode.power.report.status_remote import SCHEMA as POWER_SCHEMA
+from esnode.power.report.status_remote import (
     RemoteNodeReport,
     describe_nested_domains,
     describe_remote_rack_power,

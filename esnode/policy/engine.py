@@ -19,7 +19,7 @@ from esnode.policy.limits import PolicyLimits
 from esnode.policy.optimizer import PowerOptimizer
 from esnode.policy.store import ProfileStore, Revision
 from esnode.policy.workloads import Workload, list_workloads, scheduled_workloads
-from esnode.power.limits.arbiter import ClaimSource
+from esnode.power.plan.arbiter import ClaimSource
 from esnode.readings.snapshot import Snapshot
 from esnode.runtime.state_file import StateFile
 from esnode.workloads.job import LIVE

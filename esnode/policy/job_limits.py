@@ -18,7 +18,7 @@ from esnode.control.guardrails.rules import EVERYTHING
 from esnode.policy.job_limit_plan import LimitRequest, has_left, plan_limits
 from esnode.policy.workloads import OWN, Workload, list_workloads, scheduled_workloads
 from esnode.power.controller import PowerController
-from esnode.power.limits.arbiter import ClaimSource
+from esnode.power.plan.arbiter import ClaimSource
 from esnode.readings.snapshot import Snapshot
 from esnode.runtime.state_file import StateFile
 from esnode.schedulers.model import SchedulerError

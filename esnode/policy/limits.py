@@ -8,9 +8,9 @@ from esnode.control.claimed_limits import ClaimedLimits
 from esnode.control.guardrails.types import POLICY
 from esnode.policy.authorizer import READ_BACK_SECONDS, wait_for
 from esnode.policy.dependencies import PolicyDependencies
-from esnode.power.cap_writer import CapWriter
-from esnode.power.limits.arbiter import ClaimSource
-from esnode.power.setter.messages import ClockLimitResult
+from esnode.power.enforce.cap_writer import CapWriter
+from esnode.power.enforce.setter.messages import ClockLimitResult
+from esnode.power.plan.arbiter import ClaimSource
 from esnode.runtime.state_file import StateFile
 
 CLOCK_REFRESH_SECONDS = 60.0

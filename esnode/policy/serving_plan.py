@@ -5,7 +5,7 @@ from urllib.parse import urlsplit
 
 from esnode.inputs.reserve import AUTO, OFF, Reserve
 from esnode.policy.workloads import Workload
-from esnode.power.limits.serving_reserve import ReserveRequest
+from esnode.power.measure.demand.serving_reserve import ReserveRequest
 from esnode.readings.app import AppReading
 from esnode.readings.snapshot import Snapshot
 

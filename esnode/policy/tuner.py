@@ -3,7 +3,7 @@
 from esnode.policy.model import OptimizePower
 from esnode.policy.search import Measurement, PowerSearch
 from esnode.policy.throughput import Sample, measure
-from esnode.power.limits.split import DEADBAND_RATIO
+from esnode.power.plan.split import DEADBAND_RATIO
 from esnode.workloads.scheduler.curves import MeasuredCurve
 
 STEP_RATIO = 0.05

@@ -3,11 +3,11 @@
 from cluster.base.structs import replace
 from cluster.rack.model import NodeState
 from cluster.rack.regulator import BudgetControl
-from esnode.power.cap_writer import CapWriter
 from esnode.power.dependencies import PowerDependencies
-from esnode.power.devices import PowerDevices
+from esnode.power.enforce.cap_writer import CapWriter
 from esnode.power.governor import PowerGovernor
-from esnode.power.truncation import fit_state
+from esnode.power.plan.device_limits import PowerDevices
+from esnode.power.rack.truncation import fit_state
 
 
 def gossiped_power(

@@ -1,12 +1,15 @@
 """Released code that the agent no longer uses."""
 
+from collections import deque
 from collections.abc import Iterable, Mapping
 
-from esnode.power.draws import DeviceLoad
-from esnode.power.limits.split import NodePart
-from esnode.power.limits.supply import Efficiency
-from esnode.power.limits.uncapped_load import UncappedLoadEstimator
-from esnode.power.loads import FRESH_SECONDS
+from cluster.base.structs import replace
+from esnode.power.measure.demand.forecast import DemandCurve, RecentLoad
+from esnode.power.measure.device_draws import DeviceLoad
+from esnode.power.measure.snapshot_loads import FRESH_SECONDS
+from esnode.power.measure.supply import Efficiency
+from esnode.power.measure.uncapped_estimate import UncappedLoadEstimator
+from esnode.power.plan.split import NodePart
 from esnode.readings.snapshot import Snapshot
 
 STILL_RATIO = 0.03
@@ -73,3 +76,131 @@ class UncappedLoadSampler:
             efficiency=efficiency,
             now=now,
         )
+
+
+_MEMORY_SECONDS = 60.0
+"""Counted only while the draw is visible."""
+_WAIT_SECONDS = 3.0
+"""Throttling that ends sooner is not worth a probe."""
+_CONFIRM_SECONDS = 10.0
+_AGREE_RATIO = 1.06
+_PROBE_RATIO = 1.7
+_PROBE_SECONDS_MAX = 12.0
+_BUSY_RATIO = 0.6
+"""A GPU above this part of the measured demand is in the same phase of the job."""
+_STALL_FACTOR = 2.0
+"""A node that waits for its watts also stalls its peers, so it releases them less readily."""
+_IDLE_RATIO = 0.2
+"""A draw in this bottom part of the limit range says nothing about the job's demand."""
+_STARVED_RATIO = 0.3
+"""In this bottom part of the range, a probe costs more than equal slowdown gains."""
+
+
+class GangDemand:
+    """The demand of one busy GPU of the node's part of a gang."""
+
+    def __init__(self, gang: str = "") -> None:
+        self.gang = gang
+        self.probe: tuple[str, float] | None = None
+        """The GPU to raise, and its limit."""
+        self._seen: deque[tuple[float, float]] = deque()
+        """(visible seconds, watts) of the measurements."""
+        self._visible_seconds = 0.0
+        self._observed_seconds: float | None = None
+        self._hidden_seconds = 0.0
+        """For how long the GPUs have been throttled since the last measurement or probe."""
+        self._rose_seconds: float | None = None
+        """When a measurement was well above the earlier ones; None once another confirms it."""
+        self._highest_watts = 0.0
+        self._is_assumed = False
+        """The last probe was still throttled, so the maximum stands in for a measurement."""
+
+    @property
+    def _known_watts(self) -> float | None:
+        return max((watts for _, watts in self._seen), default=None)
+
+    def adjust(self, part: NodePart) -> NodePart:
+        """Bound a GPU's forecast by the measured demand, and count the cost of a stall.
+
+        Up to that demand, a watt is worth as much as on any throttled GPU. Valuing it less would
+        keep the job throttled, and hide that its demand has grown since the measurement.
+        """
+        known, curve = self._known_watts, part.curve
+        if not self.gang or curve is None or part.range.kind != "gpu":
+            return part
+        is_busy = known is not None and curve.likely_watts >= _BUSY_RATIO * known
+        weighted = [min(1.0, _STALL_FACTOR * one) for one in curve.probabilities]
+        return replace(
+            part,
+            demand_watts=known if is_busy else curve.likely_watts,
+            curve=DemandCurve.of(curve.limits_watts, weighted),
+        )
+
+    def observe(self, loads: Mapping[str, RecentLoad], now: float) -> None:
+        """Update the measurement, and start or end a probe."""
+        elapsed, self._observed_seconds = now - (self._observed_seconds or now), now
+        throttled = [
+            (load.throttled_at_watts, gpu) for gpu, load in loads.items() if load.throttled_at_watts
+        ]
+        if not throttled:
+            self.probe, self._hidden_seconds = None, 0.0
+            busy = [
+                load.demand_watts or 0
+                for load in loads.values()
+                if _is_above(load, load.demand_watts, _IDLE_RATIO)
+            ]
+            if busy:
+                self._visible_seconds += elapsed
+                self._record(max(busy), now)
+            return
+        limit, gpu = max(throttled)
+        known, highest = self._known_watts, loads[gpu].range.maximum_watts
+        if known and known < highest and _AGREE_RATIO * limit >= known:
+            self._seen.clear()  # still throttled at the measured demand
+            self._highest_watts = 0.0
+        self._hidden_seconds += elapsed
+        if self.probe is not None:
+            self._finish_probe(*self.probe, loads, now)
+        elif self._is_probe_due(is_affordable=_is_above(loads[gpu], limit, _STARVED_RATIO)):
+            self.probe, self._hidden_seconds = (gpu, min(highest, _PROBE_RATIO * limit)), 0.0
+
+    def _is_probe_due(self, *, is_affordable: bool) -> bool:
+        if not self._seen:
+            return is_affordable and self._hidden_seconds >= _WAIT_SECONDS
+        return self._rose_seconds is not None and self._hidden_seconds >= _CONFIRM_SECONDS
+
+    def _finish_probe(
+        self, gpu: str, watts: float, loads: Mapping[str, RecentLoad], now: float
+    ) -> None:
+        load = loads.get(gpu)
+        if load is not None:
+            is_raised = _AGREE_RATIO * (load.throttled_at_watts or 0) >= watts
+            if not (load.demand_watts or is_raised or self._hidden_seconds > _PROBE_SECONDS_MAX):
+                return
+            self._rose_seconds = None
+            self._record(
+                load.demand_watts or load.range.maximum_watts, now, is_assumed=not load.demand_watts
+            )
+        self.probe, self._hidden_seconds = None, 0.0
+
+    def _record(self, watts: float, now: float, *, is_assumed: bool = False) -> None:
+        if self._is_assumed and not is_assumed:
+            self._seen.clear()
+            self._highest_watts = 0.0
+        self._is_assumed = is_assumed
+        if watts > _AGREE_RATIO * self._highest_watts:
+            self._rose_seconds, self._highest_watts = now, watts
+        elif (
+            self._rose_seconds is not None
+            and now - self._rose_seconds >= _CONFIRM_SECONDS
+            and _AGREE_RATIO * watts >= self._highest_watts
+        ):
+            self._rose_seconds = None
+        self._seen.append((self._visible_seconds, watts))
+        while self._visible_seconds - self._seen[0][0] > _MEMORY_SECONDS:
+            self._seen.popleft()
+
+
+def _is_above(load: RecentLoad, watts: float | None, ratio: float) -> bool:
+    low, high = load.range.minimum_watts, load.range.maximum_watts
+    return watts is not None and watts > low + ratio * (high - low)

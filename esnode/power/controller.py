@@ -18,29 +18,29 @@ from cluster.rack.domain_ids import rack_domain_id
 from cluster.rack.ledger.state import LedgerState
 from cluster.rack.model import NodeState
 from cluster.rack.units import PowerDomainId
-from esnode.power._discovery import DeviceDiscovery
 from esnode.power._gossip_state import gossiped_power
-from esnode.power._ledger_loader import LedgerLoader
 from esnode.power._mode import OFFLINE, Budget, governed_fault
-from esnode.power.audit import sync_gate_file
-from esnode.power.boot_records import (
+from esnode.power.capacity.uncapped_draw import UncappedDraws
+from esnode.power.dependencies import MachineHardware, NoPowerHardware, PowerDependencies
+from esnode.power.enforce.boot_records import (
     has_gate_file,
     record_budget_limits,
     was_capped_this_boot,
 )
-from esnode.power.cap_writer import CapWriter
-from esnode.power.capacity.uncapped_draw import UncappedDraws
-from esnode.power.dependencies import MachineHardware, NoPowerHardware, PowerDependencies
-from esnode.power.devices import PowerDevices
+from esnode.power.enforce.cap_writer import CapWriter
+from esnode.power.enforce.original_store import OriginalStore
 from esnode.power.governor import POWER_CHANNELS, PowerGovernor
-from esnode.power.ledger_store import LedgerUnusable
+from esnode.power.lifecycle._discovery import DeviceDiscovery
+from esnode.power.lifecycle._ledger_loader import LedgerLoader
+from esnode.power.lifecycle.no_budget import NoBudgetHold, hold_lowest
 from esnode.power.limit_manager import LimitManager
-from esnode.power.loads import gpus_without_persistence
-from esnode.power.no_budget import NoBudgetHold, hold_lowest
-from esnode.power.offline import OfflineHost, OfflinePeer, open_offline_host
-from esnode.power.original_store import OriginalStore
-from esnode.power.rack_state import floor_of
-from esnode.power.reset import ResetTokens
+from esnode.power.measure.snapshot_loads import gpus_without_persistence
+from esnode.power.plan.device_limits import PowerDevices
+from esnode.power.rack.ledger_store import LedgerUnusable
+from esnode.power.rack.offline import OfflineHost, OfflinePeer, open_offline_host
+from esnode.power.rack.rack_state import floor_of
+from esnode.power.rack.reset import ResetTokens
+from esnode.power.report.audit import sync_gate_file
 from esnode.readings.snapshot import Snapshot
 
 READ_AGAIN_SECONDS = 10.0

@@ -12,13 +12,13 @@ import structlog
 from cluster._compat import FieldAlias
 from cluster.base.structs import dataclass, replace
 from esnode.power._mode import NodeFacts, NodeMode, node_mode
-from esnode.power.audit import PowerAudit
-from esnode.power.cap_writer import CapWriter
-from esnode.power.demand_estimator import NodeDemandEstimator
+from esnode.power.enforce.cap_writer import CapWriter
 from esnode.power.gate import PowerGate
-from esnode.power.ledger_store import LedgerStore
-from esnode.power.meter_service import MeterService
-from esnode.power.rack_state import RackStateCache
+from esnode.power.plan.node_demand import NodeDemandEstimator
+from esnode.power.rack.ledger_store import LedgerStore
+from esnode.power.rack.meter_service import MeterService
+from esnode.power.rack.rack_state import RackStateCache
+from esnode.power.report.audit import PowerAudit
 
 log = structlog.get_logger("esnode.power")
 

@@ -43,15 +43,15 @@ from cluster.rack.power_effects import (
 )
 from cluster.rack.units import PowerDomainId
 from esnode.power._mode import NOT_SET, Budget
-from esnode.power.cap_link import REBALANCE_SECONDS, CapLink
-from esnode.power.cap_writer import CapWriter
 from esnode.power.dependencies import PowerDependencies, log
-from esnode.power.ledger_audit import describe_entry
-from esnode.power.limits._policy import CapPolicy
-from esnode.power.metering import rack_reading
-from esnode.power.offline import OfflineHost
-from esnode.power.rack_state import Rows, floor_of
-from esnode.power.truncation import fit_message
+from esnode.power.enforce.cap_link import REBALANCE_SECONDS, CapLink
+from esnode.power.enforce.cap_writer import CapWriter
+from esnode.power.plan._policy import CapPolicy
+from esnode.power.rack.domain_draw import rack_reading
+from esnode.power.rack.offline import OfflineHost
+from esnode.power.rack.rack_state import Rows, floor_of
+from esnode.power.rack.truncation import fit_message
+from esnode.power.report.ledger_audit import describe_entry
 from esnode.readings.codes import EventCode, EventMessage
 from esnode.readings.snapshot import Snapshot
 from esnode.runtime.clock import unix_seconds

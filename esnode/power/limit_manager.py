@@ -1,6 +1,6 @@
 """The only writer of the limits that thermal control, policies, jobs and calibration claim.
 
-`esnode.power.limits.table` has the rules. Under a rack budget the governor applies the claims
+`esnode.power.plan.claim_table` has the rules. Under a rack budget the governor applies the claims
 within a second; without one, `sync` writes them. Nothing is written after startup until it is known
 which case applies.
 """
@@ -9,10 +9,10 @@ from typing import TYPE_CHECKING, Protocol
 
 import trio
 
-from esnode.power.cap_writer import CapWriter
 from esnode.power.dependencies import MachineHardware, PowerDependencies
-from esnode.power.limits.arbiter import ClaimSource, LimitClaim
-from esnode.power.limits.table import DeviceState, LimitTable
+from esnode.power.enforce.cap_writer import CapWriter
+from esnode.power.plan.arbiter import ClaimSource, LimitClaim
+from esnode.power.plan.claim_table import DeviceState, LimitTable
 
 if TYPE_CHECKING:
     from pathlib import Path

@@ -1,9 +1,9 @@
 """What the probes and the gate taint need to know about power capping."""
 
 from esnode.power.admin.gate_check import evaluate_gate
-from esnode.power.cap_writer import CapWriter
 from esnode.power.controller import PowerController
-from esnode.power.status_rack import describe_power
+from esnode.power.enforce.cap_writer import CapWriter
+from esnode.power.report.status_rack import describe_power
 from esnode.power.view import power_status_of
 
 

@@ -9,9 +9,9 @@ from cluster.rack.ledger.domain_config import DomainConfig
 from cluster.rack.units import PowerDomainId
 from esnode.metrics.model import RackPowerStats, Sample
 from esnode.power.controller import PowerController
-from esnode.power.guarantee import Guarantee
-from esnode.power.status import PowerStatus
-from esnode.power.status_rack import describe_domain, grade, stranded_watts
+from esnode.power.report.guarantee import Guarantee
+from esnode.power.report.status import PowerStatus
+from esnode.power.report.status_rack import describe_domain, grade, stranded_watts
 from esnode.power.view import power_status_of
 from esnode.readings.schemas.limits import LimitDocument
 from esnode.readings.schemas.power import DomainStatus

@@ -8,12 +8,12 @@ from cluster.rack.ledger.domain_config import DomainConfig
 from cluster.rack.model import RackBudgetSummary
 from cluster.rack.power_effects import PowerView
 from cluster.rack.units import PowerDomainId
-from esnode.power._fixed_racks import gossiped_fixed_racks
 from esnode.power._mode import Mode
 from esnode.power.controller import PowerController, rack_domain
 from esnode.power.dependencies import NoPowerHardware
-from esnode.power.status import DeviceFact, PowerStatus
-from esnode.power.status_rack import grade, stranded_watts
+from esnode.power.report._fixed_racks import gossiped_fixed_racks
+from esnode.power.report.status import DeviceFact, PowerStatus
+from esnode.power.report.status_rack import grade, stranded_watts
 from esnode.runtime.clock import unix_seconds
 
 _STATES = {Mode.OBSERVING: "observing", Mode.UNABLE: "static", Mode.HELD_LOWEST: "unavailable"}

@@ -13,7 +13,7 @@ from esnode.power.admin.proposal import LOWEST_LIMIT_RATIO
 from esnode.power.capacity.demand import GpuSample, demand_steps, fit_meter, typical_meter
 from esnode.power.capacity.model import GpuDemand, MeterLine, NodeDemand
 from esnode.power.capacity.sampling import choose_instants, nearest, resample
-from esnode.power.uncapped_load import (
+from esnode.power.measure.uncapped_bound import (
     EFFICIENCY,
     REST_BASE_WATTS,
     REST_PER_GPU_WATTS,

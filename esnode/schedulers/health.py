@@ -7,7 +7,7 @@ from cluster.rack.units import PowerDomainId, watts_of
 from esnode.migration.service import drain_reason_of
 from esnode.power.admin.gate_check import evaluate_gate
 from esnode.power.controller import rack_domain
-from esnode.power.status_rack import describe_power
+from esnode.power.report.status_rack import describe_power
 from esnode.power.view import power_status_of
 from esnode.readings.snapshot import Snapshot
 from esnode.schedulers.decisions import Conditions, headroom_of

@@ -111,7 +111,7 @@ class Agent:
     @translated()
     def limits(self, *, include_ended: bool = False) -> "list[LimitDocument]":
         """Return the temporary limits of all racks, oldest first."""
-        from esnode.power.status_limits import OVER
+        from esnode.power.report.status_limits import OVER
         from esnode.sdk._limit_status import fetch_limits
 
         limits = fetch_limits(self.endpoint)["limits"]

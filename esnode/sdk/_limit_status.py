@@ -7,7 +7,7 @@ from cluster.rack.domain_ids import domain_id_of
 from esnode import client
 from esnode.client import AgentEndpoint
 from esnode.inputs.errors import shortened
-from esnode.power.status_limits import OVER
+from esnode.power.report.status_limits import OVER
 from esnode.readings.schemas.limits import LimitDocument, LimitList
 from esnode.runtime.times import utc_text
 from esnode.sdk._errors import InvalidRequest, Rejected, TimedOut

@@ -10,7 +10,7 @@ from esnode.power.admin.inventory import InventoryNode
 from esnode.power.admin.nested_domains import racks_in
 from esnode.power.admin.quantities import percent_text, watts_text
 from esnode.power.curtailment.plan import RackTarget
-from esnode.power.status_limits import OVER
+from esnode.power.report.status_limits import OVER
 from esnode.sdk._context import PowerContext
 from esnode.sdk._limit_status import fetch_limits
 from esnode.sdk._session import Session

@@ -5,7 +5,7 @@ from typing import Any
 
 import trio
 
-from esnode.power.setter import Reply, Request
+from esnode.power.enforce.setter import Reply, Request
 from simulations.life.cluster import Cluster
 from simulations.life.operations import NODES, operation, wait
 from simulations.life.sandbox import patch
@@ -44,5 +44,5 @@ def _install() -> None:
         await trio.sleep(CURRENT.get().server.hardware.defects.fsync_seconds())
         return await write(*arguments)
 
-    patch("esnode.power.cap_writer:CapWriter._call_setter", call_setter)
-    write = patch("esnode.power.ledger_store:LedgerStore._write_queue", write_late)
+    patch("esnode.power.enforce.cap_writer:CapWriter._call_setter", call_setter)
+    write = patch("esnode.power.rack.ledger_store:LedgerStore._write_queue", write_late)

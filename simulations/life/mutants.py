@@ -41,7 +41,7 @@ def _ignore_rows() -> None:
 
 def _grade_without_caps() -> None:
     _wrap(
-        "esnode.power.status_rack:grade_enforcement",
+        "esnode.power.report.status_rack:grade_enforcement",
         lambda grade, *given, **named: grade(*given, **named | {"limit_watts": None}),
     )
 
@@ -59,7 +59,7 @@ def _judge_until_the_last_sample() -> None:
 
 def _judge_by_reported_caps() -> None:
     _wrap(
-        "esnode.power.status_limits:judge_limit",
+        "esnode.power.report.status_limits:judge_limit",
         lambda judge, watts, config, domain, _: judge(watts, config, domain, None),
     )
 
@@ -112,7 +112,7 @@ MUTANTS: Mapping[str, Mutant] = {
     ),
     "budget-raises-site-limit": Mutant(
         summary="a budget ignores the limit that the site had set",
-        inject=_returning("esnode.power.devices:PowerDevices.original_watts", None),
+        inject=_returning("esnode.power.plan.device_limits:PowerDevices.original_watts", None),
     ),
     "grade-ignores-caps": Mutant(
         summary="caps above the budget can be grade A", inject=_grade_without_caps

@@ -5,7 +5,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import field
 
 from cluster.base.structs import dataclass, replace
-from esnode.power.setter import LimitsRead, LimitsSet, ReadLimits, Reply, Request, SetLimits
+from esnode.power.enforce.setter import LimitsRead, LimitsSet, ReadLimits, Reply, Request, SetLimits
 from esnode.readings.codes import ReasonCode
 from esnode.readings.host import Absence
 from esnode.readings.limits import EnforcedLimit, LimitRefused

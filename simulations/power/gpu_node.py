@@ -16,16 +16,16 @@ from cluster.rack.power_effects import SetCap
 from esnode.drivers.base import DeviceFault
 from esnode.drivers.calls import DeviceCalls
 from esnode.drivers.limits.base import LimitDevices
-from esnode.power.cap_link import CapLink
-from esnode.power.cap_writer import CapWriter
-from esnode.power.devices import PowerDevices
+from esnode.power.enforce.cap_link import CapLink
+from esnode.power.enforce.cap_writer import CapWriter
+from esnode.power.enforce.setter import Reply, Request, SetLimits
+from esnode.power.enforce.setter.journal import Journal, JournalFailed
+from esnode.power.enforce.setter.setter import PowerSetter
 from esnode.power.governor import POLL_SECONDS
-from esnode.power.limits.arbiter import ClaimSource, LimitClaim
-from esnode.power.limits.external_writers import ExternallyLowered, Finding
-from esnode.power.limits.originals import OriginalLimits, OriginalRecord
-from esnode.power.setter import Reply, Request, SetLimits
-from esnode.power.setter.journal import Journal, JournalFailed
-from esnode.power.setter.setter import PowerSetter
+from esnode.power.plan.arbiter import ClaimSource, LimitClaim
+from esnode.power.plan.device_limits import PowerDevices
+from esnode.power.plan.external_writers import ExternallyLowered, Finding
+from esnode.power.plan.originals import OriginalLimits, OriginalRecord
 from simulations.power._defects import Defects
 from simulations.power.gpu_machine import (
     GPU_WATTS_MAX,

@@ -33,8 +33,8 @@ from cluster.rack.power_effects import (
 )
 from cluster.rack.rows import AccountReport, PowerDemand
 from cluster.rack.units import PowerDomainId
-from esnode.power.estimation.estimator import DevicesDraw
-from esnode.power.node_meter import NodeMeterCheck
+from esnode.power.measure.node_estimate.estimator import DevicesDraw
+from esnode.power.measure.node_meter_check import NodeMeterCheck
 from esnode.readings.snapshot import NodePower
 from simulations.power.disk import Disk, Write
 from simulations.power.machine import BASE_WATTS, Machine

@@ -16,10 +16,10 @@ from esnode.drivers.simulated.sensors import IDEAL, Fans, GpuSensors, Sensors, S
 from esnode.inputs.reserve import AUTO, Reserve
 from esnode.policy.serving_plan import plan_reserves
 from esnode.policy.workloads import list_workloads
-from esnode.power.cap_link import CapLink
-from esnode.power.demand_estimator import NodeDemandEstimator
-from esnode.power.devices import PowerDevices
-from esnode.power.uncapped_load import EFFICIENCY
+from esnode.power.enforce.cap_link import CapLink
+from esnode.power.measure.uncapped_bound import EFFICIENCY
+from esnode.power.plan.device_limits import PowerDevices
+from esnode.power.plan.node_demand import NodeDemandEstimator
 from esnode.readings.gpu import SW_POWER_CAP, GpuIdentity, GpuReading
 from esnode.readings.limits import EnforcedLimit, LimitRange
 from esnode.readings.snapshot import GpuState, NodePower, PowerState, Snapshot

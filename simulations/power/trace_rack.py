@@ -16,8 +16,8 @@ from esnode.drivers.simulated.parts import H100
 from esnode.drivers.simulated.sensors import IDEAL, Sensors
 from esnode.power.admin.genesis_file import MARGIN_PPM_DEFAULT
 from esnode.power.governor import DECIDE_SECONDS
-from esnode.power.limits.supply import round_up
-from esnode.power.uncapped_load import EFFICIENCY, REST_BASE_WATTS, REST_PER_GPU_WATTS
+from esnode.power.measure.supply import round_up
+from esnode.power.measure.uncapped_bound import EFFICIENCY, REST_BASE_WATTS, REST_PER_GPU_WATTS
 from simulations.power.machine import Machine
 from simulations.power.node import Datagram, RowGossip
 from simulations.power.operator import FLOOR_WATTS, SimulatedOperator, rack_limit

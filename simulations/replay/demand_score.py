@@ -11,7 +11,7 @@ from esnode.drivers.simulated.demand_traces import DemandTrace
 from esnode.drivers.simulated.parts import H100
 from esnode.drivers.simulated.sensors import IDEAL, Fans, Sensors
 from esnode.power.admin.genesis_file import MARGIN_PPM_DEFAULT
-from esnode.power.uncapped_load import EFFICIENCY
+from esnode.power.measure.uncapped_bound import EFFICIENCY
 from esnode.readings._speed_curves import DEFAULT, Points
 from esnode.readings.interpolation import interpolate
 from simulations.power.trace_node import inlet_watts, lagging_inlet_watts

@@ -17,9 +17,9 @@ from esnode.drivers.simulated.demand_traces import (
     write_demand_trace,
 )
 from esnode.drivers.simulated.sensors import REALISTIC
-from esnode.power.limits.forecast import DemandCurve, RecentLoad
-from esnode.power.limits.gang_demand import GangDemand
-from esnode.power.limits.split import NodePart
+from esnode.power._legacy import GangDemand
+from esnode.power.measure.demand.forecast import DemandCurve, RecentLoad
+from esnode.power.plan.split import NodePart
 from esnode.readings.limits import LimitRange
 from simulations import replay
 from simulations.power.trace_node import TraceGpus

@@ -2,11 +2,11 @@
 
 import pytest
 
-from esnode.power import devices
-from esnode.power.cap_writer import CapWriter
-from esnode.power.limits.arbiter import ClaimSource, LimitClaim
-from esnode.power.setter.journal import Journal
-from esnode.power.setter.setter import PowerSetter
+from esnode.power.enforce.cap_writer import CapWriter
+from esnode.power.enforce.setter.journal import Journal
+from esnode.power.enforce.setter.setter import PowerSetter
+from esnode.power.plan import device_limits as devices
+from esnode.power.plan.arbiter import ClaimSource, LimitClaim
 from esnode.readings.limits import EnforcedLimit, LimitRange, LimitRefused, LimitWritten
 from simulations.power.gpu_machine import REST_WATTS, GpuDriver, GpuMachine
 from simulations.power.operator import FLOOR_WATTS

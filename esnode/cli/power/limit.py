@@ -173,7 +173,7 @@ def list_(ctx: click.Context, is_all: bool, as_json: bool) -> None:
     """
     from esnode.cli.shared.options import query_endpoint
     from esnode.display.limits import limit_table
-    from esnode.power.status_limits import OVER
+    from esnode.power.report.status_limits import OVER
     from esnode.sdk._limit_status import fetch_limits
 
     document = fetch_limits(query_endpoint(ctx))
@@ -217,7 +217,7 @@ def cancel(
     esnode power limit cancel --mine --yes
     """
     from esnode.display.limits import limit_table
-    from esnode.power.status_limits import describe_limit
+    from esnode.power.report.status_limits import describe_limit
 
     if bool(ids) == mine:
         fail("give the IDs from `esnode power limit list`, or --mine", code=EXIT_USAGE)

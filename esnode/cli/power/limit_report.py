@@ -68,7 +68,7 @@ def report(
     from esnode.client import request_document
     from esnode.display.limit_report import limit_page, render_limit_report
     from esnode.power.admin.inventory import read_machines
-    from esnode.power.status_limits import OVER
+    from esnode.power.report.status_limits import OVER
     from esnode.runtime.times import utc_text
     from esnode.sdk._limit_status import fetch_limits, find_limit
 

@@ -18,7 +18,7 @@ from esnode.cli.shared.options import exits_on_error, note, parsing_response, qu
 from esnode.cli.shared.text import echo, echo_colored, terminal_width
 from esnode.display.cluster_text import Units, colored, plain
 from esnode.display.table import TableStyle
-from esnode.power._verdict import domain_problem
+from esnode.power.report._verdict import domain_problem
 from esnode.runtime.clock import monotonic_seconds
 
 if TYPE_CHECKING:

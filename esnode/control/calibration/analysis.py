@@ -10,9 +10,9 @@ from statistics import fmean
 from typing import Literal
 
 from cluster.base.structs import dataclass
-from esnode.power.limits.settling import ERROR_RATIO
-from esnode.power.limits.split import Chassis, NodePart, floor_watts
-from esnode.power.limits.supply import Efficiency
+from esnode.power.measure.settling import ERROR_RATIO
+from esnode.power.measure.supply import Chassis, Efficiency
+from esnode.power.plan.split import NodePart, floor_watts
 from esnode.readings.schemas.power import NodeMeterStatus
 
 AVERAGE_SECONDS = 1.0

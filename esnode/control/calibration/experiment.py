@@ -7,8 +7,8 @@ import trio
 
 from esnode.control.calibration import CalibrationError
 from esnode.control.calibration.analysis import Sample, Step, is_meter_late, lowest_limits
-from esnode.power.cap_writer import CapWriter
-from esnode.power.node_draw import NodeDrawTracker
+from esnode.power.enforce.cap_writer import CapWriter
+from esnode.power.plan.draw_feedback import NodeDrawTracker
 from esnode.readings.limits import EnforcedLimit
 from esnode.readings.schemas.power import NodeMeterStatus
 from esnode.readings.snapshot import Snapshot

@@ -19,9 +19,9 @@ from esnode.control.executor import ActionExecutor
 from esnode.control.guardrails.rules import EVERYTHING
 from esnode.federation.peers import MigrationPeers
 from esnode.migration.service import why_closed
-from esnode.power.cap_writer import CapWriter
 from esnode.power.controller import PowerController
-from esnode.power.limits.arbiter import ClaimSource
+from esnode.power.enforce.cap_writer import CapWriter
+from esnode.power.plan.arbiter import ClaimSource
 from esnode.runtime.state_file import StateFile
 from esnode.workloads.job import LIVE
 from esnode.workloads.manager import WorkloadManager

@@ -6,7 +6,7 @@ from cluster.base.structs import replace
 from esnode.control.claimed_limits import ClaimedLimit, ClaimedLimits
 from esnode.control.cooling.policy import SavedGpuThermalState
 from esnode.power.controller import PowerController
-from esnode.power.limits.arbiter import ClaimSource
+from esnode.power.plan.arbiter import ClaimSource
 
 REASON = "GPU is overheating"
 

@@ -1,4 +1,4 @@
-"""Plans the two records that give a power domain new ledgers; see `esnode.power.reset`."""
+"""Plans the two records that give a power domain new ledgers; see `esnode.power.rack.reset`."""
 
 from collections.abc import Collection, Mapping, Sequence
 

@@ -21,8 +21,8 @@ from cluster.rack.limit_schedule import RackLimit, Window, current_window
 from cluster.rack.units import PowerDomainId
 from esnode.power.controller import PowerController
 from esnode.power.curtailment.occurrence import MinuteMean, Occurrence, Point
-from esnode.power.status_limits import describe_limit, judge_limit, judge_mean_limit
-from esnode.power.status_rack import describe_domain, metered_watts, rack_draw, scoped_to
+from esnode.power.report.status_limits import describe_limit, judge_limit, judge_mean_limit
+from esnode.power.report.status_rack import describe_domain, metered_watts, rack_draw, scoped_to
 from esnode.power.view import observable_configs, power_status_of
 from esnode.readings.codes import EventCode, EventMessage
 from esnode.runtime.clock import unix_seconds

@@ -19,7 +19,7 @@ cluster_bind = "127.0.0.1:0"
 """
 SET_LIMIT = f"""
 from esnode.drivers.access import GpuAccess
-from esnode.power.setter import SetLimits, helper
+from esnode.power.enforce.setter import SetLimits, helper
 from esnode.readings.limits import Limit
 request = SetLimits(limits=(Limit(device="{uuid_of(0)}", watts=333),), reason="", source="rack")
 print(helper.HelperClient("/run/esnode-power.sock", GpuAccess()).ask(request))

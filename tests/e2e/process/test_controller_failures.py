@@ -20,7 +20,7 @@ ADVISORY = {
     "timeline": "esnode.federation.events:ClusterEvents.newer",
     "thermal": "esnode.control.cooling.limits:ThermalLimits.write",
     "aiops": "esnode.aiops.service:AiopsService._announce",
-    "meters": "esnode.power.meter_service:MeterService._update",
+    "meters": "esnode.power.rack.meter_service:MeterService._update",
     "history": "esnode.history.recorder:Recorder.record",
     "sharing": "esnode.control.priority_throttling:PriorityThrottler.reconcile",
 }

@@ -6,9 +6,9 @@ from cluster.base.structs import replace
 from cluster.rack.ledger.commands import BudgetSet
 from cluster.rack.units import WATTS_MAX, PowerDomainId
 from esnode.power import controller
-from esnode.power.boot_records import has_budget_limits
 from esnode.power.dependencies import NodePowerSettings
-from esnode.power.limits.arbiter import ClaimSource
+from esnode.power.enforce.boot_records import has_budget_limits
+from esnode.power.plan.arbiter import ClaimSource
 from tests.integration.components.test_power_control import RACK, SETTLE_SECONDS, Rack
 from tests.support.harness.hosts import until
 

@@ -23,15 +23,15 @@ from cluster.rack.ledger.commands import (
 from cluster.rack.model import NodeState
 from cluster.rack.units import SHARES_TOTAL, PowerDomainId
 from cluster.rack.wire import encode_node_state
-from esnode.power.audit import PowerAudit
-from esnode.power.cap_writer import CapWriter
 from esnode.power.controller import PowerController
 from esnode.power.dependencies import NodePowerSettings, PowerDependencies
-from esnode.power.devices import PowerDevices
+from esnode.power.enforce.cap_writer import CapWriter
+from esnode.power.enforce.setter import Journal, PowerSetter
 from esnode.power.gate import PowerGate
-from esnode.power.ledger_store import LedgerStore
-from esnode.power.limits.supply import Efficiency
-from esnode.power.setter import Journal, PowerSetter
+from esnode.power.measure.supply import Efficiency
+from esnode.power.plan.device_limits import PowerDevices
+from esnode.power.rack.ledger_store import LedgerStore
+from esnode.power.report.audit import PowerAudit
 from esnode.power.view import power_status_of
 from esnode.readings.gpu import GpuIdentity, GpuReading
 from esnode.readings.snapshot import GpuState, NodePower, PowerState, Snapshot

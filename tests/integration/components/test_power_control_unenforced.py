@@ -12,12 +12,12 @@ from cluster.rack.ledger.commands import BudgetSet
 from cluster.rack.model import NodeState
 from cluster.rack.wire import decode_node_state, encode_node_state
 from esnode.power import controller as driver_module
-from esnode.power import devices as devices_module
 from esnode.power.controller import PowerController
 from esnode.power.dependencies import NodePowerSettings
-from esnode.power.limits import external_writers as foreign_module
+from esnode.power.plan import device_limits as devices_module
+from esnode.power.plan import external_writers as foreign_module
 from esnode.power.readiness import power_gate_of
-from esnode.power.status_rack import describe_power
+from esnode.power.report.status_rack import describe_power
 from esnode.power.view import power_status_of
 from esnode.readings.snapshot import Snapshot
 from tests.integration.components.test_power_control import (

@@ -6,7 +6,7 @@ from pathlib import Path
 
 from cluster.base.structs import replace
 from cluster.rack.units import PowerDomainId
-from esnode.power.status_rack import describe_domain
+from esnode.power.report.status_rack import describe_domain
 from esnode.power.view import power_status_of, throttle_watts_of
 from esnode.readings.schemas.power import DomainStatus
 from tests.integration.components.test_power_control import Node, Rack

@@ -4,7 +4,7 @@ import tomlkit
 
 from cluster.rack.meter import MeterState
 from esnode.metrics.model import MeterStats
-from esnode.power.meters.pue import compute_pue
+from esnode.power.measure.external_meters.pue import compute_pue
 from esnode.readings.meters import MeterStatus, Point
 
 

@@ -13,8 +13,8 @@ from cluster.rack.ledger.ledger import LedgerView
 from cluster.rack.power_effects import PowerView
 from cluster.rack.rows import AccountReport, PowerDemand
 from cluster.rack.units import FIRST_EPOCH, SHARES_TOTAL, BudgetVersion, PowerDomainId
-from esnode.power.status import DeviceFact, PeerPowerReport, PowerStatus, RowFact
-from esnode.power.status_rack import describe_power
+from esnode.power.report.status import DeviceFact, PeerPowerReport, PowerStatus, RowFact
+from esnode.power.report.status_rack import describe_power
 from esnode.readings.limits import LimitRange
 
 RACK = PowerDomainId("rack:r01")

@@ -28,14 +28,14 @@ from esnode.control.guardrails.types import PREEMPTION, SHARING, THERMAL, Mode
 from esnode.control.preemption import PreemptionAuthorizer
 from esnode.drivers.limits.gpu import GpuLimits
 from esnode.drivers.simulated.machine import CoolingSet, Event
-from esnode.power.audit import PowerAudit
-from esnode.power.cap_writer import CapWriter
 from esnode.power.controller import PowerController
 from esnode.power.dependencies import NodePowerSettings, PowerDependencies
-from esnode.power.devices import PowerDevices
+from esnode.power.enforce.cap_writer import CapWriter
+from esnode.power.enforce.setter import Journal, PowerSetter
 from esnode.power.gate import PowerGate
-from esnode.power.ledger_store import LedgerStore
-from esnode.power.setter import Journal, PowerSetter
+from esnode.power.plan.device_limits import PowerDevices
+from esnode.power.rack.ledger_store import LedgerStore
+from esnode.power.report.audit import PowerAudit
 from esnode.readings.snapshot import GpuState, Snapshot
 from esnode.workloads.dependencies import WorkloadDependencies
 from esnode.workloads.ids import JobId

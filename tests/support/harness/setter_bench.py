@@ -3,7 +3,7 @@
 import json
 from pathlib import Path
 
-from esnode.power.setter import (
+from esnode.power.enforce.setter import (
     HardLimit,
     Journal,
     LimitsRead,

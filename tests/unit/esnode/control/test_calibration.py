@@ -10,8 +10,8 @@ from trio.testing import MockClock
 
 from esnode.control.calibration.analysis import analyze
 from esnode.control.calibration.experiment import CalibrationError, Experiment
-from esnode.power.devices import PowerDevices
-from esnode.power.draws import DeviceLoad
+from esnode.power.measure.device_draws import DeviceLoad
+from esnode.power.plan.device_limits import PowerDevices
 from esnode.readings.limits import EnforcedLimit, LimitRange
 from esnode.readings.snapshot import GpuState, NodePower, PowerState, Snapshot
 from tests.support.builders.samples import bare_gpu

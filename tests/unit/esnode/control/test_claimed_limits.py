@@ -6,12 +6,12 @@ import pytest
 
 from esnode.control.claimed_limits import ClaimedLimits
 from esnode.drivers.limits.base import FoundDevices
-from esnode.power.cap_writer import CapWriter
-from esnode.power.devices import PowerDevices
+from esnode.power.enforce.cap_writer import CapWriter
+from esnode.power.enforce.setter.journal import Journal
+from esnode.power.enforce.setter.setter import PowerSetter
 from esnode.power.limit_manager import LimitManager
-from esnode.power.limits.arbiter import ClaimSource
-from esnode.power.setter.journal import Journal
-from esnode.power.setter.setter import PowerSetter
+from esnode.power.plan.arbiter import ClaimSource
+from esnode.power.plan.device_limits import PowerDevices
 from esnode.readings.limits import EnforcedLimit, LimitRange
 
 

@@ -8,14 +8,14 @@ import pytest
 
 from esnode.control.cooling.limits import ThermalLimits
 from esnode.control.cooling.policy import SavedGpuThermalState
-from esnode.power.audit import PowerAudit
-from esnode.power.cap_writer import CapWriter
 from esnode.power.controller import PowerController
 from esnode.power.dependencies import NodePowerSettings, PowerDependencies
-from esnode.power.devices import PowerDevices
+from esnode.power.enforce.cap_writer import CapWriter
+from esnode.power.enforce.setter import Journal, PowerSetter
 from esnode.power.gate import PowerGate
-from esnode.power.ledger_store import LedgerStore
-from esnode.power.setter import Journal, PowerSetter
+from esnode.power.plan.device_limits import PowerDevices
+from esnode.power.rack.ledger_store import LedgerStore
+from esnode.power.report.audit import PowerAudit
 from tests.support.fakes.limit_devices import MemoryDevice, MemoryDevices
 
 

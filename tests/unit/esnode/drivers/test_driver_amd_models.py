@@ -11,7 +11,7 @@ from esnode.drivers.drm import Amd, DrmDriver
 from esnode.drivers.drm.amd_metrics import parse_metrics
 from esnode.drivers.files import explain_error, read_text
 from esnode.drivers.limits import GpuLimits
-from esnode.power.loads import gpus_without_limit
+from esnode.power.measure.snapshot_loads import gpus_without_limit
 from esnode.readings.snapshot import Snapshot
 from esnode.readings.thermal_severity import ThermalLevel, thermal_sample, worst_of
 from esnode.telemetry.derive.gpu import GpuDeriver, total_draw_watts

@@ -9,7 +9,14 @@ import pytest
 from esnode.drivers.base import DeviceFault, DriverUnavailable, GpuDriver, PowerLimitRefused
 from esnode.drivers.limits import GpuLimits
 from esnode.drivers.nvml import NvmlDriver, slow_fields
-from esnode.power.setter import Journal, LimitsSet, ListRanges, PowerSetter, RangesListed, SetLimits
+from esnode.power.enforce.setter import (
+    Journal,
+    LimitsSet,
+    ListRanges,
+    PowerSetter,
+    RangesListed,
+    SetLimits,
+)
 from esnode.readings.gpu import GpuIdentity, GpuInventory, GpuReading
 from esnode.readings.host import Absence
 from esnode.readings.limits import EnforcedLimit, Limit, LimitRange

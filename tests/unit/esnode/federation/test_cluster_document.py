@@ -16,7 +16,7 @@ from esnode.federation.status import (
 )
 from esnode.federation.status_rows import rack_state
 from esnode.federation.status_warnings import ClusterFaults
-from esnode.power.status import BudgetConsumers
+from esnode.power.report.status import BudgetConsumers
 from tests.support.builders.cluster_known import (
     OWN,
     R01,

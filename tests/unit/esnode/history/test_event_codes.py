@@ -14,8 +14,8 @@ from esnode.display.event_filter import event_type
 from esnode.federation.events import ClusterEvents
 from esnode.history.timeline import Event, merge
 from esnode.migration.listing_wire import ListedJob, decode_job_list, encode_job_list
+from esnode.power.enforce.setter.messages import RangesListed, decode_reply, encode_reply
 from esnode.power.governor import report_effect
-from esnode.power.setter.messages import RangesListed, decode_reply, encode_reply
 from esnode.readings.codes import EventCode, EventMessage
 from esnode.readings.host import Absence
 from esnode.readings.older_agents import cause_code, event_code, has_own_limit

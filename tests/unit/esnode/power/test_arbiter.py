@@ -2,7 +2,7 @@
 
 import pytest
 
-from esnode.power.limits.arbiter import ClaimSource, LimitClaim, arbitrate, narrow
+from esnode.power.plan.arbiter import ClaimSource, LimitClaim, arbitrate, narrow
 from esnode.readings.limits import LimitRange
 
 RANGE = LimitRange(

@@ -10,11 +10,11 @@ from cluster.rack.ledger.state import NO_VERSION
 from esnode.config.values import BadValue, parse_pci_address
 from esnode.drivers.accelerators import AcceleratorScanner
 from esnode.drivers.limits.rapl import RaplLimits
-from esnode.power.boot_records import check_gpu_count, was_capped_this_boot
-from esnode.power.cap_writer import CapWriter
-from esnode.power.devices import PowerDevices
+from esnode.power.enforce.boot_records import check_gpu_count, was_capped_this_boot
+from esnode.power.enforce.cap_writer import CapWriter
+from esnode.power.enforce.setter import Journal, PowerSetter
 from esnode.power.gate import FILE, PowerGate, gate_document
-from esnode.power.setter import Journal, PowerSetter
+from esnode.power.plan.device_limits import PowerDevices
 from tests.support.fakes.limit_devices import MemoryDevice, MemoryDevices
 
 ADDRESS = "0000:3b:00.0"

@@ -2,8 +2,8 @@
 
 import pytest
 
-from esnode.power.limits._policy import CapPolicy
-from esnode.power.limits.serving_reserve import ReserveRequest
+from esnode.power.measure.demand.serving_reserve import ReserveRequest
+from esnode.power.plan._policy import CapPolicy
 from tests.simulation.test_power_defects import rack_of
 
 

@@ -4,7 +4,7 @@ import random
 
 import pytest
 
-from esnode.power.limits.compliance import WAIT_SECONDS, ComplianceMonitor
+from esnode.power.measure.compliance import WAIT_SECONDS, ComplianceMonitor
 
 SETTLE_SECONDS = 2.0
 

@@ -8,10 +8,10 @@ import pytest
 
 from esnode.display.node_meter import describe_peak_gain, describe_timing
 from esnode.drivers.simulated.sensors import SimulatedMeter, parse_sensors
-from esnode.power.demand_estimator import NodeDemandEstimator
-from esnode.power.devices import PowerDevices
-from esnode.power.estimation.estimator import DevicesDraw, DrawEstimator
-from esnode.power.estimation.history import DrawHistory
+from esnode.power.measure.node_estimate.estimator import DevicesDraw, DrawEstimator
+from esnode.power.measure.node_estimate.history import DrawHistory
+from esnode.power.plan.device_limits import PowerDevices
+from esnode.power.plan.node_demand import NodeDemandEstimator
 from esnode.readings.gpu import GpuIdentity, GpuReading
 from esnode.readings.limits import EnforcedLimit, LimitRange
 from esnode.readings.snapshot import GpuState, NodePower, PowerState, Snapshot

@@ -2,8 +2,8 @@
 
 import random
 
-from esnode.power.limits.split import Chassis, NodePart, split_equally
-from esnode.power.limits.supply import Efficiency
+from esnode.power.measure.supply import Chassis, Efficiency
+from esnode.power.plan.split import NodePart, split_equally
 from esnode.readings.limits import LimitRange
 
 CHASSIS = Chassis(rest_watts=500, efficiency=Efficiency(points=((0, 1.0),)))

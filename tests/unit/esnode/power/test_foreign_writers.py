@@ -1,6 +1,6 @@
 from itertools import pairwise
 
-from esnode.power.limits.external_writers import (
+from esnode.power.plan.external_writers import (
     ExternallyLowered,
     ExternallyRaised,
     ExternalWriters,

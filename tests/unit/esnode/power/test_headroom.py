@@ -3,7 +3,7 @@
 from cluster.rack.rows import AccountReport, PowerDemand
 from cluster.rack.units import FIRST_EPOCH, SHARES_TOTAL, BudgetVersion
 from esnode.console.screens.power import _headroom_facts
-from esnode.power.headroom import describe_headroom, unclaimed_watts
+from esnode.power.report.headroom import describe_headroom, unclaimed_watts
 from tests.support.builders.cluster_known import node_id
 
 

@@ -2,9 +2,9 @@
 
 import pytest
 
-from esnode.power.devices import PowerDevices
-from esnode.power.setter import LimitsRead
-from esnode.power.setter.messages import decode_reply, encode_reply
+from esnode.power.enforce.setter import LimitsRead
+from esnode.power.enforce.setter.messages import decode_reply, encode_reply
+from esnode.power.plan.device_limits import PowerDevices
 from esnode.readings.limits import EnforcedLimit, LimitRange
 
 

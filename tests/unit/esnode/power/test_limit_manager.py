@@ -13,12 +13,12 @@ from hypothesis import strategies as st
 from hypothesis.stateful import RuleBasedStateMachine, invariant, precondition, rule
 
 from esnode.control.claimed_limits import ClaimedLimits
-from esnode.power.cap_writer import CapWriter
-from esnode.power.devices import PowerDevices
+from esnode.power.enforce.cap_writer import CapWriter
+from esnode.power.enforce.setter import PowerSetter
 from esnode.power.gate import PowerGate
 from esnode.power.limit_manager import LimitManager
-from esnode.power.limits.arbiter import ClaimSource
-from esnode.power.setter import PowerSetter
+from esnode.power.plan.arbiter import ClaimSource
+from esnode.power.plan.device_limits import PowerDevices
 from tests.support.fakes.limit_devices import MemoryDevice, MemoryDevices
 
 GPU = "gpu0"

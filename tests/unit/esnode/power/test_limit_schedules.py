@@ -17,7 +17,7 @@ from esnode.power.admin.errors import PowerCommandError
 from esnode.power.curtailment.occurrence import Occurrence, report_rack
 from esnode.power.curtailment.periods import cut_periods, plan_periods
 from esnode.power.curtailment.plan import divide_limit
-from esnode.power.status_limits import describe_limit
+from esnode.power.report.status_limits import describe_limit
 from simulations.power.operator import SimulatedOperator
 from tests.support.harness.html_pages import read_page
 

@@ -3,10 +3,10 @@
 import pytest
 
 from cluster.base.structs import replace
-from esnode.power.demand_estimator import NodeDemandEstimator
-from esnode.power.devices import PowerDevices
-from esnode.power.limits.serving_reserve import ReserveRequest
-from esnode.power.limits.split import split
+from esnode.power.measure.demand.serving_reserve import ReserveRequest
+from esnode.power.plan.device_limits import PowerDevices
+from esnode.power.plan.node_demand import NodeDemandEstimator
+from esnode.power.plan.split import split
 from esnode.readings._clock_causes import slowest_gpu
 from esnode.readings.gpu import SW_POWER_CAP, GpuIdentity, GpuProcess, GpuReading
 from esnode.readings.limits import EnforcedLimit, LimitRange

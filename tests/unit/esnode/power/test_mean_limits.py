@@ -10,7 +10,7 @@ from cluster.identity.limit_records import (
     encode_limit_command,
 )
 from esnode.power.curtailment.occurrence import MinuteMean, Occurrence, report_rack
-from esnode.power.status_limits import judge_mean_limit
+from esnode.power.report.status_limits import judge_mean_limit
 
 START, LIMIT_WATTS = 1000, 10_000
 

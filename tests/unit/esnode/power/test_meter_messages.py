@@ -9,8 +9,8 @@ from esnode.cli.power.screen import render
 from esnode.config.meters import parse_meters
 from esnode.display.table import TableStyle
 from esnode.drivers.meters.base import connection_error
-from esnode.power.meter_service import MeterService
-from esnode.power.rack_state import RackStateCache
+from esnode.power.rack.meter_service import MeterService
+from esnode.power.rack.rack_state import RackStateCache
 from esnode.readings.snapshot import NodePower, PowerState, Snapshot
 from tests.support.builders.meters import meter_status, table
 from tests.support.builders.power_documents import founded, power_document

@@ -5,10 +5,10 @@ from types import SimpleNamespace
 import pytest
 
 from cluster.base.structs import replace
-from esnode.power.demand_estimator import NodeDemandEstimator
-from esnode.power.devices import PowerDevices
-from esnode.power.limits.forecast import DemandCurve
-from esnode.power.limits.split import NodePart
+from esnode.power.measure.demand.forecast import DemandCurve
+from esnode.power.plan.device_limits import PowerDevices
+from esnode.power.plan.node_demand import NodeDemandEstimator
+from esnode.power.plan.split import NodePart
 from esnode.readings.limits import LimitRange
 
 BUSY = DemandCurve.saturated(200, 700)

@@ -4,7 +4,7 @@ import random
 
 import pytest
 
-from esnode.power.node_meter import NodeMeterCheck
+from esnode.power.measure.node_meter_check import NodeMeterCheck
 from esnode.readings.snapshot import NodePower
 
 HIGHEST_WATTS = 9000

@@ -8,18 +8,18 @@ import pytest
 from esnode.control.claimed_limits import ClaimedLimits
 from esnode.drivers.limits.rapl import RaplLimits
 from esnode.power.admin.explanation import explain
-from esnode.power.boot_records import record_budget_limits
 from esnode.power.capacity.uncapped_draw import UncappedDraws
-from esnode.power.devices import PowerDevices
-from esnode.power.draws import DeviceLoad
+from esnode.power.enforce.boot_records import record_budget_limits
+from esnode.power.enforce.original_store import OriginalStore
+from esnode.power.enforce.setter import PowerSetter
 from esnode.power.gate import PowerGate, gate_document
 from esnode.power.limit_manager import LimitManager
-from esnode.power.limits.arbiter import ClaimSource
-from esnode.power.limits.compliance import ComplianceMonitor
-from esnode.power.limits.supply import Efficiency
-from esnode.power.original_store import OriginalStore
-from esnode.power.setter import PowerSetter
-from esnode.power.status import describe_devices
+from esnode.power.measure.compliance import ComplianceMonitor
+from esnode.power.measure.device_draws import DeviceLoad
+from esnode.power.measure.supply import Efficiency
+from esnode.power.plan.arbiter import ClaimSource
+from esnode.power.plan.device_limits import PowerDevices
+from esnode.power.report.status import describe_devices
 from esnode.power.view import _device_facts
 from tests.support.fakes.limit_devices import MemoryDevice, MemoryDevices
 from tests.unit.esnode.power.test_limit_manager import InlineCalls, InlineCapWriter

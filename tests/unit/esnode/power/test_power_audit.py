@@ -6,9 +6,9 @@ from pathlib import Path
 import pytest
 import trio
 
-from esnode.power import audit as audit_module
-from esnode.power.audit import PowerAudit, sync_gate_file
 from esnode.power.gate import FILE, PowerGate, closed_line
+from esnode.power.report import audit as audit_module
+from esnode.power.report.audit import PowerAudit, sync_gate_file
 from tests.support.harness.hosts import until
 
 

@@ -4,9 +4,9 @@ from pathlib import Path
 
 import pytest
 
-from esnode.power.demand_estimator import NodeDemandEstimator
-from esnode.power.devices import PowerDevices
-from esnode.power.draws import DeviceLoad
+from esnode.power.measure.device_draws import DeviceLoad
+from esnode.power.plan.device_limits import PowerDevices
+from esnode.power.plan.node_demand import NodeDemandEstimator
 from esnode.readings.limits import EnforcedLimit
 from tests.support.harness.setter_bench import SetterBench, at
 from tests.unit.esnode.power.test_power_devices import EXACT, Machine, limits_of

@@ -6,10 +6,10 @@ import pytest
 import trio
 
 from cluster.rack.actuator import HardwareRefused
-from esnode.power.cap_writer import APPLY_SECONDS_MIN, RECENT_NOTICES_MAX, CapWriter
-from esnode.power.devices import PowerDevices
-from esnode.power.limits.supply import Efficiency
-from esnode.power.setter import Journal, PowerSetter
+from esnode.power.enforce.cap_writer import APPLY_SECONDS_MIN, RECENT_NOTICES_MAX, CapWriter
+from esnode.power.enforce.setter import Journal, PowerSetter
+from esnode.power.measure.supply import Efficiency
+from esnode.power.plan.device_limits import PowerDevices
 from esnode.runtime.clock import boottime_seconds
 from tests.support.fakes.limit_devices import MemoryDevice, MemoryDevices
 from tests.support.harness.actuator_bench import SETTLE, look, settled, writes

@@ -6,7 +6,6 @@ from pathlib import Path
 
 import pytest
 
-from esnode.power.audit import PowerAudit
 from esnode.power.dependencies import (
     ALARMS_MAX,
     SHOWN_SECONDS,
@@ -14,7 +13,8 @@ from esnode.power.dependencies import (
     PowerDependencies,
 )
 from esnode.power.gate import PowerGate
-from esnode.power.ledger_store import LedgerStore
+from esnode.power.rack.ledger_store import LedgerStore
+from esnode.power.report.audit import PowerAudit
 
 
 @dataclass

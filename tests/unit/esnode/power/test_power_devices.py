@@ -2,10 +2,10 @@
 
 import pytest
 
-from esnode.power.devices import PowerDevices
-from esnode.power.draws import DeviceLoad
-from esnode.power.limits.external_writers import ExternallyRaised, LimitContested
-from esnode.power.limits.supply import Efficiency
+from esnode.power.measure.device_draws import DeviceLoad
+from esnode.power.measure.supply import Efficiency
+from esnode.power.plan.device_limits import PowerDevices
+from esnode.power.plan.external_writers import ExternallyRaised, LimitContested
 from esnode.readings.limits import (
     EnforcedLimit,
     Kind,

@@ -2,7 +2,7 @@
 
 import pytest
 
-from esnode.power.draws import DeviceLoad, DrawTracker
+from esnode.power.measure.device_draws import DeviceLoad, DrawTracker
 from esnode.readings.limits import EnforcedLimit
 
 

@@ -11,8 +11,8 @@ from cluster.base.ids import NodeId
 from cluster.rack.ledger.state import LedgerEntry, MemberAdded, Opened, Started
 from cluster.rack.ledger.state_wire import encode_entry
 from cluster.rack.units import FIRST_EPOCH, SHARES_TOTAL, BudgetVersion, PowerDomainId
-from esnode.power import ledger_store as logs_module
-from esnode.power.ledger_store import KIND, MARK, LedgerStore, LedgerUnusable, LoadedLedgers
+from esnode.power.rack import ledger_store as logs_module
+from esnode.power.rack.ledger_store import KIND, MARK, LedgerStore, LedgerUnusable, LoadedLedgers
 from tests.support.harness.hosts import until
 
 OWN, OTHER = NodeId(bytes(range(16))), NodeId(bytes(range(1, 17)))

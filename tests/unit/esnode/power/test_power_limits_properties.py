@@ -6,9 +6,9 @@ from dataclasses import dataclass, field
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from esnode.power.devices import PowerDevices
-from esnode.power.draws import DeviceLoad
-from esnode.power.limits.supply import Efficiency
+from esnode.power.measure.device_draws import DeviceLoad
+from esnode.power.measure.supply import Efficiency
+from esnode.power.plan.device_limits import PowerDevices
 from esnode.readings.limits import (
     EnforcedLimit,
     Limit,

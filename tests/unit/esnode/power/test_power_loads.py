@@ -5,17 +5,17 @@ from dataclasses import replace
 import pytest
 
 from esnode.power._legacy import UncappedLoadSampler, held_back_watts
-from esnode.power.demand_estimator import NodeDemandEstimator
-from esnode.power.devices import PowerDevices
-from esnode.power.draws import DeviceLoad
-from esnode.power.limits.split import NodePart
-from esnode.power.limits.supply import Efficiency
-from esnode.power.limits.uncapped_load import UncappedLoadEstimator
-from esnode.power.loads import (
+from esnode.power.measure.device_draws import DeviceLoad
+from esnode.power.measure.snapshot_loads import (
     device_loads,
     gpus_without_limit,
     node_draw,
 )
+from esnode.power.measure.supply import Efficiency
+from esnode.power.measure.uncapped_estimate import UncappedLoadEstimator
+from esnode.power.plan.device_limits import PowerDevices
+from esnode.power.plan.node_demand import NodeDemandEstimator
+from esnode.power.plan.split import NodePart
 from esnode.readings.gpu import GpuIdentity, GpuReading
 from esnode.readings.host import Absence
 from esnode.readings.limits import EnforcedLimit, LimitRange

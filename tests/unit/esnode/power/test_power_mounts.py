@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from esnode.power.mounts import ephemeral_reason, file_system_of
+from esnode.power.rack.mounts import ephemeral_reason, file_system_of
 
 LINES = [
     "22 1 259:2 / / rw,relatime shared:1 - ext4 /dev/nvme0n1p2 rw",

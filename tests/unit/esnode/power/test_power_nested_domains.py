@@ -14,9 +14,9 @@ from cluster.rack.units import FIRST_EPOCH, BudgetVersion, PowerDomainId
 from cluster.rack.wire import decode_meters, decode_node_state, encode_meters, encode_node_state
 from esnode.cli.job.explain import power_cap_line
 from esnode.federation.status_domains import binding_budget_watts
-from esnode.power.metering import rack_reading
-from esnode.power.meters.poller import MeterPoller
-from esnode.power.rack_state import RackStateCache
+from esnode.power.measure.external_meters.poller import MeterPoller
+from esnode.power.rack.domain_draw import rack_reading
+from esnode.power.rack.rack_state import RackStateCache
 from simulations.power.site_operator import Domain, SiteOperator, rack_domain
 
 A, B = NodeId(b"a" * 16), NodeId(b"b" * 16)

@@ -9,9 +9,9 @@ from cluster.rack.ledger.commands import RetireCommand
 from cluster.rack.ledger.state import NO_VERSION
 from cluster.rack.rows import PendingTransfer
 from cluster.rack.units import FIRST_EPOCH, SHARES_TOTAL, Epoch, PowerDomainId
-from esnode.power.limits.settling import ObservedSettleTime
-from esnode.power.status import SCHEMA, PowerStatus, RowFact
-from esnode.power.status_rack import rack_draw, slots_of
+from esnode.power.measure.settling import ObservedSettleTime
+from esnode.power.report.status import SCHEMA, PowerStatus, RowFact
+from esnode.power.report.status_rack import rack_draw, slots_of
 from tests.support.builders.rack_documents import (
     CHARTER,
     FOUNDED,

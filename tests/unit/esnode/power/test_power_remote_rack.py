@@ -8,7 +8,7 @@ import pytest
 
 from cluster.base.ids import RackId
 from cluster.rack.model import NodeState
-from esnode.power.status_remote import RemoteNodeReport, describe_remote_rack_power
+from esnode.power.report.status_remote import RemoteNodeReport, describe_remote_rack_power
 from tests.support.builders.rack_documents import CHARTER, RACK, A, B, row_of
 
 R01 = RackId("r01")

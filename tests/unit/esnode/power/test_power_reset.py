@@ -19,7 +19,7 @@ from cluster.rack.units import SHARES_TOTAL, BudgetVersion, PowerDomainId
 from esnode.power.admin.errors import PowerCommandError
 from esnode.power.admin.inventory import InventoryNode
 from esnode.power.admin.reset import plan_reopening, plan_reset
-from esnode.power.reset import ResetTokens
+from esnode.power.rack.reset import ResetTokens
 from tests.support.builders.rack_rows import node
 
 RACK = PowerDomainId("rack:r01")

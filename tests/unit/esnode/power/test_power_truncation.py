@@ -7,7 +7,7 @@ from cluster.rack.model import FLAGS_MAX, GPUS_MAX, GpuDigest, NodeState
 from cluster.rack.rows import AccountReport, Credit, PendingTransfer, PowerDemand
 from cluster.rack.units import FIRST_EPOCH, BudgetVersion, PowerDomainId
 from cluster.rack.wire import decode_node_state, encode_node_state
-from esnode.power.truncation import STATE_BYTES_MAX, fit_message, fit_state
+from esnode.power.rack.truncation import STATE_BYTES_MAX, fit_message, fit_state
 
 RACK = PowerDomainId("rack:" + "r" * 32)
 

@@ -2,7 +2,7 @@
 
 import pytest
 
-from esnode.power.limits.external_writers import ExternallyLowered
+from esnode.power.plan.external_writers import ExternallyLowered
 from esnode.readings.limits import EnforcedLimit, Limit, LimitRefused, LimitWritten
 from tests.unit.esnode.power.test_power_devices import BUSY, IDLE, Machine
 

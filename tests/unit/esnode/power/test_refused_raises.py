@@ -2,7 +2,7 @@
 
 import pytest
 
-from esnode.power.limits.rejected_raises import TRY_POSTPONED_SECONDS, TRY_SECONDS, RejectedRaises
+from esnode.power.plan.rejected_raises import TRY_POSTPONED_SECONDS, TRY_SECONDS, RejectedRaises
 
 
 @pytest.mark.parametrize(

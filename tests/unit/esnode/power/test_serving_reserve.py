@@ -5,11 +5,11 @@ import pytest
 from cluster.base.structs import replace
 from esnode.power.admin.explanation import _explain_devices
 from esnode.power.capacity.model import DemandStep, GpuDemand, NodeDemand, predict
-from esnode.power.devices import PowerDevices
-from esnode.power.draws import DeviceLoad
-from esnode.power.limits.serving_reserve import ReserveRequest
-from esnode.power.limits.split import split
-from esnode.power.setter.messages import LimitsRead, decode_reply, encode_reply
+from esnode.power.enforce.setter.messages import LimitsRead, decode_reply, encode_reply
+from esnode.power.measure.demand.serving_reserve import ReserveRequest
+from esnode.power.measure.device_draws import DeviceLoad
+from esnode.power.plan.device_limits import PowerDevices
+from esnode.power.plan.split import split
 from esnode.readings.limits import EnforcedLimit, LimitRange
 
 IDLE, DECODE, PREFILL = (120, False, None), (270, True, 1820), (270, True, 970)

@@ -5,7 +5,14 @@ from pathlib import Path
 
 import pytest
 
-from esnode.power.setter import HardLimit, Journal, LimitsSet, PowerSetter, Refused, SetLimits
+from esnode.power.enforce.setter import (
+    HardLimit,
+    Journal,
+    LimitsSet,
+    PowerSetter,
+    Refused,
+    SetLimits,
+)
 from esnode.readings.limits import Limit, LimitRefused, LimitWritten
 from tests.support.fakes.limit_devices import MemoryDevice, MemoryDevices
 from tests.support.harness.setter_bench import SetterBench, at, refusal

@@ -5,9 +5,9 @@ import threading
 
 from esnode.drivers.limits.gpu import GpuLimits
 from esnode.drivers.simulated.driver import SimulatedGpus
-from esnode.power.setter import Journal, PowerSetter
-from esnode.power.setter.messages import ClockLimitResult, SetClockLimit
-from esnode.power.setter.remote import RemoteSetter, serve_setter
+from esnode.power.enforce.setter import Journal, PowerSetter
+from esnode.power.enforce.setter.messages import ClockLimitResult, SetClockLimit
+from esnode.power.enforce.setter.remote import RemoteSetter, serve_setter
 
 
 def test_a_clock_limit_is_set_and_removed_remotely(tmp_path):

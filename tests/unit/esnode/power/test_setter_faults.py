@@ -3,8 +3,8 @@
 import threading
 from pathlib import Path
 
-from esnode.power.setter import Journal, LimitsSet, PowerSetter, SetLimits
-from esnode.power.setter.messages import decode_reply, encode_reply
+from esnode.power.enforce.setter import Journal, LimitsSet, PowerSetter, SetLimits
+from esnode.power.enforce.setter.messages import decode_reply, encode_reply
 from esnode.readings.limits import EnforcedLimit, Limit, LimitWritten
 from tests.support.fakes.limit_devices import MemoryDevice, MemoryDevices
 from tests.support.harness.setter_bench import DEADLINE_SECONDS, SetterBench, at, refusal

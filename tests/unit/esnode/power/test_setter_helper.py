@@ -8,8 +8,8 @@ import threading
 import pytest
 
 from esnode.drivers.access import GpuAccess
-from esnode.power.setter import ReadLimits, Refused, SetLimits, SetterUnavailable
-from esnode.power.setter.helper import HelperClient, serve_helper
+from esnode.power.enforce.setter import ReadLimits, Refused, SetLimits, SetterUnavailable
+from esnode.power.enforce.setter.helper import HelperClient, serve_helper
 
 
 class Helper:

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from esnode.power.setter.journal import NAME, Journal, JournalFailed
+from esnode.power.enforce.setter.journal import NAME, Journal, JournalFailed
 
 
 def lines(path: Path) -> list[object]:

@@ -4,7 +4,7 @@ from hypothesis import strategies as st
 
 from cluster.base.codec import DOCUMENT_BYTES_MAX, encode_document
 from cluster.base.errors import Malformed
-from esnode.power.setter.messages import (
+from esnode.power.enforce.setter.messages import (
     DEVICES_MAX,
     NAME_MAX,
     TEXT_MAX,

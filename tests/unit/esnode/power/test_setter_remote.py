@@ -14,7 +14,7 @@ import pytest
 
 from cluster.base.codec import encode_document
 from esnode.drivers.simulated.driver import SimulatedGpus
-from esnode.power.setter import (
+from esnode.power.enforce.setter import (
     Journal,
     LimitsRead,
     LimitsSet,
@@ -30,8 +30,8 @@ from esnode.power.setter import (
     SetterUnavailable,
     serve_setter,
 )
-from esnode.power.setter.messages import decode_reply, encode_request
-from esnode.power.setter.remote import Setter
+from esnode.power.enforce.setter.messages import decode_reply, encode_request
+from esnode.power.enforce.setter.remote import Setter
 from esnode.readings.limits import EnforcedLimit, Limit, LimitWritten
 from tests.support.fakes.limit_devices import MemoryDevice, MemoryDevices
 
@@ -223,7 +223,7 @@ import socket, sys
 from pathlib import Path
 from esnode.drivers.limits import GpuLimits
 from esnode.drivers.simulated.driver import SimulatedGpus
-from esnode.power.setter import Journal, PowerSetter, serve_setter
+from esnode.power.enforce.setter import Journal, PowerSetter, serve_setter
 
 folder = Path(sys.argv[1])
 gpus = GpuLimits(SimulatedGpus(folder / "machine", "h100x2"))

@@ -18,9 +18,7 @@ from esnode.drivers.simulated.machine import (
 )
 from esnode.drivers.simulated.parts import H100, SUPPLY_EFFICIENCY_RATIO
 from esnode.drivers.simulated.truth import PhysicalTruth
-from esnode.power.limits.split import Chassis, NodePart, bound_watts, floor_watts, split
-from esnode.power.limits.supply import Efficiency
-from esnode.power.setter import (
+from esnode.power.enforce.setter import (
     Journal,
     LimitsRead,
     LimitsSet,
@@ -30,6 +28,8 @@ from esnode.power.setter import (
     ReadLimits,
     SetLimits,
 )
+from esnode.power.measure.supply import Chassis, Efficiency
+from esnode.power.plan.split import NodePart, bound_watts, floor_watts, split
 from esnode.readings.limits import EnforcedLimit, Limit, LimitRefused, LimitWritten
 from tests.support.harness.simulated_world import World, happen
 

@@ -2,7 +2,7 @@
 
 import pytest
 
-from esnode.power.limits.settling import WATCH_SECONDS, ObservedSettleTime, SettleTimeTracker
+from esnode.power.measure.settling import WATCH_SECONDS, ObservedSettleTime, SettleTimeTracker
 
 
 def after(draws: list[tuple[float, float]]) -> ObservedSettleTime | None:

@@ -5,11 +5,11 @@ import json
 import os
 import threading
 
-from esnode.power.cap_writer import CapWriter
-from esnode.power.devices import PowerDevices
-from esnode.power.draws import DeviceLoad
-from esnode.power.limits.supply import Efficiency
-from esnode.power.setter import Journal, LimitsRead, SetLimits, messages
+from esnode.power.enforce.cap_writer import CapWriter
+from esnode.power.enforce.setter import Journal, LimitsRead, SetLimits, messages
+from esnode.power.measure.device_draws import DeviceLoad
+from esnode.power.measure.supply import Efficiency
+from esnode.power.plan.device_limits import PowerDevices
 from esnode.readings.limits import EnforcedLimit
 from tests.support.harness.agents import wait_until
 from tests.support.harness.setter_bench import SetterBench, at

@@ -1,14 +1,7 @@
 import pytest
 
-from esnode.power.limits.split import (
-    Chassis,
-    NodePart,
-    bound_watts,
-    floor_watts,
-    maximum_watts,
-    split,
-)
-from esnode.power.limits.supply import BadCurve, Efficiency
+from esnode.power.measure.supply import BadCurve, Chassis, Efficiency
+from esnode.power.plan.split import NodePart, bound_watts, floor_watts, maximum_watts, split
 from esnode.readings.limits import Kind, Limit, LimitRange
 
 CHASSIS = Chassis(rest_watts=1000, efficiency=Efficiency(points=((0, 0.8),)))

@@ -6,16 +6,15 @@ from dataclasses import replace
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from esnode.power.limits.split import (
+from esnode.power.measure.supply import Chassis, Efficiency
+from esnode.power.plan.split import (
     DEADBAND_RATIO,
-    Chassis,
     NodePart,
     bound_watts,
     floor_watts,
     maximum_watts,
     split,
 )
-from esnode.power.limits.supply import Efficiency
 from esnode.readings.limits import Limit, LimitRange
 from tests.support.builders.strategies import optional
 

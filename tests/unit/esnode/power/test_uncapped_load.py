@@ -1,7 +1,7 @@
 import pytest
 
-from esnode.power.limits.supply import Efficiency
-from esnode.power.limits.uncapped_load import UncappedLoadEstimator
+from esnode.power.measure.supply import Efficiency
+from esnode.power.measure.uncapped_estimate import UncappedLoadEstimator
 
 FLAT = Efficiency(points=((0, 0.8),))
 

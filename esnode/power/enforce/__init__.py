@@ -1,0 +1,1 @@
+"""Step 3: writes the planned limits to the hardware, and confirms them."""

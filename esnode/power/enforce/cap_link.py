@@ -1,0 +1,219 @@
+"""Connects the rack power core to the cap writer, in the agent and in the power simulator.
+
+The core counts watts above the slot's floor; the writer counts watts at the inlet.
+"""
+
+from collections.abc import Callable
+from dataclasses import field
+
+from cluster.base.structs import dataclass, replace
+from cluster.rack.actuator import Actuator
+from cluster.rack.power import RackPower
+from cluster.rack.power_effects import Effect, SetCap
+from cluster.rack.regulator import BudgetControl
+from esnode.power.enforce.cap_writer import CapWriter
+from esnode.power.measure.node_meter_check import NodeMeterCheck
+from esnode.power.plan._policy import CapPolicy
+from esnode.power.plan.node_demand import NodeDemandEstimator
+from esnode.readings.snapshot import Snapshot
+
+REBALANCE_SECONDS = 1.0
+_PROBE_SECONDS = 3.0
+_STEADY_SECONDS = 10.0
+"""Polls slow down once no demand forecast has changed for this long."""
+_STEADY_DELAY_SECONDS = 0.8
+_BURST_WATTS = 100
+
+
+@dataclass(slots=True, kw_only=True, eq=False)
+class CapLink:
+    """Writes the core's caps, and reports the node's demand and what the hardware enforces."""
+
+    writer: CapWriter
+    power: RackPower
+    actuator: Actuator
+    floor_watts: int
+    clock: Callable[[], float]
+    execute: Callable[[list[Effect]], None]
+    has_rebooted: Callable[[], bool] = lambda: False
+    wake: Callable[[], None] = lambda: None
+    """Ends the caller's wait for the next step."""
+    on_poll: Callable[[], None] = lambda: None
+    on_write: Callable[[SetCap, int | None, int | None], None] = lambda request, before, after: None
+    estimator: NodeDemandEstimator | None = None
+    """None if the caller reports the demand."""
+    meter: NodeMeterCheck = field(default_factory=NodeMeterCheck)
+    pending: SetCap | None = None
+    """The request that the next step writes."""
+    _rebalanced_seconds: float = 0.0
+    _reported_revision: int = 0
+    """The forecast behind the last demand report."""
+    _arranged_revision: int = 0
+    _probe_due_seconds: float = 0.0
+    _unmet_watts: int = 0
+    """The last cap that the hardware did not reach."""
+    poll_delay_seconds: float = 0.0
+    """How much longer than usual the caller waits for the next step, unless a cap is requested."""
+    _poll_seconds: float = 0.0
+    """The longest recent poll."""
+    _changed: tuple[int, float] = (-1, 0.0)
+    """The latest forecast revision, and when it appeared."""
+
+    def apply(self, policy: CapPolicy) -> None:
+        """Give the planner, the actuator and the protocol core their parts of a policy."""
+        devices = self.writer.devices
+        devices.set_policy(policy)
+        self.actuator.set_exact(is_exact=policy.is_frozen)
+        self.power.set_older_peers(policy.older_peers)
+
+    def request(self, cap: SetCap) -> None:
+        """Write this cap in the next step."""
+        self.pending = cap
+        self.wake()
+
+    async def start(self) -> None:
+        """Report the cap that was in force before this run, and the demand.
+
+        A node that traded without a demand would give all its shares away.
+        """
+        in_force = self._above_floor(await self.writer.poll())
+        self._rebalanced_seconds = self.clock()
+        self.execute(self.power.observed(in_force, self.clock()))
+        if self.estimator is not None:
+            self._report_demand(self.estimator)
+
+    async def step(self) -> None:
+        """Write the pending cap, or else poll the devices."""
+        request, self.pending = self.pending, None
+        self.poll_delay_seconds = 0.0
+        if request is not None:
+            await self._write(request)
+        elif not self.has_rebooted():
+            await self._poll()
+            await self._probe()
+
+    async def _probe(self) -> None:
+        """End a refusal once the hardware recovers; peers ask nothing of a refusing node."""
+        if not self.actuator.needs_probe or self.clock() < self._probe_due_seconds:
+            return
+        if self.writer.devices.lowest_watts > self._unmet_watts:
+            return  # the same request would fail again
+        if await self.writer.accepts_reductions(
+            self._report_during_write, lambda: self.pending is not None
+        ):
+            self.actuator.probe_succeeded()
+        self._probe_due_seconds = self.clock() + _PROBE_SECONDS
+
+    def observe(self, snapshot: Snapshot) -> tuple[str, ...]:
+        """Process a telemetry snapshot, report the demand, and return new alarms."""
+        assert self.estimator is not None
+        now = self.clock()
+        is_settled = self.actuator.view(now).is_settled
+        alarms = self.estimator.take(snapshot, self.writer.devices, is_settled=is_settled, now=now)
+        self._report_demand(self.estimator)
+        tracker = self.estimator.tracker
+        self.meter = tracker.meter
+        draws = self.writer.devices.draws
+        if self.poll_delay_seconds and any(
+            (load.draw_watts or 0.0) > (polled.draw_watts or 0.0) + _BURST_WATTS
+            for device, load in draws.snapshot_loads.items()
+            if (polled := draws.newest(device))
+        ):
+            self.poll_delay_seconds = 0.0  # telemetry has seen a burst first
+            self.wake()
+        self.power.set_lending(
+            may_lend=bool(draws.reserves) and not self.writer.devices.policy.is_frozen
+        )
+        draws.set_lending(is_lending=self.power.budget_control(now) is not BudgetControl.CAP)
+        self.execute(
+            self.power.node_metered(
+                tracker.feedback_watts, now, reserve_watts=tracker.unused_reserve_watts
+            )
+        )
+        return alarms
+
+    def _report_demand(self, estimator: NodeDemandEstimator) -> None:
+        devices, now = self.writer.devices, self.clock()
+        self._reported_revision = devices.draws.forecast_revision
+        wants = estimator.wants(
+            devices, self.floor_watts, now=now, fair_watts=self.power.fair_watts(now)
+        )
+        if self.writer.journal_fault:  # watts that the node gave away could not be used again
+            wants = replace(wants, demand_watts=wants.maximum_watts, gain_ratio=1.0)
+        if devices.policy.is_frozen:  # see `PowerDemand.is_fixed`
+            wants = replace(wants, gain_ratio=0.0)
+        elif self.power.older_peers:
+            wants = replace(wants, gain_ratio=1.0)
+        self.execute(self.power.want(wants, now))
+
+    async def _poll(self) -> None:
+        started_at = self.clock()
+        in_force = await self.writer.poll()
+        self._report(in_force, started_at)
+        devices, now = self.writer.devices, self.clock()
+        if in_force is not None:
+            self.poll_delay_seconds = _STEADY_DELAY_SECONDS if self._is_steady(now) else 0.0
+            # Until the next result, a slow driver must serve this poll, a write and another poll.
+            self._poll_seconds = max(now - started_at, 0.95 * self._poll_seconds)
+            self.actuator.expect_poll_delay(self.poll_delay_seconds + 4 * self._poll_seconds)
+        revision = devices.draws.forecast_revision
+        is_due = (
+            devices.is_raise_waiting
+            or revision != self._arranged_revision
+            or now - self._rebalanced_seconds >= REBALANCE_SECONDS
+        )
+        if devices.cap_watts is None:  # otherwise claims alone could raise limits
+            devices.set_cap(devices.in_force_watts)
+        elif is_due and self.pending is None:
+            self._rebalanced_seconds, self._arranged_revision = now, revision
+            await self.writer.arrange("rebalancing under the same cap")
+
+    def _is_steady(self, now: float) -> bool:
+        """Whether nothing changes or settles, and no GPU serves requests, which come in bursts."""
+        devices, view = self.writer.devices, self.actuator.view(now)
+        if devices.draws.forecast_revision != self._changed[0]:
+            self._changed = devices.draws.forecast_revision, now
+        return (
+            now - self._changed[1] >= _STEADY_SECONDS
+            and view.bound_watts == view.in_force_watts
+            and not (devices.is_raise_waiting or devices.draws.reserves)
+        )
+
+    async def _write(self, request: SetCap) -> None:
+        devices = self.writer.devices
+        before = devices.in_force_watts
+        wanted_watts = self.actuator.view(self.clock()).wanted_watts
+        if wanted_watts is not None and wanted_watts < request.watts:
+            # A lower bound became known meanwhile, as a temporary limit does just after a start.
+            request = replace(request, watts=wanted_watts)
+        after = await self.writer.set_cap(
+            self.floor_watts + request.watts,
+            request.reason,
+            self._report_during_write,
+            is_overtaken=lambda: self.actuator.is_lower_wanted(request.watts),
+        )
+        self.on_write(request, before, after)
+        if after is None or after > self.floor_watts + request.watts:
+            self._unmet_watts = max(
+                self.floor_watts + request.watts, 0 if after else devices.lowest_watts
+            )
+        self.actuator.set_driver_busy(is_busy=self.writer.is_driver_busy)
+        taken, now = devices.lowered_seconds, self.clock()
+        self.execute(self.power.written(self._above_floor(after), now, taken_seconds=taken))
+
+    def _report_during_write(self, in_force_watts: int | None, started_at: float) -> None:
+        if not self.has_rebooted():
+            self._report(in_force_watts, started_at)
+
+    def _report(self, in_force_watts: int | None, started_at: float) -> None:
+        in_force, now = self._above_floor(in_force_watts), self.clock()
+        self.actuator.set_driver_busy(is_busy=self.writer.is_driver_busy)
+        drawn = self._above_floor(self.writer.devices.drawn_watts(now))
+        self.execute(self.power.observed(in_force, now, begun=started_at, drawn_watts=drawn))
+        revision = self.writer.devices.draws.forecast_revision
+        if self.estimator is not None and self._reported_revision != revision:
+            self._report_demand(self.estimator)  # without waiting for the next snapshot
+        self.on_poll()
+
+    def _above_floor(self, watts: int | None) -> int | None:
+        return None if watts is None else max(0, watts - self.floor_watts)

@@ -1,0 +1,309 @@
+"""Applies a node's cap to its devices through the power setter.
+
+Calls may hang, so they run in threads, bounded by the setter's deadlines. A reduction completes
+when the devices confirm it or the wait times out. A raise completes immediately, because the new
+cap also bounds the transition.
+"""
+
+from collections import deque
+from collections.abc import Awaitable, Callable, Collection, Iterator, Sequence
+
+import structlog
+import trio
+
+from cluster.base.structs import dataclass
+from esnode.power.enforce.original_store import OriginalStore
+from esnode.power.enforce.setter import (
+    LimitsRead,
+    LimitsSet,
+    ListRanges,
+    RangesListed,
+    ReadLimits,
+    Refused,
+    Reply,
+    Request,
+    SetLimits,
+    SetterUnavailable,
+)
+from esnode.power.enforce.setter.messages import ClockLimitResult, SetClockLimit
+from esnode.power.enforce.setter.remote import Setter
+from esnode.power.plan.device_limits import PowerDevices
+from esnode.power.plan.external_writers import (
+    ExternallyRaised,
+    Finding,
+    LimitContested,
+    LimitReset,
+)
+from esnode.readings.codes import ReasonCode
+from esnode.readings.host import Absence
+from esnode.readings.limits import UNLISTED, UNSUPPORTED, EnforcedLimit, Limit
+
+log = structlog.get_logger("esnode.power")
+
+POLL_SECONDS = 0.1
+THREADS_MAX = 8
+"""More than one, because a cancelled call keeps its thread until the setter answers."""
+RECENT_NOTICES_MAX = 200
+"""Size of the deduplication window; an external writer can cause endless distinct messages."""
+APPLY_SECONDS_MIN = 2.0
+"""Minimum wait for a device to apply a lower limit, regardless of settle time."""
+_JOURNAL_RETRY_SECONDS = 3.0
+_DRIVER_BUSY = (
+    "the GPU driver is busy: calls to all GPUs time out. Power limits stay in force, and job "
+    "starts wait. If this lasts for minutes, check `esnode events` for an Xid"
+)
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class DeviceNotice:
+    """A device message for the audit log, optionally also an alarm."""
+
+    line: str
+    is_alarm: bool
+
+
+class CapWriter:
+    """Reads and writes this node's power limits."""
+
+    def __init__(
+        self,
+        setter: Setter,
+        devices: PowerDevices,
+        *,
+        clock: Callable[[], float],
+        tell: Callable[[DeviceNotice], None],
+        ignored: Collection[str] = (),
+    ) -> None:
+        """`ignored` has the PCI addresses of accelerators that need no limit."""
+        self.devices = devices
+        self._ignored = ignored
+        self._setter = setter
+        self._limiter = trio.CapacityLimiter(THREADS_MAX)
+        """Cap writes must not wait for trio's default pool, which hung look-ups can exhaust."""
+        self._clock = clock
+        self._notify = tell
+        self._recent_notices: deque[str] = deque(maxlen=RECENT_NOTICES_MAX)
+        self._contested: dict[str, str] = {}
+        """The latest `LimitContested` message per device."""
+        self.error: str | None = None
+        """The current setter error, if any."""
+        self.journal_fault: str | None = None
+        self._written_seconds = 0.0
+        self.is_driver_busy = False
+        """Whether the last poll timed out on all of several GPUs."""
+        self.before_write: Callable[[], Awaitable[None]] | None = None
+        """Persists which limits are this agent's."""
+        self.is_any_missing = False
+        self.nvml_problem = ""
+        """Describes a GPU on the bus that cannot be capped because NVML is missing."""
+        """A device did not respond to the last discovery, or its range is unknown."""
+
+    @property
+    def standing(self) -> tuple[str, ...]:
+        """Current setter and device problems."""
+        given_up = (
+            line
+            for device, line in self._contested.items()
+            if self.devices.external_writers.is_given_up(device)
+        )
+        problems = [line for line in (self.error, self.busy_reason, self._journal_line) if line]
+        problems += self.devices.refused_reductions()
+        return (*problems, *given_up, *self.devices.draws.compliance.alarms)
+
+    @property
+    def busy_reason(self) -> str:
+        """Describes a busy driver; otherwise empty."""
+        return _DRIVER_BUSY if self.is_driver_busy else ""
+
+    @property
+    def _journal_line(self) -> str:
+        return "" if self.journal_fault is None else f"power setter: {self.journal_fault}"
+
+    def track_originals(self, store: OriginalStore) -> None:
+        """Persist which limits are this agent's before each write."""
+        self.devices.track_originals(store.originals)
+        self.before_write = store.save
+
+    def report_missing(self, message: str) -> None:
+        """Count a GPU that discovery cannot see as unbounded, until the next discovery."""
+        self.devices.set_unlisted((message,))
+        self.is_any_missing = True
+
+    async def discover(self) -> tuple[str, ...]:
+        """Discover devices and return the reasons why any cannot be limited."""
+        reply = await self._ask(ListRanges())
+        self.is_any_missing = True
+        if isinstance(reply, RangesListed):
+            lost = {
+                absence.what: absence.reason
+                for absence in reply.absent
+                if absence.what.startswith("gpu:")
+            }
+            self.devices.found(reply.ranges, lost=lost)
+            self.devices.set_unlisted(self._unlisted(reply.absent))
+            self.nvml_problem = ""
+            if any(absence.code == ReasonCode.NVML_MISSING for absence in reply.absent):
+                supported = [a for a in reply.absent if not a.what.startswith(UNSUPPORTED)]
+                self.nvml_problem = next(self._unlisted(supported), "")
+            self.is_any_missing = bool(self.devices.unbounded)
+            await self.poll()
+            others = (a for a in reply.absent if not a.what.startswith((UNLISTED, UNSUPPORTED)))
+            return (*self.devices.unlisted, *(f"{a.what}: {a.reason}" for a in others))
+        return () if self.error is None else (self.error,)
+
+    def _unlisted(self, absent: Sequence[Absence]) -> Iterator[str]:
+        """Describe the accelerators on the bus that are neither limited nor accounted for."""
+        driver_error = next((f" ({a.reason})" for a in absent if a.what == "limits:gpu"), "")
+        for absence in absent:
+            if absence.what.partition(":")[2] in self._ignored:
+                continue
+            if absence.what.startswith(UNLISTED):
+                yield absence.reason + driver_error
+            elif absence.what.startswith(UNSUPPORTED) and not self.devices.is_rest_configured:
+                yield f"{absence.reason}; include its maximum draw in power_rest_watts"
+
+    async def accepts_reductions(
+        self, seen: Callable[[int | None, float], None], is_overtaken: Callable[[], bool]
+    ) -> bool:
+        """Lower each device by one watt, and return whether all of them enforce that.
+
+        The callbacks are those of `set_cap`.
+        """
+        devices = self.devices
+        if devices.in_force_watts is None:
+            return False
+        limits = devices.test_reductions()
+        await self.write(limits, "testing whether the hardware accepts a lower limit again")
+        end = self._clock() + max(APPLY_SECONDS_MIN, devices.settle_seconds)
+        while True:
+            started_at = self._clock()
+            seen(await self.poll(), started_at)
+            shown = [devices.upper_bound_watts(limit.device) for limit in limits]
+            if all(w is not None and w <= one.watts for w, one in zip(shown, limits, strict=True)):
+                return True
+            if devices.refused_reductions() or is_overtaken() or self._clock() >= end:
+                return False
+            await self._sleep(POLL_SECONDS)
+
+    async def poll(self) -> int | None:
+        """Poll device limits and return the enforced cap, or None if unknown."""
+        reply = await self._ask(ReadLimits())
+        if not isinstance(reply, LimitsRead):
+            self.is_driver_busy = False
+            return None
+        late = {one.what for one in reply.absent if one.code == ReasonCode.TIMED_OUT}
+        gpus = self.devices.gpu_names if late else ()
+        self.is_driver_busy = len(gpus) > 1 and all(f"limit:{gpu}" in late for gpu in gpus)
+        if self.is_driver_busy:
+            self.devices.forget_timeouts()
+        findings = self.devices.seen(reply.limits, self._clock())
+        for finding in findings:
+            self._handle_finding(finding)
+        if any(isinstance(finding, ExternallyRaised | LimitReset) for finding in findings):
+            await self.arrange("a limit was changed externally")
+        return self.devices.in_force_watts
+
+    async def read(self) -> tuple[EnforcedLimit, ...]:
+        """Return the devices' limits and draw without acting on them; empty after a failure."""
+        reply = await self._ask(ReadLimits())
+        return reply.limits if isinstance(reply, LimitsRead) else ()
+
+    async def set_cap(
+        self,
+        cap_watts: int,
+        reason: str,
+        seen: Callable[[int | None, float], None],
+        *,
+        is_overtaken: Callable[[], bool] = lambda: False,
+    ) -> int | None:
+        """Apply an inlet cap and return the enforced cap, or None if unknown.
+
+        `seen` receives the result and start time of each poll. The wait ends as soon as
+        `is_overtaken` reports that a lower cap is pending.
+        """
+        self.devices.set_cap(cap_watts)
+        await self._order(reason)
+        # The result counts as a poll. A write's read-back is not enough: it omits the other
+        # devices, and a lower BMC limit hides a write that was ignored.
+        await self.poll()
+        end = self._clock() + max(APPLY_SECONDS_MIN, self.devices.settle_seconds)
+        while not (self._is_enforced(cap_watts) or is_overtaken() or self._clock() >= end):
+            await self._sleep(POLL_SECONDS)
+            started_at = self._clock()
+            seen(await self.poll(), started_at)
+        return None if self.error is not None else self.devices.in_force_watts
+
+    async def arrange(self, reason: str, source: str = "rack") -> None:
+        """Rebalance device limits after a change in load or claims."""
+        await self._order(reason, source)
+
+    async def set_clock_limit(self, device: str, megahertz: int | None) -> ClockLimitResult:
+        """Cap a GPU's SM clock; None removes the cap."""
+        reply = await self._ask(SetClockLimit(device=device, megahertz=megahertz))
+        if isinstance(reply, ClockLimitResult):
+            return reply
+        return ClockLimitResult(error=self.error or "unexpected reply from the power setter")
+
+    def _is_enforced(self, cap_watts: int) -> bool:
+        in_force = self.devices.in_force_watts
+        return in_force is not None and in_force <= cap_watts
+
+    async def _order(self, reason: str, source: str = "rack") -> None:
+        if self.is_driver_busy:
+            return  # read the limits again before changing any
+        devices, now = self.devices, self._clock()
+        limits = devices.plan(now, can_raise=self.journal_fault is None)
+        is_retry = self.journal_fault and now - self._written_seconds >= _JOURNAL_RETRY_SECONDS
+        if limits or is_retry:
+            is_optional = not limits or devices.is_within_bounds
+            await self._send(
+                SetLimits(limits=limits, reason=reason, source=source, is_optional=is_optional)
+            )
+
+    async def write(self, limits: tuple[Limit, ...], reason: str, source: str = "rack") -> None:
+        """Write device limits. The caller must ensure that they fit the node's cap."""
+        if limits:
+            await self._send(SetLimits(limits=limits, reason=reason, source=source))
+
+    async def _send(self, request: SetLimits) -> None:
+        self._written_seconds = self._clock()
+        self.devices.asked(request.limits, self._written_seconds)
+        if self.before_write is not None:
+            await self.before_write()
+        reply = await self._ask(request)
+        if isinstance(reply, LimitsSet):
+            self.devices.answered(reply.outcomes, self._clock())
+            was_fine, self.journal_fault = self.journal_fault is None, reply.journal_fault
+            if was_fine and self._journal_line:
+                self._notify(DeviceNotice(line=self._journal_line, is_alarm=True))
+
+    async def _ask(self, request: Request) -> Reply | None:
+        try:
+            reply = await self._call_setter(request)
+        except SetterUnavailable as error:
+            self._record_error(str(error))
+            return None
+        self._record_error(reply.reason if isinstance(reply, Refused) else None)
+        return reply
+
+    async def _call_setter(self, request: Request) -> Reply:
+        """Call the setter in a thread. The power simulator overrides this method and `_sleep`."""
+        return await trio.to_thread.run_sync(
+            self._setter.ask, request, abandon_on_cancel=True, limiter=self._limiter
+        )
+
+    async def _sleep(self, seconds: float) -> None:
+        await trio.sleep(seconds)
+
+    def _record_error(self, error: str | None) -> None:
+        if error is not None and error != self.error:
+            self._notify(DeviceNotice(line=error, is_alarm=True))
+        self.error = error
+
+    def _handle_finding(self, finding: Finding) -> None:
+        line = f"{finding.device}: {finding.reason}"
+        if isinstance(finding, LimitContested):
+            self._contested[finding.device] = line
+        if line not in self._recent_notices:
+            self._recent_notices.append(line)
+            self._notify(DeviceNotice(line=line, is_alarm=isinstance(finding, LimitContested)))

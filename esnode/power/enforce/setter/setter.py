@@ -1,0 +1,451 @@
+"""Validates, journals and writes power limits. This is all that needs privilege.
+
+1. The setter acts only on request: it never raises or restores a limit itself, even on exit.
+2. Limits stay within the hardware range and the hard limits, which the agent cannot change.
+3. Reductions are written first, and raises only once all reductions are enforced, so the sum of
+  limits never exceeds both the old and the new total. A slow reduction postpones the raises to the
+  next request.
+4. Every write is read back, and the reply holds the enforced value. The caller handles settling and
+  retries.
+5. The journal is written before and after. If it fails, only reductions that a cap or claim
+  needs proceed.
+6. A device with an unknown limit counts at its maximum, so any write to it is a reduction.
+7. A hung device delays a request by one deadline, once, while the others are set. Its write may
+  still take effect, so its limit is unknown until it responds.
+"""
+
+import threading
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from functools import partial
+from itertools import count
+
+from cluster.base.structs import dataclass, replace
+from esnode.drivers.base import DeviceFault, PowerLimitRefused
+from esnode.drivers.calls import DeviceCalls, DeviceCallTimeout, QuickReads
+from esnode.drivers.clocks import ClockLimitRefused
+from esnode.drivers.limits.base import FoundDevices, LimitDevices
+from esnode.drivers.limits.gpu import GpuLimits
+from esnode.power.enforce.setter.journal import Journal
+from esnode.power.enforce.setter.messages import (
+    DEVICES_MAX,
+    NAME_MAX,
+    TEXT_MAX,
+    ClockLimitResult,
+    LimitsRead,
+    LimitsSet,
+    ListRanges,
+    RangesListed,
+    ReadLimits,
+    Refused,
+    Reply,
+    Request,
+    SetClockLimit,
+    SetLimits,
+)
+from esnode.readings.codes import ReasonCode
+from esnode.readings.host import Absence
+from esnode.readings.limits import (
+    RESULT_UNKNOWN,
+    EnforcedLimit,
+    Limit,
+    LimitOutcome,
+    LimitRange,
+    LimitRefused,
+    LimitWritten,
+)
+from esnode.runtime.clock import unix_seconds
+
+DEVICE_DEADLINE_SECONDS = 2.0
+"""A hundred times what NVML takes for a call (10 to 20 ms, zeus issue 29)."""
+
+DISCOVERY_DEADLINE_SECONDS = 10.0
+"""Opening a driver without persistence mode takes seconds."""
+
+JOURNAL_DEADLINE_SECONDS = 1.0
+"""A slower write counts as failed, so that reductions are not held up."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class HardLimit:
+    """Bounds that no request can override; None means the hardware's bound.
+
+    For a separate setter process that distrusts its agent. The in-process setter has none: the
+    agent treats a range's maximum as the uncapped draw, which a hard limit does not reduce.
+    """
+
+    device: str
+    minimum_watts: int | None = None
+    maximum_watts: int | None = None
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class _Change:
+    """Result of one write."""
+
+    refusal: str | None
+    enforced_watts: int | None
+    may_have_applied: bool
+
+
+class PowerSetter:
+    """Sets the power limits of this node's devices. Blocking and thread-safe."""
+
+    def __init__(
+        self,
+        backends: Sequence[LimitDevices],
+        journal: Journal,
+        *,
+        hard_limits: Iterable[HardLimit] = (),
+        deadline_seconds: float = DEVICE_DEADLINE_SECONDS,
+        wall_seconds: Callable[[], float] = unix_seconds,
+        make_calls: Callable[[float], DeviceCalls] = DeviceCalls,
+        scan_bus: Callable[[], Iterable[Absence]] = tuple,
+    ) -> None:
+        """`scan_bus` returns the accelerators that no back end has listed."""
+        self._backends = tuple(backends)
+        self._scan_bus = scan_bus
+        self._journal = journal
+        self._hard = {limit.device: limit for limit in hard_limits}
+        self._wall_seconds = wall_seconds
+        self._device_calls = make_calls(deadline_seconds)
+        self._discovery_calls = make_calls(max(deadline_seconds, DISCOVERY_DEADLINE_SECONDS))
+        self._journal_calls = make_calls(min(deadline_seconds, JOURNAL_DEADLINE_SECONDS))
+        self._orders = count(1)
+        self._turn = threading.Lock()
+        self._homes: dict[str, LimitDevices] = {}
+        self._ranges: dict[str, LimitRange] = {}
+
+    def ask(self, request: Request) -> Reply:
+        """Execute a request. Failures are reported in the reply, not as exceptions."""
+        match request:
+            case ListRanges():
+                return self._list_ranges()
+            case ReadLimits():
+                return self._read_limits()
+            case SetLimits():
+                return self._set_limits(request)
+            case SetClockLimit():
+                return self._set_clock_limit(request.device, request.megahertz)
+
+    def _set_clock_limit(self, device: str, megahertz: int | None) -> ClockLimitResult:
+        if device not in self._homes:
+            self._discover()
+        home = self._homes.get(device)
+        if not isinstance(home, GpuLimits):
+            return ClockLimitResult(error="the GPU was not found", may_have_changed=False)
+        at = round(self._wall_seconds(), 3)
+        with self._turn:
+            self._note({"at_unix_seconds": at, "device": device, "clock_megahertz": megahertz})
+            write = partial(home.set_clock_limit, device, megahertz)
+            error = self._device_calls.run({device: write})[device]
+        return ClockLimitResult(
+            error="" if error is None else _error_text(error),
+            may_have_changed=not isinstance(error, ClockLimitRefused),
+        )
+
+    def _list_ranges(self) -> RangesListed:
+        absent = self._discover()
+        absent = [*self._scan_bus(), *absent]
+        with self._turn:
+            answers = self._device_calls.run(
+                {device: partial(home.limit_range, device) for device, home in self._homes.items()}
+            )
+            for device, answer in answers.items():
+                if isinstance(answer, LimitRange):
+                    answer = self._tighten(answer)
+                if isinstance(answer, LimitRange):
+                    self._ranges[device] = answer
+                    continue
+                if isinstance(answer, Absence):
+                    self._ranges.pop(device, None)
+                # A device that did not answer keeps the range that it had.
+                absent.append(_absence(f"limit:{device}", answer))
+            return RangesListed(ranges=tuple(self._ranges.values()), absent=tuple(absent))
+
+    def _discover(self) -> list[Absence]:
+        """Discover devices. Known devices are retained even if they stop responding."""
+        answers = self._discovery_calls.run(
+            {f"{backend.name} ({n})": backend.discover for n, backend in enumerate(self._backends)}
+        )
+        absent: list[Absence] = []
+        with self._turn:
+            for backend, answer in zip(self._backends, answers.values(), strict=True):
+                if isinstance(answer, FoundDevices):
+                    absent.extend(answer.absent)
+                    self._homes |= dict.fromkeys(answer.devices, backend)
+                else:
+                    absent.append(_absence(f"limits:{backend.name}", answer))
+        return absent
+
+    def _tighten(self, limits: LimitRange) -> LimitRange | Absence:
+        """Intersect a device's range with its hard limits."""
+        hard = self._hard.get(limits.device)
+        if hard is None:
+            return limits
+        low = max(limits.minimum_watts, hard.minimum_watts or 0)
+        high = limits.maximum_watts
+        if hard.maximum_watts is not None:
+            high = min(high, hard.maximum_watts)
+        if low > high:
+            reason = (
+                "the setter's hard limits exclude the device's whole range of "
+                f"{limits.minimum_watts} to {limits.maximum_watts} W"
+            )
+            return Absence(what=f"limit:{limits.device}", reason=reason)
+        return replace(limits, minimum_watts=low, maximum_watts=high)
+
+    def _read_limits(self) -> LimitsRead:
+        absent = [] if self._homes else self._discover()
+        with self._turn:
+            limits = self._device_calls.run(QuickReads(self._reads(self._homes)))
+        known: list[EnforcedLimit] = []
+        for device, answer in limits.items():
+            if isinstance(answer, EnforcedLimit):
+                known.append(answer)
+            else:
+                known.append(_unknown(device))
+                absent.append(_absence(f"limit:{device}", answer))
+        return LimitsRead(limits=tuple(known), absent=tuple(absent))
+
+    def _reads(self, devices: Iterable[str]) -> dict[str, Callable[[], EnforcedLimit]]:
+        return {device: partial(self._homes[device].enforced, device) for device in devices}
+
+    def _set_limits(self, order: SetLimits) -> Reply:
+        devices = [limit.device for limit in order.limits]
+        if len(devices) > DEVICES_MAX or len(set(devices)) < len(devices):
+            return Refused(
+                reason=f"a request must list each device once, and at most {DEVICES_MAX} devices"
+            )
+        if not self._ranges:
+            self._list_ranges()
+        with self._turn:
+            outcomes: dict[str, LimitOutcome] = {}
+            allowed = [limit for limit in order.limits if self._is_allowed(limit, outcomes)]
+            answers = self._device_calls.run(
+                {
+                    one.device: partial(_read_limit, self._homes[one.device], one.device)
+                    for one in allowed
+                }
+            )
+            original_limits = {
+                device: answer if isinstance(answer, EnforcedLimit) else _unknown(device)
+                for device, answer in answers.items()
+            }
+            lowerings: list[Limit] = []
+            raises: list[Limit] = []
+            for limit in allowed:
+                before = original_limits[limit.device]
+                if before.enforced_watts == before.requested_watts == limit.watts:
+                    outcomes[limit.device] = _written(limit, before, limit.watts)
+                elif _is_raise(limit, before):
+                    raises.append(limit)
+                else:
+                    lowerings.append(limit)
+            fault = self._change(order, lowerings, raises, original_limits, outcomes)
+        return LimitsSet(
+            outcomes=tuple(outcomes[device] for device in devices), journal_fault=fault
+        )
+
+    def _is_allowed(self, limit: Limit, outcomes: dict[str, LimitOutcome]) -> bool:
+        """Whether the limit is in range. Records a rejection in `outcomes` if not."""
+        limits = self._ranges.get(limit.device)
+        if limits is None:
+            reason = f"cannot limit device {limit.device!r}: its range is unknown"
+        elif not limits.minimum_watts <= limit.watts <= limits.maximum_watts:
+            reason = (
+                f"{limit.watts} W is outside {limits.minimum_watts} to {limits.maximum_watts} W"
+            )
+        else:
+            return True
+        outcomes[limit.device] = _refused(limit, None, reason)
+        return False
+
+    def _change(
+        self,
+        order: SetLimits,
+        lowerings: Sequence[Limit],
+        raises: Sequence[Limit],
+        original_limits: Mapping[str, EnforcedLimit],
+        outcomes: dict[str, LimitOutcome],
+    ) -> str | None:
+        """Write reductions, then raises. Return the journal error, if any."""
+        number = next(self._orders)
+        fault = None
+        if lowerings or raises or (order.is_optional and not order.limits):  # tests the journal
+            fault = self._note(
+                entry_before(
+                    number, self._wall_seconds(), order, (*lowerings, *raises), original_limits
+                )
+            )
+        elif all(isinstance(outcome, LimitWritten) for outcome in outcomes.values()):
+            return None
+        if fault is not None and order.is_optional:
+            lowerings, raises = (), (*lowerings, *raises)
+        self._write(lowerings, original_limits, outcomes)
+        if fault is not None:
+            reason: str | None = f"raise postponed because the journal write failed: {fault}"
+        else:
+            reason = _find_late(lowerings, outcomes)
+        if reason is None:
+            self._write(raises, original_limits, outcomes)
+        else:
+            for limit in raises:
+                enforced = original_limits[limit.device].enforced_watts
+                refused = _refused(limit, enforced, reason)
+                outcomes[limit.device] = replace(refused, is_postponed=True)
+        after = entry_after(number, self._wall_seconds(), order, tuple(outcomes.values()))
+        return self._note(after) or fault
+
+    def _write(
+        self,
+        limits: Iterable[Limit],
+        original_limits: Mapping[str, EnforcedLimit],
+        outcomes: dict[str, LimitOutcome],
+    ) -> None:
+        """Set limits concurrently and read each back."""
+        by_device = {limit.device: limit for limit in limits}
+        answers = self._device_calls.run(
+            {
+                device: partial(_set_and_read, self._homes[device], limit)
+                for device, limit in by_device.items()
+            }
+        )
+        for device, answer in answers.items():
+            limit = by_device[device]
+            if isinstance(answer, Exception):
+                outcomes[device] = _refused(limit, None, _error_text(answer), may_have_applied=True)
+            elif answer.refusal is not None:
+                outcomes[device] = _refused(
+                    limit,
+                    answer.enforced_watts,
+                    answer.refusal,
+                    may_have_applied=answer.may_have_applied,
+                )
+            else:
+                outcomes[device] = _written(limit, original_limits[device], answer.enforced_watts)
+
+    def _note(self, entry: Mapping[str, object]) -> str | None:
+        """Append a journal record. Return an error message, or None."""
+        answer = self._journal_calls.run({"journal": partial(self._journal.append, entry)})
+        error = answer["journal"]
+        return None if error is None else _error_text(error)
+
+
+def _read_limit(home: LimitDevices, device: str) -> EnforcedLimit:
+    return home.limits_only(device) if isinstance(home, GpuLimits) else home.enforced(device)
+
+
+def _set_and_read(home: LimitDevices, limit: Limit) -> _Change:
+    refusal, may_have_applied = None, False
+    try:
+        home.set_limit(limit.device, limit.watts)
+    except PowerLimitRefused as error:
+        refusal = str(error)
+    except DeviceFault as error:
+        refusal, may_have_applied = f"{RESULT_UNKNOWN}: {error.reason}", True
+    try:
+        enforced = _read_limit(home, limit.device).enforced_watts
+    except DeviceFault:
+        enforced = None
+    return _Change(refusal=refusal, enforced_watts=enforced, may_have_applied=may_have_applied)
+
+
+def _is_raise(limit: Limit, before: EnforcedLimit) -> bool:
+    """Whether the limit exceeds the enforced limit or a pending lower one."""
+    known = [
+        watts for watts in (before.enforced_watts, before.requested_watts) if watts is not None
+    ]
+    return bool(known) and limit.watts > min(known)
+
+
+def _find_late(lowerings: Iterable[Limit], outcomes: Mapping[str, LimitOutcome]) -> str | None:
+    """Return why raises must wait, or None once all reductions are enforced."""
+    for limit in lowerings:
+        enforced = outcomes[limit.device].enforced_watts
+        if enforced is None:
+            return f"postponed: the limit of {limit.device} is unknown"
+        if enforced > limit.watts:
+            return f"postponed: {limit.device} still enforces {enforced} W, not {limit.watts} W"
+    return None
+
+
+def _written(limit: Limit, before: EnforcedLimit, enforced_watts: int | None) -> LimitWritten:
+    return LimitWritten(
+        device=limit.device,
+        asked_watts=limit.watts,
+        before_watts=before.enforced_watts,
+        enforced_watts=enforced_watts,
+    )
+
+
+def _refused(
+    limit: Limit, enforced_watts: int | None, reason: str, *, may_have_applied: bool = False
+) -> LimitRefused:
+    return LimitRefused(
+        device=limit.device,
+        asked_watts=limit.watts,
+        enforced_watts=enforced_watts,
+        reason=reason,
+        may_have_applied=may_have_applied,
+    )
+
+
+def _unknown(device: str) -> EnforcedLimit:
+    return EnforcedLimit(device=device, enforced_watts=None, requested_watts=None)
+
+
+def _absence(what: str, answer: Absence | Exception) -> Absence:
+    if isinstance(answer, DeviceCallTimeout):
+        return Absence(what=what, reason=_error_text(answer), code=ReasonCode.TIMED_OUT.value)
+    return answer if isinstance(answer, Absence) else Absence(what=what, reason=_error_text(answer))
+
+
+def _error_text(error: Exception) -> str:
+    """Format an exception on one line."""
+    return " ".join(str(error).split()) or type(error).__name__
+
+
+def entry_before(
+    number: int,
+    at_unix_seconds: float,
+    order: SetLimits,
+    limits: Sequence[Limit],
+    befores: Mapping[str, EnforcedLimit],
+) -> dict[str, object]:
+    """Build the record of requested and current limits, written before a change."""
+    changes = [
+        {
+            "device": limit.device,
+            "asked_watts": limit.watts,
+            "before_watts": befores[limit.device].enforced_watts,
+        }
+        for limit in limits
+    ]
+    return {**_head(number, at_unix_seconds, order, "before"), "changes": changes}
+
+
+def entry_after(
+    number: int, at_unix_seconds: float, order: SetLimits, outcomes: Sequence[LimitOutcome]
+) -> dict[str, object]:
+    """Build the record of a change's outcomes."""
+    lines: list[dict[str, object]] = []
+    for outcome in outcomes:
+        line: dict[str, object] = {
+            "device": outcome.device,
+            "asked_watts": outcome.asked_watts,
+            "enforced_watts": outcome.enforced_watts,
+        }
+        if isinstance(outcome, LimitRefused):
+            line["refused"] = outcome.reason[:TEXT_MAX]
+        lines.append(line)
+    return {**_head(number, at_unix_seconds, order, "after"), "outcomes": lines}
+
+
+def _head(number: int, at_unix_seconds: float, order: SetLimits, phase: str) -> dict[str, object]:
+    return {
+        "at_unix_seconds": round(at_unix_seconds, 3),
+        "order": number,
+        "phase": phase,
+        "source": order.source[:NAME_MAX],
+        "reason": order.reason[:TEXT_MAX],
+    }

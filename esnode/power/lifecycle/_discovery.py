@@ -1,0 +1,66 @@
+"""Finds the devices that accept limits, and keeps looking for missing ones."""
+
+from collections.abc import Callable
+
+import trio
+
+from esnode.power.dependencies import MachineHardware, NoPowerHardware, PowerDependencies
+from esnode.power.enforce.boot_records import (
+    check_gpu_count,
+)
+from esnode.power.enforce.cap_writer import CapWriter
+
+
+class DeviceDiscovery:
+    """Repeats discovery, and knows why a node has no device to limit."""
+
+    def __init__(
+        self,
+        deps: PowerDependencies,
+        hardware: MachineHardware,
+        on_found: Callable[[bool, bool], None],
+    ) -> None:
+        """`on_found` learns whether there are new devices, and whether the first accepts limits."""
+        self._deps, self._hardware, self._on_found = deps, hardware, on_found
+        self.unsettable_reason = ""
+        """Why no device supports limits; otherwise empty."""
+
+    async def discover(self) -> None:
+        """Discover the devices once."""
+        writer = self._hardware
+        if isinstance(writer, NoPowerHardware):
+            self.unsettable_reason = writer.reason
+            self._on_found(False, False)
+            return
+        count, was_unsettable = len(writer.devices.names), bool(self.unsettable_reason)
+        absent = await writer.discover()
+        await self.check_gpu_count(writer)
+        is_settable = writer.devices.is_any_settable
+        reason = absent[0] if absent else "no device supports power limits"
+        self.unsettable_reason = "" if is_settable else reason
+        self._on_found(len(writer.devices.names) > count, was_unsettable and is_settable)
+
+    async def check_gpu_count(self, writer: CapWriter) -> None:
+        """Count a GPU that has vanished from the bus as unbounded: it may return uncapped."""
+        if writer.error is not None or writer.devices.unlisted:
+            return
+        store, count = self._deps.ledger_store, len(writer.devices.gpu_names)
+        has_budget = bool(self._deps.rack_state.domain_configs)
+        if message := await store.in_thread(check_gpu_count, store.folder, count, has_budget):
+            writer.report_missing(message)
+
+    async def run(
+        self, seconds: float, retry_seconds: float, is_polled: Callable[[], bool]
+    ) -> None:
+        """Discover every `seconds`, or `retry_seconds` while a device is missing or silent."""
+        writer = self._hardware
+        while not isinstance(writer, NoPowerHardware):
+            due = self._deps.clock() + seconds
+            while self._deps.clock() < due:
+                await trio.sleep(retry_seconds)
+                is_silent = writer.devices.in_force_watts is None and not writer.is_driver_busy
+                if self.unsettable_reason or writer.is_any_missing or is_silent:
+                    break
+                if not is_polled():
+                    await writer.poll()
+            await self.discover()

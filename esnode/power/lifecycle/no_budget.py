@@ -1,0 +1,155 @@
+"""The limits of a node that knows no budget: it is missing, unreadable or removed."""
+
+from collections.abc import Callable
+
+import trio
+
+from cluster.node.host import ClusterHost
+from esnode.power._mode import Budget
+from esnode.power.dependencies import MachineHardware, NoPowerHardware, PowerDependencies
+from esnode.power.enforce.boot_records import (
+    has_budget_limits,
+    has_held_limits,
+    record_budget_limits,
+    record_held_limits,
+)
+from esnode.power.enforce.cap_writer import CapWriter
+from esnode.power.limit_manager import LimitManager
+from esnode.power.rack.offline import OfflineHost
+from esnode.readings.limits import Limit
+
+_NO_BUDGET = (
+    "power_budget_racks requires a power budget, but {missing}. If {folder} is not mounted, "
+    "mount it and restart the agent; otherwise run `esnode {command}`"
+)
+_NOT_RESTORED = (
+    "the power budget was removed, but a device has not accepted its original limit; retrying. "
+    "See `esnode power status --gpus`"
+)
+HOLD_SECONDS = 1.0
+"""Interval for reapplying the cap, to undo external raises and driver reloads."""
+_RETRY_SECONDS = 5.0
+
+
+class NoBudgetHold:
+    """Fails closed while a budget may apply, and undoes that when none does."""
+
+    def __init__(
+        self, deps: PowerDependencies, hardware: MachineHardware, is_settable: Callable[[], bool]
+    ) -> None:
+        self._deps = deps
+        self._hardware = hardware
+        self._is_settable = is_settable
+        self._limits_before_hold: tuple[Limit, ...] = ()
+        self.was_held = False
+        self.restore_error = ""
+
+    @property
+    def reason(self) -> str:
+        """Why the node is held; otherwise empty."""
+        return self._deps.facts.hold_reason
+
+    @reason.setter
+    def reason(self, reason: str) -> None:
+        self._deps.record(hold_reason=reason)
+
+    def forget(self) -> None:
+        """Drop what a hold would restore, because a budget has taken over or was removed."""
+        self.was_held, self._limits_before_hold = False, ()
+
+    async def hold(self, reason: str) -> None:
+        """Close the gate and keep every device that accepts a limit lowest, until cancelled."""
+        self._deps.record(budget=Budget.EXPECTED, hold_reason=reason)
+        self.was_held, writer = True, self._hardware
+        try:
+            if isinstance(writer, NoPowerHardware) or self._deps.settings.is_observing:
+                await trio.sleep_forever()
+            assert isinstance(writer, CapWriter)
+            while not self._is_settable():  # noqa: ASYNC110  # discovery is polled too
+                await trio.sleep(HOLD_SECONDS)
+            store = self._deps.ledger_store
+            with trio.move_on_after(HOLD_SECONDS):
+                await store.in_thread(record_held_limits, store.folder, True)
+            if writer.devices.cap_watts is None:
+                self._limits_before_hold = tuple(
+                    Limit(device=part.range.device, watts=part.enforced_watts)
+                    for part in writer.devices.parts()
+                    if part.enforced_watts
+                )
+            await hold_lowest(writer, None, reason)
+        finally:
+            self.reason = ""
+
+    def why_budget_required(self, host: ClusterHost | OfflineHost | None) -> str:
+        """Return why a node that knows no budget must start no work; empty if it may."""
+        racks, folder = self._deps.settings.budget_racks, self._deps.ledger_store.state_folder
+        if not racks or (host is not None and host.keys.identity.rack not in racks):
+            return ""
+        if host is None:
+            missing, command = "this node is in no cluster", "cluster join"
+        else:
+            missing, command = f"none is known for {host.keys.identity.rack}", "power budget set"
+        return _NO_BUDGET.format(missing=missing, folder=folder, command=command)
+
+    async def lift_removed_budget(self, limits: LimitManager, is_static: bool) -> None:
+        """Restore the original limits once, retrying until that succeeds, and open the gate."""
+        deps, store, reason = self._deps, self._deps.ledger_store, "the power budget was removed"
+        writer = limits.writer
+        self.forget()
+        was_capped = await store.in_thread(has_budget_limits, store.folder)
+        was_capped = was_capped or await store.in_thread(has_held_limits, store.folder)
+        if writer is None or is_static or not (was_capped or writer.devices.cap_watts):
+            deps.record(budget=Budget.NONE)
+            return
+        is_restored = await limits.restore_defaults(reason)
+        deps.record(budget=Budget.NONE)
+        try:
+            while not is_restored:
+                self.restore_error = _NOT_RESTORED
+                await trio.sleep(_RETRY_SECONDS)
+                is_restored = await limits.restore_defaults(reason)
+        finally:
+            self.restore_error = ""
+        await store.in_thread(record_budget_limits, store.folder, False)
+        await store.in_thread(record_held_limits, store.folder, False)
+        await trio.sleep(deps.settings.settle_seconds)
+        await writer.poll()  # devices apply a limit late
+
+    async def release(self) -> None:
+        """Open the gate, after undoing a hold that turned out to be unnecessary."""
+        store, writer, limits = self._deps.ledger_store, self._hardware, self._limits_before_hold
+        if isinstance(writer, CapWriter) and not self._deps.settings.static_reason:
+            was_held = await store.in_thread(has_held_limits, store.folder)
+            if was_held and not await store.in_thread(has_budget_limits, store.folder):
+                limits = writer.devices.restored_limits()  # the hold may be an earlier agent's
+            if limits:
+                writer.devices.set_cap(None)
+                await writer.write(limits, "no power budget applies")
+                await store.in_thread(record_held_limits, store.folder, False)
+            for limit in limits:
+                writer.devices.external_writers.forget(limit.device)
+        self.forget()
+        self._deps.record(budget=Budget.NONE)
+
+
+async def hold_lowest(hardware: CapWriter, floor_watts: int | None, reason: str) -> None:
+    """Enforce the lower of the node's lowest cap and its slot's floor, until cancelled.
+
+    With an unknown allocation only the lowest cap is safe, and a reboot resets devices to defaults.
+    """
+    devices = hardware.devices
+    while True:
+        await hardware.poll()
+        lowest = devices.lowest_watts
+        cap_watts = lowest if floor_watts is None else min(lowest, floor_watts)
+        await hardware.set_cap(cap_watts, reason, _ignore, is_overtaken=_is_true)
+        await trio.sleep(HOLD_SECONDS)
+
+
+def _ignore(in_force_watts: int | None, started_at: float) -> None:
+    """Discard a poll result: no shares are traded and the gate is closed."""
+
+
+def _is_true() -> bool:
+    """Skip the wait for confirmation; the next iteration checks again."""
+    return True

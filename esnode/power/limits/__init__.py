@@ -1,1 +1,0 @@
-"""Splits a node's cap into device power limits and checks that they hold. No I/O."""

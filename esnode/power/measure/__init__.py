@@ -1,0 +1,1 @@
+"""Step 1: what the devices, the node and the rack draw, and whether limits hold."""

@@ -1,0 +1,74 @@
+"""The draw that no device limit controls, allowing for large GPUs and superchip modules."""
+
+from collections.abc import Mapping
+
+from cluster.base.structs import replace
+from esnode.power.measure.supply import Chassis, Efficiency, round_up
+from esnode.power.measure.uncapped_bound import (
+    MODULE_CPU_WATTS_PER_GPU,
+    UncappedLoadBound,
+    extra_reserve_watts,
+)
+from esnode.readings.limits import EnforcedLimit, LimitRange
+
+Ranges = Mapping[str, LimitRange]
+
+
+class NodeChassis(UncappedLoadBound):
+    """Adapts the bound on uncapped load to a node's devices."""
+
+    def __init__(self, configured_watts: int | None, efficiency: Efficiency) -> None:
+        super().__init__(configured_watts, efficiency)
+        self._modules: dict[str, tuple[str, int | None]] = {}
+        """Each superchip GPU's module, and the module's limit."""
+
+    def record_module(self, entry: EnforcedLimit) -> None:
+        """Record the module limit in a poll, if the device is part of a superchip."""
+        if module := entry.module or self._modules.get(entry.device, ("",))[0]:
+            self._modules[entry.device] = module, entry.module_watts
+
+    def module_watts(self, device: str) -> int | None:
+        """Return the limit of a device's module, if any."""
+        return self._modules[device][1] if device in self._modules else None
+
+    def for_devices(self, ranges: Ranges, floor_watts: int | None) -> Chassis:
+        """Return the chassis of a node with these devices, in a slot with this floor."""
+        chassis = self.chassis
+        if (extra := self._extra_reserve_watts(ranges)) and not self.needed_floor_watts(
+            ranges, floor_watts
+        ):
+            scaled = self.figure_watts + extra + self.rest.surplus_watts
+            chassis = replace(chassis, rest_watts=max(chassis.rest_watts, scaled))
+        if not (modules := self._module_limits()):
+            return chassis
+        outside = [e.maximum_watts for d, e in ranges.items() if d not in self._modules]
+        cpu_watts = 0 if self.is_said else MODULE_CPU_WATTS_PER_GPU * len(self._modules)
+        load_watts = sum(modules.values()) + sum(outside) + chassis.rest_watts - cpu_watts
+        return replace(chassis, load_watts_max=load_watts)
+
+    def _module_limits(self) -> dict[str, int]:
+        """Return each module's limit; empty if any is unknown."""
+        limits: dict[str, int] = {}
+        for module, watts in self._modules.values():
+            if watts is None:
+                return {}
+            limits[module] = max(watts, limits.get(module, 0))
+        return limits
+
+    def _extra_reserve_watts(self, ranges: Ranges) -> int:
+        """Return what the default reserve adds for GPUs above 700 W. Modules have no big fans."""
+        if self.is_said:
+            return 0
+        gpus = (e for d, e in ranges.items() if e.kind == "gpu" and d not in self._modules)
+        return sum(extra_reserve_watts(entry.maximum_watts) for entry in gpus)
+
+    def needed_floor_watts(self, ranges: Ranges, floor_watts: int | None) -> int | None:
+        """Return the floor that the scaled reserve needs, if the slot's is lower; otherwise None.
+
+        Such a slot was sized before the reserve was scaled, so it keeps the unscaled reserve.
+        """
+        if floor_watts is None or not (extra := self._extra_reserve_watts(ranges)):
+            return None
+        load_watts = sum(entry.minimum_watts for entry in ranges.values()) + extra
+        needed = round_up(self._efficiency.wall_watts(load_watts + self.figure_watts))
+        return needed if needed > floor_watts else None

@@ -1,0 +1,1 @@
+"""What each device would draw without its limit. No I/O."""

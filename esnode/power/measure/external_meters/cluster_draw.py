@@ -1,0 +1,43 @@
+"""The whole cluster's draw from gossip: the IT power of a site without IT meters."""
+
+from collections.abc import Iterable
+
+from cluster.base.errors import Malformed
+from cluster.gossip.view import RackView
+from cluster.node.host import ClusterHost
+from cluster.rack.rebalancing import ROW_ALIVE_SECONDS
+from cluster.rack.wire import decode_rack_state
+from esnode.power.measure.external_meters.rack_total import RackNode, RackTotal
+
+SUMMARY_AGE_SECONDS_MAX = 60.0
+DEPARTED = ("left", "removed")
+
+
+def cluster_watts(
+    host: ClusterHost | None, nodes: Iterable[RackNode], rack: RackTotal | None
+) -> float | None:
+    """Sum the local rack, metered if it has meters, and the other racks. None if incomplete."""
+    parts = [rack.watts] if rack else list(map(_node_watts, nodes))
+    if host is not None:
+        gossip = host.view().gossip
+        racks = {member.rack for member in gossip.members if member.status not in DEPARTED}
+        parts += [
+            _rack_watts(gossip.racks.get(rack_id)) for rack_id in racks - {host.keys.identity.rack}
+        ]
+    return None if None in parts else sum(watts or 0.0 for watts in parts)
+
+
+def _node_watts(node: RackNode) -> float | None:
+    return node.state.power_draw_watts if node.age_seconds <= ROW_ALIVE_SECONDS else None
+
+
+def _rack_watts(view: RackView | None) -> float | None:
+    if view is None or view.age_seconds > SUMMARY_AGE_SECONDS_MAX:
+        return None
+    try:
+        rack = decode_rack_state(view.payload)
+    except Malformed:
+        return None
+    members = sum(count for status, count in rack.counts if status not in DEPARTED)
+    draw = rack.power_draw_watts
+    return draw.value if draw.known_count >= members else None

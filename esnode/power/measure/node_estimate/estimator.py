@@ -1,0 +1,265 @@
+"""The estimate of a node's draw: the devices give the fast part, and the meter corrects it.
+
+Each reading counts once, against the devices' draw over the period that it describes.
+"""
+
+from bisect import bisect_right
+from collections import deque
+from collections.abc import Iterable
+from itertools import groupby, pairwise
+from math import inf
+
+from cluster.base.structs import dataclass, replace
+from esnode.power.measure.node_estimate.fit import MeterFit, MeterPoint
+from esnode.power.measure.node_estimate.history import DrawHistory
+from esnode.power.measure.node_estimate.noise import MeterNoise
+from esnode.power.measure.node_estimate.timing import LEAD_SECONDS, MeterTiming
+from esnode.readings.snapshot import NodePower
+
+_HIGH_DEVIATIONS, _LOW_DEVIATIONS = 2.0, 3.0
+_COVERED_RATIO = 0.02
+"""The budget's margin covers this much of the estimate's error."""
+_UNTESTED_RATIO = 0.08
+"""A steady value may be one noisy sample of a slow meter."""
+_FANS_SLOPE = 1.25
+"""Inlet watts per device watt once the fans of an air-cooled node have followed."""
+_POINTS_MAX, _EARLY_POINTS = 150, 12
+_NOISE_CHANGE_RATIO = 1.5
+_STEADY_RATIO = 0.05
+_SKEW_SECONDS = 3.0
+"""The most that the GPUs' readings trail an instantaneous meter."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class DevicesDraw:
+    """The total draw of the devices that report one."""
+
+    watts: float
+    age_seconds: float = 0.0
+    range_watts: tuple[float, float] | None = None
+    """The sums of their lowest and highest limits, which bound the draw before the first sample."""
+    limit_watts: float = inf
+    """The sum of the limits in force."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class DrawEstimate:
+    """The node's present draw at the inlet."""
+
+    watts: float
+    high_watts: float
+    """For feedback that must not underestimate."""
+    low_watts: float
+
+    def within(self, bound_watts: float) -> "DrawEstimate":
+        """Apply the bound that a strict budget relies on, unless the meter clearly disproves it."""
+        most = max(bound_watts, self.low_watts)
+        return replace(self, watts=min(self.watts, most), high_watts=min(self.high_watts, most))
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class LoadEvidence:
+    """What the last reading shows about load besides the devices, however the meter lags."""
+
+    low_watts: float
+    """The node drew at least this much, allowing for noise."""
+    likely_watts: float
+    devices_watts: float
+    """The most that the devices drew at any time that the reading may describe."""
+
+
+class DrawEstimator:
+    """Estimates one node's draw from one meter and one set of devices."""
+
+    def __init__(self, history: DrawHistory | None = None) -> None:
+        """Pass the `history` of an earlier estimator of the same devices."""
+        self.history = history or DrawHistory()
+        self.timing = MeterTiming()
+        self._noise = MeterNoise()
+        self.fit = MeterFit(self._noise.ratio)
+        self._distinct_fit = self.fit
+        """Without the repeated values, which may be one reading while the period is unknown."""
+        self._points: deque[MeterPoint] = deque(maxlen=_POINTS_MAX)
+        self._devices = DevicesDraw(watts=0.0)
+        self._is_early = True
+        self._declared_seconds = self._meter_watts = 0.0
+        self.evidence: LoadEvidence | None = None
+        """None before the first reading."""
+        self._pending: deque[tuple[float, float, bool]] = deque()
+        self._changed_watts = (0.0, 0.0)
+        """The devices' draw that the meter's present value was matched with, and implied."""
+        self._changed_error_watts = 0.0
+        """How far off that match may be if the draw was changing; 0 while the delay is unknown."""
+
+    def record_devices(self, devices: DevicesDraw, now: float) -> None:
+        """Record the devices' draw. Call this first, about once a second."""
+        self._devices = devices
+        self.history.add(devices.watts, now - devices.age_seconds, devices.limit_watts)
+
+    def record_meter(self, meter: NodePower, now: float) -> None:
+        """Record the meter's latest value, which may repeat an earlier one."""
+        at, watts = now - meter.age_seconds, meter.power_watts
+        self._declared_seconds, self._meter_watts = meter.interval_seconds or 0.0, watts
+        was_slow = self.timing.is_slow
+        if self.timing.is_new(watts, at):
+            if self.timing.is_slow and not was_slow:
+                self._forget_repeats()
+            is_repeat = self.timing.changed_seconds < at
+            if not is_repeat or self._moved_watts(self._devices.watts) <= _STEADY_RATIO * watts:
+                self._pending.append((watts, at, is_repeat))  # otherwise it is late or stuck
+        # Wait for the devices' next sample, in case the meter is ahead of them.
+        latest = now - self._devices.age_seconds - 0.8 * LEAD_SECONDS
+        while self._pending and (self.fit.last is None or self._pending[0][1] <= latest):
+            self._count(*self._pending.popleft())
+
+    def _moved_watts(self, devices_watts: float) -> float:
+        """Return how far a draw is from any that the meter's present value may describe."""
+        changed, (matched, implied) = self.timing.changed_seconds, self._changed_watts
+        later = (self.history.mean_watts(changed + seconds, 0) for seconds in (0, 2, 5))
+        ahead = (
+            watts
+            for watts in later
+            if abs(watts - implied) < abs(matched - implied)
+            or abs(watts - matched) < self._changed_error_watts
+        )
+        return min(abs(devices_watts - watts) for watts in (matched, *ahead))
+
+    def _count(self, watts: float, at: float, is_repeat: bool) -> None:
+        implied = self.fit.implied_devices(watts, at)
+        matched = self.timing.match(self.history, at, implied)
+        if not is_repeat:
+            self._changed_watts = matched.watts, implied[0] if implied else matched.watts
+            is_timed = self.timing.delay_seconds is not None
+            self._changed_error_watts = _HIGH_DEVIATIONS * matched.error_watts if is_timed else 0.0
+        point = MeterPoint(at, watts, matched)
+        if self._points:
+            self._noise.add(*self.fit.unexplained_change(self._points[-1], point))
+        self._points.append(point)
+        change = self._noise.ratio / self.fit.noise_ratio
+        if self._is_early:
+            self._rematch()
+        elif 1 / _NOISE_CHANGE_RATIO < change < _NOISE_CHANGE_RATIO:
+            self.fit.noise_ratio = max(self.fit.noise_ratio, self._noise.ratio)
+            self.fit.add(point)
+        else:
+            self.fit = _fit_of(self._points, self._noise)
+        if self.timing.is_period_assumed:
+            distinct = _without_repeats(self._points)
+            self._distinct_fit = _fit_of(distinct, _noise_of(distinct))
+        is_unknown = self.timing.delay_seconds is None or self.timing.is_period_assumed
+        self._is_early &= len(self._points) < _EARLY_POINTS and is_unknown
+        level, error = self.fit.predict(self._points[-1].devices.watts, at)
+        self.evidence = LoadEvidence(
+            low_watts=min(watts, level - _LOW_DEVIATIONS * error),
+            likely_watts=min(watts, level - error),
+            devices_watts=self._most_devices_watts(at),
+        )
+
+    def _rematch(self) -> None:
+        """Start over with the first few readings.
+
+        Until the period is known, a repeat describes the same time as its first appearance.
+        Otherwise a long mean would seem to have settled between two refreshes.
+        """
+        points = _without_repeats(self._points) if self.timing.is_period_assumed else self._points
+        times = [point.at_seconds for point in points]
+        matches = self.timing.rescore(self.history, [(at, watts) for at, watts, _ in points])
+        self._start_over(
+            MeterPoint(at, watts, matches[bisect_right(times, at) - 1])
+            for at, watts, _ in self._points
+        )
+
+    def _forget_repeats(self) -> None:
+        """Drop the values that were counted again although the meter had not refreshed."""
+        self._start_over(_without_repeats(self._points))
+
+    def _start_over(self, points: Iterable[MeterPoint]) -> None:
+        self._points = deque(points, maxlen=_POINTS_MAX)
+        self._noise = _noise_of(self._points)
+        self.fit = _fit_of(self._points, self._noise)
+
+    def _most_devices_watts(self, at_seconds: float) -> float:
+        """Return the most that the devices drew while the meter may have measured."""
+        timing, history = self.timing, self.history
+        reach = max(timing.longest_seconds, self._declared_seconds)
+        since = (
+            timing.first_shown_seconds(at_seconds)
+            - reach
+            - (timing.period_seconds or reach)
+            - _SKEW_SECONDS
+        )
+        if since < history.start_seconds and self._devices.range_watts is not None:
+            return max(self._devices.range_watts[1], history.peak_watts(since))
+        return history.peak_watts(since)
+
+    def unanswered_watts(self, now: float) -> float:
+        """Return how far the devices have moved for longer than the meter takes to show it."""
+        timing = self.timing
+        reach = max(timing.longest_seconds, self._declared_seconds)
+        wait = max(10.0, reach + 2 * (timing.period_seconds or reach) + _SKEW_SECONDS)
+        if now - timing.changed_seconds <= wait:
+            return 0.0
+        return min(map(self._moved_watts, self.history.since(now - wait)))
+
+    def estimate(self, now: float) -> DrawEstimate | None:
+        """Return the present draw; None before the first reading."""
+        if self.fit.last is None:
+            return None
+        devices, matched, slope = self._devices, self.fit.last.devices, self.fit.slope
+        watts, error = self.fit.predict(devices.watts, now)
+        uncertainty = self.fit.upward_error(devices.watts, now, _HIGH_DEVIATIONS)
+        if self.timing.is_period_assumed:
+            untested = self._distinct_fit.upward_error(devices.watts, now, _HIGH_DEVIATIONS)
+            uncertainty = max(
+                uncertainty, min(untested, _HIGH_DEVIATIONS * _UNTESTED_RATIO * watts)
+            )
+        fans = max(0.0, _FANS_SLOPE - slope) * max(0.0, devices.watts - matched.watts)
+        high = watts + max(fans, uncertainty - _COVERED_RATIO * watts)
+        low = watts - _LOW_DEVIATIONS * error
+        if devices.range_watts is not None:
+            unknown, first = slope * matched.unknown_ratio, self.history.first_watts
+            high += unknown * max(0.0, first - devices.range_watts[0])
+            low -= unknown * max(0.0, devices.range_watts[1] - first)
+        watts = self._prefer_steady_meter(watts, now)
+        return DrawEstimate(watts=watts, high_watts=max(high, watts), low_watts=min(low, watts))
+
+    def _prefer_steady_meter(self, fitted_watts: float, now: float) -> float:
+        """Return the meter's value instead of the fit, if the devices are as when it appeared.
+
+        While that value may still describe an earlier draw, it only raises an untimed estimate.
+        """
+        timing, last, meter_watts = self.timing, self.fit.last, self._meter_watts
+        assert last is not None
+        since, steady = timing.changed_seconds + _SKEW_SECONDS, _STEADY_RATIO * meter_watts
+        if now <= since:
+            return fitted_watts
+        moved = self._devices.watts - self.history.mean_watts(since, 0)
+        if abs(moved) > steady:
+            return fitted_watts
+        # A known period shows whether the value was measured again, or is one noisy sample.
+        measured = since + _SKEW_SECONDS if timing.is_period_assumed else last.at_seconds
+        is_current = self._moved_watts(self._devices.watts) <= steady
+        if is_current and measured - timing.longest_seconds >= since:
+            return meter_watts
+        if timing.delay_seconds is None and last.devices.watts - self._devices.watts > steady:
+            return max(fitted_watts, meter_watts)
+        return fitted_watts
+
+
+def _without_repeats(points: Iterable[MeterPoint]) -> list[MeterPoint]:
+    return [next(run) for _, run in groupby(points, key=lambda point: point.meter_watts)]
+
+
+def _noise_of(points: Iterable[MeterPoint]) -> MeterNoise:
+    noise = MeterNoise()
+    unfitted = MeterFit(noise.ratio)
+    for before, point in pairwise(points):
+        noise.add(*unfitted.unexplained_change(before, point))
+    return noise
+
+
+def _fit_of(points: Iterable[MeterPoint], noise: MeterNoise) -> MeterFit:
+    fit = MeterFit(noise.ratio)
+    for point in points:
+        fit.add(point)
+    return fit

@@ -1,0 +1,124 @@
+"""Checks the node's meter against its devices' draw before anything may rely on it. No I/O."""
+
+from math import inf
+
+from esnode.power.measure.node_estimate.estimator import DevicesDraw, DrawEstimate, DrawEstimator
+from esnode.power.measure.supply import Chassis
+from esnode.readings.power import METER_AGE_SECONDS_MAX
+from esnode.readings.snapshot import NodePower, PowerState
+
+_HIGHEST_RATIO = 1.5
+_STUCK_RATIO = 0.1
+"""A meter that ignores a change of this part of its reading is stuck."""
+_FAULT_SECONDS = 3.0
+_DISTRUST_SECONDS = 60.0
+"""A faulty meter looks plausible again as soon as the cap is lowered."""
+_RESERVE_RATE = 0.1
+_RESERVE_STEP_RATIO = 0.025
+"""Each change of the reserve moves shares, so small ones are ignored."""
+_BELOW_DEVICES = "shows less than the devices alone draw"
+_STUCK = "does not follow the devices' draw"
+
+
+class NodeMeterCheck:
+    """Yields an estimate of the draw only while the meter is fresh and plausible."""
+
+    def __init__(self) -> None:
+        self.estimator = DrawEstimator()
+        self.source = ""
+        """The meter that the estimator has been fitted to."""
+        self._partial_source = ""
+        """A meter that stayed below the devices, and so covers only part of the node."""
+        self._devices: object = None
+        self._plausible_seconds: float | None = None
+        self._mean_reserve, self._reserve = 0.0, 0
+        self._distrusted = (-inf, "")
+        self.problem = ""
+        """Completes "the node meter ..."; empty while the meter can be used."""
+
+    @property
+    def is_outdated(self) -> bool:
+        """Whether the meter is distrusted because its readings may describe an earlier load."""
+        return self.problem in (_BELOW_DEVICES, _STUCK)
+
+    def select(self, power: PowerState) -> NodePower | None:
+        """Return the meter to follow. Telemetry rejects a meter that lags a rise; this does not."""
+        lagging, node = power.lagging, power.node
+        has_other = node is not None and not node.is_estimated
+        if lagging is None or (has_other and lagging.source == self._partial_source):
+            return node
+        return lagging
+
+    def read(
+        self, meter: NodePower | None, devices_watts: float | None, highest_watts: int, now: float
+    ) -> float | None:
+        """Return the estimated draw, given the total draw of devices that never change."""
+        devices = None if devices_watts is None else DevicesDraw(watts=devices_watts)
+        estimate = self.estimate(meter, devices, highest_watts=highest_watts, now=now)
+        return None if estimate is None else estimate.watts
+
+    def estimate(
+        self,
+        meter: NodePower | None,
+        devices: DevicesDraw | None,
+        *,
+        names: object = None,
+        highest_watts: int,
+        now: float,
+    ) -> DrawEstimate | None:
+        """Process one tick's readings. `names` identifies the devices that the total covers."""
+        if meter is not None and meter.is_estimated:
+            meter = None
+        source = self.source if meter is None else meter.source
+        if devices is not None:
+            if (source, names) != (self.source, self._devices):
+                history = self.estimator.history if names == self._devices else None
+                self.estimator, self.source, self._devices = DrawEstimator(history), source, names
+            self.estimator.record_devices(devices, now)
+        if meter is None:
+            self.problem = "is missing or does not answer"
+        elif meter.age_seconds > METER_AGE_SECONDS_MAX:
+            self.problem = f"has no reading from the last {METER_AGE_SECONDS_MAX:.0f} s"
+        elif devices is None:
+            self.problem = "cannot be checked while a device's draw is unknown"
+        else:
+            fault = self._record(meter, devices.watts, highest_watts, now)
+            if not fault:
+                self._plausible_seconds = now
+            elif self._is_lasting(now):
+                self._distrusted = (now + _DISTRUST_SECONDS, fault)
+            self.problem = self._distrusted[1] if now < self._distrusted[0] else ""
+        return None if self.problem else self.estimator.estimate(now)
+
+    def reserve_watts(
+        self, draw_watts: float | None, devices_watts: float | None, chassis: Chassis
+    ) -> int:
+        """Average a reading into the unused part of the reserve for uncapped components."""
+        if draw_watts is not None and devices_watts is not None:
+            bound = chassis.efficiency.wall_watts(devices_watts + chassis.rest_watts)
+            self._mean_reserve += _RESERVE_RATE * (bound - draw_watts - self._mean_reserve)
+            if abs(self._mean_reserve - self._reserve) > _RESERVE_STEP_RATIO * bound:
+                self._reserve = round(self._mean_reserve)
+        return self._reserve
+
+    def _is_lasting(self, now: float) -> bool:
+        return self._plausible_seconds is None or now - self._plausible_seconds >= _FAULT_SECONDS
+
+    def _record(
+        self, meter: NodePower, devices_watts: float, highest_watts: int, now: float
+    ) -> str:
+        """Record a reading, and return the meter's fault, if any."""
+        estimator = self.estimator
+        if meter.power_watts > _HIGHEST_RATIO * highest_watts:
+            return "shows more than the node can draw"
+        estimator.record_meter(meter, now)
+        estimate = estimator.estimate(now)
+        if estimate is not None and max(estimate.watts, meter.power_watts) < devices_watts:
+            if estimate.high_watts < devices_watts and self._is_lasting(now):
+                self._partial_source = meter.source
+            return _BELOW_DEVICES
+        if meter.source == self._partial_source and meter.power_watts < devices_watts:
+            return _BELOW_DEVICES
+        if estimator.unanswered_watts(now) > _STUCK_RATIO * meter.power_watts:
+            return _STUCK
+        return ""

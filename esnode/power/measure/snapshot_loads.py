@@ -1,0 +1,91 @@
+"""Extracts power loads from telemetry snapshots."""
+
+from cluster.base.structs import dataclass
+from esnode.power.measure.device_draws import DeviceLoad
+from esnode.power.measure.supply import Efficiency
+from esnode.power.measure.uncapped_estimate import UncappedLoadEstimator
+from esnode.readings.gpu import SW_POWER_CAP
+from esnode.readings.snapshot import GpuState, Snapshot
+
+FRESH_SECONDS = 2.0
+"""Maximum age for meter and device readings to count as simultaneous."""
+METER_SECONDS_MAX = 10.0
+"""An older meter reading, by itself, is only an estimate of the present draw."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class NodeDraw:
+    """The node's total draw at the inlet."""
+
+    watts: float | None
+    source: str
+    is_estimated: bool
+    age_seconds: float | None = None
+    """Set if the devices have updated or replaced the meter's reading."""
+
+
+def device_loads(snapshot: Snapshot) -> dict[str, DeviceLoad]:
+    """Return the load of each GPU and CPU package."""
+    loads = {state.uuid: _gpu_load(state) for state in snapshot.gpus}
+    for zone in snapshot.power.zones:
+        if zone.power_watts is not None:
+            loads[zone.path] = DeviceLoad(draw_watts=zone.power_watts, is_capped=None)
+    return loads
+
+
+def gpus_without_limit(snapshot: Snapshot) -> dict[str, bool]:
+    """Map each GPU to whether it reports that power limits are unsupported.
+
+    A secondary die is omitted, because the primary die's limit bounds it.
+    """
+    return {
+        state.uuid: _lacks_limit_support(state)
+        for state in snapshot.gpus
+        if not (state.reading and state.reading.is_secondary_die)
+    }
+
+
+def gpus_without_persistence(snapshot: Snapshot) -> frozenset[str]:
+    """Return GPUs without persistence mode, which lose their limit when last closed."""
+    return frozenset(
+        state.uuid
+        for state in snapshot.gpus
+        if state.reading is not None and state.reading.is_persistence_enabled is False
+    )
+
+
+def node_draw(
+    snapshot: Snapshot,
+    devices_watts: float | None,
+    rest: UncappedLoadEstimator,
+    efficiency: Efficiency,
+) -> NodeDraw:
+    """Return the draw that telemetry reports, or else a bound from the reserved uncapped load."""
+    power = snapshot.power.node
+    if power is not None:
+        is_estimated = power.is_estimated or power.age_seconds > METER_SECONDS_MAX
+        return NodeDraw(watts=power.power_watts, source=power.source, is_estimated=is_estimated)
+    if devices_watts is None:
+        return NodeDraw(watts=None, source="", is_estimated=True)
+    watts = efficiency.wall_watts(devices_watts + rest.watts)
+    return NodeDraw(watts=watts, source="bound", is_estimated=True)
+
+
+def _lacks_limit_support(state: GpuState) -> bool:
+    """Whether the GPU reports that limits are unsupported, ignoring transient errors."""
+    absence = None if state.reading is None else state.reading.why_no_limit
+    return absence is not None and not absence.is_passing
+
+
+def _gpu_load(state: GpuState) -> DeviceLoad:
+    reading = state.reading
+    if reading is None:
+        return DeviceLoad(draw_watts=None, is_capped=None)
+    reasons = reading.throttle_reasons
+    return DeviceLoad(
+        draw_watts=reading.power_watts,
+        is_capped=None if reasons is None else SW_POWER_CAP in reasons,
+        age_seconds=state.age_seconds,
+        clock_hertz=reading.clock_sm_hertz,
+        clock_max_hertz=reading.clock_sm_max_hertz,
+    )

@@ -1,0 +1,88 @@
+"""Estimates uncapped load. The estimate rises immediately and decays slowly.
+
+The *learned* term is the peak difference between meter and device draw, plus a margin; it decays
+over minutes. The *surplus* term integrates any excess over the cap, whatever its cause, which
+reduces the devices' split; it decays by 2% per second.
+
+Meter and device readings must be simultaneous or averaged over equal periods, or the difference
+shows load that does not exist.
+"""
+
+import math
+
+from esnode.power.measure.supply import Efficiency, round_up
+
+MARGIN_RATIO = 0.05
+"""Margin over the peak, for fans and drives that start between samples."""
+
+FALL_SECONDS = 600.0
+"""Decay time constant of the learned term; longer than a fan or job cycle."""
+
+SURPLUS_FALL_RATIO = 0.02
+"""Decay per second while the node is within its cap."""
+
+_STEP_SECONDS_MAX = 2.0
+"""Maximum integration step, so that gaps in metering add no unobserved excess."""
+
+
+class UncappedLoadEstimator:
+    """Estimator of one node's uncapped load."""
+
+    def __init__(self, first_watts: int) -> None:
+        """Start from the data sheet value."""
+        self._learned = float(first_watts)
+        self._surplus = 0.0
+        self._margin = 0.0
+        self._last_seconds: float | None = None
+
+    @property
+    def watts(self) -> int:
+        """The total estimate, in watts of load."""
+        return round_up(self._learned + self._margin) + round_up(self._surplus)
+
+    @property
+    def seen_watts(self) -> int:
+        """The learned term, without its margin."""
+        return round_up(self._learned)
+
+    @property
+    def surplus_watts(self) -> int:
+        """The term that corrects an excess over the cap."""
+        return round_up(self._surplus)
+
+    def observe(
+        self,
+        *,
+        draw_watts: float,
+        devices_watts: float | None,
+        cap_watts: int | None,
+        efficiency: Efficiency,
+        now: float,
+    ) -> None:
+        """Process an inlet meter sample.
+
+        `devices_watts` is the total draw of limited devices, or None if any is unknown.
+        """
+        before = self._last_seconds
+        elapsed = 0.0 if before is None else min(max(0.0, now - before), _STEP_SECONDS_MAX)
+        self._last_seconds = now
+        if devices_watts is not None:
+            self._learn(efficiency.load_watts(draw_watts) + 1 - devices_watts, elapsed)
+        if cap_watts is not None:
+            self._integrate(draw_watts - cap_watts, cap_watts, elapsed)
+
+    def _learn(self, seen: float, elapsed: float) -> None:
+        seen = max(0.0, seen)
+        if seen >= self._learned:
+            self._learned = seen
+        else:
+            self._learned += (seen - self._learned) * -math.expm1(-elapsed / FALL_SECONDS)
+        self._margin = MARGIN_RATIO * self._learned
+
+    def _integrate(self, excess: float, cap_watts: int, elapsed: float) -> None:
+        if excess > 0:
+            self._surplus = min(float(cap_watts), self._surplus + excess * elapsed)
+        else:
+            self._surplus -= self._surplus * -math.expm1(-SURPLUS_FALL_RATIO * elapsed)
+            if self._surplus < 0.5:
+                self._surplus = 0.0

@@ -1,0 +1,470 @@
+"""What is known about each device's limit: read, written, claimed and still settling. No I/O."""
+
+from collections.abc import Iterable, Mapping
+from typing import TYPE_CHECKING
+
+from cluster.base.structs import replace
+from esnode.power.measure._chassis import NodeChassis
+from esnode.power.measure.device_draws import DeviceLoad, DrawTracker
+from esnode.power.measure.settling import was_lowered_unconfirmed
+from esnode.power.measure.supply import Chassis, Efficiency
+from esnode.power.measure.uncapped_estimate import UncappedLoadEstimator
+from esnode.power.plan._policy import CapPolicy, policy_field
+from esnode.power.plan.arbiter import ClaimSource, LimitClaim, arbitrate, narrow
+from esnode.power.plan.external_writers import ExternalWriters, Finding
+from esnode.power.plan.rejected_raises import TRY_WATTS, RejectedRaises
+from esnode.power.plan.split import NodePart, bound_watts, floor_watts, maximum_watts
+from esnode.readings.limits import EnforcedLimit, Limit, LimitOutcome, LimitRange, LimitRefused
+
+if TYPE_CHECKING:
+    from esnode.power.plan.originals import OriginalLimits
+
+
+class DeviceStates:
+    """State of all power-limited devices on this node."""
+
+    def __init__(
+        self,
+        settle_seconds: float,
+        rest_watts: int | None,
+        efficiency: Efficiency,
+        external_writers: ExternalWriters,
+        *,
+        may_exceed_originals: bool,
+    ) -> None:
+        self.originals: OriginalLimits | None = None
+        """Set once the persisted records are loaded."""
+        self._may_exceed_originals = may_exceed_originals
+        self.settle_seconds = settle_seconds
+        self.efficiency = efficiency
+        self._uncapped_load = NodeChassis(rest_watts, efficiency)
+        self.external_writers = external_writers
+        self._ranges: dict[str, LimitRange] = {}
+        self._limits: dict[str, EnforcedLimit] = {}
+        self._peaks: dict[str, list[tuple[float, int]]] = {}
+        self._reductions: dict[str, list[tuple[float, int]]] = {}
+        """(settle deadline, watts) of accepted reductions that have not been read back yet."""
+        self.draws = DrawTracker(settle_seconds)
+        self._refusals: dict[str, LimitRefused] = {}
+        self._lowest_known_watts: dict[str, int] = {}
+        """The lowest limit that each device may have, from the last read and the writes since."""
+        self._raises = RejectedRaises()
+        self._gpus: Mapping[str, bool] = {}
+        self._lost: Mapping[str, str] = {}
+        self.unlisted: tuple[str, ...] = ()
+        """One message per accelerator that this node has, but no driver lists."""
+        self._claims: dict[tuple[ClaimSource, str], LimitClaim] = {}
+        self.policy = CapPolicy()
+        self.cap_watts: int | None = None
+        """The last requested node cap, at the inlet."""
+        self.lowered_seconds: float | None = None
+        """When a device last accepted a lower limit, or was first seen with one."""
+
+    is_frozen = policy_field("is_frozen")
+    slot_floor_watts = policy_field("slot_floor_watts")
+    weights = policy_field("weights")
+
+    def set_policy(self, policy: CapPolicy) -> None:
+        """Plan under this policy from now on."""
+        self.policy = policy
+
+    def set_cap(self, watts: int | None) -> None:
+        """Plan towards this cap at the inlet; None ends the cap."""
+        self.cap_watts = watts
+
+    def set_unlisted(self, messages: Iterable[str]) -> None:
+        """Record the accelerators that the node has, but no driver lists."""
+        self.unlisted = tuple(messages)
+
+    def track_originals(self, originals: "OriginalLimits") -> None:
+        """Respect and maintain the persisted original limits."""
+        self.originals = originals
+
+    def claim(self, source: ClaimSource, claims: Mapping[str, LimitClaim]) -> None:
+        """Replace all of a source's claims.
+
+        Without a node cap, only claimed devices are written, and they move up or down to the claim.
+        A source must therefore never claim more than the original limit.
+        """
+        others = {key: claim for key, claim in self._claims.items() if key[0] is not source}
+        self._claims = others | {(source, device): claim for device, claim in claims.items()}
+
+    @property
+    def claim_sources(self) -> set[ClaimSource]:
+        """The controllers of this agent that have a claim."""
+        return {source for source, _ in self._claims}
+
+    def lowest_claim(self, device: str) -> LimitClaim | None:
+        """Return the lowest claim of this agent's controllers on a device."""
+        return arbitrate(claim for (_, claimed), claim in self._claims.items() if claimed == device)
+
+    def found(self, ranges: Iterable[LimitRange], *, lost: Mapping[str, str] | None = None) -> None:
+        """Record discovery results. Devices are never dropped: lost ones may still draw power."""
+        self._lost = lost or {}
+        self._ranges = self._ranges | {entry.device: entry for entry in ranges}
+        self.draws.track(self._ranges.values())
+        if self._ranges:
+            self._uncapped_load.count_gpus(
+                sum(entry.kind == "gpu" for entry in self._ranges.values())
+            )
+
+    def saw_gpus(self, gpus: Mapping[str, bool]) -> None:
+        """Record all GPUs, each mapped to whether it reports that limits are unsupported."""
+        self._gpus = gpus
+
+    @property
+    def unbounded(self) -> tuple[str, ...]:
+        """One message per GPU with unbounded draw. Any such GPU leaves the node unbounded."""
+        lost = (f"{gpu}: not responding ({reason})" for gpu, reason in self._lost.items())
+        return (*lost, *self.unlisted, *self._uncapped_load.uncounted(self._gpus, self._ranges))
+
+    @property
+    def is_rest_configured(self) -> bool:
+        """Whether an operator set `power_rest_watts`."""
+        return self._uncapped_load.is_said
+
+    def refused_reductions(self, *, only_uncapped: bool = False) -> tuple[str, ...]:
+        """Describe each GPU that rejected its last reduction.
+
+        With `only_uncapped`, omit GPUs that still enforce an earlier limit of this agent.
+        """
+        lines = []
+        for device, refused in self._refusals.items():
+            shows = self.upper_bound_watts(device) or 0
+            is_capped = shows <= (self.external_writers.ours_watts(device) or 0)
+            is_reduction = self._ranges[device].kind == "gpu" and refused.asked_watts < shows
+            if is_reduction and not refused.is_postponed and not (only_uncapped and is_capped):
+                lines.append(f"{device}: the driver refused a lower power limit: {refused.reason}")
+        return tuple(lines)
+
+    @property
+    def is_any_settable(self) -> bool:
+        """Whether any device accepts a limit."""
+        return any(map(self._is_settable, self._ranges.values()))
+
+    @property
+    def names(self) -> tuple[str, ...]:
+        """The devices that have a limit range."""
+        return tuple(self._ranges)
+
+    @property
+    def gpu_names(self) -> tuple[str, ...]:
+        """The GPUs that have a limit range."""
+        return tuple(device for device, entry in self._ranges.items() if entry.kind == "gpu")
+
+    @property
+    def rest(self) -> UncappedLoadEstimator:
+        """The meter-based estimate of uncapped load."""
+        return self._uncapped_load.rest
+
+    @property
+    def chassis(self) -> Chassis:
+        """Maximum uncapped load and power supply efficiency."""
+        return self._uncapped_load.for_devices(self._ranges, self.policy.slot_floor_watts)
+
+    @property
+    def needed_floor_watts(self) -> int | None:
+        """The floor that the scaled reserve needs, if the slot's is lower; otherwise None."""
+        return self._uncapped_load.needed_floor_watts(self._ranges, self.policy.slot_floor_watts)
+
+    @property
+    def lowest_watts(self) -> int:
+        """Lowest enforceable cap, allowing for fans and CPUs at full load."""
+        return floor_watts(self.parts(), self.chassis)
+
+    @property
+    def highest_watts(self) -> int:
+        """Maximum node draw, ignoring this agent's claims."""
+        free = tuple(self._part(entry, is_free=True) for entry in self._ranges.values())
+        return maximum_watts(free, self.chassis)
+
+    @property
+    def in_force_watts(self) -> int | None:
+        """The cap that current device limits enforce; None if any limit is unknown."""
+        limits_watts = 0
+        for limits in self._ranges.values():  # as `bound_watts`; `parts` is too slow for each poll
+            if not self._is_settable(limits):
+                limits_watts += self._part(limits).range.maximum_watts
+            elif (watts := self.upper_bound_watts(limits.device)) is None:
+                return None
+            else:
+                limits_watts += watts
+        if self.unbounded:
+            return None
+        chassis = self.chassis
+        bound = chassis.inlet_watts(chassis.rest_watts + limits_watts)
+        return bound if self.cap_watts is None else max(bound, self.cap_watts)
+
+    @property
+    def is_within_bounds(self) -> bool:
+        """Whether the limits are this agent's, and meet the node's cap and every claim."""
+        if self.cap_watts is None or self.in_force_watts != self.cap_watts:
+            return False
+        return all(
+            (self.pending_lower_watts(device) or self.upper_bound_watts(device) or 0)
+            <= min(
+                self._allowed(entry).maximum_watts, self.external_writers.ours_watts(device) or 0
+            )
+            for device, entry in self._ranges.items()
+            if not self._is_locked(entry)
+        )
+
+    @property
+    def is_held_above(self) -> bool:
+        """Whether an external writer holds devices too high for the others to compensate."""
+        given_up = any(map(self.external_writers.is_given_up, self._ranges))
+        return given_up and self.cap_watts is not None and self.lowest_watts > self.cap_watts
+
+    def drawn_watts(self, now: float) -> int | None:
+        """Bound the draw, counting noncompliant devices as measured; None if all comply."""
+        drawn = {device: self.draws.compliance.drawn_watts(device, now) for device in self._ranges}
+        if not any(drawn.values()):
+            return None
+        counted = tuple(
+            replace(part, enforced_watts=max(part.enforced_watts, drawn[part.range.device] or 0))
+            if part.enforced_watts is not None
+            else part
+            for part in self.parts()
+        )
+        return bound_watts(counted, self.chassis)
+
+    @property
+    def is_draw_measured(self) -> bool:
+        """Whether a reading confirms that every device respects its current limit."""
+        return bool(self._ranges) and all(map(self.draws.compliance.is_measured, self._ranges))
+
+    def seen(self, limits: Iterable[EnforcedLimit], now: float) -> tuple[Finding, ...]:
+        """Record polled limits and return new findings about external writers."""
+        known = [
+            self._with_throttle_flag(entry) for entry in limits if entry.device in self._ranges
+        ]
+        for entry in known:
+            self._note_current(entry.device, now)
+            if was_lowered_unconfirmed(self._limits.get(entry.device), entry):
+                self.lowered_seconds = now
+            self._limits[entry.device] = entry
+            if watts := entry.requested_watts or entry.enforced_watts:
+                self._lowest_known_watts[entry.device] = watts
+            self._uncapped_load.record_module(entry)
+            if self.originals and entry.enforced_watts is not None:
+                requested = entry.requested_watts or entry.enforced_watts
+                self.originals.seen(self._ranges[entry.device], requested, now)
+            reductions = self._reductions.pop(entry.device, None)
+            if reductions and self.pending_lower_watts(entry.device):
+                shows = entry.shows_watts or 0
+                self._reductions[entry.device] = [one for one in reductions if one[1] < shows]
+            minimum = self._ranges[entry.device].minimum_watts
+            self.draws.compliance.limited(entry.device, entry.shows_watts, now, minimum)
+            self.draws.compliance.averaged(entry.device, entry.mean_draw_watts, now)
+        self.draws.seen(known, now)
+        return self.external_writers.detect(known, now)
+
+    def _with_throttle_flag(self, poll: EnforcedLimit) -> EnforcedLimit:
+        """Take a missing flag from telemetry: a job with gaps is throttled well below its limit."""
+        if poll.is_held_back is not None or 2 * (poll.draw_watts or 0) < (poll.enforced_watts or 0):
+            return poll
+        load = self.draws.snapshot_loads.get(poll.device)
+        return replace(poll, is_held_back=True) if load and load.is_capped else poll
+
+    def forget_timeouts(self) -> None:
+        """Stop reporting the writes that a busy driver left unanswered as refusals."""
+        self._refusals = {d: one for d, one in self._refusals.items() if not one.is_result_unknown}
+
+    def asked(self, limits: Iterable[Limit], now: float) -> None:
+        """Record limits about to be written. Raises count from this moment."""
+        for limit in limits:
+            self._note_peak(limit.device, limit.watts, now)
+            self._note_current(limit.device, now)
+            self.external_writers.asked(limit.device, limit.watts)
+            if self.originals:
+                self.originals.asked(limit.device, limit.watts)
+
+    def answered(self, outcomes: Iterable[LimitOutcome], now: float) -> None:
+        """Record the outcomes of a write."""
+        for outcome in outcomes:
+            device, before = outcome.device, self._limits.get(outcome.device)
+            shows = self.upper_bound_watts(device)
+            self._note_current(device, now)  # the old limit may have applied until now
+            is_raise = shows is not None and outcome.asked_watts > shows
+            if isinstance(outcome, LimitRefused):
+                self._refusals[device] = outcome
+                self._reductions.pop(device, None)
+                self.external_writers.refused(outcome)
+                if is_raise:
+                    self._raises.refused(device, now, is_postponed=outcome.is_postponed)
+                requested = None if before is None else before.requested_watts
+                known = self._lowest_known_watts.get(device, outcome.asked_watts)
+                self._lowest_known_watts[device] = min(known, outcome.asked_watts)
+            else:
+                self._refusals.pop(device, None)
+                is_lowering = shows is not None and outcome.asked_watts < shows
+                if is_raise or is_lowering:
+                    self.draws.settling.limited(
+                        device, outcome.asked_watts, is_lowering=is_lowering, now=now
+                    )
+                if is_lowering:
+                    self.lowered_seconds = now
+                self._note_accepted(device, outcome.asked_watts, is_lowering=is_lowering, now=now)
+                if is_raise:
+                    self._raises.took(device)
+                requested = self._lowest_known_watts[device] = outcome.asked_watts
+                self.external_writers.wrote(device, requested, now)
+            self._limits[device] = EnforcedLimit(
+                device=device, enforced_watts=outcome.enforced_watts, requested_watts=requested
+            )
+            self.draws.compliance.limited(device, self.upper_bound_watts(device), now)
+
+    def release(self) -> None:
+        """Forget external writes because an operator released the devices."""
+        for device in self._ranges:
+            self.external_writers.release(device)
+
+    def loaded(self, loads: Mapping[str, DeviceLoad], now: float) -> tuple[str, ...]:
+        """Record device loads and return new alarms for exceeded limits."""
+        return self.draws.loaded(loads, now)
+
+    @property
+    def devices_watts(self) -> float | None:
+        """Total device draw in the last snapshot; None if any is unknown."""
+        return self.draws.total_watts(self._ranges)
+
+    def parts(self) -> tuple[NodePart, ...]:
+        """Return the devices as input for `split`."""
+        return tuple(map(self._part, self._ranges.values()))
+
+    def original_watts(self, device: str) -> int | None:
+        """Return the limit that the device would have without this agent; None if unknown."""
+        return self.originals.watts(device) if self.originals else None
+
+    def _is_locked(self, limits: LimitRange) -> bool:
+        refused = self._refusals.get(limits.device)
+        return limits.kind == "cpu" and refused is not None and not refused.is_postponed
+
+    def _is_settable(self, limits: LimitRange) -> bool:
+        return not (self.external_writers.is_given_up(limits.device) or self._is_locked(limits))
+
+    def _part(
+        self, limits: LimitRange, *, is_free: bool = False, is_obeyed: bool = False
+    ) -> NodePart:
+        device = limits.device
+        curve = self.draws.curve(device)
+        is_locked = self._is_locked(limits)
+        demand = None if curve is None else curve.likely_watts
+        if (self.external_writers.is_given_up(device) and not is_obeyed) or is_locked:
+            found = max(limits.minimum_watts, self._enforced(device) or limits.maximum_watts)
+            raised = self.external_writers.raised_watts(device)  # may be set again at any moment
+            shows = self.upper_bound_watts(device) or limits.maximum_watts
+            most = limits.maximum_watts if is_locked else max(found, raised, shows)
+            counted = replace(limits, maximum_watts=max(limits.minimum_watts, most))
+            return NodePart(
+                range=counted, demand_watts=demand, is_settable=False, enforced_watts=found
+            )
+        allowed = self._allowed(limits, is_free=is_free)
+        if (lowest := self.draws.compliance.lowest_draw_watts(device)) is not None:
+            highest = max(lowest, allowed.maximum_watts)
+            allowed = replace(allowed, minimum_watts=lowest, maximum_watts=highest)
+        return NodePart(
+            range=allowed,
+            demand_watts=demand,
+            is_settable=True,
+            enforced_watts=self.upper_bound_watts(device),
+            weight=self.policy.weights.get(device, 1),
+            curve=curve,
+            requested_watts=self.pending_lower_watts(device),
+        )
+
+    def _allowed(self, limits: LimitRange, *, is_free: bool = False) -> LimitRange:
+        """Narrow a range to the lowest claim and the original limit."""
+        claims = self._claims_on(limits.device, is_free=is_free)
+        original = self.original_watts(limits.device)
+        may_exceed = self._may_exceed_originals and not self.policy.is_frozen
+        if original is not None and original < limits.maximum_watts and not (is_free or may_exceed):
+            claims.append(LimitClaim(source=ClaimSource.OTHER, watts=original))
+        if module_watts := self._uncapped_load.module_watts(
+            limits.device
+        ):  # a higher limit would be wasted
+            watts = max(module_watts, limits.minimum_watts)
+            claims.append(LimitClaim(source=ClaimSource.OTHER, watts=watts))
+        return narrow(limits, arbitrate(claims)) if claims else limits
+
+    def _claims_on(
+        self, device: str, *, is_free: bool = False, is_capped: bool = True
+    ) -> list[LimitClaim]:
+        """Return claims from this agent, external writers and the device's rejected raises.
+
+        A BMC enforces its own limit. Only a node cap follows it, to use the watts above elsewhere.
+        """
+        ours = () if is_free else self._claims.items()
+        claims = [claim for (_, claimed), claim in ours if claimed == device]
+        foreign = self._foreign_ceiling_watts(device)
+        if foreign and (is_capped or not self.external_writers.is_ceiling_out_of_band(device)):
+            claims.append(LimitClaim(source=ClaimSource.OTHER, watts=foreign))
+        if (
+            self._raises.is_refusing(device)
+            and (shows := self.upper_bound_watts(device)) is not None
+        ):
+            claims.append(LimitClaim(source=ClaimSource.DEVICE, watts=shows + TRY_WATTS))
+        return claims
+
+    def _foreign_ceiling_watts(self, device: str) -> int | None:
+        """Return the ceiling imposed by an external writer, if any.
+
+        For an out-of-band ceiling, request one watt more: the request bounds the device when the
+        ceiling is lifted, and the extra watt reveals that it was.
+        """
+        ceiling = self.external_writers.ceiling_watts(device)
+        if ceiling is None or not self.external_writers.is_ceiling_out_of_band(device):
+            return ceiling
+        return max(ceiling, self._ranges[device].minimum_watts) + TRY_WATTS
+
+    def _enforced(self, device: str) -> int | None:
+        limit = self._limits.get(device)
+        return None if limit is None else limit.enforced_watts
+
+    def upper_bound_watts(self, device: str) -> int | None:
+        """Return the higher of the enforced and pending limits, or None if unknown."""
+        limit = self._limits.get(device)
+        return None if limit is None else limit.shows_watts
+
+    def pending_lower_watts(self, device: str) -> int | None:
+        """Return a lower limit that the device has accepted but does not enforce yet."""
+        limit = self._limits.get(device)
+        if limit is None or limit.requested_watts is None or limit.enforced_watts is None:
+            return None
+        return limit.requested_watts if limit.requested_watts < limit.enforced_watts else None
+
+    def _note_accepted(self, device: str, watts: int, *, is_lowering: bool, now: float) -> None:
+        earlier = self._reductions.pop(device, [])
+        if is_lowering:
+            lower = [entry for entry in earlier if entry[1] >= watts]
+            self._reductions[device] = [*lower, (now + self.settle_seconds, watts)]
+
+    def _settling_watts(self, device: str, now: float) -> int | None:
+        """Return the accepted lower limit, unless the device is late in applying it."""
+        reductions = self._reductions.get(device)
+        return reductions[-1][1] if reductions and now <= reductions[0][0] else None
+
+    def _note_current(self, device: str, now: float) -> None:
+        """Count the current limit for one more settle time.
+
+        A limit settles from the write that replaced it, unless the read-back comes late.
+        """
+        self._note_peak(
+            device, self._settling_watts(device, now) or self.upper_bound_watts(device), now
+        )
+
+    def _note_peak(self, device: str, watts: int | None, now: float) -> None:
+        if watts is None:
+            watts = self._ranges[device].maximum_watts
+        retained = [
+            entry for entry in self._peaks.get(device, []) if entry[0] > now and entry[1] > watts
+        ]
+        self._peaks[device] = [*retained, (now + self.settle_seconds, watts)]
+
+    def _peak(self, device: str, now: float) -> int:
+        """Return the highest limit that may still affect the draw."""
+        shows = self.upper_bound_watts(device)
+        if shows is None:
+            shows = self._ranges[device].maximum_watts
+        shows = max(shows, self.draws.compliance.lowest_draw_watts(device) or 0)
+        return max([shows, *(watts for until, watts in self._peaks.get(device, []) if until > now)])

@@ -1,0 +1,100 @@
+"""Explains each device's limit: who set it, and what holds it there. No I/O."""
+
+from cluster.base.structs import dataclass
+from esnode.power.measure.demand.serving_reserve import ReserveView
+from esnode.power.plan._device_states import DeviceStates
+from esnode.power.plan.arbiter import arbitrate
+from esnode.readings.limits import LimitRange
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class DeviceView:
+    """A device's power limit and draw, for display."""
+
+    range: LimitRange
+    enforced_watts: int | None
+    draw_watts: float | None
+    set_by: str
+    """``esnode``, ``other``, ``default``, or ``unknown`` if the limit is unreadable."""
+    is_given_up: bool
+    is_refusing: bool
+    """The device rejects raises, so its unused power goes to other devices."""
+    refusal: str
+    limited_by: str | None = None
+    """The source of the claim that determines the limit; None if no claim does."""
+    held_by: str | None = None
+    """``budget``, ``bmc``, ``module``, ``site``, ``vendor`` or a claim's source, if known."""
+    original_watts: int | None = None
+    lowest_draw_watts: int | None = None
+    """The draw at which the device counts because it cannot reach its lowest limit."""
+    reserve: ReserveView | None = None
+
+
+class DeviceViews(DeviceStates):
+    """Read-only descriptions of the devices' state."""
+
+    def views(self) -> tuple[DeviceView, ...]:
+        """Return the devices' state for display."""
+        return tuple(
+            DeviceView(
+                range=limits,
+                enforced_watts=self._enforced(device),
+                draw_watts=None if (load := self.draws.newest(device)) is None else load.draw_watts,
+                set_by=self._set_by(device),
+                limited_by=self._limited_by(device),
+                held_by=self._held_by(device),
+                original_watts=self.original_watts(device),
+                lowest_draw_watts=self.draws.compliance.lowest_draw_watts(device),
+                reserve=one.view if (one := self.draws.reserves.get(device)) else None,
+                is_given_up=self.external_writers.is_given_up(device),
+                is_refusing=self._raises.is_refusing(device),
+                refusal=self._refusals[device].reason if device in self._refusals else "",
+            )
+            for device, limits in self._ranges.items()
+        )
+
+    def limit_source(self, device: str) -> str:
+        """Return what determines a limit: ``rack``, or the name of a `ClaimSource`."""
+        if device not in self._ranges or self._set_by(device) != "esnode":
+            return "other"
+        claim = self.lowest_claim(device)
+        if claim and self.cap_watts is None:
+            return claim.source.text
+        return self._limited_by(device) or "rack"
+
+    def _limited_by(self, device: str) -> str | None:
+        claim, enforced = arbitrate(self._claims_on(device)), self._enforced(device)
+        return claim.source.text if claim and enforced and claim.watts <= enforced else None
+
+    def _held_by(self, device: str) -> str | None:
+        limit, limits = self._limits.get(device), self._ranges[device]
+        if limit is None or limit.enforced_watts is None:
+            return None
+        enforced, writers = limit.enforced_watts, self.external_writers
+        is_known = writers.ours_watts(device) is None or writers.ceiling_watts(device) == enforced
+        if enforced < (limit.requested_watts or 0) and is_known:  # else a raise is on its way
+            return "bmc"
+        claim = self.lowest_claim(device)
+        if claim and claim.watts <= enforced:
+            return claim.source.text
+        if (self._uncapped_load.module_watts(device) or enforced + 1) <= enforced:
+            return "module"
+        original = self.original_watts(device) or limits.maximum_watts
+        if enforced != original and not writers.is_given_up(device):
+            return None if self.cap_watts is None else "budget"
+        return "vendor" if enforced == (limits.default_watts or limits.maximum_watts) else "site"
+
+    def _set_by(self, device: str) -> str:
+        limit, limits = self._limits.get(device), self._ranges[device]
+        if limit is None or limit.enforced_watts is None:
+            return "unknown"
+        is_others = self.external_writers.is_given_up(
+            device
+        ) or self.external_writers.ceiling_watts(device)
+        is_others = is_others or self._held_by(device) == "site"
+        if not is_others and self.external_writers.ours_watts(device) in (
+            limit.enforced_watts,
+            limit.requested_watts,  # still being applied
+        ):
+            return "esnode"
+        return "default" if limit.enforced_watts == limits.default_watts else "other"

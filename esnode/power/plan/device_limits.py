@@ -1,0 +1,211 @@
+"""Decides each device's power limit under the node's cap, and which writes are safe now. No I/O.
+
+Invariant: the cap reported as enforced bounds the combined draw, even while limits change. Each
+device counts at its highest limit within the last settle time, and a raise must fit under the cap
+on that basis, so it waits for other devices' reductions to settle. Limits that use only part of the
+cap are reported as the whole cap.
+"""
+
+from functools import lru_cache
+
+from cluster.base.structs import replace
+from esnode.power.measure.supply import Efficiency
+from esnode.power.measure.uncapped_bound import (
+    EFFICIENCY,
+)
+from esnode.power.plan._device_views import DeviceViews
+from esnode.power.plan.arbiter import ClaimSource, LimitClaim, arbitrate, narrow
+from esnode.power.plan.external_writers import SETTLE_SECONDS, ExternalWriters
+from esnode.power.plan.rejected_raises import TRY_WATTS
+from esnode.power.plan.split import (
+    NodePart,
+    split,
+    split_equally,
+)
+from esnode.readings.limits import Limit
+
+_STEP_WATTS_MIN = 25
+"""The smallest partial raise that is worth a write."""
+
+
+class PowerDevices(DeviceViews):
+    """Plans the limits of all power-limited devices on this node."""
+
+    def __init__(
+        self,
+        *,
+        settle_seconds: float,
+        rest_watts: int | None,
+        efficiency: Efficiency = EFFICIENCY,
+        may_exceed_originals: bool = False,
+    ) -> None:
+        """`rest_watts` is the configured maximum uncapped load, if any."""
+        writers = ExternalWriters(settle_seconds=max(settle_seconds, SETTLE_SECONDS))
+        super().__init__(
+            settle_seconds,
+            rest_watts,
+            efficiency,
+            writers,
+            may_exceed_originals=may_exceed_originals,
+        )
+        self._cached_split = lru_cache(maxsize=1)(split)
+        """`split` depends only on its immutable arguments, which repeat under a steady load."""
+        self.is_raise_waiting = False
+        """A raise is waiting for another device to settle."""
+        self.probe: tuple[str, float] | None = None
+        """Unused; kept for compatibility."""
+
+    def plan(self, now: float, *, can_raise: bool = True) -> tuple[Limit, ...]:
+        """Return the limits that can safely be written now to approach the cap."""
+        self.is_raise_waiting = False
+        if self.cap_watts is None:
+            return self._claimed(now)
+        cap_watts = min(self.cap_watts, self.lowest_watts) if self.unbounded else self.cap_watts
+        parts, chassis = self.parts(), self.chassis
+        if not can_raise and not self.is_within_bounds:  # lower no more than the cap needs
+            parts = tuple(map(_without_raise, parts))
+        settable = [part for part in parts if part.is_settable]
+        room = (
+            chassis.allowed_load_watts(cap_watts)
+            - chassis.rest_watts
+            - sum(part.range.maximum_watts for part in parts if not part.is_settable)
+            - sum(self._peak(part.range.device, now) for part in settable)
+        )
+        targets: list[Limit] = []
+        raises: list[Limit] = []
+        for part, limit in zip(settable, self._split(cap_watts, parts), strict=True):
+            shows, limit = self.upper_bound_watts(limit.device), self._to_write(limit)
+            if shows is not None and limit.watts >= shows:
+                if self._raises.is_resting(limit.device, now):
+                    continue
+                if self._raises.is_to_try(limit.device, now):  # bypass the deadband
+                    limit = replace(limit, watts=min(shows + TRY_WATTS, part.range.maximum_watts))
+                    limit = self._to_write(limit)
+            if shows is None:
+                targets.append(self._set_unseen(limit, room + self._peak(limit.device, now)))
+            elif limit.watts == self._settling_watts(limit.device, now):
+                continue  # already accepted
+            elif limit.watts < shows or (
+                limit.watts == shows
+                and (self._settling_watts(limit.device, now) or self._is_unowned(limit))
+            ):
+                targets.append(limit)
+            elif limit.watts > shows:
+                raises.append(limit)
+        return (*targets, *self._fit(raises, room, now), *self._lowered_again(cap_watts))
+
+    def _split(self, cap_watts: int, parts: tuple[NodePart, ...]) -> tuple[Limit, ...]:
+        if not self.policy.is_frozen:
+            return self._cached_split(cap_watts, parts, self.chassis)
+        highest = {device: entry.maximum_watts for device, entry in self._ranges.items()}
+        return split_equally(cap_watts, parts, self.chassis, highest)
+
+    def test_reductions(self) -> tuple[Limit, ...]:
+        """Return limits one watt below the lowest of the current, pending and claimed ones."""
+        limits = []
+        for part in self.parts():
+            if part.is_settable and part.enforced_watts:
+                watts = min(part.requested_watts or part.enforced_watts, part.range.maximum_watts)
+                watts = max(part.range.minimum_watts, watts - 1)
+                limits.append(self._to_write(Limit(device=part.range.device, watts=watts)))
+        return tuple(limits)
+
+    def restored_limits(self) -> tuple[Limit, ...]:
+        """Return the limits that end a node cap: the originals, unless a claim is lower."""
+        limits = []
+        for device, entry in self._ranges.items():
+            original = self.original_watts(device) or entry.default_watts or entry.maximum_watts
+            claims = (claim.watts for claim in self._lasting_claims(device))
+            watts = min(original, entry.maximum_watts, *claims)
+            if self._is_settable(entry) and watts >= entry.minimum_watts:
+                limits.append(Limit(device=device, watts=watts))
+        return tuple(limits)
+
+    def _is_unowned(self, limit: Limit) -> bool:
+        """Whether another program set this limit, so that it must be rewritten to be watched."""
+        ours = self.external_writers.ours_watts(limit.device)
+        is_writable = limit.watts >= self._ranges[limit.device].minimum_watts
+        return is_writable and (ours is None or ours < limit.watts)
+
+    def _to_write(self, limit: Limit) -> Limit:
+        """Keep a device that cannot draw less than its part at its minimum, to notice a change."""
+        if limit.watts > (self.draws.compliance.lowest_draw_watts(limit.device) or 0):
+            return limit
+        return replace(limit, watts=self._allowed(self._ranges[limit.device]).minimum_watts)
+
+    def _fit(self, raises: list[Limit], room_watts: int, now: float) -> list[Limit]:
+        """Scale raises to the watts that have settled, so that a job's GPUs rise together."""
+        peaks = [self._peak(limit.device, now) for limit in raises]
+        extras = [max(0, limit.watts - peak) for limit, peak in zip(raises, peaks, strict=True)]
+        if sum(extras) <= room_watts or not raises:
+            return raises
+        self.is_raise_waiting = True
+        if room_watts < 0:  # not even within a device's own peak: others may be at theirs
+            return []
+        scaled = (
+            replace(limit, watts=min(limit.watts, peak + extra * room_watts // sum(extras)))
+            for limit, peak, extra in zip(raises, peaks, extras, strict=True)
+        )
+        return [
+            limit
+            for limit, full in zip(scaled, raises, strict=True)
+            if limit == full
+            or limit.watts - (self.upper_bound_watts(limit.device) or 0) >= _STEP_WATTS_MIN
+        ]
+
+    def _set_unseen(self, limit: Limit, room_watts: int) -> Limit:
+        """For an unreadable device, exceed our last limit only if there is headroom."""
+        ours = (
+            self.external_writers.ours_watts(limit.device)
+            or self._ranges[limit.device].minimum_watts
+        )
+        ours = min(ours, self._lowest_known_watts.get(limit.device, ours))  # a failed write applied
+        lowest = self._ranges[limit.device].minimum_watts
+        return replace(limit, watts=min(limit.watts, max(ours, room_watts, lowest)))
+
+    def _lowered_again(self, cap_watts: int) -> list[Limit]:
+        """Return the periodic reductions due for contested devices, at their normal split."""
+        if not any(map(self.external_writers.is_to_lower, self._ranges)):
+            return []
+        free = tuple(self._part(entry, is_obeyed=True) for entry in self._ranges.values())
+        return [
+            limit
+            for limit in map(self._to_write, self._split(cap_watts, free))
+            if self.external_writers.is_to_lower(limit.device)
+            and limit.watts < (self.upper_bound_watts(limit.device) or 0)
+        ]
+
+    def _claimed(self, now: float) -> tuple[Limit, ...]:
+        """Return limits for claimed devices only, for use without a node cap."""
+        targets: list[Limit] = []
+        for device in dict.fromkeys(device for _, device in self._claims):
+            limits, claim = (
+                self._ranges.get(device),
+                arbitrate(self._claims_on(device, is_capped=False)),
+            )
+            if limits is None or claim is None:
+                continue
+            watts = min(max(claim.watts, limits.minimum_watts), limits.maximum_watts)
+            shows = self.upper_bound_watts(device)
+            is_raise = shows is not None and watts > shows
+            if self.external_writers.is_given_up(device) and (
+                is_raise or not self.external_writers.is_to_lower(device)
+            ):
+                continue
+            if watts == shows and self.external_writers.ours_watts(device) is not None:
+                continue  # skip only limits we wrote, so that external changes are detected
+            if not (is_raise and self._raises.is_resting(device, now)):
+                targets.append(Limit(device=device, watts=watts))
+        return tuple(targets)
+
+    def _lasting_claims(self, device: str) -> list[LimitClaim]:
+        claims = self._claims_on(device, is_capped=False)
+        return [claim for claim in claims if claim.source is not ClaimSource.DEVICE]
+
+
+def _without_raise(part: NodePart) -> NodePart:
+    watts = part.requested_watts or part.enforced_watts
+    if watts is None or not part.is_settable:
+        return part
+    claim = LimitClaim(source=ClaimSource.DEVICE, watts=max(watts, part.range.minimum_watts))
+    return replace(part, range=narrow(part.range, claim))

@@ -1,0 +1,159 @@
+"""Turns the devices' demand forecasts into the node's report to its rack.
+
+The rack divides power in proportion to each node's gain, up to its demand. Every node values watts
+alike, so the result approximates a split of the whole rack's power over all its devices.
+"""
+
+from collections.abc import Callable, Iterable, Mapping
+from math import ceil, exp, inf
+from typing import Protocol
+
+from cluster.rack.rows import GAIN_RATIO_MIN, PowerDemand
+from esnode.power.measure.demand._gpu_uses import gpu_uses, model_digest
+from esnode.power.measure.demand.forecast import marginal_value
+from esnode.power.measure.snapshot_loads import NodeDraw, device_loads, gpus_without_limit
+from esnode.power.plan.device_limits import PowerDevices
+from esnode.power.plan.draw_feedback import NodeDrawTracker
+from esnode.power.plan.split import NodePart, limit_at_value, maximum_watts
+from esnode.readings.snapshot import Snapshot
+
+_LEVEL_SECONDS = 4.0
+_LEVEL_RATIO_MIN = 0.15
+"""Near the lowest limits, the gain would be a ratio of two tiny numbers."""
+_CHANGE_RATIO = 0.025
+
+
+class _SchedulerHooks(Protocol):
+    def power_class(self) -> tuple[int, str]: ...
+    def gpu_gangs(self) -> Mapping[str, str] | None: ...
+
+
+class NodeDemandEstimator:
+    """Tracks the node's draw and estimates its demand."""
+
+    def __init__(self, priority: int = 1, promised_watts: Callable[[], int] = lambda: 0) -> None:
+        self.power_class: Callable[[], tuple[int, str]] = lambda: (priority, "")
+        """Returns the node's priority and gang. Must not block."""
+        self.gpu_gangs: Callable[[], Mapping[str, str] | None] = lambda: None
+        """Returns the gang of each GPU in one; None if the node's gang has all. Must not block."""
+        self._level: tuple[float, float] | None = None
+        self._reported = (0, 1.0)
+        """The last demand and gain."""
+        self._gpu_model = ""
+        self.tracker = NodeDrawTracker()
+        self.promised_watts = promised_watts
+        """Power reserved for jobs above the devices' minimum limits."""
+        self.draw = NodeDraw(watts=None, source="", is_estimated=True)
+
+    def attach_jobs(self, promised_watts: Callable[[], int]) -> None:
+        """Include the power that this agent's jobs have reserved."""
+        self.promised_watts = promised_watts
+
+    def attach_scheduler(self, scheduler: _SchedulerHooks) -> None:
+        """Take the node's priority and gangs from Slurm or Kubernetes."""
+        self.power_class, self.gpu_gangs = scheduler.power_class, scheduler.gpu_gangs
+
+    def take(
+        self, snapshot: Snapshot, devices: PowerDevices, *, is_settled: bool, now: float
+    ) -> tuple[str, ...]:
+        """Process a snapshot and return new alarms for devices that exceed their limits.
+
+        `is_settled` means that the cap has been enforced for the settle time.
+        """
+        devices.saw_gpus(gpus_without_limit(snapshot))
+        _, gang = self.power_class()
+        if (gangs := self.gpu_gangs()) is None:
+            gangs = {gpu.uuid: gang for gpu in snapshot.gpus if gang}
+        devices.draws.set_uses(gpu_uses(snapshot, gangs))
+        self._gpu_model = gang and model_digest(snapshot)
+        lines = devices.loaded(device_loads(snapshot), now)
+        self.draw = self.tracker.observe(snapshot, devices, is_settled=is_settled, now=now)
+        return lines
+
+    def wants(
+        self,
+        devices: PowerDevices,
+        floor_watts: int,
+        *,
+        is_short: bool = False,
+        now: float,
+        fair_watts: float | None = None,
+    ) -> PowerDemand:
+        """Return the demand to report to the rack, in watts above the slot's floor.
+
+        `fair_watts` is what a fully busy node would get; None if power is not scarce. The gain is
+        the part of that which pays on this node. `is_short` is no longer used.
+        """
+        parts, chassis = devices.parts(), devices.chassis
+        maximum = max(0, maximum_watts(parts, chassis) - floor_watts)  # under current claims
+
+        def above_floor(limits: Iterable[float]) -> float:
+            cap_watts = chassis.efficiency.wall_watts(sum(limits) + chassis.rest_watts)
+            return min(maximum, max(0.0, cap_watts - floor_watts))
+
+        level = self._smooth_level(1.0 if fair_watts is None else fair_watts / (maximum or 1), now)
+        lowest = sum(limit_at_value(part, marginal_value(0.0)) for part in parts)
+        highest = sum(part.range.maximum_watts for part in parts)
+        busy = lowest + level * (highest - lowest)
+        # Curves span a device's whole range, also where a claim or the site holds it lower.
+        whole = sum(
+            part.curve.limits_watts[-1] if part.curve else part.range.maximum_watts
+            for part in parts
+        )
+        value = marginal_value(busy / (max(whole, highest) or 1))
+        paying = above_floor(limit_at_value(part, value) for part in parts)
+        likely = above_floor(map(_likely_watts, parts))
+        gain = min(1.0, paying / (above_floor((busy,)) or 1.0))
+        wanted = max(likely, paying)
+        if any(part.curve and part.curve.reserve_watts for part in parts):
+            certain = above_floor(_certain_watts(part, value) for part in parts)
+            if paying <= certain + 1:  # a gain would follow the fair level, and lag behind it
+                wanted, gain = certain, 1.0
+        demand, gain = self._steady(wanted, gain, maximum)
+        promised = self.promised_watts()
+        minimum = min(maximum, max(0, devices.lowest_watts + promised - floor_watts))
+        priority, gang = self.power_class()
+        is_balanced = gang and self._gpu_model and not devices.draws.reserves
+        return PowerDemand(
+            demand_watts=max(demand, minimum) if promised else demand,
+            minimum_watts=minimum,
+            maximum_watts=maximum,
+            priority=priority,
+            gain_ratio=gain,
+            gang=gang,
+            gpu_model=gang and self._gpu_model,
+            need_watts=devices.draws.lockstep.need_watts if is_balanced else None,
+        )
+
+    def _smooth_level(self, ratio: float, now: float) -> float:
+        """Average the fair allocation, as a fraction of the range: it depends on reported gains."""
+        ratio = min(1.0, max(_LEVEL_RATIO_MIN, ratio))
+        before, at = self._level or (ratio, now)
+        self._level = (ratio + (before - ratio) * exp((at - now) / _LEVEL_SECONDS), now)
+        return self._level[0]
+
+    def _steady(self, demand_watts: float, gain: float, maximum: int) -> tuple[int, float]:
+        """Keep the last reported values until they change notably or reach an end of the range."""
+        demand, gain = ceil(demand_watts), 1.0 if gain > 1 - _CHANGE_RATIO else round(gain, 2)
+        old_demand, old_gain = self._reported
+        if 0 < demand < maximum and abs(demand - old_demand) < _CHANGE_RATIO * maximum:
+            demand = min(old_demand, maximum)
+        if gain < 1.0 and abs(gain - old_gain) < 2 * _CHANGE_RATIO:
+            gain = old_gain
+        self._reported = demand, max(GAIN_RATIO_MIN, gain)
+        return self._reported
+
+
+def _certain_watts(part: NodePart, value: float) -> float:
+    """Return a device's reserve, or else its demand if the fair level meets that."""
+    lowest = limit_at_value(part, inf)
+    if part.curve and part.curve.reserve_watts:
+        return min(max(part.curve.reserve_watts, lowest), part.range.maximum_watts)
+    paying = limit_at_value(part, value)
+    return paying if paying >= (1 - _CHANGE_RATIO) * _likely_watts(part) else lowest
+
+
+def _likely_watts(part: NodePart) -> float:
+    if part.demand_watts is None or not part.is_settable:
+        return part.range.maximum_watts
+    return min(max(part.demand_watts, part.range.minimum_watts), part.range.maximum_watts)

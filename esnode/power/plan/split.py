@@ -1,0 +1,242 @@
+"""Converts between a node cap and device power limits.
+
+A cap is in whole watts at the inlet. It covers the limits of settable devices, the maximum of other
+devices, uncapped load (fans, NICs, memory, drives) and power supply losses.
+
+Every device gets its minimum. Further watts go where the forecast values them most, and the rest
+is burst headroom. Devices of different priority, or without any forecast, rise to their demand by
+weighted max-min fairness instead. The total never exceeds a cap of at least `floor_watts`.
+Changes below `DEADBAND_RATIO` of the range are skipped unless the cap needs them.
+"""
+
+from bisect import bisect_right
+from collections.abc import Mapping, Sequence
+
+from cluster.base.structs import dataclass
+from esnode.power.measure.demand.forecast import DemandCurve, marginal_value
+from esnode.power.measure.supply import Chassis, round_up
+from esnode.readings.limits import Limit, LimitRange
+
+DEADBAND_RATIO = 0.03
+"""Fraction of a device's range: 15 W for 200 to 700 W. Demand jitters every second, and writing
+eight limits blocks the driver for 160 ms.
+"""
+
+_LEVELS_PER_WATT = 1000
+"""Resolution of the water-level search; the remainder is distributed watt by watt."""
+_VALUE_BISECTIONS = 12
+_FINE_DEADBAND_RATIO = 0.006
+"""Applies once any limit must change, so that the GPUs of one job keep equal limits."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class NodePart:
+    """One device, as input to `split`."""
+
+    range: LimitRange
+    demand_watts: float | None
+    """Unthrottled draw. None (unknown) is treated as the maximum."""
+    is_settable: bool
+    """If False, the device counts at the maximum of its range."""
+    enforced_watts: int | None
+    """None if unknown."""
+    weight: int = 1
+    """Relative share under contention."""
+    curve: DemandCurve | None = None
+    """The demand forecast; None without readings."""
+    requested_watts: int | None = None
+    """A lower limit that the device has accepted but does not enforce yet."""
+
+
+def bound_watts(parts: Sequence[NodePart], chassis: Chassis) -> int | None:
+    """Return the maximum inlet draw under current limits; None if a settable one is unknown."""
+    load = chassis.rest_watts
+    for part in parts:
+        if not part.is_settable:
+            load += part.range.maximum_watts
+        elif part.enforced_watts is None:
+            return None
+        else:
+            load += part.enforced_watts
+    return chassis.inlet_watts(load)
+
+
+def floor_watts(parts: Sequence[NodePart], chassis: Chassis) -> int:
+    """Return the lowest enforceable cap, with every settable device at its minimum."""
+    load = chassis.rest_watts + sum(_lowest(part) for part in parts)
+    return chassis.inlet_watts(load)
+
+
+def maximum_watts(parts: Sequence[NodePart], chassis: Chassis) -> int:
+    """Return the inlet draw with every device at its maximum."""
+    load = chassis.rest_watts + sum(part.range.maximum_watts for part in parts)
+    return chassis.inlet_watts(load)
+
+
+def split(cap_watts: int, parts: Sequence[NodePart], chassis: Chassis) -> tuple[Limit, ...]:
+    """Divide the cap into one limit per settable device, in input order.
+
+    Below `floor_watts`, every device gets its minimum; the caller must detect the unmet cap.
+    """
+    settable = [part for part in parts if part.is_settable]
+    static = sum(part.range.maximum_watts for part in parts if not part.is_settable)
+    load = chassis.allowed_load_watts(cap_watts)
+    available = load - chassis.rest_watts - static
+    lowest = [_lowest(part) for part in settable]
+    weights = [part.weight for part in settable]
+    is_by_value = len(set(weights)) == 1 and any(part.curve for part in settable)
+    demand = _by_value(available, settable) if is_by_value else list(map(_needed, settable))
+    needed = _fill(available, lowest, demand, weights)
+    targets = _fill(available, needed, [part.range.maximum_watts for part in settable], weights)
+    watts = _apply_deadband(available, settable, targets, DEADBAND_RATIO)
+    if is_by_value and (watts != list(map(_current, settable)) or _is_off(settable, targets)):
+        watts = _apply_deadband(available, settable, targets, _FINE_DEADBAND_RATIO)
+    return tuple(
+        Limit(device=part.range.device, watts=part_watts)
+        for part, part_watts in zip(settable, watts, strict=True)
+    )
+
+
+def split_equally(
+    cap_watts: int, parts: Sequence[NodePart], chassis: Chassis, highest_watts: Mapping[str, int]
+) -> tuple[Limit, ...]:
+    """Like `split`, but give all devices one limit, whatever their demand.
+
+    `highest_watts` has the hardware's maxima. What a claim withholds below them stays unused, so
+    that one device's claim never changes the limit of another.
+    """
+    settable = [part.range for part in parts if part.is_settable]
+    static = sum(part.range.maximum_watts for part in parts if not part.is_settable)
+    available = chassis.allowed_load_watts(cap_watts) - chassis.rest_watts - static
+
+    def total(level: int) -> int:
+        return sum(
+            max(one.minimum_watts, min(level, highest_watts[one.device])) for one in settable
+        )
+
+    levels = range(max(highest_watts.values(), default=0) + 1)
+    level = bisect_right(levels, available, key=total) - 1
+    return tuple(
+        Limit(device=one.device, watts=min(max(level, one.minimum_watts), one.maximum_watts))
+        for one in settable
+    )
+
+
+def limit_at_value(part: NodePart, value: float) -> float:
+    """Return the highest limit at which a watt is worth more than `value` to this device."""
+    if not part.is_settable:
+        return part.range.maximum_watts
+    lowest, highest = part.range.minimum_watts, part.range.maximum_watts
+    curve = part.curve or DemandCurve.saturated(lowest, highest)
+    return min(max(curve.watts_at(value), lowest), highest)
+
+
+def _by_value(available: int, parts: Sequence[NodePart]) -> list[int]:
+    """Return limits at which one more watt is worth the same to every device.
+
+    They are rounded up, and may slightly exceed `available`.
+    """
+    low, high = 0.0, 1.0
+    if sum(limit_at_value(part, 0.0) for part in parts) > available:
+        for _ in range(_VALUE_BISECTIONS):
+            middle = (low + high) / 2
+            if sum(limit_at_value(part, marginal_value(middle)) for part in parts) > available:
+                high = middle
+            else:
+                low = middle
+    return [round_up(limit_at_value(part, marginal_value(high))) for part in parts]
+
+
+def _is_off(parts: Sequence[NodePart], targets: Sequence[int]) -> bool:
+    """Whether differences within the deadband still cost speed.
+
+    They do if they leave part of the cap unused, or throttled devices unequal: the slowest device
+    paces a job.
+    """
+    errors = [
+        (target - (_current(part) or 0)) / max(1, part.range.maximum_watts - _lowest(part))
+        for part, target in zip(parts, targets, strict=True)
+    ]
+    throttled = [
+        error
+        for part, error in zip(parts, errors, strict=True)
+        if part.curve is not None
+        and (part.curve.probabilities[-1] == 1.0 or part.curve.reserve_watts)
+    ]
+    return bool(throttled) and (
+        sum(errors) > _FINE_DEADBAND_RATIO * len(parts)
+        or max(throttled) - min(throttled) > 2 * _FINE_DEADBAND_RATIO
+    )
+
+
+def _current(part: NodePart) -> int | None:
+    return part.requested_watts or part.enforced_watts
+
+
+def _lowest(part: NodePart) -> int:
+    return part.range.minimum_watts if part.is_settable else part.range.maximum_watts
+
+
+def _needed(part: NodePart) -> int:
+    if part.demand_watts is None:
+        return part.range.maximum_watts
+    demand = round_up(part.demand_watts)
+    return min(max(demand, part.range.minimum_watts), part.range.maximum_watts)
+
+
+def _fill(
+    available: int, lowest: Sequence[int], highest: Sequence[int], weights: Sequence[int]
+) -> list[int]:
+    """Water-fill until all devices reach `highest` or the available power runs out."""
+
+    def at(level: int) -> list[int]:
+        return [
+            min(max(level * weight // _LEVELS_PER_WATT, low), high)
+            for weight, low, high in zip(weights, lowest, highest, strict=True)
+        ]
+
+    if sum(highest) <= available:
+        return list(highest)
+    if sum(at(0)) >= available:
+        return at(0)
+    low, high = 0, _LEVELS_PER_WATT * max(highest, default=0)
+    while low < high:
+        middle = (low + high + 1) // 2
+        if sum(at(middle)) <= available:
+            low = middle
+        else:
+            high = middle - 1
+    filled = at(low)
+    left = available - sum(filled)
+    for index, most in enumerate(highest):
+        if left > 0 and filled[index] < most and at(low + 1)[index] > filled[index]:
+            filled[index] += 1
+            left -= 1
+    return filled
+
+
+def _apply_deadband(
+    available: int, parts: Sequence[NodePart], targets: Sequence[int], ratio: float
+) -> list[int]:
+    """Skip changes within the deadband where the cap allows."""
+    watts = [
+        target if (unchanged := _keepable(part, target, ratio)) is None else unchanged
+        for part, target in zip(parts, targets, strict=True)
+    ]
+    excess = sum(watts) - available
+    by_gain = sorted(range(len(parts)), key=lambda index: (targets[index] - watts[index], index))
+    for index in by_gain:
+        if excess <= 0 or watts[index] <= targets[index]:
+            break
+        excess -= watts[index] - targets[index]
+        watts[index] = targets[index]
+    return watts
+
+
+def _keepable(part: NodePart, target: int, ratio: float) -> int | None:
+    """Return the current limit if it is in range and within the deadband of the target."""
+    enforced, limits = _current(part), part.range
+    if enforced is None or not limits.minimum_watts <= enforced <= limits.maximum_watts:
+        return None
+    deadband = ratio * (limits.maximum_watts - limits.minimum_watts)
+    return enforced if abs(target - enforced) < deadband else None

@@ -1,0 +1,112 @@
+"""Sums node reports into a power domain's draw, for emergency throttling.
+
+Only the two live members with the lowest IDs do this, to limit duplicate emergency messages.
+"""
+
+from collections import defaultdict
+from collections.abc import Mapping
+
+from cluster.base.ids import NodeId
+from cluster.base.structs import replace
+from cluster.rack.domain_ids import is_rack_domain
+from cluster.rack.ledger.domain_config import DomainConfig
+from cluster.rack.ledger.nesting import contained_racks, rack_of_slot
+from cluster.rack.meter import (
+    AGE_SECONDS_MAX,
+    MeteredDraw,
+    MeterReading,
+    NodeDraw,
+    check_plausible,
+    sum_of_nodes,
+)
+from cluster.rack.rebalancing import ROW_ALIVE_SECONDS
+from cluster.rack.units import PowerDomainId
+from esnode.power.rack.rack_state import RackStateCache
+
+READERS = 2
+
+
+def rack_reading(
+    heard: RackStateCache,
+    currency: PowerDomainId,
+    own: NodeId,
+    now: float,
+    metered: MeteredDraw | None = None,
+) -> MeterReading | None:
+    """Return a domain's draw if this node is a designated reader and the sum is usable.
+
+    A domain above the rack also uses its racks' meters; `metered` is this rack's.
+    """
+    domain_id, rack_state = currency, heard
+    config = rack_state.domain_configs.get(domain_id)
+    if config is None or own not in _readers(rack_state, domain_id, now):
+        return None
+    meters = {}
+    if not is_rack_domain(domain_id):
+        meters = rack_state.remote_meters(now)
+        if metered is not None and metered.age_seconds <= AGE_SECONDS_MAX:
+            meters[rack_state.racks.get(own, "")] = metered
+        meters = {
+            rack: meters[rack] for rack in contained_racks(config, rack_state.racks) & set(meters)
+        }
+    reading = _sum(rack_state, config, meters, now)
+    return reading if reading.is_usable else None
+
+
+def _readers(rack_state: RackStateCache, domain_id: PowerDomainId, now: float) -> list[NodeId]:
+    live = (
+        node_id
+        for (value, node_id), fact in rack_state.rows(now).items()
+        if value == domain_id and fact.age_seconds <= ROW_ALIVE_SECONDS
+    )
+    return sorted(live)[:READERS]
+
+
+def _sum(
+    rack_state: RackStateCache, config: DomainConfig, meters: Mapping[str, MeteredDraw], now: float
+) -> MeterReading:
+    reports, rows = rack_state.peer_reports(now), rack_state.rows(now)
+    if not is_rack_domain(config.domain_id):
+        reports = {**rack_state.remote_reports(now), **reports}
+    draws: dict[str, list[NodeDraw]] = defaultdict(list)
+    static_watts: dict[str, int] = defaultdict(int)
+    most_watts = 0
+    for slot in config.slots:
+        report = None if slot.node_id is None else reports.get(slot.node_id)
+        rack = (slot.node_id and rack_state.racks.get(slot.node_id)) or rack_of_slot(slot.name)
+        most_watts += slot.floor_watts
+        if report is None:
+            static_watts[rack] += slot.floor_watts if slot.is_static else 0
+            continue
+        row = rows.get((config.domain_id, slot.node_id)) if slot.node_id is not None else None
+        most_watts += 0 if row is None else row.row.demand.maximum_watts
+        draws[rack].append(
+            NodeDraw(
+                watts=report.draw_watts,
+                age_seconds=None
+                if report.age_seconds is None
+                else report.age_seconds + report.reading_age_seconds,
+                is_estimated=report.is_draw_estimated,
+            )
+        )
+    total = sum_of_nodes(
+        (one for some in draws.values() for one in some), sum(static_watts.values())
+    )
+    total = check_plausible(total, most_watts=most_watts)
+    # A rack's meter also sees undeclared loads, and may include the static loads of no known rack.
+    unseen_watts = (
+        sum(
+            max(
+                0.0,
+                (meter.watts or 0.0)
+                - (sum_of_nodes(draws[rack], 0).watts or 0.0)
+                - static_watts[rack],
+            )
+            for rack, meter in meters.items()
+        )
+        - static_watts[""]
+    )
+    if unseen_watts <= 0 or total.watts is None:
+        return total
+    age_seconds = max(total.age_seconds, *(meter.age_seconds for meter in meters.values()))
+    return replace(total, watts=total.watts + unseen_watts, age_seconds=age_seconds)

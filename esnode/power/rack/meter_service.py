@@ -1,0 +1,216 @@
+"""The agent's meters: its own, and those that rack peers report."""
+
+import socket
+from collections.abc import Iterator, Mapping, Sequence
+from typing import TYPE_CHECKING
+
+import trio
+
+from cluster.base.ids import NodeId
+from cluster.base.structs import replace
+from cluster.node.host import ClusterHost
+from cluster.rack.domain_ids import rack_domain_id
+from cluster.rack.meter import MeterReport, MeterState
+from cluster.rack.model import NodeState
+from esnode.metrics.model import MeterStats
+from esnode.power.measure.external_meters.cluster_draw import cluster_watts
+from esnode.power.measure.external_meters.pue import compute_pue, sum_of_role
+from esnode.power.measure.external_meters.rack_total import (
+    RackNode,
+    RackTotal,
+    RackTotalTracker,
+    aged,
+)
+from esnode.power.rack.domain_draw import READERS
+from esnode.power.rack.rack_state import RackStateCache
+from esnode.power.report.domain_total import domain_total
+from esnode.readings.power import ChassisPowerReading
+from esnode.readings.sample import Reading, Sample
+from esnode.readings.snapshot import Snapshot
+
+if TYPE_CHECKING:
+    from cluster.rack.units import PowerDomainId
+    from esnode.power.measure.external_meters.poller import MeterPoller
+    from esnode.readings.meters import MeterStatus, Pue
+
+HELD = (
+    "the emergency throttle stays until the rack's meters work again; to release it without "
+    "them, set enabled = false in their [[drivers]] tables and reload the agents"
+)
+IGNORED = "not used: the reading does not fit this node; check the scale and list every feed"
+_SIMULATED = "not used: simulated hardware reports its own draw"
+NO_NODE_ID = NodeId(bytes(16))
+
+
+class MeterService:
+    """Runs the poller, and derives the rack total and PUE at each tick."""
+
+    def __init__(self) -> None:
+        self.local: tuple[MeterStatus, ...] = ()
+        self.reports: tuple[MeterReport, ...] = ()
+        self.domain_reports: tuple[MeterReport, ...] = ()
+        self.rack: RackTotal | None = None
+        self.domains: Mapping[PowerDomainId, RackTotal] = {}
+        """The totals of this node's rows and feeds that have their own meters."""
+        self._domain_trackers: dict[tuple[PowerDomainId, tuple[str, ...]], RackTotalTracker] = {}
+        self.pue: Pue | None = None
+        self._tables: Sequence[Mapping[str, object]] = ()
+        self._place = socket.gethostname().lower(), ""
+        """This node's name and rack, which select its tables."""
+        self._poller: MeterPoller | None = None
+        self._scope = trio.CancelScope()
+        self._tracker = RackTotalTracker(is_continuous=True)
+        self._lower_peers: list[RackNode] = []
+
+    def configure(self, tables: Sequence[Mapping[str, object]]) -> None:
+        """Start over with these tables, which also rereads secret files and certificates."""
+        self._tables, self._poller = tables, None
+        if tables:
+            from esnode.power.measure.external_meters.poller import MeterPoller
+
+            node, rack = self._place
+            self._poller = MeterPoller(tables, node=node, rack=rack, is_covered=self._is_covered)
+        self._scope.cancel()
+
+    async def run(self) -> None:
+        """Poll until cancelled."""
+        while True:
+            with trio.CancelScope() as self._scope:
+                if self._poller is not None:
+                    await self._poller.run()
+                await trio.sleep_forever()
+
+    def add_node_meter(self, reading: Reading, now: float) -> Reading:
+        """Refresh the local results, and add the sum of the node's meters to a reading."""
+        self.local = self._poller.statuses() if self._poller else ()
+        watts = sum_of_role(self.local, "node")
+        if not watts:  # a running node cannot draw 0 W
+            return reading
+        age = max(meter.age_seconds or 0.0 for meter in self.local if meter.role == "node")
+        sample = Sample(
+            value=ChassisPowerReading(power_watts=watts),
+            taken_at_seconds=now - age,
+            stale_after_seconds=max(
+                status.max_age_seconds for status in self.local if status.role == "node"
+            ),
+        )
+        return replace(reading, node_meter=sample)
+
+    def tick(
+        self, snapshot: Snapshot, host: ClusterHost | None, heard: RackStateCache, now: float
+    ) -> None:
+        """Update the rack total and PUE. After an exception they are unknown, never outdated."""
+        try:
+            self._update(snapshot, host, heard, now)
+        except Exception:
+            self.reports, self.domain_reports = (
+                tuple(replace(report, state=MeterState.STALE, watts=None) for report in reports)
+                for reports in (self.reports, self.domain_reports)
+            )
+            self.rack, self.pue = self.rack and _unknown(self.rack), None
+            self.domains = {key: _unknown(total) for key, total in self.domains.items()}
+            raise
+
+    def _update(
+        self, snapshot: Snapshot, host: ClusterHost | None, rack_state: RackStateCache, now: float
+    ) -> None:
+        identity = None if host is None else host.keys.identity
+        if identity is not None and self._place != (identity.name, identity.rack):
+            self._place = identity.name, identity.rack
+            self.configure(self._tables)
+        self.reports = self._poller.reports() if self._poller else ()
+        self.domain_reports = self._poller.reports("domain") if self._poller else ()
+        self._update_domains(rack_state, now)
+        if self._poller is None and not rack_state.has_meters:
+            self.rack, self.pue = None, None
+            return
+        self._mark_ignored_node_meters(snapshot)
+        name, rack = self._place
+        own_id = rack_state.own_id or NO_NODE_ID
+        nodes = rack_state.nodes(now)
+        own = self._own_state(snapshot, nodes.get(own_id))
+        nodes[own_id] = RackNode(name=name, state=own, age_seconds=0.0)
+        self._lower_peers = [node for node_id, node in nodes.items() if node_id < own_id]
+        config = rack_state.domain_configs.get(rack_domain_id(rack))
+        self.rack = self._tracker.update(nodes, config, now, name)
+        self.pue = compute_pue(self.local, lambda: cluster_watts(host, nodes.values(), self.rack))
+
+    def _update_domains(self, rack_state: RackStateCache, now: float) -> None:
+        configs = [config for config in rack_state.domain_configs.values() if config.meters]
+        reports = (
+            rack_state.remote_reports(now) | {**rack_state.peer_reports(now)} if configs else {}
+        )
+        before, self._domain_trackers, totals = self._domain_trackers, {}, {}
+        for config in configs:
+            key = config.domain_id, config.meters
+            tracker = before.get(key) or RackTotalTracker(is_continuous=True)
+            self._domain_trackers[key] = tracker
+            if total := domain_total(tracker, config, reports, now):
+                totals[config.domain_id] = total
+        self.domains = totals
+
+    def alarms(self, *, is_throttled: bool) -> Iterator[str]:
+        """Yield the ongoing alarms."""
+        if self.rack is not None and self.rack.state.is_fault:
+            yield f"the rack's metered draw is unknown: {self.rack.reason}"
+            if is_throttled:
+                yield HELD
+        for domain_id, total in self.domains.items():
+            if total.state.is_fault:
+                yield f"the metered draw of {domain_id} is unknown: {total.reason}"
+        for meter in self.local:
+            if meter.state.is_fault and meter.role not in ("rack", "domain", "sensor"):
+                yield f"{meter.role} meter {meter.id} failed: {meter.reason}"
+
+    def stats(self) -> MeterStats | None:
+        """Return the figures for `/metrics`, or None without meters."""
+        domains = tuple(_total_stats(key, total) for key, total in self.domains.items())
+        stats = (
+            _total_stats(rack_domain_id(self._place[1]), self.rack) if self.rack else MeterStats()
+        )
+        if not (self.rack or self.local or domains):
+            return None
+        return replace(stats, meters=self.local, pue=self.pue, domains=domains)
+
+    def _mark_ignored_node_meters(self, snapshot: Snapshot) -> None:
+        source = snapshot.power.node and snapshot.power.node.source
+        if source != "meter" and sum_of_role(self.local, "node") is not None:
+            reason = _SIMULATED if source == "simulated" else IGNORED
+            self.local = tuple(
+                replace(status, reason=reason) if status.role == "node" else status
+                for status in self.local
+            )
+
+    def _own_state(self, snapshot: Snapshot, gossiped: RackNode | None) -> NodeState:
+        draw = snapshot.power.node
+        return replace(
+            gossiped.state if gossiped else NodeState(agent_version=""),
+            power_draw_watts=draw.power_watts if draw else None,
+            is_power_draw_estimated=draw is not None and draw.is_estimated,
+            meters=self.reports,
+        )
+
+    def _is_covered(self, meter_id: str) -> bool:
+        """Whether enough peers with lower IDs read a meter. PDUs cannot serve a whole rack."""
+        readers = sum(
+            report.id == meter_id and aged(report, node).state is MeterState.OK
+            for node in self._lower_peers
+            for report in (*node.state.meters, *node.state.domain_meters)
+        )
+        return readers >= READERS
+
+
+def _unknown(total: RackTotal) -> RackTotal:
+    return replace(
+        total, state=MeterState.STALE, reason="internal error; see the agent's log",
+        watts=None, unaccounted_watts=None, lower_bound_watts=None,
+    )  # fmt: skip
+
+
+def _total_stats(domain_id: str, total: RackTotal) -> MeterStats:
+    return MeterStats(
+        currency=domain_id,
+        is_rack_up=total.state.is_up,
+        rack_watts=total.watts,
+        unaccounted_watts=None if total.nodes_missing_count else total.unaccounted_watts,
+    )

@@ -1,0 +1,323 @@
+"""The local view of rack power, maintained even if the node does not trade."""
+
+from collections.abc import Iterable, Mapping
+
+from cluster._compat import FieldAlias
+from cluster.base.ids import NodeId
+from cluster.base.structs import replace
+from cluster.gossip.effects import MemberStatus
+from cluster.gossip.view import MemberView
+from cluster.node.host import ClusterHost
+from cluster.node.member_state import state_of
+from cluster.rack.conditions import GATE_CLOSED_PREFIX, ConditionKind
+from cluster.rack.domain_ids import domain_argument, is_rack_domain
+from cluster.rack.ledger.domain_config import DomainConfig, domain_configs_of
+from cluster.rack.ledger.nesting import contained_racks
+from cluster.rack.ledger.rack_report import NodeLoad, RackReport
+from cluster.rack.limit_schedule import RackLimit, rack_limits
+from cluster.rack.meter import AGE_SECONDS_MAX, MeteredDraw
+from cluster.rack.model import NodeState
+from cluster.rack.rows import AccountReport
+from cluster.rack.units import Epoch, PowerDomainId
+from cluster.rack.wire import decode_meters, encode_meters
+from esnode.power.measure.external_meters.rack_total import RackNode
+from esnode.power.rack.node_racks import NodeRacks
+from esnode.power.rack.offline import OfflineHost
+from esnode.power.report.shadow import is_observing
+from esnode.power.report.status import PeerPowerReport, RowFact
+
+Rows = list[tuple[PowerDomainId, AccountReport]]
+
+
+class RackStateCache:
+    """Cache of the latest domain configurations, ledger rows and peer states."""
+
+    charters = FieldAlias[Mapping[PowerDomainId, DomainConfig]]("domain_configs")
+
+    def __init__(self) -> None:
+        self.domain_configs: Mapping[PowerDomainId, DomainConfig] = {}
+        """The rack's domain and any others that include this node or its rack."""
+        self.rack_config: DomainConfig | None = None
+        self.limits: tuple[RackLimit, ...] = ()
+        """The rack's temporary limits, including those that are over."""
+        self.domain_limits: Mapping[PowerDomainId, tuple[RackLimit, ...]] = {}
+        """The same for each domain in `domain_configs`."""
+        self.racks: Mapping[NodeId, str] = {}
+        """Each node's rack; empty while the cluster has only rack budgets."""
+        self._remote: dict[NodeId, tuple[str, NodeLoad, float]] = {}
+        """Name, load and its time, of the nodes that other racks have reported."""
+        self._remote_meters: dict[str, tuple[float, float]] = {}
+        self.removed: frozenset[PowerDomainId] = frozenset()
+        """The node's domains whose budget was removed, and those that
+        have released this node. Their ledgers are not used."""
+        self.readmitted: Mapping[PowerDomainId, Epoch] = {}
+        """The domains that this node has left and joined again, with the epoch of the join."""
+        self._rows: dict[tuple[PowerDomainId, NodeId], tuple[AccountReport, float]] = {}
+        self._rack_peers: dict[NodeId, tuple[str, NodeState, float]] = {}
+        self._states: dict[NodeId, bytes] = {}
+        """Raw peer states, to skip decoding unchanged ones."""
+        self._departed: set[NodeId] = set()
+        self._closed_gates: dict[NodeId, tuple[str, str]] = {}
+        """Name and reason of nodes that reported a closed gate while they could not gossip."""
+        self.own_id: NodeId | None = None
+
+    def read_domain_configs(
+        self, host: ClusterHost | OfflineHost, rack_currency: PowerDomainId
+    ) -> None:
+        """Rebuild the domain configurations from the operator log."""
+        identity, roster = host.keys.identity, host.peer.roster
+        configs = domain_configs_of(roster.log, include_removed=True)
+        is_flat = all(map(is_rack_domain, configs))
+        self.racks = {} if is_flat else NodeRacks(roster, configs.values())
+        own = {
+            domain_id: config
+            for domain_id, config in configs.items()
+            if domain_id == rack_currency
+            or identity.node_id in nodes_of(config)
+            or identity.rack in contained_racks(config, self.racks)
+        }
+        left = {key for key, config in own.items() if identity.node_id in config.released}
+        self.domain_configs = {
+            key: config
+            for key, config in own.items()
+            if not config.is_removed
+            and (key not in left or identity.rack in contained_racks(config, self.racks))
+        }
+        self.removed = frozenset(own.keys() - self.domain_configs.keys() | left)
+        self.readmitted = {
+            key: epoch
+            for key, config in self.domain_configs.items()
+            if (epoch := config.readmitted.get(identity.node_id))
+        }
+        # A row from before the removal would show an uncapped node as capped.
+        self._rows = {key: row for key, row in self._rows.items() if key[0] not in self.removed}
+        self.rack_config = self.domain_configs.get(rack_currency)
+        self.limits = rack_limits(roster.limit_log.limits, identity.rack)
+        self.domain_limits = {
+            domain_id: rack_limits(roster.limit_log.limits, domain_argument(domain_id))
+            for domain_id in self.domain_configs
+        }
+
+    def record_peer_states(self, host: ClusterHost, now: float) -> Rows:
+        """Record rack peers' states and return the ledger rows of those that changed."""
+        new: Rows = []
+        for member in host.rack_peers():
+            if member.status in (MemberStatus.LEFT, MemberStatus.REMOVED):
+                self._departed.add(member.node_id)
+            else:
+                self._departed.discard(member.node_id)
+            if member.state == self._states.get(member.node_id):
+                # A steady node repeats its state, which is then as fresh as its last report.
+                if member.state and (last := self._rack_peers.get(member.node_id)):
+                    reported = max(last[2], _reported_seconds(member, now))
+                    self._rack_peers[member.node_id] = (*last[:2], reported)
+                continue
+            state = state_of(member)
+            if state is None:
+                continue
+            assert member.state is not None
+            self._states[member.node_id] = member.state
+            self._closed_gates.pop(member.node_id, None)
+            self._rack_peers[member.node_id] = (member.name, state, _reported_seconds(member, now))
+            for domain_id, row in state.power_rows:
+                if row.node_id == member.node_id:
+                    self.handle_report(domain_id, row, now)
+                    new.append((domain_id, row))
+        return new
+
+    def handle_report(self, currency: PowerDomainId, row: AccountReport, now: float) -> bool:
+        """Store an authenticated row if it is newer; return whether it was stored."""
+        domain_id = currency
+        if domain_id not in self.domain_configs:
+            return False
+        previous = self._rows.get((domain_id, row.node_id))
+        if previous is not None and previous[0].stamp >= row.stamp:
+            return False
+        self._rows[(domain_id, row.node_id)] = (row, now)
+        return True
+
+    def record_remote(
+        self, node_id: NodeId, name: str, load: NodeLoad, rows: Rows, row_seconds: float, now: float
+    ) -> None:
+        """Record a node of another rack, with its ledger row as of `row_seconds`."""
+        self._remote[node_id] = name, load, now - load.age_seconds
+        for domain_id, row in rows:
+            if domain_id in self.domain_configs:
+                self._rows[domain_id, node_id] = row, row_seconds
+
+    def record_remote_meter(self, rack: str, report: RackReport, now: float) -> None:
+        """Record the total of another rack's meters."""
+        if report.metered_watts is None:
+            self._remote_meters.pop(rack, None)
+        else:
+            self._remote_meters[rack] = report.metered_watts, now - report.metered_age_seconds
+
+    def remote_meters(self, now: float) -> dict[str, MeteredDraw]:
+        """Return the recent totals of other racks' meters."""
+        return {
+            rack: MeteredDraw(watts=watts, age_seconds=now - at)
+            for rack, (watts, at) in self._remote_meters.items()
+            if now - at <= AGE_SECONDS_MAX
+        }
+
+    def remote_reports(self, now: float) -> dict[NodeId, PeerPowerReport]:
+        """Return the power reports of the nodes in other racks."""
+        return {
+            node_id: PeerPowerReport(
+                name=name,
+                draw_watts=load.draw_watts,
+                is_draw_estimated=load.is_draw_estimated,
+                cap_watts=load.cap_watts,
+                age_seconds=max(0.0, now - at),
+                is_unset=load.is_unset,
+                is_observing=load.is_observing,
+                supports_layout_changes=load.supports_layout_changes,
+                supports_nested_domains=load.supports_nested_domains,
+                acknowledged_changes=load.acknowledged_changes,
+                budget_control=load.budget_control,
+                reading_age_seconds=load.reading_age_seconds,
+                domain_meters=decode_meters(load.domain_meters),
+            )
+            for node_id, (name, load, at) in self._remote.items()
+        }
+
+    def loads(self, now: float) -> dict[NodeId, NodeLoad]:
+        """Return what the other racks need to know about this rack's nodes."""
+        return {
+            node_id: NodeLoad(
+                age_seconds=report.age_seconds or 0.0,
+                draw_watts=report.draw_watts,
+                reading_age_seconds=report.reading_age_seconds,
+                cap_watts=report.cap_watts,
+                is_draw_estimated=report.is_draw_estimated,
+                is_unset=report.is_unset,
+                is_observing=report.is_observing,
+                supports_layout_changes=report.supports_layout_changes,
+                supports_nested_domains=report.supports_nested_domains,
+                budget_control=report.budget_control,
+                acknowledged_changes=report.acknowledged_changes,
+                domain_meters=encode_meters(report.domain_meters),
+            )
+            for node_id, report in self.peer_reports(now).items()
+        }
+
+    def record_gate(self, node_id: NodeId, name: str, reason: str) -> None:
+        """Record the gate of a node that cannot gossip; an empty reason means open."""
+        self._closed_gates.pop(node_id, None)
+        if reason:
+            self._closed_gates[node_id] = name, reason
+
+    def record_local_state(self, name: str, own: NodeId, state: NodeState, now: float) -> None:
+        """Record this node's own state."""
+        self.own_id = own
+        self._rack_peers[own] = (name, state, now)
+        for domain_id, row in state.power_rows:
+            self._rows[(domain_id, own)] = (row, now)
+
+    def rows(self, now: float) -> Mapping[tuple[PowerDomainId, NodeId], RowFact]:
+        """Return members' ledger rows with their ages."""
+        return {
+            key: RowFact(row=row, age_seconds=max(0.0, now - at))
+            for key, (row, at) in self._rows.items()
+        }
+
+    def peer_reports(self, now: float) -> Mapping[NodeId, PeerPowerReport]:
+        """Return members' power reports."""
+        reports = {
+            node_id: PeerPowerReport(
+                name=name,
+                draw_watts=state.power_draw_watts,
+                is_draw_estimated=state.is_power_draw_estimated,
+                cap_watts=state.power_cap_watts,
+                age_seconds=max(0.0, now - at),
+                is_unset=state.is_power_unset,
+                gate_reason=_gate_reason(state),
+                supports_layout_changes=state.supports_layout_changes,
+                supports_nested_domains=state.supports_nested_domains,
+                acknowledged_changes=state.acknowledged_changes,
+                budget_control=state.budget_control,
+                is_observing=is_observing(state),
+                is_quarantined=ConditionKind.POWER_QUARANTINED in state.flags,
+                domain_meters=state.domain_meters,
+                has_left=node_id in self._departed,
+                reading_age_seconds=0.0
+                if state.is_power_draw_estimated
+                else state.power_draw_age_seconds or 0.0,
+            )
+            for node_id, (name, state, at) in self._rack_peers.items()
+        }
+        for node_id, (name, reason) in self._closed_gates.items():
+            unknown = PeerPowerReport(
+                name=name, draw_watts=None, is_draw_estimated=True, cap_watts=None,
+                age_seconds=None, supports_layout_changes=True,
+            )  # fmt: skip
+            last = reports.get(node_id, unknown)
+            reports[node_id] = replace(last, cap_watts=None, is_unset=True, gate_reason=reason)
+        return reports
+
+    def reported_draw_watts(self, since_seconds: float) -> float:
+        """Return the sum of the draws reported since then: a lower bound of the rack's draw."""
+        reports = self._rack_peers.values()
+        return sum(state.power_draw_watts or 0.0 for _, state, at in reports if at >= since_seconds)
+
+    def older_peers(self) -> frozenset[NodeId]:
+        """Return the budget's members whose agents know neither peaks nor demand forecasts."""
+        holders = {node_id for config in self.domain_configs.values() for node_id in config.holders}
+        return frozenset(
+            node_id
+            for node_id, (_, state, _) in self._rack_peers.items()
+            if state.budget_control is None and node_id in holders
+        )
+
+    @property
+    def has_meters(self) -> bool:
+        """Whether any member has reported a rack meter."""
+        return any(state.meters for _, state, _ in self._rack_peers.values())
+
+    def nodes(self, now: float) -> dict[NodeId, RackNode]:
+        """Return the last state of each member that has not left the cluster."""
+        return {
+            node_id: RackNode(name=name, state=state, age_seconds=max(0.0, now - at))
+            for node_id, (name, state, at) in self._rack_peers.items()
+            if node_id not in self._departed
+        }
+
+    def forget(self) -> None:
+        """Clear the cache when cluster membership restarts."""
+        self.domain_configs, self.rack_config, self.limits = {}, None, ()
+        self.removed, self.domain_limits, self.racks = frozenset(), {}, {}
+        self.readmitted = {}
+        self._rows.clear()
+        self._remote.clear()
+        self._remote_meters.clear()
+        self._rack_peers.clear()
+        self._states.clear()
+        self._closed_gates.clear()
+
+
+def nodes_of(charter: DomainConfig) -> tuple[NodeId, ...]:
+    """Return the domain's past, present and pending members and slot occupants."""
+    config = charter
+    return (
+        *(node_id for node_id, _ in config.genesis.shares),
+        *(join.node_id for join in config.joined),
+        *(node_id for record in config.retired for node_id, _ in record.added),
+        *(slot.node_id for slot in config.slots if slot.node_id is not None),
+    )
+
+
+def floor_of(charters: Iterable[DomainConfig], own: NodeId) -> int | None:
+    """Return this node's floor. With several domains, the lowest is the safe choice."""
+    floors = [
+        slot.floor_watts for config in charters for slot in config.slots if slot.node_id == own
+    ]
+    return min(floors, default=None)
+
+
+def _gate_reason(state: NodeState) -> str:
+    closed = (c.text for c in state.conditions if c.kind == ConditionKind.POWER_GATE_CLOSED)
+    return next(closed, "").removeprefix(GATE_CLOSED_PREFIX)
+
+
+def _reported_seconds(member: MemberView, now: float) -> float:
+    return now - (member.state_age_seconds or 0.0)

@@ -1,0 +1,1 @@
+"""Step 4: the status documents, their grades, and the audit log."""

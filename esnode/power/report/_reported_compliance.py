@@ -1,0 +1,49 @@
+"""What the nodes' account reports prove about their caps, for an agent that may have no ledger."""
+
+from cluster.rack.ledger.domain_config import DomainConfig
+from cluster.rack.limit_enforcer import _EARLY_SECONDS, LimitCompliance
+from cluster.rack.limit_schedule import current_window, levels
+from cluster.rack.rows import AccountReport
+from cluster.rack.units import SHARES_TOTAL, watts_of
+from esnode.power.report.status import PowerStatus
+
+
+def _highest_since(sequence: int, config: DomainConfig) -> int:
+    since = (one.watts for one in config.budgets if one.sequence >= sequence)
+    return max((config.version.watts, *since))
+
+
+def silent_cap_watts(row: AccountReport, config: DomainConfig) -> int:
+    """Return how far above its floor a node that missed a cut may go, whatever its last cap was."""
+    if row.version.sequence >= config.version.sequence:
+        return 0
+    watts = watts_of(row.shares, _highest_since(row.version.sequence, config))
+    return min(watts, row.demand.maximum_watts)
+
+
+def reported_compliance(status: PowerStatus, config: DomainConfig) -> LimitCompliance | None:
+    """Judge the lowest limit on the caps as a member does: low caps alone are no proof."""
+    now = status.unix_seconds
+    by_id = levels(status.limits, config.budget_watts, now, now)
+    active = (one.limit for one in status.limits if one.limit.id in by_id)
+    limit = min(active, key=lambda one: by_id[one.id], default=None)
+    if limit is None or limit.terms.is_mean or (window := current_window(limit, now)) is None:
+        return None
+    watts = worst = config.layout.shared_watts(by_id[limit.id])
+    since = max(
+        limit.written_unix_seconds + 1, window.start - limit.terms.ramp_seconds - _EARLY_SECONDS
+    )
+    rows, unconfirmed = [], set()
+    for node_id in config.holders:
+        fact = status.rows.get((config.domain_id, node_id))
+        is_reported = fact and fact.row.version.sequence and now - fact.age_seconds >= since
+        if fact and is_reported and fact.row.version.watts <= watts:
+            rows.append(fact.row)
+        else:
+            unconfirmed.add(node_id)
+            worst = max(worst, _highest_since(fact.row.version.sequence if fact else 0, config))
+    if not unconfirmed:
+        return LimitCompliance(watts, frozenset())
+    unaccounted = max(0, SHARES_TOTAL - sum(row.shares for row in rows))
+    total = unaccounted * worst + sum(row.shares * row.version.watts for row in rows)
+    return LimitCompliance(total // SHARES_TOTAL, frozenset(unconfirmed))

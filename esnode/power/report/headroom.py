@@ -1,0 +1,80 @@
+"""How much of a rack's budget new load can use without slowing the running load."""
+
+from collections.abc import Iterable, Mapping
+from typing import Any
+
+from cluster.rack.rebalancing import ROW_ALIVE_SECONDS
+from cluster.rack.rows import AccountReport
+from cluster.rack.units import PowerDomainId, watts_of
+from esnode.power.report.status import PowerStatus
+from esnode.runtime.documents import Document
+
+
+def unclaimed_watts(reports: Iterable[AccountReport]) -> int | None:
+    """Return the shared power that these nodes hold and do not need; None without reports.
+
+    Floors, the margin and the shares of unreachable nodes are excluded, because no job can get
+    them by trading.
+    """
+    spare = [
+        watts_of(slot.shares, slot.version.watts) - slot.demand.demand_watts for slot in reports
+    ]
+    return max(0, sum(spare)) if spare else None
+
+
+def live_reports(status: PowerStatus, domain: PowerDomainId) -> list[AccountReport]:
+    """Return the reports of a power domain's reachable nodes."""
+    return [
+        fact.row
+        for (name, _), fact in status.rows.items()
+        if name == domain and fact.age_seconds <= ROW_ALIVE_SECONDS
+    ]
+
+
+def spare_watts(status: PowerStatus) -> int:
+    """Return the power above the lowest limits that a new job on this node can count on."""
+    domains = [
+        [report for report in live_reports(status, domain) if not report.demand.is_fixed]
+        for domain in status.charters
+    ]
+    traded = min((unclaimed_watts(reports) or 0 for reports in domains), default=0)
+    if status.view is not None and status.view.wants.is_fixed:  # a frozen node has only its own cap
+        traded = max(0, (status.view.actuator.wanted_watts or 0) - status.view.wants.demand_watts)
+    if status.view is None or status.view.wants.demand_watts or status.lowest_watts is None:
+        return traded
+    return traded + max(0, (status.floor_watts or 0) - status.lowest_watts)
+
+
+def describe_headroom(domain: Mapping[str, Any], unclaimed: int | None) -> Document | None:
+    """Split the undrawn part of a budget by purpose; None if the draw is unknown.
+
+    `domain` is an entry of `currencies` in the power status. The parts add up to the headroom.
+    """
+    slots, draw = domain["slots"], domain["metered_watts"]
+    if draw is None and domain["draw_watts"] is not None:
+        unmetered = [slot for slot in slots if slot["is_static"] and slot["draw_watts"] is None]
+        draw = domain["draw_watts"] + sum(slot["floor_watts"] for slot in unmetered)
+    if draw is None or unclaimed is None:
+        return None
+    left = max(0, domain["budget_watts"] - draw)
+    node_slots = [slot for slot in slots if not slot["is_static"]]
+    unreported = [
+        slot
+        for slot in node_slots
+        if slot["draw_watts"] is None and slot["state"] not in ("empty", "off")
+    ]
+    parts = {}
+    for name, watts in {
+        "margin_watts": round(domain["budget_watts"] * domain["margin_ratio"]),
+        "unreported_watts": sum(slot["floor_watts"] for slot in unreported),
+        "floors_watts": sum(
+            max(0, slot["floor_watts"] - (slot["draw_watts"] or 0))
+            for slot in node_slots
+            if slot not in unreported
+        ),
+        "stranded_watts": domain["stranded_watts"] or 0,
+        "usable_watts": unclaimed,
+    }.items():
+        parts[name] = min(left, watts)
+        left -= parts[name]
+    return {**parts, "busy_reserve_watts": left}

@@ -1,0 +1,288 @@
+"""The node's part of the power status document.
+
+Node figures are whole watts at the inlet. Unknown values are null, never 0.
+"""
+
+from collections.abc import Mapping
+from dataclasses import field
+from math import ceil
+
+from cluster._compat import FieldAlias
+from cluster.base.ids import NodeId
+from cluster.base.structs import dataclass
+from cluster.rack.ledger.domain_config import DomainConfig
+from cluster.rack.ledger.ledger import LedgerView
+from cluster.rack.limit_enforcer import LimitCompliance
+from cluster.rack.limit_schedule import RackLimit
+from cluster.rack.meter import MeterReport
+from cluster.rack.power_effects import PowerView
+from cluster.rack.regulator import BudgetControl
+from cluster.rack.rows import AccountReport
+from cluster.rack.units import PowerDomainId
+from esnode.power.measure.demand.serving_reserve import ReserveView
+from esnode.power.measure.external_meters.rack_total import RackTotal
+from esnode.power.measure.settling import ObservedSettleTime
+from esnode.power.report._fixed_racks import FixedRack
+from esnode.readings.limits import LimitRange
+from esnode.readings.meters import MeterStatus, Pue
+from esnode.readings.schemas.power import (
+    CapStatus,
+    DeviceStatus,
+    NodeMeterStatus,
+    ServingReserveStatus,
+)
+from esnode.runtime.documents import Document
+
+SCHEMA = "esnode.power/1"
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class DeviceFact:
+    """Power status of one device."""
+
+    range: LimitRange
+    limit_watts: int | None
+    draw_watts: float | None
+    set_by: str
+    is_given_up: bool
+    is_refusing: bool = False
+    """The device rejects raises."""
+    refusal: str
+    limited_by: str | None = None
+    held_by: str | None = None
+    original_watts: int | None = None
+    uncapped_ratio: float | None = None
+    lowest_draw_watts: int | None = None
+    reserve: ReserveView | None = None
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class PeerPowerReport:
+    """The latest power report of a rack peer or of this node."""
+
+    name: str
+    draw_watts: float | None
+    is_draw_estimated: bool
+    cap_watts: float | None
+    age_seconds: float | None
+    """None if the node never reported."""
+    is_unset: bool = False
+    """The node reports that its draw is not capped."""
+    gate_reason: str = ""
+    """Why the node's gate is closed, if it has said so."""
+    supports_layout_changes: bool = False
+    acknowledged_changes: tuple[str, ...] = ()
+    budget_control: BudgetControl | None = None
+    """None if the agent is too old to support a peak."""
+    reading_age_seconds: float = 0.0
+    """How old the meter's reading was when the node reported it."""
+    domain_meters: tuple[MeterReport, ...] = ()
+    has_left: bool = False
+    """The node has left the cluster, or was removed."""
+    is_observing: bool = False
+    """The node is in shadow mode."""
+    supports_nested_domains: bool = False
+    is_quarantined: bool = False
+    """The node reports that one of its ledgers is quarantined."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class RowFact:
+    """A member's ledger row and its age."""
+
+    row: AccountReport
+    age_seconds: float
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class BudgetConsumers:
+    """Consumers of a rack's budget, according to the operator log."""
+
+    holders: frozenset[NodeId] = frozenset()
+    """Each node may draw its cap until retired, even after leaving the cluster."""
+    unmetered_watts: int = 0
+    """Static loads without an agent."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class PowerStatus:
+    """Snapshot of one node's rack power state."""
+
+    state: str
+    """``ungoverned``, ``starting``, ``enforcing``, ``parked``, ``quarantined``, ``static``,
+    ``observing`` or ``unavailable``."""
+    detail: str
+    unset_reason: str = ""
+    """Why this node's draw is not reliably capped; otherwise empty."""
+    node: str = ""
+    rack: str = ""
+    node_id: NodeId | None = None
+    is_gate_open: bool = False
+    gate_reason: str = ""
+    floor_watts: int | None = None
+    lowest_watts: int | None = None
+    """Lowest enforceable cap."""
+    highest_watts: int | None = None
+    """Maximum draw."""
+    is_calibrated: bool | None = None
+    needed_floor_watts: int | None = None
+    settle_seconds: float = 0.0
+    """As configured."""
+    settle_seen: ObservedSettleTime | None = None
+    """As measured."""
+    draw_watts: float | None = None
+    draw_source: str = ""
+    is_draw_measured: bool = False
+    """Whether a reading confirms that every device respects its current limit."""
+    view: PowerView | None = field(repr=False, default=None)
+    devices: tuple[DeviceFact, ...] = ()
+    charters: Mapping[PowerDomainId, DomainConfig] = field(repr=False, default_factory=dict)
+    rows: Mapping[tuple[PowerDomainId, NodeId], RowFact] = field(repr=False, default_factory=dict)
+    mates: Mapping[NodeId, PeerPowerReport] = field(repr=False, default_factory=dict)
+    alarms: tuple[str, ...] = ()
+    counts: Mapping[str, int] = field(repr=False, default_factory=dict)
+    """Counts of ledger entries by kind, messages, cap writes and rejections."""
+    has_disk_trouble: bool = False
+    meters: tuple[MeterStatus, ...] = ()
+    """The meters that this node reads."""
+    rack_meter: RackTotal | None = None
+    domain_meters: Mapping[PowerDomainId, RackTotal] = field(repr=False, default_factory=dict)
+    pue: Pue | None = None
+    limits: tuple[RackLimit, ...] = field(repr=False, default=())
+    """The rack's temporary limits, as of `unix_seconds`."""
+    limit_compliance: LimitCompliance | None = None
+    unix_seconds: float = 0.0
+    reset_tokens: Mapping[PowerDomainId, str] = field(repr=False, default_factory=dict)
+    """For each domain whose reset this node is ready for."""
+    node_meter: NodeMeterStatus | None = None
+    remote_reports: Mapping[NodeId, PeerPowerReport] = field(repr=False, default_factory=dict)
+    """The nodes in other racks of this node's domains."""
+    remote_metered_watts: Mapping[str, float | None] = field(repr=False, default_factory=dict)
+    """The totals of those racks' meters."""
+    racks: Mapping[NodeId, str] = field(repr=False, default_factory=dict)
+    domain_limits: Mapping[PowerDomainId, tuple[RackLimit, ...]] = field(
+        repr=False, default_factory=dict
+    )
+    """Like `limits` and `limit_compliance`, for the domains above the rack."""
+    limit_compliances: Mapping[PowerDomainId, LimitCompliance] = field(
+        repr=False, default_factory=dict
+    )
+    fixed_racks: Mapping[str, FixedRack] = field(repr=False, default_factory=dict)
+    """The racks that count as static loads, by slot name."""
+    peer_reports = FieldAlias[Mapping[NodeId, PeerPowerReport]]("mates")
+
+    def ledger(self, currency: PowerDomainId) -> LedgerView | None:
+        """Return this node's ledger for a power domain."""
+        views = () if self.view is None else self.view.ledgers
+        return next((view for view in views if view.domain_id == currency), None)
+
+    def cap_watts(self, dynamic_watts: int | None) -> int | None:
+        """Add the floor to a value that is relative to it."""
+        if dynamic_watts is None or self.floor_watts is None:
+            return None
+        return self.floor_watts + dynamic_watts
+
+
+def describe_cap(known: PowerStatus) -> CapStatus:
+    """Return this node's cap as JSON."""
+    view = known.view
+    actuator = None if view is None else view.actuator
+    demand = None if view is None else view.wants.demand_watts
+    cap: CapStatus = {
+        "floor_watts": known.floor_watts,
+        "lowest_watts": known.lowest_watts,
+        "highest_watts": known.highest_watts,
+        "is_calibrated": known.is_calibrated,
+        "needed_floor_watts": known.needed_floor_watts,
+        "wanted_watts": None if actuator is None else known.cap_watts(actuator.wanted_watts),
+        "in_force_watts": None if actuator is None else known.cap_watts(actuator.in_force_watts),
+        "bound_watts": None if actuator is None else known.cap_watts(actuator.bound_watts),
+        "bound_source": None if actuator is None else _bound_source(known),
+        "draw_watts": whole(known.draw_watts),
+        "draw_source": known.draw_source or None,
+        "demand_watts": known.cap_watts(demand),
+        "reason": "" if view is None else view.reason,
+        "cover_watts": 0 if view is None else view.cover_watts,
+        "throttle_watts": 0 if view is None else view.throttle_watts,
+        "settle_seconds": known.settle_seconds,
+        "settle_seen": describe_settle(known.settle_seen),
+        "is_settled": actuator is not None and actuator.is_settled,
+        "is_refusing": actuator is not None and actuator.is_refusing,
+    }
+    if view is not None and view.allowance_watts is not None:
+        cap["allowance_watts"] = view.allowance_watts
+        if view.borrowed_watts:
+            cap["borrowed_watts"] = view.borrowed_watts
+    return cap
+
+
+def _bound_source(status: PowerStatus) -> str:
+    """Return whether the bound rests on measured draw or only on the settle time."""
+    return "measured" if status.is_draw_measured else "modelled"
+
+
+def describe_settle(seen: ObservedSettleTime | None) -> Document | None:
+    """Return observed settle times as JSON, or None without samples."""
+    if seen is None:
+        return None
+    return {
+        "at_least_seconds": round(seen.at_least_seconds, 2),
+        "at_most_seconds": round(seen.at_most_seconds, 2),
+        "lowerings_count": seen.lowerings_count,
+    }
+
+
+def settle_alarm(known: PowerStatus) -> str:
+    """Return an alarm if the configured settle time is shorter than observed, else empty."""
+    time = known.settle_seen
+    if time is None or time.at_least_seconds <= known.settle_seconds:
+        return ""
+    return (
+        f"power_settle is {known.settle_seconds:g} s, but draw took at least "
+        f"{time.at_least_seconds:.1f} s to fall after a cap reduction (99th percentile of "
+        f"{time.lowerings_count}): set it to {ceil(time.at_most_seconds)}s"
+    )
+
+
+def _describe_reserve(reserve: ReserveView | None) -> ServingReserveStatus | None:
+    if reserve is None:
+        return None
+    return {"watts": reserve.watts, "burst_watts": reserve.burst_watts, "reason": reserve.reason}
+
+
+def describe_devices(known: PowerStatus) -> list[DeviceStatus]:
+    """Return this node's devices as JSON."""
+    counts: dict[str, int] = {}
+    described: list[DeviceStatus] = []
+    for fact in known.devices:
+        kind = fact.range.kind
+        index = counts[kind] = counts.get(kind, -1) + 1
+        described.append(
+            {
+                "device": fact.range.device,
+                "kind": kind,
+                "index": index,
+                "minimum_watts": fact.range.minimum_watts,
+                "maximum_watts": fact.range.maximum_watts,
+                "limit_watts": fact.limit_watts,
+                "draw_watts": whole(fact.draw_watts),
+                "set_by": fact.set_by,
+                "limited_by": fact.limited_by,
+                "held_by": fact.held_by,
+                "serving_reserve": _describe_reserve(fact.reserve),
+                "uncapped_draw_watts": whole(
+                    fact.uncapped_ratio and fact.uncapped_ratio * fact.range.maximum_watts
+                ),
+                "original_watts": fact.original_watts,
+                "lowest_draw_watts": fact.lowest_draw_watts,
+                "is_given_up": fact.is_given_up,
+                "is_refusing": fact.is_refusing,
+                "refusal": fact.refusal,
+            }
+        )
+    return described
+
+
+def whole(watts: float | None) -> int | None:
+    """Round to whole watts, preserving None."""
+    return None if watts is None else round(watts)

@@ -1,0 +1,596 @@
+"""The power domains' part of the power status document: configuration and node reports by slot."""
+
+from collections.abc import Iterable, Mapping
+from typing import Any
+
+from msgspec import to_builtins
+
+from cluster.base.ids import NodeId
+from cluster.base.structs import replace
+from cluster.rack._gangs import gang_name
+from cluster.rack.domain_ids import domain_argument, domain_kind, is_rack_domain, rack_domain_id
+from cluster.rack.enforcement_grade import (
+    SILENT_SECONDS,
+    EnforcementStatus,
+    SlotObservation,
+    grade_enforcement,
+)
+from cluster.rack.ledger.commands import MILLION, Slot
+from cluster.rack.ledger.domain_config import DomainConfig
+from cluster.rack.ledger.layout import change_text
+from cluster.rack.ledger.ledger import LedgerView
+from cluster.rack.ledger.nesting import contained_racks, fixed_racks
+from cluster.rack.ledger.state import NO_VERSION
+from cluster.rack.limit_schedule import levels
+from cluster.rack.rebalancing import ROW_ALIVE_SECONDS, deadband_watts
+from cluster.rack.regulator import BudgetControl
+from cluster.rack.units import SHARES_TOTAL, PowerDomainId, watts_of
+from esnode.power.measure.external_meters.rack_total import RackTotal, RackTotalTracker
+from esnode.power.report._fixed_racks import FixedRack
+from esnode.power.report._reported_compliance import reported_compliance, silent_cap_watts
+from esnode.power.report.domain_total import domain_total
+from esnode.power.report.guarantee import Guarantee, current_guarantee
+from esnode.power.report.headroom import describe_headroom, live_reports, unclaimed_watts
+from esnode.power.report.shadow import OBSERVING_REASON, is_shadow, shadow_reason
+from esnode.power.report.status import (
+    SCHEMA,
+    BudgetConsumers,
+    PeerPowerReport,
+    PowerStatus,
+    RowFact,
+    describe_cap,
+    describe_devices,
+    settle_alarm,
+    whole,
+)
+from esnode.power.report.status_limits import OVER, describe_limit, limit_in_force
+from esnode.readings.schemas.power import DomainStatus, NodePowerStatus, SlotStatus
+from esnode.runtime.documents import Document
+
+FRESH_SECONDS = 10.0
+"""Older node reports are stale."""
+
+
+def describe_power(known: PowerStatus) -> NodePowerStatus:
+    """Build the power status document."""
+    return {
+        "schema": SCHEMA,
+        "node": known.node,
+        "rack": known.rack,
+        "state": known.state,
+        "detail": known.detail,
+        "gate": {"is_open": known.is_gate_open, "reason": known.gate_reason},
+        "cap": describe_cap(known),
+        "devices": describe_devices(known),
+        "currencies": [describe_domain(known, domain_id) for domain_id in sorted(known.charters)],
+        "alarms": [line for line in (*known.alarms, settle_alarm(known)) if line],
+        "meters": to_builtins(list(known.meters)),
+        "rack_meter": to_builtins(known.rack_meter),
+        "pue": to_builtins(known.pue),
+        "node_meter": known.node_meter,
+        "peak_support": {
+            node_id.hex(): report.budget_control is not None
+            for node_id, report in known.peer_reports.items()
+            if _is_fresh(report)
+        },
+    }
+
+
+def scoped_to(status: PowerStatus, config: DomainConfig) -> PowerStatus:
+    """Return the status with the node reports and the limits of one domain, not of the rack."""
+    if is_rack_domain(config.domain_id):
+        is_own = config.domain_id == rack_domain_id(status.rack)
+        return status if is_own else replace(status, limits=(), limit_compliance=None)
+    listed = {slot.node_id for slot in config.slots}
+    racks = contained_racks(config, status.racks)
+    return replace(
+        status,
+        mates={
+            node_id: report
+            for node_id, report in {**status.remote_reports, **status.peer_reports}.items()
+            if node_id in listed
+            or (status.racks.get(node_id) in racks and (report.age_seconds or 0) <= SILENT_SECONDS)
+        },
+        limits=status.domain_limits.get(config.domain_id, ()),
+        limit_compliance=status.limit_compliances.get(config.domain_id),
+    )
+
+
+def describe_domain(known: PowerStatus, currency: PowerDomainId) -> DomainStatus:
+    """Return one power domain as JSON."""
+    config, noun = known.charters[currency], domain_kind(currency)
+    known = scoped_to(known, config)
+    ledger = known.ledger(currency)
+    graded = grade(known, config)
+    slots = [_describe_slot(known, config, slot, graded) for slot in config.slots]
+    caps = [slot["cap_watts"] for slot in slots]
+    draws = [slot["draw_watts"] for slot in slots if slot["draw_watts"] is not None]
+    # Nodes without a slot also load the breaker.
+    slot_node_ids = {slot.node_id for slot in config.slots}
+    unslotted = [
+        report
+        for node_id, report in _outside(known, config).items()
+        if node_id not in slot_node_ids and _is_fresh(report)
+    ]
+    draws_beside = [whole(report.draw_watts) or 0 for report in unslotted]
+    caps += [whole(report.cap_watts) for report in unslotted]
+    epoch = None if ledger is None else ledger.epoch
+    pending = _pending_changes(known, config)
+    guarantee, reason = current_guarantee(
+        graded.grade, slots, has_peak=bool(config.peak_watts), noun=noun
+    )
+    alarms = (
+        *((reason,) if guarantee is Guarantee.PEAK else ()),
+        *config.alarms,
+        *(() if ledger is None else ledger.alarms),
+        *(
+            f"the ledger of {slot['node']} is quarantined; run `esnode power reset "
+            f"{domain_argument(currency)}`"
+            for slot in slots
+            if slot["state"] == "quarantined" and slot["node"] != known.node
+        ),
+        *(_pending_line(currency, change) for change in pending),
+    )
+    document: DomainStatus = {
+        "currency": currency,
+        "grade": graded.grade,
+        "grade_reason": shadow_reason(slots)
+        if is_shadow(graded, slots)
+        else grade_reason(graded, noun),
+        "is_shadow": is_shadow(graded, slots),
+        "missing_slots": list(graded.missing),
+        "outside_nodes": list(graded.outside),
+        "budget_watts": config.budget_watts,
+        "peak_watts": config.peak_watts,
+        "guarantee": guarantee.value,
+        "guarantee_reason": reason,
+        "margin_ratio": config.layout.charged_margin_ppm / MILLION,
+        "floors_watts": config.layout.charged_watts,
+        "shared_watts": config.version.watts,
+        "version": config.version.sequence,
+        "is_unanimous": config.version.is_unanimous,
+        "epoch": None if epoch is None else list(epoch),
+        "closing": _closing(known, config, ledger),
+        "caps_watts": None if None in caps else _total(caps),
+        "draw_watts": _total([*draws, *draws_beside]) if draws else None,
+        "metered_watts": whole(metered_watts(known, config)),
+        "draw_known_count": len(draws),
+        "stranded_watts": stranded_watts(known, config),
+        "alarms": list(dict.fromkeys(alarms)),
+        "slots": slots,
+        "pending_changes": pending,
+        "reset_token": known.reset_tokens.get(currency),
+        "layout_support": {
+            node_id.hex(): report.supports_layout_changes
+            for node_id, report in known.peer_reports.items()
+            if _is_fresh(report)
+        },
+    }
+    document["nesting_support"] = {
+        node_id.hex(): report.supports_nested_domains
+        for node_id, report in known.peer_reports.items()
+        if _is_fresh(report)
+    }
+    document["is_binding"] = _is_binding(known, config)
+    if not is_rack_domain(currency):
+        document["racks"] = sorted({*contained_racks(config, known.racks), *fixed_racks(config)})
+        document["meter"] = to_builtins(_domain_meter(known, config))
+        document["alarms"] += _older_agent_alarms(known, config)
+    unclaimed = _usable_watts(known, currency)
+    limits, now = known.limits, known.unix_seconds
+    described = (describe_limit(one.limit, now) for one in limits)
+    document["limits"] = [one for one in described if one["state"] not in OVER]
+    draw_watts, _ = rack_draw(
+        config, known.peer_reports, document["metered_watts"], known.fixed_racks
+    )
+    if (draw_watts or 0) > config.limit_watts:
+        document["alarms"].append(f"the {noun} draws more than its {config.limit_watts:,} W")
+    compliance = known.limit_compliance or reported_compliance(known, config)
+    document["limit"] = limit = limit_in_force(
+        limits, config, document, compliance, now, draw_watts
+    )
+    if limit is None:
+        return document | {"headroom": describe_headroom(document, unclaimed)}
+    if limit["is_met"] is False:
+        document["alarms"].append(f"temporary limit {limit['id']} is not met: {limit['cause']}")
+    return document | {"headroom": None}  # its parts add up to the budget, not to the limit
+
+
+def _usable_watts(status: PowerStatus, domain_id: PowerDomainId) -> int | None:
+    """Return what new load can use. A rack's load must also fit the domains above it."""
+    own = unclaimed_watts(live_reports(status, domain_id))
+    if own is None or not is_rack_domain(domain_id):
+        return own
+    above = (
+        unclaimed_watts(live_reports(status, other))
+        for other, config in status.charters.items()
+        if status.rack in contained_racks(config, status.racks)
+    )
+    return min((own, *(watts for watts in above if watts is not None)))
+
+
+def _is_binding(status: PowerStatus, config: DomainConfig) -> bool:
+    """Whether the reachable members ask for more than they hold.
+
+    A node asks only for what its other domains allow, so this is the budget that holds it back.
+    A frozen node is held by the freeze instead.
+    """
+    rows = [row for row in live_reports(status, config.domain_id) if not row.demand.is_fixed]
+    value = _share_value(status, config)
+    demands = [row.demand for row in rows]
+    asked = sum(min(one.demand_watts, one.maximum_watts) for one in demands)
+    held = sum(row.shares + sum(promise.shares for promise in row.promises) for row in rows)
+    return asked > watts_of(held, value) + max(map(deadband_watts, demands), default=0)
+
+
+def _older_agent_alarms(status: PowerStatus, config: DomainConfig) -> list[str]:
+    older = [
+        report.name
+        for node_id, report in status.peer_reports.items()
+        if node_id in config.holders and _is_fresh(report) and not report.supports_nested_domains
+    ]
+    line = "an older agent ignores this domain's throttle, peak and temporary limits"
+    return [f"upgrade {', '.join(older)}: {line}"] if older else []
+
+
+def rack_draw(
+    config: DomainConfig,
+    reports: Mapping[NodeId, PeerPowerReport],
+    metered_watts: float | None,
+    fixed: Mapping[str, FixedRack] | None = None,
+) -> tuple[int | None, str]:
+    """Return the whole rack's draw and its source. Unread static loads count at their maximum."""
+    if metered_watts is not None:
+        return whole(metered_watts), "rack meter"
+    draws = {
+        node_id: round(report.draw_watts)
+        for node_id, report in reports.items()
+        if report.draw_watts is not None and report.age_seconds is not None and _is_fresh(report)
+    }
+    unread = [slot for slot in config.slots if slot.node_id not in draws]
+    if len(unread) == len(config.slots) or any(
+        slot.node_id is not None and not (slot.is_static or _is_retired(config, slot))
+        for slot in unread
+    ):
+        return None, ""
+    accounted = {*draws, *(slot.node_id for slot in config.slots)}
+    accounted.update(config.retired_nodes)
+    if any(node_id not in accounted and not one.has_left for node_id, one in reports.items()):
+        return None, ""  # a node without a slot also draws power
+    racks = [(slot, _fixed_rack(fixed, config, slot)) for slot in unread if slot.is_static]
+    if any(rack and rack.draw_watts is None and rack.grade in ("", "C") for _, rack in racks):
+        return None, ""
+    static_watts = sum((rack and rack.draw_watts) or slot.floor_watts for slot, rack in racks)
+    is_estimated = any(report.is_draw_estimated for report in reports.values())
+    return sum(draws.values()) + static_watts, "estimate" if is_estimated else "node meters"
+
+
+def _fixed_rack(
+    racks: Mapping[str, FixedRack] | None, config: DomainConfig, slot: Slot
+) -> FixedRack | None:
+    """Return the rack for which a static load stands, if it stands for one."""
+    is_rack = slot.is_static and slot.name != domain_argument(slot.name)
+    if racks is None or not is_rack or is_rack_domain(config.domain_id):
+        return None
+    return racks.get(slot.name, FixedRack())
+
+
+def _pending_changes(status: PowerStatus, config: DomainConfig) -> list[dict[str, Any]]:
+    acknowledged = {
+        node_id: report.acknowledged_changes for node_id, report in status.peer_reports.items()
+    }
+    return [
+        {
+            "id": change_id,
+            "description": change_text(change),
+            "waiting_for": [
+                status.peer_reports[node_id].name
+                if node_id in status.peer_reports
+                else node_id.short
+                for node_id in config.waiting_for(change_id, acknowledged)
+            ],
+        }
+        for change_id, change in config.layout.pending.items()
+    ]
+
+
+def _pending_line(domain_id: PowerDomainId, change: dict[str, Any]) -> str:
+    names = ", ".join(change["waiting_for"])
+    waiting = f", waiting for {names}" if names else ""
+    return (
+        f"change pending ({change['description']}){waiting}. If its command has exited, run it "
+        f"again or run `esnode power slot cancel {domain_argument(domain_id)}`"
+    )
+
+
+def _is_outdated(config: DomainConfig, report: PeerPowerReport) -> bool:
+    """Whether an agent computes its cap from slots and a margin that no longer apply."""
+    return config.changed_layout is not None and not report.supports_layout_changes
+
+
+def slots_of(charter: DomainConfig) -> BudgetConsumers:
+    """Return the budget's consumers, whether or not they are reporting."""
+    holders = (slot.node_id for slot in charter.slots if not _is_retired(charter, slot))
+    return BudgetConsumers(
+        holders=frozenset(node_id for node_id in holders if node_id is not None),
+        unmetered_watts=sum(
+            slot.floor_watts for slot in charter.slots if slot.is_static and slot.node_id is None
+        ),
+    )
+
+
+def grade(known: PowerStatus, charter: DomainConfig) -> EnforcementStatus:
+    """Grade how well a domain's budget is enforced."""
+    known = scoped_to(known, charter)
+    return grade_enforcement(
+        [_fact(known, charter, slot) for slot in charter.slots],
+        charter.version,
+        # List a node that rejoined with a new key only once.
+        outside=tuple(dict.fromkeys(report.name for report in _outside(known, charter).values())),
+        is_rack_metered=metered_watts(known, charter) is not None,
+        is_below_floors=charter.layout.spare_watts(charter.budget_watts) < 0,
+        limit_watts=charter.limit_watts,
+    )
+
+
+def metered_watts(status: PowerStatus, config: DomainConfig) -> float | None:
+    """Return the total of a domain's own meters or, without any, of the meters of all its racks."""
+    own = status.rack_meter.watts if status.rack_meter else None
+    if is_rack_domain(config.domain_id):
+        return own if config.domain_id == rack_domain_id(status.rack) else None
+    if (meter := _domain_meter(status, config)) is not None:
+        return meter.watts
+    by_rack = {**status.remote_metered_watts, status.rack: own}
+    racks = {*contained_racks(config, status.racks), *fixed_racks(config)}
+    totals = [by_rack.get(rack) for rack in racks]
+    return sum(filter(None, totals)) if totals and None not in totals else None
+
+
+def _domain_meter(status: PowerStatus, config: DomainConfig) -> RackTotal | None:
+    """Only a member has the history that tells a frozen or lagging meter."""
+    return status.domain_meters.get(config.domain_id) or domain_total(
+        RackTotalTracker(), config, status.peer_reports, now=0.0
+    )
+
+
+def grade_reason(graded: EnforcementStatus, noun: str = "rack") -> str:
+    """Explain the grade in one line."""
+    reasons = []
+    if graded.missing:
+        reasons.append(f"no confirmed cap for {', '.join(graded.missing)}")
+    if graded.outside:
+        verb = "is" if len(graded.outside) == 1 else "are"
+        reasons.append(
+            f"{', '.join(graded.outside)} {verb} not included in the {noun}'s power budget"
+        )
+    if graded.is_below_floors:
+        reasons.append("the budget minus its margin is below the sum of the slot floors")
+    elif graded.excess_watts:
+        late = f" (still on an older budget: {', '.join(graded.late)})" if graded.late else ""
+        reasons.append(f"caps total {graded.excess_watts:,} W too much{late}")
+    if reasons:
+        return f"budget NOT enforced: {'; '.join(reasons)}"
+    if graded.late:
+        return f"still on an older budget: {', '.join(graded.late)}"
+    if graded.unread:
+        return f"cap unreadable, assumed unchanged: {', '.join(graded.unread)}"
+    if graded.silent:
+        return f"not reporting, last known cap assumed: {', '.join(graded.silent)}"
+    return "enforced and metered" if graded.grade == "A" else "enforced; some draws are modelled"
+
+
+def stranded_watts(known: PowerStatus, charter: DomainConfig) -> int | None:
+    """Return the power reserved for members that are not reporting, or None if unknown.
+
+    Rows add up only within one epoch, so a live member in another epoch makes it unknown.
+    """
+    live = {row.node_id: row for row in live_reports(known, charter.domain_id)}
+    if not live:
+        return None
+    ledger = known.ledger(charter.domain_id)
+    if ledger is not None and ledger.epoch is not None:
+        epoch, members = ledger.epoch, ledger.members
+    else:
+        epoch = max(row.epoch for row in live.values())
+        members = charter.members_of(epoch)
+    rows = [live[member] for member in members if member in live]
+    if any(row.epoch != epoch for row in rows):
+        return None
+    held = sum(row.shares for row in rows)
+    under_way = sum(
+        promise.shares for row in rows for promise in row.promises if promise.to in live
+    )
+    return watts_of(max(0, SHARES_TOTAL - held - under_way), charter.version.watts)
+
+
+def _outside(status: PowerStatus, config: DomainConfig) -> dict[NodeId, PeerPowerReport]:
+    """Return the reporting nodes of the domain's racks that have no slot, or are retired."""
+    if is_rack_domain(config.domain_id) and config.domain_id != rack_domain_id(status.rack):
+        return {}
+    standing = {slot.node_id: not _is_retired(config, slot) for slot in config.slots}
+    standing = dict.fromkeys(config.retired_nodes - config.released, False) | standing
+    return {
+        node_id: report
+        for node_id, report in status.peer_reports.items()
+        if not standing.get(node_id, False)
+        and report.age_seconds is not None
+        and report.age_seconds <= (FRESH_SECONDS if node_id in standing else SILENT_SECONDS)
+    }
+
+
+def _fact(status: PowerStatus, config: DomainConfig, slot: Slot) -> SlotObservation:
+    fact, report = _row(status, config, slot.node_id), _peer_report(status, slot.node_id)
+    complied = None
+    if fact is not None and fact.row.version.sequence != NO_VERSION.sequence:
+        complied = fact.row.version
+    rack = _fixed_rack(status.fixed_racks, config, slot)
+    cap_watts = None if report is None else report.cap_watts
+    if fact and fact.age_seconds > ROW_ALIVE_SECONDS and not _is_quarantined(fact, report):
+        cap_watts = max(cap_watts or 0, slot.floor_watts + silent_cap_watts(fact.row, config))
+    return SlotObservation(
+        slot=slot.name,
+        node_id=slot.node_id,
+        floor_watts=slot.floor_watts,
+        is_static=slot.is_static,
+        # Retired and empty slots are attested by a signed operator record.
+        is_proven_off=not slot.is_static and (slot.node_id is None or _is_retired(config, slot)),
+        complied=complied,
+        row_age_seconds=None if fact is None else fact.age_seconds,
+        is_metered=report is not None
+        and report.draw_watts is not None
+        and not report.is_draw_estimated,
+        is_unset=report is not None and (report.is_unset or _is_outdated(config, report)),
+        is_unread=report is not None and report.cap_watts is None and _is_fresh(report),
+        is_silent=fact is not None and fact.age_seconds > ROW_ALIVE_SECONDS,
+        cap_watts=cap_watts,
+        rack_grade=None if rack is None else rack.grade,
+    )
+
+
+def _describe_slot(
+    status: PowerStatus, config: DomainConfig, slot: Slot, graded: EnforcementStatus
+) -> SlotStatus:
+    fact, report = _row(status, config, slot.node_id), _peer_report(status, slot.node_id)
+    state, reason = _state(status, config, slot, graded)
+    if state == "off":
+        fact = None  # its last report predates the retirement
+    is_fixed = state in ("static", "empty", "off")
+    is_fresh = report is not None and _is_fresh(report)
+    share = None
+    if fact is not None:
+        share = slot.floor_watts + watts_of(fact.row.shares, _share_value(status, config))
+    control = report.budget_control if report is not None and is_fresh and not is_fixed else None
+    # Under a temporary limit on the caps, no node uses its meter.
+    is_limited = _share_value(status, config) < config.version.watts and state == "enforcing"
+    if config.peak_watts and not is_fixed and not (is_limited and control is BudgetControl.CAP):
+        reason = "; ".join(filter(None, (reason, _peak_note(state, control))))
+    cap = whole(report.cap_watts) if report is not None and is_fresh else None
+    is_observing = state == "missing" and report is not None and is_fresh and report.is_observing
+    cap = slot.floor_watts if is_fixed else cap
+    draw = whole(report.draw_watts) if report is not None and is_fresh else None
+    if rack := _fixed_rack(status.fixed_racks, config, slot):
+        cap, draw, is_observing = rack.caps_watts or cap, rack.draw_watts, rack.is_shadow
+        if not is_fixed:
+            reason = f"see `esnode power status {domain_argument(slot.name)}`"
+    return {
+        "slot": slot.name,
+        "node": None if report is None else report.name,
+        "node_id": None if slot.node_id is None else slot.node_id.hex(),
+        "floor_watts": slot.floor_watts,
+        "is_static": slot.is_static,
+        "state": state,
+        "share_watts": share,
+        "cap_watts": cap,
+        "draw_watts": draw,
+        "demand_watts": None if fact is None else slot.floor_watts + fact.row.demand.demand_watts,
+        "minimum_watts": None if fact is None else slot.floor_watts + fact.row.demand.minimum_watts,
+        "priority": None if fact is None else fact.row.demand.priority,
+        "gang": None if fact is None else gang_name(fact.row.demand) or None,
+        "version": None if fact is None else fact.row.version.sequence or None,
+        "epoch": None if fact is None else list(fact.row.epoch),
+        "is_behind": slot.name in graded.late,
+        "age_seconds": None if fact is None else round(fact.age_seconds, 1),
+        "why": OBSERVING_REASON if is_observing else reason,
+        "is_observing": is_observing,
+        "budget_control": control and control.value,
+    }
+
+
+def _share_value(status: PowerStatus, config: DomainConfig) -> int:
+    """Return what all shares are worth now, under any temporary limit."""
+    limits, now = status.limits, status.unix_seconds
+    lowest = min(levels(limits, config.budget_watts, now, now).values(), default=None)
+    return config.version.watts if lowest is None else config.layout.shared_watts(lowest)
+
+
+def _peak_note(state: str, control: BudgetControl | None) -> str:
+    """Say how a node counts against a continuous budget, unless its meter holds it."""
+    if state in ("silent", "refusing"):
+        return "peers count it at its full share of the peak"
+    if control is None and state != "missing":
+        return "the agent ignores the peak, so peers count it at its full share; upgrade it"
+    is_unmetered = control is BudgetControl.CAP and state == "enforcing"
+    return "no usable node meter, so its cap stays within the budget" if is_unmetered else ""
+
+
+def _state(
+    status: PowerStatus, config: DomainConfig, slot: Slot, graded: EnforcementStatus
+) -> tuple[str, str]:
+    """Return a slot's state and the reason for it."""
+    claimed = dict(graded.states)[slot.name]
+    if claimed == "static":
+        return "static", "counted at its maximum"
+    if claimed == "proven_off":
+        if slot.node_id is None:
+            return "empty", "declared empty by an operator"
+        return "off", "declared powered off by an operator"
+    fact, ledger = _row(status, config, slot.node_id), status.ledger(config.domain_id)
+    if slot.node_id == status.node_id and ledger is not None and ledger.quarantine:
+        return "quarantined", ledger.quarantine
+    report = _peer_report(status, slot.node_id)
+    if slot.node_id != status.node_id and _is_quarantined(fact, report):
+        return "quarantined", "held at its floor; its allocation stays reserved"
+    closed = f"gate closed: {report.gate_reason}" if report and report.gate_reason else ""
+    if fact is None:
+        if slot.node_id == status.node_id and status.detail:
+            return "missing", status.detail
+        return "missing", closed or "the node has not reported its power state"
+    if report is not None and _is_outdated(config, report):
+        return "missing", f"the agent ignores changes to slots and margin; upgrade {report.name}"
+    if report is not None and report.is_unset:
+        if slot.node_id == status.node_id and status.unset_reason:
+            return "missing", status.unset_reason
+        return "missing", closed or "the node reports that its draw is not capped"
+    if fact.age_seconds > ROW_ALIVE_SECONDS:
+        return "silent", "the node keeps its last cap; its allocation stays reserved"
+    if fact.row.is_frozen:
+        return "closing", "the node awaits a decommissioning or is verifying its ledger"
+    if claimed == "missing":
+        return "missing", closed or "the cap is not set and settled yet"
+    if slot.name in graded.unread:
+        return "unread", "the cap cannot be read; the node keeps its last cap"
+    if fact.row.is_refusing:
+        if fact.row.demand.minimum_watts > watts_of(fact.row.shares, config.version.watts):
+            return "refusing", "the node cannot be capped this low; raise its floor or the budget"
+        return "refusing", "the hardware rejects a lower cap"
+    return "enforcing", closed
+
+
+def _is_quarantined(fact: RowFact | None, report: PeerPowerReport | None) -> bool:
+    """A node's flag names no domain, but only a quarantined ledger stops reporting."""
+    is_silent = fact is None or fact.age_seconds > ROW_ALIVE_SECONDS
+    return is_silent and report is not None and report.is_quarantined and _is_fresh(report)
+
+
+def _closing(
+    status: PowerStatus, config: DomainConfig, ledger: LedgerView | None
+) -> Document | None:
+    if ledger is None or not ledger.is_closing or ledger.epoch is None:
+        return None
+    records = config.closings_of(ledger.epoch)
+    names = {node_id: report.name for node_id, report in status.peer_reports.items()}
+    return {
+        "rank": records[-1].rank if records else 0,
+        "absent": [names.get(node_id, node_id.short) for node_id in ledger.absent],
+    }
+
+
+def _row(status: PowerStatus, config: DomainConfig, node_id: NodeId | None) -> RowFact | None:
+    return None if node_id is None else status.rows.get((config.domain_id, node_id))
+
+
+def _peer_report(status: PowerStatus, node_id: NodeId | None) -> PeerPowerReport | None:
+    return None if node_id is None else status.peer_reports.get(node_id)
+
+
+def _is_fresh(report: PeerPowerReport) -> bool:
+    return (report.age_seconds or 0.0) <= FRESH_SECONDS
+
+
+def _is_retired(config: DomainConfig, slot: Slot) -> bool:
+    """Whether the slot's node was retired and not replaced."""
+    return slot.node_id in config.retired_nodes
+
+
+def _total(values: Iterable[int | None]) -> int:
+    return sum(filter(None, values))

@@ -1,0 +1,150 @@
+"""Power status of another rack, from the operator log and its nodes' reports.
+
+A rack without reports is shown as unknown, not as unprotected.
+"""
+
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import field
+
+from msgspec import to_builtins
+
+from cluster.base.ids import NodeId, RackId
+from cluster.base.structs import dataclass
+from cluster.identity.limit_records import TemporaryLimit
+from cluster.rack.conditions import ConditionKind
+from cluster.rack.domain_ids import is_rack_domain, rack_domain_id
+from cluster.rack.ledger.domain_config import DomainConfig
+from cluster.rack.ledger.nesting import fixed_racks
+from cluster.rack.limit_schedule import rack_limits
+from cluster.rack.model import NodeState
+from cluster.rack.units import PowerDomainId
+from esnode.power.measure.external_meters.rack_total import RackNode, RackTotalTracker
+from esnode.power.report._fixed_racks import FixedRack
+from esnode.power.report.shadow import is_observing
+from esnode.power.report.status import PeerPowerReport, PowerStatus, RowFact
+from esnode.power.report.status_rack import describe_domain, rack_draw
+from esnode.readings.schemas.power import DomainStatus
+from esnode.runtime.documents import Document
+
+SCHEMA = "esnode.power_rack/1"
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class RemoteNodeReport:
+    """The reported state of a node in another rack."""
+
+    name: str
+    state: NodeState = field(repr=False)
+    age_seconds: float
+
+
+def describe_remote_rack_power(
+    rack: RackId,
+    charters: Mapping[PowerDomainId, DomainConfig],
+    nodes: Mapping[NodeId, RemoteNodeReport],
+    limits: Iterable[TemporaryLimit] = (),
+    unix_seconds: float = 0.0,
+) -> Document:
+    """Describe another rack's power. No domain is listed until one of its nodes reports."""
+    domain_id = rack_domain_id(rack)
+    status = _rack_status(rack, charters, nodes, limits, unix_seconds)
+    return {
+        "schema": SCHEMA,
+        "rack": rack,
+        "is_answered": bool(nodes),
+        "rack_meter": to_builtins(status.rack_meter),
+        "is_governed": domain_id in charters,
+        "currencies": [describe_domain(status, domain_id)]
+        if nodes and domain_id in charters
+        else [],
+    }
+
+
+def describe_nested_domains(
+    configs: Mapping[PowerDomainId, DomainConfig],
+    racks: Mapping[RackId, Mapping[NodeId, RemoteNodeReport]],
+    limits: Sequence[TemporaryLimit],
+    unix_seconds: float,
+) -> list[DomainStatus]:
+    """Describe every domain that is not a rack, from the reports of all racks."""
+    if not (nested := [domain_id for domain_id in configs if not is_rack_domain(domain_id)]):
+        return []
+    parts = [_rack_status(rack, configs, nodes, (), unix_seconds) for rack, nodes in racks.items()]
+    fixed = {rack for domain_id in nested for rack in fixed_racks(configs[domain_id])}
+    status = PowerStatus(
+        state="",
+        detail="",
+        unix_seconds=unix_seconds,
+        charters=configs,
+        rows={key: row for part in parts for key, row in part.rows.items()},
+        mates={key: report for part in parts for key, report in part.peer_reports.items()},
+        racks={node_id: rack for rack, nodes in racks.items() for node_id in nodes},
+        remote_metered_watts={
+            part.rack: part.rack_meter.watts for part in parts if part.rack_meter
+        },
+        fixed_racks={
+            key: _fixed_rack(part, config)
+            for part in parts
+            if part.rack in fixed
+            for key, config in part.charters.items()
+        },
+        domain_limits={domain_id: rack_limits(limits, domain_id) for domain_id in nested},
+    )
+    return [describe_domain(status, domain_id) for domain_id in nested]
+
+
+def _fixed_rack(status: PowerStatus, config: DomainConfig) -> FixedRack:
+    rack = describe_domain(status, config.domain_id)
+    return FixedRack(
+        grade=rack["grade"],
+        caps_watts=rack["caps_watts"],
+        draw_watts=rack_draw(config, status.peer_reports, rack["metered_watts"])[0],
+        is_shadow=rack["is_shadow"],
+    )
+
+
+def _rack_status(
+    rack: RackId,
+    charters: Mapping[PowerDomainId, DomainConfig],
+    nodes: Mapping[NodeId, RemoteNodeReport],
+    limits: Iterable[TemporaryLimit],
+    unix_seconds: float,
+) -> PowerStatus:
+    domain_id = rack_domain_id(rack)
+    members = {
+        node_id: RackNode(name=node.name, state=node.state, age_seconds=node.age_seconds)
+        for node_id, node in nodes.items()
+    }
+    return PowerStatus(
+        rack_meter=RackTotalTracker().update(members, charters.get(domain_id), now=0.0),
+        state="",
+        detail="",
+        rack=rack,
+        limits=rack_limits(limits, rack),
+        unix_seconds=unix_seconds,
+        charters={domain_id: charters[domain_id]} if domain_id in charters else {},
+        rows={
+            (domain_id, row.node_id): RowFact(row=row, age_seconds=node.age_seconds)
+            for node_id, node in nodes.items()
+            for domain_id, row in node.state.power_rows
+            if row.node_id == node_id
+        },
+        mates={
+            node_id: PeerPowerReport(
+                name=node.name,
+                draw_watts=node.state.power_draw_watts,
+                is_draw_estimated=node.state.is_power_draw_estimated,
+                cap_watts=node.state.power_cap_watts,
+                age_seconds=node.age_seconds,
+                is_unset=node.state.is_power_unset,
+                is_observing=is_observing(node.state),
+                is_quarantined=ConditionKind.POWER_QUARANTINED in node.state.flags,
+                supports_layout_changes=node.state.supports_layout_changes,
+                supports_nested_domains=node.state.supports_nested_domains,
+                acknowledged_changes=node.state.acknowledged_changes,
+                budget_control=node.state.budget_control,
+                domain_meters=node.state.domain_meters,
+            )
+            for node_id, node in nodes.items()
+        },
+    )
