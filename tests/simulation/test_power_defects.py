@@ -59,3 +59,17 @@ def test_polls_slow_down_until_a_burst(tmp_path):
     rack.world.run_until(rack.world.now + 1.1)
 
     assert not node._link.poll_delay_seconds
+
+
+def test_very_slow_driver_gets_static_limits_until_it_recovers(tmp_path, monkeypatch):
+    monkeypatch.setattr("simulations.power._defects._READ_SECONDS", 0.09)
+    rack, node = rack_of(tmp_path, lambda at: [700, 70, 700, 700])
+    node.machine.defects.active.add("slow-driver")
+    rack.world.run_until(50)
+    assert node.gpus.limits_watts == pytest.approx([STATIC_WATTS] * 2, abs=15)
+    assert "too slowly" in node.alarms[-1]
+
+    node.machine.defects.active.clear()
+    rack.world.run_until(70)
+
+    assert node.gpus.limits_watts[0] > STATIC_WATTS > node.gpus.limits_watts[1]

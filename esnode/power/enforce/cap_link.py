@@ -23,6 +23,12 @@ _STEADY_SECONDS = 10.0
 """Polls slow down once no demand forecast has changed for this long."""
 _STEADY_DELAY_SECONDS = 0.8
 _BURST_WATTS = 100
+_STATIC_POLL_SECONDS, _RECOVERED_POLL_SECONDS = 0.7, 0.35
+"""Typical poll durations at which the node falls back to equal limits, and returns."""
+_STATIC = (
+    "the GPU driver answers too slowly to follow demand, so all GPUs get equal power limits; "
+    "check for other programs that poll NVML"
+)
 
 
 @dataclass(slots=True, kw_only=True, eq=False)
@@ -56,13 +62,15 @@ class CapLink:
     """How much longer than usual the caller waits for the next step, unless a cap is requested."""
     _poll_seconds: float = 0.0
     """The longest recent poll."""
+    _mean_poll_seconds: float = 0.0
+    _is_static: bool = False
     _changed: tuple[int, float] = (-1, 0.0)
     """The latest forecast revision, and when it appeared."""
 
     def apply(self, policy: CapPolicy) -> None:
         """Give the planner, the actuator and the protocol core their parts of a policy."""
         devices = self.writer.devices
-        devices.set_policy(policy)
+        devices.set_policy(replace(policy, is_static=self._is_static))
         self.actuator.set_exact(is_exact=policy.is_frozen)
         self.power.set_older_peers(policy.older_peers)
 
@@ -130,7 +138,7 @@ class CapLink:
                 tracker.feedback_watts, now, reserve_watts=tracker.unused_reserve_watts
             )
         )
-        return alarms
+        return (*alarms, _STATIC) if self._is_static else alarms
 
     def _report_demand(self, estimator: NodeDemandEstimator) -> None:
         devices, now = self.writer.devices, self.clock()
@@ -138,7 +146,7 @@ class CapLink:
         wants = estimator.wants(
             devices, self.floor_watts, now=now, fair_watts=self.power.fair_watts(now)
         )
-        if self.writer.journal_fault:  # watts that the node gave away could not be used again
+        if self.writer.journal_fault or self._is_static:  # watts given away would return too late
             wants = replace(wants, demand_watts=wants.maximum_watts, gain_ratio=1.0)
         if devices.policy.is_frozen:  # see `PowerDemand.is_fixed`
             wants = replace(wants, gain_ratio=0.0)
@@ -152,6 +160,7 @@ class CapLink:
         self._report(in_force, started_at)
         devices, now = self.writer.devices, self.clock()
         if in_force is not None:
+            self._check_driver_speed(now - started_at)
             self.poll_delay_seconds = _STEADY_DELAY_SECONDS if self._is_steady(now) else 0.0
             # Until the next result, a slow driver must serve this poll, a write and another poll.
             self._poll_seconds = max(now - started_at, 0.95 * self._poll_seconds)
@@ -167,6 +176,15 @@ class CapLink:
         elif is_due and self.pending is None:
             self._rebalanced_seconds, self._arranged_revision = now, revision
             await self.writer.arrange("rebalancing under the same cap")
+
+    def _check_driver_speed(self, poll_seconds: float) -> None:
+        """Fall back to static caps while polls stay slow. One stall counts little."""
+        seconds = min(poll_seconds, 2 * _STATIC_POLL_SECONDS)
+        self._mean_poll_seconds += (seconds - self._mean_poll_seconds) / 4
+        threshold = _RECOVERED_POLL_SECONDS if self._is_static else _STATIC_POLL_SECONDS
+        if (self._mean_poll_seconds > threshold) != self._is_static:
+            self._is_static = not self._is_static
+            self.apply(self.writer.devices.policy)
 
     def _is_steady(self, now: float) -> bool:
         """Whether nothing changes or settles, and no GPU serves requests, which come in bursts."""

@@ -95,7 +95,7 @@ class PowerDevices(DeviceViews):
         return (*targets, *self._fit(raises, room, now), *self._lowered_again(cap_watts))
 
     def _split(self, cap_watts: int, parts: tuple[NodePart, ...]) -> tuple[Limit, ...]:
-        if not self.policy.is_frozen:
+        if not (self.policy.is_frozen or self.policy.is_static):
             return self._cached_split(cap_watts, parts, self.chassis)
         highest = {device: entry.maximum_watts for device, entry in self._ranges.items()}
         return split_equally(cap_watts, parts, self.chassis, highest)
