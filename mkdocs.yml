@@ -50,9 +50,8 @@ nav:
       - Continuous budget and peak: operating/peak.md
       - Temporary limits: operating/temporary-limits.md
       - Freezing and uninstalling: operating/freeze.md
-      - Estimate the gain before installing: operating/estimate.md
       - Shadow mode: operating/shadow-mode.md
-      - Capacity planning: operating/capacity.md
+      - Estimate the gain and the capacity: operating/capacity.md
       - Calibration: operating/calibration.md
       - Estimating a node's draw: operating/node-draw.md
       - Power meters: operating/meters.md

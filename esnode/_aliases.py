@@ -97,6 +97,8 @@ MODULES = {
     "esnode.cli.job_views": "esnode.cli.job.views",
     "esnode.cli.lazy": "esnode.cli.shared.lazy",
     "esnode.cli.migrate": "esnode.cli.job.migrate",
+    "esnode.cli.power.capacity_report": "esnode.sdk._capacity_document",
+    "esnode.cli.power.demand_reader": "esnode.sdk._demand",
     "esnode.cli.power.limit_progress": "esnode.cli._legacy",
     "esnode.cli.power.recovery": "esnode.cli._legacy",
     "esnode.cli.power_budget": "esnode.cli.power.budget",
@@ -538,9 +540,6 @@ NAMES: dict[str, dict[str, str]] = {
     "esnode.cli.job.views": {
         "SHORT": "esnode.display.jobs:SHORT",
     },
-    "esnode.cli.power.capacity_report": {
-        "render_capacity": "esnode.cli.power.capacity_screen:render_capacity",
-    },
     "esnode.cli.power.changes": {
         "apply_change": "esnode.cli._legacy:apply_change",
         "fetch_domain": "esnode.cli._legacy:fetch_domain",
@@ -554,6 +553,13 @@ NAMES: dict[str, dict[str, str]] = {
     "esnode.cli.power.limit_report": {
         "fetch_limits": "esnode.sdk._limit_status:fetch_limits",
         "find_limit": "esnode.cli._legacy:find_limit",
+    },
+    "esnode.cli.power.rack_reader": {
+        "layout_of": "esnode.sdk._capacity:layout_of",
+        "read_domain": "esnode.sdk._capacity:read_domain",
+    },
+    "esnode.cli.power.shadow": {
+        "predict_period": "esnode.sdk._predictions:predict_period",
     },
     "esnode.cli.shared.forwarding": {
         "STATUS_SECONDS": "esnode.sdk._session:STATUS_SECONDS",
@@ -1392,6 +1398,9 @@ NAMES: dict[str, dict[str, str]] = {
     },
     "esnode.schedulers.health": {
         "GATE_SECONDS": "esnode.control.conditions:GATE_SECONDS",
+    },
+    "esnode.sdk._capacity_document": {
+        "render_capacity": "esnode.cli.power.capacity_screen:render_capacity",
     },
     "esnode.sdk._jobs": {
         "OVER": "TERMINAL_PHASES",

@@ -146,7 +146,7 @@ def _page(document: _Row, racks: "ReportRacks") -> "Page":
 
     total, slowdown = document["total"], document["total"]["slowdown_ratio"]
     conclusion = [
-        f"GPUs were recorded for {_amount(total['gpu_hours'])} hours, and used "
+        f"{_amount(total['gpu_hours'])} GPU-hours were recorded, which used "
         f"{_amount(total['energy_kilowatt_hours'])} kWh.",
         *(
             []

@@ -1,6 +1,6 @@
 """The parts of `esnode report` that come from the nodes' demand records."""
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from functools import cached_property, partial
@@ -10,10 +10,7 @@ from urllib.parse import urlencode
 import click
 
 from esnode.accounting.report import RackPrediction
-from esnode.cli.power.capacity_domains import within_domains
-from esnode.cli.power.demand_reader import node_reader
-from esnode.cli.power.rack_reader import layout_of, read_domain, relay_endpoint
-from esnode.cli.power.shadow import predict_period
+from esnode.cli.power.rack_reader import relay_endpoint
 from esnode.cli.shared.options import note
 from esnode.cli.shared.since import parse_since
 from esnode.cli.shared.text import progress_line
@@ -23,6 +20,9 @@ from esnode.power.admin.inventory import InventoryNode, read_machines
 from esnode.power.capacity import record
 from esnode.power.capacity.timeline import RackTimeline, rack_timeline
 from esnode.power.report.shadow import OBSERVING_FLAG
+from esnode.sdk._capacity import read_domain
+from esnode.sdk._demand import node_reader
+from esnode.sdk._predictions import predict_observed_racks
 from esnode.sdk._text import budget_text
 
 if TYPE_CHECKING:
@@ -66,23 +66,13 @@ class ReportRacks:
 
     def predictions(self) -> list[RackPrediction]:
         """Predict each rack that has a budget and a node in shadow mode."""
-        racks = {one["rack"] for one in self._cluster["nodes"] if OBSERVING_FLAG in one["flags"]}
-        predictions = []
+        if not any(OBSERVING_FLAG in one["flags"] for one in self._cluster["nodes"]):
+            return []
         with progress_line() as show:
-            for rack in sorted(racks):
-                show(f"predicting rack {rack}")
-                if domain := self._domain(rack):
-                    domain["budget_watts"], domain["peak_watts"] = within_domains(
-                        rack, domain["budget_watts"], domain.get("peak_watts"), layout_of(domain),
-                        self._cluster,
-                    )  # fmt: skip
-                    predictions.append(
-                        predict_period(
-                            self._endpoint, relay_endpoint(self._ctx), read_machines(self._cluster),
-                            domain, (self._since_ms, self._until_ms),
-                        )
-                    )  # fmt: skip
-        return predictions
+            return predict_observed_racks(
+                self._endpoint, relay_endpoint(self._ctx), self._cluster,
+                (self._since_ms, self._until_ms), lambda line: note(f"note: {line}"), show,
+            )  # fmt: skip
 
     def add_charts(self, page: "Page") -> None:
         """Chart the recorded draw of each rack that has a budget."""
@@ -147,8 +137,7 @@ class ReportRacks:
 
 def prediction_lines(report: Mapping[str, Any]) -> Iterator[str]:
     """Describe the report's predictions."""
-    predictions: Sequence[RackPrediction] = report.get("predictions", ())
-    for one in predictions:
+    for one in report.get("predictions", ()):
         head = f"PREDICTED for rack {one['rack']}, which is in shadow mode:"
         slowdown, static = one["slowdown_ratio"], one["static_slowdown_ratio"]
         if slowdown is None or static is None:
@@ -159,6 +148,14 @@ def prediction_lines(report: Mapping[str, Any]) -> Iterator[str]:
             f"{head} enforcing {budget_text(one['budget_watts'], one['peak_watts'])} would have "
             f"slowed work by {slowdown:.0%}, against {static:.0%} with static equal caps{gain}."
         )
+        if (tuned := one.get("tuned_static_slowdown_ratio")) is not None:
+            yield f"Static caps tuned by the meter would have slowed it by {tuned:.0%}."
+        if limits := one.get("site_limits"):
+            yield (
+                f"That is on top of the site's GPU limits on {shortened_list(limits['nodes'])}. "
+                f"Against no limits, the slowdown is {limits['kept_slowdown_ratio']:.0%} with them "
+                f"kept, and {limits['lifted_slowdown_ratio']:.0%} with `power_raise_limits = true`."
+            )
         yield f"This replays the demand from {one['recorded_since']} to {one['recorded_until']}."
         if names := one["assumed_nodes"]:
             yield f"Average demand is assumed for {shortened_list(names)}: no record was read."

@@ -1,8 +1,10 @@
-"""Builds a self-contained HTML page with charts. Needs the `html` extra.
+"""Builds a self-contained HTML page with charts.
 
 Every text is escaped, and the page's content security policy forbids scripts and requests.
 """
 
+import math
+import re
 from collections.abc import Iterable, Mapping, Sequence
 from html import escape
 from typing import Any
@@ -32,8 +34,28 @@ section { break-inside: avoid }
 svg .axis .guide.line { stroke: #d8dee4 !important }
 svg .series .line { stroke-width: 2px !important; stroke-opacity: 1 !important }
 """
-_LABELS_COUNT = 6
+_LABELS_COUNT = 7.5
 _DAY_SECONDS = 86400
+_TICKS_SECONDS = (
+    1,
+    2,
+    5,
+    10,
+    15,
+    30,
+    60,
+    120,
+    300,
+    600,
+    900,
+    1800,
+    3600,
+    7200,
+    10800,
+    21600,
+    43200,
+)
+_CODE, _CODE_HTML = re.compile("`([^`]+)`"), r"<code>\1</code>"
 
 
 class Page:
@@ -63,7 +85,7 @@ class Page:
 
 def paragraphs(lines: Iterable[str]) -> str:
     """Return one paragraph for each line."""
-    return "".join(f"<p>{_text(line)}</p>" for line in lines)
+    return "".join(f"<p>{_CODE.sub(_CODE_HTML, _text(line))}</p>" for line in lines)
 
 
 def table(header: Sequence[str], rows: Iterable[Sequence[str]], right: Sequence[int] = ()) -> str:
@@ -83,14 +105,28 @@ def power_chart(series: Mapping[str, tuple[str, Points]]) -> str:
     if not times or min(times) == max(times):
         return ""
     first, seconds = min(times), max(times) - min(times)
-    part = slice(5, 16) if seconds > _DAY_SECONDS else slice(11, 19)
-    ticks = (first + seconds * at / _LABELS_COUNT for at in range(_LABELS_COUNT + 1))
+    days = _DAY_SECONDS * math.ceil(seconds / _LABELS_COUNT / _DAY_SECONDS)
+    tick = next(one for one in (*_TICKS_SECONDS, days) if one >= seconds / _LABELS_COUNT)
+    part = slice(5 if seconds > _DAY_SECONDS else 11, 16 if tick >= 60 else 19)
+    part = slice(10) if tick == days else part
+    ticks = range(math.ceil(first / tick) * tick, int(first + seconds) + 1, tick)
     labels = [{"value": at, "label": utc_text(at)[part].replace("T", " ")} for at in ticks]
     in_kilowatts = {
-        name: (colour, [(at, None if watts is None else watts / 1000) for at, watts in points])
+        name: (
+            colour,
+            [(at, None if watts is None else watts / 1000) for at, watts in _stepped(points)],
+        )
         for name, (colour, points) in series.items()
     }
     return line_chart(in_kilowatts, x_title="UTC", y_title="kW", x_labels=labels, show_dots=False)
+
+
+def _stepped(points: Points) -> Points:
+    """Hold each value until the next point, so that a change of a limit is no ramp."""
+    steps = list(points[:1])
+    for at, watts in points[1:]:
+        steps += [(at, steps[-1][1]), (at, watts)] if watts != steps[-1][1] else [(at, watts)]
+    return steps
 
 
 def line_chart(series: Mapping[str, tuple[str, Points]], **options: Any) -> str:
@@ -99,7 +135,10 @@ def line_chart(series: Mapping[str, tuple[str, Points]], **options: Any) -> str:
     if not values:
         return ""
     options |= {"range": (0, 1.05 * max(values) or 1), "allow_interruptions": True}
-    chart = pygal.XY(**_options([colour for colour, _ in series.values()]), **options)
+    # Legend columns are equally wide, and about 110 characters fit in a row.
+    columns = min(len(series), max(1, 110 // (4 + max(map(len, series)))))
+    options |= {"legend_at_bottom_columns": columns, "truncate_label": -1, "margin_right": 45}
+    chart = pygal.XY(**_options([colour for colour, _ in series.values()]) | options)
     for name, (_, points) in series.items():
         chart.add(one_line(name), list(points))
     return _svg(chart)

@@ -61,10 +61,16 @@ def parse_cell_watts(text: str) -> float:
 @lru_cache(maxsize=256)
 def parse_cell_time(text: str) -> int:
     """Return Unix milliseconds. A time without a zone counts as UTC."""
-    if re.fullmatch(r"[0-9]{10,13}(\.[0-9]+)?", text):
-        seconds = float(text) if float(text) < _SECONDS_MAX else float(text) / 1000
+    if re.fullmatch(r"([0-9]{10,13}|[0-9]{16}|[0-9]{19})(\.[0-9]+)?", text):
+        seconds = float(text)
+        while seconds >= _SECONDS_MAX:
+            seconds /= 1000
         if seconds >= _SECONDS_MIN:
             return round(1000 * seconds)
+    if found := re.match(r"(\d\d?)[/-](\d\d?)[/-](\d{4})", text):
+        month, day = sorted((int(found[1]), int(found[2])))
+        if day > 12 or day == month:
+            text = f"{found[3]}-{month}-{day}{text[found.end() :]}"
     if re.match(r"\d\d?[/-]\d\d?[/-]\d\d", text):
         raise BadValue("is ambiguous (day or month first); export times as 2026-11-30 12:00:00")
     iso = _DAY_FIRST.sub(r"\3-\2-\1", text.removesuffix(" UTC"))

@@ -11,6 +11,7 @@ import httpx
 
 from esnode.inputs.errors import shortened
 from esnode.recordings import RecordingError, SourceForbids, SourceUnreachable
+from esnode.recordings._labels import normalized
 from esnode.recordings.metrics import Labels
 from esnode.runtime.tls import client_context
 
@@ -34,7 +35,13 @@ class PrometheusApi:
     """One server. Use it as a context manager."""
 
     def __init__(
-        self, url: str, *, token: str = "", password: str = "", ca_path: str | None = None
+        self,
+        url: str,
+        *,
+        token: str = "",
+        password: str = "",
+        ca_path: str | None = None,
+        headers: Mapping[str, str] | None = None,
     ) -> None:
         """`url` may have a path prefix, and a user name for basic authentication."""
         try:
@@ -60,9 +67,11 @@ class PrometheusApi:
         self.url = base + _PASTED_SUFFIX.sub("", parsed.path)
         """Without credentials."""
         self.warnings: dict[str, None] = {}
+        sent = {**(headers or {}), **({"Authorization": f"Bearer {token}"} if token else {})}
+        self._secrets = {password, parsed.password, *(v.rpartition(" ")[2] for v in sent.values())}
         self._client = httpx.Client(
             auth=(parsed.username, password or parsed.password) if parsed.username else None,
-            headers={"Authorization": f"Bearer {token}"} if token else None,
+            headers=sent,
             verify=context,
             timeout=_TIMEOUT,
             trust_env=False,
@@ -77,12 +86,18 @@ class PrometheusApi:
     def metric_names(self, selector: str, start_ms: int, end_ms: int) -> list[str]:
         """Return the names of the metrics that match."""
         query = {"match[]": selector, "start": start_ms / 1000, "end": end_ms / 1000}
-        return [str(name) for name in self._request("GET", "label/__name__/values", query) or ()]
+        return [str(name) for name in self._list("label/__name__/values", query, str)]
 
     def label_sets(self, selector: str, start_ms: int, end_ms: int) -> list[Labels]:
         """Return the labels of the series that match."""
         query = {"match[]": selector, "start": start_ms / 1000, "end": end_ms / 1000}
-        return list(self._request("POST", "series", query) or ())
+        return list(map(_labels, self._list("series", query, dict)))
+
+    def _list(self, path: str, query: Mapping[str, Any], kind: type) -> list[Any]:
+        data = self._request("GET", path, query) or []
+        if not isinstance(data, list) or not all(isinstance(one, kind) for one in data):
+            raise RecordingError(f"{self.url} returned a malformed list of series")
+        return data
 
     def samples(self, selector: str, start_ms: int, end_ms: int) -> Iterator[Series]:
         """Yield the raw samples of a period, in several parts if the server's limits require it."""
@@ -92,33 +107,41 @@ class PrometheusApi:
         except _QueryTooLarge:
             if end_ms - start_ms <= _SPLIT_MS_MIN:
                 raise
-            middle_ms = (start_ms + end_ms) // 2
-            yield from self.samples(selector, start_ms, middle_ms)
-            yield from self.samples(selector, middle_ms, end_ms)
         else:
             yield from self._read_matrix(data)
+            return
+        middle_ms = (start_ms + end_ms) // 2
+        yield from self.samples(selector, start_ms, middle_ms)
+        yield from self.samples(selector, middle_ms, end_ms)
 
     def evaluate(
         self, expression: str, start_ms: int, end_ms: int, step_ms: int
     ) -> list[tuple[int, float]]:
         """Return the values of a single-series expression at each step that has one."""
+        found = self.matrix(expression, start_ms, end_ms, step_ms)
+        return [point for _, points in found for point in points]
+
+    def matrix(self, expression: str, start_ms: int, end_ms: int, step_ms: int) -> Iterator[Series]:
+        """Yield an expression's series, in several parts if the server's limits require it."""
         query = {"start": start_ms / 1000, "end": end_ms / 1000, "step": step_ms / 1000}
         try:
             data = self._request("POST", "query_range", {"query": expression, **query})
         except _QueryTooLarge:
             if end_ms - start_ms < step_ms:
                 raise
-            middle_ms = start_ms + (end_ms - start_ms) // step_ms // 2 * step_ms
-            earlier = self.evaluate(expression, start_ms, middle_ms, step_ms)
-            return earlier + self.evaluate(expression, middle_ms + step_ms, end_ms, step_ms)
-        return [point for _, points in self._read_matrix(data) for point in points]
+        else:
+            yield from self._read_matrix(data)
+            return
+        middle_ms = start_ms + (end_ms - start_ms) // step_ms // 2 * step_ms
+        yield from self.matrix(expression, start_ms, middle_ms, step_ms)
+        yield from self.matrix(expression, middle_ms + step_ms, end_ms, step_ms)
 
     def _read_matrix(self, data: Any) -> list[Series]:
         try:
             return [
                 (
-                    {str(key): str(value) for key, value in series["metric"].items()},
-                    [(round(1000 * at), float(value)) for at, value in series.get("values", ())],
+                    _labels(series["metric"]),
+                    [(_time_ms(at), float(value)) for at, value in series.get("values", ())],
                 )
                 for series in data["result"] or ()
             ]
@@ -133,15 +156,20 @@ class PrometheusApi:
             time.sleep(seconds)
             status, location, document = self._send(method, path, query)
         if status == 200 and document.get("status") == "success":
-            self.warnings |= dict.fromkeys(map(str, document.get("warnings") or ()))
+            if isinstance(warnings := document.get("warnings"), list):
+                self.warnings |= dict.fromkeys(map(self._quoted, warnings))
             return document.get("data")
-        reason = shortened(str(document.get("error", "")), 300)
+        reason = self._quoted(document.get("error", ""))
         if status in (401, 403):
+            reply = reason or self._quoted(document.get("message", ""))
+            advice = "--token-file, --header, or a user in the URL with --password-file"
+            if "org id" in reply.lower():
+                advice = "--header 'X-Scope-OrgID: TENANT'"
             raise SourceForbids(
-                f"{self.url} denied access (HTTP {status}); pass --token-file, or a user in the "
-                "URL with --password-file"
+                f"{self.url} denied access (HTTP {status}{reply and ': '}{reply}); pass {advice}"
             )
-        if _LIMIT_ERROR.search(reason) and document.get("errorType") != "bad_data":
+        is_malformed = document.get("errorType") == "bad_data" and "exceed" not in reason
+        if _LIMIT_ERROR.search(reason) and not is_malformed:
             raise _QueryTooLarge(f"{self.url} refused even a small query: {reason}; use --select")
         if status in _BUSY_STATUSES:
             raise SourceUnreachable(f"{self.url} is unavailable (HTTP {status}); try again later")
@@ -149,6 +177,13 @@ class PrometheusApi:
             raise RecordingError(f"{self.url} rejected the query: {reason}")
         hint = f"it redirects to {location}" if location else "check the port and the path prefix"
         raise RecordingError(f"{self.url} is not a Prometheus API (HTTP {status}); {hint}")
+
+    def _quoted(self, reply: object) -> str:
+        """Return the server's words as one short line, without credentials that it has echoed."""
+        text = re.sub(r"\b(Basic|Bearer) \S{12,}", r"\1 ***", str(reply))
+        for secret in filter(None, self._secrets):
+            text = re.sub(rf"(?<!\w){re.escape(secret)}(?!\w)", "***", text)
+        return shortened(" ".join(text.split()), 300)
 
     def _send(
         self, method: str, path: str, query: Mapping[str, Any]
@@ -161,6 +196,7 @@ class PrometheusApi:
                 for chunk in response.iter_bytes():
                     body += chunk
                     if len(body) > RESPONSE_BYTES_MAX:
+                        body.clear()
                         raise _QueryTooLarge(f"{self.url} returned over 64 MiB; use --select")
         except httpx.HTTPError as error:
             hint = "; pass --ca-file" if "CERTIFICATE_VERIFY_FAILED" in str(error) else ""
@@ -169,6 +205,16 @@ class PrometheusApi:
         try:
             document = json.loads(body)
         except (RecursionError, ValueError):
-            document = {}
+            document = {} if b"<" in body else {"message": body[:65536].decode(errors="replace")}
         location = shortened(response.headers.get("location", "").partition("?")[0], 200)
         return response.status_code, location, document if isinstance(document, dict) else {}
+
+
+def _labels(metric: Any) -> Labels:
+    return normalized({str(key): str(value) for key, value in metric.items()})
+
+
+def _time_ms(seconds: float) -> int:
+    if not 0 <= seconds < 1e10:
+        raise ValueError(seconds)
+    return round(1000 * seconds)

@@ -5,12 +5,18 @@ from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Literal, NamedTuple
 
-from cluster.base.structs import dataclass
-from cluster.rack.ledger.commands import SLOTS_MAX
+from cluster.base.structs import dataclass, replace
 from esnode.drivers.simulated.parts import PARTS
 from esnode.inputs.errors import shortened_list
 from esnode.power.admin.proposal import LOWEST_LIMIT_RATIO
-from esnode.power.capacity.demand import GpuSample, demand_steps, fit_meter, typical_meter
+from esnode.power.capacity._track import NodeTracks, RackDraw, rack_draw
+from esnode.power.capacity.demand import (
+    BUSY_RATIO,
+    GpuSample,
+    demand_steps,
+    fit_meter,
+    typical_meter,
+)
 from esnode.power.capacity.model import GpuDemand, MeterLine, NodeDemand
 from esnode.power.capacity.sampling import choose_instants, nearest, resample
 from esnode.power.measure.uncapped_bound import (
@@ -24,7 +30,14 @@ from esnode.recordings.series import RecordedGpu, RecordedNode, SeriesSet
 
 JobSize = Literal["gpu", "node", "all"]
 
-_KNOWN_MODELS = {part.name.lower(): part for part in PARTS.values()}
+_KNOWN_MODELS = {
+    "a100-sxm4-40gb": (100, 400),
+    **{
+        p.name.lower().removeprefix("nvidia "): (p.limit_min_watts, p.limit_max_watts)
+        for p in PARTS.values()
+    },
+}
+_FLAT_SAMPLES_MIN, _FLAT_SHARE_MIN, _FLAT_RATIO = 10, 0.25, 0.015
 _SLOW_INTERVAL_MS = 60_000
 _COVERAGE_RATIO_MIN = 0.8
 _INSTANTS_MIN = 5
@@ -70,14 +83,9 @@ class RecordedRack:
 
     def __init__(self, series: SeriesSet, options: RackOptions) -> None:
         self._series, self._options = series, options
-        self._nodes = series.nodes()
+        self._nodes = series.rack_nodes()
         if not self._nodes:
             raise RecordingError(f"{series.origin} has no GPU reading between 2 W and 3,000 W")
-        if len(self._nodes) > SLOTS_MAX:
-            raise RecordingError(
-                f"{len(self._nodes):,} nodes were found, but a budget has at most {SLOTS_MAX}; "
-                "choose one rack's nodes with --select"
-            )
         self._gpus = [gpu for node in self._nodes.values() for gpu in node.gpus.values()]
         self._interval_ms = series.interval_ms
         draws = ({"": gpu.draws} for gpu in self._gpus)
@@ -86,15 +94,77 @@ class RecordedRack:
         self._efficiency_ratio = options.efficiency_ratio or EFFICIENCY.points[0][1]
         self._meters = {name: self._fit_meter(node) for name, node in self._nodes.items()}
         self.nodes = {name: self._history(name, node) for name, node in self._nodes.items()}
+        self.flat_tops = {
+            name: watts for name, node in self._nodes.items() if (watts := self._flat_top(node))
+        }
+        """The limit of each node whose draw looks capped although no limit was recorded."""
+
+    def _flat_top(self, node: RecordedNode) -> int | None:
+        gpus = node.gpus.values()
+        if self._options.recorded_limit_watts or any(gpu.limits for gpu in gpus):
+            return None
+        lowest, highest, _ = max(self._ranges[gpu.model] for gpu in gpus)
+        busy = sorted(
+            watts for gpu in gpus for watts in gpu.draws.values() if watts > 0.98 * lowest
+        )
+        if not busy:
+            return None
+        top = busy[len(busy) * 98 // 100]
+        flat = [watts for watts in busy if abs(watts / top - 1) <= _FLAT_RATIO]
+        below = sum(_FLAT_RATIO < 1 - watts / top <= 3 * _FLAT_RATIO for watts in busy)
+        if len(flat) < max(_FLAT_SAMPLES_MIN, _FLAT_SHARE_MIN * len(busy), 2 * below):
+            return None  # a cap piles readings up at the top; noise does not
+        limits = (step * round(top / step) for step in (50, 25, 10))  # sites choose round limits
+        limit = next((one for one in limits if abs(one / top - 1) <= _FLAT_RATIO), highest)
+        return limit if limit < BUSY_RATIO * highest else None
+
+    def limited(self, name: str) -> NodeDemand | None:
+        """Return a node's uncapped demand with its newest limits as ceilings; None without any."""
+        node, demand = self._nodes[name], self.nodes[name].demand
+        if flat := self.flat_tops.get(name):
+            demand = self._history(name, node, flat).demand
+        limits = (
+            self._options.recorded_limit_watts or flat or one.limits.get(max(one.limits, default=0))
+            for one in node.gpus.values()
+        )
+        gpus = tuple(
+            replace(gpu, ceiling_watts=limit) if limit and limit < gpu.highest_watts else gpu
+            for gpu, limit in zip(demand.gpus, limits, strict=True)
+        )
+        return replace(demand, gpus=gpus) if gpus != demand.gpus else None
+
+    def has_meter(self, name: str) -> bool:
+        """Whether a node's whole draw was recorded."""
+        return self._meters[name] is not None
+
+    def draw(self) -> RackDraw | None:
+        """Return the rack's draw over the whole period."""
+        tracks = {
+            name: NodeTracks(
+                node.meter_tracks if self._meters[name] else (),
+                list(node.tracks.values()),
+                self._meter_line(name),
+            )
+            for name, node in self._nodes.items()
+        }
+        return rack_draw(tracks, self._interval_ms)
+
+    def _meter_line(self, name: str) -> MeterLine:
+        """Return the fitted line, or else a typical one that stays within the node's reserve."""
+        highest = self._highest_watts(self._nodes[name])
+        base, slope = typical_meter(len(highest))
+        most = (self._rest_watts(name) + sum(highest)) / self._efficiency_ratio
+        base = min(base, max(0.0, most - slope * sum(highest)))
+        return self._meters[name] or MeterLine(base, min(slope, most / sum(highest)))
 
     def _range_of(self, model: str) -> _Range:
         gpus, options = [gpu for gpu in self._gpus if gpu.model == model], self._options
-        part = _KNOWN_MODELS.get(model.lower())
+        part = _KNOWN_MODELS.get(model.lower().removeprefix("nvidia "))
         highest = max(gpu.highest_watts or 0 for gpu in gpus)
         lowest = max(gpu.lowest_watts or 0 for gpu in gpus)
         basis = "recorded" if highest and lowest else "the model's" if part else "guessed"
         if part:
-            highest, lowest = highest or part.limit_max_watts, lowest or part.limit_min_watts
+            highest, lowest = highest or part[1], lowest or part[0]
         seen = (watts for gpu in gpus for one in (gpu.limits, gpu.draws) for watts in one.values())
         highest = options.gpu_highest_watts or highest or max(seen)
         lowest = options.gpu_lowest_watts or lowest or LOWEST_LIMIT_RATIO * highest
@@ -138,11 +208,13 @@ class RecordedRack:
             return self._options.rest_watts
         return max(default, self._metered_rest_watts(name))
 
-    def _history(self, name: str, node: RecordedNode) -> NodeHistory:
+    def _history(self, name: str, node: RecordedNode, limit_watts: int = 0) -> NodeHistory:
         gpus, capped = [], 0
         for gpu in node.gpus.values():
             lowest, highest, _ = self._ranges[gpu.model]
-            samples = resample(self._samples(name, gpu, highest), self._instants, self._interval_ms)
+            samples = resample(
+                self._samples(name, gpu, highest, limit_watts), self._instants, self._interval_ms
+            )
             capped += sum(sample.is_capped(highest) for sample in samples)
             steps = demand_steps(samples, self._instants, highest, interval_ms=self._interval_ms)
             gpus.append(GpuDemand(lowest_watts=lowest, highest_watts=highest, steps=steps))
@@ -156,16 +228,18 @@ class RecordedRack:
             lowest_watts=lowest_watts,
             highest_watts=highest_watts,
             gpus=tuple(gpus),
-            meter=self._meters[name] or typical_meter(len(gpus)),
+            meter=self._meter_line(name),
         )
         capped_ratio = capped / len(gpus) / len(self._instants)
         return NodeHistory(demand, (min(times), max(times)), capped_ratio, self._instants)
 
-    def _samples(self, node: str, gpu: RecordedGpu, highest_watts: int) -> dict[int, GpuSample]:
+    def _samples(
+        self, node: str, gpu: RecordedGpu, highest_watts: int, limit_watts: int
+    ) -> dict[int, GpuSample]:
         size, limit_times = self._options.job_size, sorted(gpu.limits)
         samples = {}
         for at, watts in gpu.draws.items():
-            limit = self._options.recorded_limit_watts
+            limit = limit_watts or self._options.recorded_limit_watts
             if limit is None and limit_times:
                 limit = round(gpu.limits[nearest(limit_times, at)])
             job = {"gpu": "", "node": node, "all": "all"}[size] if size else gpu.jobs.get(at, "")
@@ -195,6 +269,10 @@ class RecordedRack:
         elif recorded := [round(watts) for gpu in self._gpus for watts in gpu.limits.values()]:
             is_capped = any(node.capped_ratio for node in self.nodes.values())
             limits = f"{_span(recorded)} W (recorded){', to be lifted' * is_capped}"
+        elif self.flat_tops:
+            limits = f"{_span(list(self.flat_tops.values()))} W (from the flat draw), to be lifted"
+        sizes = list(self._series.round_sizes)
+        ordered = [f"{_span(sizes)} GPUs per node, from the order of the rows"] if sizes else []
         jobs = {
             None: "from labels"
             if any(gpu.jobs for gpu in self._gpus)
@@ -207,6 +285,7 @@ class RecordedRack:
             Assumption(
                 "nodes", f"{shortened_list(names)} share the budget", "--select, --node-label"
             ),
+            *(Assumption("GPUs", text, "--gpus") for text in ordered),
             *(Assumption("GPU limits", text, "--gpu-min, --gpu-max") for text in ranges),
             Assumption("past limits", limits, "--recorded-limit"),
             Assumption("non-GPU draw", rest, "--rest"),
@@ -222,6 +301,13 @@ class RecordedRack:
             yield (
                 f"The limits of GPU model {shortened_list(sorted(guessed))} are guessed from the "
                 "highest reading. Pass --gpu-min and --gpu-max, from `nvidia-smi -q -d POWER`."
+            )
+        if self.flat_tops:
+            highest = max(one.highest_watts for one in self._ranges.values())
+            yield (
+                f"The draw of {shortened_list(list(self.flat_tops))} is flat at "
+                f"{_span(list(self.flat_tops.values()))} W, so a cap is assumed there. If the GPUs "
+                f"were not capped, pass --recorded-limit {highest}."
             )
         if self._interval_ms > _SLOW_INTERVAL_MS:
             yield f"Samples are {self._interval_ms / 1000:.0f} s apart, which hides bursts."

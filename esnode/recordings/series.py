@@ -4,26 +4,32 @@ One GPU can have many series: one per MIG instance, per scrape job, per exporter
 label that changes. They are merged, never added.
 """
 
+import re
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Sequence
 from dataclasses import field
-from itertools import pairwise
-from statistics import median_low
+from itertools import combinations, pairwise
+from statistics import fmean, median_low
 
 from cluster.base.structs import dataclass
+from cluster.rack.ledger.commands import SLOTS_MAX
 from esnode.inputs.errors import shortened
-from esnode.power.capacity.sampling import STEP_MS_MIN
+from esnode.power.capacity._track import Track
+from esnode.power.capacity.sampling import STEP_MS_MIN, nearest
 from esnode.recordings import RecordingError, metrics
+from esnode.recordings._labels import Origin, origin_of
 from esnode.recordings.metrics import Labels, Quantity
 
 Points = Iterable[tuple[int, float]]
 """Unix milliseconds and values, in ascending time."""
 
 WINDOWS_MAX = 48
-"""A recording is sampled in this many windows, so memory does not grow with its length."""
+"""A recording is sampled in one to four times this many windows, whatever its length."""
 GPU_WATTS_MIN, GPU_WATTS_MAX = 2, 3000
 """Exporters report a missing value as 0, NaN or a huge constant."""
 _NODE_WATTS_MAX = 100_000
+_BMC_WORDS = "(bmc|ipmi|idrac|drac|ilo|xcc|imm|oob|mgmt)"
+_BMC_AFFIX = re.compile(f"^{_BMC_WORDS}[-_]?|[-_]?{_BMC_WORDS}$")
 
 
 @dataclass(slots=True, kw_only=True)
@@ -53,11 +59,14 @@ class RecordedNode:
 
     gpus: dict[str, RecordedGpu] = field(default_factory=dict)
     metered: dict[int, float] = field(default_factory=dict)
+    tracks: dict[str, list[Track]] = field(default_factory=dict)
+    """The whole period, by the GPU's position. The total of all GPUs has an empty key."""
+    meter_tracks: list[Track] = field(default_factory=list)
 
 
 @dataclass(slots=True, kw_only=True)
 class _Source:
-    """The series of one GPU under one node name."""
+    """The series of one GPU under one set of node labels."""
 
     gpu: RecordedGpu = field(default_factory=RecordedGpu)
     index: str = ""
@@ -74,7 +83,11 @@ class SeriesSet:
         self.warnings: dict[str, None] = {}
         self.dropped_count = 0
         """Readings of GPU draw that were not plausible."""
-        self._sources: defaultdict[tuple[str, str], _Source] = defaultdict(_Source)
+        self.round_sizes: set[int] = set()
+        """The GPUs per node, where only the order of a log's rows told them apart."""
+        self._tracks: defaultdict[tuple[Origin, str], list[Track]] = defaultdict(list)
+        self._meter_tracks: defaultdict[str, list[Track]] = defaultdict(list)
+        self._sources: defaultdict[tuple[Origin, str], _Source] = defaultdict(_Source)
         self._meters: defaultdict[str, dict[int, float]] = defaultdict(dict)
         self._gaps_ms: list[int] = []
 
@@ -88,19 +101,42 @@ class SeriesSet:
         """Every name under which a node's meter may be recorded."""
         return {name for source in self._sources.values() for name in source.names}
 
+    def _identity(self, labels: Labels) -> tuple[Origin, str]:
+        index = metrics.index_of(labels)
+        return origin_of(labels, self.node_labels), metrics.uuid_of(labels) or (
+            index and f"#{index}"
+        )
+
+    def _short_names(self, labels: Labels) -> set[str]:
+        return metrics.short_names(labels, (*self.node_labels, *metrics.NODE_LABELS))
+
+    def meter_names(self, labels: Labels) -> set[str]:
+        """Return the nodes that a meter may belong to. The BMC `gpu-01-bmc` is that of `gpu-01`."""
+        names = self._short_names(labels)
+        return names | {_BMC_AFFIX.sub("", name) for name in names}
+
+    def add_track(self, labels: Labels, track: Track) -> None:
+        """Add the whole period of one GPU, or of a node's GPUs together if no label names one."""
+        if not metrics.is_secondary_partition(labels):
+            self._tracks[self._identity(labels)].append(track)
+
+    def add_meter_track(self, labels: Labels, track: Track) -> None:
+        """Add the whole period of a node's meter."""
+        for name in self.meter_names(labels):
+            self._meter_tracks[name].append(track)
+
     def add(self, quantity: Quantity, labels: Labels, points: Points) -> None:
         """Add part of one GPU's series."""
         if metrics.is_secondary_partition(labels):
             return
-        node, index = metrics.node_of(labels, self.node_labels), metrics.index_of(labels)
-        key = metrics.uuid_of(labels) or (index and f"#{index}")
+        (node, key), index = self._identity(labels), metrics.index_of(labels)
         if not (node and key):
             if quantity is Quantity.DRAW:
                 raise RecordingError(_describe_unlabelled(labels, is_node_known=bool(node)))
             return
         source = self._sources[node, key]
         source.index = source.index or index
-        source.names |= metrics.short_names(labels, (*self.node_labels, *metrics.NODE_LABELS))
+        source.names |= self._short_names(labels)
         gpu, points = source.gpu, list(points)
         if job := metrics.job_of(labels):
             gpu.jobs |= {at: job for at, _ in points}
@@ -123,30 +159,101 @@ class SeriesSet:
     def add_meter(self, labels: Labels, points: Points) -> None:
         """Add part of the series of a whole node's draw."""
         valid = _thinned([point for point in points if 0 < point[1] <= _NODE_WATTS_MAX])
-        for name in metrics.short_names(labels, (*self.node_labels, *metrics.NODE_LABELS)):
+        for name in self.meter_names(labels):
             self._meters[name].update(valid)
 
     def unread_nodes(self) -> list[str]:
         """Return the nodes that were recorded, but have no usable reading of a GPU's draw."""
-        read = {name for (name, _), one in self._sources.items() if one.gpu.draws}
-        return sorted({name for name, _ in self._sources} - read)
+        names = self._names()
+        read = {names[origin] for (origin, _), one in self._sources.items() if one.gpu.draws}
+        return sorted({*names.values()} - read)
 
     def nodes(self) -> dict[str, RecordedNode]:
         """Return the nodes that have a recorded GPU draw, by name."""
-        sources = {key: one for key, one in self._sources.items() if one.gpu.draws}
-        names = _current_names(sources)
+        names = self._names()
         indexes = {key: one.index for (_, key), one in self._sources.items() if one.index}
+        owners = {(short, names[o]) for (o, _), one in self._sources.items() for short in one.names}
+        owner_counts = Counter(short for short, _ in owners)
         nodes: defaultdict[str, RecordedNode] = defaultdict(RecordedNode)
-        newest_first = sorted(self._sources, key=lambda key: -_last_ms(self._sources[key]))
-        for name, key in newest_first:
-            if name in names:
-                source, node = self._sources[name, key], nodes[names[name]]
-                node.gpus.setdefault(indexes.get(key, key), RecordedGpu()).merge(source.gpu)
-                for short in sorted(source.names):
-                    node.metered = node.metered or self._meters.get(short, {})
+        for origin, key in sorted(self._sources, key=lambda key: -_last_ms(self._sources[key])):
+            source, node = self._sources[origin, key], nodes[names[origin]]
+            node.gpus.setdefault(indexes.get(key, key), RecordedGpu()).merge(source.gpu)
+            for short in sorted(source.names):
+                if owner_counts[short] == 1 and short in self._meters and not node.metered:
+                    node.metered, node.meter_tracks = self._meters[short], self._meter_tracks[short]
+        for (origin, key), tracks in self._tracks.items():
+            if origin:
+                nodes[names[origin]].tracks.setdefault(indexes.get(key, key), []).extend(tracks)
         for node in nodes.values():
             node.gpus = {index: gpu for index, gpu in sorted(node.gpus.items()) if gpu.draws}
-        return dict(sorted(nodes.items()))
+        return {name: node for name, node in sorted(nodes.items()) if node.gpus}
+
+    def rack_nodes(self) -> dict[str, RecordedNode]:
+        """Return `nodes`, unless they are too many for one budget."""
+        if len(nodes := self.nodes()) > SLOTS_MAX:
+            raise RecordingError(
+                f"{len(nodes):,} nodes were found, but a budget has at most {SLOTS_MAX}; choose "
+                "one rack's nodes with --select, or all racks with --by LABEL"
+            )
+        return nodes
+
+    def _names(self) -> dict[Origin, str]:
+        """Name each node by its best label that puts no two GPUs in one position."""
+        groups: defaultdict[str, dict[Origin, list[tuple[str, _Source]]]] = defaultdict(dict)
+        for origin, key in filter(lambda one: one[0], self._sources.keys() | self._tracks.keys()):
+            members = groups[metrics.host_of(origin[0]).lower()].setdefault(origin, [])
+            if (source := self._sources.get((origin, key))) and source.gpu.draws:
+                members.append((key, source))
+        names: dict[Origin, str] = {}
+        interval_ms = self.interval_ms
+        for group in groups.values():
+            names |= _separate(group, interval_ms)
+        oldest_first = sorted(self._sources.items(), key=lambda item: _last_ms(item[1]))
+        sources = {
+            (names[origin], key): one for (origin, key), one in oldest_first if one.gpu.draws
+        }
+        current = _current_names(sources)
+        return {origin: current.get(name, name) for origin, name in names.items()}
+
+
+def _separate(
+    group: dict[Origin, list[tuple[str, _Source]]], interval_ms: int
+) -> dict[Origin, str]:
+    """Name series that share their best node label, by a later label if they are several nodes."""
+    shared = metrics.host_of(max(group)[0])
+    choices = [dict.fromkeys(group, shared)] + [
+        {origin: form(origin[min(at, len(origin) - 1)]) for origin in group}
+        for form in (metrics.host_of, str)
+        for at in range(max(map(len, group)))
+    ]
+    for names in choices:
+        positions = defaultdict(list)
+        for origin, members in group.items():
+            for key, source in members:
+                positions[names[origin], source.index or key].append((key, source.gpu.draws))
+        pairs = (pair for rivals in positions.values() for pair in combinations(rivals, 2))
+        if not any(_are_two_gpus(*a, *b, interval_ms) for a, b in pairs):
+            return names
+    raise RecordingError(
+        f"several nodes are named {shortened(shared)!r}, because their GPUs share an index; pass "
+        "--node-label with a label that differs, or one --file for each node"
+    )
+
+
+def _are_two_gpus(
+    key: str, draws: dict[int, float], other_key: str, others: dict[int, float], interval_ms: int
+) -> bool:
+    """Whether two series run at the same time, and differ in their UUID or else in their draw."""
+    has_uuids = not (key.startswith("#") or other_key.startswith("#"))
+    if has_uuids and key == other_key:
+        return False
+    times = sorted(others)
+    matches = ((at, nearest(times, at)) for at in draws)
+    pairs = [(draws[a], others[b]) for a, b in matches if abs(a - b) <= 0.6 * interval_ms]
+    if len(pairs) < min(3, max(len(draws), len(others))):
+        return False
+    low, high = sorted(map(fmean, zip(*pairs, strict=True)))
+    return has_uuids or high > 1.25 * low
 
 
 def _current_names(sources: dict[tuple[str, str], _Source]) -> dict[str, str]:

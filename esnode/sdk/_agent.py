@@ -3,14 +3,17 @@
 import os
 from collections.abc import Iterator
 from contextlib import contextmanager
-from typing import TYPE_CHECKING, Self, cast
+from datetime import datetime, timedelta
+from typing import TYPE_CHECKING, Any, Self, cast
+from urllib.parse import urlencode
 
 from cluster.rack.domain_ids import rack_domain_id
-from esnode.client import AgentEndpoint, fetch_status, request_document
+from esnode.client import AgentEndpoint, AgentRefused, fetch_status, request_document
 from esnode.inputs.names import fold_name
 from esnode.readings.older_agents import event_code
+from esnode.runtime.clock import unix_seconds
 from esnode.sdk._context import read_power, read_rack_power
-from esnode.sdk._errors import Rejected, translated
+from esnode.sdk._errors import InvalidRequest, Rejected, translated
 from esnode.sdk._progress import OnProgress, check_seconds
 
 if TYPE_CHECKING:
@@ -25,6 +28,8 @@ if TYPE_CHECKING:
     )
 
 _LISTING_SECONDS = 30.0
+_REPORT_SECONDS = 120.0
+_WEEK = timedelta(days=7)
 
 
 class Agent:
@@ -135,6 +140,76 @@ class Agent:
         events = request_document(self.endpoint, path, schema="esnode.cluster_events/")["events"]
         return [event | {"code": event_code(event)} for event in events]
 
+    @property
+    def _socket(self) -> AgentEndpoint | None:
+        """The endpoint, if it can relay requests to other nodes."""
+        return self.endpoint if self.endpoint.socket_path or self.endpoint.relay else None
+
+    @translated()
+    def alerts(self) -> dict[str, Any]:
+        """Return the document of ``esnode cluster alerts --json``."""
+        from esnode.sdk._alerts import read_alerts
+
+        return read_alerts(self.cluster(), self._socket)
+
+    @translated()
+    def capacity(
+        self,
+        rack: str | None = None,
+        *,
+        budget_watts: int | None = None,
+        peak_watts: int | None = None,
+        added_nodes: int | None = None,
+        since: datetime | timedelta = _WEEK,
+        until: datetime | timedelta | None = None,
+    ) -> dict[str, Any]:
+        """Return the document of ``esnode power capacity --json``. A `timedelta` is an age."""
+        from cluster.rack.ledger.commands import SLOTS_MAX
+        from cluster.rack.units import WATTS_MAX
+        from esnode.sdk._capacity import read_capacity
+
+        for name, value, lowest, highest in (
+            ("budget_watts", budget_watts, 1, WATTS_MAX),
+            ("peak_watts", peak_watts, 1, WATTS_MAX),
+            ("added_nodes", added_nodes, 0, SLOTS_MAX),
+        ):
+            if value is not None and not (type(value) is int and lowest <= value <= highest):
+                raise InvalidRequest(f"{name} must be an integer from {lowest} to {highest:,}")
+        return read_capacity(
+            self.endpoint, self._socket, rack, budget_watts=budget_watts, peak_watts=peak_watts,
+            added=added_nodes, period_ms=_period_ms(since, until),
+        )  # fmt: skip
+
+    @translated()
+    def report(
+        self,
+        *,
+        since: datetime | timedelta = _WEEK,
+        until: datetime | timedelta | None = None,
+        by: str = "job",
+        job: str = "",
+    ) -> dict[str, Any]:
+        """Return the document of ``esnode report --json``. A `timedelta` is an age."""
+        from esnode.sdk._predictions import predict_observed_racks
+
+        period = _period_ms(since, until)
+        query = {"since": period[0] / 1000, "until": period[1] / 1000, "by": by, "job": job}
+        path = f"/v1/report?{urlencode(query, errors='replace')}"
+        report = request_document(
+            self.endpoint, path, schema="esnode.report/", timeout_seconds=_REPORT_SECONDS
+        )
+        if not job:
+            try:
+                cluster = request_document(
+                    self.endpoint, "/v1/cluster", schema="esnode.cluster_status/"
+                )
+            except AgentRefused:  # not in a cluster
+                cluster = {"nodes": []}
+            report["predictions"] = predict_observed_racks(
+                self.endpoint, self._socket, cluster, period
+            )
+        return report
+
     @translated()
     def wait_for_limit(
         self, limit_id: str, *, timeout_seconds: float, on_progress: OnProgress | None = None
@@ -149,3 +224,22 @@ class Agent:
 
         check_seconds("timeout_seconds", timeout_seconds)
         return wait_for_limit(self.endpoint, limit_id, timeout_seconds, on_progress)
+
+
+def _period_ms(since: datetime | timedelta, until: datetime | timedelta | None) -> tuple[int, int]:
+    now = unix_seconds()
+
+    def milliseconds(time: object) -> int:
+        if isinstance(time, timedelta):
+            return int(1000 * (now - time.total_seconds()))
+        if isinstance(time, datetime) and time.tzinfo:
+            return int(1000 * time.timestamp())
+        raise InvalidRequest("since and until must each be a timedelta, or a datetime with a zone")
+
+    start, end = (
+        max(0, milliseconds(since)),
+        min(int(1000 * now), milliseconds(until or timedelta())),
+    )
+    if start >= end:
+        raise InvalidRequest("since must be in the past, and before until")
+    return start, end

@@ -1,8 +1,8 @@
-"""`python -m tests.benchmarks.capacity_scrapes accuracy TRACE...`, or `cost [--days 30]`.
+"""`python -m tests.benchmarks.capacity_scrapes accuracy TRACE...`, `cost [--days 30]` or `logs`.
 
 `accuracy` estimates each demand trace from scrapes, as `power capacity --prometheus` does, and
 compares that with the agent's own allocation behind a realistic meter. `cost` measures the command
-against a real Prometheus.
+against a real Prometheus, and `logs` on nvidia-smi's logs.
 """
 
 import argparse
@@ -11,6 +11,7 @@ import random
 import subprocess
 import sys
 import tempfile
+import time
 from pathlib import Path
 from statistics import fmean
 
@@ -96,14 +97,33 @@ def measure(folder, nodes):
         (prometheus,) = psutil.Process().children()
         before = sum(prometheus.cpu_times()[:2])
         words = [f"--prometheus=127.0.0.1:{server.port}", f"--budget={6250 * nodes}"]
-        command = esnode_command("power", "capacity", "--since=30d", *words)
-        with subprocess.Popen(command, stdout=subprocess.DEVNULL) as process:
-            _, status, usage = os.wait4(process.pid, 0)
-        assert status == 0
-        return (
-            f"{usage.ru_utime + usage.ru_stime:.1f} s of CPU, {usage.ru_maxrss / 1024:.0f} MiB; "
-            f"Prometheus {sum(prometheus.cpu_times()[:2]) - before:.1f} s of CPU"
-        )
+        line = command_cost("--since=30d", *words)
+        return f"{line}; Prometheus {sum(prometheus.cpu_times()[:2]) - before:.1f} s of CPU"
+
+
+def command_cost(*words):
+    command = esnode_command("power", "capacity", *words)
+    with subprocess.Popen(command, stdout=subprocess.DEVNULL) as process:
+        _, status, usage = os.wait4(process.pid, 0)
+    assert status == 0
+    return f"{usage.ru_utime + usage.ru_stime:.1f} s of CPU, {usage.ru_maxrss / 1024:.0f} MiB"
+
+
+def logs(options):
+    """Four nodes of eight GPUs, read every 5 s."""
+    for days in (1, 7):
+        with tempfile.TemporaryDirectory() as name:
+            for node, rng in enumerate(map(random.Random, range(4))):
+                with Path(name, f"n{node}.csv").open("w") as file:
+                    file.write("timestamp, index, name, power.draw [W], power.limit [W]\n")
+                    levels = rng.choices((80, 400, 650, 650), k=24 * days)
+                    for at in range(0, 86400 * days, 5):
+                        clock = time.strftime("%Y/%m/%d %H:%M:%S", time.gmtime(1_790_000_000 + at))
+                        rest = (
+                            f"{H100.name}, {levels[at // 3600] + rng.uniform(0, 40):.2f} W, 700 W"
+                        )
+                        file.writelines(f"{clock}.00{gpu}, {gpu}, {rest}\n" for gpu in range(8))
+            print(f"{days} days: {command_cost('--file', name, '--budget=25kW')}", flush=True)
 
 
 def cost(options):
@@ -125,6 +145,7 @@ def main():
     command.add_argument("--nodes", default="8,80", help="of eight GPUs each")
     command.add_argument("--days", type=float, default=30)
     command.set_defaults(run=cost)
+    commands.add_parser("logs").set_defaults(run=logs)
     options = parser.parse_args()
     options.run(options)
 

@@ -1,6 +1,8 @@
 """`esnode power capacity` from Prometheus or from CSV files, without an agent."""
 
+import re
 from collections.abc import Callable
+from contextlib import ExitStack
 from functools import partial
 from typing import TYPE_CHECKING, Any, TypeVar
 
@@ -10,9 +12,11 @@ from esnode.cli.power.client import watts_or_none
 from esnode.cli.shared.context import EXIT_NOT_ALLOWED, EXIT_UNREACHABLE, EXIT_USAGE, fail
 
 if TYPE_CHECKING:
+    from esnode.recordings._log_table import LogOptions
+    from esnode.recordings._logs import LogSource
+    from esnode.recordings._server import ServerSource
     from esnode.recordings.matchers import Matcher
-    from esnode.recordings.rack import RackOptions
-    from esnode.recordings.series import SeriesSet
+    from esnode.recordings.rack import RackOptions, RecordedRack
 
 F = TypeVar("F", bound=Callable[..., Any])
 
@@ -23,6 +27,13 @@ _PROMETHEUS_OPTIONS = (
     ("--token-file", "FILE", "A bearer token."),
     ("--password-file", "FILE", "The password of the user in the URL."),
     ("--ca-file", "FILE", "Trust this CA instead of the system's."),
+    ("--header", "'NAME: VALUE'", "An HTTP header, or @FILE with one on each line. Repeatable."),
+)
+_FILE_OPTIONS = (
+    ("--columns", "NAMES", "All columns in order (time,gpu,power), or some by role (power=PWR)."),
+    ("--time-format", "FORMAT", "The logs' times, as for strptime, if they are not recognised."),
+    ("--interval", "DURATION", "The time between readings, for logs without times."),
+    ("--gpus", "N", "The GPUs of a node, for logs that only list them in order."),
 )
 _RACK_OPTIONS = (
     ("--gpu-min", "WATTS", "The GPUs' lowest power limit."),
@@ -45,12 +56,12 @@ def with_recording_options(command: F) -> F:
             "--file",
             "files",
             multiple=True,
-            metavar="CSV",
-            help="Read demand from nvidia-smi's or Grafana's CSV. Repeatable.",
+            metavar="PATH...",
+            help="Read demand from these logs, folders or archives.",
         ),
         *(
-            option(name, metavar=metavar, help=text)
-            for name, metavar, text in (*_PROMETHEUS_OPTIONS, *_RACK_OPTIONS)
+            option(name, metavar=metavar, help=text, multiple=name == "--header")
+            for name, metavar, text in (*_PROMETHEUS_OPTIONS, *_FILE_OPTIONS, *_RACK_OPTIONS)
         ),
         option(
             "--job-size",
@@ -78,6 +89,9 @@ def recording_options(ctx: click.Context) -> dict[str, Any] | None:
     for name, _, _ in _PROMETHEUS_OPTIONS:
         if name in given and not options["prometheus"]:
             fail(f"{name} needs --prometheus URL", code=EXIT_USAGE)
+    for name, _, _ in _FILE_OPTIONS:
+        if name in given and not options["files"]:
+            fail(f"{name} needs --file PATH", code=EXIT_USAGE)
     if not (options["prometheus"] or options["files"]):
         fail(f"{given[0]} needs --prometheus URL or --file CSV", code=EXIT_USAGE)
     return options
@@ -92,35 +106,112 @@ def describe_recording(
     added: int | None,
     period_ms: tuple[int, int],
     on_progress: Callable[[str], None],
+    by: str | None = None,
 ) -> dict[str, Any]:
-    """Read the recording and return the capacity document."""
-    from cluster.base.ids import NodeId
-    from cluster.rack.ledger.commands import MARGIN_PPM_MAX, MILLION, Slot
-    from cluster.rack.ledger.layout import Layout
-    from esnode.cli.power.capacity_report import describe_capacity
-    from esnode.cli.power.demand_reader import NodeReading
+    """Read the recording and return the capacity document; with only `by`, that of all racks."""
+    from cluster.rack.ledger.commands import MARGIN_PPM_MAX, MILLION
+    from esnode.cli.power._capacity_ranking import rank_racks
     from esnode.power.admin.genesis_file import MARGIN_PPM_DEFAULT
     from esnode.recordings import RecordingError, SourceForbids, SourceUnreachable
-    from esnode.recordings.rack import Assumption, RecordedRack
+    from esnode.recordings._labels import describe_labels, value_of
+    from esnode.recordings.rack import RecordedRack
+    from esnode.recordings.series import SeriesSet
+    from esnode.sdk import InvalidRequest
 
-    rack_options = _rack_options(options)
+    rack_options, label = _rack_options(options), by or "rack"
     margin = _ratio("--margin", options["margin"], 0, MARGIN_PPM_MAX / MILLION)
     margin_ppm = MARGIN_PPM_DEFAULT if margin is None else round(margin * MILLION)
+    codes = {SourceForbids: EXIT_NOT_ALLOWED, SourceUnreachable: EXIT_UNREACHABLE}
+    for option, name in (("--by", by), ("--node-label", options["node_label"])):
+        if name and not re.fullmatch(r"[A-Za-z_][A-Za-z0-9_]*", name):
+            fail(f"{option} must be the name of one label, such as rack", code=EXIT_USAGE)
+
+    def describe(name: str, *, is_group: bool = True) -> dict[str, Any]:
+        series = SeriesSet(options["node_label"])
+        if name and not (is_group or options["select"] or options["files"]):
+            series.warnings[f"No series has a rack label, so all nodes count as {name}."] = None
+        source.read(series, (label, name) if is_group else None)
+        return _describe(
+            RecordedRack(series, rack_options),
+            options,
+            name,
+            margin_ppm,
+            budget_watts,
+            peak_watts,
+            added,
+            on_progress,
+        ) | {"origin": series.origin}
+
+    def describe_group(name: str) -> dict[str, Any]:
+        try:
+            return describe(name)
+        except RecordingError as error:
+            if type(error) in codes:
+                raise
+            raise InvalidRequest(str(error)) from error
+
     try:
-        series = _read(options, period_ms, on_progress)
-        recorded = RecordedRack(series, rack_options)
+        with ExitStack() as stack:
+            source = _open(options, label, period_ms, on_progress, stack)
+            label_sets = source.label_sets() if rack or by else []
+            values = {value_of(one, label).lower(): value_of(one, label) for one in label_sets}
+            label = next(
+                (k for one in label_sets for k in one if k.lower() == label.lower()), label
+            )
+            if rack and rack.lower() in values:
+                return describe(values[rack.lower()])
+            if not rack and any(values):
+                return rank_racks(label, sorted(values.values()), describe_group)
+            if by or (any(values) and not options["select"]):
+                raise RecordingError(
+                    f"no GPU has the label {label}{f'={rack}' if rack else ''}. The labels are: "
+                    f"{describe_labels(label_sets)}"
+                )
+            return describe(rack or "", is_group=False)
     except RecordingError as error:
         on_progress("")
-        codes = {SourceForbids: EXIT_NOT_ALLOWED, SourceUnreachable: EXIT_UNREACHABLE}
         fail(str(error), code=codes.get(type(error), EXIT_USAGE))
+
+
+def _describe(
+    recorded: "RecordedRack",
+    options: dict[str, Any],
+    rack: str,
+    margin_ppm: int,
+    budget_watts: int,
+    peak_watts: int | None,
+    added: int | None,
+    on_progress: Callable[[str], None],
+) -> dict[str, Any]:
+    from cluster.base.ids import NodeId
+    from cluster.rack.ledger.commands import Slot
+    from cluster.rack.ledger.layout import Layout
+    from esnode.recordings.rack import Assumption
+    from esnode.sdk._capacity_document import describe_capacity
+    from esnode.sdk._demand import NodeReading
+
     slots, readings = [], {}
     for number, (name, node) in enumerate(recorded.nodes.items()):
         node_id = NodeId(number.to_bytes(16, "big"))
         slots.append(Slot(name=name, floor_watts=round(node.demand.floor_watts), node_id=node_id))
-        readings[node_id] = NodeReading(name=name, source="history", **node._asdict())
+        readings[node_id] = NodeReading(
+            name=name,
+            source="history",
+            is_calibrated=bool(options["rest"]) if recorded.has_meter(name) else None,
+            limited=recorded.limited(name),
+            is_limit_guessed=name in recorded.flat_tops,
+            **node._asdict(),
+        )
     layout = Layout(margin_ppm=margin_ppm, slots=tuple(slots))
     document = describe_capacity(
-        rack or "", layout, budget_watts, peak_watts, readings, added, on_progress=on_progress
+        rack,
+        layout,
+        budget_watts,
+        peak_watts,
+        readings,
+        added,
+        on_progress=on_progress,
+        draw=recorded.draw(),
     )
     margin_text = f"{margin_ppm / 10_000:g} % of the budget, and no other load on it"
     assumptions = [*recorded.assumptions(), Assumption("margin", margin_text, "--margin")]
@@ -128,43 +219,77 @@ def describe_recording(
         changes = {"nodes": "--file", "node power": ""}
         assumptions = [a._replace(option=changes.get(a.subject, a.option)) for a in assumptions]
     return document | {
-        "origin": series.origin,
         "assumptions": [one._asdict() for one in assumptions],
         "warnings": list(recorded.warnings()),
     }
 
 
-def _read(
-    options: dict[str, Any], period_ms: tuple[int, int], on_progress: Callable[[str], None]
-) -> "SeriesSet":
-    from esnode.recordings.csv_files import read_csv_files
-    from esnode.recordings.prometheus import read_prometheus
+def _open(
+    options: dict[str, Any],
+    label: str,
+    period_ms: tuple[int, int],
+    on_progress: Callable[[str], None],
+    stack: ExitStack,
+) -> "LogSource | ServerSource":
+    from esnode.recordings._log_files import find_logs
+    from esnode.recordings._logs import LogSource
+    from esnode.recordings._server import ServerSource
     from esnode.recordings.prometheus_api import PrometheusApi
-    from esnode.recordings.series import SeriesSet
 
-    series = SeriesSet(options["node_label"])
     if options["files"]:
-        read_csv_files(options["files"], series, since_ms=period_ms[0], on_progress=on_progress)
-        return series
+        log_options = _log_options(options, label)
+        return LogSource(find_logs(options["files"], stack), log_options, period_ms, on_progress)
     matchers = _matchers("--select", options["select"] or "")
     name, brace, rest = (options["node_power"] or "").partition("{")
     meters = _matchers("--node-power", f"__name__={name.strip()}") if name.strip() else []
     meters += _matchers("--node-power", brace + rest)
-    with PrometheusApi(
+    api = PrometheusApi(
         options["prometheus"],
         token=_secret("--token-file", options["token_file"]),
         password=_secret("--password-file", options["password_file"]),
         ca_path=options["ca_file"],
-    ) as api:
-        read_prometheus(
-            api,
-            series,
-            matchers=matchers,
-            node_power=meters,
-            period_ms=period_ms,
-            on_progress=on_progress,
-        )
-    return series
+        headers=_headers(options.get("header", ())),
+    )
+    return ServerSource(stack.enter_context(api), matchers, meters, period_ms, on_progress)
+
+
+def _headers(values: tuple[str, ...]) -> dict[str, str]:
+    headers = {}
+    for value in values:
+        text = _secret("--header", value[1:]) if value.startswith("@") else value
+        for line in filter(None, map(str.strip, text.splitlines())):
+            if not (found := re.fullmatch(r"([A-Za-z0-9_-]+) *[:=] *([!-~][ -~]*)", line)):
+                fail("--header must be ASCII, as in 'X-Scope-OrgID: TENANT'", code=EXIT_USAGE)
+            headers[found[1]] = found[2]
+    return headers
+
+
+def _log_options(options: dict[str, Any], label: str) -> "LogOptions":
+    from esnode.inputs.errors import BadValue
+    from esnode.inputs.quantities import parse_seconds
+    from esnode.recordings._log_columns import parse_columns
+    from esnode.recordings._log_table import LogOptions
+    from esnode.runtime.clock import unix_seconds
+
+    columns, time_format, interval, gpus = (
+        options.get(key) or "" for key in ("columns", "time_format", "interval", "gpus")
+    )
+    try:
+        parse_columns(columns)
+    except BadValue as error:
+        fail(f"--columns {error}", code=EXIT_USAGE)
+    try:
+        seconds = parse_seconds(interval, bare_unit="s") if interval else 0
+    except BadValue as error:
+        fail(f"--interval {error}", code=EXIT_USAGE)
+    if interval and not 0.001 <= seconds <= 3600:
+        fail("--interval must be between 1ms and 1h", code=EXIT_USAGE)
+    if gpus and not re.fullmatch("[1-9][0-9]?", gpus):
+        fail("--gpus must be a number from 1 to 99", code=EXIT_USAGE)
+    midnight_ms = int(unix_seconds()) // 86400 * 86_400_000
+    return LogOptions(
+        columns, time_format, round(1000 * seconds), int(gpus or 0), label, midnight_ms
+    )
 
 
 def _rack_options(options: dict[str, Any]) -> "RackOptions":

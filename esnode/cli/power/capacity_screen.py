@@ -3,94 +3,159 @@
 from collections.abc import Iterator, Mapping
 from typing import TYPE_CHECKING, Any
 
+from esnode.cli.power import _capacity_verdict as verdict
+from esnode.cli.power._capacity_verdict import NAMES, percent
 from esnode.cli.power.text import sentence_list, whole_watts
 from esnode.cli.shared.since import parse_since
-from esnode.cli.shared.text import UNKNOWN, labelled, table
+from esnode.cli.shared.text import UNKNOWN, fitted, labelled, table
 
 if TYPE_CHECKING:
     from esnode.display.html_page import Page
 
-_GAIN_POINTS_MIN = 1
-"""A smaller difference is within the model's error."""
-_PLAUSIBLE_WATTS_MIN = 500
-_AMPLE_SPEED_RATIO = 0.985
 _BASIS = (
     "Speeds are relative to no caps, and are means over the demand named below.",
     "Added nodes are assumed to have the same hardware and load as the existing ones.",
 )
-_ASSUMPTIONS_HEAD = ("ASSUMED", "CHANGE WITH", "")
-_METHODS = {
-    "static": ("STATIC", "static caps", "Speed with equal, fixed limits that total the budget"),
-    "strict": ("ESNODE", "esnode", "Speed with traded limits that total the budget"),
-    "tuned_static": (
-        "TUNED",
-        "tuned static caps",
-        "Speed with equal, fixed limits at which a fully busy rack meters the budget",
-    ),
-    "peak": (
-        "PEAK",
-        "esnode with the peak",
-        "Speed with traded limits that total the peak; needs a meter on every node",
-    ),
+_POINT = "A point is 1 % of the speed without any caps."
+_COLUMNS = {"static": "STATIC", "strict": "ESNODE", "tuned_static": "TUNED", "peak": "PEAK"}
+_MEANINGS = {
+    "static": "Equal, fixed GPU limits that keep the budget even if fans and CPUs draw their most",
+    "strict": "The same guarantee (a strict budget), but unused watts move to busy GPUs",
+    "tuned_static": "Equal, fixed GPU limits, raised until a fully busy rack draws the budget",
+    "peak": "The draw may briefly reach {peak}; meters keep each minute's mean within the budget",
 }
-"""The column, the name and the legend of each method."""
+_HEADINGS = {
+    **{
+        column: NAMES[key].capitalize().replace("Esnode", "esnode")
+        for key, column in _COLUMNS.items()
+    },
+    "GPU WATTS": "Watts per busy GPU",
+    "IF ALL BUSY": "Speed if all are busy",
+}
 
 
 def render_capacity(document: Mapping[str, Any]) -> str:
     """Render the capacity document."""
+    document = _with_outlook(document)
     head, cells = _table(document)
     sections = [
-        f"CAPACITY of {_subject(document)}",
+        _lines(f"CAPACITY of {_subject(document)}", *verdict.what_was_read(document)),
         table(head, cells, right=range(len(head) - 1)),
-        "\n".join(_conclusion(document)),
+        _lines(*verdict.recorded_draw(document), *verdict.comparisons(document)),
+        _lines(*verdict.recommendation(document)),
         labelled(_legend(document)),
-        "\n".join(_BASIS),
-        "\n".join(_demand_lines(document)),
+        _lines(*_BASIS, _POINT, *_range_lines(document)),
+        _lines(*_demand_lines(document)),
     ]
-    if assumptions := _assumptions(document):
-        sections.append(table(_ASSUMPTIONS_HEAD, assumptions))
-    return "\n\n".join(sections)
+    if assumptions := document.get("assumptions"):
+        rows = [[one["subject"], one["option"], one["text"]] for one in assumptions]
+        sections.append(table(("ASSUMED", "CHANGE WITH", "VALUE"), rows))
+    return "\n\n".join(filter(None, sections))
 
 
 def capacity_page(document: Mapping[str, Any]) -> "Page":
     """Return the capacity document as an HTML page."""
     from esnode.display import html_page as html
 
-    page = html.Page(f"Predicted capacity of {_subject(document)}", _conclusion(document))
-    draws = [(parse_since(one["at"]), one["watts"]) for one in document["uncapped_draw"]]
-    limits = {"Budget": (html.RED, "budget_watts"), "Peak": (html.PALE_GREY, "peak_watts")}
-    power: dict[str, tuple[str, html.Points]] = {"Draw without caps": (html.BLUE, draws)}
-    for name, (colour, key) in limits.items():
-        if document[key]:
-            power[name] = colour, [(at, document[key]) for at, _ in draws[:1] + draws[-1:]]
-    page.add("Demand against the budget", html.power_chart(power))
-    rows = [row for row in document["rows"] if row["speed_ratio"] is not None]
-    colours = (html.PALE_GREY, html.PALE_BLUE, html.GREY, html.BLUE)[-len(_methods(document)) :]
+    document = _with_outlook(document)
+    notes = _demand_lines(document)
+    opening = (
+        *verdict.what_was_read(document),
+        *verdict.recorded_draw(document),
+        *verdict.recommendation(document),
+        *(f"Caution: {line[2:]}" for line in notes if line.startswith("! ")),
+    )
+    page = html.Page(f"Predicted capacity of {_subject(document)}", opening)
+    methods, legend, rows = _methods(document), _legend(document), document["outlook"]["rows"]
+    setups = [
+        [_HEADINGS[column], percent(rows[0][f"{name}_speed_ratio"]), text]
+        for name, (column, text) in zip(methods, legend, strict=False)
+    ]
+    page.add(
+        "Ways to keep the budget",
+        html.table(("Set-up", "Speed", "What it does"), setups, right=(1,)),
+        html.paragraphs(
+            [*verdict.comparisons(document), " ".join((_POINT, *_range_lines(document)))]
+        ),
+    )
+    page.add("Demand against the budget", *_draw_chart(document))
+    rows = [row for row in rows if row["speed_ratio"] is not None]
+    colours = (html.PALE_GREY, html.PALE_BLUE, html.GREY, html.BLUE)
     work = {
-        _METHODS[name][1]: (
+        NAMES[name]: (
             colour,
             [(row["nodes"], row["nodes"] * row[f"{name}_speed_ratio"]) for row in rows],
         )
-        for name, colour in zip(_methods(document), colours, strict=True)
+        for name, colour in zip(methods, colours, strict=False)
     }
     nodes = [row["nodes"] for row in rows]
     chart = html.line_chart(
         work, x_title="Nodes", y_title="Work, in uncapped nodes", x_labels=nodes
     )
     head, cells = _table(document)
-    page.add("Work against the number of nodes", chart if len(rows) > 1 else "")
+    cells = [[cell.replace("floors do not fit", "too many") for cell in row] for row in cells]
     page.add(
-        "Speed",
-        html.table(head, cells, right=range(len(head) - 1)),
-        html.paragraphs(f"{column}: {text}." for column, text in _legend(document)),
+        "Work against the number of nodes",
+        chart if len(rows) > 1 else "",
+        html.table(
+            [_HEADINGS.get(one, one.capitalize()) for one in head],
+            cells,
+            right=range(len(head) - 1),
+        ),
+        html.paragraphs([f"Total work: {legend[-1][1]}."]),
     )
-    assumptions = _assumptions(document)
+    assumed = [
+        [one["subject"], one["text"], one["option"]] for one in document.get("assumptions", ())
+    ]
     page.add(
         "Assumptions",
-        html.table(_ASSUMPTIONS_HEAD, assumptions) if assumptions else "",
-        html.paragraphs([*_BASIS, *_demand_lines(document)]),
+        html.table(("Subject", "Assumed value", "Option to change it"), assumed) if assumed else "",
+        html.paragraphs([*_BASIS, *(line for line in notes if not line.startswith("! "))]),
     )
     return page
+
+
+def _with_outlook(document: Mapping[str, Any]) -> Mapping[str, Any]:
+    """A document that an earlier release saved is its own outlook."""
+    return {"outlook": document, **document}
+
+
+def _lines(*lines: str) -> str:
+    return fitted("\n".join(lines), indent=2)
+
+
+def _draw_chart(document: Mapping[str, Any]) -> tuple[str, str]:
+    from esnode.display import html_page as html
+
+    def points(draws: list[dict[str, Any]]) -> html.Points:
+        return [(parse_since(one["at"]), one["watts"]) for one in draws]
+
+    read, series, notes = document.get("recording"), {}, []
+    if not read or any(node["estimated_ratio"] for node in document["demand"]):
+        series["Without caps (sampled estimate)"] = (
+            html.PALE_BLUE,
+            points(document["uncapped_draw"]),
+        )
+    if read:
+        draws = read["highest_draws"]
+        series["Highest draw"] = html.BLUE, points([*draws, {**draws[-1], "at": read["to"]}])
+        step = verdict.duration(read["step_seconds"])
+        notes.append(f"Each interval shows its highest mean over {step}. A gap has no readings.")
+    times = sorted(at for _, one in series.values() for at, _ in one)
+    for name, colour in (("Budget", html.RED), ("Peak", html.PALE_GREY)):
+        if watts := document[f"{name.lower()}_watts"]:
+            series[name] = colour, [(at, watts) for at in times[:1] + times[-1:]]
+    return html.power_chart(series), html.paragraphs(notes)
+
+
+def _range_lines(document: Mapping[str, Any]) -> Iterator[str]:
+    chosen = document["outlook"].get("recommendation", {})
+    if gain := chosen.get("gain"):
+        curves = gain["points_by_curve"]
+        yield f"A range covers {len(curves)} measured curves of GPU speed against power."
+        if chosen["method"]:
+            points = curves["H100 training"]
+            yield f"On that of H100 training, the recommended set-up gains {points:.1f} points."
 
 
 def _subject(document: Mapping[str, Any]) -> str:
@@ -101,11 +166,14 @@ def _subject(document: Mapping[str, Any]) -> str:
 
 
 def _methods(document: Mapping[str, Any]) -> list[str]:
-    return list(_METHODS)[: 4 if document["is_peak_usable"] else 2]
+    row = document["outlook"]["rows"][0]
+    return [
+        key for at, key in enumerate(NAMES) if at < 2 or row.get(f"{key}_speed_ratio") is not None
+    ]
 
 
 def _table(document: Mapping[str, Any]) -> tuple[list[str], list[list[str]]]:
-    rows = document["rows"]
+    rows = document["outlook"]["rows"]
     best = max(rows, key=lambda row: row["total_work_nodes"] or 0)
     has_choice = sum(not row["missing_watts"] for row in rows) > 1
     methods = _methods(document)
@@ -113,10 +181,10 @@ def _table(document: Mapping[str, Any]) -> tuple[list[str], list[list[str]]]:
         [
             str(row["nodes"]),
             f"+{row['added_nodes']}" if row["added_nodes"] else "none",
-            *(_percent(row.get(f"{name}_speed_ratio")) for name in methods),
+            *(percent(row.get(f"{name}_speed_ratio")) for name in methods),
             whole_watts(row["gpu_watts"]),
             UNKNOWN if row["total_work_nodes"] is None else f"{row['total_work_nodes']:.2f}",
-            _percent(row["full_load_speed_ratio"]),
+            percent(row["full_load_speed_ratio"]),
             f"floors do not fit: {row['missing_watts']:,} W missing"
             if row["missing_watts"]
             else "not enforced now"
@@ -125,47 +193,16 @@ def _table(document: Mapping[str, Any]) -> tuple[list[str], list[list[str]]]:
         ]
         for row in rows
     ]
-    speeds = (_METHODS[name][0] for name in methods)
+    speeds = (_COLUMNS[name] for name in methods)
     return ["NODES", "ADDED", *speeds, "GPU WATTS", "TOTAL WORK", "IF ALL BUSY", ""], cells
 
 
 def _legend(document: Mapping[str, Any]) -> list[tuple[str, str]]:
-    legend = [(_METHODS[name][0], _METHODS[name][2]) for name in _methods(document)]
-    total = f"Nodes x {legend[-1][0]}, which the last three columns describe"
-    return [*legend, ("TOTAL WORK", total)]
-
-
-def _assumptions(document: Mapping[str, Any]) -> list[list[str]]:
-    return [[one["subject"], one["option"], one["text"]] for one in document.get("assumptions", ())]
-
-
-def _conclusion(document: Mapping[str, Any]) -> Iterator[str]:
-    row, fits, methods = document["rows"][0], document.get("nodes_that_fit"), _methods(document)
-    if not fits:
-        return
-    nodes = f"With {row['nodes']} node{'s' * (row['nodes'] != 1)}"
-    if row["missing_watts"]:
-        yield f"{nodes}, the budget is {row['missing_watts']:,} W too low even for the floors."
-        if (watts := document["budget_watts"]) < _PLAUSIBLE_WATTS_MIN:
-            yield f"The budget is in watts; did you mean {watts}kW?"
-    for ours, theirs in zip(methods[1::2], methods[::2], strict=True):
-        speed, static = row[f"{ours}_speed_ratio"], row[f"{theirs}_speed_ratio"]
-        if speed is None:
-            continue
-        subject, other = _METHODS[ours][1], _METHODS[theirs][1]
-        if (points := round(100 * speed) - round(100 * static)) > _GAIN_POINTS_MIN:
-            verdict = f"is {points} points faster than {other}"
-        elif static > _AMPLE_SPEED_RATIO:
-            verdict = f"gains nothing over {other}: the budget covers the demand"
-        elif points < -_GAIN_POINTS_MIN:
-            verdict = f"is {-points} points slower than {other}: demand changes too quickly"
-        else:
-            verdict = f"gains nothing over {other}: the GPUs need power at the same times"
-        yield f"{nodes}, {subject} {verdict}."
-    counts = ", ".join(f"{fits[name]} with {_METHODS[name][1]}" for name in methods)
-    yield f"Nodes that fit at {_percent(document['fit_speed_ratio'])} speed: {counts}."
-    if document["peak_watts"] is None:
-        yield "If the circuit tolerates short peaks above the budget, compare with --peak WATTS."
+    outlook, methods = document["outlook"], _methods(document)
+    peak = verdict.kilowatts(outlook["peak_watts"] or 0)
+    legend = [(_COLUMNS[name], _MEANINGS[name].format(peak=peak)) for name in methods]
+    shown = NAMES[outlook.get("method", methods[-1])]
+    return [*legend, ("TOTAL WORK", f"Nodes times speed. The last three columns describe {shown}")]
 
 
 def _demand_lines(document: Mapping[str, Any]) -> list[str]:
@@ -202,14 +239,10 @@ def _demand_lines(document: Mapping[str, Any]) -> list[str]:
     if document["is_peak_usable"] is False:
         lines.append("! The peak is ignored, because not every node has a power meter.")
     capped = [
-        f"{period['node']} ({_percent(max(0.01, period['estimated_ratio']))} of samples)"
+        f"{period['node']} ({percent(max(0.01, period['estimated_ratio']))} of samples)"
         for period in nodes
         if period["estimated_ratio"]
     ]
     if capped:
         lines.append(f"! Demand is estimated where the draw was capped: {sentence_list(capped)}.")
     return lines
-
-
-def _percent(ratio: float | None) -> str:
-    return UNKNOWN if ratio is None else f"{100 * ratio:.0f} %"

@@ -55,11 +55,12 @@ def _document_of(
     ctx: click.Context, endpoint: AgentEndpoint, own: dict[str, Any], text: str
 ) -> dict[str, Any]:
     """Return the power document of a node in another rack; for any other text, `own`."""
-    from esnode.cli.power.demand_reader import node_reader
-    from esnode.cli.power.rack_reader import read_domain, relay_endpoint
+    from esnode.cli.power.rack_reader import relay_endpoint
     from esnode.power.admin.errors import PowerCommandError
     from esnode.power.admin.inventory import read_machines
     from esnode.power.admin.node_lookup import find_machine
+    from esnode.sdk._capacity import read_domain
+    from esnode.sdk._demand import node_reader
 
     try:
         cluster = request_document(endpoint, "/v1/cluster", schema="esnode.cluster_status/")

@@ -137,12 +137,12 @@ def _read_rack(
     """Return the fullest record among a few nodes of a rack whose clocks agree with ours."""
     import msgspec
 
-    from esnode.cli.power.demand_reader import node_reader
     from esnode.client import AgentRefused, AgentUnreachable
     from esnode.power.admin.inventory import read_domains
     from esnode.power.curtailment.occurrence import Occurrence, report_rack
     from esnode.runtime.clock import unix_seconds
     from esnode.sdk._context import read_rack_power
+    from esnode.sdk._demand import node_reader
 
     records, problems = [], []
     nodes = [node for node in machines if node.rack == rack]

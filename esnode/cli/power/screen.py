@@ -197,7 +197,12 @@ def _prediction(domain: Mapping[str, Any]) -> list[tuple[str, str, str]]:
     text = f"predicted; {static} % with static caps"
     if assumed := predicted.get("assumed_nodes"):
         text += f"; average demand is assumed for {cell_text(shortened_list(assumed))}"
-    return [("slowdown", f"{percent(slowdown)} %", text)]
+    rows = [("slowdown", f"{percent(slowdown)} %", text)]
+    if limits := predicted.get("site_limits"):
+        kept, lifted = (percent(limits[f"{key}_slowdown_ratio"]) for key in ("kept", "lifted"))
+        text = f"with the site's own GPU limits; {lifted} % with power_raise_limits = true"
+        rows.append(("in total", f"{kept} %", text))
+    return rows
 
 
 def _draw(draw: float | None, budget: float | None, style: TableStyle, *, is_part: bool) -> str:

@@ -2,7 +2,6 @@
 
 from typing import TYPE_CHECKING
 
-from esnode.cli.power.demand_reader import read_demand
 from esnode.cli.power.slowdown import present_slowdowns
 from esnode.cli.shared.text import UNKNOWN, table
 from esnode.client import AgentEndpoint
@@ -11,6 +10,7 @@ from esnode.inputs.errors import shortened_list
 from esnode.power.capacity.rack import node_slots
 from esnode.power.site.changes import Action, SiteChange
 from esnode.readings.schemas.power import SitePlanDocument, SiteStep
+from esnode.sdk._demand import read_demand
 
 if TYPE_CHECKING:
     from esnode.sdk._site import SitePlan

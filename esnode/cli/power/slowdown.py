@@ -6,7 +6,6 @@ from typing import NamedTuple
 from cluster.base.ids import NodeId
 from cluster.rack.ledger.domain_config import DomainConfig
 from cluster.rack.ledger.layout import Layout
-from esnode.cli.power.demand_reader import NodeReading, read_demand
 from esnode.cli.power.text import sentence_list
 from esnode.cli.shared.text import UNKNOWN, table
 from esnode.client import AgentEndpoint
@@ -24,6 +23,7 @@ from esnode.power.capacity.rack import (
     predict_rack,
 )
 from esnode.power.site.changes import occupied_layout
+from esnode.sdk._demand import NodeReading, read_demand
 
 
 class _Setting(NamedTuple):

@@ -1,7 +1,6 @@
 """The `--html FILE` option of reports."""
 
 from collections.abc import Callable
-from importlib.util import find_spec
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -21,8 +20,6 @@ def _remember(ctx: click.Context, option: click.Parameter, path: Path | None) ->
             fail(f"--html {path}: the directory {path.parent} does not exist", code=EXIT_USAGE)
         if path.is_file() and _holds_other_data(path):
             fail(f"--html {path}: this file is not a web page; name another", code=EXIT_USAGE)
-        if find_spec("pygal") is None:
-            fail("--html needs a charting library; run `pip install pygal`", code=EXIT_USAGE)
     ctx.meta[__name__] = path
 
 

@@ -7,13 +7,22 @@ from typing import Literal
 from cluster.rack.ledger.commands import SLOTS_MAX
 from cluster.rack.ledger.layout import Layout
 from esnode.power.capacity.model import Prediction
-from esnode.power.capacity.rack import Demands, is_metered, node_slots, predict_rack, spare_watts
+from esnode.power.capacity.rack import (
+    Demands,
+    is_metered,
+    node_slots,
+    predict_rack,
+    spare_watts,
+    thinned,
+)
 
 Method = Literal["static", "strict", "tuned_static", "peak"]
 """``static`` and ``strict`` keep the caps within the budget. The others only keep the metered mean
 within it, and need a peak."""
 
 FULL_SPEED_RATIO = 0.95
+_ROUGH_GPU_STEPS = 12_000
+"""For other numbers of nodes than the present one, of which there are many."""
 
 
 class Comparison:
@@ -30,6 +39,7 @@ class Comparison:
         self._layout, self._demands = layout, demands
         self._budget_watts, self._peak_watts = budget_watts, peak_watts
         self._on_predict = on_predict
+        self._rough_demands = thinned(demands, _ROUGH_GPU_STEPS)
         self._nodes = len(node_slots(layout))
         self._known: dict[tuple[Method, int], Prediction] = {}
         self.has_peak = peak_watts is not None and is_metered(demands)
@@ -44,16 +54,19 @@ class Comparison:
             self._known[method, added] = predict_rack(
                 self._layout,
                 self._budget_watts,
-                self._demands,
+                self._rough_demands if added else self._demands,
                 added,
                 self._peak_watts if needs_peak else None,
                 is_static=method in ("static", "tuned_static"),
             )
         return self._known[method, added]
 
+    def _lacks_peak(self, method: Method) -> bool:
+        return method in ("tuned_static", "peak") and not self.has_peak
+
     def nodes_at_full_speed(self, method: Method) -> int | None:
         """Return the most nodes that reach `FULL_SPEED_RATIO`; None without a needed peak."""
-        if method in ("tuned_static", "peak") and not self.has_peak:
+        if self._lacks_peak(method):
             return None
 
         def is_too_slow(nodes: int) -> bool:

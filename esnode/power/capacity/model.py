@@ -1,5 +1,6 @@
 """Replays per-GPU demand against a rack's slots and budget."""
 
+from collections import defaultdict
 from collections.abc import Sequence
 from itertools import islice
 from math import inf
@@ -7,16 +8,10 @@ from statistics import fmean
 from typing import NamedTuple
 
 from cluster.base.structs import dataclass
+from esnode.readings._speed_curves import DEFAULT, MEASURED
 from esnode.readings.interpolation import interpolate
 
-SPEED_CURVE = (
-    (0.17, 0.0), (0.384, 0.249), (0.455, 0.509), (0.553, 0.633), (0.652, 0.803), (0.748, 0.912),
-    (0.848, 0.967), (0.929, 0.98), (1.0, 1.0),
-)  # fmt: skip
-"""(part of the demand that is served, relative speed).
-
-Source: binned means of the A40 and V100 training sweeps of Zeus (ML.ENERGY, NSDI 2023).
-"""
+SPEED_CURVE = DEFAULT
 _IDLE_RATIO = 0.193
 """Draw below this part of a GPU's maximum limit does no work: 135 W on an H100."""
 
@@ -43,6 +38,8 @@ class GpuDemand:
     """The serving reserve: the least demand that the agent plans for."""
     peak_reserve_watts: float = 0.0
     """The same under a peak, where neighbours borrow the unused energy."""
+    ceiling_watts: float = inf
+    """A limit that the site has set, and that a budget does not raise."""
 
 
 class MeterLine(NamedTuple):
@@ -77,6 +74,8 @@ class Prediction:
     """Work done, relative to the same demand without caps."""
     gpu_watts: float | None
     """Mean draw of the working GPUs, weighted by their work."""
+    curve_speed_ratios: tuple[float, ...] = ()
+    """The speed on each of the measured curves."""
 
 
 def predict(
@@ -99,7 +98,8 @@ def predict(
     meters = [node.meter for node in nodes if node.meter]
     metered_pool = metered_watts - sum(meter.base_watts for meter in meters)
     metered_pool /= fmean(meter.slope for meter in meters) if meters else 1.0
-    demanded = done = drawn = 0.0
+    drawn = 0.0
+    work_by_served: defaultdict[float, float] = defaultdict(float)
     busy = [DemandStep(gpu.highest_watts, gpu.highest_watts) for gpu in gpus]
     limits = _allocate(gpus, bases, busy, pool)
     ceiling = _water_level(limits, metered_pool)
@@ -117,11 +117,20 @@ def predict(
                 jobs[step.job or at] = total + work, min(served, draw / step.watts)
                 drawn += work * draw
         for work, served in jobs.values():
-            demanded += work
-            done += work * interpolate(SPEED_CURVE, served)
-    if not demanded:
+            work_by_served[served] += work
+    if not (demanded := sum(work_by_served.values())):
         return Prediction(speed_ratio=None, gpu_watts=None)
-    return Prediction(speed_ratio=done / demanded, gpu_watts=drawn / demanded)
+    bins: defaultdict[int, list[float]] = defaultdict(lambda: [0.0, 0.0])
+    for served, work in work_by_served.items():  # the curves are nearly straight within a bin
+        one = bins[int(500 * served)]
+        one[0], one[1] = one[0] + work, one[1] + work * served
+    speed, *others = (
+        sum(work * interpolate(curve, total / work) for work, total in bins.values()) / demanded
+        for curve in (SPEED_CURVE, *MEASURED.values())
+    )
+    return Prediction(
+        speed_ratio=speed, gpu_watts=drawn / demanded, curve_speed_ratios=tuple(others)
+    )
 
 
 def predict_caps(
@@ -160,7 +169,10 @@ def _allocate(
         for gpu, step in zip(gpus, steps, strict=True)
     ]
     for targets in (expected, [gpu.highest_watts for gpu in gpus]):
-        needs = [max(0.0, target - limit) for target, limit in zip(targets, limits, strict=True)]
+        needs = [
+            max(0.0, min(target, gpu.ceiling_watts) - limit)
+            for gpu, target, limit in zip(gpus, targets, limits, strict=True)
+        ]
         level = _water_level(needs, pool)
         limits = [limit + min(need, level) for limit, need in zip(limits, needs, strict=True)]
         if (pool := pool - sum(needs)) <= 0:
@@ -171,7 +183,7 @@ def _allocate(
 def _limit_at_floor(node: NodeDemand, gpu: GpuDemand) -> float:
     span = node.highest_watts - node.lowest_watts
     ratio = min(1.0, max(0.0, node.floor_watts - node.lowest_watts) / span) if span > 0 else 0.0
-    return gpu.lowest_watts + ratio * (gpu.highest_watts - gpu.lowest_watts)
+    return min(gpu.ceiling_watts, gpu.lowest_watts + ratio * (gpu.highest_watts - gpu.lowest_watts))
 
 
 def _water_level(needs: Sequence[float], pool: float) -> float:

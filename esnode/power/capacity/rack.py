@@ -53,10 +53,10 @@ def at_full_load(demands: Demands) -> Demands:
     }
 
 
-def thinned(demands: Demands) -> Demands:
+def thinned(demands: Demands, gpu_steps_max: int = _GPU_STEPS_MAX) -> Demands:
     """Return evenly spaced steps of a large rack's demand, to bound the time of a prediction."""
     gpu_count = sum(len(node.gpus) for node in demands.values())
-    count = max(_STEPS_MIN, _GPU_STEPS_MAX // max(1, gpu_count))
+    count = max(_STEPS_MIN, gpu_steps_max // max(1, gpu_count))
     return {
         node_id: replace(
             node, gpus=tuple(replace(gpu, steps=spread(gpu.steps, count)) for gpu in node.gpus)

@@ -2,21 +2,31 @@
 
 import http.server
 import json
+import os
+import re
+import shlex
 import ssl
+import subprocess
+import sys
 import threading
+from contextlib import contextmanager
+from urllib.parse import unquote_plus
 
 import httpx
 import pytest
 import trustme
 
 from esnode.runtime.clock import unix_seconds
-from tests.support.harness.agents import run_esnode
+from tests.support.builders.power_logs import FORMS, History, estimate_of, result_of
+from tests.support.harness.agents import REPOSITORY, run_esnode
+from tests.support.harness.html_pages import read_page
 from tests.support.harness.prometheus_server import backfill, prometheus_in
 
 pytestmark = [pytest.mark.process, pytest.mark.xdist_group("capacity-prometheus")]
 
 START = int(unix_seconds()) - 3 * 86400
 TIMES = range(START, START + 600, 15)
+GENERATED = History(seed=1, start=START)
 H100 = "NVIDIA H100 80GB HBM3"
 DCGM = "DCGM_FI_DEV_POWER_USAGE"
 PASSWORD_HASH = "$2b$04$hi30MAZW8wt5fd5VkLPIU.J87.bPDCWFK7vxzR8TGddW53.IVujca"
@@ -67,15 +77,32 @@ def series_of_gpu(node, gpu):
         labels |= {"gpu_id": 2 * gpu + partition, "gpu_partition_id": partition}
         yield "amd_gpu_package_power", labels, points
     yield DCGM, dcgm("metered", node, gpu), points
+    yield DCGM, dcgm("localhost", node, gpu, Hostname="localhost"), points
+    yield DCGM, dcgm("cloned", node, gpu, Hostname="ubuntu"), points
+    old = dcgm("renamed", node, gpu, Hostname=f"gpu-0{node}")
+    new = {key.replace("Hostname", "hostname"): value for key, value in old.items()}
+    yield DCGM, old if node == 1 else new, draws(node, early)
+    yield DCGM, new, draws(node, late)
+    yield DCGM, dcgm("racks", node, gpu, rack="r02"), points
+    yield DCGM, dcgm("racks", node + 2, gpu, rack="r01"), draws(1)
+    day = range(START - 86400, START, 60)
+    yield (
+        DCGM,
+        dcgm("day", node, gpu),
+        [(at, 690 if at in day[700:702] else 100 + at // 600 * node % 530) for at in day],
+    )
 
 
 def all_series():
+    for at, node, gpu, watts in sorted(GENERATED.rows, key=lambda row: row[1:3]):
+        labels = {"site": "generated", "hostname": node, "gpu": gpu}
+        yield DCGM, labels, [(int(at.timestamp()), watts)]
     for node in (1, 2):
         for gpu in range(4):
             yield from series_of_gpu(node, gpu)
         inlet = [(at + 7, 600 + 1.25 * 4 * watts) for at, watts in draws(node)]
         yield "ipmi_dcmi_power_consumption_watts", {"instance": f"metered-{node}:9290"}, inlet
-        yield "pdu_outlet_watts", {"host": f"plain-{node}"}, inlet
+        yield "pdu_outlet_watts", {"host": f"plain-{node}-bmc"}, inlet
 
 
 @pytest.fixture(scope="module")
@@ -123,11 +150,14 @@ def test_short_recording_is_found_and_compared_with_static_caps(plain):
     assert plain["warnings"] == []
 
 
-@pytest.mark.parametrize("site", ["twice", "mig", "pods", "replaced", "smi", "esnode"])
+@pytest.mark.parametrize(
+    "site", ["twice", "mig", "pods", "replaced", "smi", "esnode", "localhost", "cloned", "renamed"]
+)
 def test_each_gpu_counts_once_however_it_is_labelled(folder, url, plain, site):
     document = estimate(folder, url, site)
 
     assert document["rows"] == plain["rows"]
+    assert document["recording"]["highest_watts"] == 1450 + 1.25 * 4 * (680 + 70)
     assert assumed(document, "GPU limits") == assumed(plain, "GPU limits")
 
 
@@ -173,7 +203,9 @@ def test_text_gives_the_verdict_and_the_options(folder, url):
 
 
 def test_mistakes_get_one_clear_error(folder, url):
-    assert "check --select" in run(folder, url, "nowhere", code=2)
+    assert "check --select. The labels are: Hostname (capped-1, " in run(
+        folder, url, "nowhere", code=2
+    )
     assert "try an earlier --since" in run(folder, url, "plain", "--since=1h", code=2)
     assert "path prefix" in run(folder, f"{url}/wrong", "plain", code=2)
     assert "rejected the query" in run(folder, url, "plain", '--select=site=~"("', code=2)
@@ -210,32 +242,157 @@ def test_private_ca_password_prefix_and_a_low_sample_limit(tmp_path, plain):
     assert "wr0ng" not in denied
 
 
-def test_bearer_token_passes_a_gateway_that_is_briefly_busy(tmp_path, url, plain):
-    refusals = [429]
+@contextmanager
+def gateway(url, respond):
+    """Serve `respond(headers, query, forward)` in front of a server."""
 
     class Gateway(http.server.BaseHTTPRequestHandler):
-        def forward(self):
+        def answer(self):
             body = self.rfile.read(int(self.headers.get("Content-Length", 0)))
-            answer = httpx.Response(refusals.pop() if refusals else 401)
-            if answer.status_code == 401 and self.headers["Authorization"] == "Bearer t0ken":
-                form = {"Content-Type": "application/x-www-form-urlencoded"}
-                answer = client.request(self.command, self.path, content=body, headers=form)
-            self.send_response(answer.status_code)
+            form = {"Content-Type": "application/x-www-form-urlencoded"}
+            response = respond(
+                self.headers,
+                unquote_plus(self.path + body.decode()),
+                lambda: client.request(self.command, self.path, content=body, headers=form),
+            )
+            self.send_response(response.status_code)
             self.end_headers()
-            self.wfile.write(answer.content)
+            self.wfile.write(response.content)
 
-        do_GET = do_POST = forward  # noqa: N815
+        do_GET = do_POST = answer  # noqa: N815
 
-    (tmp_path / "token").write_text("t0ken\n")
     with (
         httpx.Client(base_url=url, trust_env=False, timeout=60) as client,
         http.server.HTTPServer(("127.0.0.1", 0), Gateway) as server,
     ):
         threading.Thread(target=server.serve_forever, daemon=True).start()
-        address = f"127.0.0.1:{server.server_port}"
         try:
-            document = estimate(tmp_path, address, "plain", "--token-file=token")
+            yield f"127.0.0.1:{server.server_port}"
         finally:
             server.shutdown()
 
-    assert document["rows"] == plain["rows"]
+
+def test_bearer_token_passes_a_gateway_that_is_briefly_busy(tmp_path, url, plain):
+    refusals = [429]
+
+    def respond(headers, query, forward):
+        if not refusals and headers["Authorization"] == "Bearer t0ken":
+            return forward()
+        return httpx.Response(refusals.pop() if refusals else 401)
+
+    (tmp_path / "token").write_text("t0ken\n")
+    with gateway(url, respond) as address:
+        assert estimate(tmp_path, address, "plain", "--token-file=token")["rows"] == plain["rows"]
+
+
+def test_rules_of_mimir_google_and_azure_are_met(folder, url):
+    def respond(headers, query, forward):
+        if headers["X-Scope-OrgID"] != "lab":
+            return httpx.Response(401, text="no org id\n")
+        if "__name__" in query:
+            return httpx.Response(400, json={"error": "name one metric"})
+        return httpx.Response(200, text=forward().text.lower())
+
+    with gateway(url, respond) as address:
+        assert "no org id); pass --header" in run(folder, address, "plain", code=4)
+        for site in ("metered", "capped"):
+            document = estimate(folder, address, site, "--header=X-Scope-OrgID: lab")
+            assert document["outlook"] == estimate(folder, url, site)["outlook"]
+
+
+@pytest.mark.parametrize(
+    "data", ["7", "[7]", '{"result": [{"metric": {}, "values": [[NaN, "1"]]}]}']
+)
+def test_malformed_reply_gets_one_line(folder, url, data):
+    reply = httpx.Response(200, text=f'{{"status": "success", "warnings": 1, "data": {data}}}')
+    with gateway(url, lambda *_: reply) as address:
+        for words in ((), ("--by=rack",)):
+            (line,) = run(folder, address, "plain", *words, code=2).splitlines()
+            assert "malformed" in line
+
+
+def test_short_overload_and_the_gain_do_not_depend_on_the_period(folder, url):
+    first, second = (
+        estimate(folder, url, "day", "--budget=8kW", f"--since={age}") for age in ("101h", "90d")
+    )
+
+    assert first == second
+    read = first["recording"]
+    assert (read["highest_watts"], read["above_budget_seconds"]) == (1450 + 10 * 690, 120)
+    assert max(one["watts"] for one in read["highest_draws"]) == read["highest_watts"]
+    earlier = estimate(folder, url, "day", "--budget=8kW", "--until=90h")
+    assert earlier["recording"]["above_budget_seconds"] == 0
+
+
+def test_metered_rack_is_judged_after_calibration(folder, url):
+    document = estimate(folder, url, "metered", "--budget=4.9kW")
+    given = estimate(folder, url, "metered", "--budget=4.9kW", "--rest=972")["rows"][0]
+
+    outlook = document["outlook"]
+    assert outlook["rows"][0]["gpu_watts"] is not None
+    assert outlook["rows"][0]["strict_speed_ratio"] == pytest.approx(
+        given["speed_ratio"], abs=0.005
+    )
+    assert outlook["alternatives"][0]["missing_watts"] == document["rows"][0]["missing_watts"] > 0
+    assert document["recording"]["highest_watts"] == 1200 + 5 * 750
+
+
+def test_racks_are_ranked_by_gain_and_selected_by_name(folder, url, plain):
+    racks = estimate(folder, url, "racks", "--by=rack")["racks"]
+
+    chosen = [(one["rack"], one["outlook"]["recommendation"]["method"]) for one in racks]
+    assert chosen == [("r02", "strict"), ("r01", None)]
+    assert estimate(folder, url, "racks", "r02", "--select=")["rows"] == plain["rows"]
+    assert "rack (r01, r02)" in run(folder, url, "racks", "r09", "--select=", code=2)
+
+
+def test_server_and_logs_give_the_same_result(tmp_path, url):
+    from_logs = estimate_of(tmp_path, *FORMS["nvidia-smi"](GENERATED))
+    document = estimate_of(tmp_path, {}, f"--prometheus={url}", "--select=site=generated")
+
+    assert result_of(document) == result_of(from_logs)
+
+
+def readme_estimate(url):
+    readme = (REPOSITORY / "README.md").read_text()
+    command = re.search(r"(?m)^    (\S*esnode power capacity --prometheus.*)", readme)[1]
+    return command.replace("http://prometheus:9090", url)
+
+
+def test_readme_estimate_runs_after_the_readme_install(tmp_path, url):
+    """Installs from the package index, without extras. Nodes have old and new labels."""
+    install = re.search(
+        r"(?m)^    (python3 -m venv .*) && \S+ demo$", (REPOSITORY / "README.md").read_text()
+    )[1]
+    for name in (
+        "cluster",
+        "esnode",
+        "simulations",
+        "docs",
+        "deploy",
+        "pyproject.toml",
+        "README.md",
+        "LICENSE",
+        "MANIFEST.in",
+    ):
+        (tmp_path / name).symlink_to(REPOSITORY / name)
+    environment = {
+        key: value for key, value in os.environ.items() if not key.startswith(("PYTHON", "ESNODE"))
+    }
+    environment |= {"PIP_RETRIES": "1", "PIP_COMPILE": "0"}
+
+    def shell(command):
+        return subprocess.run(
+            ["sh", "-c", command], cwd=tmp_path, env=environment, capture_output=True, text=True
+        )
+
+    installed = shell(install.replace("python3", shlex.quote(sys.executable), 1))
+    if "(from versions: none)" in installed.stderr:
+        pytest.skip("the package index is unreachable")
+    assert installed.returncode == 0, installed.stderr
+    environment["PATH"] = os.defpath
+    done = shell(readme_estimate(url))
+
+    assert done.returncode == 0, done.stderr
+    assert re.search("Read 2 nodes with 8 GPUs, .* cover 100 %", done.stdout)
+    assert read_page((tmp_path / "gain.html").read_text()).charts == 2

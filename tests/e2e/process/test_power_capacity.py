@@ -2,9 +2,12 @@
 
 import json
 from contextlib import ExitStack
+from datetime import timedelta
 
 import pytest
 
+from esnode.drivers.simulated import SimulatedGpus
+from esnode.sdk import Agent, InvalidRequest
 from tests.support.harness.agents import wait_until
 from tests.support.harness.job_agents import end_all, submit
 from tests.support.harness.power_racks import NAMES, PowerRack
@@ -89,6 +92,30 @@ def test_capacity_without_a_budget_needs_one_and_assumes_full_load_if_idle(rack)
     assert [row["nodes"] for row in document["rows"]] == [1, 2, 3]
 
 
+def test_capacity_of_all_racks_names_those_that_are_left_out(rack):
+    text = rack.run("power", "capacity", "--by=rack", code=1)
+    assert "r02 is left out: rack r02 has no power budget" in text
+    assert len(rack.capacity("--by=rack", "--budget=5kW")["racks"]) == 2
+
+
+def test_library_reads_the_capacity_the_report_and_the_alerts(rack):
+    with Agent.connect(rack.state_dir(ONE) / "agent.sock") as agent:
+        capacity = agent.capacity("r01", budget_watts=7500, added_nodes=1)
+        assert [one["source"] for one in capacity["demand"]] == ["history", "history", "present"]
+        assert 1400 < capacity["recording"]["highest_watts"] < rack.budget_watts
+        assert capacity["recording"]["coverage_ratio"] < 0.7
+        report = agent.report(since=timedelta(hours=1), by="node")
+        assert (len(report["nodes"]), report["predictions"]) == (4, [])
+        wait_until(
+            lambda: "power-shortage" in {one["code"] for one in agent.alerts()["alerts"]},
+            seconds=90,
+            why="the alert",
+        )
+        for arguments in ({"rack": "r09"}, {"budget_watts": -1}, {"since": "7d"}):
+            with pytest.raises(InvalidRequest):
+                agent.capacity(**arguments)
+
+
 def test_capacity_over_tcp_assumes_average_demand_for_other_nodes(rack):
     document = rack.capacity("--agent", rack.agents[ONE].address)
     assert [one["source"] for one in document["demand"]] == ["history", "assumed", "assumed"]
@@ -139,3 +166,33 @@ def test_job_avoids_the_starved_rack(rack):
     for source in (OTHER, THREE):
         job = submit(rack.agents[source], "sleep 600", "devices: {gpu: 1}\n")
         wait_until(lambda job=job: runs_on(OTHER, job), seconds=60, why=f"{source}'s job in r02")
+
+
+def test_shadow_mode_predicts_site_limits_kept_and_lifted(tmp_path):
+    def prediction():
+        done = rack.run("power", "status", "--json", code=1)
+        return json.loads(done)["currencies"][0]["prediction"]
+
+    def is_held():
+        return all((gpu["draw_watts"] or 0) > 395 for gpu in rack.power(ONE)["devices"])
+
+    with ExitStack() as stack:
+        flags = ("--power-control=observe", "--scrape-interval=1s")
+        rack = Rack(tmp_path, stack, (ONE, TWO), flags, is_apart=True)
+        for name in rack.names:
+            driver = SimulatedGpus(rack.machine_path(name), "h100x2")
+            for gpu in driver.discover().gpus:
+                driver.set_power_limit(gpu, 400)
+        rack.load(ONE, 1)
+        rack.form()
+        rack.run("power", "budget", "set", "r01", "3200W", "--yes")
+        wait_until(is_held, seconds=60, why="the GPUs draw their limit")
+        wait_until(lambda: "power_raise_limits" in rack.run("report"), seconds=60, why="a record")
+
+        predicted, capacity = prediction(), rack.capacity("--since=now")
+
+    limits = predicted["site_limits"]
+    assert predicted["gained_ratio"] == pytest.approx(0, abs=0.005)
+    assert limits["lifted_slowdown_ratio"] < 0.05 < 0.15 < limits["kept_slowdown_ratio"]
+    assert capacity["rows"][0]["gpu_watts"] == pytest.approx(400, abs=15)
+    assert capacity["outlook"]["are_limits_lifted"]

@@ -9,14 +9,14 @@ from hypothesis import strategies as st
 from cluster.base.structs import replace
 from cluster.rack.ledger.commands import Slot
 from cluster.rack.ledger.layout import Layout
-from esnode.cli.power.capacity_report import describe_capacity
 from esnode.cli.power.capacity_screen import render_capacity
-from esnode.cli.power.demand_reader import NodeReading, _job_key
 from esnode.power.admin.inventory import InventoryNode
 from esnode.power.capacity.demand import GpuSample, demand_steps, estimate_demand, fit_meter
 from esnode.power.capacity.model import DemandStep, GpuDemand, MeterLine, NodeDemand, predict
 from esnode.power.capacity.rack import predict_rack, thinned, with_room_for
 from esnode.power.capacity.sampling import WINDOW_MS, choose_instants, choose_windows, resample
+from esnode.sdk._capacity_document import describe_capacity
+from esnode.sdk._demand import NodeReading, _job_key
 from tests.support.builders.cluster_known import node_id
 
 

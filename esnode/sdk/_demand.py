@@ -8,10 +8,17 @@ from typing import Any
 from urllib.parse import quote, urlencode
 
 from cluster.base.ids import NodeId
-from cluster.base.structs import dataclass
-from esnode.cli.shared.options import parsing_response
+from cluster.base.structs import dataclass, replace
 from esnode.client import AgentEndpoint, AgentRefused, AgentUnreachable, request_document
 from esnode.power.admin.inventory import InventoryNode
+from esnode.power.capacity._track import (
+    NodeTracks,
+    RackDraw,
+    Track,
+    rack_draw,
+    step_ms_for,
+    window_count_for,
+)
 from esnode.power.capacity.demand import FOLLOWED_RATIO, GpuSample, demand_steps, fit_meter
 from esnode.power.capacity.model import GpuDemand, MeterLine, NodeDemand
 from esnode.power.capacity.record import (
@@ -19,6 +26,7 @@ from esnode.power.capacity.record import (
     JOB,
     LIMIT,
     NODE_DRAW,
+    NODE_ESTIMATE,
     OBSERVING,
     THROTTLE,
     job_checksum,
@@ -30,6 +38,7 @@ from esnode.power.capacity.sampling import (
     choose_windows,
     resample,
 )
+from esnode.sdk._errors import parsing_response
 
 _JOB_INFO = "esnode_gpu_job_info"
 _METRICS = f'{NODE_DRAW},{_JOB_INFO},{JOB},{DRAW},{LIMIT},{THROTTLE}{{reason="sw_power_cap"}}'
@@ -37,6 +46,7 @@ _HISTORY, _DEMAND = "/v1/history", "/v1/demand"
 _ALWAYS_RECORDED = {_HISTORY: "esnode_agent_build_info", _DEMAND: OBSERVING}
 _HISTORY_TIMEOUT_SECONDS = 60.0
 _THREADS = 8
+_DRAW_STEPS_MAX, _QUERY_STEPS_MAX = 45_000, 5000
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -55,6 +65,11 @@ class NodeReading:
     is_calibrated: bool | None = None
     instants_ms: Sequence[int] = ()
     """The time of each step of the demand; empty without history."""
+    limited: NodeDemand | None = None
+    """If the site has lowered GPU limits: the demand without them, with them as ceilings."""
+    is_limit_guessed: bool = False
+    route: str = ""
+    """Where the agent serves the record that was read."""
 
 
 @dataclass(slots=True, kw_only=True)
@@ -86,11 +101,51 @@ def read_demand(
         if period_ms is not None:
             covered = pool.map(lambda node: _choose_record(node, *period_ms), readable)
             times = dict(zip(map(id, readable), covered, strict=True))
-            windows = choose_windows(at for found in times.values() for at in found)
+            count = window_count_for(sum(len(node.gpus) for node in readable))
+            windows = choose_windows((at for found in times.values() for at in found), count)
             recorders = [node for node in readable if times[id(node)]]
-            list(pool.map(lambda node: _read_windows(node, windows), recorders))
+            list(pool.map(lambda node: _read_windows(node, windows, period_ms[1]), recorders))
     instants = choose_instants(node.recording for node in nodes) or [0]
     return {node.machine.node_id: _reading(node, instants) for node in nodes}
+
+
+def read_draw(
+    endpoint: AgentEndpoint,
+    socket: AgentEndpoint | None,
+    machines: Sequence[InventoryNode],
+    readings: Mapping[NodeId, NodeReading],
+) -> RackDraw | None:
+    """Read the nodes' whole draw over the period of their recorded demand."""
+    if not (times := [at for one in readings.values() for at in one.period_ms or ()]):
+        return None
+    step_ms = step_ms_for((max(times) - min(times)) / _DRAW_STEPS_MAX)
+    span_ms = step_ms * _QUERY_STEPS_MAX
+
+    def read(machine: InventoryNode) -> NodeTracks:
+        metered, estimated, route = Track(step_ms), Track(step_ms), readings[machine.node_id].route
+        with suppress(AgentRefused, AgentUnreachable):  # the coverage shows it
+            for at in (
+                range(min(times) // step_ms * step_ms, max(times) + 1, span_ms) if route else ()
+            ):
+                query = {"metric": f"{NODE_DRAW},{NODE_ESTIMATE}", "from": at, "step": step_ms}
+                document = node_reader(endpoint, socket, machine)(
+                    f"{route}?{urlencode(query | {'to': min(max(times), at + span_ms - 1)})}",
+                    schema="esnode.history/",
+                    timeout_seconds=_HISTORY_TIMEOUT_SECONDS,
+                )
+                for one in document["series"]:
+                    is_model = (
+                        one["name"] == NODE_ESTIMATE or one["labels"].get("source") == "model"
+                    )
+                    for at_ms, watts in one["points"]:
+                        if watts > 0:
+                            (estimated if is_model else metered).add(at_ms, watts)
+        return NodeTracks([metered], [[estimated]], MeterLine(0, 1))
+
+    with ThreadPoolExecutor(_THREADS) as pool:
+        return rack_draw(
+            dict(zip((one.name for one in machines), pool.map(read, machines), strict=True))
+        )
 
 
 def node_reader(
@@ -163,24 +218,26 @@ def _span_ms(times: Sequence[int]) -> int:
 
 
 def _recorded_times(node: _Node, from_ms: int, to_ms: int) -> list[int]:
-    """Return times at which the node was recording. The second pass refines the first."""
-    times = [from_ms]
+    """Return times at which the node was recording. Each pass narrows the period."""
+    times: list[int] = []
     try:
-        for _ in range(2):
-            series = _history(node, _ALWAYS_RECORDED[node.route], min(times), to_ms, points=2000)
+        for _ in range(3):
+            series = _history(node, _ALWAYS_RECORDED[node.route], from_ms, to_ms, points=2000)
             if not (times := [at for one in series for at, _ in one["points"]]):
                 break
+            step_ms = max(WINDOW_MS, (to_ms - from_ms) // 2000 + 1)
+            from_ms, to_ms = min(times), min(to_ms, max(times) + step_ms)
     except (AgentRefused, AgentUnreachable):
         return []
     return times
 
 
-def _read_windows(node: _Node, windows: Sequence[int]) -> None:
+def _read_windows(node: _Node, windows: Sequence[int], to_ms: int) -> None:
     values: dict[tuple[str, str], dict[int, float]] = {}
     jobs: dict[tuple[str, int], str] = {}
     with suppress(AgentRefused, AgentUnreachable):  # a part of the history would be biased
         for start_ms in windows:
-            for history in _history(node, _METRICS, start_ms, start_ms + WINDOW_MS - 1):
+            for history in _history(node, _METRICS, start_ms, min(to_ms, start_ms + WINDOW_MS - 1)):
                 key = history["name"], history["labels"].get("uuid", "")
                 values.setdefault(key, {}).update(history["points"])
                 if history["name"] == JOB:
@@ -221,39 +278,68 @@ def _meter_line(node: _Node) -> MeterLine | None:
     return fit_meter(*zip(*pairs, strict=True))
 
 
+def _reachable_watts(gpu: Mapping[str, Any]) -> float:
+    """Return the highest limit that any budget would give a GPU."""
+    highest: float = gpu["maximum_watts"]
+    if (limit := gpu.get("limit_watts")) and (original := gpu.get("original_watts")):
+        if limit > original and gpu["held_by"] == "budget":  # `power_raise_limits` is set
+            return highest
+        reachable = limit if gpu["held_by"] in ("bmc", "module") else max(limit, original)
+        highest = max(gpu["minimum_watts"], min(highest, reachable))
+    return highest
+
+
+def _gpu_demand(
+    node: _Node, gpu: Mapping[str, Any], highest: float, instants: Sequence[int]
+) -> tuple[GpuDemand, int]:
+    """Return a GPU's demand up to a limit, and how many of its samples were capped below that."""
+    followed = FOLLOWED_RATIO if node.route == _DEMAND else 0.0
+    present = GpuSample(gpu["draw_watts"], gpu.get("limit_watts") or highest)
+    samples = resample(node.recording.get(gpu["device"]) or {0: present}, instants)
+    uncapped = gpu.get("uncapped_draw_watts")
+    reserve = gpu.get("serving_reserve") or {"watts": 0, "burst_watts": None}
+    demand = GpuDemand(
+        lowest_watts=gpu["minimum_watts"],
+        highest_watts=highest,
+        steps=demand_steps(samples, instants, highest, uncapped, followed_ratio=followed),
+        reserve_watts=min(highest, reserve["watts"]),
+        peak_reserve_watts=min(highest, reserve["burst_watts"] or reserve["watts"]),
+    )
+    return demand, sum(sample.is_capped(highest) for sample in samples)
+
+
+def _node_demand(node: _Node, gpus: Sequence[GpuDemand]) -> NodeDemand:
+    """Narrow the node's range of caps as far as its GPUs' ranges are narrowed."""
+    lowest, highest = node.cap["lowest_watts"], node.cap["highest_watts"]
+    whole = sum(gpu["maximum_watts"] - gpu["minimum_watts"] for gpu in node.gpus)
+    part = sum(gpu.highest_watts - gpu.lowest_watts for gpu in gpus) / whole if whole else 1
+    return NodeDemand(
+        floor_watts=lowest,
+        lowest_watts=lowest,
+        highest_watts=lowest + part * (highest - lowest),
+        gpus=tuple(gpus),
+        meter=_meter_line(node),
+    )
+
+
 def _reading(node: _Node, instants: Sequence[int]) -> NodeReading:
     if node.error:
         return NodeReading(name=node.machine.name, reason=node.error)
-    gpus, capped = [], 0
-    followed = FOLLOWED_RATIO if node.route == _DEMAND else 0.0
+    gpus, limited, capped = [], [], 0
     for gpu in node.gpus:
-        highest = gpu["maximum_watts"]
-        if (limit := gpu.get("limit_watts")) and (original := gpu.get("original_watts")):
-            reachable = limit if gpu["held_by"] in ("bmc", "module") else max(limit, original)
-            highest = max(gpu["minimum_watts"], min(highest, reachable))  # under any budget
-        present = GpuSample(gpu["draw_watts"], gpu.get("limit_watts") or highest)
-        samples = resample(node.recording.get(gpu["device"]) or {0: present}, instants)
-        capped += sum(sample.is_capped(highest) for sample in samples)
-        uncapped = gpu.get("uncapped_draw_watts")
-        reserve = gpu.get("serving_reserve") or {"watts": 0, "burst_watts": None}
-        gpus.append(
-            GpuDemand(
-                lowest_watts=gpu["minimum_watts"],
-                highest_watts=highest,
-                steps=demand_steps(samples, instants, highest, uncapped, followed_ratio=followed),
-                reserve_watts=min(highest, reserve["watts"]),
-                peak_reserve_watts=min(highest, reserve["burst_watts"] or reserve["watts"]),
-            )
-        )
+        demand, count = _gpu_demand(node, gpu, reachable := _reachable_watts(gpu), instants)
+        gpus.append(demand)
+        capped += count
+        if reachable < gpu["maximum_watts"] and gpu["held_by"] not in ("bmc", "module", "vendor"):
+            demand, _ = _gpu_demand(node, gpu, gpu["maximum_watts"], instants)
+            demand = replace(demand, ceiling_watts=reachable)
+        limited.append(demand)
     times = [at for samples in node.recording.values() for at in samples]
     return NodeReading(
         name=node.machine.name,
-        demand=NodeDemand(
-            floor_watts=node.cap["lowest_watts"],
-            gpus=tuple(gpus),
-            meter=_meter_line(node),
-            **node.cap,
-        ),
+        demand=_node_demand(node, gpus),
+        limited=_node_demand(node, limited) if limited != gpus else None,
+        route=node.route if times else "",
         is_calibrated=node.is_calibrated,
         source="history" if times else "present",
         reason="" if times else node.history_error,

@@ -1,0 +1,156 @@
+"""The sentences that open the text and the page of `esnode power capacity`."""
+
+from collections.abc import Iterator, Mapping
+from typing import Any
+
+from esnode.cli.shared.text import UNKNOWN
+from esnode.power.capacity._outlook import GAIN_POINTS_MIN
+
+Document = Mapping[str, Any]
+
+NAMES = {
+    "static": "static caps",
+    "strict": "esnode",
+    "tuned_static": "tuned static caps",
+    "peak": "esnode with the peak",
+}
+_PLAUSIBLE_WATTS_MIN = 500
+_AMPLE_SPEED_RATIO = 0.985
+_CASES = {
+    "uncalibrated": "Without calibration",
+    "limits_kept": "With the present GPU limits kept",
+    "never_capped": "If the flat draw was no cap",
+}
+
+
+def percent(ratio: float | None) -> str:
+    """Format a ratio."""
+    return UNKNOWN if ratio is None else f"{100 * ratio:.0f} %"
+
+
+def kilowatts(watts: float) -> str:
+    """Format a rack's power."""
+    return f"{watts / 1000:,.{1 if watts >= 10_000 else 2}f} kW"
+
+
+def duration(seconds: float) -> str:
+    """Format a duration in a unit that suits it."""
+    units = ((86400, "days"), (3600, "hours"), (60, "minutes"))
+    size, unit = next((one for one in units if seconds >= 2 * one[0]), (1, "seconds"))
+    return f"{round(seconds / size, 1):g} {unit}"
+
+
+def gain_range(gain: Document) -> str:
+    """Format a gain's range over the measured speed curves."""
+    low, high = round(gain["low_points"]), round(gain["high_points"])
+    return " to ".join(f"{one:+}" if one else "0" for one in sorted({low, high}))
+
+
+def _counted(count: int, noun: str) -> str:
+    return f"{count:,} {noun}{'s' * (count != 1)}"
+
+
+def _minute(time: str) -> str:
+    return time[:16].replace("T", " ")
+
+
+def _was_overloaded(document: Document) -> bool:
+    return bool(document["recording"] and document["recording"]["above_budget_seconds"])
+
+
+def what_was_read(document: Document) -> Iterator[str]:
+    """Yield the nodes, GPUs, period and coverage, if anything was recorded."""
+    if read := document.get("recording"):
+        yield (
+            f"Read {_counted(read['nodes'], 'node')} with {_counted(read['gpus'], 'GPU')}, from "
+            f"{_minute(read['from'])} to {_minute(read['to'])} UTC. Readings cover "
+            f"{percent(read['coverage_ratio'])} of that period."
+        )
+
+
+def recorded_draw(document: Document) -> Iterator[str]:
+    """Yield the highest draw and the time above the budget."""
+    if read := document.get("recording"):
+        basis = "metered" if read["metered_ratio"] > 0.95 else "estimated from the GPUs"
+        basis = "partly metered" if 0.05 < read["metered_ratio"] <= 0.95 else basis
+        above = read["above_budget_seconds"]
+        verdict = f"above the budget for {duration(above)}" if above else "never above the budget"
+        gaps = " The draw during gaps is unknown." * (read["coverage_ratio"] < 0.99)
+        yield (
+            f"The highest draw was {kilowatts(read['highest_watts'])} ({basis}), at "
+            f"{_minute(read['highest_at'])} UTC. The rack was {verdict}.{gaps}"
+        )
+
+
+def recommendation(document: Document) -> Iterator[str]:
+    """Yield the set-up to choose and its steps, or why there is none."""
+    outlook = document["outlook"]
+    row, chosen = outlook["rows"][0], outlook.get("recommendation")
+    if row["missing_watts"]:
+        yield (
+            f"With {_counted(row['nodes'], 'node')}, the budget is {row['missing_watts']:,} W too "
+            "low even for the floors: the GPUs' lowest limits, plus a reserve for all other parts."
+        )
+        if (watts := document["budget_watts"]) < _PLAUSIBLE_WATTS_MIN:
+            yield f"The budget is in watts; did you mean {watts}kW?"
+        elif "origin" in document and not outlook.get("is_after_calibration"):
+            yield "Check that reserve under the assumptions; --rest changes it."
+    elif chosen and chosen["method"]:
+        setup = "a strict budget"
+        if chosen["method"] == "peak":
+            setup = f"a peak of {kilowatts(outlook['peak_watts'])}"
+        yield (
+            f"Recommended: esnode with {setup}. The gain over tuned static caps is "
+            f"{gain_range(chosen['gain'])} points of speed."
+        )
+        for number, step in enumerate(chosen["steps"], 1):
+            yield f"{number}. " * (len(chosen["steps"]) > 1) + step
+    elif chosen:
+        yield "esnode would not help: it would not make this rack faster than tuned static caps."
+        if _was_overloaded(document):
+            yield "The rack does need caps of either kind to keep this budget."
+        fits = outlook["nodes_that_fit"]
+        if fits["strict"] > max(fits["tuned_static"], row["nodes"]):
+            yield f"But it would fit {fits['strict']} nodes, not {fits['tuned_static']}."
+        if outlook["are_limits_lifted"]:
+            yield "The present GPU limits hold work back; compare them with tuned static caps."
+
+
+def comparisons(document: Document) -> Iterator[str]:
+    """Yield esnode against each kind of static caps, and then the results under other premises."""
+    outlook = document["outlook"]
+    row = outlook["rows"][0]
+    premises = ["after calibration, as the meters suggest"] * outlook.get("is_after_calibration", 0)
+    premises += ["with the present GPU limits lifted"] * outlook.get("are_limits_lifted", 0)
+    if premises:
+        hidden = " Demand above those limits is estimated." * outlook["are_limits_lifted"]
+        yield f"These results apply {', and '.join(premises)}.{hidden}"
+    for gain in outlook.get("gains", ()):
+        ours, theirs, points = gain["method"], gain["against"], round(gain["points"])
+        subject, other = f"With {_counted(row['nodes'], 'node')}, {NAMES[ours]}", NAMES[theirs]
+        spread = f"Range: {gain_range(gain)}."
+        if points > GAIN_POINTS_MIN:
+            yield f"{subject} is {points} points faster than {other}. {spread}"
+        elif points < -GAIN_POINTS_MIN:
+            yield f"{subject} is {-points} points slower than {other}. {spread}"
+            if (ours, theirs) == ("strict", "tuned_static"):
+                yield "In exchange, it keeps the budget even if fans and CPUs draw their most."
+        elif row[f"{theirs}_speed_ratio"] > _AMPLE_SPEED_RATIO:
+            demand = "nearly all demand" if _was_overloaded(document) else "the demand"
+            yield f"{subject} gains nothing over {other}: the budget covers {demand}."
+            if theirs == "static":
+                break
+        else:
+            yield f"{subject} gains nothing over {other}: too little power is unused when needed."
+    if fits := outlook.get("nodes_that_fit"):
+        counts = [
+            f"{fits[key]} with {name}" for key, name in NAMES.items() if fits[key] is not None
+        ]
+        metered = f" Relying on meters: {', '.join(counts[2:])}." * (len(counts) > 2)
+        speed = percent(document["fit_speed_ratio"])
+        yield f"Nodes that fit at {speed} speed: {', '.join(counts[:2])}.{metered}"
+    for other in outlook.get("alternatives", ()):
+        speeds = ((other[f"{key}_speed_ratio"], name) for key, name in NAMES.items())
+        text = ", ".join(f"{percent(one)} with {name}" for one, name in speeds if one is not None)
+        missing = f"the budget is {other['missing_watts']:,} W below what esnode reserves"
+        yield f"{_CASES[other['case']]}: {text or missing}."

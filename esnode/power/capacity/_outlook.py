@@ -1,0 +1,129 @@
+"""Compares esnode with the static caps that a site would really set, and chooses a set-up."""
+
+from collections.abc import Callable
+from functools import partial
+from math import inf
+from typing import NamedTuple
+
+from cluster.base.structs import replace
+from cluster.rack.ledger.layout import Layout
+from cluster.rack.units import WATTS_MAX
+from esnode.power.capacity.comparison import Comparison, Method
+from esnode.power.capacity.demand import typical_meter
+from esnode.power.capacity.model import NodeDemand, Prediction
+from esnode.power.capacity.rack import Demands, is_metered
+
+GAIN_POINTS_MIN = 1
+"""A smaller difference is within the model's error."""
+_PEAK_RATIOS = (1.05, 1.1, 1.15, 1.2, 1.25)
+"""A North American breaker is rated for 1.25 times its continuous load."""
+_ENOUGH_RATIO = 0.003
+
+
+class Gain(NamedTuple):
+    """A difference in speed, in percent of the uncapped speed."""
+
+    points: float
+    by_curve: tuple[float, ...]
+
+
+class Outlook(Comparison):
+    """A comparison that always has tuned static caps, and that proposes a peak if none is given."""
+
+    def __init__(
+        self,
+        layout: Layout,
+        budget_watts: int,
+        peak_watts: int | None,
+        demands: Demands,
+        on_predict: Callable[[int], None] = lambda nodes: None,
+    ) -> None:
+        compare = partial(Comparison, layout, budget_watts, on_predict=on_predict)
+        if peak_watts is None and is_metered(demands):
+            *lower, peak_watts = (round(ratio * budget_watts) for ratio in _PEAK_RATIOS)
+
+            def speed(watts: int) -> float:
+                return compare(watts, demands).predict("peak", 0).speed_ratio or 0.0
+
+            enough = speed(peak_watts) - _ENOUGH_RATIO
+            is_needed = speed(budget_watts) < enough - 0.01 * GAIN_POINTS_MIN
+            while is_needed and lower and speed(lower[-1]) >= enough:
+                peak_watts = lower.pop()
+        super().__init__(layout, budget_watts, peak_watts, demands, on_predict)
+        self.layout, self.demands = layout, demands
+        self.peak_watts = peak_watts if self.has_peak else None
+        self._tuned = compare(WATTS_MAX, {key: _metered(node) for key, node in demands.items()})
+
+    def predict(self, method: Method, added: int) -> Prediction:
+        """Predict `added` more nodes. Tuning never does worse than the static caps it replaces."""
+        if method != "tuned_static":
+            return super().predict(method, added)
+        both = self._tuned.predict(method, added), super().predict("static", added)
+        return max(both, key=lambda one: one.speed_ratio or 0.0)
+
+    def _lacks_peak(self, method: Method) -> bool:
+        return method == "peak" and not self.has_peak
+
+    def gain(self, ours: Method, theirs: Method) -> Gain | None:
+        """Return how much faster the present nodes run; None if either method cannot run them."""
+        first, second = self.predict(ours, 0), self.predict(theirs, 0)
+        if first.speed_ratio is None or second.speed_ratio is None:
+            return None
+        pairs = zip(first.curve_speed_ratios, second.curve_speed_ratios, strict=True)
+        points = 100 * (first.speed_ratio - second.speed_ratio)
+        return Gain(points, tuple(100 * (a - b) for a, b in pairs))
+
+    def best_method(self, *, is_peak_allowed: bool) -> Method | None:
+        """Return the set-up that beats tuned static caps on every curve, if any.
+
+        A peak that the site has not allowed must double the gain.
+        """
+
+        def points(method: Method) -> float:
+            gain = self.gain(method, "tuned_static")
+            if gain is None or round(gain.points) <= GAIN_POINTS_MIN or min(gain.by_curve) <= 0:
+                return 0.0
+            return gain.points
+
+        strict = points("strict")
+        if points("peak") > strict + (GAIN_POINTS_MIN if is_peak_allowed else strict):
+            return "peak"
+        return "strict" if strict else None
+
+
+def lifted(demands: Demands) -> Demands:
+    """Return the same nodes without the limits that the site has set."""
+    return {
+        key: replace(node, gpus=tuple(replace(gpu, ceiling_watts=inf) for gpu in node.gpus))
+        for key, node in demands.items()
+    }
+
+
+def unused_reserve_watts(node: NodeDemand) -> int:
+    """Return how far calibration would lower a node's floor, according to its meter."""
+    if node.meter is None or not node.gpus:
+        return 0
+    base, slope = node.meter
+    at_lowest = node.lowest_watts - base - slope * sum(gpu.lowest_watts for gpu in node.gpus)
+    at_highest = node.highest_watts - base - slope * sum(gpu.highest_watts for gpu in node.gpus)
+    unused = min(at_lowest, at_highest)
+    return int(unused) if unused > 0.01 * node.highest_watts else 0
+
+
+def calibrated(layout: Layout, demands: Demands, uncalibrated: Demands) -> tuple[Layout, Demands]:
+    """Return the rack after its `uncalibrated` nodes have given up their unused reserve."""
+    nodes, slots = dict(demands), list(layout.slots)
+    for at, slot in enumerate(slots):
+        if slot.node_id is not None and slot.node_id in uncalibrated:
+            watts = unused_reserve_watts(node := nodes[slot.node_id])
+            slots[at] = replace(slot, floor_watts=slot.floor_watts - watts)
+            nodes[slot.node_id] = replace(
+                node,
+                lowest_watts=node.lowest_watts - watts,
+                highest_watts=node.highest_watts - watts,
+            )
+    return replace(layout, slots=tuple(slots)), nodes
+
+
+def _metered(node: NodeDemand) -> NodeDemand:
+    return replace(node, meter=node.meter or typical_meter(len(node.gpus)))

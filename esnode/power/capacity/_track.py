@@ -1,0 +1,165 @@
+"""The draw of a whole period in bounded memory. Sampled windows could miss an overload."""
+
+from array import array
+from collections import defaultdict
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from itertools import groupby
+from typing import NamedTuple
+
+from esnode.power.capacity.model import MeterLine
+from esnode.power.capacity.sampling import choose_windows
+
+STEPS_MAX = 1 << 16
+"""Eleven days of 15 s, or 45 days of one minute."""
+_STEP_MS_MIN = 15_000
+_CHUNK_STEPS = 256
+_WINDOWS_MIN, _WINDOWS_MAX, _GPU_WINDOWS_MAX = 48, 192, 192 * 64
+
+
+def step_ms_for(least_ms: float) -> int:
+    """Return 15 s, doubled until it is about this long. Such steps nest in each other."""
+    step_ms = _STEP_MS_MIN
+    while step_ms < 0.98 * least_ms:
+        step_ms *= 2
+    return step_ms
+
+
+def window_count_for(gpu_count: int) -> int:
+    """Return how many windows to replay. A larger rack varies less, and needs more memory."""
+    return min(_WINDOWS_MAX, max(_WINDOWS_MIN, _GPU_WINDOWS_MAX // max(1, gpu_count)))
+
+
+class Track:
+    """One series' mean in each step since the Unix epoch. The step doubles as the series grows."""
+
+    def __init__(self, step_ms: int = _STEP_MS_MIN) -> None:
+        self.step_ms = step_ms
+        self._chunks: dict[int, array[float]] = {}
+        """The sum and the count of each step."""
+
+    def __bool__(self) -> bool:
+        return bool(self._chunks)
+
+    def add(self, at_ms: int, watts: float, count: float = 1) -> None:
+        """Add a positive reading, or the sum of several."""
+        number, at = divmod(at_ms // self.step_ms, _CHUNK_STEPS)
+        if (chunk := self._chunks.get(number)) is None:
+            chunk = self._chunks[number] = _zeros(2 * _CHUNK_STEPS)
+        chunk[2 * at] += watts
+        chunk[2 * at + 1] += count
+        if len(self._chunks) * _CHUNK_STEPS > 1.05 * STEPS_MAX:
+            coarser = Track(2 * self.step_ms)
+            for step in self._steps(sorted(self._chunks)):
+                coarser.add(*step)
+            self.step_ms, self._chunks = coarser.step_ms, coarser._chunks
+
+    def _steps(self, numbers: Iterable[int]) -> Iterator[tuple[int, float, float]]:
+        for number in numbers:
+            chunk = self._chunks[number]
+            for at, count in enumerate(chunk[1::2]):
+                if count:
+                    yield (number * _CHUNK_STEPS + at) * self.step_ms, chunk[2 * at], count
+
+    @property
+    def period_ms(self) -> tuple[int, int]:
+        """The starts of the first and the last step."""
+        times = [at for at, _, _ in self._steps((min(self._chunks), max(self._chunks)))]
+        return times[0], times[-1]
+
+    def means(self, step_ms: int) -> Iterator[tuple[int, float]]:
+        """Yield the number and the mean of each step of this length that has readings."""
+        steps = self._steps(sorted(self._chunks))
+        if step_ms == self.step_ms:
+            yield from ((at // step_ms, total / count) for at, total, count in steps)
+            return
+        for number, group in groupby(steps, lambda step: step[0] // step_ms):
+            _, totals, counts = zip(*group, strict=True)
+            yield number, sum(totals) / sum(counts)
+
+
+def windows_of(tracks: Sequence[Track], gpu_count: int, window_ms: int) -> list[int]:
+    """Return the starts of the windows to replay. They depend on the data, not on the query.
+
+    They are quantiles of the rack's draw, so that busy and quiet times each get their true weight.
+    """
+    count, step_ms = window_count_for(gpu_count), max(track.step_ms for track in tracks)
+    totals: defaultdict[int, float] = defaultdict(float)
+    for track in tracks:
+        for number, watts in track.means(step_ms):
+            totals[number * step_ms] += watts
+    starts = choose_windows(totals, len(totals), window_ms)
+    if len(starts) > count:
+        inner = sorted(starts[1:-1], key=lambda at: round(totals[at]))
+        ranks = (int((n + 0.5) * len(inner) / (count - 2)) for n in range(count - 2))
+        starts = [starts[0], starts[-1], *(inner[rank] for rank in ranks)]
+    for first, last in sorted(track.period_ms for track in tracks):  # a node with a short record
+        if len(starts) < 1.25 * count and not any(first - window_ms < at <= last for at in starts):
+            starts.append(first)
+    return sorted(starts)
+
+
+class NodeTracks(NamedTuple):
+    """A node's whole record. Tracks in one list are duplicates or successors of each other."""
+
+    meters: Sequence[Track]
+    parts: Sequence[Sequence[Track]]
+    """Their sum, through `line`, stands in where no meter has a reading."""
+    line: MeterLine
+
+
+class RackDraw(NamedTuple):
+    """A rack's draw in each step, which is a lower bound where a node has no reading."""
+
+    start_ms: int
+    step_ms: int
+    watts: Sequence[float]
+    """0 where no node has a reading."""
+    coverage: Mapping[str, float]
+    """The part of the period that each node's readings cover."""
+    metered_ratio: float
+
+
+def rack_draw(nodes: Mapping[str, NodeTracks], interval_ms: int = 0) -> RackDraw | None:
+    """Add up the nodes; None if none has a record."""
+    tracks = [
+        track
+        for node in nodes.values()
+        for part in (node.meters, *node.parts)
+        for track in filter(None, part)
+    ]
+    if not tracks:
+        return None
+    times = [at for track in tracks for at in track.period_ms]
+    shortest_ms = max(interval_ms, *(track.step_ms for track in tracks))
+    step_ms = step_ms_for(max(shortest_ms, (max(times) - min(times)) / STEPS_MAX))
+    steps = range(min(times) // step_ms, max(times) // step_ms + 1)
+    total, coverage, metered_count = _zeros(len(steps)), {}, 0
+    for name, node in nodes.items():
+        meter, read_count = _merged(node.meters, steps, step_ms), 0.0
+        parts = [_merged(part, steps, step_ms) for part in node.parts]
+        for at, (metered, *draws) in enumerate(zip(meter, *parts, strict=True)):
+            if metered:
+                total[at] += metered
+                metered_count, read_count = metered_count + 1, read_count + 1
+            elif watts := sum(draws):
+                total[at] += node.line.base_watts + node.line.slope * watts
+                read_count += 1 - draws.count(0) / len(draws)
+        coverage[name] = read_count / len(steps)
+    metered_ratio = metered_count / len(steps) / sum(coverage.values())
+    return RackDraw(steps[0] * step_ms, step_ms, total, coverage, metered_ratio)
+
+
+def _merged(tracks: Iterable[Track], steps: range, step_ms: int) -> Sequence[float]:
+    """Return the highest mean in each step. A single missing step is jitter, and is filled."""
+    watts = _zeros(len(steps))
+    for track in tracks:
+        for number, mean in track.means(step_ms):
+            watts[number - steps.start] = max(mean, watts[number - steps.start])
+    for at in range(1, len(watts) - 1):
+        if not watts[at] and watts[at + 1]:
+            watts[at] = watts[at - 1]
+    return watts
+
+
+def _zeros(count: int) -> "array[float]":
+    return array("f", [0]) * count

@@ -1,0 +1,129 @@
+"""Recognises the columns of a power log by their names."""
+
+import re
+from collections.abc import Sequence
+from contextlib import suppress
+
+from esnode.inputs.errors import BadDocument, BadValue, shortened, shortened_list
+from esnode.recordings import metrics
+from esnode.recordings.csv_cells import parse_cell_time
+from esnode.recordings.matchers import parse_matchers
+from esnode.recordings.metrics import Labels, Quantity
+
+LEGEND = "{{Hostname}}{{hostname}} GPU {{gpu}}"
+QUANTITIES = {
+    "power": Quantity.DRAW,
+    "limit": Quantity.LIMIT,
+    "enforced_limit": Quantity.LIMIT,
+    "min_limit": Quantity.LOWEST_LIMIT,
+    "max_limit": Quantity.HIGHEST_LIMIT,
+}
+METRICS = {name.lower(): quantity for name, quantity in metrics.GPU_METRICS.items()}
+_ROLES = {
+    "time": (r"(time_?stamp|date_?time)(_\w+)?", r"(time|ts|epoch|unix(_?time)?)(_(utc|m?s))?"),
+    "date": ("date",),
+    "power": (
+        "power_draw",
+        "power_draw_average",
+        r"((average|avg|current|graphics|package|socket|board)_)*(power|pwr|draw|watts)"
+        r"(_?(draw|usage|consumption|instant|avg))*",
+        "|".join(metrics.DRAW_METRICS).lower(),
+        "value",
+    ),
+    "limit": ("(power_)?limit|power_cap",),
+    "enforced_limit": ("enforced_power_limit",),
+    "min_limit": ("(power_)?min_limit",),
+    "max_limit": ("(power_)?max_limit",),
+    "gpu": (
+        "gpu|index|idx",
+        "gpu_?id|minor_number|entity|card|device(_id|_index)?",
+        "(pci_)?bus_id",
+    ),
+    "uuid": ("uuid", "serial"),
+    "node": ("kubernetes_node", "node(_?name)?", "host(_?name)?|server|machine"),
+    "model": ("name|model(_?name)?",),
+    "series": ("series|metric",),
+}
+"""The names of each role's column, best first."""
+_UNIT = re.compile(r"\s*[\[(](.*)[\])]$|[_ ]([mk]?w|watts)$|\s*#[a-z]$")
+_SCALES = {"mw": 0.001, "kw": 1000.0}
+_LEGEND = re.compile(
+    r"(?:power[ _.])?(?:(?P<node>\S+?)(?:\s*[:/|,]\s*|\s+-?\s*|[-_.](?=gpu)))?(?:gpu[ #_]?)?"
+    r"(?P<gpu>[0-9]{1,2})(?:[ _.]power(?:[ _.]draw)?)?(?:[ _]w| ?[\[(]w[\])])?",
+    re.IGNORECASE,
+)
+
+
+def column_names(header: Sequence[str], renames: Sequence[tuple[str, str]] = ()) -> list[str]:
+    """Return each column's role, or else its name. `renames` pairs roles with columns."""
+    cells = [cell.rpartition(": ")[2].lstrip("# ").lower() for cell in header]
+    names = [re.sub(r"[ .-]+", "_", _UNIT.sub("", cell)) for cell in cells]
+    roles = {
+        at: role
+        for role, column in renames
+        for at, cell in enumerate(cells)
+        if column.lower() in (cell, _UNIT.sub("", cell))
+    }
+    for role, forms in _ROLES.items():
+        matches = (
+            at
+            for form in forms
+            for at, name in enumerate(names)
+            if at not in roles and re.fullmatch(f"(gpu_)?({form})", name)
+        )
+        if role not in roles.values() and (found := next(matches, None)) is not None:
+            roles[found] = role
+    return [roles.get(at, "" if name in _ROLES else name) for at, name in enumerate(names)]
+
+
+def scale_of(header_cell: str) -> float:
+    """Return the watts in the unit that a column's header names."""
+    unit = _UNIT.search(header_cell.lower())
+    return _SCALES.get(unit[1] or unit[2], 1.0) if unit else 1.0
+
+
+def guess_header(cells: Sequence[str]) -> list[str]:
+    """Name the cells of a row without a header; empty unless one is a time and one is in watts."""
+    forms = {"power": r"[0-9.]+ ?W", "uuid": r"GPU-[0-9a-f-]+", "model": r"(NVIDIA|Tesla) .*"}
+    names = [next((n for n, f in forms.items() if re.fullmatch(f, cell)), "") for cell in cells]
+    for at, cell in enumerate(cells):
+        with suppress(BadValue):
+            parse_cell_time(cell)
+            names[at] = "time"
+    # Other text may be a node's name.
+    is_clear = all(n or re.match(r"P?[0-9]|\[", c) for n, c in zip(names, cells, strict=True))
+    return names if is_clear and names.count("time") == names.count("power") == 1 else []
+
+
+def parse_columns(text: str) -> tuple[list[str], list[tuple[str, str]]]:
+    """Parse `--columns` into the names of all columns, or else into pairs of role and column."""
+    items = [item.strip() for item in text.split(",")] if text else []
+    if "=" not in text:
+        return items, []
+    pairs = [(role.strip(), name.strip()) for role, _, name in (i.partition("=") for i in items)]
+    for role, name in pairs:
+        if role not in _ROLES or not name:
+            raise BadValue(f"{shortened(role)!r} is not ROLE=COLUMN; roles: {', '.join(_ROLES)}")
+    return [], pairs
+
+
+def missing_column(what: str, role: str, header: Sequence[str]) -> BadDocument:
+    """Return the error for a column that was not found."""
+    found = shortened_list([shortened(cell, 30) for cell in header], 8)
+    return BadDocument(f"has no column {what}; pass --columns {role}=NAME with one of: {found}")
+
+
+def series_of(legend: str) -> tuple[Quantity, Labels] | None:
+    """Read a series' name in Grafana; None if it is another metric."""
+    name, brace, rest = legend.partition("{")
+    if brace and (matchers := parse_matchers(brace + rest)) is not None:
+        labels = {"__name__": name.strip(), **{one.label: one.value for one in matchers}}
+        quantity = METRICS.get((labels["__name__"] or metrics.DRAW_METRICS[0]).lower())
+        return None if quantity is None else (quantity, labels)
+    if found := _LEGEND.fullmatch(legend):
+        node = found["node"] if (found["node"] or "gpu").lower() != "gpu" else ""
+        return Quantity.DRAW, {"gpu": str(int(found["gpu"])), **({"host": node} if node else {})}
+    raise BadDocument(
+        f"cannot tell the GPU of {shortened(legend)!r}; export one series per GPU with the legend "
+        f"{LEGEND}, or pass --columns power=NAME"
+    )

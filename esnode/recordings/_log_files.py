@@ -1,0 +1,138 @@
+"""Finds log files in folders and archives, streams their lines, and names their nodes."""
+
+import bz2
+import codecs
+import gzip
+import io
+import lzma
+import re
+import tarfile
+import zipfile
+import zlib
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import ExitStack
+from functools import partial
+from itertools import pairwise
+from pathlib import Path
+from typing import Any, NamedTuple
+
+from esnode.inputs.errors import BadDocument
+from esnode.inputs.files import read_file
+from esnode.recordings import RecordingError
+
+PIPE_BYTES_MAX = 256 << 20
+"""A log is read twice, so a pipe is held in memory."""
+_LINE_CHARACTERS_MAX = 4 << 20
+_DECOMPRESSORS: dict[bytes, Callable[[Any], Any]] = {
+    b"\x1f\x8b": gzip.open, b"BZh": bz2.open, b"\xfd7zXZ": lzma.open,
+}  # fmt: skip
+_ZSTD = b"\x28\xb5\x2f\xfd"
+_ENCODINGS = {
+    codecs.BOM_UTF32_LE: "utf-32", codecs.BOM_UTF32_BE: "utf-32",
+    codecs.BOM_UTF16_LE: "utf-16", codecs.BOM_UTF16_BE: "utf-16",
+}  # fmt: skip
+_ERRORS = (
+    OSError, EOFError, RuntimeError, lzma.LZMAError, zlib.error, tarfile.TarError,
+    zipfile.BadZipFile,
+)  # fmt: skip
+_NOT_LOGS = re.compile(r"(^|/)(\.[^./]|readme|__macosx)|\.(html?|md|png|pdf|sh|py)$", re.I)
+_SUFFIXES = re.compile(
+    r"(\.(csv|tsv|log|txt|out|dmon|jsonl?)([.-][\d-]+)?)?(\.(gz|bz2|xz))?$", re.I
+)
+_PART = re.compile(
+    r"[-_. ]?(20\d\d[-_]?[01]\d[-_]?[0-3]\d([-_T]\d\d([-_:]?\d\d){1,2})?|(day|week|part)[-_]?\d+)",
+    re.I,
+)
+
+
+class LogFile(NamedTuple):
+    """A log that can be read more than once."""
+
+    path: str
+    open: Callable[[], Any]
+
+    def lines(self) -> Iterator[str]:
+        """Yield the decoded lines."""
+        try:
+            with ExitStack() as stack:
+                stream = stack.enter_context(self.open())
+                for magic, decompress in _DECOMPRESSORS.items():
+                    if stream.peek(8).startswith(magic):
+                        stream = stack.enter_context(decompress(stream))
+                start = stream.peek(8)
+                if start.startswith(_ZSTD):
+                    raise RecordingError(f"{self.path}: is compressed; unpack it with `zstd -d`")
+                found = (name for mark, name in _ENCODINGS.items() if start.startswith(mark))
+                text = io.TextIOWrapper(stream, next(found, "utf-8-sig"), errors="replace")
+                stack.enter_context(text)
+                while line := text.readline(_LINE_CHARACTERS_MAX):
+                    if len(line) == _LINE_CHARACTERS_MAX:
+                        raise RecordingError(f"{self.path}: has a line of over 4 MiB; pass a log")
+                    yield line
+        except _ERRORS as error:
+            raise _unreadable(self.path, error) from error
+
+
+def find_logs(paths: Sequence[str], stack: ExitStack) -> list[LogFile]:
+    """Return each log once. `stack` closes the archives."""
+    logs: dict[Path, list[LogFile]] = {}
+    for name in paths:
+        try:
+            files = [path := Path(name).expanduser()]
+            if path.is_dir():
+                inside = sorted(one for one in path.rglob("*") if one.is_file())
+                files = [f for f in inside if not _NOT_LOGS.search(f.relative_to(path).as_posix())]
+            found = {file.resolve(): _logs_in(file, stack) for file in files}
+        except (*_ERRORS, BadDocument) as error:
+            raise _unreadable(name, error) from error
+        if not any(found.values()):
+            raise RecordingError(f"{name}: holds no log files")
+        logs |= found
+    return [log for found_logs in logs.values() for log in found_logs]
+
+
+def _logs_in(path: Path, stack: ExitStack) -> list[LogFile]:
+    members: dict[str, Callable[[], Any]]
+    if not path.is_file():
+        data = read_file(path, PIPE_BYTES_MAX).encode()
+        return [LogFile(str(path), lambda: io.BufferedReader(io.BytesIO(data)))]
+    if path.suffix.lower() == ".zip":
+        archive = stack.enter_context(zipfile.ZipFile(path))
+        members = {n: partial(archive.open, n) for n in archive.namelist() if not n.endswith("/")}
+    elif {".tar", ".tgz"} & {*path.suffixes}:
+        tar = stack.enter_context(tarfile.open(path))  # noqa: SIM115
+        members = {one.name: partial(tar.extractfile, one) for one in tar if one.isfile()}
+    else:
+        return [LogFile(str(path), partial(path.open, "rb"))]
+    return [LogFile(f"{path}/{n}", one) for n, one in members.items() if not _NOT_LOGS.search(n)]
+
+
+def _unreadable(path: str, error: Exception) -> RecordingError:
+    reason = getattr(error, "strerror", None) or str(error).partition("\n")[0]
+    return RecordingError(f"{path}: {reason}")
+
+
+def node_names(records: Mapping[str, Mapping[str, tuple[int, int]]]) -> dict[str, str]:
+    """Name the node of each file, given the first and last time of each of its GPUs.
+
+    Files share a name, as rotated logs do, only if they never record one GPU at the same time.
+    """
+
+    def stem(path: str) -> str:
+        return _SUFFIXES.sub("", Path(path).name, count=1)
+
+    def undated(path: str) -> str:
+        return _PART.sub("", stem(path)).strip("-_. ") or folder(path)
+
+    def folder(path: str) -> str:
+        return Path(path).absolute().parent.name
+
+    for name in (undated, folder, lambda path: f"{folder(path)}/{undated(path)}", stem):
+        spans = sorted(
+            ((name(path), gpu), *period)
+            for path in records
+            for gpu, period in records[path].items()
+        )
+        if not any(a[0] == b[0] and (b[1] < a[2] or b[1] == a[1]) for a, b in pairwise(spans)):
+            return {path: name(path) or path for path in records}
+    return {path: path for path in records}

@@ -1,0 +1,310 @@
+"""Streams the readings of one power log: CSV, columns between spaces, or JSON lines.
+
+A log is *long* if each row is one GPU at one time, and *wide* if each column is a GPU.
+"""
+
+import csv
+import json
+import math
+import re
+from collections import Counter, defaultdict
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from contextlib import contextmanager, suppress
+from datetime import UTC, datetime
+from functools import lru_cache
+from itertools import islice, pairwise
+from statistics import multimode
+from typing import NamedTuple
+
+from esnode.inputs.errors import BadDocument, BadValue, shortened
+from esnode.recordings import RecordingError, metrics
+from esnode.recordings import _log_columns as columns
+from esnode.recordings._labels import normalized
+from esnode.recordings._log_files import LogFile
+from esnode.recordings.csv_cells import parse_cell_time, parse_cell_watts
+from esnode.recordings.metrics import Labels, Quantity
+
+SeriesKey = tuple[Quantity, frozenset[tuple[str, str]]]
+
+_SPACES, _JSON = " ", "{"
+_PREAMBLE_LINES, _PROBED_ROWS, _GPUS_MAX = 20, 4000, 32
+_DAY_MS = 86_400_000
+_SECONDS = re.compile(r"(.*\d:\d\d:)([0-5]\d(?:\.\d+)?)")
+_PREFIX = re.compile(r"\S+: ")
+"""pdsh and clush put the node's name before each line."""
+_LABELS = {"model", "series", "__name__", *(name.lower() for name in metrics.KNOWN_LABELS)}
+
+
+class LogOptions(NamedTuple):
+    """What a log may not say about itself."""
+
+    columns: str = ""
+    time_format: str = ""
+    interval_ms: int = 0
+    gpu_count: int = 0
+    group_label: str = "rack"
+    undated_start_ms: int = 0
+    """The midnight at which logs without dates begin."""
+
+
+class LogTable:
+    """One log's layout."""
+
+    def __init__(self, file: LogFile, options: LogOptions) -> None:
+        self.path, self._file, self._options = file.path, file, options
+        self.warnings: dict[str, None] = {}
+        self.round_sizes: dict[str, int] = {}
+        """The GPUs of each node, if only the order of the rows tells them apart."""
+        self._line, self._round_gap_ms = 1, math.inf
+        with self._located():
+            self._delimiter, self._skipped, self._header, self._names = self._find_header()
+            names = self._names
+            self._times = [names.index(role) for role in ("date", "time") if role in names]
+            self._scales = list(map(columns.scale_of, self._header))
+            wanted = {*_LABELS, options.group_label.lower()}
+            self._labels = [at for at, name in enumerate(names) if name in wanted]
+            self._node = next((names.index(n) for n in ("node", "instance") if n in names), None)
+            self._wide = [] if "power" in names else self._wide_columns()
+            self._is_ordered = not (self._wide or {"gpu", "uuid", "series"} & {*names})
+            if not (self._times or options.interval_ms or self._header[0].startswith("#")):
+                error = columns.missing_column("with a time", "time", self._header)
+                raise BadDocument(f"{error}. If there is none, pass --interval")
+            if self._is_ordered and not options.gpu_count:
+                self._find_rounds()
+
+    def _find_header(self) -> tuple[str, int, list[str], list[str]]:
+        """Return the delimiter, the number of lines before the data, the header and its roles."""
+        given, renames = columns.parse_columns(self._options.columns)
+        found = []
+        for number, line in enumerate(islice(self._file.lines(), _PREAMBLE_LINES)):
+            for delimiter in _JSON if line.startswith(_JSON) else f",;\t|{_SPACES}":
+                cells = next(_split([line], delimiter, None), [])
+                is_data = any(re.fullmatch(r"[0-9.,]+( ?W)?", cell) for cell in cells)
+                header = given or (is_data and columns.guess_header(cells)) or cells
+                names = columns.column_names(header, renames)
+                roles = {"time", "date", "power", "gpu"} & {*names}
+                is_prose = delimiter == _SPACES and (len(roles) < 2 or "," in line)
+                if len(cells) == len(header) and roles and not is_prose and (is_data or not given):
+                    skipped = number + (header is cells and delimiter != _JSON)
+                    rank = delimiter != _SPACES and len(cells) > 1, len(roles), -number, len(cells)
+                    found.append((rank, (delimiter, skipped, header, names)))
+        if not found and given:
+            raise BadDocument(f"has no row of {len(given)} cells with a power; check --columns")
+        if not found:
+            raise BadDocument(
+                "has no header with a time column or a draw; name all columns in order, as in "
+                "--columns time,gpu,power"
+            )
+        best = max(found)[1]
+        self._line = max(1, best[1])
+        return best
+
+    def _cells(self) -> Iterator[list[str]]:
+        lines = islice(self._file.lines(), self._skipped, None)
+        return _split(lines, self._delimiter, self._header)
+
+    def _wide_columns(self) -> list[tuple[int, SeriesKey]]:
+        if {"gpu", "uuid"} & {*self._names} or len(self._names) == len(self._times):
+            raise columns.missing_column("power.draw", "power", self._header)
+        legends = {at: n for at, n in enumerate(self._header) if n and at not in self._times}
+        if len({*legends.values()}) < len(legends):
+            raise BadDocument(f"has columns of the same name; set the legend to {columns.LEGEND}")
+        rows, found = list(islice(self._cells(), _PREAMBLE_LINES)), []
+        for at, legend in legends.items():
+            try:
+                if at not in self._labels and (series := columns.series_of(legend)):
+                    found.append((at, _key(*series)))
+            except BadDocument:
+                if any(_is_number(row[at]) for row in rows if len(row) > at):
+                    raise
+        if not found:
+            raise columns.missing_column("power.draw", "power", self._header)
+        return found
+
+    def _find_rounds(self) -> None:
+        """Learn the GPUs per node from the pauses between rounds of rows."""
+        times: defaultdict[str, list[int]] = defaultdict(list)
+        for at_ms, node, _ in islice(self._rows(), _PROBED_ROWS if self._times else 0):
+            times[node].append(at_ms)
+        gaps = sorted(abs(b - a) for one in times.values() for a, b in pairwise(one)) or [0]
+        self._round_gap_ms = gaps[math.ceil(0.95 * (len(gaps) - 1))] / 2
+        for node, one in times.items():
+            ends = [n for n in range(1, len(one)) if abs(one[n] - one[n - 1]) > self._round_gap_ms]
+            self.round_sizes[node] = max(
+                multimode(b - a for a, b in pairwise([0, *ends, len(one)]))
+            )
+        if not self._times or max(self.round_sizes.values(), default=0) > _GPUS_MAX:
+            raise BadDocument(
+                "has no column index or uuid, and its times do not tell the GPUs apart; pass "
+                "--gpus N or --columns gpu=NAME"
+            )
+
+    def _rows(self) -> Iterator[tuple[int, str, list[str]]]:
+        """Yield each row's time, node and cells. The node is empty if the row names none."""
+        width, short, is_after_header = len(self._header), None, False
+        first_name = self._header[0].rpartition(": ")[2]
+        is_one_node = self._node is None and not {"series", "uuid"} & {*self._names}
+        latest_ms: dict[str, int] = {}
+        counts: Counter[tuple[str, ...]] = Counter()
+        for line, cells in enumerate(self._cells(), self._skipped + 1):
+            if not any(cells):
+                continue
+            node, _, cells[0] = cells[0].rpartition(": ")
+            is_legend = cells[0].startswith("#") or cells[0] == "ID"  # of dmon, or of dcgmi
+            if is_legend or (cells[0] == first_name and cells[1:] == self._header[1:]):
+                is_after_header = True
+                continue
+            if short is not None:  # only the last line may have been cut off
+                raise BadDocument(f"has {short} cells, but the header has {width}")
+            self._line = line
+            if len(cells) < width or any(cells[width:]):
+                if any(map(_is_number, cells)):
+                    short = len(cells)
+                elif not cells[0][:1].isdigit():
+                    self.warnings[f"Lines without a reading in {self.path} were skipped."] = None
+                continue
+            node = node if self._node is None else cells[self._node]
+            if self._times:
+                at_ms = self._time(" ".join([cells[at] for at in self._times]), latest_ms.get(node))
+            else:
+                key = node, *(cells[at] for at in self._labels)
+                at_ms, counts[key] = self._counted_time(counts[key]), counts[key] + 1
+            if is_after_header and is_one_node and at_ms < latest_ms.get(node, 0):
+                raise BadDocument(
+                    "starts again at an earlier time, as if several nodes' files were joined; "
+                    "pass each with its own --file"
+                )
+            is_after_header, latest_ms[node] = False, at_ms
+            yield at_ms, node, cells
+
+    def _time(self, text: str, latest_ms: int | None) -> int:
+        try:
+            if self._options.time_format:
+                return _formatted_time(text, self._options.time_format)
+            if found := _SECONDS.fullmatch(text):  # one cached parse for each minute
+                with suppress(BadValue):
+                    within_ms = round(1000 * float(found[2]))
+                    if len(found[1]) > len("hh:mm:"):
+                        return parse_cell_time(f"{found[1]}00") + within_ms
+                    clock_ms = parse_cell_time(f"1970-01-01 {found[1]}00") + within_ms
+                    self.warnings["The logs have no dates, so they count from one day."] = None
+                    since = (
+                        latest_ms - _DAY_MS // 12 if latest_ms else self._options.undated_start_ms
+                    )
+                    return since + (clock_ms - since) % _DAY_MS
+            return parse_cell_time(text)
+        except BadValue as error:
+            advice = "or pass --time-format, as in '%d/%m/%Y %H:%M:%S'"
+            raise BadDocument(f"{shortened(text)!r} {error}, {advice}") from error
+
+    def _counted_time(self, count: int) -> int:
+        interval_ms = self._options.interval_ms or 1000
+        if not count:
+            self.warnings[
+                f"The logs have no times, and count as concurrent, with {interval_ms / 1000:g} "
+                "s between readings (--interval), and the dates are made up. `nvidia-smi dmon -o "
+                "DT` records times."
+            ] = None
+        rounds = count // self._options.gpu_count if self._is_ordered else count
+        return self._options.undated_start_ms + rounds * interval_ms
+
+    def readings(
+        self, is_wanted: Callable[[int], bool], *, only_draws: bool = False
+    ) -> Iterator[tuple[SeriesKey, int, float]]:
+        """Yield the series, time and watts of each cell at the wanted times."""
+
+        @lru_cache(maxsize=1 << 14)
+        def series(*identity: str) -> list[tuple[int, SeriesKey]]:
+            found = self._series(*identity)
+            return [(at, key) for at, key in found if key[0] is Quantity.DRAW or not only_draws]
+
+        latest: dict[str, tuple[int, int]] = {}
+        position = ""
+        with self._located():
+            for at_ms, node, cells in self._rows():
+                if self._is_ordered:
+                    before_ms, count = latest.get(node, (at_ms, 0))
+                    count *= abs(at_ms - before_ms) <= self._round_gap_ms
+                    size = self._options.gpu_count or self.round_sizes.get(node, _GPUS_MAX)
+                    position, latest[node] = str(count % size), (at_ms, count + 1)
+                if is_wanted(at_ms):
+                    for column, key in series(node, position, *[cells[at] for at in self._labels]):
+                        if cells[column]:
+                            yield key, at_ms, _watts(cells[column], self._scales[column])
+
+    def _series(self, node: str, position: str, *cells: str) -> list[tuple[int, SeriesKey]]:
+        named = {self._names[at]: cell for at, cell in zip(self._labels, cells, strict=True)}
+        labels = {"host": node, "gpu": position, "modelName": named.pop("model", ""), **named}
+        if self._wide:
+            return [(at, _key(one, labels | dict(own))) for at, (one, own) in self._wide]
+        quantity = columns.METRICS.get(named.get("__name__", metrics.DRAW_METRICS[0]).lower())
+        if legend := labels.pop("series", ""):
+            if legend.lower() in columns.METRICS or (labels["gpu"] and legend.isidentifier()):
+                legend += "{}"
+            quantity, own_labels = columns.series_of(legend) or (None, {})
+            labels |= own_labels
+        if quantity is None:
+            return []
+        roles = columns.QUANTITIES | {"power": quantity}
+        return [(at, _key(roles[n], labels)) for at, n in enumerate(self._names) if n in roles]
+
+    @contextmanager
+    def _located(self) -> Iterator[None]:
+        try:
+            yield
+        except (BadDocument, csv.Error) as error:
+            raise RecordingError(f"{self.path}: line {self._line}: {error}") from error
+
+
+def _split(lines: Iterable[str], delimiter: str, keys: Sequence[str] | None) -> Iterator[list[str]]:
+    """Yield each line's cells. Those of JSON are the values of `keys`, or else the keys."""
+    if delimiter == _JSON:
+        for line in lines:
+            try:
+                row = json.loads(line)
+                yield list(row) if keys is None else [str(row.get(key, "")) for key in keys]
+            except (AttributeError, RecursionError, ValueError):
+                yield [line.strip()]
+    elif delimiter == _SPACES:
+        for line in lines:
+            prefix = found[0] if (found := _PREFIX.match(line)) else ""
+            # Marks, units and the time of day belong to their neighbours.
+            cells = re.findall(
+                r"(?:#\s*|GPU (?=\d))?\S+(?: W\b| \[\S+\](?<!A\]))?", line[len(prefix) :]
+            )
+            if keys and len(cells) == len(keys) + 1 and ":" in cells[1]:
+                cells[:2] = [" ".join(cells[:2])]
+            yield [prefix + cell for cell in cells[:1]] + cells[1:]
+    else:
+        for cells in csv.reader(lines, delimiter=delimiter, skipinitialspace=True):
+            yield [cell.replace("\xa0", " ").strip() for cell in cells]
+
+
+def _key(quantity: Quantity, labels: Labels) -> SeriesKey:
+    return quantity, frozenset(normalized({k: v for k, v in labels.items() if v}).items())
+
+
+def _watts(cell: str, scale: float) -> float:
+    try:
+        return float(cell) * scale if scale != 1 else float(cell.removesuffix(" W"))
+    except ValueError:
+        try:
+            return parse_cell_watts(cell) * (scale if cell[-1].isdigit() else 1)
+        except BadValue as error:
+            raise BadDocument(f"{shortened(cell)!r} {error}") from error
+
+
+def _is_number(cell: str) -> bool:
+    try:
+        return not math.isnan(parse_cell_watts(cell))
+    except BadValue:
+        return False
+
+
+@lru_cache(maxsize=16)
+def _formatted_time(text: str, time_format: str) -> int:
+    try:
+        moment = datetime.strptime(text, time_format)  # noqa: DTZ007
+    except (ValueError, re.error):
+        raise BadDocument(f"{shortened(text)!r} does not match --time-format") from None
+    return round(1000 * moment.replace(tzinfo=moment.tzinfo or UTC).timestamp())

@@ -1,0 +1,260 @@
+"""Reads a Prometheus API: each node's draw over the whole period, and raw samples in windows.
+
+Every query names one metric exactly, as Google's service requires. Times lie on a grid from the
+Unix epoch, so the result does not depend on how far the period reaches beyond the data.
+"""
+
+from collections import defaultdict
+from collections.abc import Callable, Iterable, Iterator, Sequence
+from itertools import pairwise
+from statistics import median_low
+
+from esnode.power.capacity._track import STEPS_MAX, Track, step_ms_for, windows_of
+from esnode.power.capacity.sampling import WINDOW_MS, spread, window_ms_for
+from esnode.recordings import RecordingError, metrics
+from esnode.recordings._labels import GPU_LABELS, INDEX_LABELS, describe_labels
+from esnode.recordings.matchers import Matcher, any_of, selector
+from esnode.recordings.metrics import Labels, Quantity
+from esnode.recordings.prometheus_api import PrometheusApi, Series
+from esnode.recordings.series import GPU_WATTS_MAX, GPU_WATTS_MIN, SeriesSet
+from esnode.runtime.times import utc_text
+
+_Period = tuple[int, int]
+_Selection = tuple[str, tuple[Matcher, ...]]
+"""A metric and its matchers."""
+
+_MINUTE_MS, _HOUR_MS = 60_000, 3_600_000
+_POINTS_MAX, _QUERY_POINTS_MAX, _QUERY_STEPS_MAX = 2_000_000, 50_000, 10_000
+_PROBES = 8
+_METER_WATTS_MAX = 100_000
+_DRAWS = dict.fromkeys(form for name in metrics.DRAW_METRICS for form in (name, name.lower()))
+_FIRST_PARTITION = Matcher("gpu_partition_id", "!~", "[1-9].*")
+
+
+class ServerSource:
+    """The GPUs that match on one server, and their nodes' meters."""
+
+    def __init__(
+        self,
+        api: PrometheusApi,
+        matchers: Sequence[Matcher],
+        node_power: Sequence[Matcher] | None,
+        period_ms: _Period,
+        on_progress: Callable[[str], None],
+    ) -> None:
+        """`node_power` replaces the known meters."""
+        self._api, self._matchers, self._node_power = api, matchers, node_power
+        self._period_ms, self._on_progress = period_ms, on_progress
+
+    def label_sets(self) -> list[Labels]:
+        """Return the labels of every selected series of draws."""
+        if found := self._label_sets(self._matchers):
+            return found
+        raise self._no_data(self._matchers)
+
+    def _label_sets(self, matchers: Sequence[Matcher]) -> list[Labels]:
+        self._on_progress(f"searching {self._api.url}")
+        return [
+            labels
+            for name, variant in _selections(matchers)
+            for labels in self._api.label_sets(name + selector(variant), *self._period_ms)
+        ]
+
+    def read(self, series: SeriesSet, group: tuple[str, str] | None = None) -> None:
+        """Add all selected GPUs, or those that also have a label with a value."""
+        self._on_progress(f"searching {self._api.url}")
+        matchers = [*self._matchers, *([_any_case(group[0], group[1:])] if group else [])]
+        periods: dict[_Selection, _Period] = {}
+        for name, variant in _selections(matchers):
+            is_found = name.islower() and (name.upper(), variant) in periods  # Azure ignores case
+            if not is_found and (period := self._extent(name + selector(variant))):
+                periods[name, variant] = period
+        if not periods:
+            raise self._no_data(matchers)
+        series.origin = f"{', '.join(dict(periods.keys()))} at {self._api.url}"
+        probes = {one: self._probe(one[0] + selector(one[1]), at) for one, at in periods.items()}
+        sample = SeriesSet()
+        sample.node_labels = series.node_labels
+        for labels, points in (one for probe in probes.values() for one in probe):
+            sample.add(Quantity.DRAW, labels, points)
+        nodes = sample.rack_nodes()
+        period = min(at for at, _ in periods.values()), max(at for _, at in periods.values())
+        steps = min(STEPS_MAX, _POINTS_MAX // (len(nodes) or 1))
+        step_ms = step_ms_for(max(sample.interval_ms, (period[1] - period[0]) / steps))
+        tracks = []
+        for selection, probe in probes.items():
+            total = _node_totals(selection, probe, series.node_labels)
+            for labels, track in self._tracks(total, periods[selection], step_ms, len(nodes)):
+                series.add_track(labels, track)
+                tracks.append(track)
+        if tracks:
+            window_ms = window_ms_for(round(sample.interval_ms, -3))
+            starts = windows_of(tracks, sum(len(one.gpus) for one in nodes.values()), window_ms)
+            if 0 < period[1] - starts[-1] - window_ms <= window_ms:  # it may hold only bad readings
+                starts.append(starts[-1] + window_ms)
+            windows = [self._clipped(start - 1, start - 1 + window_ms) for start in starts]
+            for selection, (first, last) in periods.items():
+                within = [(a, b) for a, b in windows if a < b and a < last and b >= first]
+                self._read_gpus(series, selection, within)
+            for meters in self._meter_selectors(series):
+                self._read_meters(series, meters, windows, period, step_ms, len(nodes))
+        series.warnings |= {f"The server warned: {line}": None for line in self._api.warnings}
+
+    def _clipped(self, start_ms: int, end_ms: int) -> _Period:
+        return max(start_ms, self._period_ms[0]), min(end_ms, self._period_ms[1])
+
+    def _steps(
+        self, expression: Callable[[str], str], period: _Period, step_ms: int, series_count: int = 1
+    ) -> Iterator[Series]:
+        """Evaluate an expression of a range, such as `[15000ms]`, at the end of each step."""
+        start, end = self._clipped(
+            period[0] // step_ms * step_ms, -(-period[1] // step_ms) * step_ms
+        )
+        most = min(_QUERY_STEPS_MAX, _QUERY_POINTS_MAX // max(1, series_count))
+        while start < end:
+            length = min(end - start, step_ms - start % step_ms)  # the ends can be partial steps
+            count = min(most, (end - start) // step_ms) if length == step_ms else 1
+            first, start = start + length - 1, start + count * length
+            yield from self._api.matrix(expression(f"[{length}ms]"), first, start - 1, step_ms)
+
+    def _extent(self, draws: str) -> _Period | None:
+        """Return the period from the first to the last minute that has a sample."""
+
+        def starts(period: _Period, step_ms: int) -> list[int]:
+            found = self._steps(
+                lambda span: f"count(count_over_time({draws}{span}))", period, step_ms
+            )
+            return [at // step_ms * step_ms for _, points in found for at, _ in points]
+
+        hours = spread(starts(self._period_ms, _HOUR_MS), 2)
+        minutes = [at for hour in hours for at in starts((hour, hour + _HOUR_MS), _MINUTE_MS)]
+        return (min(minutes), max(minutes) + _MINUTE_MS) if minutes else None
+
+    def _probe(self, draws: str, period: _Period) -> list[Series]:
+        """Return the newest samples: enough to show the nodes and the scrape interval."""
+        for reach_ms in (WINDOW_MS, 30 * WINDOW_MS):
+            found = list(self._api.samples(draws, period[1] - reach_ms, period[1]))
+            if any(len(points) > 1 for _, points in found):
+                break
+        return found
+
+    def _tracks(
+        self, expression: Callable[[str], str], period: _Period, step_ms: int, series_count: int
+    ) -> list[tuple[Labels, Track]]:
+        tracks: defaultdict[frozenset[tuple[str, str]], Track] = defaultdict(lambda: Track(step_ms))
+        for labels, points in self._steps(expression, period, step_ms, series_count):
+            track = tracks[frozenset(labels.items())]
+            for at_ms, watts in points:
+                if 0 < watts <= _METER_WATTS_MAX:
+                    track.add(at_ms, watts)
+            if points:
+                self._on_progress(f"reading the draw up to {utc_text(points[-1][0] / 1000)}")
+        return [(dict(labels), track) for labels, track in tracks.items() if track]
+
+    def _samples(self, name: str, query: str, windows: Sequence[_Period]) -> Iterator[Series]:
+        for number, (start_ms, end_ms) in enumerate(windows, 1):
+            self._on_progress(f"reading {name}: window {number}/{len(windows)}")
+            if start_ms < end_ms:
+                yield from self._api.samples(query, start_ms, end_ms)
+
+    def _read_gpus(self, series: SeriesSet, selection: _Selection, windows: list[_Period]) -> None:
+        """Read the draw, and those of its exporter's other metrics that a few windows have."""
+        draw, matchers = selection
+        related = {
+            name.lower() if draw.islower() else name: quantity
+            for name, quantity in metrics.GPU_METRICS.items()
+            if quantity is not Quantity.DRAW and name[:4].lower() == draw[:4].lower()
+        }
+        for name, quantity in {draw: Quantity.DRAW, **related}.items():
+            query, few = name + selector(matchers), spread(windows, _PROBES)
+            varies = quantity is Quantity.LIMIT or name.endswith("job_info")
+            if name == draw or not varies or any(self._samples(name, query, few)):
+                wanted = windows if varies or name == draw else few
+                for labels, points in self._samples(name, query, wanted):
+                    series.add(quantity, {**labels, "__name__": name}, points)
+
+    def _read_meters(
+        self,
+        series: SeriesSet,
+        meters: str,
+        windows: list[_Period],
+        period: _Period,
+        step_ms: int,
+        node_count: int,
+    ) -> None:
+        gaps = []
+        for labels, points in self._samples("node power", meters, windows):
+            series.add_meter(labels, points)
+            gaps += [b - a for (a, _), (b, _) in pairwise(points[:2])]
+        step_ms = step_ms_for(max(step_ms, median_low(gaps or [WINDOW_MS])))
+        means = self._tracks(
+            lambda span: f"avg_over_time({meters}{span})", period, step_ms, node_count
+        )
+        for labels, track in means:
+            series.add_meter_track(labels, track)
+
+    def _meter_selectors(self, series: SeriesSet) -> list[str]:
+        """Select the meters of the nodes that were read. Other exporters have other labels."""
+        selectors, names, seen = [], series.short_names, []
+        for matchers in [self._node_power] if self._node_power else metrics.NODE_POWER_METRICS:
+            seen += (found := self._api.label_sets(_named(matchers), *self._period_ms))
+            own = {one.get("instance", "") for one in found if series.meter_names(one) & names}
+            if own:
+                selectors.append(_named([*matchers, _any_case("instance", own)]))
+        if self._node_power and not selectors:
+            raise RecordingError(
+                f"no series of --node-power {selector(self._node_power)} has a label that names "
+                f"one of the GPU nodes; its labels are: {describe_labels(seen) or 'none'}"
+            )
+        return selectors
+
+    def _no_data(self, matchers: Sequence[Matcher]) -> RecordingError:
+        url, (since, until) = self._api.url, (utc_text(at / 1000) for at in self._period_ms)
+        if matchers and not self._label_sets(matchers) and (others := self._label_sets(())):
+            return RecordingError(
+                f"no GPU at {url} matches {selector(matchers)} from {since} to {until}; check "
+                f"--select. The labels are: {describe_labels(others)}"
+            )
+        return RecordingError(
+            f"{url} has no GPU power from {since} to {until}; try an earlier --since. Supported "
+            "are dcgm-exporter, nvidia_gpu_exporter, AMD's device-metrics-exporter and esnode"
+        )
+
+
+def _selections(matchers: Sequence[Matcher]) -> list[_Selection]:
+    """Return what to search for. dcgm-exporter has renamed `Hostname` to `hostname`."""
+    variants = [tuple(matchers)]
+    if any(one.label.lower() == "hostname" for one in matchers):
+        old, new = (
+            [
+                one._replace(label=label) if one.label.lower() == "hostname" else one
+                for one in matchers
+            ]
+            for label in ("Hostname", "hostname")
+        )
+        variants = [(*old, Matcher("Hostname", "!=", "")), (*new, Matcher("Hostname", "=", ""))]
+    return [(name, variant) for name in _DRAWS for variant in variants]
+
+
+def _node_totals(
+    selection: _Selection, probe: Sequence[Series], node_labels: Sequence[str]
+) -> Callable[[str], str]:
+    """Return the expression that adds each exporter's GPUs, counting every GPU once."""
+    node = ",".join(dict.fromkeys((*node_labels, *metrics.NODE_LABELS)))
+    has_index = all(metrics.index_of(labels) for labels, _ in probe)
+    gpu = ",".join(INDEX_LABELS if has_index else (*INDEX_LABELS, *GPU_LABELS))
+    draws = selection[0] + selector([*selection[1], _FIRST_PARTITION])
+    return lambda span: (
+        f"sum by ({node}) (max by ({node},{gpu}) "
+        f"(avg_over_time({draws}{span}) >= {GPU_WATTS_MIN} <= {GPU_WATTS_MAX}))"
+    )
+
+
+def _any_case(label: str, values: Iterable[str]) -> Matcher:
+    return Matcher(label, "=~", f"(?i){any_of(label, values).value}")
+
+
+def _named(matchers: Sequence[Matcher]) -> str:
+    first, *others = matchers
+    is_name = first[:2] == ("__name__", "=") and first.value.replace(":", "_").isidentifier()
+    return first.value + selector(others) if is_name else selector(matchers)

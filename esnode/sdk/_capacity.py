@@ -1,0 +1,151 @@
+"""Predicts a rack's capacity from its agents' demand."""
+
+from collections.abc import Callable, Mapping, Sequence
+from typing import Any
+from urllib.parse import quote
+
+from cluster.base.ids import NodeId
+from cluster.rack.domain_ids import domain_id_of
+from cluster.rack.ledger.commands import MILLION, Slot
+from cluster.rack.ledger.layout import Layout
+from esnode.client import AgentEndpoint, request_document
+from esnode.power.admin.inventory import InventoryNode, number_of, read_machines
+from esnode.power.admin.proposal import propose, read_local_bounds
+from esnode.power.capacity.rack import node_slots
+from esnode.power.site.names import resolve_name
+from esnode.sdk._capacity_document import describe_capacity
+from esnode.sdk._demand import read_demand, read_draw
+from esnode.sdk._errors import InvalidRequest, Rejected, parsing_response
+
+
+def check_peak(budget_watts: int, peak_watts: int | None) -> None:
+    """Refuse a peak that is not above the budget."""
+    if peak_watts is not None and peak_watts <= budget_watts:
+        raise InvalidRequest(f"--peak must be above the budget of {budget_watts:,} W")
+
+
+def read_capacity(
+    endpoint: AgentEndpoint,
+    socket: AgentEndpoint | None,
+    rack: str | None,
+    *,
+    budget_watts: int | None,
+    peak_watts: int | None,
+    added: int | None,
+    period_ms: tuple[int, int],
+    on_progress: Callable[[str], None] = lambda line: None,
+) -> dict[str, Any]:
+    """Return the capacity document. The control socket relays requests to other nodes."""
+    watts, note = budget_watts, ""
+    cluster = request_document(endpoint, "/v1/cluster", schema="esnode.cluster_status/")
+    with parsing_response(endpoint.shown):
+        machines, own = read_machines(cluster), str(cluster["asked"]["rack"])
+        rack = (rack or own).removeprefix("rack:")
+        domains = cluster.get("domains", ())
+        racks, ids = sorted({node.rack for node in machines}), [one["id"] for one in domains]
+        rack, racks = resolve_name(rack, racks, ids), racks + ids
+        if rack not in racks:
+            raise InvalidRequest(f"unknown rack {rack}; known racks: {', '.join(racks)}")
+        domain, has_budget = read_domain(endpoint, rack, is_own=rack == own)
+        if has_budget and domain is None:
+            advice = "see `esnode cluster status`"
+            raise Rejected(f"no node of rack {rack} responded; {advice}")
+        layout = layout_of(domain) if domain else _proposed_layout(rack, machines)
+        problem = domain["grade_reason"] if domain and domain["grade"] == "C" else None
+        if watts is None:
+            if domain is None:
+                raise InvalidRequest(f"rack {rack} has no power budget; pass --budget WATTS")
+            watts, peak_watts = int(domain["budget_watts"]), peak_watts or domain.get("peak_watts")
+            watts, peak_watts, note = part_of_domains(rack, watts, peak_watts, layout, cluster)
+        check_peak(watts, peak_watts)
+        slot_node_ids = {slot.node_id for slot in node_slots(layout)}
+        members = [node for node in machines if node.node_id in slot_node_ids]
+        on_progress(f"reading the demand of {rack}")
+        readings = read_demand(endpoint, socket, members, period_ms)
+        draw = read_draw(endpoint, socket, members, readings)
+    if not any(reading.demand and reading.demand.gpus for reading in readings.values()):
+        reasons = (
+            f"{reading.name}: {reading.reason}"
+            for reading in readings.values()
+            if not reading.demand
+        )
+        raise Rejected(f"no node of rack {rack} reports GPUs with a power limit", *reasons)
+    return describe_capacity(
+        rack,
+        layout,
+        watts,
+        peak_watts,
+        readings,
+        added,
+        problem,
+        on_progress=on_progress,
+        draw=draw,
+    ) | {"warnings": [f"{note}."] if note else []}
+
+
+def _proposed_layout(rack: str, machines: Sequence[InventoryNode]) -> Layout:
+    """Return the slots that `power budget set` would create."""
+    proposal = propose(rack, machines, read_local_bounds({}))
+    slots = (
+        Slot(name=slot.slot.name, floor_watts=slot.slot.floor_watts, node_id=slot.machine.node_id)
+        for slot in proposal.slots
+    )
+    return Layout(margin_ppm=proposal.spec.margin_ppm, slots=tuple(slots))
+
+
+def read_domain(
+    endpoint: AgentEndpoint, rack: str, *, is_own: bool
+) -> tuple[dict[str, Any] | None, bool]:
+    """Return the rack's entry of the power status if there is one, and whether it has a budget."""
+    path = "/v1/power" if is_own else f"/v1/racks/{quote(rack)}/power"
+    power = request_document(endpoint, path, schema="esnode.power")
+    found = next(
+        (one for one in power["currencies"] if one["currency"] == domain_id_of(rack)), None
+    )
+    return found, found is not None or bool(power.get("is_governed"))
+
+
+def layout_of(domain: Mapping[str, Any]) -> Layout:
+    """Return the slots of an entry of the power status."""
+    slots = (
+        Slot(
+            name=slot["slot"],
+            floor_watts=slot["floor_watts"],
+            is_static=slot["is_static"],
+            node_id=NodeId.parse(slot["node_id"])
+            if slot["node_id"] and slot["state"] != "off"
+            else None,
+        )
+        for slot in domain["slots"]
+    )
+    return Layout(margin_ppm=round(domain["margin_ratio"] * MILLION), slots=tuple(slots))
+
+
+def part_of_domains(
+    rack: str, budget_watts: int, peak_watts: int | None, layout: Layout, cluster: Mapping[str, Any]
+) -> tuple[int, int | None, str]:
+    """Lower a rack's budget and peak to its part of each domain above it, with a note if so.
+
+    Its part is in proportion to the racks' budgets, which is about what it gets if all are busy.
+    """
+    budgets = {
+        one["id"]: number_of(one, "power", "budget_watts", "value") for one in cluster["racks"]
+    }
+    watts, caps_watts, binding = budget_watts, peak_watts or budget_watts, ""
+    for domain in cluster.get("domains", ()):
+        if rack not in domain["racks"]:
+            continue
+        total = sum(budgets.get(name) or budget_watts for name in domain["racks"])
+        part, caps_part = (
+            max(layout.lowest_budget_watts, int(whole * budget_watts / total))
+            for whole in (domain["budget_watts"], domain["peak_watts"] or domain["budget_watts"])
+        )
+        if part < watts or caps_part < caps_watts:
+            watts, caps_watts, binding = min(watts, part), min(caps_watts, caps_part), domain["id"]
+    if not binding:
+        return budget_watts, peak_watts, ""
+    note = (
+        f"{binding} binds before the {budget_watts:,} W of rack {rack}, so this assumes the "
+        f"rack's part of it, {watts:,} W. For all its racks, run `esnode power capacity {binding}`"
+    )
+    return watts, caps_watts if caps_watts > watts else None, note

@@ -1,0 +1,285 @@
+"""The document of `esnode power capacity`."""
+
+import shlex
+from collections.abc import Callable, Mapping
+from typing import Any, get_args
+
+from cluster.base.ids import NodeId
+from cluster.rack.ledger.commands import SLOTS_MAX
+from cluster.rack.ledger.layout import Layout
+from esnode.power.capacity._outlook import Outlook, calibrated, lifted
+from esnode.power.capacity._track import RackDraw
+from esnode.power.capacity.comparison import FULL_SPEED_RATIO, Comparison, Method
+from esnode.power.capacity.rack import (
+    Demands,
+    at_full_load,
+    is_metered,
+    node_slots,
+    predict_rack,
+    thinned,
+    uncapped_watts,
+    with_room_for,
+)
+from esnode.power.capacity.sampling import spread
+from esnode.readings._speed_curves import MEASURED
+from esnode.runtime.times import utc_text
+from esnode.sdk._demand import NodeReading
+
+_ROWS_MAX = 17
+_DRAWS_MAX = 400
+_PAIRS: tuple[tuple[Method, Method], ...] = (
+    ("strict", "static"),
+    ("strict", "tuned_static"),
+    ("peak", "tuned_static"),
+)
+
+
+def describe_capacity(
+    rack: str,
+    layout: Layout,
+    budget_watts: int,
+    peak_watts: int | None,
+    readings: Mapping[NodeId, NodeReading],
+    added: int | None,
+    enforcement_problem: str | None = None,
+    *,
+    on_progress: Callable[[str], None] = lambda line: None,
+    draw: RackDraw | None = None,
+) -> dict[str, Any]:
+    """Predict each number of nodes, up to `added` more or the first that does not fit."""
+    demands = {node_id: count.demand for node_id, count in readings.items() if count.demand}
+    instants_ms = max((reading.instants_ms for reading in readings.values()), key=len)
+    draws = list(zip(instants_ms, uncapped_watts(layout, demands), strict=False))
+    demands = dict(thinned(demands))
+    is_idle = predict_rack(layout, budget_watts, demands).speed_ratio is None
+    if is_idle:
+        demands = dict(at_full_load(demands))
+    nodes = [
+        readings.get(slot.node_id) or NodeReading(name=slot.name, reason="not in the cluster")
+        for slot in node_slots(layout)
+        if slot.node_id is not None
+    ]
+    expected = Comparison(
+        layout, budget_watts, peak_watts, demands, lambda n: on_progress(f"predicting {n} nodes")
+    )
+    busy = Comparison(layout, budget_watts, peak_watts, at_full_load(demands))
+    outlook = _describe_outlook(
+        rack, layout, budget_watts, peak_watts, readings, added, is_idle, on_progress
+    )
+    return {
+        "schema": "esnode.power_capacity/1",
+        "rack": rack,
+        "budget_watts": budget_watts,
+        "peak_watts": peak_watts,
+        "is_peak_usable": None if peak_watts is None else is_metered(demands),
+        "added_nodes_max": max(_fitting(layout, budget_watts), default=None),
+        "is_full_load_assumed": is_idle,
+        "enforcement_problem": enforcement_problem,
+        "demand": [_describe_node(count, draw) for count in nodes],
+        **_describe_sizes(
+            layout, budget_watts, expected, busy, added, "peak" if expected.has_peak else "strict"
+        ),
+        "fit_speed_ratio": FULL_SPEED_RATIO,
+        "outlook": outlook,
+        "recording": draw and _describe_recording(draw, layout, budget_watts, nodes),
+        "uncapped_draw": [
+            {"at": utc_text(at / 1000), "watts": round(watts)}
+            for at, watts in spread(draws, _DRAWS_MAX)
+        ],
+    }
+
+
+def _fitting(layout: Layout, budget_watts: int) -> list[int]:
+    return [
+        count
+        for count in range(SLOTS_MAX)
+        if len((grown := with_room_for(layout, count)).slots) <= SLOTS_MAX
+        and grown.lowest_budget_watts <= budget_watts
+    ]
+
+
+def _describe_sizes(
+    layout: Layout,
+    budget_watts: int,
+    expected: Comparison,
+    busy: Comparison,
+    added: int | None,
+    method: Method,
+) -> dict[str, Any]:
+    counts = range((len(_fitting(layout, budget_watts)) if added is None else added) + 1)
+    return {
+        "rows": [
+            _row(layout, budget_watts, expected, busy, count, method)
+            for count in spread(counts, _ROWS_MAX)
+        ],
+        "nodes_that_fit": {name: expected.nodes_at_full_speed(name) for name in get_args(Method)},
+    }
+
+
+def _describe_outlook(
+    rack: str,
+    layout: Layout,
+    budget_watts: int,
+    peak_watts: int | None,
+    readings: Mapping[NodeId, NodeReading],
+    added: int | None,
+    is_idle: bool,
+    on_progress: Callable[[str], None],
+) -> dict[str, Any]:
+    """Predict the rack after calibration and with the site's limits lifted, and without each."""
+    prepare = at_full_load if is_idle else thinned
+    plain = {key: one.demand for key, one in readings.items() if one.demand}
+    kept = prepare({key: readings[key].limited or node for key, node in plain.items()})
+    uncalibrated = {key: one for key, one in kept.items() if readings[key].is_calibrated is False}
+
+    def outlook(
+        demands: Demands, peak: int | None, to_calibrate: Demands = uncalibrated
+    ) -> Outlook:
+        slots, nodes = calibrated(layout, demands, to_calibrate)
+        return Outlook(
+            slots, budget_watts, peak, nodes, lambda n: on_progress(f"predicting {n} nodes")
+        )
+
+    best, others = outlook(lifted(kept), peak_watts), {}
+    if best.layout != layout:
+        others["uncalibrated"] = outlook(lifted(kept), best.peak_watts, {})
+    if any(
+        s.watts > gpu.ceiling_watts for one in kept.values() for gpu in one.gpus for s in gpu.steps
+    ):
+        others["limits_kept"] = outlook(kept, best.peak_watts)
+    if any(one.is_limit_guessed for one in readings.values()):
+        others["never_capped"] = outlook(prepare(plain), best.peak_watts)
+    chosen = best.best_method(is_peak_allowed=peak_watts is not None)
+    shown: Method = "peak" if best.has_peak and (peak_watts or chosen == "peak") else "strict"
+    busy = Comparison(best.layout, budget_watts, best.peak_watts, at_full_load(best.demands))
+    command = f"esnode power budget set {shlex.quote(rack or 'RACK')} {budget_watts}W"
+    command += f" --peak {best.peak_watts}W" * (chosen == "peak")
+    steps = {
+        "Check that the breaker and the feed can carry the peak, and that every node has a "
+        "power meter.": chosen == "peak",
+        "Run `esnode power calibrate` on each kind of node.": "uncalibrated" in others,
+        f"Run `{command}`.": True,
+        "Once that is enforced, set `power_raise_limits = true` on every node.": "limits_kept"
+        in others,
+    }
+    return {
+        "is_after_calibration": "uncalibrated" in others,
+        "are_limits_lifted": "limits_kept" in others,
+        "peak_watts": best.peak_watts,
+        "method": shown,
+        **_describe_sizes(best.layout, budget_watts, best, busy, added, shown),
+        "gains": [gain for pair in _PAIRS if (gain := _describe_gain(best, *pair))],
+        "recommendation": {
+            "method": chosen,
+            "gain": _describe_gain(
+                best, chosen or ("peak" if best.has_peak else "strict"), "tuned_static"
+            ),
+            "command": command if chosen else None,
+            "steps": [step for step, is_needed in steps.items() if chosen and is_needed],
+        },
+        "alternatives": [
+            {
+                "case": case,
+                "missing_watts": max(0, one.layout.lowest_budget_watts - budget_watts),
+                **_speeds(one, 0),
+            }
+            for case, one in others.items()
+        ],
+    }
+
+
+def _describe_gain(outlook: Outlook, ours: Method, theirs: Method) -> dict[str, Any] | None:
+    if (gain := outlook.gain(ours, theirs)) is None:
+        return None
+    by_curve = [round(points, 2) for points in gain.by_curve]
+    return {
+        "method": ours,
+        "against": theirs,
+        "points": round(gain.points, 2),
+        "low_points": min(by_curve),
+        "high_points": max(by_curve),
+        "points_by_curve": dict(zip(MEASURED, by_curve, strict=True)),
+    }
+
+
+def _describe_recording(
+    draw: RackDraw, layout: Layout, budget_watts: int, nodes: list[NodeReading]
+) -> dict[str, Any]:
+    """Describe the whole period. Static loads count at their maximum."""
+    static = sum(slot.floor_watts for slot in layout.slots if slot.is_static)
+    watts, stride = draw.watts, -(-len(draw.watts) // _DRAWS_MAX)
+    read = [node.demand for node in nodes if node.demand and node.period_ms]
+    maxima = ((at, max(watts[at : at + stride])) for at in range(0, len(watts), stride))
+
+    def time(step: int) -> str:
+        return utc_text((draw.start_ms + step * draw.step_ms) / 1000)
+
+    return {
+        "nodes": len(read),
+        "gpus": sum(len(node.gpus) for node in read),
+        "from": time(0),
+        "to": time(len(watts)),
+        "coverage_ratio": _rounded(sum(draw.coverage.values()) / len(nodes)),
+        "metered_ratio": _rounded(draw.metered_ratio),
+        "step_seconds": draw.step_ms // 1000,
+        "highest_watts": round(static + max(watts)),
+        "highest_at": time(watts.index(max(watts))),
+        "above_budget_seconds": sum(one > max(0, budget_watts - static) for one in watts)
+        * draw.step_ms
+        // 1000,
+        "highest_draws": [
+            {"at": time(at), "watts": round(static + one) if one else None} for at, one in maxima
+        ],
+    }
+
+
+def _describe_node(reading: NodeReading, draw: RackDraw | None) -> dict[str, Any]:
+    start, end = (
+        (utc_text(at / 1000) for at in reading.period_ms) if reading.period_ms else (None,) * 2
+    )
+    gpus = reading.demand.gpus if reading.demand else ()
+    return {
+        "node": reading.name,
+        "source": reading.source,
+        "reason": reading.reason or None,
+        "from": start,
+        "to": end,
+        "estimated_ratio": _rounded(reading.capped_ratio),
+        "gpus": len(gpus) if reading.demand else None,
+        "coverage_ratio": _rounded(draw.coverage.get(reading.name) if draw else None),
+        "serving_gpus": sum(gpu.reserve_watts > 0 for gpu in gpus),
+    }
+
+
+def _row(
+    layout: Layout,
+    budget_watts: int,
+    expected: Comparison,
+    busy: Comparison,
+    added: int,
+    method: Method,
+) -> dict[str, Any]:
+    nodes = len(node_slots(layout)) + added
+    prediction = expected.predict(method, added)
+    speed, watts = prediction.speed_ratio, prediction.gpu_watts
+    return {
+        "nodes": nodes,
+        "added_nodes": added,
+        "missing_watts": max(0, with_room_for(layout, added).lowest_budget_watts - budget_watts),
+        "gpu_watts": None if watts is None else round(watts),
+        "speed_ratio": _rounded(speed),
+        "total_work_nodes": _rounded(None if speed is None else speed * nodes),
+        "full_load_speed_ratio": _rounded(busy.predict(method, added).speed_ratio),
+        **_speeds(expected, added),
+    }
+
+
+def _speeds(expected: Comparison, added: int) -> dict[str, float | None]:
+    return {
+        f"{name}_speed_ratio": _rounded(expected.predict(name, added).speed_ratio)
+        for name in get_args(Method)
+    }
+
+
+def _rounded(value: float | None) -> float | None:
+    return None if value is None else round(value, 4)
