@@ -54,7 +54,7 @@ def test_the_gate_is_open_only_while_the_helper_confirms_the_cap(tmp_path):
     esnode("cluster init lab --name n1")
     with running_agent(tmp_path, "--cluster-bind=127.0.0.1:0", **environment) as agent:
         assert "only 1 of 2 nodes" in esnode("power budget set r01 2kW --yes --min-nodes 2", 1)
-        esnode("power budget set r01 2kW --yes --wait 1s")
+        esnode("power budget set r01 2kW --yes --wait 1s", 1)
         assert "cannot connect to the power helper" in esnode("power gate --timeout 1s", 1)
 
         with helper(tmp_path, environment):
@@ -65,7 +65,7 @@ def test_the_gate_is_open_only_while_the_helper_confirms_the_cap(tmp_path):
             esnode("power gate")
         wait_for_closed_gate()
 
-        lower = "power budget set r01 1.8kW --yes --if-changed --json --wait 1s"
+        lower = "power budget set r01 1.8kW --yes --if-changed --json --wait 0s"
         assert [json.loads(esnode(lower))["accepted"] for _ in range(2)] == [True, False]
         with helper(tmp_path, environment):
             esnode("power gate")

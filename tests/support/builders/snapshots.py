@@ -239,6 +239,9 @@ AGENT_STATS = AgentStats(
     controller_failures_total=((("timeline",), 3),),
     conditions=((("overheating", "warning", "GPU-0"), 1),),
     controllers_failing=((("timeline",), True),),
+    nvml_calls_total=((("agent",), 1200),),
+    nvml_call_seconds_total=((("agent",), 2.4),),
+    is_nvml_slow=False,
 )
 
 
