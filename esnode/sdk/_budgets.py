@@ -75,7 +75,8 @@ class BudgetChangePlan(Plan):
             run.append_power("budget", self.effect.command, self.context)
         wanted = Budget(self.watts, self.peak_watts)
         is_cut = wanted.at_most(budget_of(self.config)) == wanted
-        return _confirm(run, self.config.domain_id, wanted, is_cut=is_cut)
+        is_raise = not is_cut and wanted.at_most(budget_of(self.config)) == budget_of(self.config)
+        return _confirm(run, self.config.domain_id, wanted, is_cut=is_cut, is_raise=is_raise)
 
 
 @dataclass(frozen=True, kw_only=True, eq=False, repr=False)
@@ -342,7 +343,9 @@ def plan_budget_removal(session: Session, rack: str) -> BudgetRemovalPlan:
     )
 
 
-def _confirm(run: Run, domain_id: PowerDomainId, budget: Budget, *, is_cut: bool) -> bool:
+def _confirm(
+    run: Run, domain_id: PowerDomainId, budget: Budget, *, is_cut: bool, is_raise: bool = False
+) -> bool:
     """Wait until a budget holds, and check that it is still this one. False in shadow mode."""
     if not run.timeout_seconds:
         return False
@@ -350,7 +353,7 @@ def _confirm(run: Run, domain_id: PowerDomainId, budget: Budget, *, is_cut: bool
     config = _check_current(session.read_log(), domain_id, budget, is_cut=is_cut)
     option = f"--rack {domain_argument(domain_id)}" if is_rack_domain(domain_id) else domain_id
     (result,) = run.wait_for(
-        BudgetGoal(domain_id, config.version.sequence),
+        BudgetGoal(domain_id, config.version.sequence, is_raise),
         failure="the budget is signed, but its enforcement is not confirmed yet ({}); see "
         f"`esnode power status {option}`",
     )

@@ -40,7 +40,7 @@ class Rollout:
     is_shadow: bool = False
     """Only nodes in shadow mode keep the bound from holding."""
     is_stuck: bool = False
-    """Only an upgrade can make the bound hold."""
+    """Only an upgrade or another command can make the bound hold."""
 
     @property
     def is_final(self) -> bool:
@@ -58,6 +58,7 @@ class BudgetGoal:
 
     domain_id: PowerDomainId
     sequence: int
+    is_raise: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -172,6 +173,14 @@ def _budget(goal: BudgetGoal, domain: DomainStatus) -> Rollout:
         return result
     if domain["grade"] != "C":  # the others have made up for each silent node
         return replace(result, holds=True)
+    if (
+        goal.is_raise
+        and domain.get("outside_nodes")
+        and {*nodes.values()} == {NodeProgress.APPLIED}
+    ):
+        names = shortened_list(domain["outside_nodes"])  # the raise makes room for their slots
+        reason = f"{result.reason}; the grade is C until `esnode power join` adds {names}"
+        return replace(result, is_stuck=True, reason=reason)
     is_shadow, reason = bool(domain.get("is_shadow")), domain["grade_reason"]
     if is_shadow and result.names(NodeProgress.APPLIED):
         reason = f"{result.reason}; the others are in shadow mode, so the rack is unprotected"

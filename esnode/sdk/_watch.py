@@ -8,7 +8,7 @@ from cluster.rack.domain_ids import domain_argument
 from esnode.client import AgentEndpoint, request_document
 from esnode.power.site.names import name_in_file
 from esnode.sdk._context import is_complete_view, read_power, read_rack_power
-from esnode.sdk._rollout import ClusterGoal, Goal, RetirementGoal, Rollout, rollout
+from esnode.sdk._rollout import ClusterGoal, Goal, LimitGoal, RetirementGoal, Rollout, rollout
 
 
 class Watch:
@@ -42,6 +42,11 @@ class Watch:
             return request_document(self._endpoint, "/v1/cluster", schema="esnode.cluster_status/")
         local, name = read(""), domain_argument(goal.domain_id)
         is_local = name == local["rack"] or isinstance(goal, RetirementGoal)
+        if isinstance(goal, LimitGoal) and not is_local and rollout(goal, local).holds:
+            # Status commands see other racks a moment later, and must not contradict this wait.
+            for domain in read(name)["currencies"]:
+                if domain["grade"] != "C" and (domain.get("limit") or {}).get("is_met") is False:
+                    return read(name)
         if is_local or is_complete_view(local, goal.domain_id):
             return local
         return whole if (whole := read(name))["currencies"] else local

@@ -134,10 +134,12 @@ def edit_site(
 
 @operation("rows", 5, node=NODES, rows=tuple(_ROWS))
 def shift_watts(life: Cluster, node: str, rows: str) -> None:
-    """Apply a site file, and then one that lowers the rows far and raises the site."""
+    """Apply a site file, cut a row and apply it again; then lower the rows and raise the site."""
     site_operations.apply_site(life, node, rows, 0.6, 0.6, 15)
     operations.wait(life, 3)
     with suppress(Skip):
+        site_operations.cut_row(life, node, "row:a", 0.5)
+        site_operations._apply(life, node, 15, options="")
         site_operations.apply_site(life, node, rows, 0.15, 0.7, 15)
 
 

@@ -1,11 +1,15 @@
 """What the nodes' account reports prove about their caps, for an agent that may have no ledger."""
 
+from cluster.base.ids import KEY_ID_BYTES, NodeId
 from cluster.rack.ledger.domain_config import DomainConfig
 from cluster.rack.limit_enforcer import _EARLY_SECONDS, LimitCompliance
 from cluster.rack.limit_schedule import current_window, levels
+from cluster.rack.rebalancing import holdings
 from cluster.rack.rows import AccountReport
 from cluster.rack.units import SHARES_TOTAL, watts_of
 from esnode.power.report.status import PowerStatus
+
+_NO_MEMBER = NodeId(bytes(KEY_ID_BYTES))
 
 
 def _highest_since(sequence: int, config: DomainConfig) -> int:
@@ -44,6 +48,7 @@ def reported_compliance(status: PowerStatus, config: DomainConfig) -> LimitCompl
             worst = max(worst, _highest_since(fact.row.version.sequence if fact else 0, config))
     if not unconfirmed:
         return LimitCompliance(watts, frozenset())
-    unaccounted = max(0, SHARES_TOTAL - sum(row.shares for row in rows))
-    total = unaccounted * worst + sum(row.shares * row.version.watts for row in rows)
+    shares = holdings({row.node_id: row for row in rows}, _NO_MEMBER, {})
+    unaccounted = max(0, SHARES_TOTAL - sum(shares.values()))
+    total = unaccounted * worst + sum(shares[row.node_id] * row.version.watts for row in rows)
     return LimitCompliance(total // SHARES_TOTAL, frozenset(unconfirmed))
