@@ -54,6 +54,7 @@ def _find(text: str, known: Mapping[str, object]) -> str:
 def _rack(rack: Mapping[str, Any]) -> Any:
     """Without a budget, or from an older agent, a rack has only its totals."""
     power = rack["power"]
+    is_unknown = rack.get("is_governed") and not power.get("grade")
     return rack.get("domain") or {
         "id": rack_domain_id(rack["id"]),
         "racks": [rack["id"]],
@@ -65,6 +66,7 @@ def _rack(rack: Mapping[str, Any]) -> Any:
         "caps_watts": power["cap_watts"]["value"],
         "grade": power.get("grade") or "",
         "is_binding": False,
+        "problem": "its budget is not known to hold" if is_unknown else "",
     }
 
 
@@ -98,7 +100,7 @@ def notes_of(row: SiteRow, watts_text: Callable[[int], str] = long_watts) -> str
     notes += ["holds nodes back"] if row["is_binding"] else []
     notes += ["divided"] if row.get("parts") else []
     notes += ["shadow mode"] if row.get("is_shadow") else []
-    notes += ["no budget"] if row["budget_watts"] is None else []
+    notes += ["no budget"] if row["budget_watts"] is None and not row.get("problem") else []
     for label, watts in (
         ("cut from", row.get("cut_from_watts")),
         ("peak", row["peak_watts"]),

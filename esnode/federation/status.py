@@ -191,6 +191,8 @@ def describe_cluster(
     }
     for rack in (one for one in document["racks"] if one["id"] in summaries):
         rack["domain"] = summaries[rack["id"]]
+    for rack in document["racks"]:
+        rack["is_governed"] = rack["id"] in known.slots
     if divided or above:
         document["domains"] = [*divided, *above]
     if views is not None:

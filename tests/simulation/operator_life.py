@@ -164,6 +164,7 @@ def divided_domain_waits_for_a_cut():
     operations.down(site.life, "n2", "kill")
     site.sign("n1", "power budget set r02 650W --wait 8s", 1)
     assert "cannot be raised until" in site.sign("n1", "power budget set r01 1050W", 1).output
+    assert site.exit_codes("power status r02", "power site status r02") == {1}
     operations.up(site.life, "n2")
     site.until(lambda: site.run("n1", "power status r02").exit_code == 0)
     site.sign("n1", "power budget set r01 1050W")

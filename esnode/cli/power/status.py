@@ -101,7 +101,12 @@ def exit_code(document: dict[str, Any]) -> int:
     if "asked_rack" in document:
         power = document["rack"].get("power") or {}
         domains = power.get("currencies") or ()
-        is_bad = any(map(domain_problem, domains)) if domains else power.get("grade") == "C"
+        is_unknown = power.get("is_governed") and not power.get("grade")
+        is_bad = (
+            any(map(domain_problem, domains))
+            if domains
+            else is_unknown or power.get("grade") == "C"
+        )
         return EXIT_DEGRADED if is_bad else 0
     is_bad = (
         document["state"] in BAD_STATES

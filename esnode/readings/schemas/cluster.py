@@ -84,6 +84,8 @@ class RackStatus(GroupTotals):
     source: str
     age_seconds: float | None
     temperature_max_celsius: Quantity
+    is_governed: NotRequired[bool]
+    """Whether the rack has a power budget, even if none of its nodes reports one."""
     domain: NotRequired["DomainSummary"]
     """The rack's own budget, if it has one."""
 

@@ -267,7 +267,7 @@ def test_nonreporting_rack_still_shows_its_totals(
 
     result = machine.power("status", "--rack", "r02")
 
-    assert result.exit_code == 0
+    assert result.exit_code == (answer[0] == 200)  # a budget without any grade may not hold
     assert f"RACK r02, as seen from rack r01: totals only; {says}" in result.stdout
     assert " budget    14.0 kW" in result.stdout
 
