@@ -1577,6 +1577,7 @@ NAMES: dict[str, dict[str, str]] = {
     "esnode.workloads.learned_curves": {
         "BUSY_RATIO": "esnode.power.capacity.uncapped_draw:BUSY_RATIO",
         "SMOOTHING_RATIO": "esnode.power.capacity.uncapped_draw:SMOOTHING_RATIO",
+        "uncapped_draw_ratio": "esnode.power.capacity.uncapped_draw:uncapped_draw_ratio",
     },
     "esnode.workloads.leftovers": {
         "LOOK_SECONDS": "POLL_SECONDS",

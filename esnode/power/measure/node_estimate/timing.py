@@ -117,10 +117,12 @@ class MeterTiming:
         A shared line would take a wrong timing for noise, and the noise would then hide the timing.
         """
         meter_watts = [watts for _, watts in readings]
-        ranges = [(*_instant_range(history, at), watts) for at, watts in readings]
-        low, high, steadiest = min(ranges, key=lambda one: one[1] - one[0])
+        ranges = [(*_instant_range(history, at), at, watts) for at, watts in readings]
+        _, _, steadiest_at, steadiest = min(ranges, key=lambda one: one[1] - one[0])
+        # A measured draw anchors the line: a range's ends are extrapolated, and may never occur.
+        anchor = history.mean_watts(steadiest_at + LEAD_SECONDS, 0)
         rows = {
-            at: _candidate_means(history, at, (low + high) / 2 + (watts - steadiest) / SLOPE)
+            at: _candidate_means(history, at, anchor + (watts - steadiest) / SLOPE)
             for at, watts in readings
         }
         series = list(zip(*rows.values(), strict=True))

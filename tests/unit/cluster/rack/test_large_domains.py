@@ -99,7 +99,7 @@ def test_each_operator_log_is_read_once():
     ("count", "older", "is_refused"), [(201, 0, True), (201, 250, False), (200, 0, False)]
 )
 def test_large_row_is_refused_while_a_member_would_skip_it(count, older, is_refused):
-    member = Fake(identity=Fake(node_id=NODES[older], name="old"), is_older=(0, 3).__lt__)
+    member = Fake(identity=Fake(node_id=NODES[older], name="old"), release=(0, 3))
 
     with pytest.raises(PeerFault, match="upgrade old first") if is_refused else nullcontext():
         _check_size(genesis(ROW, count, 3), [member])

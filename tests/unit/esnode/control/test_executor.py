@@ -18,6 +18,7 @@ from esnode.control.guardrails.rules import EVERYTHING, Pause
 from esnode.control.guardrails.types import ActionResult, DryRun, Execute, Mode, Skip, Verdict
 from tests.support.builders.acting_cases import proposal, ticket_of
 from tests.support.harness.acting_bench import Bench
+from tests.support.harness.hosts import until
 
 WITHIN_SECONDS = 1.0
 """What a kill switch is given."""
@@ -238,7 +239,7 @@ async def test_clock_step_or_suspend_blocks_actions_for_a_minute(bench: Bench, c
     async with bench.life() as acting:
         bench.unix += 30.0 if clock == "wall" else 0.0
         bench.now += 0.0 if clock == "wall" else 30.0
-        await trio.sleep(0.6)
+        await until(lambda: any("clock step" in one.text("line") for one in bench.entries("note")))
         verdict = await acting.authorize(proposal())
 
     assert why(verdict) == "settling"
@@ -261,7 +262,7 @@ async def test_expired_lease_is_reverted_with_retries(
     bench.can_restore = False
     async with bench.life() as acting:
         held = acting.leases.all
-        await trio.sleep(0.6)
+        await until(lambda: bench.restored)
         tried = list(bench.restored)
         bench.can_restore = True
         bench.pass_by(1.0)

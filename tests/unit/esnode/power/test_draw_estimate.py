@@ -357,3 +357,15 @@ def test_feedback_behind_a_long_mean_is_close_above_the_draw(sensors):
 
     assert min(ratios[10:]) > 0.99
     assert fmean(ratios[60:]) < 1.035
+
+
+@pytest.mark.parametrize("step_second", [1, 2, 4])
+def test_rise_right_after_the_start_is_not_underestimated(step_second):
+    node = Node("ideal")
+    for second in range(30):
+        watts = IDLE if second < step_second else BUSY
+        node.estimator.take(
+            snapshot(watts, watts + 1500), node.devices, is_settled=False, now=second
+        )
+
+    assert node.estimator.draw.watts >= 0.98 * (BUSY + 1500)
