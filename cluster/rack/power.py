@@ -102,6 +102,7 @@ class RackPower:
         self._effects: list[Effect] = []
         self._decide_delay_seconds = decide_seconds
         self._regulator = MeanRegulator()
+        self._draw_bound_watts: float | None = None
         self._loan_seconds = float("-inf")
         self._loans = Loans()
         self.may_lend = False
@@ -485,6 +486,10 @@ class RackPower:
         slack = self._regulator.busy_slack_watts(allowance, now)
         return min(share_watts, max(0, allowance + slack - self._floor_watts))
 
+    def set_draw_bound(self, watts: float | None) -> None:
+        """Record the devices' draw plus the whole reserve, before the meter's reading."""
+        self._draw_bound_watts = watts
+
     def node_metered(
         self, draw_watts: float | None, now: float, *, reserve_watts: int = 0
     ) -> list[Effect]:
@@ -503,7 +508,12 @@ class RackPower:
                 self._loan_seconds = now
             is_busy = self._demand.is_busy and now - self._loan_seconds > _LOAN_SECONDS
             self._regulator.observe(
-                own_watts, self._floor_watts + in_force, allowance, now, is_busy=is_busy
+                own_watts,
+                self._floor_watts + in_force,
+                allowance,
+                now,
+                is_busy=is_busy,
+                bound_watts=self._draw_bound_watts,
             )
             joules = self._loans.settle(self._regulator.unused_watts, allowance, now)
             if self.may_lend and (domain := self._regulated_domain) is not None:

@@ -65,8 +65,8 @@ class MeanRegulator:
         """The mean of draw minus allowance."""
         self._allowance_watts = self._cap_watts = 0
         self._cap_fell_seconds = -inf
-        self._gaps: deque[tuple[float, float]] = deque()
-        """(time, cap minus draw) of recent readings."""
+        self._gaps: deque[tuple[float, float, float]] = deque()
+        """(time, cap minus draw, cap minus the draw's bound) of recent readings."""
         self._read_seconds = self._changed_seconds = self._lowered_seconds = -inf
 
     def control(self, now: float) -> BudgetControl:
@@ -103,13 +103,15 @@ class MeanRegulator:
         now: float,
         *,
         is_busy: bool = False,
+        bound_watts: float | None = None,
     ) -> None:
         """Handle a meter reading, taken while `cap_watts` was in force.
 
         The slack of a node that `is_busy` does not grow in a pause. Its next iteration would
-        overdraw, and the repayment would slow every node of its job.
+        overdraw, and the repayment would slow every node of its job. Pauses show in `bound_watts`,
+        the devices' draw plus the whole reserve; an estimate also falls as it becomes certain.
         """
-        busy_gap_watts = self._busy_gap_watts(draw_watts, cap_watts, now)
+        self._record_gap(draw_watts, bound_watts or draw_watts, cap_watts, now)
         elapsed, error = now - self._read_seconds, draw_watts - allowance_watts
         if elapsed > _READING_SECONDS_MAX:
             elapsed, self._slack_watts, self._error_watts = 0.0, 0.0, error
@@ -119,7 +121,8 @@ class MeanRegulator:
         self.unused_watts = max(0.0, -error - self._debt_joules / elapsed) if elapsed > 0 else 0.0
         self._debt_joules = debt = min(debt, _DEBT_SECONDS_MAX * allowance_watts)
         self._error_watts = error + (self._error_watts - error) * exp(-elapsed / _MEAN_SECONDS)
-        if is_busy:
+        is_pulsed = is_busy and self._has_pauses()
+        if is_pulsed:
             debt = max(0.0, debt - _BUSY_DEBT_SECONDS * allowance_watts)
         slack, repay_watts = self.slack_watts(allowance_watts, now), debt / _REPAY_SECONDS
         if debt > _DEBT_SECONDS * allowance_watts:
@@ -134,9 +137,10 @@ class MeanRegulator:
                 self._changed_seconds = self._lowered_seconds = now
         elif now - self._changed_seconds >= _RESPONSE_SECONDS:
             room_watts = -max(self._error_watts, error) - repay_watts
-            if is_busy:
+            if is_pulsed:
                 room_watts = min(
-                    room_watts, busy_gap_watts + _BUSY_EXCESS_RATIO * allowance_watts - slack
+                    room_watts,
+                    self._busy_gap_watts() + _BUSY_EXCESS_RATIO * allowance_watts - slack,
                 )
             if (
                 room_watts
@@ -144,15 +148,24 @@ class MeanRegulator:
             ):
                 self._slack_watts, self._changed_seconds = slack + _RAISE_GAIN * room_watts, now
 
-    def _busy_gap_watts(self, draw_watts: float, cap_watts: int, now: float) -> float:
-        """Record a reading, and return how far the cap overstates the draw between pauses."""
+    def _record_gap(
+        self, draw_watts: float, bound_watts: float, cap_watts: int, now: float
+    ) -> None:
         if cap_watts < self._cap_watts:
             self._cap_fell_seconds = now
-        self._cap_watts = cap_watts
-        if now - self._cap_fell_seconds >= _RESPONSE_SECONDS:
-            self._gaps.append((now, cap_watts - draw_watts))
+        is_unchanged, self._cap_watts = cap_watts == self._cap_watts, cap_watts
+        if is_unchanged and now - self._cap_fell_seconds >= _RESPONSE_SECONDS:
+            self._gaps.append((now, cap_watts - draw_watts, cap_watts - bound_watts))
         while self._gaps and now - self._gaps[0][0] > _PAUSE_SECONDS:
             self._gaps.popleft()
-        gaps = [watts for _, watts in self._gaps]
-        most = min(gaps, default=0.0) + _PAUSE_RATIO * cap_watts
-        return min([watts for watts in gaps if watts < most][-_BUSY_READINGS:], default=inf)
+
+    def _has_pauses(self) -> bool:
+        unused = [watts for _, _, watts in self._gaps] or [0.0]
+        return max(unused) - min(unused) > _BUSY_EXCESS_RATIO * self._cap_watts
+
+    def _busy_gap_watts(self) -> float:
+        """Return how far the cap overstates the draw between pauses."""
+        least = min((unused for _, _, unused in self._gaps), default=0.0)
+        most = least + _PAUSE_RATIO * self._cap_watts
+        busy = [gap for _, gap, unused in self._gaps if unused < most]
+        return min(busy[-_BUSY_READINGS:], default=inf)

@@ -117,28 +117,37 @@ class CapLink:
         assert self.estimator is not None
         now = self.clock()
         is_settled = self.actuator.view(now).is_settled
+        chassis = self.writer.devices.chassis
         alarms = self.estimator.take(snapshot, self.writer.devices, is_settled=is_settled, now=now)
         self._report_demand(self.estimator)
         tracker = self.estimator.tracker
         self.meter = tracker.meter
         draws = self.writer.devices.draws
-        if self.poll_delay_seconds and any(
-            (load.draw_watts or 0.0) > (polled.draw_watts or 0.0) + _BURST_WATTS
-            for device, load in draws.snapshot_loads.items()
-            if (polled := draws.newest(device))
+        if self.poll_delay_seconds and (
+            self.writer.devices.chassis.rest_watts > chassis.rest_watts or self._has_burst()
         ):
-            self.poll_delay_seconds = 0.0  # telemetry has seen a burst first
+            self.poll_delay_seconds = 0.0
             self.wake()
         self.power.set_lending(
             may_lend=bool(draws.reserves) and not self.writer.devices.policy.is_frozen
         )
         draws.set_lending(is_lending=self.power.budget_control(now) is not BudgetControl.CAP)
+        self.power.set_draw_bound(tracker.bound_watts)
         self.execute(
             self.power.node_metered(
                 tracker.feedback_watts, now, reserve_watts=tracker.unused_reserve_watts
             )
         )
         return (*alarms, _STATIC) if self._is_static else alarms
+
+    def _has_burst(self) -> bool:
+        """Whether telemetry has seen a burst before a poll did."""
+        draws = self.writer.devices.draws
+        return any(
+            (load.draw_watts or 0.0) > (polled.draw_watts or 0.0) + _BURST_WATTS
+            for device, load in draws.snapshot_loads.items()
+            if (polled := draws.newest(device))
+        )
 
     def _report_demand(self, estimator: NodeDemandEstimator) -> None:
         devices, now = self.writer.devices, self.clock()

@@ -18,6 +18,8 @@ class NodeDrawTracker:
         self.meter = NodeMeterCheck()
         self.feedback_watts: float | None = None
         """The draw for feedback under a peak, which errs upwards; None without a usable meter."""
+        self.bound_watts: float | None = None
+        """The devices' draw plus the whole reserve, at the inlet."""
         self.unused_reserve_watts = 0
         self._settled: tuple[int, float] | None = None
         """The settled cap and when it was first observed."""
@@ -62,7 +64,8 @@ class NodeDrawTracker:
             )
         self._correct_reserve(devices, total, unread_watts, is_settled=is_settled, now=now)
         chassis, most_watts = devices.chassis, total.watts + unread_watts
-        estimate = estimate.within(chassis.efficiency.wall_watts(most_watts + chassis.rest_watts))
+        self.bound_watts = chassis.efficiency.wall_watts(most_watts + chassis.rest_watts)
+        estimate = estimate.within(self.bound_watts)
         self.feedback_watts = estimate.high_watts
         self.unused_reserve_watts = self.meter.reserve_watts(
             self.feedback_watts, most_watts, chassis

@@ -197,6 +197,8 @@ class DemandForecast:
         """Record a reading, and return whether the curve changed."""
         if now - self._sampled_seconds < _SAMPLE_SECONDS_MIN:
             return False
+        # Under a steady load, polls are further apart than a ripple lasts.
+        is_brief = self._free_seconds >= min(self._sampled_seconds, now - _RIPPLE_SECONDS)
         self._sampled_seconds = now
         if is_throttled:
             self._throttled_seconds = now
@@ -207,7 +209,8 @@ class DemandForecast:
         low, high = self._limits[0], self._limits[-1]
         watts = min(high, max(low, draw_watts * _HEADROOM_RATIO))
         if is_throttled:
-            watts = min(high, watts * _HEADROOM_RATIO) if self._is_ripple(draw_watts, now) else high
+            is_ripple = is_brief and self._is_often_approached(draw_watts)
+            watts = min(high, watts * _HEADROOM_RATIO) if is_ripple else high
         for window in (self._recent, self._sustained, self._history):
             window.add(watts, now)
         elapsed = now - self._updated_seconds
@@ -216,10 +219,9 @@ class DemandForecast:
         self._updated_seconds = now
         return self._update(self._persistence(elapsed, now))
 
-    def _is_ripple(self, draw_watts: float, now: float) -> bool:
-        """Whether throttling has just begun, at a limit that the draw often approaches."""
-        is_brief = now - self._free_seconds <= _RIPPLE_SECONDS
-        return is_brief and draw_watts <= _RIPPLE_RATIO * self._free_draws.sorted[-1]
+    def _is_often_approached(self, limit_watts: float) -> bool:
+        draws = self._free_draws.sorted
+        return bool(draws) and limit_watts <= _RIPPLE_RATIO * draws[-1]
 
     def _persistence(self, elapsed: float, now: float) -> float:
         """Return the weight of the last seconds, by least squares on earlier predictions."""

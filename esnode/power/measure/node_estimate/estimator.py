@@ -127,10 +127,6 @@ class DrawEstimator:
     def _count(self, watts: float, at: float, is_repeat: bool) -> None:
         implied = self.fit.implied_devices(watts, at)
         matched = self.timing.match(self.history, at, implied)
-        if not is_repeat:
-            self._changed_watts = matched.watts, implied[0] if implied else matched.watts
-            is_timed = self.timing.delay_seconds is not None
-            self._changed_error_watts = _HIGH_DEVIATIONS * matched.error_watts if is_timed else 0.0
         point = MeterPoint(at, watts, matched)
         if self._points:
             self._noise.add(*self.fit.unexplained_change(self._points[-1], point))
@@ -143,6 +139,11 @@ class DrawEstimator:
             self.fit.add(point)
         else:
             self.fit = _fit_of(self._points, self._noise)
+        if not is_repeat:
+            matched = self._points[-1].devices  # an early reading has been matched again
+            self._changed_watts = matched.watts, implied[0] if implied else matched.watts
+            is_timed = self.timing.delay_seconds is not None
+            self._changed_error_watts = _HIGH_DEVIATIONS * matched.error_watts if is_timed else 0.0
         if self.timing.is_period_assumed:
             distinct = _without_repeats(self._points)
             self._distinct_fit = _fit_of(distinct, _noise_of(distinct))
