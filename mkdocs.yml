@@ -10,6 +10,8 @@ exclude_docs: |
   generate.py
   openapi.py
   screenshot.py
+not_in_nav: |
+  decisions/0*.md
 validation:
   omitted_files: warn
   unrecognized_links: warn
@@ -81,28 +83,4 @@ nav:
       - Identity: identity.md
       - Simulation: simulation.md
       - Benchmarks: benchmarks.md
-      - Reported faults: reported-faults.md
-  - Design decisions:
-      - Index: decisions/index.md
-      - decisions/0001-configuration-is-one-table.md
-      - decisions/0002-read-proc-and-sys-directly.md
-      - decisions/0003-render-metrics-ourselves.md
-      - decisions/0004-gpu-metrics-are-labelled-only-by-uuid.md
-      - decisions/0005-simulated-hardware-is-stored-in-files.md
-      - decisions/0006-three-packages-in-one-wheel.md
-      - decisions/0007-x509-identities-signed-by-invites.md
-      - decisions/0008-one-thread-runs-a-collection-round.md
-      - decisions/0009-swim-with-lifeguard.md
-      - decisions/0010-connection-guard-around-hypercorn.md
-      - decisions/0011-membership-logic-is-separate-from-io.md
-      - decisions/0012-joins-are-batched.md
-      - decisions/0013-power-ledger.md
-      - decisions/0014-automatic-actions-pass-the-same-guardrails.md
-      - decisions/0015-jobs-have-a-journal-and-a-supervisor.md
-      - decisions/0016-checkpoints-are-pulled-over-peer-streams.md
-      - decisions/0017-migration-transfers-an-ownership-token.md
-      - decisions/0018-replicated-servers-start-a-second-job.md
-      - decisions/0019-read-amd-gpus-from-sysfs.md
-      - decisions/0021-dataclasses-are-built-with-msgspec.md
-      - decisions/0022-temporary-limits-are-detached-records.md
-      - decisions/0023-a-signer-fills-reserved-slots.md
+      - Design decisions: decisions/index.md

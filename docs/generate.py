@@ -718,7 +718,7 @@ PAGES = {
     "job-fields.md": render_job_fields,
     "configuration.md": render_configuration,
     "metrics.md": render_metrics,
-    "reported-faults.md": render_faults,
+    "../tests/reported-faults.md": render_faults,
     "profile.schema.json": lambda: json.dumps(json_schema(), indent=2) + "\n",
 }
 

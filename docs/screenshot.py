@@ -1,4 +1,4 @@
-"""Regenerates the README's screenshot from three real agents: `python docs/screenshot.py`."""
+"""Regenerates the console's screenshot from three real agents: `python docs/screenshot.py`."""
 
 import asyncio
 import tempfile

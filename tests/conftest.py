@@ -17,11 +17,17 @@ SHARED_FIXTURES = Path(__file__).resolve().parents[2] / "shared" / "fixtures"
 
 settings.register_profile("explore", deadline=None, suppress_health_check=[HealthCheck.too_slow])
 settings.register_profile("seeded", settings.get_profile("explore"), derandomize=True)
+settings.register_profile("quick", settings.get_profile("seeded"), max_examples=10)
 settings.load_profile("seeded")
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
     parser.addoption("--slow", action="store_true", help="also run the long soaks")
+    parser.addoption(
+        "--thorough",
+        action="store_true",
+        help="run the quick tier with every property example, and with its costly tests",
+    )
     parser.addoption(
         "--slow-part",
         type=int,
@@ -41,6 +47,8 @@ def pytest_configure(config: pytest.Config) -> None:
         signal.signal(signal.SIGINT, signal.default_int_handler)
     # Common where containers are built; with it each of hundreds of agents would compile itself.
     os.environ.pop("PYTHONDONTWRITEBYTECODE", None)
+    if _is_abridged(config) and not config.getoption("--hypothesis-profile"):
+        settings.load_profile("quick")
 
 
 QUICK = (
@@ -74,6 +82,10 @@ def _tier(config: pytest.Config) -> str:
     return config.getoption("--tier") or (
         "all" if is_narrowed or config.getoption("--slow") else "quick"
     )
+
+
+def _is_abridged(config: pytest.Config) -> bool:
+    return _tier(config) == "quick" and not config.getoption("--thorough")
 
 
 def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool | None:
@@ -116,6 +128,10 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
         e2e = [item for item in items if not _is_quick(item)]
         items[:], deselected = (quick, e2e) if tier == "quick" else (e2e, quick)
         config.hook.pytest_deselected(items=deselected)
+    if _is_abridged(config):
+        costly = [item for item in items if item.get_closest_marker("costly")]
+        items[:] = [item for item in items if not item.get_closest_marker("costly")]
+        config.hook.pytest_deselected(items=costly)
     for item in items:
         if item.nodeid.startswith("tests/e2e/"):  # the tests of a file share their agents
             item.add_marker(pytest.mark.xdist_group(item.path.stem))

@@ -9,7 +9,7 @@ jobs:
   build:
     runs-on: ubuntu-24.04
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
         with: {fetch-depth: 0, persist-credentials: false}
       - name: Check that the tag matches the version
         run: grep -Fx "__version__ = \"${GITHUB_REF_NAME#v}\"" esnode/__init__.py
@@ -17,24 +17,24 @@ jobs:
         run: |
           python3 -m venv .venv
           .venv/bin/pip install -e '.[dev]'
-          .venv/bin/python -m pytest -n auto --dist loadgroup
-      - uses: mamba-org/setup-micromamba@v2
+          .venv/bin/python -m pytest -n auto --dist loadgroup --thorough
+      - uses: mamba-org/setup-micromamba@v3
       - name: Build the chart and the packages
         run: |
           sudo apt-get update && sudo apt-get install --yes rpm
           helm package deploy/helm/esnode-core --destination dist
           deploy/build.sh --release-url "$GITHUB_SERVER_URL/$GITHUB_REPOSITORY/releases/download"
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         with: {name: dist, path: dist}
 
   install:
     needs: build
     strategy:
       matrix:
-        runner: [ubuntu-22.04, ubuntu-24.04-arm]
+        runner: [ubuntu-24.04, ubuntu-24.04-arm]
     runs-on: ${{ matrix.runner }}
     steps:
-      - uses: actions/download-artifact@v4
+      - uses: actions/download-artifact@v8
         with: {name: dist, path: dist}
       - name: Install the deb and query its agent
         run: |
@@ -48,15 +48,15 @@ jobs:
         include:
           - {runner: ubuntu-24.04, archive: linux-x86_64.tar.gz, python: bin/python3, command: esnode}
           - {runner: ubuntu-24.04-arm, archive: linux-aarch64.tar.gz, python: bin/python3, command: esnode}
-          - {runner: macos-14, archive: macos-aarch64.tar.gz, python: bin/python3, command: esnode}
-          - {runner: windows-2022, archive: windows-x86_64.zip, python: python.exe, command: esnode.exe}
+          - {runner: macos-15, archive: macos-aarch64.tar.gz, python: bin/python3, command: esnode}
+          - {runner: windows-2025, archive: windows-x86_64.zip, python: python.exe, command: esnode.exe}
     runs-on: ${{ matrix.runner }}
     defaults:
       run: {shell: bash}
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
         with: {path: source, sparse-checkout: .ci, persist-credentials: false}
-      - uses: actions/download-artifact@v4
+      - uses: actions/download-artifact@v8
         with: {name: dist, path: dist}
       - name: Unpack the archive
         env:
@@ -76,9 +76,15 @@ jobs:
     runs-on: ubuntu-24.04
     permissions:
       contents: write
+      id-token: write
+      attestations: write
+      artifact-metadata: write
     steps:
-      - uses: actions/download-artifact@v4
+      - uses: actions/download-artifact@v8
         with: {name: dist, path: dist}
+      - name: Attest the provenance of every file
+        uses: actions/attest@v4
+        with: {subject-path: dist/*}
       - name: Publish the release
         env:
           GH_TOKEN: ${{ github.token }}

@@ -37,7 +37,7 @@ def generator() -> ModuleType:
         "architecture.md",
         "configuration.md",
         "metrics.md",
-        "reported-faults.md",
+        "../tests/reported-faults.md",
         "cli.md",
         "http-api.md",
         "json.md",

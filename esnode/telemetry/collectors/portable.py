@@ -53,6 +53,10 @@ def _mode_seconds(times: Any) -> CpuTimes:
     return times.user, getattr(times, "nice", 0.0), times.system, times.idle
 
 
+_PROCESSOR_GROUP_CPUS = 64
+"""psutil reads one processor group. Version 7.2.2 returns uninitialized memory for the rest."""
+
+
 class PortableCpuCollector:
     """Reads CPU times, and the load where the system has one."""
 
@@ -60,6 +64,10 @@ class PortableCpuCollector:
 
     def read(self) -> CpuReading:
         """Raise `CollectFailed` if the CPU times cannot be read."""
+        if system.IS_WINDOWS and (psutil.cpu_count() or 0) > _PROCESSOR_GROUP_CPUS:
+            raise CollectUnavailable(
+                f"psutil cannot read the times of more than {_PROCESSOR_GROUP_CPUS} CPUs on Windows"
+            )
         absent = _not_reported("pressure", "temperatures")
         with _reading("CPU times"):
             cores = [_mode_seconds(times) for times in psutil.cpu_times(percpu=True)]

@@ -175,5 +175,5 @@ def test_the_scripts_pass_shellcheck():
     assert run(find_program("shellcheck"), *scripts) == ""
 
 
-def test_the_release_workflow_passes_actionlint():
-    assert run(find_program("actionlint"), REPOSITORY / ".github/workflows/release.yml") == ""
+def test_workflows_pass_actionlint():
+    assert run(find_program("actionlint"), *REPOSITORY.glob(".github/workflows/*.yml")) == ""

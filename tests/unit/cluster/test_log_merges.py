@@ -28,6 +28,7 @@ from cluster.rack.units import SHARES_TOTAL
 from esnode.sdk._log import _verify
 from tests.support.builders.identities import NOW
 from tests.support.builders.rosters import RosterBuilder, roster_of
+from tests.support.examples import examples
 
 R01, R02 = "rack:r01", "rack:r02"
 
@@ -143,7 +144,7 @@ def test_revocation_that_overtakes_its_predecessor_keeps_the_earlier_budgets():
     assert (len(domain_configs_of(peer.log)), peer.log.operators) == (2, {})
 
 
-@settings(max_examples=40)
+@settings(max_examples=examples(40))
 @given(st.lists(st.tuples(st.integers(1, 3), st.integers(0, 6), st.booleans()), max_size=10))
 def test_incremental_log_and_history_match_their_definitions(steps):
     log = TwoRackLog()

@@ -9,6 +9,7 @@ from hypothesis import strategies as st
 
 from cluster.base.durable import LoadedLog, RecordLog, StorageError
 from cluster.base.log_records import frame, holds_record, salvage
+from tests.support.examples import examples
 
 HEADER = b"esnode test 1\n"
 RECORDS = [b"first", b"x" * 56, b"y" * 56, b"\0" * 40, b"\0\0\0\4of a length", b"last"]
@@ -64,7 +65,7 @@ def damage(draw: st.DrawFn) -> tuple[list[bytes], bytes]:
     return records, bytes(content)
 
 
-@settings(max_examples=300, deadline=None)
+@settings(max_examples=examples(300), deadline=None)
 @given(damage())
 def test_recovery_returns_all_intact_records_and_no_corrupt_ones(
     case: tuple[list[bytes], bytes],

@@ -41,6 +41,7 @@ from cluster.gossip.statements import (
     sign_statement,
 )
 from cluster.gossip.wire import BUCKETS, decode_payload, encode_message, join_messages
+from tests.support.examples import examples
 
 CLUSTER = ClusterId(bytes(16))
 SIGNERS = [KeyedHashKeyring().new_signer(random.Random(i).randbytes) for i in range(3)]
@@ -137,7 +138,7 @@ def test_payload_round_trips(some: list[Ping]) -> None:
 
 
 @given(st.binary(max_size=400))
-@settings(max_examples=300)
+@settings(max_examples=examples(300))
 def test_arbitrary_payload_decodes_or_raises_malformed(data: bytes) -> None:
     for payload in (data, b"\x01\x01" + len(data).to_bytes(2, "big") + data):
         try:
@@ -147,7 +148,7 @@ def test_arbitrary_payload_decodes_or_raises_malformed(data: bytes) -> None:
 
 
 @given(st.lists(messages, min_size=1, max_size=2), st.data())
-@settings(max_examples=300)
+@settings(max_examples=examples(300))
 def test_corrupt_payload_decodes_or_raises_malformed(some: list[Ping], data: st.DataObject) -> None:
     payload = bytearray(join_messages(encode_message(one) for one in some))
     place = data.draw(st.integers(0, len(payload) - 1))
@@ -161,7 +162,7 @@ def test_corrupt_payload_decodes_or_raises_malformed(some: list[Ping], data: st.
 
 
 @given(st.binary(max_size=300))
-@settings(max_examples=300)
+@settings(max_examples=examples(300))
 def test_arbitrary_statement_body_decodes_or_raises_malformed(data: bytes) -> None:
     for read in (read_claim, read_member, read_summary, read_statement):
         try:

@@ -24,6 +24,7 @@ from cluster.identity.operator_records import decode_record
 from cluster.identity.refusals import ValidationFailure
 from cluster.identity.tokens import PREFIX, InviteToken, format_token, parse_token
 from tests.support.builders.identities import Lab
+from tests.support.examples import examples
 
 LAB = Lab()
 NODE = LAB.join(LAB.invite(), "gpu-17")
@@ -56,7 +57,7 @@ def attempt(parse: Callable[[Any], Any], argument: object) -> tuple[Any, str]:
         return None, str(fault)
 
 
-@settings(max_examples=400, deadline=None)
+@settings(max_examples=examples(400), deadline=None)
 @given(data=st.one_of(mutations(NODE.chain[0].der), mutations(NODE.chain[1].der), st.binary()))
 def test_a_changed_certificate_is_unreadable_or_refused(data: bytes) -> None:
     if data in {one.der for one in NODE.chain}:
@@ -71,7 +72,7 @@ def test_a_changed_certificate_is_unreadable_or_refused(data: bytes) -> None:
         assert isinstance(validate_node(chain, LAB.keys.authority, VERIFIER), ValidationFailure)
 
 
-@settings(max_examples=200, deadline=None)
+@settings(max_examples=examples(200), deadline=None)
 @given(data=mutations(LAB.root.der))
 def test_a_changed_authority_is_unreadable_or_refused(data: bytes) -> None:
     if data == LAB.root.der:
@@ -84,7 +85,7 @@ def test_a_changed_authority_is_unreadable_or_refused(data: bytes) -> None:
     )
 
 
-@settings(max_examples=200, deadline=None)
+@settings(max_examples=examples(200), deadline=None)
 @given(data=st.one_of(mutations(CHAIN_PEM), mutations(KEY_PEM), st.binary()))
 def test_corrupt_credential_file_loads_or_gives_one_line_error(data: bytes) -> None:
     for parse in (read_certificates_pem, Ed25519Signer.from_pem):
@@ -92,7 +93,7 @@ def test_corrupt_credential_file_loads_or_gives_one_line_error(data: bytes) -> N
         assert "\n" not in line
 
 
-@settings(max_examples=100, deadline=None)
+@settings(max_examples=examples(100), deadline=None)
 @given(key=st.binary(max_size=40), signature=st.binary(max_size=80), message=st.binary())
 def test_verifying_never_raises(key: bytes, signature: bytes, message: bytes) -> None:
     assert not VERIFIER.verify(public_key=key, signature=signature, message=message)
@@ -108,7 +109,7 @@ TOKEN = format_token(
 )
 
 
-@settings(max_examples=300, deadline=None)
+@settings(max_examples=examples(300), deadline=None)
 @given(
     text=st.one_of(
         st.text(),
@@ -125,7 +126,7 @@ def test_arbitrary_text_parses_as_token_or_gives_one_line_error(text: str) -> No
     assert token is None or "".join(text.split()).rstrip("=") == format_token(token)
 
 
-@settings(max_examples=100, deadline=None)
+@settings(max_examples=examples(100), deadline=None)
 @given(authority=mutations(LAB.root.der), invite=mutations(NODE.chain[1].der))
 def test_token_with_altered_certificates_is_rejected(authority: bytes, invite: bytes) -> None:
     for authority_der, invite_der in (
@@ -160,7 +161,7 @@ def depth(value: object) -> int:
     return 1 + max(map(depth, value), default=0) if isinstance(value, tuple) else 0
 
 
-@settings(max_examples=200, deadline=None)
+@settings(max_examples=examples(200), deadline=None)
 @given(document=st.lists(VALUES, max_size=6).map(tuple).filter(lambda value: depth(value) <= 4))
 def test_document_encoding_is_canonical(document: tuple[object, ...]) -> None:
     data = encode_document(document)
@@ -169,14 +170,14 @@ def test_document_encoding_is_canonical(document: tuple[object, ...]) -> None:
     assert encode_document(decode_document(data)) == data
 
 
-@settings(max_examples=300, deadline=None)
+@settings(max_examples=examples(300), deadline=None)
 @given(data=st.binary())
 def test_any_bytes_are_a_document_or_refused(data: bytes) -> None:
     for decode in (decode_document, decode_admission, decode_record):
         attempt(decode, data)
 
 
-@settings(max_examples=200, deadline=None)
+@settings(max_examples=examples(200), deadline=None)
 @given(text=st.text())
 def test_arbitrary_text_parses_as_name_or_gives_one_line_error(text: str) -> None:
     for parse in (parse_node_name, parse_rack, parse_roles, NodeId.parse):

@@ -22,6 +22,7 @@ from cluster.identity.operator_records import (
 )
 from cluster.identity.refusals import ValidationRule
 from tests.support.builders.identities import NOW, Lab
+from tests.support.examples import examples
 
 LAB = Lab()
 AUTHORITY = LAB.keys.authority
@@ -67,7 +68,7 @@ def read(records: list[SignedRecord]) -> object:
     )
 
 
-@settings(max_examples=150, deadline=None)
+@settings(max_examples=examples(150), deadline=None)
 @given(records=trees(), seed=st.integers(0, 1000))
 def test_operator_log_is_independent_of_arrival_order(
     records: list[SignedRecord], seed: int
@@ -78,7 +79,7 @@ def test_operator_log_is_independent_of_arrival_order(
     assert read([*merge_records(shuffled, records)]) == read(records)
 
 
-@settings(max_examples=150, deadline=None)
+@settings(max_examples=examples(150), deadline=None)
 @given(records=trees())
 def test_every_record_is_classified_exactly_once(records: list[SignedRecord]) -> None:
     log = read_log(
@@ -92,7 +93,7 @@ def test_every_record_is_classified_exactly_once(records: list[SignedRecord]) ->
             assert operator.serial not in log.revocations.serials
 
 
-@settings(max_examples=150, deadline=None)
+@settings(max_examples=examples(150), deadline=None)
 @given(records=trees(), count=st.integers(0, 8))
 def test_revocations_persist_as_more_records_arrive(
     records: list[SignedRecord], count: int

@@ -17,6 +17,7 @@ from cluster.identity.operator_records import (
     encode_record,
     log_root,
 )
+from tests.support.examples import examples
 
 CLUSTER = ClusterId(b"c" * 16)
 RACK = RackId("r01")
@@ -69,7 +70,7 @@ def admissions(draw: st.DrawFn) -> SignedAdmission:
 SETS = st.lists(admissions(), max_size=12)
 
 
-@settings(max_examples=300, deadline=None)
+@settings(max_examples=examples(300), deadline=None)
 @given(one=SETS, two=SETS, three=SETS)
 def test_admission_merge_is_order_independent_and_idempotent(
     one: list[SignedAdmission], two: list[SignedAdmission], three: list[SignedAdmission]
@@ -82,7 +83,7 @@ def test_admission_merge_is_order_independent_and_idempotent(
     assert Admissions().merge(reversed(one)) == a
 
 
-@settings(max_examples=300, deadline=None)
+@settings(max_examples=examples(300), deadline=None)
 @given(records=SETS, approved=st.frozensets(st.tuples(st.sampled_from(NODES), st.just(LIMITED))))
 def test_accepted_admissions_respect_invite_limits(
     records: list[SignedAdmission], approved: frozenset[tuple[NodeId, int]]
@@ -112,7 +113,7 @@ def _check_uses(settlement: AdmissionResults, approved: frozenset[tuple[NodeId, 
         assert settlement.uses.get(serial, 0) == len(counted)
 
 
-@settings(max_examples=200, deadline=None)
+@settings(max_examples=examples(200), deadline=None)
 @given(records=SETS, word=st.tuples(st.sampled_from(NODES), st.just(LIMITED)))
 def test_approval_never_invalidates_another_admission(
     records: list[SignedAdmission], word: tuple[NodeId, int]
@@ -143,7 +144,7 @@ def operator_records(draw: st.DrawFn) -> SignedRecord:
 LOGS = st.lists(operator_records(), max_size=8)
 
 
-@settings(max_examples=200, deadline=None)
+@settings(max_examples=examples(200), deadline=None)
 @given(one=LOGS, two=LOGS, three=LOGS)
 def test_operator_record_merge_is_order_independent_and_idempotent(
     one: list[SignedRecord], two: list[SignedRecord], three: list[SignedRecord]

@@ -10,6 +10,7 @@ from cluster.rack.conditions import KIND_TRAITS, Condition, ConditionKind, Sever
 from cluster.rack.model import GpuDigest, NodeState
 from cluster.rack.wire import STATE_BYTES_MAX, decode_node_state, encode_node_state
 from esnode.telemetry.degradation import KINDS
+from tests.support.examples import examples
 
 STATE = NodeState(agent_version="0.3.0")
 GPU = GpuDigest(index=1, is_up=True, power_draw_watts=700.0, power_cap_watts=700.0)
@@ -34,7 +35,7 @@ def test_round_trip_orders_by_severity_and_drops_the_messages_of_notices():
     assert decoded == replace(STATE, conditions=(FAULT, replace(notice, message="")))
 
 
-@settings(max_examples=60, derandomize=True, deadline=None)
+@settings(max_examples=examples(60), derandomize=True, deadline=None)
 @given(st.lists(CONDITIONS, max_size=20), st.integers(0, 16), st.integers(0, 12))
 def test_conditions_use_only_spare_room(conditions, gpu_count, flag_count):
     state = replace(STATE, gpus=(GPU,) * gpu_count, flags=("f" * 40,) * flag_count)

@@ -19,6 +19,7 @@ from cluster.rack.ledger.messages import AccountUpdate, Grant
 from cluster.rack.rows import Credit, PowerDemand
 from cluster.rack.units import FIRST_EPOCH, SHARES_TOTAL, BudgetVersion
 from simulations.power.checker import Account
+from tests.support.examples import examples
 from tests.support.harness.ledger_bench import CURRENCY, NOW, A, B, C, budget, founded_log, opened
 
 if TYPE_CHECKING:
@@ -225,5 +226,7 @@ class LedgerMachine(RuleBasedStateMachine):
             assert sum(self.caps.values()) <= max(budgets)
 
 
-LedgerMachine.TestCase.settings = settings(max_examples=200, stateful_step_count=50, deadline=None)
+LedgerMachine.TestCase.settings = settings(
+    max_examples=examples(200), stateful_step_count=50, deadline=None
+)
 TestLedgers = LedgerMachine.TestCase

@@ -8,6 +8,7 @@ from cluster.rack.rebalancing import Rebalancer
 from cluster.rack.rows import AccountReport, PendingTransfer, PowerDemand
 from cluster.rack.units import FIRST_EPOCH, SHARES_TOTAL, BudgetVersion, watts_of
 from tests.support.builders.rack_rows import node
+from tests.support.examples import examples
 
 BUDGET_WATTS = 12_000
 VERSION = BudgetVersion(sequence=1, watts=BUDGET_WATTS)
@@ -114,7 +115,7 @@ def test_rebalancing_is_independent_of_member_order(rows: list[AccountReport]) -
     assert all_gifts(rows, members) == all_gifts(rows, members[::-1])
 
 
-@settings(max_examples=60)
+@settings(max_examples=examples(60))
 @given(racks())
 def test_rebalancing_converges(rows: list[AccountReport]) -> None:
     members = [row.node_id for row in rows]

@@ -16,6 +16,7 @@ from esnode.connection import ConnectionFailed, relay_client
 from esnode.connection.channel import SharedChannel
 from esnode.connection.relay_client import ConnectPolicy, Relay
 from esnode.connection.relay_server import serve
+from tests.support.examples import examples
 
 JSON = st.recursive(
     st.none() | st.integers(0, 2) | st.sampled_from(["", "text", "follow", "ping"]),
@@ -119,14 +120,14 @@ def test_silent_connection_ends_a_stream(monkeypatch):
             next(follow(relay.endpoint("ssh://n1"), "/"))
 
 
-@settings(max_examples=25)
+@settings(max_examples=examples(25))
 @given(st.binary(max_size=20) | st.sampled_from([b'{"', b'{"error": 1}\n', b"[]\n", b'{"id": []}']))
 def test_any_banner_is_skipped(banner):
     with relayed(dict, banner=banner) as (endpoint, _):
         assert request_document(endpoint, "/", schema="")["path"] == "/"
 
 
-@settings(max_examples=50)
+@settings(max_examples=examples(50))
 @given(JSON.map(lambda value: json.dumps(value).encode()) | st.binary(max_size=10))
 def test_server_answers_a_request_of_0_3_0_after_any_line(line):
     agent = AgentEndpoint(base_url="", relay=lambda a: a | {"text": ""}, relay_stream=lambda a: [])

@@ -22,6 +22,7 @@ from esnode.drivers.simulated.machine import (
 )
 from esnode.drivers.simulated.parts import CURVES, PARTS
 from esnode.drivers.simulated.physics import advance, operate, performance_ratio
+from tests.support.examples import examples
 
 MACHINE = create(
     Created(spec="h100x1+l40sx1", seed="seed", host_boot_id="boot", inlet_celsius=30.0), 0.0
@@ -64,7 +65,7 @@ def assert_same(one: Machine, other: Machine) -> None:
         assert left.power_violation_seconds == pytest.approx(right.power_violation_seconds)
 
 
-@settings(max_examples=150, deadline=None)
+@settings(max_examples=examples(150), deadline=None)
 @given(stories, st.floats(0.0, 300.0), st.floats(0.0, 1.0))
 def test_two_short_steps_make_one_long_one(story, wait_seconds, share) -> None:
     machine = tell(story)[-1]
@@ -76,7 +77,7 @@ def test_two_short_steps_make_one_long_one(story, wait_seconds, share) -> None:
     assert_same(at_once, in_two)
 
 
-@settings(max_examples=150, deadline=None)
+@settings(max_examples=examples(150), deadline=None)
 @given(stories, st.floats(0.0, 300.0))
 def test_draw_never_exceeds_the_cap_in_force(story, wait_seconds) -> None:
     for before, machine in itertools.pairwise([*tell(story), None]):
@@ -89,7 +90,7 @@ def test_draw_never_exceeds_the_cap_in_force(story, wait_seconds) -> None:
                 assert 0.0 <= draw <= gpu.limit_in_force_watts
 
 
-@settings(max_examples=100, deadline=None)
+@settings(max_examples=examples(100), deadline=None)
 @given(stories)
 def test_a_requested_cap_is_obeyed_once_it_has_settled(story) -> None:
     machine = tell(story)[-1]
@@ -100,7 +101,7 @@ def test_a_requested_cap_is_obeyed_once_it_has_settled(story) -> None:
         assert gpu.limit_in_force_watts == gpu.limit_requested_watts
 
 
-@settings(max_examples=60, deadline=None)
+@settings(max_examples=examples(60), deadline=None)
 @given(stories, st.floats(1.0, 60.0))
 def test_energy_is_the_integral_of_the_draw(story, wait_seconds) -> None:
     machine = tell(story)[-1]
@@ -122,7 +123,7 @@ def test_energy_is_the_integral_of_the_draw(story, wait_seconds) -> None:
         assert used == pytest.approx(sums[place], abs=5 * step * max(peaks[place], 1.0))
 
 
-@settings(max_examples=150, deadline=None)
+@settings(max_examples=examples(150), deadline=None)
 @given(stories, st.floats(0.0, 1000.0))
 def test_temperature_stays_between_the_coldest_air_and_the_shutdown_point(story, wait) -> None:
     for machine in tell(story):
@@ -131,7 +132,7 @@ def test_temperature_stays_between_the_coldest_air_and_the_shutdown_point(story,
             assert -20.0 <= gpu.temperature_celsius <= PARTS[gpu.part].shutdown_celsius + 1e-5
 
 
-@settings(max_examples=150, deadline=None)
+@settings(max_examples=examples(150), deadline=None)
 @given(stories, st.floats(0.0, 100.0))
 def test_performance_ratio_is_one_exactly_when_unthrottled(story, wait) -> None:
     machine = tell(story)[-1]
@@ -145,7 +146,7 @@ def test_performance_ratio_is_one_exactly_when_unthrottled(story, wait) -> None:
             assert ratio == 1.0
 
 
-@settings(max_examples=100, deadline=None)
+@settings(max_examples=examples(100), deadline=None)
 @given(stories)
 def test_machine_state_round_trips(story) -> None:
     machine = tell(story)[-1]

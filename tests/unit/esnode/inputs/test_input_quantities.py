@@ -17,8 +17,9 @@ from esnode.inputs.errors import BadValue
 from esnode.power.admin.quantities import BadQuantity, read_watts
 from esnode.workloads.spec_parser import SpecRefused, read_spec
 from tests.architecture.source_files import ROOT
+from tests.support.examples import examples
 
-SEEDED = settings(derandomize=True, deadline=None, max_examples=200)
+SEEDED = settings(derandomize=True, deadline=None, max_examples=examples(200))
 PARSERS = {
     "Power": quantities.parse_watts,
     "Duration": quantities.parse_seconds,

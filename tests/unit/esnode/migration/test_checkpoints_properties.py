@@ -55,6 +55,7 @@ from tests.support.builders.checkpoint_trees import (
     make_tree,
     offered,
 )
+from tests.support.examples import examples
 
 names = st.text("abcé -.", min_size=1, max_size=6).filter(lambda one: one not in (".", ".."))
 paths = st.lists(names, min_size=1, max_size=4).map("/".join)
@@ -267,7 +268,7 @@ async def pulled_until(bench: Bench, carried_bytes: int) -> None:
         await bench.pull(way).run()
 
 
-@settings(max_examples=25, deadline=None)
+@settings(max_examples=examples(25), deadline=None)
 @given(
     cut_bytes=st.integers(0, 19 * MIB),
     damages=st.lists(st.tuples(st.integers(0, 20), st.integers(0, 18 * MIB)), max_size=3),
@@ -304,7 +305,7 @@ def flip_in(folder: Path, number: int, place: int) -> None:
         os.close(descriptor)
 
 
-@settings(max_examples=12, deadline=None)
+@settings(max_examples=examples(12), deadline=None)
 @given(number=st.integers(0, 20), place=st.integers(0, 18 * MIB))
 def test_a_job_is_never_started_from_a_damaged_byte(source: Path, number: int, place: int) -> None:
     async def play() -> None:

@@ -25,8 +25,9 @@ from esnode.workloads.job import Phase
 from esnode.workloads.records import Result
 from esnode.workloads.state import JobTable
 from tests.support.builders.job_backups import JOB, SPEC, backup, job
+from tests.support.examples import examples
 
-QUICK = settings(max_examples=200, deadline=None, database=None)
+QUICK = settings(max_examples=examples(200), deadline=None, database=None)
 COUNTS = st.integers(0, 2**32 - 1)
 TEXTS = st.text(st.characters(categories=["L", "N", "P", "Zs"]), max_size=40)
 JSON_VALUES = st.none() | st.booleans() | st.integers() | st.floats() | st.text() | st.just([{}])

@@ -4,6 +4,7 @@ from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
 from simulations.migration.bounded_model import MigrationModel, MigrationModelState, Plan
+from tests.support.examples import examples
 
 PLAN = Plan(
     name="any",
@@ -20,7 +21,7 @@ WORLD = MigrationModel(PLAN)
 
 
 @given(st.lists(st.integers(min_value=0, max_value=10_000), max_size=250))
-@settings(max_examples=150, deadline=None, suppress_health_check=[HealthCheck.too_slow])
+@settings(max_examples=examples(150), deadline=None, suppress_health_check=[HealthCheck.too_slow])
 def test_job_is_never_duplicated_or_lost(choices: list[int]) -> None:
     state = WORLD.first()
     happened = []
@@ -34,7 +35,7 @@ def test_job_is_never_duplicated_or_lost(choices: list[int]) -> None:
 
 
 @given(st.lists(st.integers(min_value=0, max_value=10_000), max_size=120))
-@settings(max_examples=100, deadline=None, suppress_health_check=[HealthCheck.too_slow])
+@settings(max_examples=examples(100), deadline=None, suppress_health_check=[HealthCheck.too_slow])
 def test_every_migration_ends_once_faults_stop(choices: list[int]) -> None:
     state = WORLD.first()
     for choice in choices:

@@ -23,6 +23,7 @@ from esnode.overview.model import Target
 from esnode.runtime.clock import unix_seconds
 from esnode.runtime.times import utc_text
 from esnode.workloads.processes import start_ticks
+from tests.support.examples import examples
 
 TOOLS = {"systemctl": "agent", "nvidia-smi": "gpus", "journalctl": "warnings"}
 
@@ -151,7 +152,7 @@ def test_engine_and_model_are_parsed_from_command_lines(command, engine, model):
     assert (engine_of(command.split()), model_of(command.split())) == (engine, model)
 
 
-@settings(derandomize=True, deadline=None, max_examples=100)
+@settings(derandomize=True, deadline=None, max_examples=examples(100))
 @given(st.lists(st.sampled_from(["0", "nan", "1e999", '"', "{}"]) | st.text(), max_size=10))
 def test_parsers_accept_any_text(cells):
     assert parse_line(", ".join(cells)) is None

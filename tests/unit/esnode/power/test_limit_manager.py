@@ -19,6 +19,7 @@ from esnode.power.gate import PowerGate
 from esnode.power.limit_manager import LimitManager
 from esnode.power.plan.arbiter import ClaimSource
 from esnode.power.plan.device_limits import PowerDevices
+from tests.support.examples import examples
 from tests.support.fakes.limit_devices import MemoryDevice, MemoryDevices
 
 GPU = "gpu0"
@@ -193,5 +194,5 @@ class LimitMachine(RuleBasedStateMachine):
 
 TestLimitMachine = LimitMachine.TestCase
 TestLimitMachine.settings = settings(
-    max_examples=60, stateful_step_count=30, deadline=None, derandomize=True
+    max_examples=examples(60), stateful_step_count=30, deadline=None, derandomize=True
 )

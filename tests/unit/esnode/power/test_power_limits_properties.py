@@ -17,6 +17,7 @@ from esnode.readings.limits import (
     LimitRefused,
     LimitWritten,
 )
+from tests.support.examples import examples
 
 SETTLE_SECONDS = 2.0
 REST_WATTS = 100
@@ -108,7 +109,7 @@ class Machine:
         self.devices.loaded(loads, self.now)
 
 
-@settings(max_examples=40, deadline=None)
+@settings(max_examples=examples(40), deadline=None)
 @given(st.integers(0, 2**32))
 def test_cap_holds_while_device_limits_are_redistributed(seed: int) -> None:
     machine = Machine(random.Random(seed))

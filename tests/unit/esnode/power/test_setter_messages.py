@@ -31,6 +31,7 @@ from esnode.readings.limits import (
     LimitRefused,
     LimitWritten,
 )
+from tests.support.examples import examples
 
 REQUESTS = [
     pytest.param(ListRanges(), id="list"),
@@ -186,7 +187,7 @@ def test_the_longest_messages_fit_into_a_document() -> None:
     assert all(decode_reply(data) for data in longest)
 
 
-@settings(max_examples=300, deadline=None)
+@settings(max_examples=examples(300), deadline=None)
 @given(st.binary(max_size=200))
 def test_arbitrary_bytes_decode_or_raise_malformed(data: bytes) -> None:
     for decode in (decode_request, decode_reply):
@@ -203,7 +204,7 @@ fields = st.lists(
 )
 
 
-@settings(max_examples=300, deadline=None)
+@settings(max_examples=examples(300), deadline=None)
 @given(st.sampled_from([1, 2, 3, 101, 102, 103, 104]), fields)
 def test_arbitrary_fields_decode_or_raise_malformed(tag: int, rest: list[object]) -> None:
     data = encode_document((1, tag, *rest))  # type: ignore[arg-type]  # odd on purpose

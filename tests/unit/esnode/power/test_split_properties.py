@@ -17,6 +17,7 @@ from esnode.power.plan.split import (
 )
 from esnode.readings.limits import Limit, LimitRange
 from tests.support.builders.strategies import optional
+from tests.support.examples import examples
 
 
 def with_limits(parts: Iterable[NodePart], limits: Iterable[Limit]) -> tuple[NodePart, ...]:
@@ -63,7 +64,7 @@ def parts(draw: st.DrawFn) -> tuple[NodePart, ...]:
 chassis = st.builds(Chassis, rest_watts=st.integers(0, 4000), efficiency=efficiencies())
 
 
-@settings(max_examples=400, deadline=None)
+@settings(max_examples=examples(400), deadline=None)
 @given(parts(), chassis, st.integers(0, 30_000))
 def test_split_is_deterministic_and_within_ranges(machine, around, cap) -> None:
     limits = split(cap, machine, around)
@@ -75,7 +76,7 @@ def test_split_is_deterministic_and_within_ranges(machine, around, cap) -> None:
         assert part.range.minimum_watts <= limit.watts <= part.range.maximum_watts
 
 
-@settings(max_examples=400, deadline=None)
+@settings(max_examples=examples(400), deadline=None)
 @given(parts(), chassis, st.integers(0, 10_000))
 def test_the_cap_is_kept_wherever_it_can_be(machine, around, above_floor) -> None:
     cap = floor_watts(machine, around) + above_floor
@@ -86,7 +87,7 @@ def test_the_cap_is_kept_wherever_it_can_be(machine, around, above_floor) -> Non
     assert after <= cap
 
 
-@settings(max_examples=200, deadline=None)
+@settings(max_examples=examples(200), deadline=None)
 @given(parts(), chassis, st.integers(0, 10_000))
 def test_a_cap_below_the_floor_gives_the_floor(machine, around, below) -> None:
     cap = floor_watts(machine, around) - 1 - below
@@ -96,7 +97,7 @@ def test_a_cap_below_the_floor_gives_the_floor(machine, around, below) -> None:
     assert after == floor_watts(machine, around)
 
 
-@settings(max_examples=200, deadline=None)
+@settings(max_examples=examples(200), deadline=None)
 @given(parts(), chassis)
 def test_maximum_cap_leaves_all_parts_near_their_maximum(machine, around) -> None:
     limits = split(maximum_watts(machine, around), machine, around)
@@ -106,7 +107,7 @@ def test_maximum_cap_leaves_all_parts_near_their_maximum(machine, around) -> Non
         assert part.range.maximum_watts - limit.watts <= DEADBAND_RATIO * span
 
 
-@settings(max_examples=200, deadline=None)
+@settings(max_examples=examples(200), deadline=None)
 @given(parts(), chassis, st.integers(0, 10_000))
 def test_a_split_that_is_in_force_is_not_written_again(machine, around, above_floor) -> None:
     cap = floor_watts(machine, around) + above_floor
@@ -115,7 +116,7 @@ def test_a_split_that_is_in_force_is_not_written_again(machine, around, above_fl
     assert split(cap, with_limits(machine, once), around) == once
 
 
-@settings(max_examples=200, deadline=None)
+@settings(max_examples=examples(200), deadline=None)
 @given(parts(), chassis, st.integers(0, 10_000))
 def test_no_burst_headroom_while_another_part_is_below_demand(machine, around, above_floor) -> None:
     fresh = tuple(
@@ -142,7 +143,7 @@ def test_no_burst_headroom_while_another_part_is_below_demand(machine, around, a
     assert not (is_short and has_room)
 
 
-@settings(max_examples=200, deadline=None)
+@settings(max_examples=examples(200), deadline=None)
 @given(efficiencies(), st.integers(0, 20_000), st.integers(0, 20_000))
 def test_more_load_never_draws_less(efficiency, one, other) -> None:
     low, high = sorted((one, other))

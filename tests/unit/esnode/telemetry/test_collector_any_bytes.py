@@ -28,6 +28,7 @@ from esnode.telemetry.collectors.rdma import RdmaCollector
 from esnode.telemetry.collectors.root import HostRoot
 from esnode.telemetry.collectors.system import SystemCollector
 from tests.support.builders.host_trees import root_of, write_tree
+from tests.support.examples import examples
 from tests.support.fakes.kubelets import claim, container, pod
 
 FILES = {
@@ -155,7 +156,7 @@ def test_arbitrary_bytes_give_a_reading_or_one_line_error(subject: str, tmp_path
         lambda name: st.tuples(st.just(name), damaged_contents(FILES[name]))
     )
 
-    @settings(max_examples=200, deadline=None, database=None)
+    @settings(max_examples=examples(200), deadline=None, database=None)
     @given(damage=damages)
     def read_damaged(damage: tuple[str, bytes]) -> None:
         name, content = damage
@@ -173,7 +174,7 @@ def test_arbitrary_mount_list_gives_readings_or_one_line_errors(tmp_path: Path) 
     line = b"29 1 259:2 / / rw,relatime shared:1 - ext4 /dev/dm-2 rw\n"
     tree = write_tree(tmp_path, {name: line})
 
-    @settings(max_examples=200, deadline=None, database=None)
+    @settings(max_examples=examples(200), deadline=None, database=None)
     @given(
         content=st.one_of(
             damaged_contents(line),
@@ -198,7 +199,7 @@ def test_arbitrary_mount_list_gives_readings_or_one_line_errors(tmp_path: Path) 
 TABLE = "PS1 Input Power | 3Bh | ok | 10.1 | 230 Watts\nTemp | 30 degrees C | ok\n"
 
 
-@settings(max_examples=200, deadline=None, database=None)
+@settings(max_examples=examples(200), deadline=None, database=None)
 @given(
     output=st.one_of(
         st.text(max_size=200),
@@ -223,7 +224,7 @@ POD_ANSWER = pod(
 )
 
 
-@settings(max_examples=300, deadline=None, database=None)
+@settings(max_examples=examples(300), deadline=None, database=None)
 @given(answer=damaged_contents(POD_ANSWER))
 def test_arbitrary_kubelet_response_gives_pods_or_one_line_error(answer: bytes) -> None:
     reason = ""

@@ -68,3 +68,11 @@ def test_exclusions_apply_to_interfaces_and_volumes():
 def test_removed_volume_fails_with_its_name(tmp_path):
     with pytest.raises(CollectFailed, match=r"cannot read the size of .*gone"):
         portable.PortableFilesystemCollector().read(mount(tmp_path / "gone"))
+
+
+def test_cpu_times_are_absent_on_windows_with_several_processor_groups(monkeypatch):
+    monkeypatch.setattr(portable.system, "IS_WINDOWS", True)
+    monkeypatch.setattr(portable.psutil, "cpu_count", lambda: 128)
+
+    with pytest.raises(CollectUnavailable, match="more than 64 CPUs"):
+        portable.PortableCpuCollector().read()

@@ -12,6 +12,7 @@ from esnode.telemetry.derive.host import busy_ratio
 from esnode.telemetry.derive.power import EnergyPrice
 from esnode.telemetry.pipeline import PipelineSettings, TelemetryPipeline
 from tests.support.builders.expositions import Series, meant_by
+from tests.support.examples import examples
 from tests.support.harness.node_stories import STEPS, Step, Story
 
 RANGE = 262_143_328_850
@@ -38,7 +39,7 @@ BEGINS_WITHIN = {
 of the time before the agent. 8 kW is the most that a story's chassis draws."""
 
 
-@settings(max_examples=80, deadline=None)
+@settings(max_examples=examples(80), deadline=None)
 @given(st.lists(STEPS, min_size=2, max_size=40))
 def test_derived_counters_are_monotonic_and_start_near_zero(
     steps: list[Step],
@@ -62,7 +63,7 @@ def test_derived_counters_are_monotonic_and_start_near_zero(
             last[series] = value
 
 
-@settings(max_examples=80, deadline=None)
+@settings(max_examples=examples(80), deadline=None)
 @given(st.lists(STEPS, min_size=2, max_size=40))
 def test_no_more_energy_is_counted_than_was_used(steps: list[Step]) -> None:
     agent, story = TelemetryPipeline(PipelineSettings()), Story()

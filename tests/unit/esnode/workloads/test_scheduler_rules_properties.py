@@ -26,6 +26,7 @@ from esnode.workloads.scheduler.request import ResourceRequest
 from esnode.workloads.scheduler.scoring import candidate, explain
 from tests.support.builders.placing_places import GIB, gpu, machine
 from tests.support.builders.strategies import optional
+from tests.support.examples import examples
 
 NOW = 100_000.0
 small = st.none() | st.integers(0, 2)
@@ -133,7 +134,7 @@ queues = st.integers(0, 8).flatmap(
 )
 
 
-@settings(max_examples=80, deadline=None)
+@settings(max_examples=examples(80), deadline=None)
 @given(gpu_places(), st.integers(0, 8), st.data())
 def test_a_packing_has_as_many_free_gpus_as_asked_for(places, count, data) -> None:
     free = [one for one in places if data.draw(st.booleans())]
@@ -147,7 +148,7 @@ def test_a_packing_has_as_many_free_gpus_as_asked_for(places, count, data) -> No
         assert packing.stranded_change_count == grown
 
 
-@settings(max_examples=80, deadline=None)
+@settings(max_examples=examples(80), deadline=None)
 @given(gpu_places(is_linked=True), st.integers(1, 8), st.data())
 def test_no_islands_are_mixed_where_one_is_enough(places, count, data) -> None:
     free = [one for one in places if data.draw(st.booleans())]
@@ -162,7 +163,7 @@ def test_no_islands_are_mixed_where_one_is_enough(places, count, data) -> None:
         assert len(dict.fromkeys(one.island for one in best.gpus)) == 1
 
 
-@settings(max_examples=60, deadline=None)
+@settings(max_examples=examples(60), deadline=None)
 @given(queues, fleets)
 def test_gpus_are_never_assigned_twice_or_overcommitted(queue, fleet) -> None:
     made = decide(queue, fleet, PreemptionHistory(), NOW)
@@ -183,7 +184,7 @@ def test_gpus_are_never_assigned_twice_or_overcommitted(queue, fleet) -> None:
             assert len(one.gpus) == wanted[one.job].gpu_count
 
 
-@settings(max_examples=60, deadline=None)
+@settings(max_examples=examples(60), deadline=None)
 @given(queues, fleets)
 def test_node_and_rack_watts_are_never_overcommitted(queue, fleet) -> None:
     made = decide(queue, fleet, PreemptionHistory(), NOW)
@@ -208,7 +209,7 @@ def test_node_and_rack_watts_are_never_overcommitted(queue, fleet) -> None:
         assert watts <= pool + 1e-6
 
 
-@settings(max_examples=60, deadline=None)
+@settings(max_examples=examples(60), deadline=None)
 @given(queues, fleets, st.randoms(use_true_random=False))
 def test_decisions_are_independent_of_input_order(queue, fleet, rng) -> None:
     mixed_queue, mixed_fleet = list(queue), list(fleet)
@@ -222,7 +223,7 @@ def test_decisions_are_independent_of_input_order(queue, fleet, rng) -> None:
     assert all(one.lines for one in made if isinstance(one, Waiting))
 
 
-@settings(max_examples=120, deadline=None)
+@settings(max_examples=examples(120), deadline=None)
 @given(needs(), machines())
 def test_preemption_plan_is_minimal_and_uses_eligible_victims(wanted, place) -> None:
     made = plan(wanted, place, PreemptionHistory(), PreemptionPolicy(), NOW)
@@ -248,7 +249,7 @@ def test_preemption_plan_is_minimal_and_uses_eligible_victims(wanted, place) -> 
             assert fit(wanted, release(place, alone)).packing is None
 
 
-@settings(max_examples=60, deadline=None)
+@settings(max_examples=examples(60), deadline=None)
 @given(needs(), fleets)
 def test_no_job_is_preempted_twice_in_a_pass(wanted, fleet) -> None:
     others = [replace(wanted, job=f"k{number}", priority=9) for number in range(4)]
@@ -259,7 +260,7 @@ def test_no_job_is_preempted_twice_in_a_pass(wanted, fleet) -> None:
     assert len(victims) == len(dict.fromkeys(victims))
 
 
-@settings(max_examples=60, deadline=None)
+@settings(max_examples=examples(60), deadline=None)
 @given(needs(), fleets)
 def test_score_terms_are_between_zero_and_one(wanted, fleet) -> None:
     said = [(one, fit(wanted, one)) for one in fleet]
@@ -274,7 +275,7 @@ def test_score_terms_are_between_zero_and_one(wanted, fleet) -> None:
             assert row.raw is not None or row.normalised_ratio == 0.0
 
 
-@settings(max_examples=80, deadline=None)
+@settings(max_examples=examples(80), deadline=None)
 @given(queues, st.integers(0, 50_000))
 def test_aged_job_precedes_later_jobs(queue, later) -> None:
     at = NOW + later

@@ -1,0 +1,23 @@
+name: Test
+on:
+  push:
+    branches: [main]
+  pull_request:
+permissions:
+  contents: read
+concurrency:
+  group: test-${{ github.ref }}
+  cancel-in-progress: ${{ github.event_name == 'pull_request' }}
+
+jobs:
+  test:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 90
+    steps:
+      # The compatibility tests install earlier releases from the history.
+      - uses: actions/checkout@v7
+        with: {fetch-depth: 0, persist-credentials: false}
+      - uses: mamba-org/setup-micromamba@v3
+      - name: Run the linters, and the quick and end-to-end tiers
+        # As root, it installs Prometheus, Slurm and the other programs that tests use.
+        run: sudo env "PATH=$PATH" .ci/run
