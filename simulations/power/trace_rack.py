@@ -178,10 +178,11 @@ class TraceSite(TraceRack):
         nodes: Mapping[str, Sequence[str]],
         *,
         seed: int = 1,
+        sensors: Sensors = IDEAL,
     ) -> None:
         """`nodes` has the names of each rack's nodes."""
         self._domains, self._placement = domains, nodes
-        super().__init__(trace, 0, seed=seed)
+        super().__init__(trace, 0, seed=seed, sensors=sensors)
 
     def _make_operator(
         self, budget_watts: int, slots: Mapping[str, NodeId], floor_watts: int

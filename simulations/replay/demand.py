@@ -38,7 +38,11 @@ def add_rack_arguments(parser: argparse.ArgumentParser) -> None:
     option = parser.add_argument
     option("--budget", type=_watts, required=True, metavar="WATTS", help="such as 25000 or 25kW")
     option("--peak", type=_watts, metavar="WATTS", help="make the budget continuous, under a peak")
-    option(
+    _add_meter_argument(parser)
+
+
+def _add_meter_argument(parser: argparse.ArgumentParser) -> None:
+    parser.add_argument(
         "--meter",
         type=_sensors,
         default=IDEAL,

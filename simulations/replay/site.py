@@ -8,12 +8,14 @@ from pathlib import Path
 from cluster.rack.domain_ids import is_rack_domain
 from cluster.rack.ledger.commands import slots_max
 from esnode.drivers.simulated.demand_traces import DemandTrace, read_demand_trace
+from esnode.drivers.simulated.sensors import IDEAL, Sensors
 from esnode.inputs.errors import BadDocument, shortened
 from simulations.driver import Progress
 from simulations.power.site_operator import Domain
 from simulations.power.trace_rack import TraceSite
 from simulations.replay import demand
 from simulations.replay import demand_score as score
+from simulations.replay.demand import _add_meter_argument
 from simulations.replay.site_file import SiteLayout, read_site
 
 
@@ -22,6 +24,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
     option = parser.add_argument
     option("--site", type=Path, required=True, metavar="SITE.toml", help="racks and domains")
     option("--fixed-racks", action="store_true", help="give each rack its equal part instead")
+    _add_meter_argument(parser)
     demand.add_output_arguments(parser)
 
 
@@ -36,7 +39,12 @@ def replay(options: argparse.Namespace) -> dict[str, object]:
     except BadDocument as error:
         raise BadDocument(f"with {options.site}: {error}") from None
     result, limits = evaluate(
-        trace, site, options.seed, Progress("replay").show, has_fixed_racks=options.fixed_racks
+        trace,
+        site,
+        options.seed,
+        Progress("replay").show,
+        has_fixed_racks=options.fixed_racks,
+        sensors=getattr(options, "meter", IDEAL),
     )
     demand.write_limits(options.limits, trace, limits)
     return result
@@ -49,10 +57,11 @@ def evaluate(
     progress: Callable[[float], None] = lambda seconds: None,
     *,
     has_fixed_racks: bool = False,
+    sensors: Sensors = IDEAL,
 ) -> tuple[dict[str, object], list[list[int]]]:
     """Return the scores and the limits in force."""
     domains = _fixed_racks(site) if has_fixed_racks else list(site.domains.values())
-    run = TraceSite(trace, domains, site.nodes, seed=seed)
+    run = TraceSite(trace, domains, site.nodes, seed=seed, sensors=sensors)
     limits = run.play(progress)
     nodes = run.nodes.values()
     ratios = [_ratios(trace, limits, site, domain) for domain in site.domains.values()]

@@ -50,8 +50,7 @@ def test_estimate_writes_its_page(bundle, tmp_path):
 
 
 def test_two_nodes_form_a_capped_cluster_and_run_a_job(packages, tmp_path):
-    lines = [line.removesuffix(" && esnode agent") for line in commands_after("**Use it**")]
-    init, invite, join, budget, submit, status = lines
+    init, invite, join, budget, submit, status = commands_after("**Use it**")
     with systemd_hosts(tmp_path, 2) as hosts:
         for name, host in hosts.items():
             config = CONFIG.replace('bind = "127.0.0.1:0', f'bind = "10.77.0.{name[1]}:7947')
