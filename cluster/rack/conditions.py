@@ -40,6 +40,7 @@ class ConditionKind(StrEnum):
     FREEZE_PENDING = "freeze_pending"
     POWER_LIMIT = "power_limit"
     POWER_LIMIT_UNMET = "power_limit_unmet"
+    POWER_FALLBACK = "power_fallback"
     POWER_METER_UNUSABLE = "power_meter_unusable"
     CONTROLLER_FAILING = "controller_failing"
     SCHEDULER_UNAVAILABLE = "scheduler_unavailable"
@@ -87,6 +88,7 @@ KIND_TRAITS: dict[str, KindTraits] = {
     _K.POWER_BUDGET_EXCEEDED: KindTraits(_CRITICAL, "The node exceeds its continuous budget", True),
     _K.POWER_LIMIT_UNMET: KindTraits(_CRITICAL, "The rack does not meet a temporary limit", True),
     _K.POWER_QUARANTINED: KindTraits(_CRITICAL, "The node's power ledger is quarantined", True),
+    _K.POWER_FALLBACK: KindTraits(_WARNING, "A feed is not known to work: fallback in force", True),
     _K.OVERHEATING: KindTraits(_WARNING, "A GPU is overheating", True),
     _K.THERMAL_SLOWDOWN: KindTraits(_WARNING, "A GPU is in thermal slowdown", True),
     _K.POWER_GATE_CLOSED: KindTraits(_WARNING, "The node's power cap is not in force", True),

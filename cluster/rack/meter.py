@@ -60,6 +60,8 @@ class MeterReport:
     """Set only in the state OK."""
     age_seconds: float
     max_age_seconds: float
+    interval_seconds: float | None = None
+    """The time between polls; None from agents before 0.5.0."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

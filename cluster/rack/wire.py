@@ -347,6 +347,7 @@ def _encode_meter(meter: MeterReport) -> Value:
         _scale(meter.watts, _TENTHS),
         _scale(meter.age_seconds, _TENTHS),
         _scale(meter.max_age_seconds, _TENTHS),
+        *(() if meter.interval_seconds is None else (_scale(meter.interval_seconds, _TENTHS),)),
     )
 
 
@@ -368,6 +369,7 @@ def _decode_meter(fields: _Fields) -> MeterReport:
         watts=watts if state is MeterState.OK else None,
         age_seconds=max(0.0, fields.scaled(_TENTHS) or 0.0),
         max_age_seconds=fields.scaled(_TENTHS) or 0.0,
+        interval_seconds=fields.scaled(_TENTHS),
     )
 
 

@@ -206,6 +206,17 @@ groups:
           summary: "The power cap of {{ $labels.instance }} is not in force, so no job starts there."
           runbook: Run `esnode power status` and `esnode diagnostics` on the node.
 
+      - alert: EsnodePowerFallback
+        expr: |
+          max by (cluster_id, subject) (
+            esnode_node_condition{kind="power_fallback"} * on (job, instance) group_left (cluster_id) esnode_cluster_info
+          ) == 1
+        for: 15s
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.subject }} is limited to its fallback."
+          runbook: Run `esnode cluster alerts`. It names the feed or meter.
+
       - alert: EsnodePowerBrake
         expr: esnode_node_condition{kind="power_brake"} == 1
         for: 2m

@@ -67,6 +67,7 @@ from esnode.policy.job_limits import JobLimits
 from esnode.policy.service import PolicyService
 from esnode.policy.serving_reserves import ServingReserves
 from esnode.policy.workloads import OWN
+from esnode.power.curtailment._fallback_recorder import FallbackRecorder
 from esnode.power.curtailment.recorder import LimitRecorder
 from esnode.power.stats import count_power
 from esnode.readings.snapshot import Snapshot
@@ -165,10 +166,12 @@ class Node:
             agent_version=__version__,
             power=self.power,
         )
+        self.power.deps.rack_state.release_of = self.cluster_service.release_of
         self._gate_reporter = GateReporter(
             self.cluster_service, self.power, loaded.config.cluster_bind.host
         )
         self._limit_recorder = LimitRecorder(self.power, partial(self._emit, "power"))
+        self._fallbacks = FallbackRecorder(self.power, partial(self._emit, "power"))
         self.thermal_monitor = ThermalMonitor(self.executor.rules_line, partial(self._emit, "heat"))
         self.work = make_workloads(
             loaded.config, self._hardware, self._state_path, self.power,
@@ -572,6 +575,7 @@ class Node:
         for controller in self._controllers.values():
             yield from controller.conditions()
         yield from self._freeze.conditions()
+        yield from self._fallbacks.conditions()
         yield from self._lasting.update(snapshot)
         yield from membership_conditions(self.cluster_service.host)
         yield from telemetry_conditions(snapshot)

@@ -9,6 +9,7 @@ from esnode.display.text import duration, table
 from esnode.readings.schemas.limits import LimitDocument
 from esnode.runtime.times import utc_text
 
+_VERDICTS = {True: "met", False: "NOT MET", None: "unconfirmed"}
 _RACKS_SHOWN_MAX = 3
 
 
@@ -49,11 +50,16 @@ def limit_facts(domain: Mapping[str, Any]) -> list[tuple[str, int, str]]:
             "recovering": ("limit", f"ended at {end}; recovering from {long_watts(watts)}"),
         }.get(state, ("limit", f"until {end}"))
         if one["id"] == in_force.get("id"):
-            verdict = {True: "met", False: "NOT MET", None: "unconfirmed"}[in_force["is_met"]]
+            verdict = _VERDICTS[in_force["is_met"]]
             cause = f" ({in_force['cause']})" if in_force["cause"] else ""
             watts, when = in_force["watts"], f"{verdict}{cause}, {when}"
         if one.get("is_mean"):
             bound = "the caps, beside a strict limit" if has_strict else "each minute's mean"
             when = f"bounds {bound}; {when}"
         facts.append((label, watts, cell_text(f"{when}: {one['reason']} [{one['id']}]")))
+    if fallback := domain.get("fallback"):
+        state = f"lifted while {', '.join(fallback['feeds'])} work"
+        if fallback["is_active"]:
+            state = f"ACTIVE, {_VERDICTS[fallback['is_met']]}"
+        facts.append(("fallback", fallback["watts"], cell_text(f"{state}; reactive, no guarantee")))
     return sorted(facts)

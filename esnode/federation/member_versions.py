@@ -7,6 +7,7 @@ from pathlib import Path
 import trio
 
 from cluster.base.errors import Malformed
+from cluster.base.ids import NodeId
 from cluster.base.structs import dataclass
 from cluster.gossip.effects import MemberStatus
 from cluster.gossip.view import GossipView, MemberView
@@ -62,6 +63,10 @@ class MemberVersions:
                 self.update(running)
                 await self._file.save(self._releases)
                 await trio.sleep(len(running.peer.roster.member_ids) // _MEMBERS_PER_SECOND)
+
+    def release_of(self, node_id: NodeId) -> Release | None:
+        """Return a member's release as of the last poll."""
+        return self._releases.get(node_id.hex())
 
     def update(self, host: ClusterHost) -> list[MemberVersion]:
         """Return every other member, including those not heard from since the agent started."""

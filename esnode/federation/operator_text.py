@@ -19,6 +19,7 @@ from cluster.identity.operator_records import (
 )
 from cluster.rack.declarations import DECLARATION_KIND, decode_declaration
 from cluster.rack.freeze import FREEZE_KIND, FreezeCommand, decode_freeze_command
+from cluster.rack.ledger._fallback import FALLBACK_KIND, decode_fallback
 from cluster.rack.ledger.commands import (
     KINDS,
     RELEASE_EVIDENCE,
@@ -96,6 +97,8 @@ def _describe_statement(signed: SignedRecord, call: NodeNameLookup) -> str:
             return _describe_freeze_command(body)
         case OpaqueCommand(kind=kind, body=body) if kind == DECLARATION_KIND:
             return _describe_declaration(body)
+        case OpaqueCommand(kind=kind, body=body) if kind == FALLBACK_KIND:
+            return _describe_fallback(body)
         case OpaqueCommand(kind=kind) if kind == MERGE_KIND:
             return "concurrent commands were merged"
         case OpaqueCommand(kind=profile_records.KIND, body=body):
@@ -134,6 +137,14 @@ def _describe_power_command(kind: str, body: bytes, call: NodeNameLookup) -> str
             return f"change to {domain_id} prepared: {change_text(command)}"
         case ChangeFinished(currency=domain_id, is_committed=is_committed):
             return f"change to {domain_id} {'committed' if is_committed else 'cancelled'}"
+
+
+def _describe_fallback(body: bytes) -> str:
+    try:
+        domain_id, fallback = decode_fallback(body)
+    except Malformed as error:
+        return f"malformed {FALLBACK_KIND}, ignored ({error})"
+    return f"the fallback of {domain_id} is {fallback or 'removed'}"
 
 
 def _describe_declaration(body: bytes) -> str:

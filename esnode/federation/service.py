@@ -103,6 +103,7 @@ class ClusterService:
         """Cached result of `_make_state`."""
         self.renewer = CertificateRenewer(self, node_folder(state_folder))
         self._versions = MemberVersions(state_folder)
+        self.release_of = self._versions.release_of
         self.more_answers: dict[str, MemberRpcHandler] = {}
         """Additional RPC handlers by kind. Register them before `run`."""
         self._names: dict[NodeId, str] = {}

@@ -225,7 +225,8 @@ def _condition_warnings(
     rows: Sequence[NodeRow], now_unix_seconds: float
 ) -> Iterator[ClusterWarning]:
     """Yield one warning per node and kind of condition, with the age of the oldest."""
-    exceeded_racks = set()
+    reported = set()
+    of_rack = (ConditionKind.POWER_BUDGET_EXCEEDED, ConditionKind.POWER_FALLBACK)
     for row in rows:
         if row.state is None or row.status not in LIVE_STATES:
             continue
@@ -243,10 +244,10 @@ def _condition_warnings(
         for group in groups.values():
             starts = [one.since_unix_seconds for one in group if one.since_unix_seconds]
             age = max(0.0, now_unix_seconds - min(starts)) if starts else None
-            if group[0].kind != ConditionKind.POWER_BUDGET_EXCEEDED:
+            if group[0].kind not in of_rack:
                 yield _group_warning(group, row.name, row.state, age)
-            elif row.rack not in exceeded_racks:  # every node names the same cause
-                exceeded_racks.add(row.rack)
+            elif (row.rack, group[0].kind) not in reported:  # every node names the same cause
+                reported.add((row.rack, group[0].kind))
                 yield _group_warning(group, row.rack, row.state, age)
 
 

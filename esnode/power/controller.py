@@ -159,6 +159,7 @@ class PowerController:
         rows = [] if host is None else self.deps.rack_state.record_peer_states(host, now)
         with self.deps.guard("meters"):
             self.deps.meters.tick(snapshot, host, self.deps.rack_state, now)
+        self.deps.rack_state.watch_feeds(now, self.deps.meters.frozen_domains)
         if writer := self.limits.writer:
             self._monitor_devices(writer.devices, snapshot)
             if governor := self.governor:

@@ -80,6 +80,10 @@ def power_status_of(powering: PowerController) -> PowerStatus:
         domain_meters=deps.meters.domains,
         pue=deps.meters.pue,
         limits=deps.rack_state.limits,
+        fallbacks=dict(deps.rack_state.fallbacks.active),
+        feed_readings={
+            role: deps.rack_state.feed_readings(role, now) for role in ("rack", "domain")
+        },
         limit_compliance=None if governor is None else governor.power.limit_compliance,
         remote_reports=deps.rack_state.remote_reports(now),
         remote_metered_watts={

@@ -59,6 +59,11 @@ class Feature(Enum):
         "Discards the commands that a removed key signed on a merged branch",
         "Removing such a key is refused",
     )  # fmt: skip
+    FALLBACKS = (
+        "`--fallback`", (0, 5),
+        "Ignores the fallback",
+        "Its peers compensate, and fall back in advance if they could not",
+    )  # fmt: skip
 
     def __init__(self, title: str, release: Release, older_agent: str, handling: str) -> None:
         self.title, self.release = title, release

@@ -21,6 +21,7 @@ _K = ConditionKind
 _RACK_KINDS = (
     _K.POWER_LIMIT,
     _K.POWER_LIMIT_UNMET,
+    _K.POWER_FALLBACK,
     _K.INVITE_EXPIRING,
     _K.EMERGENCY_THROTTLE,
     _K.POWER_BUDGET_EXCEEDED,
@@ -59,6 +60,8 @@ _NEXT_STEPS = {
         "--rack {rack}` shows each node's state."
     ),
     "power-limit-unmet": _POWER,
+    "power-fallback": "Check the named feed and its meter (`esnode power meter test`), or start "
+    "the silent agents. The budget returns by itself.",
     "cluster-frozen": "Resume with `esnode cluster unfreeze`.",
     "rack-frozen": "Resume with `esnode cluster unfreeze --rack {rack}`.",
     "freeze-pending": "Run `esnode power status` on {node}, unless this clears in a minute.",

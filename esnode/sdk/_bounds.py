@@ -8,6 +8,7 @@ from cluster.rack.domain_ids import domain_argument, is_rack_domain
 from cluster.rack.freeze import active_freezes, freeze_of
 from cluster.rack.ledger.domain_config import DomainConfig
 from cluster.rack.ledger.layout import Layout
+from esnode.power.admin._fallback import check_floors
 from esnode.power.admin.errors import PowerCommandError
 from esnode.power.site.names import name_in_file
 from esnode.runtime.clock import unix_seconds
@@ -38,7 +39,9 @@ def check_racks_may_leave(context: PowerContext, config: DomainConfig, action: s
 
 
 def check_limits_fit(context: PowerContext, config: DomainConfig, layout: Layout) -> None:
-    """Refuse more racks if a temporary limit could not hold their floors."""
+    """Refuse more racks if a temporary limit or the fallback could not hold their floors."""
+    if config.fallback and layout.lowest_budget_watts > config.layout.lowest_budget_watts:
+        check_floors(config.fallback, layout)
     for limit, watts in pending_limits(context, config):
         if layout.lowest_budget_watts > max(watts, config.layout.lowest_budget_watts):
             raise Rejected(

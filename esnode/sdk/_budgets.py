@@ -10,6 +10,7 @@ from cluster.rack.declarations import Declaration
 from cluster.rack.domain_ids import domain_argument, is_rack_domain, rack_domain_id
 from cluster.rack.ledger.commands import BudgetSet, PowerCommand
 from cluster.rack.ledger.domain_config import DomainConfig, domain_configs_of
+from cluster.rack.ledger.layout import Layout
 from cluster.rack.units import WATTS_MAX, PowerDomainId
 from esnode.power.admin import budgets
 from esnode.power.admin.budgets import BudgetPlan
@@ -31,6 +32,7 @@ from esnode.sdk._context import (
     read_first_power,
 )
 from esnode.sdk._errors import InvalidRequest, LogChanged, Rejected
+from esnode.sdk._fallback import PlanWithFallback
 from esnode.sdk._log import VerifiedLog, log_heads
 from esnode.sdk._plan import Plan, Run
 from esnode.sdk._rollout import BudgetGoal
@@ -39,14 +41,18 @@ from esnode.sdk._text import budget_text, parked_warnings
 
 
 @dataclass(frozen=True, kw_only=True, eq=False, repr=False)
-class FirstBudgetPlan(Plan):
+class FirstBudgetPlan(PlanWithFallback):
     """The first budget of a power domain."""
 
     context: PowerContext
     effect: GenesisPlan
     peak_watts: int | None = None
 
-    def _execute(self, run: Run) -> bool:
+    def _domain(self) -> tuple[PowerDomainId, Layout]:
+        genesis = self.effect.genesis
+        return genesis.domain_id, Layout(margin_ppm=genesis.margin_ppm, slots=genesis.slots)
+
+    def _execute_budget(self, run: Run) -> bool:
         command, session = self.effect.genesis, run.session
         domain_id, watts = command.domain_id, command.budget_watts
         run.append_power("create", command, self.context, is_last=self.peak_watts is None)
@@ -60,7 +66,7 @@ class FirstBudgetPlan(Plan):
 
 
 @dataclass(frozen=True, kw_only=True, eq=False, repr=False)
-class BudgetChangePlan(Plan):
+class BudgetChangePlan(PlanWithFallback):
     """A new value for an existing or removed budget."""
 
     context: PowerContext
@@ -70,7 +76,10 @@ class BudgetChangePlan(Plan):
     effect: BudgetPlan | None
     """None if the budget has this value already."""
 
-    def _execute(self, run: Run) -> bool:
+    def _domain(self) -> tuple[PowerDomainId, Layout]:
+        return self.config.domain_id, self.config.layout
+
+    def _execute_budget(self, run: Run) -> bool:
         if self.effect is not None:
             run.append_power("budget", self.effect.command, self.context)
         wanted = Budget(self.watts, self.peak_watts)

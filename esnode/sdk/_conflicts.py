@@ -39,6 +39,8 @@ def rebase(command: PowerCommand, context: PowerContext, log: VerifiedLog) -> Po
             if lower != wanted and lower == budget_of(present):
                 return None
             return replace(command, budget_watts=lower.watts, peak_watts=lower.peak_watts)
+    if before and present and present.fallback:  # a plan signs its own fallback first
+        before = replace(before, fallback=present.fallback)
     known = {signed.hash for signed in context.log.log.records}
     new = (signed for signed in log.log.records if signed.hash not in known)
     if present != before or any(_conflicts(command, signed, log) for signed in new):

@@ -8,6 +8,7 @@ from cluster.base.structs import replace
 from cluster.rack.domain_ids import domain_argument, rack_domain_id
 from cluster.rack.ledger.commands import ChangePrepared, Slot
 from cluster.rack.ledger.domain_config import DomainConfig, domain_configs_of
+from cluster.rack.ledger.layout import Layout
 from cluster.rack.units import PowerDomainId
 from esnode.power.admin.inventory import InventoryNode
 from esnode.power.admin.layout_changes import ChangePlan
@@ -18,9 +19,10 @@ from esnode.sdk._bounds import (
 from esnode.sdk._budgets import BudgetChangePlan
 from esnode.sdk._context import PowerContext, fetch_context, poll_context
 from esnode.sdk._errors import Rejected
+from esnode.sdk._fallback import PlanWithFallback
 from esnode.sdk._log import log_heads
 from esnode.sdk._members import has_reported, plan_one_join
-from esnode.sdk._plan import Plan, Run
+from esnode.sdk._plan import Run
 from esnode.sdk._rollout import (
     BudgetGoal,
     MemberGoal,
@@ -30,7 +32,7 @@ from esnode.sdk._slots import apply_change, check_ledgers_run, plan_layout
 
 
 @dataclass(frozen=True, kw_only=True, eq=False, repr=False)
-class DomainGrowthPlan(Plan):
+class DomainGrowthPlan(PlanWithFallback):
     """New racks for a domain. Their nodes are parked between the two steps."""
 
     context: PowerContext
@@ -43,7 +45,11 @@ class DomainGrowthPlan(Plan):
     unfixed: tuple[str, ...] = ()
     """The static loads of fixed racks that become members."""
 
-    def _execute(self, run: Run) -> bool:
+    def _domain(self) -> tuple[PowerDomainId, Layout]:
+        layout = self.budget.config.layout
+        return self.domain_id, layout.applying(self.effect.change) if self.effect else layout
+
+    def _execute_budget(self, run: Run) -> bool:
         session, context, domain_id = run.session, self.context, self.domain_id
         if self.budget.effect is not None:
             run.append_power("budget", self.budget.effect.command, context, is_last=False)

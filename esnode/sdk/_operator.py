@@ -4,7 +4,7 @@ import os
 from collections.abc import Mapping, Sequence
 from datetime import datetime
 from fractions import Fraction
-from typing import TYPE_CHECKING, Any, cast
+from typing import TYPE_CHECKING, Any, Literal, cast
 
 from cluster.rack.domain_ids import domain_argument
 from esnode.sdk._errors import InvalidRequest, translated
@@ -117,6 +117,8 @@ class Operator:
         if_changed: bool = True,
         keep_cut: bool = False,
         min_nodes: int = 0,
+        fallback_watts: int | Literal["none"] | None = None,
+        feeds: str | Sequence[str] = (),
     ) -> "FirstBudgetPlan | BudgetChangePlan":
         """Plan a rack's power budget. A first budget gets a slot for each node.
 
@@ -128,10 +130,14 @@ class Operator:
             if_changed: plan no step if the budget has this value. `apply` still confirms it.
             keep_cut: never raise a budget that someone else lowered.
             min_nodes: refuse to create a first budget until this many nodes are reporting.
+            fallback_watts: the limit while a feed is not known to work. None keeps the present
+                fallback, and ``"none"`` removes it.
+            feeds: with `fallback_watts`, the IDs of the feeds' meters.
         """
         from esnode.sdk._budgets import plan_budget
+        from esnode.sdk._fallback import with_fallback
 
-        return plan_budget(
+        plan = plan_budget(
             self._session,
             rack,
             _watts("watts", watts),
@@ -139,6 +145,14 @@ class Operator:
             if_changed=if_changed,
             keep_cut=keep_cut,
             min_nodes=min_nodes,
+        )
+        return with_fallback(
+            self._session,
+            plan,
+            fallback_watts,
+            feeds,
+            limit_watts=int(peak_watts or watts),
+            keep_cut=keep_cut,
         )
 
     @translated()
@@ -151,6 +165,8 @@ class Operator:
         peak_watts: int | None = None,
         if_changed: bool = True,
         keep_cut: bool = False,
+        fallback_watts: int | Literal["none"] | None = None,
+        feeds: str | Sequence[str] = (),
     ) -> "FirstBudgetPlan | BudgetChangePlan | DomainGrowthPlan":
         """Plan a budget that several racks share: a row, a feed or a site.
 
@@ -164,16 +180,27 @@ class Operator:
             peak_watts: as for `plan_budget`.
             if_changed: as for `plan_budget`.
             keep_cut: as for `plan_budget`.
+            fallback_watts: as for `plan_budget`.
+            feeds: as for `plan_budget`.
         """
         from esnode.sdk._domains import plan_domain
+        from esnode.sdk._fallback import with_fallback
 
-        return plan_domain(
+        plan = plan_domain(
             self._session,
             domain,
             _names(racks),
             _watts("watts", watts),
             peak_watts=None if peak_watts is None else _watts("peak_watts", peak_watts),
             if_changed=if_changed,
+            keep_cut=keep_cut,
+        )
+        return with_fallback(
+            self._session,
+            plan,
+            fallback_watts,
+            feeds,
+            limit_watts=int(peak_watts or watts),
             keep_cut=keep_cut,
         )
 

@@ -4,18 +4,24 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from cluster.base.errors import Malformed
+from cluster.base.structs import replace
 from cluster.identity.operator_records import read_signed_record
 from cluster.rack.domain_ids import is_rack_domain
+from cluster.rack.ledger._fallback import encode_fallback
 from cluster.rack.ledger.commands import GenesisCommand, PowerCommand
+from cluster.rack.ledger.layout import Layout
 from esnode.client import AgentForbids, AgentRefused, AgentUnreachable
+from esnode.power.admin._fallback import check_floors
 from esnode.power.admin.declared import DeclaredRack
 from esnode.power.admin.errors import PowerCommandError
 from esnode.power.admin.inventory import find_domain, read_domains
 from esnode.power.admin.reserved_slots import next_slot_command, plan_first_budget
+from esnode.power.site.changes import Budget, budget_of
 from esnode.power.site.file import Site
 from esnode.sdk._budgets import next_budget
 from esnode.sdk._context import PowerContext, fetch_context, read_first_power, read_node_power
 from esnode.sdk._errors import EsnodeError, InvalidRequest, Rejected, translated
+from esnode.sdk._fallback import check_feeds, not_raised
 from esnode.sdk._log import last_record, post_records
 from esnode.sdk._plan import Run
 from esnode.sdk._session import Session
@@ -115,7 +121,16 @@ class Reconciler:
             )
         config = context.all_domain_configs.get(rack.domain_id)
         if config is None:
-            return self._first_budget(context, rack)
+            genesis = self._first_budget(context, rack)
+            layout = Layout(margin_ppm=genesis.margin_ppm, slots=genesis.slots)
+            self._sign_fallback(context, rack, layout)
+            return genesis
+        try:
+            self._sign_fallback(context, rack, config.layout)
+        except PowerCommandError as error:  # a raise waits for its fallback; a cut does not
+            problems += error.lines
+            watts, peak = Budget(rack.budget_watts, rack.peak_watts).at_most(budget_of(config))
+            rack = replace(rack, budget_watts=watts, peak_watts=peak)
         holders = (node for node in context.machines if node.node_id in config.holders)
         power = read_first_power(self._session.endpoint, holders)
         try:
@@ -140,6 +155,17 @@ class Reconciler:
         return next_slot_command(
             rack, config, known=known, waiting_for=waiting_for, machines=context.machines
         )
+
+    def _sign_fallback(self, context: PowerContext, rack: DeclaredRack, layout: Layout) -> None:
+        session, key = self._session, rack.domain_id
+        present = config.fallback if (config := context.all_domain_configs.get(key)) else None
+        if rack.fallback is None or (wanted := not_raised(rack.fallback, present)) == present:
+            return
+        check_floors(wanted, layout)
+        limit_watts = rack.peak_watts or rack.budget_watts
+        for line in check_feeds(session, context, key, [rack.rack], wanted, limit_watts):
+            session.note(f"{rack.rack}: {line}")
+        Run(session, 0).append("fallback", encode_fallback(key, wanted))
 
     def _first_budget(self, context: PowerContext, rack: DeclaredRack) -> GenesisCommand:
         genesis = plan_first_budget(rack, context.machines)

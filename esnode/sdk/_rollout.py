@@ -14,6 +14,7 @@ from cluster.rack.domain_ids import domain_argument, is_rack_domain, rack_domain
 from cluster.rack.units import PowerDomainId
 from esnode.federation.status_rows import LIVE_STATES
 from esnode.inputs.errors import shortened_list
+from esnode.power.report._verdict import fallback_problem
 from esnode.power.site.names import name_in_file
 from esnode.readings._features import Feature, lacks
 from esnode.readings.schemas.power import DomainStatus, SlotStatus
@@ -70,6 +71,14 @@ class LimitGoal:
 
 
 @dataclass(frozen=True, slots=True)
+class FallbackGoal:
+    """A domain has a fallback of at most these watts, which is lifted or met."""
+
+    domain_id: PowerDomainId
+    watts: int
+
+
+@dataclass(frozen=True, slots=True)
 class MemberGoal:
     """A node enforces a cap in a domain."""
 
@@ -111,7 +120,9 @@ class SiteGoal:
 
 
 ClusterGoal: TypeAlias = FreezeGoal | SiteGoal
-Goal: TypeAlias = BudgetGoal | LimitGoal | MemberGoal | LayoutGoal | RetirementGoal | ClusterGoal
+Goal: TypeAlias = (
+    BudgetGoal | LimitGoal | FallbackGoal | MemberGoal | LayoutGoal | RetirementGoal | ClusterGoal
+)
 
 
 def rollout(goal: Goal, status: Mapping[str, Any]) -> Rollout:
@@ -126,6 +137,8 @@ def rollout(goal: Goal, status: Mapping[str, Any]) -> Rollout:
             return _budget(goal, domain)
         case LimitGoal():
             return _limit(goal, domain)
+        case FallbackGoal():
+            return _fallback(goal, domain)
         case MemberGoal():
             return _member(goal, domain)
         case LayoutGoal():
@@ -195,6 +208,17 @@ def _limit(goal: LimitGoal, domain: DomainStatus) -> Rollout:
     holds = bool(limit["is_met"])
     nodes = {name: _progress(slot, is_applied=holds) for name, slot in _node_slots(domain)}
     return Rollout(nodes=nodes, holds=holds, reason=limit["cause"])
+
+
+def _fallback(goal: FallbackGoal, domain: DomainStatus) -> Rollout:
+    fallback = domain.get("fallback")
+    if not fallback or fallback["watts"] > goal.watts:
+        return Rollout(reason="waiting for the agent to load the fallback")
+    return Rollout(
+        holds=not fallback["is_active"] or bool(fallback["is_met"]),
+        is_shadow=bool(domain.get("is_shadow")),
+        reason=fallback_problem(fallback) or "the fallback is set, and no feed is reported lost",
+    )
 
 
 def _member(goal: MemberGoal, domain: DomainStatus) -> Rollout:

@@ -11,14 +11,16 @@ from math import inf
 
 from cluster.rack.declarations import Declaration, encode_declaration, leaves_of
 from cluster.rack.domain_ids import domain_argument, domain_kind, is_rack_domain, rack_domain_id
+from cluster.rack.ledger._fallback import encode_fallback
 from cluster.rack.ledger.domain_config import DomainConfig, domain_configs_of
 from cluster.rack.ledger.layout import Layout
 from cluster.rack.ledger.nesting import nested_slot_name
 from cluster.rack.units import WATTS_MAX, PowerDomainId
 from esnode.inputs.errors import first_errors, shortened_list
+from esnode.power.admin._fallback import fallback_notes
 from esnode.power.admin.budgets import oversized_notes
 from esnode.power.admin.cuts import within_cut
-from esnode.power.admin.errors import raise_if_any
+from esnode.power.admin.errors import PowerCommandError, raise_if_any
 from esnode.power.admin.nested_domains import domains_above, racks_in
 from esnode.power.site.changes import (
     Action,
@@ -39,11 +41,13 @@ from esnode.sdk._context import PowerContext, fetch_context
 from esnode.sdk._domain_departure import has_left, plan_departure
 from esnode.sdk._domains import older_racks, plan_domain
 from esnode.sdk._errors import EsnodeError, LogChanged, Rejected, translated
+from esnode.sdk._fallback import check_feeds
 from esnode.sdk._log import log_heads
 from esnode.sdk._members import plan_join
 from esnode.sdk._plan import Plan, Run
 from esnode.sdk._rollout import (
     BudgetGoal,
+    FallbackGoal,
     SiteGoal,
 )
 from esnode.sdk._session import Session
@@ -70,6 +74,15 @@ class SitePlan(Plan):
         if run.timeout_seconds:
             changed = (one.domain_id for one in self.changes if one.layout is not None)
             _wait_for_bounds(run, changed, "every change is signed")
+        run.wait_for(
+            *(
+                FallbackGoal(one.domain_id, one.fallback.watts)
+                for one in self.changes
+                if one.fallback
+            ),
+            summary="fallbacks hold",
+            failure="every change is signed, but only {}",
+        )
         # The whole site, since an earlier run may have ended before its nodes followed.
         (result,) = run.wait_for(
             SiteGoal(tuple(self.site)),
@@ -110,6 +123,9 @@ class SitePlan(Plan):
     def _apply(self, run: Run, change: SiteChange) -> None:
         session, name = run.session, domain_argument(change.domain_id)
         session.report("status", describe(change))
+        if change.action is Action.FALLBACK:
+            run.append(f"fallback {name}", encode_fallback(change.domain_id, change.fallback))
+            return
         with session.snapshot():  # a cut must not arrive between this check and the step's plan
             context = fetch_context(session)
             after = self._within_concurrent_cut(session, context, change)
@@ -250,6 +266,7 @@ def plan_site(
     changes, warnings = compare_site(site, state, prune=prune)
     changes = [one for one in changes if has_racks or not is_rack_domain(one.domain_id)]
     raise_if_any(first_errors(_refusals(session, context, site, changes)))
+    warnings += _fallback_warnings(session, context, site, changes)
     for change in changes:
         if config := context.domain_configs.get(change.domain_id):
             if change.action is Action.REMOVE:
@@ -267,6 +284,28 @@ def plan_site(
         site=site,
         changes=tuple(changes),
     )
+
+
+def _fallback_warnings(
+    session: Session, context: PowerContext, site: Site, changes: Sequence[SiteChange]
+) -> list[str]:
+    """Check the feeds of each new fallback, and warn of a raise far above an existing one."""
+    warnings, errors = list[str](), list[str]()
+    changed = {one.domain_id for one in changes if one.action is Action.FALLBACK}
+    raised = {one.domain_id for one in changes if one.action is Action.RAISE} - changed
+    for key, one in site.items():
+        config, notes = context.all_domain_configs.get(key), list[str]()
+        if one.fallback and key in changed:
+            racks = one.racks or {node.rack for node in context.machines if node.name in one.nodes}
+            try:
+                notes = check_feeds(session, context, key, racks, one.fallback, one.limit_watts)
+            except PowerCommandError as error:
+                errors += map(one.problem, error.lines)
+        elif config and config.fallback and key in raised:
+            notes += fallback_notes(config.fallback, one.limit_watts, {})
+        warnings += (f"{one.name}: {line}" for line in notes)
+    raise_if_any(first_errors(errors))
+    return warnings
 
 
 def _check_cut_stays(
@@ -404,6 +443,7 @@ def describe(change: SiteChange) -> str:
     before, after = (budget_text(*one) if one else "" for one in (change.before, change.after))
     racks, (load, watts) = shortened_list(change.racks, 8), change.load
     return {
+        Action.FALLBACK: f"set the fallback of {name} to {change.fallback or 'none'}",
         Action.CREATE_RACK: f"create a budget of {after} for {name}",
         Action.LOWER: f"lower {name} from {before} to {after}",
         Action.STATIC_LOAD: f"reserve {watts:,} W in {name} for {load}",

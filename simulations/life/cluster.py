@@ -63,6 +63,7 @@ class Cluster:
     """A cluster whose size and hardware follow from the seed."""
 
     def __init__(self, seed: int, folder: Path, trace: Callable[[str], None]) -> None:
+        self.seed = seed
         self.servers: dict[str, Server] = {}
         """The members, except those that are destroyed."""
         self.destroyed: dict[str, Server] = {}
@@ -263,6 +264,8 @@ class Cluster:
         self._note_budgets(self._configs)
         for domain_id, config in self._configs.items():
             self.expected.note_members(domain_argument(domain_id), config.holders, self.now)
+            if config.fallback != (before[domain_id].fallback if domain_id in before else None):
+                self.expected.fallback_seconds[domain_argument(domain_id)] = self.now
             if config != before.get(domain_id):
                 self.on_change(server, before.get(domain_id), config)
 

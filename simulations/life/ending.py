@@ -11,6 +11,7 @@ import trio
 from esnode.drivers.simulated.parts import SUPPLY_EFFICIENCY_RATIO
 from esnode.power.view import rack_power_of
 from simulations.life import operations
+from simulations.life._feed_operations import restore_feeds
 from simulations.life.cluster import ADMIN, Cluster, Skip
 from simulations.life.hardware import MODEL
 from simulations.life.invariants import MARGIN_RATIO, static_limit_watts
@@ -88,6 +89,7 @@ def _current(life: Cluster, rack: str = "") -> Server:
 
 
 def _end_faults(life: Cluster) -> None:
+    restore_feeds(life)
     with suppress(Skip):
         operations.heal(life)
     for name, server in life.servers.items():

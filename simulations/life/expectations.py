@@ -73,6 +73,10 @@ class Expectations:
     static_caps: dict[str, list[StaticCap]] = field(default_factory=dict)
     """By rack, oldest first."""
     limits: list[Limit] = field(default_factory=list)
+    fallback_seconds: dict[str, float] = field(default_factory=dict)
+    """By rack: when its fallback last changed."""
+    feed_lost_seconds: dict[str, float] = field(default_factory=dict)
+    """By rack: since when its meters show that a feed is lost."""
     jobs: dict[str, Job] = field(default_factory=dict)
     policies: dict[str, tuple[int, float]] = field(default_factory=dict)
     """By server: the limit that its policy sets, and when the policy was applied."""

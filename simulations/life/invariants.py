@@ -123,7 +123,15 @@ class Invariants:
         informed = self._informed_seconds(rack)
         watts = max(one.caps_watts for one in self._expected.budgets_since(rack, informed))
         limits = (one.watts for one in self._limits(rack) if not one.is_mean)
-        return watts if watts == inf else min(watts, *limits, inf)
+        return watts if watts == inf else min(watts, *limits, self._fallback_watts(rack))
+
+    def _fallback_watts(self, rack: str) -> float:
+        """Return the fallback, if every powered server must know of it and of a lost feed."""
+        config, expected = self._cluster.config(rack), self._expected
+        if not config or not config.fallback:
+            return inf
+        since = max(expected.fallback_seconds[rack], expected.feed_lost_seconds.get(rack, inf))
+        return config.fallback.watts if since <= self._informed_seconds(rack) else inf
 
     def _limits(self, rack: str) -> list[Limit]:
         """Return the active limits that every powered server of the rack must know."""

@@ -168,6 +168,10 @@ MUTANTS: Mapping[str, Mutant] = {
         summary="site apply raises without waiting for its cuts",
         inject=_returning("esnode.sdk._site:SitePlan._bounds_before_raising", ()),
     ),
+    "lost-feed-unnoticed": Mutant(
+        summary="a fallback stays lifted whatever the meters show",
+        inject=_returning("cluster.rack._feeds:FeedWatch.update", ""),
+    ),
     "usage-loss-forgotten": Mutant(
         summary="the report is complete after the usage file was damaged",
         inject=_returning("esnode.accounting.recorder:UsageRecorder._note_loss", None),

@@ -1,6 +1,7 @@
 """One server: its hardware, its state directory, and the agent process that comes and goes."""
 
 import shutil
+from collections.abc import Mapping, Sequence
 from contextvars import ContextVar
 from dataclasses import dataclass, field
 from functools import cached_property
@@ -60,6 +61,8 @@ class Agent(Node):
             clock=monotonic_seconds, crew=InlineWorkerPool(), before_beat_seconds=FIRST_TICK_SECONDS
         )
         super().__init__(loaded, reload=lambda: loaded, environment={}, collection=collection)
+        if server.meter_tables:
+            self._meters.configure(server.meter_tables)
         if server.old_version:
             self.cluster_service._version = server.old_version
 
@@ -93,6 +96,7 @@ class Server:
     sensors: str
     is_observing: bool = False
     serving_reserve: str = "auto"
+    meter_tables: Sequence[Mapping[str, object]] = ()
     old_version: str = ""
     """The version that the agent reports, if it pretends to be an older one."""
     is_powered: bool = True

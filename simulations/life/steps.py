@@ -3,21 +3,25 @@
 import random
 from collections.abc import Iterable, Iterator
 
-from simulations.life import _defect_operations, _operator_operations  # noqa: F401  # they register
+from simulations.life import (  # noqa: F401  # they register
+    _defect_operations,
+    _feed_operations,
+    _operator_operations,
+)
 from simulations.life.operations import OPERATIONS
 
 Step = tuple[str, ...]
 """An operation's name and its arguments."""
 
 _FEATURE_RATIO = 0.35
-_RARE_FEATURES = {"maintenance": 0.2, "operators": 0.25, "rows": 0.3}
+_RARE_FEATURES = {"feeds": 0.2, "maintenance": 0.2, "operators": 0.25, "rows": 0.3}
 _JOINT_FEATURES = (
     "base", "calibration", "heat", "jobs", "join", "keys", "ledgers", "limits", "losses", "modes",
     "partitions", "policies", "reboots", "remove", "restarts", "usage",
 )  # fmt: skip
 """Never add to these. Any other feature has its own generator, so the seeds that do not use a new
 feature keep their lives."""
-_OPENING = ("add-key", "budget", "apply-site")
+_OPENING = ("add-key", "budget", "apply-site", "fallback")
 """Most lives try these first, because many other operations need them."""
 _OPENING_RATIO = 0.8
 _PAUSES_SECONDS = (0, 0, 0, 1, 1, 3, 3, 10)

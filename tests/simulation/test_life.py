@@ -21,6 +21,11 @@ BUDGET = "budget n1 0.4 0 admin 8"
 SITE = "apply-site n1 together 0.6 0.7 15"
 
 FAULTS = {
+    "lost-feed-unnoticed": (
+        TWO_NODES,
+        "load n1 1.0; fallback n1 0.1 0; feed n1 lost; wait 10",
+        "bound",
+    ),
     "observer-loses-ledger": (OBSERVERS, "budget n1 0.4 0 admin 0; wait 3", "trading"),
     "budget-raises-site-limit": (SITE_LIMIT, "load n1 1.0; budget n1 1.2 0 admin 8", "claim"),
     "grade-ignores-caps": (
@@ -103,6 +108,7 @@ FAULTS = {
 
 
 SLOW_FAULTS = [
+    "lost-feed-unnoticed",
     "cap-ignores-row",
     "cap-ignores-row-limit",
     "apply-undoes-cuts",

@@ -39,6 +39,7 @@ from cluster.rack.declarations import (
     leaves_of,
 )
 from cluster.rack.domain_ids import is_rack_domain
+from cluster.rack.ledger._fallback import Fallback, read_fallbacks
 from cluster.rack.ledger.commands import (
     CHANGE_ID_CHARACTERS,
     BudgetSet,
@@ -86,6 +87,8 @@ class DomainConfig:
     """The epoch in which a released node last joined again. Its earlier ledger is void."""
     meters: tuple[str, ...] = ()
     """IDs of the meters that measure a domain above racks."""
+    fallback: Fallback | None = None
+    """The limit that applies unless every feed is known to work."""
     genesis = FieldAlias[GenesisCommand]("founded")
 
     @property
@@ -216,11 +219,14 @@ def read_domain_configs(
     branches = _Branches((*standing, *links))
     configs, meters, divided = {}, declared_meters(declarations), divided_domains(declarations)
     divisions = [{whole, *leaves_of(whole, divided)} for whole in divided]
+    fallbacks = read_fallbacks(declarations, branches.history)
     for domain_id, several in sorted(decreed.items()):
         siblings = set[str]().union(*(parts for parts in divisions if domain_id in parts))
         config = _read_domain_config(several, branches, siblings - {domain_id})
         if config is not None:
-            configs[domain_id] = replace(config, meters=meters.get(domain_id, ()))
+            configs[domain_id] = replace(
+                config, meters=meters.get(domain_id, ()), fallback=fallbacks.get(domain_id)
+            )
     return {key: _charge_fixed_racks(config, decreed) for key, config in configs.items()}
 
 

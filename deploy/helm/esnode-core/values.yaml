@@ -25,6 +25,7 @@ cluster:
 # Example: {r01: {power: 20kW, nodes: 4, peak: 25kW, static: {switch: 400W}}}.
 # `nodes` slots are reserved, and joining nodes take them. `power` and `peak` are upper bounds: a
 # higher budget is lowered, but one that someone has lowered is never raised.
+# With redundant feeds, add `fallback: 16kW, feeds: [pdu-a, pdu-b]`. A fallback is never raised or removed.
 # Until it knows its budget, a node holds its lowest limits (power_budget_racks).
 budgets: {}
 

@@ -1,6 +1,6 @@
 """`esnode power budget`: create, change or remove the power budget of a rack."""
 
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Literal
 
 import click
 
@@ -53,6 +53,12 @@ def budget() -> None:
     help="Let caps total this much, and hold the mean draw of every minute within the budget. "
     "`breaker` means the full rating of --breaker.",
 )
+@click.option(
+    "--fallback",
+    metavar="WATTS",
+    help="The limit while one of --feeds is not known to work. It stays until `--fallback none`.",
+)
+@click.option("--feeds", metavar="METER,...", help="With --fallback: the meter of each feed.")
 @click.option("--racks", metavar="RACK,...", help="All racks of a row, feed or site.")
 @click.option("--dry-run", is_flag=True, help="Preview only; change nothing.")
 @click.option("--if-changed", is_flag=True, help="Sign nothing if the budget has this value.")
@@ -90,6 +96,8 @@ def set_(
     keep_cut: bool = False,
     breaker_factor: str | None = None,
     racks: str | None = None,
+    fallback: str | None = None,
+    feeds: str | None = None,
     **keys: str | None,
 ) -> None:
     """Set the power budget of RACK to WATTS, e.g. 52000 or 52kW.
@@ -112,6 +120,7 @@ def set_(
     esnode power budget set r01 48kW
     esnode power budget set r01 48kW --dry-run
     esnode power budget set r01 32kW --peak 40kW
+    esnode power budget set r01 40kW --fallback 32kW --feeds pdu-a,pdu-b
     esnode power budget set r01 --breaker 60A --volts 208 --phases 3
     esnode power budget set row:a 90kW --racks r01,r02
     """
@@ -123,6 +132,7 @@ def set_(
     circuit = _read_circuit(watts, breaker, volts, phases, power_factor, breaker_factor)
     requested_watts = circuit.continuous_watts if circuit else watts_option("WATTS", watts or "")
     peak_watts, is_stderr = _read_peak(peak, circuit), as_json or not dry_run
+    fallback_watts = _read_fallback(fallback)
     if circuit:
         echo(f"{circuit.arithmetic()}\n", err=is_stderr)
     operator = open_operator(ctx, keys)
@@ -132,14 +142,14 @@ def set_(
     if racks is None:
         plan = operator.plan_budget(
             rack, requested_watts, peak_watts=peak_watts, if_changed=if_changed, keep_cut=keep_cut,
-            min_nodes=min_nodes,
+            min_nodes=min_nodes, fallback_watts=fallback_watts, feeds=feeds or (),
         )  # fmt: skip
     elif min_nodes:
         fail("--min-nodes applies to a rack's first budget, not to --racks", code=EXIT_USAGE)
     else:
         plan = operator.plan_domain(
             rack, racks, requested_watts, peak_watts=peak_watts, if_changed=if_changed,
-            keep_cut=keep_cut,
+            keep_cut=keep_cut, fallback_watts=fallback_watts, feeds=feeds or (),
         )  # fmt: skip
     endpoint, context = operator.agent.endpoint, plan.context
     if isinstance(plan, FirstBudgetPlan):
@@ -153,6 +163,8 @@ def set_(
     elif isinstance(plan, DomainGrowthPlan):
         echo(str(plan), err=is_stderr)
         question = f"Extend {plan.domain_id}?"
+    elif plan.effect is None and plan.steps:
+        question = f"Change the fallback of {plan.config.domain_id}?"
     else:
         config, text = plan.config, budget_text(plan.watts, plan.peak_watts)
         if plan.effect is None:
@@ -167,6 +179,9 @@ def set_(
         echo(preview(plan.effect, context.names, slowdown), err=is_stderr)
         parks = f", which parks {len(plan.effect.parked)} nodes" if plan.effect.parked else ""
         question = f"Set the budget of {config.domain_id} to {text}{parks}?"
+    if plan.fallback and not isinstance(plan, DomainGrowthPlan):
+        lines = (f"\nFALLBACK: {plan.fallback}", *(f"! {line}" for line in plan.fallback.notes))
+        echo("\n".join(lines), err=is_stderr)
     if not dry_run:
         confirm(question, is_sure=is_sure)
         wait_seconds, step_seconds = seconds_of("--wait", wait), seconds_of("--timeout", TIMEOUT)
@@ -237,6 +252,12 @@ def _read_circuit(
             code=EXIT_USAGE,
         )
     return read_breaker(amps, volts, int(phases), power_factor, breaker_factor)
+
+
+def _read_fallback(text: str | None) -> int | Literal["none"] | None:
+    if text is None:
+        return None
+    return "none" if text.strip().lower() == "none" else watts_option("--fallback", text)
 
 
 def _read_peak(peak: str | None, circuit: "Breaker | None") -> int | None:

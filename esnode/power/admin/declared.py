@@ -6,14 +6,16 @@ from dataclasses import field
 from cluster.base.ids import parse_rack
 from cluster.base.structs import dataclass
 from cluster.rack.domain_ids import rack_domain_id
+from cluster.rack.ledger._fallback import Fallback
 from cluster.rack.ledger.commands import NAME_CHARACTERS_MAX, SLOTS_MAX
 from cluster.rack.units import WATTS_MAX, PowerDomainId
 from esnode.inputs.errors import BadValue, first_errors, shortened
 from esnode.inputs.names import parse_name
+from esnode.power.admin._fallback import read_fallback
 from esnode.power.admin.errors import raise_if_any
 from esnode.power.admin.quantities import BadQuantity, read_watts
 
-_KEYS = ("power", "peak", "nodes", "static")
+_KEYS = ("power", "peak", "nodes", "static", "fallback", "feeds")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -26,6 +28,7 @@ class DeclaredRack:
     """The number of slots for nodes, occupied or reserved."""
     peak_watts: int | None = None
     static_watts: Mapping[str, int] = field(default_factory=dict)
+    fallback: Fallback | None = None
 
     @property
     def domain_id(self) -> PowerDomainId:
@@ -60,7 +63,12 @@ def _read_rack(name: str, table: object) -> DeclaredRack:
     nodes, loads = read_node_count(table["nodes"]), read_static_loads(table.get("static"))
     budget, peak = read_budget("power", table["power"], table.get("peak"))
     return DeclaredRack(
-        rack=name, budget_watts=budget, nodes=nodes, peak_watts=peak, static_watts=loads
+        rack=name,
+        budget_watts=budget,
+        nodes=nodes,
+        peak_watts=peak,
+        static_watts=loads,
+        fallback=read_fallback(table.get("fallback"), table.get("feeds"), peak or budget),
     )
 
 

@@ -21,6 +21,7 @@ from cluster.rack.limit_schedule import RackLimit, Window, current_window
 from cluster.rack.units import PowerDomainId
 from esnode.power.controller import PowerController
 from esnode.power.curtailment.occurrence import MinuteMean, Occurrence, Point
+from esnode.power.report._verdict import FALLBACK_ID
 from esnode.power.report.status_limits import describe_limit, judge_limit, judge_mean_limit
 from esnode.power.report.status_rack import describe_domain, metered_watts, rack_draw, scoped_to
 from esnode.power.view import observable_configs, power_status_of
@@ -91,7 +92,7 @@ class LimitRecorder:
         """Yield each limit in force, and whether its domain fails to meet it."""
         for recorder in self._nested.values():
             yield from recorder.conditions()
-        if (limit := self._in_force) is None:
+        if (limit := self._in_force) is None or limit["id"] == FALLBACK_ID:
             return
         noun = domain_kind(self._domain_id) if self._domain_id else "rack"
         text = f"temporary limit {limit['id']} of {limit['watts']:,} W"
@@ -221,7 +222,7 @@ def _start_of(path: Path) -> str:
 
 
 def _due(limits: tuple[RackLimit, ...], now: float) -> Iterator[tuple[RackLimit, Window]]:
-    for one in limits:
+    for one in (one for one in limits if one.limit.id != FALLBACK_ID):
         window = current_window(one.limit, now - _MARGIN_SECONDS)
         if window and now >= window.start - one.limit.terms.ramp_seconds - _MARGIN_SECONDS:
             yield one, window

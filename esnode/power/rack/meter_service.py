@@ -149,6 +149,12 @@ class MeterService:
                 totals[config.domain_id] = total
         self.domains = totals
 
+    @property
+    def frozen_domains(self) -> set[str]:
+        """The domains whose metered total does not follow their nodes' draw."""
+        totals = {rack_domain_id(self._place[1]): self.rack, **self.domains}
+        return {key for key, total in totals.items() if total and total.state is MeterState.FROZEN}
+
     def alarms(self, *, is_throttled: bool) -> Iterator[str]:
         """Yield the ongoing alarms."""
         if self.rack is not None and self.rack.state.is_fault:

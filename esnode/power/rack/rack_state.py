@@ -1,6 +1,6 @@
 """The local view of rack power, maintained even if the node does not trade."""
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Callable, Container, Iterable, Mapping
 
 from cluster._compat import FieldAlias
 from cluster.base.ids import NodeId
@@ -9,6 +9,7 @@ from cluster.gossip.effects import MemberStatus
 from cluster.gossip.view import MemberView
 from cluster.node.host import ClusterHost
 from cluster.node.member_state import state_of
+from cluster.rack._feeds import FeedReading, newest_readings
 from cluster.rack.conditions import GATE_CLOSED_PREFIX, ConditionKind
 from cluster.rack.domain_ids import domain_argument, is_rack_domain
 from cluster.rack.ledger.domain_config import DomainConfig, domain_configs_of
@@ -17,14 +18,19 @@ from cluster.rack.ledger.rack_report import NodeLoad, RackReport
 from cluster.rack.limit_schedule import RackLimit, rack_limits
 from cluster.rack.meter import AGE_SECONDS_MAX, MeteredDraw
 from cluster.rack.model import NodeState
+from cluster.rack.rack_exchange import RELAY_SECONDS
+from cluster.rack.rebalancing import ROW_ALIVE_SECONDS
 from cluster.rack.rows import AccountReport
 from cluster.rack.units import Epoch, PowerDomainId
 from cluster.rack.wire import decode_meters, encode_meters
 from esnode.power.measure.external_meters.rack_total import RackNode
+from esnode.power.rack._fallbacks import Fallbacks
 from esnode.power.rack.node_racks import NodeRacks
 from esnode.power.rack.offline import OfflineHost
+from esnode.power.report._fallback import fallback_limits
 from esnode.power.report.shadow import is_observing
 from esnode.power.report.status import PeerPowerReport, RowFact
+from esnode.readings._features import Feature, Release, lacks
 
 Rows = list[tuple[PowerDomainId, AccountReport]]
 
@@ -39,9 +45,14 @@ class RackStateCache:
         """The rack's domain and any others that include this node or its rack."""
         self.rack_config: DomainConfig | None = None
         self.limits: tuple[RackLimit, ...] = ()
-        """The rack's temporary limits, including those that are over."""
+        """The rack's temporary limits, including those that are over, and a fallback in force."""
         self.domain_limits: Mapping[PowerDomainId, tuple[RackLimit, ...]] = {}
         """The same for each domain in `domain_configs`."""
+        self._signed_limits: Mapping[PowerDomainId, tuple[RackLimit, ...]] = {}
+        self.fallbacks = Fallbacks()
+        self._last_watch: tuple[float, Container[str]] | None = None
+        self.release_of: Callable[[NodeId], Release | None] = lambda node_id: None
+        """The last known agent version of a member, also of another rack."""
         self.racks: Mapping[NodeId, str] = {}
         """Each node's rack; empty while the cluster has only rack budgets."""
         self._remote: dict[NodeId, tuple[str, NodeLoad, float]] = {}
@@ -93,10 +104,53 @@ class RackStateCache:
         self._rows = {key: row for key, row in self._rows.items() if key[0] not in self.removed}
         self.rack_config = self.domain_configs.get(rack_currency)
         self.limits = rack_limits(roster.limit_log.limits, identity.rack)
-        self.domain_limits = {
+        self._signed_limits = {
             domain_id: rack_limits(roster.limit_log.limits, domain_argument(domain_id))
             for domain_id in self.domain_configs
         }
+        self.fallbacks.configure(self.domain_configs)
+        if self._last_watch:  # a new fallback need not apply until the next tick
+            self.watch_feeds(*self._last_watch)
+        self._merge_limits()
+
+    def watch_feeds(self, now: float, frozen: Container[str]) -> None:
+        """Apply or lift each fallback, given the domains with frozen meters."""
+        self._last_watch = now, frozen
+        for key in self.fallbacks.watches:
+            config, role = self.domain_configs[key], "rack" if is_rack_domain(key) else "domain"
+            reacting = {
+                node_id: row
+                for (domain_id, node_id), (row, at) in self._rows.items()
+                if domain_id == key
+                and now - at <= ROW_ALIVE_SECONDS
+                and not lacks(Feature.FALLBACKS, self.release_of(node_id))
+            }
+            readings = self.feed_readings(role, now, config.holders)
+            self.fallbacks.update(config, readings, reacting, now, is_frozen=key in frozen)
+            self._merge_limits()
+
+    def _merge_limits(self) -> None:
+        self.domain_limits = {
+            key: limits + fallback_limits(self.domain_configs[key], self.fallbacks.active)
+            for key, limits in self._signed_limits.items()
+        }
+        if self.rack_config is not None:
+            self.limits = self.domain_limits[self.rack_config.domain_id]
+
+    def feed_readings(
+        self, role: str, now: float, members: Iterable[NodeId] = ()
+    ) -> dict[str, FeedReading]:
+        """Return the meters of a role that this rack reads, or these members of other racks."""
+        reports = [
+            (meter, max(0.0, now - at))
+            for node_id, (_, state, at) in self._rack_peers.items()
+            if node_id not in self._departed
+            for meter in (state.meters if role == "rack" else state.domain_meters)
+        ]
+        for _, load, at in filter(None, map(self._remote.get, members if role != "rack" else ())):
+            age = max(min(now - at, RELAY_SECONDS), now - at - RELAY_SECONDS)  # allow for the relay
+            reports += ((meter, age) for meter in decode_meters(load.domain_meters))
+        return newest_readings(reports)
 
     def record_peer_states(self, host: ClusterHost, now: float) -> Rows:
         """Record rack peers' states and return the ledger rows of those that changed."""
@@ -286,7 +340,8 @@ class RackStateCache:
         """Clear the cache when cluster membership restarts."""
         self.domain_configs, self.rack_config, self.limits = {}, None, ()
         self.removed, self.domain_limits, self.racks = frozenset(), {}, {}
-        self.readmitted = {}
+        self.readmitted, self._signed_limits = {}, {}
+        self.fallbacks.configure({})
         self._rows.clear()
         self._remote.clear()
         self._remote_meters.clear()

@@ -3,6 +3,9 @@
 from collections.abc import Mapping
 from typing import Any
 
+FALLBACK_ID = "fallback"
+"""The ID under which a fallback in force appears as a limit."""
+
 
 def bound_problem(domain: Mapping[str, Any]) -> str:
     """Say why a domain's budget or temporary limit is not known to hold; empty if both do."""
@@ -10,9 +13,19 @@ def bound_problem(domain: Mapping[str, Any]) -> str:
         return str(domain.get("grade_reason") or "budget NOT enforced")
     if domain.get("guarantee") == "peak":
         return str(domain.get("guarantee_reason") or "only the peak is enforced")
+    if (fallback := domain.get("fallback")) and fallback["is_met"] is False:
+        return fallback_problem(fallback)
     if (limit := domain.get("limit")) and limit["is_met"] is False:
         return f"temporary limit {limit['id']} is not met: {limit['cause']}"
     return ""
+
+
+def fallback_problem(fallback: Mapping[str, Any]) -> str:
+    """Say why a fallback needs attention; empty if it is lifted and could be met."""
+    if fallback["is_met"] is False:
+        verb = "is not" if fallback["is_active"] else "could not be"
+        return f"the fallback {verb} met: {fallback['cause']}"
+    return f"the fallback applies: {fallback['reason']}" if fallback["is_active"] else ""
 
 
 def domain_problem(domain: Mapping[str, Any]) -> str:

@@ -10,6 +10,7 @@ from math import ceil
 from cluster._compat import FieldAlias
 from cluster.base.ids import NodeId
 from cluster.base.structs import dataclass
+from cluster.rack._feeds import FeedReading
 from cluster.rack.ledger.domain_config import DomainConfig
 from cluster.rack.ledger.ledger import LedgerView
 from cluster.rack.limit_enforcer import LimitCompliance
@@ -151,6 +152,10 @@ class PowerStatus:
     limits: tuple[RackLimit, ...] = field(repr=False, default=())
     """The rack's temporary limits, as of `unix_seconds`."""
     limit_compliance: LimitCompliance | None = None
+    fallbacks: Mapping[PowerDomainId, tuple[str, int]] = field(default_factory=dict)
+    """Those that apply: why, and since which Unix time."""
+    feed_readings: Mapping[str, Mapping[str, FeedReading]] = field(default_factory=dict)
+    """By role and meter ID."""
     unix_seconds: float = 0.0
     reset_tokens: Mapping[PowerDomainId, str] = field(repr=False, default_factory=dict)
     """For each domain whose reset this node is ready for."""

@@ -26,8 +26,10 @@ from cluster.rack.rebalancing import ROW_ALIVE_SECONDS, deadband_watts
 from cluster.rack.regulator import BudgetControl
 from cluster.rack.units import SHARES_TOTAL, PowerDomainId, watts_of
 from esnode.power.measure.external_meters.rack_total import RackTotal, RackTotalTracker
+from esnode.power.report._fallback import describe_fallback
 from esnode.power.report._fixed_racks import FixedRack
 from esnode.power.report._reported_compliance import reported_compliance, silent_cap_watts
+from esnode.power.report._verdict import FALLBACK_ID, fallback_problem
 from esnode.power.report.domain_total import domain_total
 from esnode.power.report.guarantee import Guarantee, current_guarantee
 from esnode.power.report.headroom import describe_headroom, live_reports, unclaimed_watts
@@ -68,6 +70,13 @@ def describe_power(known: PowerStatus) -> NodePowerStatus:
         "rack_meter": to_builtins(known.rack_meter),
         "pue": to_builtins(known.pue),
         "node_meter": known.node_meter,
+        "feed_meters": {
+            role: {
+                name: {"watts": watts, "interval_seconds": interval, "reader_count": count}
+                for name, (watts, _, interval, count) in readings.items()
+            }
+            for role, readings in known.feed_readings.items()
+        },
         "peak_support": {
             node_id.hex(): report.budget_control is not None
             for node_id, report in known.peer_reports.items()
@@ -178,7 +187,7 @@ def describe_domain(known: PowerStatus, currency: PowerDomainId) -> DomainStatus
         document["alarms"] += _older_agent_alarms(known, config)
     unclaimed = _usable_watts(known, currency)
     limits, now = known.limits, known.unix_seconds
-    described = (describe_limit(one.limit, now) for one in limits)
+    described = (describe_limit(one.limit, now) for one in limits if one.limit.id != FALLBACK_ID)
     document["limits"] = [one for one in described if one["state"] not in OVER]
     draw_watts, _ = rack_draw(
         config, known.peer_reports, document["metered_watts"], known.fixed_racks
@@ -189,9 +198,12 @@ def describe_domain(known: PowerStatus, currency: PowerDomainId) -> DomainStatus
     document["limit"] = limit = limit_in_force(
         limits, config, document, compliance, now, draw_watts
     )
+    document["fallback"] = describe_fallback(config, known.fallbacks, document, compliance)
+    if document["fallback"] and (problem := fallback_problem(document["fallback"])):
+        document["alarms"].append(problem)
     if limit is None:
         return document | {"headroom": describe_headroom(document, unclaimed)}
-    if limit["is_met"] is False:
+    if limit["is_met"] is False and limit["id"] != FALLBACK_ID:
         document["alarms"].append(f"temporary limit {limit['id']} is not met: {limit['cause']}")
     return document | {"headroom": None}  # its parts add up to the budget, not to the limit
 

@@ -19,10 +19,11 @@ from cluster.rack.limit_schedule import rack_limits
 from cluster.rack.model import NodeState
 from cluster.rack.units import PowerDomainId
 from esnode.power.measure.external_meters.rack_total import RackNode, RackTotalTracker
+from esnode.power.report._fallback import fallback_limits, gossiped_fallbacks
 from esnode.power.report._fixed_racks import FixedRack
 from esnode.power.report.shadow import is_observing
 from esnode.power.report.status import PeerPowerReport, PowerStatus, RowFact
-from esnode.power.report.status_rack import describe_domain, rack_draw
+from esnode.power.report.status_rack import FRESH_SECONDS, describe_domain, rack_draw
 from esnode.readings.schemas.power import DomainStatus
 from esnode.runtime.documents import Document
 
@@ -71,7 +72,9 @@ def describe_nested_domains(
         return []
     parts = [_rack_status(rack, configs, nodes, (), unix_seconds) for rack, nodes in racks.items()]
     fixed = {rack for domain_id in nested for rack in fixed_racks(configs[domain_id])}
+    active = {key: one for part in parts for key, one in part.fallbacks.items()}
     status = PowerStatus(
+        fallbacks=active,
         state="",
         detail="",
         unix_seconds=unix_seconds,
@@ -88,7 +91,9 @@ def describe_nested_domains(
             if part.rack in fixed
             for key, config in part.charters.items()
         },
-        domain_limits={domain_id: rack_limits(limits, domain_id) for domain_id in nested},
+        domain_limits={
+            key: rack_limits(limits, key) + fallback_limits(configs[key], active) for key in nested
+        },
     )
     return [describe_domain(status, domain_id) for domain_id in nested]
 
@@ -115,12 +120,16 @@ def _rack_status(
         node_id: RackNode(name=node.name, state=node.state, age_seconds=node.age_seconds)
         for node_id, node in nodes.items()
     }
+    active = gossiped_fallbacks(
+        one.state for one in nodes.values() if one.age_seconds <= FRESH_SECONDS
+    )
     return PowerStatus(
+        fallbacks=active,
         rack_meter=RackTotalTracker().update(members, charters.get(domain_id), now=0.0),
         state="",
         detail="",
         rack=rack,
-        limits=rack_limits(limits, rack),
+        limits=rack_limits(limits, rack) + fallback_limits(charters.get(domain_id), active),
         unix_seconds=unix_seconds,
         charters={domain_id: charters[domain_id]} if domain_id in charters else {},
         rows={

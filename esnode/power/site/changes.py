@@ -1,6 +1,6 @@
 """Compares a site file with the operator log, and orders the changes so that every bound holds.
 
-1. New budgets and cuts come first. They only add or tighten bounds.
+1. Fallbacks, new budgets and cuts come first. They only add or tighten bounds.
 2. A divided domain is declared once its parts fit, and before any of them is raised.
 3. Raises come next, then the racks that a domain gains and may need them for.
 4. A rack leaves a domain once its new domains hold, so it is never outside both.
@@ -16,12 +16,14 @@ from typing import NamedTuple
 from cluster.base.structs import dataclass, replace
 from cluster.rack.declarations import PARTS_MAX, Declaration
 from cluster.rack.domain_ids import is_rack_domain, rack_domain_id
+from cluster.rack.ledger._fallback import Fallback
 from cluster.rack.ledger.commands import Slot, fits_genesis
 from cluster.rack.ledger.domain_config import DomainConfig
 from cluster.rack.ledger.layout import Layout
 from cluster.rack.ledger.nesting import fixed_racks
 from cluster.rack.units import PowerDomainId
 from esnode.inputs.errors import first_errors
+from esnode.power.admin._fallback import check_floors
 from esnode.power.admin.errors import PowerCommandError, raise_if_any
 from esnode.power.admin.inventory import InventoryNode
 from esnode.power.admin.layout_changes import slot_name
@@ -58,6 +60,7 @@ def budget_of(one: SiteDomain | DomainConfig | Declaration) -> Budget:
 class Action(IntEnum):
     """In the order in which they are applied."""
 
+    FALLBACK = 0
     CREATE_RACK = 1
     LOWER = 2
     STATIC_LOAD = 3
@@ -89,6 +92,7 @@ class SiteChange:
     """Those of `racks` that count as static loads."""
     meters: tuple[str, ...] | None = None
     is_late: bool = False
+    fallback: Fallback | None = None
 
     @property
     def stage(self) -> int:
@@ -128,6 +132,7 @@ def compare_site(
     for domain in site.values():
         try:
             changes += _changes(domain, site, state, warnings)
+            changes += _fallback_change(domain, state, warnings, prune=prune)
         except PowerCommandError as error:
             errors += map(domain.problem, error.lines)
     parts = {part for one in changes for part in one.parts}
@@ -177,6 +182,8 @@ def _changes(
             f"{watts_text(wanted.watts)} cannot hold its floors, static loads and margin; it needs "
             f"at least {watts_text(layout.lowest_budget_watts)}"
         )
+    if domain.fallback:
+        check_floors(domain.fallback, layout)
     change = replace(change, layout=layout, fixed=tuple(membership.fixed) if membership else ())
     if membership:
         check_any_member(domain.racks, membership.fixed)
@@ -215,6 +222,22 @@ def _changes(
         yield from _rack_changes(change, membership, interim, state)
     if interim != allowed:
         yield replace(change, before=interim, after=allowed, is_late=True)
+
+
+def _fallback_change(
+    domain: SiteDomain, state: SiteState, warnings: list[str], *, prune: bool
+) -> Iterator[SiteChange]:
+    config, wanted = state.configs.get(domain.domain_id), domain.fallback
+    if wanted == (config.fallback if config else None):
+        return
+    if wanted or prune:
+        yield SiteChange(
+            action=Action.FALLBACK, domain_id=domain.domain_id, fallback=wanted, is_late=not wanted
+        )
+    else:
+        warnings.append(
+            f"the fallback of {domain.name} is not in the file, and stays; --prune removes it"
+        )
 
 
 def _interim_budget(
@@ -335,8 +358,9 @@ def occupied_layout(config: DomainConfig, layout: Layout | None = None) -> Layou
 def _division(domain: SiteDomain, site: Site, present: Declaration | None) -> Iterator[SiteChange]:
     parts = [site[part] for part in domain.parts]
     why = "has too many slots for one ledger, so it is divided among its parts"
-    if domain.meters:
-        raise PowerCommandError(f"{why}, and no agent enforces it; give its meters to the parts")
+    if domain.meters or domain.fallback:
+        key = "meters" if domain.meters else "fallback"
+        raise PowerCommandError(f"{why}, and no agent enforces it; give its {key} to the parts")
     if len(parts) > PARTS_MAX:
         raise PowerCommandError(f"{why}, which can be {PARTS_MAX}; group them into rows")
     if sum(len(part.racks) for part in parts) > len(domain.racks):

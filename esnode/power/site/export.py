@@ -65,6 +65,10 @@ def _table(section: str, name: str, budget: DomainConfig | Declaration, **more: 
     values = {"budget": _watts(budget.budget_watts)}
     if budget.peak_watts is not None:
         values["peak"] = _watts(budget.peak_watts)
+    # A cut may have taken the budget below the fallback. Applying the file keeps that one too.
+    fallback = budget.fallback if isinstance(budget, DomainConfig) else None
+    if fallback and fallback.watts < budget.limit_watts:
+        values |= {"fallback": _watts(fallback.watts), "feeds": _list(fallback.feeds)}
     lines = (f"{key} = {value}" for key, value in (values | more).items())
     return "\n".join([f"[{section}.{_key(name)}]", *lines])
 

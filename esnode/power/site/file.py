@@ -9,12 +9,14 @@ from pathlib import Path
 from cluster.base.ids import parse_rack
 from cluster.base.structs import dataclass, replace
 from cluster.rack.domain_ids import domain_argument, is_rack_domain, rack_domain_id
+from cluster.rack.ledger._fallback import Fallback
 from cluster.rack.meter import METER_ID_CHARACTERS_MAX, RACK_METERS_MAX
 from cluster.rack.units import PowerDomainId
 from esnode.inputs.errors import BadDocument, BadValue, first_errors, shortened
 from esnode.inputs.files import parse_document, read_file
 from esnode.inputs.names import fold_name, parse_name
 from esnode.inputs.scalars import scalar_text
+from esnode.power.admin._fallback import read_fallback
 from esnode.power.admin.declared import (
     DeclaredRack,
     read_budget,
@@ -25,8 +27,8 @@ from esnode.power.admin.errors import PowerCommandError, raise_if_any
 from esnode.power.site.names import domain_id_in_file
 
 _KEYS = {
-    "racks": ("budget", "peak", "nodes", "static"),
-    "domains": ("budget", "peak", "contains", "nodes", "meters"),
+    "racks": ("budget", "peak", "nodes", "static", "fallback", "feeds"),
+    "domains": ("budget", "peak", "contains", "nodes", "meters", "fallback", "feeds"),
 }
 _SYNONYMS = {
     "power": "budget",
@@ -57,6 +59,7 @@ class SiteDomain:
     static_watts: Mapping[str, int] = field(default_factory=dict)
     meters: tuple[str, ...] = ()
     """Sorted IDs of [[drivers]] tables."""
+    fallback: Fallback | None = None
 
     @property
     def limit_watts(self) -> int:
@@ -125,6 +128,7 @@ def declared_racks(site: Site) -> tuple[DeclaredRack, ...]:
             nodes=rack.node_count or 0,
             peak_watts=rack.peak_watts,
             static_watts=rack.static_watts,
+            fallback=rack.fallback,
         )
         for rack in racks
     )
@@ -177,6 +181,7 @@ def _read_table(
         node_count=read_node_count(nodes) if is_counted else len(listed) or None,
         static_watts=read_static_loads(values.get("static")),
         meters=_meters(values.get("meters")),
+        fallback=read_fallback(values.get("fallback"), values.get("feeds"), peak or budget),
     )
     if not is_rack and ("contains" in values) == ("nodes" in values):
         raise BadValue('needs one list of its racks or domains, such as contains = ["r01", "r02"]')

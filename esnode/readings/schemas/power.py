@@ -3,6 +3,7 @@
 from typing import NotRequired, TypedDict
 
 from esnode.readings.schemas import TableRow
+from esnode.readings.schemas._fallback import FallbackStatus, FeedMeter
 from esnode.readings.schemas.cluster import FreezeStatus
 from esnode.readings.schemas.limits import LimitDocument, LimitInForce
 
@@ -147,6 +148,7 @@ class DomainStatus(TypedDict):
     reset_token: NotRequired[str | None]
     headroom: NotRequired[TableRow | None]
     limit: NotRequired[LimitInForce | None]
+    fallback: NotRequired[FallbackStatus | None]
     limits: NotRequired[list[LimitDocument]]
     is_binding: NotRequired[bool]
     racks: NotRequired[list[str]]
@@ -172,6 +174,8 @@ class NodePowerStatus(TypedDict):
     rack_meter: TableRow | None
     pue: TableRow | None
     node_meter: NotRequired[NodeMeterStatus | None]
+    feed_meters: NotRequired[dict[str, dict[str, FeedMeter]]]
+    """By role and ID."""
     peak_support: NotRequired[dict[str, bool]]
     freeze: NotRequired[FreezeStatus]
     """Present while the node's rack is frozen."""

@@ -70,6 +70,7 @@ class MeterPoller:
             watts=status.watts,
             age_seconds=status.age_seconds or 0.0,
             max_age_seconds=meter.spec.max_age_seconds,
+            interval_seconds=meter.spec.interval_seconds,
         )
 
     def _status(self, meter: NetworkMeter) -> MeterStatus:

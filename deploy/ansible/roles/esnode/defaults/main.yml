@@ -6,7 +6,9 @@
 esnode_budgets: {}
 # Peaks of those budgets, such as {r01: 25kW}. A budget without an entry loses its peak.
 esnode_peaks: {}
-# In place of both: the path of a site file, with rows and feeds, on the control machine.
+# Limits for a lost feed, such as {r01: {fallback: 16kW, feeds: [pdu-a, pdu-b]}}. Never raised or removed.
+esnode_fallbacks: {}
+# In place of these three: the path of a site file, with rows and feeds, on the control machine.
 esnode_site_file: ""
 # The output of deploy/build.sh: a directory on the control machine, or its URL.
 esnode_source: "{{ playbook_dir }}/../../dist"

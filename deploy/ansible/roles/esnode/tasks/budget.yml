@@ -1,7 +1,10 @@
 - name: Set the budget
+  vars:
+    entry: "{{ esnode_fallbacks[esnode_rack] | default({}) }}"
   ansible.builtin.command: >-
     {{ esnode_bin }} power budget set {{ esnode_host.rack | quote }} {{ esnode_budgets[esnode_rack] | quote }}
     {{ '--peak ' ~ esnode_peaks[esnode_rack] | quote if esnode_rack in esnode_peaks else '' }}
+    {{ '--fallback ' ~ entry.fallback | quote ~ ' --feeds ' ~ [entry.feeds] | flatten | join(',') | quote if entry else '' }}
     --if-changed --keep-cut --min-nodes {{ esnode_rack_hosts | length }} --wait 0s --yes --json {{ esnode_keys }}
   delegate_to: "{{ esnode_operator_host }}"
   when: esnode_is_first_in_rack and esnode_rack in esnode_budgets

@@ -13,6 +13,15 @@
     quiet: true
   run_once: true
 
+- name: Check that every fallback belongs to a budget
+  vars:
+    unknown: "{{ esnode_fallbacks | list | difference(esnode_budgets | list) }}"
+  ansible.builtin.assert:
+    that: unknown == []
+    fail_msg: "esnode_fallbacks names {{ unknown | join(', ') }}, but esnode_budgets does not."
+    quiet: true
+  run_once: true
+
 - name: Check that every peak belongs to a budget
   vars:
     unknown: "{{ esnode_peaks | list | difference(esnode_budgets | list) }}"

@@ -1,0 +1,71 @@
+"""Reports fallbacks as conditions, and puts them on the timeline with the time that each took."""
+
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass
+
+from cluster.rack.conditions import Condition, ConditionKind
+from cluster.rack.units import PowerDomainId
+from esnode.power.controller import PowerController
+from esnode.power.report.status_rack import describe_domain
+from esnode.power.view import observable_configs, power_status_of
+from esnode.readings.codes import EventCode, EventMessage
+from esnode.readings.schemas._fallback import FallbackStatus
+
+_UNMET_SECONDS = 10.0
+
+
+@dataclass(slots=True)
+class _Episode:
+    began_seconds: float
+    proven_seconds: float | None
+    """The time of the last readings that showed every feed working."""
+    met_seconds: float
+    is_timed: bool = False
+
+
+class FallbackRecorder:
+    """Follows the fallbacks of all this node's domains."""
+
+    def __init__(self, power: PowerController, emit: Callable[[str], None]) -> None:
+        self._power, self._emit = power, emit
+        self._episodes: dict[PowerDomainId, _Episode] = {}
+
+    def conditions(self) -> Iterator[Condition]:
+        """Yield the conditions, and announce changes. Call on every tick."""
+        fallbacks, now = self._power.deps.rack_state.fallbacks, self._power.deps.clock()
+        for key in sorted(self._episodes.keys() - fallbacks.active.keys()):
+            seconds = now - self._episodes.pop(key).began_seconds
+            text = f"the fallback of {key} ended after {seconds:,.0f} s"
+            self._emit(EventMessage(text, EventCode.FALLBACK_ENDED, key))
+        for key in fallbacks.active:
+            watch = fallbacks.watches[key]
+            if watch.is_starting or key not in observable_configs(self._power):
+                continue
+            domain = describe_domain(power_status_of(self._power), key)
+            fallback = domain["fallback"]
+            assert fallback is not None
+            verb = "would fall" if domain["is_shadow"] else "falls"
+            text = f"{key} {verb} back to {fallback['watts']:,} W: {fallback['reason']}"
+            if key not in self._episodes:
+                self._episodes[key] = _Episode(now, watch.proven_seconds, now)
+                self._emit(EventMessage(text, EventCode.FALLBACK_BEGAN, key))
+            yield Condition.of(ConditionKind.POWER_FALLBACK, f"The budget of {text}", key)
+            if not domain["is_shadow"]:
+                yield from self._check_caps(key, fallback, now)
+
+    def _check_caps(
+        self, key: PowerDomainId, fallback: FallbackStatus, now: float
+    ) -> Iterator[Condition]:
+        episode = self._episodes[key]
+        if not fallback["is_met"]:
+            if now - episode.met_seconds > _UNMET_SECONDS:
+                text = f"The fallback of {key} is not met: {fallback['cause']}"
+                yield Condition.of(ConditionKind.POWER_LIMIT_UNMET, text, key)
+            return
+        if not episode.is_timed:
+            took = f"{now - episode.began_seconds:.1f} s after it began"
+            if episode.proven_seconds is not None:
+                took += f", {now - episode.proven_seconds:.1f} s after the last good readings"
+            text = f"the caps of {key} were confirmed within the fallback {took}"
+            self._emit(EventMessage(text, EventCode.FALLBACK_MET, key))
+        episode.met_seconds, episode.is_timed = now, True

@@ -1,0 +1,72 @@
+"""Decides which of this node's domains are in their fallback. Without evidence, each one is."""
+
+from collections.abc import Mapping
+from math import inf
+
+from cluster.base.ids import NodeId
+from cluster.rack._feeds import START_SECONDS, FeedReading, FeedWatch
+from cluster.rack.ledger.domain_config import DomainConfig
+from cluster.rack.rows import AccountReport
+from cluster.rack.units import SHARES_TOTAL, PowerDomainId, watts_of
+from esnode.runtime.clock import unix_seconds
+
+_UNCOVERED = "in advance, because silent or older agents hold more power than the fallback allows"
+
+
+class Fallbacks:
+    """The state of each fallback. Nothing is persisted: a new agent starts in the fallback."""
+
+    def __init__(self) -> None:
+        self.active: dict[PowerDomainId, tuple[str, int]] = {}
+        """Why each applies, and since which Unix time."""
+        self.watches: dict[PowerDomainId, FeedWatch] = {}
+        self._feeds: dict[PowerDomainId, tuple[str, ...]] = {}
+        self._uncovered_seconds: dict[PowerDomainId, float] = {}
+
+    def configure(self, configs: Mapping[PowerDomainId, DomainConfig]) -> None:
+        """Start or stop watching feeds."""
+        feeds = {key: one.fallback.feeds for key, one in configs.items() if one.fallback}
+        for key in self._feeds.keys() - feeds.keys():
+            for table in (self.active, self.watches, self._uncovered_seconds):
+                table.pop(key, None)
+        for key, names in feeds.items():
+            if names != self._feeds.get(key):
+                self.watches[key] = FeedWatch(names)
+                self._set(key, "no feed has been read yet")
+        self._feeds = feeds
+
+    def update(
+        self,
+        config: DomainConfig,
+        readings: Mapping[str, FeedReading],
+        reacting: Mapping[NodeId, AccountReport],
+        now: float,
+        *,
+        is_frozen: bool,
+    ) -> None:
+        """Judge one domain. `reacting` has the reports of the nodes that would follow."""
+        key = config.domain_id
+        reason = self.watches[key].update(readings, now, is_frozen=is_frozen)
+        if _can_cover(config, reacting):
+            self._uncovered_seconds.pop(key, None)
+        else:
+            self._uncovered_seconds.setdefault(key, now)
+        is_uncovered = now - self._uncovered_seconds.get(key, inf) >= START_SECONDS
+        self._set(key, reason or _UNCOVERED * is_uncovered)
+
+    def _set(self, key: PowerDomainId, reason: str) -> None:
+        _, since = self.active.pop(key, ("", int(unix_seconds())))
+        if reason:
+            self.active[key] = reason, since
+
+
+def _can_cover(config: DomainConfig, reacting: Mapping[NodeId, AccountReport]) -> bool:
+    """Whether the reacting nodes alone could bring the domain within its fallback."""
+    if config.fallback is None or not reacting:  # in shadow mode, no node has a ledger
+        return True
+    held = sum(
+        report.shares + sum(one.shares for one in report.promises if one.to in reacting)
+        for report in reacting.values()
+    )
+    fixed_watts = watts_of(max(0, SHARES_TOTAL - held), config.version.watts)
+    return fixed_watts <= config.layout.shared_watts(config.fallback.watts)

@@ -1,0 +1,78 @@
+"""A fallback in force: the limit that stands for it, and its part of the power status."""
+
+from collections.abc import Iterable, Mapping
+
+from cluster.base.ids import KEY_ID_BYTES, OperatorId
+from cluster.identity.limit_records import LimitAdded, Period, TemporaryLimit
+from cluster.rack.conditions import ConditionKind
+from cluster.rack.ledger.domain_config import DomainConfig
+from cluster.rack.limit_enforcer import LimitCompliance
+from cluster.rack.limit_schedule import RackLimit
+from cluster.rack.model import NodeState
+from cluster.rack.units import PowerDomainId
+from esnode.power.report._verdict import FALLBACK_ID
+from esnode.power.report.status_limits import judge_limit
+from esnode.readings.schemas._fallback import FallbackStatus
+from esnode.readings.schemas.power import DomainStatus
+
+_ALWAYS = LimitAdded(rack_watts=(), periods=(Period(1, 2**40),))
+"""No wall clock can end a fallback."""
+ActiveFallbacks = Mapping[PowerDomainId, tuple[str, int]]
+"""Why each applies, and since which Unix time."""
+
+
+class _StandingLimit(TemporaryLimit):
+    @property
+    def id(self) -> str:
+        return FALLBACK_ID
+
+
+def fallback_limits(config: DomainConfig | None, active: ActiveFallbacks) -> tuple[RackLimit, ...]:
+    """Return a domain's fallback as a limit, if it applies and is lower than the caps may be."""
+    if config is None or config.fallback is None or config.domain_id not in active:
+        return ()
+    if config.fallback.watts >= config.limit_watts:
+        return ()
+    limit = _StandingLimit(
+        hash=b"",
+        terms=_ALWAYS,
+        signed_by=OperatorId(bytes(KEY_ID_BYTES)),
+        operator_name="",
+        written_unix_seconds=active[config.domain_id][1],
+    )
+    return (RackLimit(limit=limit, watts=config.fallback.watts),)
+
+
+def gossiped_fallbacks(states: Iterable[NodeState]) -> ActiveFallbacks:
+    """Return the fallbacks that any of these nodes reports as a condition."""
+    return {
+        PowerDomainId(one.subject): (
+            one.message.partition(" W: ")[2] or "see `esnode cluster alerts`",
+            one.since_unix_seconds or 0,
+        )
+        for state in states
+        for one in state.conditions
+        if one.kind == ConditionKind.POWER_FALLBACK
+    }
+
+
+def describe_fallback(
+    config: DomainConfig,
+    active: ActiveFallbacks,
+    domain: DomainStatus,
+    compliance: LimitCompliance | None,
+) -> FallbackStatus | None:
+    """Describe a domain's fallback; None if it has none."""
+    if config.fallback is None:
+        return None
+    (watts, feeds), (reason, _) = config.fallback, active.get(config.domain_id, ("", 0))
+    is_judged = reason or watts < config.layout.lowest_budget_watts
+    is_met, cause = judge_limit(watts, config, domain, compliance) if is_judged else (None, "")
+    return {
+        "watts": watts,
+        "feeds": list(feeds),
+        "is_active": bool(reason),
+        "reason": reason,
+        "is_met": is_met,
+        "cause": cause,
+    }

@@ -1,0 +1,162 @@
+"""Adds a fallback to the plan of a budget.
+
+A fallback is signed before its budget, so no node has the higher budget alone. It is removed last.
+"""
+
+from abc import abstractmethod
+from collections.abc import Collection, Sequence
+from dataclasses import dataclass, replace
+from typing import Literal, NamedTuple, TypeVar
+
+from cluster.rack.domain_ids import domain_argument, is_rack_domain
+from cluster.rack.ledger._fallback import Fallback, encode_fallback
+from cluster.rack.ledger.layout import Layout
+from cluster.rack.ledger.nesting import rack_of_slot
+from cluster.rack.units import PowerDomainId
+from esnode.inputs.errors import BadValue, shortened_list
+from esnode.power.admin._fallback import check_floors, check_meters, fallback_notes, read_fallback
+from esnode.power.admin.errors import PowerCommandError
+from esnode.readings._features import Feature, lacks
+from esnode.readings.schemas._fallback import FeedMeter
+from esnode.sdk._context import PowerContext, read_first_power
+from esnode.sdk._errors import InvalidRequest
+from esnode.sdk._plan import Plan, Run
+from esnode.sdk._rollout import FallbackGoal
+from esnode.sdk._session import Session
+
+
+class FallbackStep(NamedTuple):
+    """A domain's fallback before and after a plan."""
+
+    domain_id: PowerDomainId
+    before: Fallback | None
+    after: Fallback | None
+    notes: Sequence[str] = ()
+
+    def __str__(self) -> str:
+        if self.after is None:
+            return f"remove the fallback of {self.domain_id}"
+        if self.after == self.before:
+            return f"keep the fallback of {self.domain_id} at {self.after}"
+        return f"set the fallback of {self.domain_id} to {self.after}"
+
+
+@dataclass(frozen=True, kw_only=True, eq=False, repr=False)
+class PlanWithFallback(Plan):
+    """A plan for a budget, which may also change the domain's fallback."""
+
+    context: PowerContext
+    fallback: FallbackStep | None = None
+
+    @abstractmethod
+    def _domain(self) -> tuple[PowerDomainId, Layout]:
+        """Return the domain, and the slots that it will have."""
+
+    @abstractmethod
+    def _execute_budget(self, run: Run) -> bool:
+        """Carry out the other steps; return whether their effect was observed."""
+
+    def _execute(self, run: Run) -> bool:
+        step = self.fallback
+        if step is None or step.before == step.after:
+            return self._execute_budget(run)
+        statement, is_only = encode_fallback(step.domain_id, step.after), len(self.steps) == 1
+        if step.after is None:
+            holds = self._execute_budget(run)
+            run.append("fallback", statement, is_last=is_only)
+            return holds
+        run.append("fallback", statement, is_last=is_only)
+        holds = self._execute_budget(run)
+        run.wait_for(
+            FallbackGoal(step.domain_id, step.after.watts),
+            failure="the fallback is signed, but not confirmed ({}); see `esnode power status "
+            f"{domain_argument(step.domain_id)}`",
+        )
+        return holds
+
+
+_Plan = TypeVar("_Plan", bound=PlanWithFallback)
+
+
+def with_fallback(
+    session: Session,
+    plan: _Plan,
+    watts: int | Literal["none"] | None,
+    feeds: str | Sequence[str],
+    *,
+    limit_watts: int,
+    keep_cut: bool,
+) -> _Plan:
+    """Add a fallback to a plan whose caps may total `limit_watts`. None keeps the present one."""
+    try:
+        wanted = read_fallback(None if watts == "none" else watts, feeds, limit_watts)
+    except BadValue as error:
+        raise InvalidRequest(str(error)) from None
+    (domain_id, layout), context = plan._domain(), plan.context
+    config = context.all_domain_configs.get(domain_id)
+    before = config.fallback if config else None
+    after = before if watts is None else wanted
+    if keep_cut and after and (kept := not_raised(after, before)) != after:
+        session.note(f"the fallback of {domain_id} is not raised automatically above {kept}")
+        after = kept
+    if after is None:
+        notes = [f"nothing then lowers {domain_id} from {limit_watts:,} W when a feed is lost"]
+    elif after == before:  # reads no other node, so that it cannot delay a cut
+        notes = list(fallback_notes(after, limit_watts, {}))
+    else:
+        check_floors(after, layout)
+        racks = _racks(context, domain_id, layout)
+        notes = check_feeds(session, context, domain_id, racks, after, limit_watts)
+    if not (before or after):
+        return plan
+    step = FallbackStep(domain_id, before, after, notes)
+    own = () if before == after else (str(step),)
+    steps = (*own, *plan.steps) if after else (*plan.steps, *own)
+    return replace(plan, fallback=step, steps=steps, warnings=(*plan.warnings, *notes))
+
+
+def not_raised(wanted: Fallback, present: Fallback | None) -> Fallback:
+    """Return the fallback for automation, which never raises one."""
+    return wanted._replace(watts=min(wanted.watts, (present or wanted).watts))
+
+
+def _racks(context: PowerContext, domain_id: PowerDomainId, layout: Layout) -> set[str]:
+    if is_rack_domain(domain_id):
+        return {domain_argument(domain_id)}
+    racks = {node.node_id: node.rack for node in context.machines}
+    named = (
+        rack_of_slot(one.name) or (one.node_id and racks.get(one.node_id)) for one in layout.slots
+    )
+    return {str(rack) for rack in named if rack}
+
+
+def check_feeds(
+    session: Session,
+    context: PowerContext,
+    domain_id: PowerDomainId,
+    racks: Collection[str],
+    fallback: Fallback,
+    limit_watts: int,
+) -> list[str]:
+    """Return the warnings for a new fallback, or raise `PowerCommandError`."""
+    older = [node for node in context.machines if lacks(Feature.FALLBACKS, node.version)]
+    if asked := [node.name for node in older if node.is_asked]:
+        raise PowerCommandError(
+            f"{asked[0]} is too old for a fallback; run this command on an upgraded node"
+        )
+    role = "rack" if is_rack_domain(domain_id) else "domain"
+    meters = dict[str, FeedMeter]()
+    for rack in sorted(racks):
+        nodes = (one for one in context.machines if one.rack == rack and one not in older)
+        found = read_first_power(session.endpoint, nodes).get("feed_meters", {}).get(role, {})
+        for name, meter in found.items():
+            meter["reader_count"] += meters[name]["reader_count"] if name in meters else 0
+            meters[name] = meter
+    check_meters(fallback, meters, role)
+    notes = list(fallback_notes(fallback, limit_watts, meters))
+    if names := [node.name for node in older if node.rack in racks and node.is_reporting]:
+        notes.append(
+            f"upgrade {shortened_list(names)}: an older agent ignores the fallback, so its peers "
+            "cut deeper, and fall back in advance if they could not cover for it"
+        )
+    return notes

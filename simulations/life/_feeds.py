@@ -1,0 +1,91 @@
+"""A rack's two feeds, with PDUs that are noisy, coarse and late, and that lose polls."""
+
+import random
+from collections.abc import Callable
+from functools import cache
+from math import inf
+from types import SimpleNamespace
+
+import trio
+
+from esnode.drivers.meters.base import MeterError
+from esnode.drivers.meters.spec import MeterSpec
+from esnode.drivers.simulated.physics import chassis_power_watts
+from esnode.readings.meters import Point
+from simulations.life.cluster import Cluster
+from simulations.life.sandbox import patch
+
+NAMES = ("pdu-a", "pdu-b")
+LOSS_RATIO, TIMEOUT_SECONDS = 0.01, 2.0
+_PARTS = dict(zip(NAMES, (0.45, 0.55), strict=True))
+_NOISE_RATIO, _STEP_WATTS = 0.005, 10
+
+
+class Feeds:
+    """The feeds of one power domain."""
+
+    def __init__(self, draw_watts: Callable[[], float], rng: random.Random) -> None:
+        self.states = dict.fromkeys(NAMES, "ok")
+        """Otherwise lost: with a meter that reads zero (`lost`), or is `silent` or `stuck`."""
+        self._draw_watts, self._rng = draw_watts, rng
+        self._shown = dict.fromkeys(NAMES, (-inf, 0.0))
+        self._phases = {name: rng.random() for name in NAMES}
+
+    def read(self, name: str, now: float) -> float | None:
+        """Return what a PDU shows, which it refreshes once a second; None for a timeout."""
+        state, second = self.states[name], int(now + self._phases[name])
+        if state == "silent" or self._rng.random() < LOSS_RATIO:
+            return None
+        if state != "stuck" and second > self._shown[name][0]:
+            working = sum(_PARTS[one] for one in NAMES if self.states[one] == "ok")
+            watts = self._draw_watts() * _PARTS[name] / working if state == "ok" else 0.0
+            steps = round(watts * self._rng.gauss(1, _NOISE_RATIO) / _STEP_WATTS)
+            self._shown[name] = second, steps * _STEP_WATTS
+        return self._shown[name][1]
+
+
+def wire(life: Cluster, domain: str) -> Feeds:
+    """Give a rack, or a domain above racks, its feeds, and reload its agents with the meters."""
+    wired, servers = _install(life), life.rack(domain)
+    host = f"{domain.replace(':', '-')}.invalid"
+
+    def draw_watts() -> float:
+        powered = (one for one in life.rack(domain) if one.is_powered)
+        return sum(chassis_power_watts(one.hardware.machine) for one in powered)
+
+    tables = [
+        {
+            "id": name, "protocol": "snmp", "target": f"{name}.{host}", "preset": "apc",
+            "role": "domain" if ":" in domain else "rack", "interval": "1s",
+        }
+        for name in NAMES
+    ]  # fmt: skip
+    for server in (one for one in servers if not one.meter_tables):
+        server.meter_tables = tables
+        if server.agent:
+            server.agent.power.deps.meters.configure(tables)
+    return wired.setdefault(host, Feeds(draw_watts, random.Random(f"{life.seed}/{domain}")))
+
+
+@cache
+def _install(life: Cluster) -> dict[str, Feeds]:
+    """Replace the protocol clients. Returns the feeds by the domain part of their host names."""
+    wired: dict[str, Feeds] = {}
+
+    def read(spec: MeterSpec) -> list[Point]:
+        if (watts := wired[spec.host.partition(".")[2]].read(spec.id, life.now)) is None:
+            raise TimeoutError
+        return [Point(name="total", value=watts)]
+
+    async def in_thread(poll: Callable[[], object]) -> object:
+        result = poll()
+        await trio.sleep(TIMEOUT_SECONDS if isinstance(result, MeterError) else 0.02)
+        return result
+
+    def make_client(spec: MeterSpec) -> SimpleNamespace:
+        return SimpleNamespace(read=lambda: read(spec), close=lambda: None)
+
+    patch("esnode.drivers.meters.meter:make_client", make_client)
+    patch("esnode.drivers.meters.meter:_in_thread", in_thread)
+    patch("esnode.drivers.meters.meter:NetworkMeter._close", lambda meter: None)
+    return wired
