@@ -6,6 +6,7 @@ from typing import Any
 
 import pytest
 import trio
+from structlog.testing import capture_logs
 
 from cluster.base.durable import StorageError
 from esnode.power.gate import PowerGate
@@ -292,7 +293,7 @@ async def test_exception_in_a_job_runner_ends_neither_agent_nor_runner(
             return super().look(job)
 
     jobs = Faulty()
-    with trio.fail_after(10):
+    with trio.fail_after(10), capture_logs():  # rendering a traceback takes seconds
         async with trio.open_nursery() as nursery:
             nursery.start_soon(tender(journal, jobs).run, GIVEN)
             await until(lambda: not faults)
@@ -317,7 +318,7 @@ async def test_a_fault_after_a_job_was_queued_again_does_not_end_it(
                 raise RuntimeError("can't start new thread")
 
     jobs = Faulty()
-    with trio.fail_after(10):
+    with trio.fail_after(10), capture_logs():  # rendering a traceback takes seconds
         async with trio.open_nursery() as nursery:
             one = tender(journal, jobs)
             nursery.start_soon(one.run, GIVEN)
