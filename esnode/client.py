@@ -13,6 +13,7 @@ from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
 from pathlib import Path
 from typing import Any, cast
+from urllib.parse import quote
 
 import httpx
 
@@ -30,6 +31,9 @@ FORWARD_PATH = "/v1/control/jobs/forward"
 FORWARD_SECONDS = 65.0
 STREAM_SILENT_SECONDS = 40.0
 """Agents send a keep-alive at least every 15 s."""
+_WAIT_SECONDS_MAX = 300
+_EXTENDED_FROM_SECONDS = 3.0
+"""A caller with a shorter timeout, such as shell completion, cannot wait."""
 _SOCKET_PATH_BYTES_MAX = 107
 """Source: unix(7), sun_path of 108 bytes with the NUL at its end."""
 _LINE_CHARACTERS_MAX = 400
@@ -166,6 +170,12 @@ def request_document(
     return _read_document(door, response, schema)
 
 
+def _problems_path(*names: str) -> str:
+    """Return the path of a cluster status that may omit the nodes of healthy racks not named."""
+    named = f"&with={quote(','.join(names), errors='replace')}" if names else ""
+    return f"/v1/cluster?nodes=problems{named}"
+
+
 def follow(door: AgentEndpoint, path: str, *, last_event_id: str = "") -> Iterator[ServerSentEvent]:
     """Yield server-sent events until the stream ends.
 
@@ -217,8 +227,18 @@ def _send(
     if order is not None:
         content = json.dumps(order)  # ASCII-escaped: arguments may not be valid UTF-8
         headers = {"Content-Type": "application/json", **(headers or {})}
-    with _client(endpoint, lambda: ends_at - monotonic_seconds()) as client:
-        return client.request(method, endpoint.base_url + path, headers=headers, content=content)
+    with (
+        _client(endpoint, lambda: ends_at - monotonic_seconds()) as client,
+        client.stream(
+            method, endpoint.base_url + path, headers=headers, content=content
+        ) as response,
+    ):
+        # The agent of a large cluster says at once how long reading its racks may take.
+        wait = response.headers.get("Esnode-Wait-Seconds", "")[:6]
+        if wait.isdecimal() and timeout_seconds >= _EXTENDED_FROM_SECONDS:
+            ends_at += min(int(wait), _WAIT_SECONDS_MAX)
+        response.read()
+        return response
 
 
 def _client(endpoint: AgentEndpoint, remaining_seconds: Callable[[], float]) -> httpx.Client:

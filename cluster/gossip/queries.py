@@ -1,5 +1,6 @@
 """Read-only gossip queries. Prefer partial views: a full view can take milliseconds."""
 
+from collections.abc import Container
 from dataclasses import fields
 
 from cluster.base.ids import NodeId, RackId
@@ -81,6 +82,12 @@ class GossipQueries:
         """Return the local rack's members in any status, sorted by ID."""
         in_order = sorted(self._members.rack_members(), key=lambda member: member.node_id)
         return tuple(view_member(member, self._settings, now) for member in in_order)
+
+    def members_in(self, racks: Container[RackId], now: float) -> tuple[MemberView, ...]:
+        """Return the members of `view` that are in these racks."""
+        members = (*self._members, *self._merger.absent(now))
+        inside = (member for member in members if member.identity.rack in racks)
+        return view_members(inside, self._settings, now)
 
     @property
     def members(self) -> MemberList:

@@ -4,6 +4,7 @@ from dataclasses import field
 
 from cluster.base.ids import RackId
 from cluster.base.structs import dataclass
+from cluster.rack._all_clear import AllClear
 from cluster.rack.conditions import Condition
 from cluster.rack.meter import MeterReport
 from cluster.rack.regulator import BudgetControl
@@ -176,6 +177,7 @@ class RackState:
     temperature_max_celsius: float | None = None
     versions: tuple[tuple[str, int], ...] = ()
     jobs: JobCounts = field(default_factory=JobCounts)
+    all_clear: AllClear = field(default_factory=AllClear)
 
 
 def count_of(counts: tuple[tuple[str, int], ...], name: str) -> int:

@@ -17,6 +17,7 @@ from cluster.base.fields import (
 )
 from cluster.base.ids import parse_rack
 from cluster.base.structs import replace
+from cluster.rack._all_clear import AllClear, ClearDomain
 from cluster.rack.condition_wire import decode_conditions, encode_conditions
 from cluster.rack.ledger.commands import read_domain_id
 from cluster.rack.ledger.row_wire import decode_row, encode_row
@@ -43,6 +44,7 @@ _FORMAT = 1
 _TENTHS = 10
 _THOUSANDTHS = 1000
 _NUMBER_MAX = 2**53
+_CLEAR_DOMAINS_MAX = 6
 _COUNTS_MAX = 16
 _ROWS_MAX = 8
 _CHANGES_MAX = 8
@@ -173,6 +175,13 @@ def encode_rack_state(state: RackState) -> bytes:
         state.jobs.running,
         _encode_waiting(state.jobs),
         _scale(state.power.peak_watts, _TENTHS),
+        state.all_clear.is_quiet,
+        state.all_clear.is_frozen,
+        tuple(
+            _encode_clear_domain(one)
+            for one in state.all_clear.domains[:_CLEAR_DOMAINS_MAX]
+            if one.domain_id == _cut(one.domain_id)
+        ),
     )
     return encode_document((*fields, *_trim_defaults(later)))
 
@@ -201,7 +210,36 @@ def decode_rack_state(data: bytes) -> RackState:
         grade=grade,
         peak_watts=fields.scaled_or_none(_TENTHS),
     )
-    return replace(state, power=power, jobs=jobs)
+    try:
+        all_clear = AllClear(
+            is_quiet=fields.truth(),
+            is_frozen=fields.truth(),
+            domains=fields.array(_decode_clear_domain, _CLEAR_DOMAINS_MAX),
+        )
+    except Malformed:
+        all_clear = AllClear()
+    return replace(state, power=power, jobs=jobs, all_clear=all_clear)
+
+
+def _encode_clear_domain(one: ClearDomain) -> Value:
+    watts = (_scale(each, 1) for each in (one.limit_watts, one.draw_watts, one.caps_watts))
+    return (one.domain_id, one.sequence, one.grade, *watts, one.is_draw_complete, one.is_binding)
+
+
+def _decode_clear_domain(value: Value) -> ClearDomain:
+    if not isinstance(value, tuple):
+        raise Malformed("summary has an invalid domain")
+    fields = _Fields(value)
+    return ClearDomain(
+        domain_id=fields.text(),
+        sequence=fields.count() or 0,
+        grade=fields.text(),
+        limit_watts=fields.count(),
+        draw_watts=fields.count(),
+        caps_watts=fields.count(),
+        is_draw_complete=fields.truth(),
+        is_binding=fields.truth(),
+    )
 
 
 class _Fields:

@@ -2,10 +2,12 @@
 
 import base64
 from collections.abc import AsyncGenerator
+from functools import partial
 
 from cluster.identity._log_history import log_position
 from cluster.identity.operator_log import merge_records
 from cluster.identity.operator_records import SignedRecord
+from esnode.api._large_documents import SharedDocument
 from esnode.api.event_feed import feed_options, follow_feed
 from esnode.api.responses import error_response, json_response
 from esnode.api.web import App, Request, Response, event_stream
@@ -18,21 +20,30 @@ from esnode.runtime.documents import Document
 
 EVENTS_SCHEMA = "esnode.cluster_events/1"
 LOG_SCHEMA = "esnode.operator_log/1"
+_NAMED_MAX = 64
+"""A request that names more racks and nodes gets all."""
 KEEP_ALIVE_SECONDS = 15.0
 """Proxies close a silent stream after 30 to 60 s."""
 
 
 def add_cluster_routes(app: App, peering: ClusterService, view: ClusterView) -> None:
     """Add the cluster, rack, event and operator log routes."""
+    whole, brief, targets = (SharedDocument(peering) for _ in range(3))
 
     @app.get("/v1/cluster")
     async def cluster(request: Request) -> Response:
         is_all = request.query_params.get("view") == "all"
-        return json_response(await view.document(is_everybody_asked=is_all))
+        detailed = None
+        if request.query_params.get("nodes") == "problems":
+            detailed = frozenset(fold_name(request.query_params.get("with") or "").split(","))
+            if len(detailed) > _NAMED_MAX:
+                detailed = None
+        build = partial(view.document, is_everybody_asked=is_all, detailed=detailed)
+        return await (whole if detailed is None else brief).respond((is_all, detailed), build)
 
     @app.get("/v1/sd/prometheus")
     async def scrape_targets(request: Request) -> Response:
-        return json_response(await view.scrape_targets())
+        return await targets.respond(None, view.scrape_targets)
 
     @app.get("/v1/racks/{rack}")
     async def one_rack(request: Request) -> Response:

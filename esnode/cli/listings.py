@@ -32,6 +32,7 @@ from esnode.display.filter import parse_filter, parse_order
 from esnode.display.gpus import CLUSTER_GPU_COLUMNS, missing_gpus
 from esnode.display.jobs import job_state, missing_jobs
 from esnode.display.table import TableStyle, lay_out, with_left_out
+from esnode.inputs._ranges import expand_names
 
 if TYPE_CHECKING:
     from esnode.client import AgentEndpoint
@@ -290,7 +291,7 @@ def gpus(
             condition=parse_filter(expression, CLUSTER_GPU_COLUMNS) if expression else None,
             order=parse_order(sort, CLUSTER_GPU_COLUMNS) if sort else None,
         )
-    names = nodes if node is None else (node, *nodes)
+    names = tuple(expand_names(nodes if node is None else (node, *nodes)))
     endpoint = query_endpoint(ctx)
 
     def read() -> dict[str, Any]:

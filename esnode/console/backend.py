@@ -15,9 +15,9 @@ from functools import partial
 from pathlib import Path
 from urllib.parse import quote
 
-from esnode.client import AgentEndpoint, AgentRefused, request_document
+from esnode.client import AgentEndpoint, AgentRefused, _problems_path, request_document
 from esnode.connection.sharing import shared_connection
-from esnode.console.store import JOB_LOG, MACHINE, STATUS, Document, Query
+from esnode.console.store import CLUSTER, JOB_LOG, MACHINE, STATUS, Document, Query
 from esnode.overview.deadline import in_thread
 from esnode.runtime.clock import unix_seconds
 
@@ -60,6 +60,8 @@ class Backend:
     options: Sequence[str] = ()
     """Options that select the same agent and operator key in commands."""
     config_file: Path | None = None
+    opened: Sequence[str] = field(default=(), init=False)
+    """The racks and nodes that the cluster status must list, even if they are healthy."""
     _endpoint: AgentEndpoint | None = None
     _logs: dict[str, _LogFollower] = field(default_factory=dict)
     _logs_lock: threading.Lock = field(default_factory=threading.Lock)
@@ -85,6 +87,8 @@ class Backend:
     def _request(self, query: Query) -> Document:
         timeout = STATUS_SECONDS if query == STATUS else QUERY_SECONDS
         request = partial(request_document, schema=query.schema, timeout_seconds=timeout)
+        if query == CLUSTER:
+            query = query._replace(path=_problems_path(*self.opened))
         if query.window_seconds:
             start_ms = int(1000 * (unix_seconds() - query.window_seconds))
             query = query._replace(path=f"{query.path}&from={start_ms}")

@@ -4,6 +4,7 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Any
 
 from cluster.rack.domain_ids import is_rack_domain, rack_domain_id
+from esnode.display._folding import TROUBLED_MAX, names_line
 from esnode.display.cluster_text import cell_text, long_watts, whole_figure
 from esnode.display.text import UNKNOWN, table
 from esnode.inputs.errors import BadValue, shortened
@@ -83,6 +84,28 @@ def is_in_trouble(row: SiteRow) -> bool:
         return True
     bound = row["peak_watts"] or row["budget_watts"]
     return row["grade"] == "C" or (bound is not None and (row["draw_watts"] or 0) > bound)
+
+
+def _fold_tree(rows: Sequence[SiteRow], rows_max: int) -> tuple[list[SiteRow], list[str]]:
+    """Return the top levels that fit and the first problems, and lines that name the rest."""
+    if len(rows) <= rows_max:
+        return list(rows), []
+    hidden_depth = sorted(row["depth"] for row in rows)[rows_max]
+    troubled = sorted(filter(is_in_trouble, rows), key=lambda row: bool(row.get("is_shadow")))
+    first = {row["id"] for row in troubled[:TROUBLED_MAX]}
+    shown: list[SiteRow] = []
+    hidden: dict[str, list[str]] = {"More with problems": []}
+    for row in reversed(rows):
+        is_parent = bool(shown) and row["depth"] < shown[-1]["depth"]
+        if row["depth"] < hidden_depth or row["id"] in first or is_parent:
+            shown.append(row)
+            continue
+        label = f"Grade {cell_text(row['grade'])}" if row["grade"] else "No budget"
+        label += ", limited" * bool(row["limit_watts"]) + ", cut" * bool(row.get("cut_from_watts"))
+        label += ", holding nodes back" * row["is_binding"]
+        label = "More with problems" if is_in_trouble(row) else label
+        hidden.setdefault(label, []).append(name_in_file(row["id"]))
+    return shown[::-1], [names_line(label, names[::-1]) for label, names in hidden.items() if names]
 
 
 def render_tree(rows: Sequence[SiteRow]) -> str:

@@ -2,6 +2,7 @@
 
 from collections.abc import Iterable, Iterator
 
+from cluster.base.structs import replace
 from cluster.gossip.view import MemberView
 from cluster.node.host import ClusterHost
 from cluster.node.member_state import state_of
@@ -12,11 +13,21 @@ from cluster.rack.summary import ObservedNode, summarise
 from cluster.rack.wire import encode_node_state
 from cluster.transport.addresses import is_ip
 from cluster.transport.resolver import is_loopback
+from esnode.federation._all_clear import all_clear_of
 from esnode.federation.status_warnings import KEY_CONTESTED
+from esnode.readings.schemas.power import DomainStatus
 
 
-def own_summary(host: ClusterHost, own_state: NodeState, power: RackBudgetSummary) -> RackState:
-    """Build the summary that this rack's speaker gossips to other racks."""
+def own_summary(
+    host: ClusterHost,
+    own_state: NodeState,
+    power: RackBudgetSummary,
+    domains: Iterable[DomainStatus] | None = None,
+) -> RackState:
+    """Build the summary that this rack's speaker gossips to other racks.
+
+    With the `domains` of this node, the summary has an all-clear.
+    """
     rack = host.keys.identity.rack
     rack_peers = (
         ObservedNode(
@@ -27,7 +38,9 @@ def own_summary(host: ClusterHost, own_state: NodeState, power: RackBudgetSummar
         for member in host.rack_peers()
     )
     own = ObservedNode(status="alive", state=own_state, age_seconds=0.0)
-    return summarise(rack, [own, *rack_peers], power=power)
+    nodes = [own, *rack_peers]
+    summary = summarise(rack, nodes, power=power)
+    return summary if domains is None else replace(summary, all_clear=all_clear_of(nodes, domains))
 
 
 def rack_reports(host: ClusterHost, own_state: NodeState | None) -> Iterable[bytes]:

@@ -28,7 +28,7 @@ from cluster.membership.peer import Effect
 from cluster.node import lifecycle
 from cluster.node.host import ClusterHost, HostSettings, MemberRpcHandler
 from cluster.node.lifecycle import EnrolmentRefused, enrol_node, has_left, is_node
-from cluster.rack._summary_pace import CHECK_SECONDS, SummaryPace
+from cluster.rack._summary_pace import CHECK_SECONDS, SummaryPace, is_paced
 from cluster.rack.conditions import ConditionKind
 from cluster.rack.migration.messages import printable
 from cluster.rack.model import NodeState, RackBudgetSummary
@@ -45,7 +45,9 @@ from esnode.federation.reports import own_summary, rack_reports, view_reports
 from esnode.federation.submission_checks import check_submission
 from esnode.inputs.names import fold_name
 from esnode.power.controller import PowerController
-from esnode.power.view import rack_power_of
+from esnode.power.report._fixed_racks import all_fixed_racks
+from esnode.power.report.status_rack import describe_domain
+from esnode.power.view import power_status_of, rack_power_of
 from esnode.runtime.clock import boottime_seconds, unix_seconds
 
 log = structlog.get_logger("esnode.cluster")
@@ -295,9 +297,13 @@ class ClusterService:
         summary = None
         if host.now >= self._summary_due_seconds and host.standing().is_speaker:
             self._summary_due_seconds = host.now + SUMMARY_SECONDS
-            rack = own_summary(host, state, self.rack_power)
-            racks_count = host.peer.gossip.queries.members.racks_count
-            if self._summary_pace.take_turn(rack, racks_count, host.now):
+            racks_count, domains = host.peer.gossip.queries.members.racks_count, None
+            if is_paced(racks_count) and self._power is not None:
+                status = power_status_of(self._power)
+                domains = [describe_domain(status, key) for key in status.charters]
+            rack = own_summary(host, state, self.rack_power, domains)
+            is_fixed = rack.rack in all_fixed_racks(host.peer.roster.log)
+            if self._summary_pace.take_turn(rack, racks_count, host.now) or is_fixed:
                 summary = encode_rack_state(rack)
         if self._is_stopping:
             state = replace(state, flags=(ConditionKind.AGENT_STOPPED.value, *state.flags))

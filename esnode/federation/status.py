@@ -4,6 +4,7 @@ import itertools
 from collections import Counter
 from collections.abc import Mapping, Sequence
 from dataclasses import field
+from functools import partial
 
 from cluster._compat import FieldAlias
 from cluster.base.ids import NodeId, RackId
@@ -11,7 +12,7 @@ from cluster.base.structs import dataclass, replace
 from cluster.identity.chains import NodeIdentity
 from cluster.membership.peer import PeerView
 from cluster.rack.declarations import Declaration
-from cluster.rack.domain_ids import rack_domain_id
+from cluster.rack.domain_ids import domain_argument, is_rack_domain, rack_domain_id
 from cluster.rack.model import JobCounts, NodeState, RackBudgetSummary, RackState, Total
 from cluster.rack.summary import add_jobs
 from cluster.rack.units import PowerDomainId
@@ -40,9 +41,10 @@ from esnode.federation.status_rows import (
 from esnode.federation.status_warnings import ClusterFaults, find_warnings
 from esnode.power.report.headroom import unclaimed_watts
 from esnode.power.report.status import BudgetConsumers
-from esnode.readings.schemas.cluster import ClusterStatus, ClusterWarning
+from esnode.readings.schemas.cluster import ClusterStatus, ClusterWarning, DomainSummary
 from esnode.readings.schemas.power import DomainStatus
 from esnode.readings.totals import sum_if_complete
+from esnode.runtime._steps import Steps, at_once, mapped
 from esnode.runtime.documents import Document
 from esnode.runtime.times import utc_text
 
@@ -89,6 +91,12 @@ class ClusterSnapshot:
     divided: dict[PowerDomainId, Declaration] = field(repr=False, default_factory=dict)
     cuts: Mapping[PowerDomainId, int] = field(repr=False, default_factory=dict)
     """The earlier budget of each domain that was lowered outside the site file."""
+    unread_racks: frozenset[RackId] = field(repr=False, default=frozenset())
+    """The racks that were not asked. Their nodes are counted, but not listed."""
+    summarized: Mapping[PowerDomainId, DomainSummary] = field(repr=False, default_factory=dict)
+    """The domains of those racks, from their summaries."""
+    unknown_headroom: frozenset[RackId] = field(repr=False, default=frozenset())
+    """The racks that share a domain with an unread rack."""
     reported = FieldAlias[Mapping[NodeId, ReportedNodeState]]("told")
 
 
@@ -126,21 +134,41 @@ def describe_cluster(
     known: ClusterSnapshot, views: Sequence[RemoteView] | None = None
 ) -> ClusterStatus:
     """Build the cluster status document, including other members' `views` if given."""
-    rows = node_rows(known)
-    racks = rack_rows(known, rows)
+    return at_once(_cluster_steps(known, views))
+
+
+def _cluster_steps(
+    known: ClusterSnapshot, views: Sequence[RemoteView] | None
+) -> Steps[ClusterStatus]:
+    rows = yield from _node_row_steps(known)
+    racks = yield from _rack_row_steps(known, rows)
+    listed = (row for row in rows if row.rack not in known.unread_racks)
+    nodes = yield from mapped(
+        partial(describe_node, now_unix_seconds=known.now_unix_seconds), listed
+    )
     summaries = {
         str(rack): domain_summary(one, known.cuts) for rack, one in known.rack_domains.items()
     }
     above = [domain_summary(one, known.cuts) for one in known.domains]
+    for key, one in known.summarized.items():
+        if is_rack_domain(key):
+            summaries[domain_argument(key)] = one
+        else:
+            above.append(one)
+    above.sort(key=lambda one: one["id"])
+    yield
     divided = divided_summaries(known.divided, [*above, *summaries.values()])
     warnings = find_warnings(
         rows, racks, known.troubles, own=known.own, domains=known.domains, divided=divided
     )
+    yield
     power = _sum_power([rack.state.power for rack in racks])
     unclaimed = sum_if_complete([rack.unclaimed_watts for rack in racks])
     budgets = {str(rack.rack): rack.state.power.budget_watts for rack in racks}
-    if (binding := binding_budget_watts(budgets, known.domains)) is not None:
-        stranded = max(domain["stranded_watts"] or 0 for domain in known.domains)
+    if (binding := binding_budget_watts(budgets, above)) is not None:
+        stranded = power.stranded_watts
+        if len(above) == len(known.domains):
+            stranded = max(domain["stranded_watts"] or 0 for domain in known.domains)
         power = replace(power, budget_watts=binding, stranded_watts=stranded)
         unclaimed = None  # racks of one domain would each count the same watts
     counts = tuple(sorted(Counter(row.status for row in rows).items()))
@@ -176,8 +204,8 @@ def describe_cluster(
             ),
             "jobs": describe_jobs(add_jobs([rack.state.jobs for rack in racks])),
         },
-        "racks": [describe_rack(row) for row in racks],
-        "nodes": [describe_node(row, now_unix_seconds=known.now_unix_seconds) for row in rows],
+        "racks": (yield from mapped(describe_rack, racks)),
+        "nodes": nodes,
         "waiting": [
             {
                 "id": identity.node_id.hex(),
@@ -193,6 +221,8 @@ def describe_cluster(
         rack["domain"] = summaries[rack["id"]]
     for rack in document["racks"]:
         rack["is_governed"] = rack["id"] in known.slots
+    if known.unread_racks:
+        document["summarized_racks"] = sorted(known.unread_racks)
     if divided or above:
         document["domains"] = [*divided, *above]
     if views is not None:
@@ -203,11 +233,14 @@ def describe_cluster(
 
 def describe_one_rack(known: ClusterSnapshot, rack: RackId) -> Document | None:
     """Build one rack's status document; None if the rack is unknown."""
-    rows = node_rows(known)
-    racks = {row.rack: row for row in rack_rows(known, rows)}
-    if rack not in racks:
+    return at_once(_rack_steps(known, rack))
+
+
+def _rack_steps(known: ClusterSnapshot, rack: RackId) -> Steps[Document | None]:
+    rows = yield from _node_row_steps(known)
+    if not (inside := [row for row in rows if row.rack == rack]):
         return None
-    inside = [row for row in rows if row.rack == rack]
+    racks = {row.rack: row for row in rack_rows(known, inside)}
     ids = {row.node_id.hex() for row in inside}
     warnings = find_warnings(rows, list(racks.values()), known.troubles, own=known.own)
     names = {row.name for row in inside} | {rack}
@@ -237,6 +270,10 @@ def cluster_state(
 
 def node_rows(known: ClusterSnapshot) -> list[NodeRow]:
     """Return a row for every node, including this one, sorted by rack and name."""
+    return at_once(_node_row_steps(known))
+
+
+def _node_row_steps(known: ClusterSnapshot) -> Steps[list[NodeRow]]:
     gossip = known.view.gossip
     names = {member.node_id: str(member.name) for member in gossip.members}
     names[known.own.node_id] = known.own.name
@@ -257,7 +294,9 @@ def node_rows(known: ClusterSnapshot) -> list[NodeRow]:
             identity=known.own,
         )
     ]
-    for member in gossip.members:
+    for count, member in enumerate(gossip.members, 1):
+        if count % 512 == 0:
+            yield
         if not member.is_here and (member.name, member.node_id) in known.view.forgotten:
             continue
         reported = known.reported.get(member.node_id)
@@ -281,12 +320,19 @@ def node_rows(known: ClusterSnapshot) -> list[NodeRow]:
 
 def rack_rows(known: ClusterSnapshot, rows: Sequence[NodeRow]) -> list[RackRow]:
     """Return a row for every rack with a known node."""
+    return at_once(_rack_row_steps(known, rows))
+
+
+def _rack_row_steps(known: ClusterSnapshot, rows: Sequence[NodeRow]) -> Steps[list[RackRow]]:
+    present = {row.node_id for row in rows if row.status not in DEPARTED_STATES}
+    forgotten = _forgotten_jobs(known)
     by_rack: dict[RackId, list[NodeRow]] = {}
     for row in rows:
         by_rack.setdefault(row.rack, []).append(row)
     names = {row.node_id: row.name for row in rows}
-    racks = []
-    for rack, inside in sorted(by_rack.items()):
+
+    def rack_row(rack: RackId) -> RackRow:
+        inside = by_rack[rack]
         speaker, summary, age = known.summaries.get(rack, (None, None, None))
         is_own = rack == known.own.rack
         here = [row for row in inside if row.status in LIVE_STATES]
@@ -308,34 +354,32 @@ def rack_rows(known: ClusterSnapshot, rows: Sequence[NodeRow]) -> list[RackRow]:
                 age_seconds=known_rack.age_seconds,
             )
             known_rack = replace(known_rack, state=replace(known_rack.state, power_cap_watts=caps))
-        if held := _forgotten_jobs(known, rack) if known_rack.source != "summary" else []:
+        if known_rack.source != "summary" and (held := forgotten.get(rack)):
             jobs = add_jobs([known_rack.state.jobs, *held])
             known_rack = replace(known_rack, state=replace(known_rack.state, jobs=jobs))
         slots = known.slots.get(rack, BudgetConsumers())
-        # Includes forgotten nodes, which have no row.
-        away = slots.holders - {row.node_id for row in rows if row.status not in DEPARTED_STATES}
-        racks.append(
-            replace(
-                known_rack,
-                away_count=len(away),
-                unmetered_watts=slots.unmetered_watts,
-                unclaimed_watts=usable_watts(rack, _unclaimed_watts(rack, here), known.domains),
-                is_overheating=any(row.is_overheating for row in here),
-            )
+        unclaimed = None if rack in known.unknown_headroom else _unclaimed_watts(rack, here)
+        return replace(
+            known_rack,
+            away_count=len(slots.holders - present),  # includes forgotten nodes, which have no row
+            unmetered_watts=slots.unmetered_watts,
+            unclaimed_watts=usable_watts(rack, unclaimed, known.domains),
+            is_overheating=any(row.is_overheating for row in here),
         )
-    return racks
+
+    return (yield from mapped(rack_row, sorted(by_rack)))
 
 
-def _forgotten_jobs(known: ClusterSnapshot, rack: RackId) -> list[JobCounts]:
+def _forgotten_jobs(known: ClusterSnapshot) -> dict[RackId, list[JobCounts]]:
     """Count the jobs of failed nodes whose name was released; such nodes have no row."""
-    return [
-        JobCounts(held=known.reported[member.node_id].state.jobs.total)
-        for member in known.view.gossip.members
-        if member.rack == rack
-        and str(member.status) == "failed"
-        and (member.name, member.node_id) in known.view.forgotten
-        and member.node_id in known.reported
-    ]
+    jobs: dict[RackId, list[JobCounts]] = {}
+    for one in known.view.gossip.members:
+        is_forgotten = (
+            str(one.status) == "failed" and (one.name, one.node_id) in known.view.forgotten
+        )
+        if is_forgotten and (report := known.reported.get(one.node_id)):
+            jobs.setdefault(one.rack, []).append(JobCounts(held=report.state.jobs.total))
+    return jobs
 
 
 def _unclaimed_watts(rack: RackId, rows: Sequence[NodeRow]) -> int | None:
@@ -382,7 +426,9 @@ def _describe_other(view: RemoteView, names: Mapping[NodeId, str]) -> Document:
 
 def _versions(rows: Sequence[NodeRow], racks: Sequence[RackRow]) -> dict[str, int]:
     """Count nodes by agent version, using rack summaries where node states are missing."""
-    versions = Counter(row.state.agent_version for row in rows if row.state is not None)
+    summarized = {rack.rack for rack in racks if rack.source == "summary"}
+    states = (row.state for row in rows if row.rack not in summarized)
+    versions = Counter(state.agent_version for state in states if state is not None)
     for rack in racks:
         if rack.source == "summary":
             versions.update(dict(rack.state.versions))

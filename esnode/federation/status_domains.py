@@ -92,7 +92,7 @@ def usable_watts(rack: str, own_watts: int | None, domains: Sequence[DomainStatu
 
 
 def binding_budget_watts(
-    racks: Mapping[str, float | None], domains: Sequence[DomainStatus]
+    racks: Mapping[str, float | None], domains: Sequence[DomainStatus | DomainSummary]
 ) -> float | None:
     """Return what the cluster may draw, if its domains allow less than the sum of its racks.
 

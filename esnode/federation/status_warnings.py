@@ -85,7 +85,7 @@ def find_warnings(
         *_condition_warnings(rows, troubles.now_unix_seconds),
         *_name_warnings(rows, troubles),
         *_certificate_warnings(rows, troubles),
-        *_version_warnings(rows),
+        *_version_warnings(rows, racks),
     ]
     order = {"critical": 0, "warning": 1, "info": 2}
     return sorted(warnings, key=lambda warning: order[str(warning["severity"])])
@@ -344,9 +344,12 @@ def _certificate_warnings(
         yield _warning(code, severity, "cluster", text)
 
 
-def _version_warnings(rows: Sequence[NodeRow]) -> Iterator[ClusterWarning]:
+def _version_warnings(
+    rows: Sequence[NodeRow], racks: Sequence[RackRow]
+) -> Iterator[ClusterWarning]:
     """Agents more than one minor version apart are not tested together."""
     versions = dict.fromkeys(row.state.agent_version for row in rows if row.state is not None)
+    versions |= dict.fromkeys(name for rack in racks for name, _ in rack.state.versions)
     known = {parsed: text for text in versions if (parsed := _minor(text)) is not None}
     if not known:
         return

@@ -59,10 +59,10 @@ def _check_rack_is_known(
     host: ClusterHost, command: GenesisCommand, members: list[MemberVersion]
 ) -> None:
     """Refuse a new budget that omits a node only because this agent has just started."""
-    gossip, slotted = host.view().gossip, {slot.node_id for slot in command.slots}
+    slotted = {slot.node_id for slot in command.slots}
     inside = (one for one in members if rack_domain_id(one.identity.rack) == command.domain_id)
     omitted = [one for one in inside if one.identity.node_id not in slotted]
-    if omitted and not gossip.members and not gossip.is_isolated:
+    if omitted and not (gossip := host.view().gossip).members and not gossip.is_isolated:
         raise PeerFault(
             f"this agent has just started and has not heard from {_names(omitted)}, so the budget "
             "would leave part of the rack out; try again in a few seconds"

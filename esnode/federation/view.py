@@ -1,33 +1,44 @@
 """Cluster-wide view: gossip for the local rack, an RPC to one live member of each other rack.
 
-Requests have deadlines, and concurrent callers share the responses. An unresponsive rack is shown
-from its last gossiped summary.
+An unresponsive rack is shown from its last gossiped summary. Documents are built in steps.
 """
 
 import math
 from collections import Counter, deque
-from collections.abc import Mapping, Sequence
-from dataclasses import field
+from collections.abc import Collection, Mapping, Sequence
+from functools import partial
 from typing import Any
 
 import trio
 
 from cluster.base.errors import Malformed
 from cluster.base.ids import NodeId, RackId
-from cluster.base.structs import dataclass, replace
+from cluster.base.structs import replace
 from cluster.gossip.effects import MemberStatus
-from cluster.gossip.view import GossipView, MemberView
+from cluster.gossip.view import MemberView, RackView
+from cluster.identity.limit_records import TemporaryLimit
 from cluster.identity.operator_log import cached_per_log
 from cluster.node.host import ClusterHost
-from cluster.node.member_state import state_of
+from cluster.rack._summary_pace import is_paced
 from cluster.rack.declarations import divided_domains
-from cluster.rack.domain_ids import domain_argument, is_rack_domain
+from cluster.rack.domain_ids import domain_argument, is_rack_domain, rack_domain_id
 from cluster.rack.freeze import active_freezes, freeze_of
-from cluster.rack.ledger.domain_config import domain_configs_of
+from cluster.rack.ledger.domain_config import DomainConfig, domain_configs_of
+from cluster.rack.ledger.nesting import contained_racks, fixed_racks
 from cluster.rack.model import NodeState, RackState
-from cluster.rack.report import RACK, VIEW, NodeReport, decode_report
-from cluster.rack.wire import decode_node_state, decode_rack_state
-from cluster.transport.connection import StreamFailed
+from cluster.rack.report import VIEW
+from cluster.rack.units import PowerDomainId
+from cluster.rack.wire import decode_rack_state
+from esnode.federation._all_clear import cleared
+from esnode.federation._rack_reader import (
+    CACHE_SECONDS,
+    CONCURRENT_REQUESTS_MAX,
+    RackReader,
+    request_reports,
+)
+from esnode.federation._rack_reader import DETAIL_SECONDS as DETAIL_SECONDS
+from esnode.federation._rack_reader import REPORTS_PER_MEMBER as REPORTS_PER_MEMBER
+from esnode.federation._rack_reader import TRIES as TRIES
 from esnode.federation.discovery import ScrapeTargets
 from esnode.federation.freeze_status import describe_freeze
 from esnode.federation.reports import address_line, admission_line
@@ -36,8 +47,8 @@ from esnode.federation.status import (
     ClusterSnapshot,
     RemoteView,
     ReportedNodeState,
-    describe_cluster,
-    describe_one_rack,
+    _cluster_steps,
+    _rack_steps,
     disagreements,
 )
 from esnode.federation.status_warnings import ClusterFaults
@@ -50,32 +61,22 @@ from esnode.power.report.status_remote import (
     describe_remote_rack_power,
 )
 from esnode.readings.schemas.cluster import ClusterStatus
+from esnode.readings.schemas.power import DomainStatus
+from esnode.runtime._steps import Steps, in_turns, mapped
 from esnode.runtime.clock import unix_seconds
 from esnode.runtime.documents import Document
 
-DETAIL_SECONDS = 1.5
-"""Timeout per rack; half the timeout of `cluster status`."""
-CACHE_SECONDS = 1.0
-"""Response cache lifetime."""
 VIEW_EXPIRY_SECONDS = 30.0
 """Cached views older than this are discarded; they are normally refreshed much earlier."""
 REPORTS_PER_SECOND_MAX = 10_000
 """Rate limit for collecting all views, which any client can request and which is quadratic."""
+_Reports = Mapping[RackId, Mapping[NodeId, RemoteNodeReport]]
+_Configs = Mapping[PowerDomainId, DomainConfig]
 _divided_domains = cached_per_log(lambda log: divided_domains(log.records))
-TRIES = 2
-CONCURRENT_REQUESTS_MAX = 16
 VIEW_SECONDS = 1.0
 """Timeout for one member's view."""
 VIEWS_SECONDS = 1.5
 """Timeout for all views. Members that were skipped are queried on the next request."""
-REPORTS_PER_MEMBER = 2
-"""Reports decoded per locally known member: allows for a larger remote view, but bounds work."""
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class _Detail:
-    reports: tuple[NodeReport, ...] = field(repr=False)
-    at_seconds: float
 
 
 class ClusterView:
@@ -83,69 +84,119 @@ class ClusterView:
 
     def __init__(self, peering: ClusterService) -> None:
         self._cluster = peering
-        self._details: dict[RackId, _Detail] = {}
-        self._asked_seconds: dict[RackId, float] = {}
+        self._reader = RackReader()
+        self._scraped_epochs: dict[NodeId, int] = {}
+        """The incarnation of each member whose metrics endpoint is known."""
         self._views: dict[NodeId, tuple[float, RemoteView]] = {}
         """(request time, response) by member."""
         self._views_seconds = -math.inf
         self._targets = ScrapeTargets()
         self._asking = trio.Lock()
-        self._places = trio.CapacityLimiter(CONCURRENT_REQUESTS_MAX)
 
-    async def document(self, *, is_everybody_asked: bool = False) -> ClusterStatus:
-        """Return the cluster status document, or raise `NotInCluster`."""
-        known = await self._know()
+    async def document(
+        self, *, is_everybody_asked: bool = False, detailed: Collection[str] | None = None
+    ) -> ClusterStatus:
+        """Return the cluster status document, or raise `NotInCluster`.
+
+        With `detailed`, a large cluster lists only the nodes of the racks that need attention, and
+        of the racks that `detailed` names, directly or by the start of a node's name or ID.
+        """
+        known = await self._know(detailed)
         views = await self._ask_everybody() if is_everybody_asked else None
-        return describe_cluster(known, views)
+        return await in_turns(_cluster_steps(known, views))
 
     async def scrape_targets(self) -> list[Document]:
         """Return the members as Prometheus target groups, or raise `NotInCluster`."""
-        return self._targets.describe(await self._know())
+        host = self._cluster.running()
+        known = self._snapshot(host)
+        members = known.view.gossip.members
+        racks = _by_rack(members)
+        if is_paced(len(racks)):  # an endpoint changes only when its agent restarts
+            epochs = self._scraped_epochs
+            new = (one for one in members if epochs.get(one.node_id) != one.version.epoch)
+            racks = {one.rack: racks[one.rack] for one in new if one.is_here}
+        states = await self._reader.read(host, racks)
+        for one in members:
+            if (state := states.get(one.node_id)) and (state.age_seconds or 0) <= CACHE_SECONDS:
+                self._scraped_epochs[one.node_id] = one.version.epoch
+        return self._targets.describe(replace(known, told=states))
 
     async def rack_document(self, rack: str) -> Document | None:
         """Return a rack's status; None if the rack is unknown. May raise `NotInCluster`."""
-        return describe_one_rack(await self._know(), RackId(rack))
+        known = await self._know(only=RackId(rack))
+        return await in_turns(_rack_steps(known, RackId(rack)))
 
     async def power_document(self, rack: str) -> Document | None:
         """Return a rack's or other domain's power; None if unknown. May raise `NotInCluster`."""
-        known = await self._know()
-        if domains := [one for one in known.domains if one["currency"].lower() == rack]:
+        host = self._cluster.running()
+        roster = host.peer.roster
+        configs = domain_configs_of(roster.log)
+        above = [key for key in configs if key.lower() == rack and not is_rack_domain(key)]
+        names = {one for key in above for one in _racks_of(host, configs[key])} or {RackId(rack)}
+        racks = _by_rack(host.peer.gossip.queries.members_in(names, host.now))
+        reports = self._reports(host, racks, await self._reader.read(host, racks))
+        limits, now = roster.limit_log.limits, unix_seconds()
+        if above:
+            domains = [_nested(key, names, configs, reports, limits, now) for key in above]
             return {
                 "schema": POWER_SCHEMA, "rack": rack, "is_answered": True, "rack_meter": None,
                 "is_governed": True, "currencies": domains,
             }  # fmt: skip
-        host = self._cluster.running()
-        nodes = _reports_by_rack(known).get(RackId(rack))
-        if nodes is None:
+        if (nodes := reports.get(RackId(rack))) is None:
             return None
-        document = describe_remote_rack_power(
-            RackId(rack),
-            domain_configs_of(host.peer.roster.log),
-            nodes,
-            host.peer.roster.limit_log.limits,
-            unix_seconds(),
-        )
-        freeze = freeze_of(known.troubles.freezes, rack)
+        document = describe_remote_rack_power(RackId(rack), configs, nodes, limits, now)
+        freeze = freeze_of(active_freezes(roster.log), rack)
         return document if freeze is None else {**document, "freeze": describe_freeze(freeze)}
 
-    async def _know(self) -> ClusterSnapshot:
+    async def _know(
+        self, detailed: Collection[str] | None = None, only: RackId | None = None
+    ) -> ClusterSnapshot:
+        """Read all racks or, in a large cluster, those that the arguments require."""
         host = self._cluster.running()
-        await self._ask_racks(host)
-        # The host may have changed during the requests.
-        host = self._cluster.running()
-        view = host.view()
+        known, roster = self._snapshot(host), host.peer.roster
+        configs, limits = domain_configs_of(roster.log), roster.limit_log.limits
+        gossip = known.view.gossip
+        await trio.lowlevel.checkpoint()
+        racks = {known.own.rack: [], **_by_rack(gossip.members)}
+        summaries = await in_turns(mapped(_summary, gossip.racks.items()))
+        known = replace(known, summaries=dict(filter(None, summaries)))
+        found = await in_turns(mapped(partial(_racks_of, host), configs.values()))
+        racks_of = dict(zip(configs, found, strict=True))
+        if is_paced(len(racks)) and only:
+            known = replace(known, unread_racks=frozenset(racks.keys() - {only}))
+        elif is_paced(len(racks)) and detailed is not None:
+            quiet, domains = await in_turns(cleared(known, configs, racks_of, limits))
+            starts = tuple(filter(None, detailed))
+            quiet -= {
+                one.rack
+                for one in gossip.members
+                if one.rack in detailed
+                or one.name.startswith(starts)
+                or one.node_id.hex().startswith(starts)
+            }
+            domains = {key: one for key, one in domains.items() if quiet & racks_of[key]}
+            known = replace(known, unread_racks=frozenset(quiet), summarized=domains)
+        # The racks of a domain trade power, so their caps add up only if they are read together.
+        order = (one for some in sorted(found, key=len, reverse=True) for one in sorted(some))
+        wanted = racks.keys() - known.unread_racks
+        racks = {one: racks[one] for one in (*order, *racks) if one in wanted}
+        known = replace(known, told=await self._reader.read(host, racks))
+        reports = self._reports(host, racks, known.reported)
+        return await in_turns(_with_power(known, configs, racks_of, reports, limits))
+
+    def _snapshot(self, host: ClusterHost) -> ClusterSnapshot:
+        """Return the members and the local faults."""
+        view, now = host.view(), unix_seconds()
         gossip = view.gossip
-        now = unix_seconds()
-        configs = domain_configs_of(host.peer.roster.log)
-        known = ClusterSnapshot(
+        return ClusterSnapshot(
             view=view,
             own=host.keys.identity,
             cluster_name=host.keys.authority.name,
             address=host.address,
             observed_address=host.observed_elsewhere(),
             own_state=self._cluster.own_state or NodeState(agent_version=""),
-            told=self._reported_states(host, gossip),
-            summaries=_summaries(gossip),
+            told={},
+            summaries={},
             troubles=ClusterFaults(
                 shared_names=view.shared_names,
                 alarms=view.alarms,
@@ -166,84 +217,29 @@ class ClusterView:
             ),
             now_unix_seconds=now,
             power=self._cluster.rack_power,
-            slots={
-                RackId(domain_argument(domain_id)): slots_of(config)
-                for domain_id, config in configs.items()
-                if is_rack_domain(domain_id)
-            },
-        )
-        caps_watts, racks, reports = {}, {}, _reports_by_rack(known)
-        limits = host.peer.roster.limit_log.limits
-        for rack, nodes in reports.items():
-            power = describe_remote_rack_power(rack, configs, nodes, limits, now)
-            budgets: Any = power["currencies"]
-            racks.update({rack: budgets[0]} if budgets else {})
-            if budgets and budgets[0]["caps_watts"] is not None:
-                caps_watts[rack] = budgets[0]["caps_watts"]
-        return replace(
-            known,
-            caps_watts=caps_watts,
-            domains=describe_nested_domains(configs, reports, limits, now),
-            rack_domains=racks,
             divided=_divided_domains(host.peer.roster.log),
             cuts=budgets_before_cuts(host.peer.roster.log),
         )
 
-    def _reported_states(
-        self, host: ClusterHost, gossip: GossipView
-    ) -> Mapping[NodeId, ReportedNodeState]:
-        reported: dict[NodeId, ReportedNodeState] = {}
-        for member in gossip.members:
-            state = state_of(member)
-            if state is not None:
-                reported[member.node_id] = ReportedNodeState(
-                    state=state, age_seconds=member.state_age_seconds
-                )
-        racks = {member.node_id: member.rack for member in gossip.members}
-        for rack, detail in self._details.items():
-            passed = host.now - detail.at_seconds
-            for report in detail.reports:
-                state = _read_state(report)
-                # Trust a member's reports only for its own rack.
-                if state is not None and racks.get(report.node_id) == rack:
-                    age = None
-                    if report.state_age_seconds is not None:
-                        age = report.state_age_seconds + passed
-                    reported[report.node_id] = ReportedNodeState(state=state, age_seconds=age)
-        return reported
-
-    async def _ask_racks(self, host: ClusterHost) -> None:
-        async with self._asking:
-            racks: dict[RackId, list[MemberView]] = {}
-            everybody = host.view().gossip.members
-            members_count = len(everybody) + 1
-            for member in everybody:
-                if member.rack != host.keys.identity.rack:
-                    racks.setdefault(member.rack, []).append(member)
-            self._details = {
-                rack: detail for rack, detail in self._details.items() if rack in racks
-            }
-            async with trio.open_nursery() as nursery:
-                for rack, members in racks.items():
-                    # Failures are cached too, so the next caller does not wait again.
-                    if host.now - self._asked_seconds.get(rack, -math.inf) > CACHE_SECONDS:
-                        nursery.start_soon(self._ask_rack, host, rack, members, members_count)
-
-    async def _ask_rack(
-        self, host: ClusterHost, rack: RackId, members: Sequence[MemberView], members_count: int
-    ) -> None:
-        """Ask live members of a rack, the most reliable first, until one answers."""
-        fine = (MemberStatus.ALIVE, MemberStatus.DEGRADED)
-        here = [member for member in members if member.status in fine and member.address]
-        here.sort(key=lambda member: (member.status is not MemberStatus.ALIVE, member.node_id))
-        with trio.move_on_after(DETAIL_SECONDS):
-            async with self._places:
-                for member in here[:TRIES]:
-                    reports = await _request_reports(host, member, RACK, members_count)
-                    if reports is not None:
-                        self._details[rack] = _Detail(reports=reports, at_seconds=host.now)
-                        break
-        self._asked_seconds[rack] = host.now
+    def _reports(
+        self,
+        host: ClusterHost,
+        racks: Mapping[RackId, Sequence[MemberView]],
+        states: Mapping[NodeId, ReportedNodeState],
+    ) -> _Reports:
+        """The latest state of every node that has reported one, by rack."""
+        own, state = host.keys.identity, self._cluster.own_state or NodeState(agent_version="")
+        reports = {
+            own.rack: {own.node_id: RemoteNodeReport(name=own.name, state=state, age_seconds=0.0)}
+        }
+        for rack, members in racks.items():
+            nodes = reports.setdefault(rack, {})
+            for member in members:
+                if (one := states.get(member.node_id)) and one.age_seconds is not None:
+                    nodes[member.node_id] = RemoteNodeReport(
+                        name=member.name, state=one.state, age_seconds=one.age_seconds
+                    )
+        return reports
 
     async def _ask_everybody(self) -> list[RemoteView]:
         """Return each member's view with its age; refreshed less often in large clusters."""
@@ -278,7 +274,7 @@ class ClusterView:
         async def ask_one(member: MemberView) -> None:
             reports = None
             with trio.move_on_after(VIEW_SECONDS):
-                reports = await _request_reports(host, member, VIEW, len(statuses))
+                reports = await request_reports(host, member, VIEW, len(statuses))
             there = {report.node_id: report for report in reports or ()}
             digest = there[member.node_id].view_digest if member.node_id in there else None
             peer_statuses = {node_id: report.status for node_id, report in there.items()}
@@ -308,53 +304,77 @@ class ClusterView:
                     nursery.start_soon(ask_some)
 
 
-def _reports_by_rack(known: ClusterSnapshot) -> dict[RackId, dict[NodeId, RemoteNodeReport]]:
-    """The latest state of every node that has reported one, by rack."""
-    own = RemoteNodeReport(name=known.own.name, state=known.own_state, age_seconds=0.0)
-    racks = {known.own.rack: {known.own.node_id: own}}
-    for member in known.view.gossip.members:
-        nodes = racks.setdefault(member.rack, {})
-        reported = known.reported.get(member.node_id)
-        if reported is not None and reported.age_seconds is not None:
-            nodes[member.node_id] = RemoteNodeReport(
-                name=member.name, state=reported.state, age_seconds=reported.age_seconds
-            )
+def _by_rack(members: Sequence[MemberView]) -> dict[RackId, list[MemberView]]:
+    racks: dict[RackId, list[MemberView]] = {}
+    for member in members:
+        racks.setdefault(member.rack, []).append(member)
     return racks
 
 
-async def _request_reports(
-    host: ClusterHost, member: MemberView, kind: str, members_count: int
-) -> tuple[NodeReport, ...] | None:
-    if member.address is None:
-        return None
-    try:
-        parts = await host.ask(member.address, kind)
-    except StreamFailed:
-        return None
-    reports = []
-    for part in parts[: REPORTS_PER_MEMBER * members_count]:
-        try:
-            reports.append(decode_report(part))
-        except Malformed:
+def _racks_of(host: ClusterHost, config: DomainConfig) -> set[RackId]:
+    """Return the racks whose reports describe a domain."""
+    if is_rack_domain(config.domain_id):
+        return {RackId(domain_argument(config.domain_id))}
+    nodes = (host.peer.roster.identity_of(one.node_id) for one in config.slots if one.node_id)
+    named = map(RackId, (*contained_racks(config, {}), *fixed_racks(config)))
+    return {*named, *(node.rack for node in nodes if node)}
+
+
+def _nested(
+    key: PowerDomainId,
+    racks: Collection[RackId],
+    configs: _Configs,
+    reports: _Reports,
+    limits: Sequence[TemporaryLimit],
+    now: float,
+) -> DomainStatus:
+    parts = {one: configs[one] for one in (key, *map(rack_domain_id, racks)) if one in configs}
+    inside = {rack: reports[rack] for rack in sorted(racks) if rack in reports}
+    return describe_nested_domains(parts, inside, limits, now)[0]
+
+
+def _with_power(
+    known: ClusterSnapshot,
+    configs: _Configs,
+    racks_of: Mapping[PowerDomainId, set[RackId]],
+    reports: _Reports,
+    limits: Sequence[TemporaryLimit],
+) -> Steps[ClusterSnapshot]:
+    """Grade each domain of which every rack was read."""
+    slots, racks, domains, ungraded = {}, {}, [], set()
+    now = known.now_unix_seconds
+    for key, config in configs.items():
+        rack = RackId(domain_argument(key))
+        if is_rack_domain(key):
+            slots[rack] = slots_of(config)
+        if racks_of[key] & known.unread_racks:
+            ungraded |= racks_of[key]
             continue
-    return tuple(reports)
+        if not is_rack_domain(key):
+            domains.append(_nested(key, racks_of[key], configs, reports, limits, now))
+        elif nodes := reports.get(rack):
+            power: Any = describe_remote_rack_power(rack, configs, nodes, limits, now)
+            racks[rack] = power["currencies"][0]
+        yield
+    caps = {
+        RackId(domain_argument(key)): one["caps_watts"] for key, one in known.summarized.items()
+    }
+    caps |= {rack: one["caps_watts"] for rack, one in racks.items()}
+    return replace(
+        known,
+        slots=slots,
+        caps_watts={rack: watts for rack, watts in caps.items() if watts is not None},
+        domains=domains,
+        rack_domains=racks,
+        unknown_headroom=frozenset(ungraded),
+    )
 
 
-def _read_state(report: NodeReport) -> NodeState | None:
-    if report.state is None:
-        return None
+def _summary(
+    item: tuple[RackId, RackView],
+) -> tuple[RackId, tuple[NodeId, RackState, float]] | None:
+    rack, view = item
     try:
-        return decode_node_state(report.state)
+        return rack, (view.speaker, decode_rack_state(view.payload), view.age_seconds)
     except Malformed:
         return None
-
-
-def _summaries(gossip: GossipView) -> dict[RackId, tuple[NodeId, RackState, float]]:
-    summaries = {}
-    for rack, view in gossip.racks.items():
-        try:
-            state = decode_rack_state(view.payload)
-        except Malformed:
-            continue
-        summaries[rack] = (view.speaker, state, view.age_seconds)
-    return summaries

@@ -4,6 +4,8 @@ import re
 from collections.abc import Iterable, Sequence
 from itertools import islice
 
+from esnode.inputs._ranges import range_list
+
 ERRORS_MAX = 20
 _PASTE_HINTS = (
     (r"\A\s*\Z", "it is empty"),
@@ -28,7 +30,9 @@ def shortened(text: str, characters_max: int = 60) -> str:
 
 
 def shortened_list(names: Sequence[str], count_max: int = 4) -> str:
-    """Join the first names with commas, and count the rest."""
+    """Join the first names with commas, and count the rest. Many names become ranges."""
+    if len(names) > count_max and "[" in (ranges := range_list(names, count_max)):
+        return ranges
     more = f" and {len(names) - count_max} more" if len(names) > count_max else ""
     return ", ".join(names[:count_max]) + more
 

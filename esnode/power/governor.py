@@ -408,7 +408,7 @@ class PowerGovernor:
 
     def _with_node_name(self, reason: str, node_id: NodeId) -> str:
         """Replace a node's short ID with its name, which the protocol does not know."""
-        identity = self._host.peer.roster.identities().get(node_id)
+        identity = self._host.peer.roster.identity_of(node_id)
         return reason if identity is None else reason.replace(node_id.short, identity.name)
 
     def _send(self, effect: SendMessage) -> None:

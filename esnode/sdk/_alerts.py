@@ -4,18 +4,19 @@ from collections.abc import Iterable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from datetime import datetime
-from functools import partial
 from typing import Any
 
 from cluster.rack.conditions import KIND_TRAITS, ConditionDocument, ConditionKind
 from esnode.client import AgentEndpoint, AgentRefused, AgentUnreachable, request_document
 from esnode.readings.codes import warning_code_of
 from esnode.readings.schemas.cluster import Alert, ClusterStatus, MemberStatus
+from esnode.runtime.clock import monotonic_seconds
 
 _SEVERITIES = ("critical", "warning", "info")
 _LIVE_STATES = ("alive", "degraded", "suspect")
 _THREADS = 16
 _DETAIL_SECONDS = 3.0
+_ALL_DETAILS_SECONDS = 10.0
 _REPLACE_KEY = "Make a new key with `esnode cluster operator add`, then remove the old one."
 _K = ConditionKind
 _RACK_KINDS = (
@@ -105,8 +106,14 @@ _NEXT_STEPS = {
 def read_alerts(status: ClusterStatus, socket: AgentEndpoint | None) -> dict[str, Any]:
     """Return the alerts document. The control socket reads what gossip has abridged."""
     if socket is not None:
+        deadline = monotonic_seconds() + _ALL_DETAILS_SECONDS
+
+        def read(node: MemberStatus) -> None:
+            if monotonic_seconds() < deadline:
+                _read_conditions(socket, node)
+
         with ThreadPoolExecutor(_THREADS) as pool:
-            list(pool.map(partial(_read_conditions, socket), filter(_is_abridged, status["nodes"])))
+            list(pool.map(read, filter(_is_abridged, status["nodes"])))
     return {
         "schema": "esnode.cluster_alerts/1",
         "alerts": list_alerts(status),

@@ -194,7 +194,8 @@ def _read_domain_power(
     if is_rack_domain(domain_id):
         return read_rack_power(session.endpoint, domain_argument(domain_id), context.power["rack"])
     config = context.all_domain_configs.get(domain_id)
-    members = [node for node in context.machines if config and node.node_id in config.holders]
+    holders = set(config.holders if config else ())
+    members = [node for node in context.machines if node.node_id in holders]
     if not members or any(domain.currency == domain_id for domain in context.domains):
         power = read_power(session.endpoint)
     else:
@@ -219,18 +220,20 @@ def fetch_context(session: Session) -> PowerContext:
     return session.fetch("context", lambda: _read_context(session))
 
 
-def _read_context(session: Session) -> PowerContext:
+def _read_context(session: Session, *, is_fresh: bool = False) -> PowerContext:
     from cluster.base.errors import Malformed
     from cluster.rack.ledger.domain_config import domain_configs_of
     from esnode.client import AgentRefused
-    from esnode.power.admin.inventory import read_domains, read_machines
+    from esnode.power.admin.inventory import read_domains
 
-    cluster, power, log = session.status(), read_power(session.endpoint), session.read_log()
+    _ = session.keys  # a problem with them is not the agent's
     try:
         with parsing_response(session.endpoint.shown):
-            machines, domains = read_machines(cluster), read_domains(power)
+            machines = session.machines(is_fresh=is_fresh)
+            domains = read_domains(power := read_power(session.endpoint))
     except Malformed as error:
         raise AgentRefused(f"cannot parse the agent's response: {error}") from None
+    log = session.read_log()
     configs = domain_configs_of(log.log, include_removed=True)
     for fork in log.log.open_forks:
         session.note(fork.line)
@@ -253,7 +256,9 @@ def poll_context(
         session.report("status", "waiting for nodes to report their power range")
     while not is_ready(context) and monotonic_seconds() < deadline:
         time.sleep(POLL_SECONDS)
-        context = session.fetch("context", lambda: _read_context(session), is_fresh=True)
+        context = session.fetch(
+            "context", lambda: _read_context(session, is_fresh=True), is_fresh=True
+        )
     return context
 
 

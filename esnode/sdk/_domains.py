@@ -4,6 +4,7 @@ from collections.abc import Collection, Sequence
 
 from cluster.rack.domain_ids import domain_argument
 from cluster.rack.units import WATTS_MAX, PowerDomainId
+from esnode.inputs._ranges import expand_names
 from esnode.inputs.errors import shortened_list
 from esnode.inputs.names import fold_name
 from esnode.power.admin.budgets import find_domain_config
@@ -43,7 +44,7 @@ def plan_domain(
     the domain may have other racks too, which a later step removes.
     """
     check_domain_name(domain)
-    texts = (fold_name(name) for text in racks for name in text.split(","))
+    texts = (fold_name(name) for name in expand_names(racks))
     names = sorted({domain_argument(text) for text in texts if text})
     if not names or any(":" in name for name in names):
         raise InvalidRequest(f"name the racks of {domain}, such as r01,r02, and no other domains")

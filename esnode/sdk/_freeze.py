@@ -1,6 +1,6 @@
 """Freezes and unfreezes racks. Both are records in the operator log, which reach absent nodes."""
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Collection, Iterator, Sequence
 from dataclasses import dataclass
 from itertools import filterfalse
 from typing import Any
@@ -18,6 +18,7 @@ from cluster.rack.freeze import (
 )
 from cluster.rack.units import PowerDomainId
 from esnode.inputs.errors import shortened, shortened_list
+from esnode.power.admin.inventory import MEMBER_STATES
 from esnode.power.admin.nested_domains import racks_under
 from esnode.power.site.names import name_in_file
 from esnode.readings._features import Feature, who_lacks
@@ -43,6 +44,7 @@ class FreezePlan(Plan):
     is_freezing: bool
     commands: tuple[FreezeCommand | UnfreezeCommand, ...]
     """Empty if there is nothing to sign. The nodes' confirmations are still awaited."""
+    known_racks: Collection[str] = ()
 
     def _execute(self, run: Run) -> bool:
         for command in self.commands:
@@ -61,7 +63,7 @@ class FreezePlan(Plan):
 
     def _check_current(self, session: Session) -> None:
         freezes = active_freezes(session.read_log().log)
-        for rack in self.racks or {node["rack"] for node in members_in(session.status(), None)}:
+        for rack in self.racks or self.known_racks:
             if (freeze_of(freezes, rack) is not None) != self.is_freezing:
                 change = "unfrozen" if self.is_freezing else "frozen"
                 raise LogChanged(f"another command has {change} {rack}; see `esnode cluster log`")
@@ -72,12 +74,14 @@ def plan_freeze(session: Session, rack: str | None, reason: str) -> FreezePlan:
     reason = " ".join(reason.split())
     if not (0 < len(reason) <= NOTE_CHARACTERS_MAX and reason.isprintable()):
         raise InvalidRequest(f"--reason needs 1 to {NOTE_CHARACTERS_MAX} printable characters")
-    context, place, racks = _read_scope(session, rack)
+    with session.snapshot():
+        context, place, racks = _read_scope(session, rack)
+        members = members_in(session.fetch("status", session.status), racks)
     freezes = active_freezes(context.log.log)
     whole = next((one for one in freezes if one.rack is None and not one.except_racks), None)
     earlier = {one: freeze_of(freezes, one) if one else whole for one in racks or (None,)}
     notes = (f"already frozen by {one.operator} ({one.reason})" for one in earlier.values() if one)
-    gaps = _gaps(context, members_in(session.status(), racks))
+    gaps = _gaps(context, members)
     commands = tuple(FreezeCommand(rack=one, reason=reason) for one in earlier if not earlier[one])
     step = f"freeze {place}: fix GPU limits; stop trading, migration and policies"
     return FreezePlan(
@@ -87,6 +91,7 @@ def plan_freeze(session: Session, rack: str | None, reason: str) -> FreezePlan:
         place=place,
         racks=racks,
         is_freezing=True,
+        known_racks={node["rack"] for node in members},
         commands=commands,
     )
 
@@ -108,6 +113,7 @@ def plan_unfreeze(session: Session, rack: str | None) -> FreezePlan:
         place=place,
         racks=racks,
         is_freezing=False,
+        known_racks={node.rack for node in context.machines if node.state in MEMBER_STATES},
         commands=commands,
     )
 

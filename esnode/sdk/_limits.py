@@ -25,6 +25,7 @@ from cluster.identity.limit_records import (
 from cluster.identity.operator_records import NOTE_CHARACTERS_MAX, SignedRecord
 from cluster.rack.domain_ids import domain_argument
 from cluster.rack.ledger.domain_config import domain_configs_of
+from esnode.inputs._ranges import expand_names
 from esnode.inputs.errors import shortened_list
 from esnode.power.admin.budgets import find_domain_config
 from esnode.power.admin.nested_domains import racks_under
@@ -224,7 +225,7 @@ def _targets(
     target: int | Fraction,
 ) -> tuple[list[RackTarget], list[str]]:
     """Return each rack's limit, and the racks that a total leaves out for lack of a budget."""
-    texts = (name for text in racks for name in text.split(","))
+    texts = expand_names(racks)
     names = dict.fromkeys(domain_argument(context.domain_name(name)) for name in texts)
     if len(names) > 1 and (other := next((name for name in names if ":" in name), None)):
         raise InvalidRequest(f"{other} is not a rack, and needs a limit of its own; add it alone")

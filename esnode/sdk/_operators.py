@@ -19,6 +19,7 @@ from cluster.identity.keyring import write_certificates_pem
 from cluster.identity.operator_records import CertificateRevoked, OperatorAdded
 from cluster.identity.permissions import OperatorRole, Permissions
 from esnode.client import AgentUnreachable
+from esnode.inputs._ranges import expand_names
 from esnode.runtime.clock import unix_seconds
 from esnode.runtime.times import utc_text
 from esnode.sdk._errors import InvalidRequest, Rejected, Unreachable
@@ -141,7 +142,7 @@ def parse_permissions(
     alternative: str = "make several keys, or omit --rack for a key to the whole cluster",
 ) -> Permissions:
     """Validate a role and its racks."""
-    names = sorted({parse_rack(name) for text in racks for name in text.split(",")})
+    names = sorted({parse_rack(name) for name in expand_names(racks)})
     if names and role == OperatorRole.ADMIN:
         raise InvalidRequest("--rack needs --role curtail or --role operator")
     if (size := len(",".join(names))) > _RACKS_BYTES_MAX:

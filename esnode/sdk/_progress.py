@@ -9,6 +9,7 @@ from esnode.runtime.clock import monotonic_seconds
 from esnode.sdk._errors import InvalidRequest
 
 POLL_SECONDS = 0.5
+_LONG_SECONDS = 3.0
 QUIET_SECONDS = 1.0
 """A wait that ends sooner reports only its result."""
 
@@ -56,14 +57,17 @@ def poll(
 
     started_at, reported = monotonic_seconds(), ""
     while True:
+        began, is_outdated = monotonic_seconds(), False
         try:
             is_done, line = check()
+            # A long pass over many racks must not fail for what it read before the deadline.
+            is_outdated = began < min(started_at + seconds, monotonic_seconds() - _LONG_SECONDS)
         except AgentUnreachable as error:
             is_done, line = False, str(error)
         elapsed = monotonic_seconds() - started_at
         if on_progress and line != reported and (is_done or elapsed > QUIET_SECONDS):
             on_progress(Progress(kind="status" if is_done else "waiting", message=line))
             reported = line
-        if is_done or elapsed >= seconds:
+        if is_done or (elapsed >= seconds and not is_outdated):
             return is_done, line
-        time.sleep(min(pause_seconds, seconds - elapsed))
+        time.sleep(max(0.0, min(pause_seconds, seconds - elapsed)))

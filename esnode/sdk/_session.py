@@ -5,11 +5,12 @@ import secrets
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
 from functools import cached_property, partial
+from math import inf
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, TypeVar, cast
 
 from cluster.base.structs import replace
-from esnode.runtime.clock import unix_seconds
+from esnode.runtime.clock import monotonic_seconds, unix_seconds
 from esnode.sdk._errors import NotAllowed, parsing_response
 from esnode.sdk._keys import config_home, load_keys
 from esnode.sdk._progress import OnProgress, Progress, ProgressKind
@@ -19,9 +20,12 @@ if TYPE_CHECKING:
     from cluster.identity.enrolment import OperatorKeys
     from cluster.identity.operator_records import OperatorStatement, SignedRecord
     from esnode.client import AgentEndpoint
+    from esnode.power.admin.inventory import InventoryNode
     from esnode.sdk._log import VerifiedLog
 
 STATUS_SECONDS = 30.0
+_REUSE_SECONDS_PER_NODE = 0.01
+"""About ten times what it costs to read a node."""
 _SERIALS = ("serial", "invite")
 """Keys of the status document that hold certificate serials."""
 _T = TypeVar("_T")
@@ -42,6 +46,8 @@ class Session:
         self.on_progress = on_progress
         self._operator_dir, self._cluster = operator_dir, cluster
         self._snapshot: dict[str, Any] | None = None
+        self._inventory: tuple[float, tuple[InventoryNode, ...]] | None = None
+        """Within `many_steps`: until when the nodes may be reused, and the nodes."""
         self._log: VerifiedLog | None = None
 
     @contextmanager
@@ -52,6 +58,27 @@ class Session:
             yield
         finally:
             self._snapshot = None
+
+    @contextmanager
+    def many_steps(self) -> Iterator[None]:
+        """Spend only a small part of the time on reading all nodes, instead of once per step."""
+        self._inventory = -inf, ()
+        try:
+            yield
+        finally:
+            self._inventory = None
+
+    def machines(self, *, is_fresh: bool = False) -> "tuple[InventoryNode, ...]":
+        """Return the cluster's nodes. Raises as `read_machines` does."""
+        from esnode.power.admin.inventory import read_machines
+
+        began = monotonic_seconds()
+        if self._inventory and not is_fresh and began < self._inventory[0]:
+            return self._inventory[1]
+        nodes = read_machines(self.fetch("status", self.status, is_fresh=is_fresh))
+        if self._inventory:
+            self._inventory = monotonic_seconds() + len(nodes) * _REUSE_SECONDS_PER_NODE, nodes
+        return nodes
 
     def fetch(self, name: str, read: Callable[[], _T], *, is_fresh: bool = False) -> _T:
         """Return what `read` returns or, within a snapshot, what it returned before."""

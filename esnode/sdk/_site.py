@@ -92,9 +92,10 @@ class SitePlan(Plan):
         return result.holds
 
     def _apply_stages(self, run: Run, first: float, end: float) -> None:
-        for number, change in enumerate(self.changes):
-            if first <= change.stage < end:
-                run.once(f"step {number}", partial(self._apply, run, change))
+        with run.session.many_steps():
+            for number, change in enumerate(self.changes):
+                if first <= change.stage < end:
+                    run.once(f"step {number}", partial(self._apply, run, change))
 
     def _bounds_before_leaving(self) -> Iterator[PowerDomainId]:
         """Yield the domains that will bound the racks that leave another, or lose a pruned one."""
@@ -122,7 +123,8 @@ class SitePlan(Plan):
 
     def _apply(self, run: Run, change: SiteChange) -> None:
         session, name = run.session, domain_argument(change.domain_id)
-        session.report("status", describe(change))
+        place = f" (step {self.changes.index(change) + 1} of {len(self.changes)})"
+        session.report("status", describe(change) + place * (len(self.changes) > 9))
         if change.action is Action.FALLBACK:
             run.append(f"fallback {name}", encode_fallback(change.domain_id, change.fallback))
             return

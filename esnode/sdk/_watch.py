@@ -5,10 +5,18 @@ from functools import cache
 from typing import Any
 
 from cluster.rack.domain_ids import domain_argument
-from esnode.client import AgentEndpoint, request_document
+from esnode.client import AgentEndpoint, _problems_path, request_document
 from esnode.power.site.names import name_in_file
 from esnode.sdk._context import is_complete_view, read_power, read_rack_power
-from esnode.sdk._rollout import ClusterGoal, Goal, LimitGoal, RetirementGoal, Rollout, rollout
+from esnode.sdk._rollout import (
+    ClusterGoal,
+    Goal,
+    LimitGoal,
+    RetirementGoal,
+    Rollout,
+    SiteGoal,
+    rollout,
+)
 
 
 class Watch:
@@ -39,7 +47,8 @@ class Watch:
 
     def _document(self, goal: Goal, read: Callable[[str], dict[str, Any]]) -> Mapping[str, Any]:
         if isinstance(goal, ClusterGoal):
-            return request_document(self._endpoint, "/v1/cluster", schema="esnode.cluster_status/")
+            path = _problems_path() if isinstance(goal, SiteGoal) else "/v1/cluster"
+            return request_document(self._endpoint, path, schema="esnode.cluster_status/")
         local, name = read(""), domain_argument(goal.domain_id)
         is_local = name == local["rack"] or isinstance(goal, RetirementGoal)
         if isinstance(goal, LimitGoal) and not is_local and rollout(goal, local).holds:

@@ -20,14 +20,17 @@ from esnode.cli.shared.options import (
     query_endpoint,
 )
 from esnode.cli.shared.text import echo, echo_colored, terminal_width
-from esnode.client import request_document
+from esnode.client import _problems_path, request_document
+from esnode.display._folding import RUNS_MAX, TROUBLED_MAX, generic
 from esnode.display.alerts import alert_place, alert_text
 from esnode.display.cluster_text import Painter, cell_text, colored, plain, short_duration
+from esnode.inputs._ranges import range_list
 from esnode.readings.schemas.cluster import Alert, ClusterStatus
 from esnode.sdk._alerts import read_alerts
 
 _SEVERITIES = [severity.value for severity in Severity]
 _NAMES_MAX = 3
+_PLACE_WIDTH = 40
 
 
 @click.command()
@@ -54,7 +57,8 @@ def alerts(ctx: click.Context, as_json: bool, severity: str) -> None:
     error or no cluster, 3 agent unreachable, 5 partitioned from the rest of the cluster.
     """
     endpoint = query_endpoint(ctx)
-    status = cast("ClusterStatus", request_document(endpoint, "/v1/cluster", schema=SCHEMA))
+    path = "/v1/cluster" if as_json and severity == "info" else _problems_path()
+    status = cast("ClusterStatus", request_document(endpoint, path, schema=SCHEMA))
     with parsing_response(endpoint.shown):
         has_socket = not (ctx.find_root().obj or {}).get("agent_url")
         document = read_alerts(status, control_endpoint(ctx) if has_socket else None)
@@ -65,6 +69,8 @@ def alerts(ctx: click.Context, as_json: bool, severity: str) -> None:
     else:
         paint = colored if wants_color(ctx) else plain
         echo_colored(_render(listed, document["incomplete_nodes"], paint))
+        if severity == "info" and (racks := status.get("summarized_racks")):
+            echo(f"{len(racks):,} racks report no problem; --json lists their routine notices too.")
     if status["cluster"]["state"] == "isolated":
         sys.exit(EXIT_ISOLATED)
     sys.exit(EXIT_DEGRADED if any(alert["severity"] != "info" for alert in listed) else 0)
@@ -72,34 +78,52 @@ def alerts(ctx: click.Context, as_json: bool, severity: str) -> None:
 
 def _render(listed: Sequence[Alert], incomplete: Sequence[str], paint: Painter) -> str:
     groups: dict[tuple[str, str, str], list[Alert]] = {}
+    is_long = len(listed) > TROUBLED_MAX
     for alert in listed:
-        groups.setdefault((alert["severity"], alert["code"], alert_text(alert)), []).append(alert)
-    places = {key: _names([alert_place(one) for one in group]) for key, group in groups.items()}
+        text = generic(alert_text(alert), _name(alert)) if is_long else alert_text(alert)
+        groups.setdefault((alert["severity"], alert["code"], text), []).append(alert)
+    names = {key: _names([alert_place(one) for one in group]) for key, group in groups.items()}
+    places = {
+        key: f"{len(groups[key]):,} places"
+        if groups[key][1:] and len(text) > _PLACE_WIDTH
+        else text
+        for key, text in names.items()
+    }
     width = max(map(len, ("WHERE", *places.values())))
     head = f"{'SEVERITY':<8}  {'WHERE':<{width}}  {'AGE':>4}  "
     room = max(30, (terminal_width() or 10_000) - len(head))
     lines = [f"{head}ALERT"] if listed else []
     for key, (first, *others) in groups.items():
         severity, _, text = key
-        advice = first["next_step"]
-        if places_left := [alert_place(one) for one in others if one["next_step"] != advice]:
+        text, advice = text if others else alert_text(first), first["next_step"]
+        where = [f"On {names[key]}"] if names[key] != places[key] else []
+        if where or (is_long and others):
+            advice = advice and generic(advice, _name(first))
+        elif places_left := [alert_place(one) for one in others if one["next_step"] != advice]:
             advice = f"{advice} Repeat for {_names(places_left)}."
         step = [f"Next: {cell_text(advice)}"] if advice else []
         wrap = partial(textwrap.wrap, width=room, break_on_hyphens=False)
-        top, *rest = [line for part in (text, *step) for line in wrap(part)]
+        top, *rest = [line for part in (text, *where, *step) for line in wrap(part)]
         label, age = paint(f"{cell_text(severity):<8}", severity), first["age_seconds"]
         lines.append(f"{label}  {places[key]:<{width}}  {short_duration(age):>4}  {top}")
         lines += [" " * len(head) + line for line in rest]
     counts = Counter(severity for severity, _, _ in groups)
     total = ", ".join(f"{counts[name]} {name}" for name in _SEVERITIES if counts[name])
-    lines += ["", total] if listed else ["No active alerts."]
+    if is_long:
+        lines[:0] = total, ""
+    else:
+        lines += ["", total] if listed else ["No active alerts."]
     if incomplete:
         lines.append(f"{_names(incomplete)} may have more conditions; run `esnode status` there.")
     return "\n".join(lines)
+
+
+def _name(alert: Alert) -> str:
+    return alert["node"] or alert["rack"] or ""
 
 
 def _names(names: Sequence[str]) -> str:
     unique = sorted(set(map(cell_text, names)))
     if len(unique) <= _NAMES_MAX:
         return ",".join(unique)
-    return f"{unique[0]} and {len(unique) - 1} more"
+    return range_list(unique, RUNS_MAX)

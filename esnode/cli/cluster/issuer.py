@@ -16,6 +16,7 @@ from esnode.cli.shared.options import (
 )
 from esnode.cli.shared.text import echo
 from esnode.display.cluster_text import utc_time
+from esnode.inputs._ranges import expand_names
 from esnode.inputs.errors import BadDocument
 from esnode.inputs.files import read_file
 from esnode.sdk._keys import require_authority
@@ -59,7 +60,9 @@ def make(
 
     path, folder = load_operator_folder(operator_dir, cluster_name)
     authority = require_authority(path, folder, "it is required to create an issuer")
-    made, text = create_issuer(authority, tuple(parse_rack(rack) for rack in dict.fromkeys(racks)))
+    made, text = create_issuer(
+        authority, tuple(parse_rack(rack) for rack in dict.fromkeys(expand_names(racks)))
+    )
     ends = utc_time(made.rights.window.end_unix_seconds)
     note(f"renews members of {', '.join(made.rights.racks)}, until {ends}; serial "
          f"{made.rights.serial:x}")  # fmt: skip

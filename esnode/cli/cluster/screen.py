@@ -7,6 +7,13 @@ from dataclasses import field
 from cluster._compat import FieldAlias
 from cluster.base.structs import dataclass
 from esnode.cli.shared.text import UNKNOWN, at_width, table
+from esnode.display._folding import (
+    ROWS_MAX,
+    TROUBLED_MAX,
+    folded_warnings,
+    names_line,
+    summaries_note,
+)
 from esnode.display.cluster_text import (
     cell_text,
     count,
@@ -21,7 +28,7 @@ from esnode.display.cluster_text import (
 from esnode.display.columns import NODE_COLUMNS, RACK_COLUMNS, Column, Row
 from esnode.display.filter import Condition, SortOrder, sort_rows
 from esnode.display.freeze import freeze_line
-from esnode.display.site_tree import indented_name, notes_of, overview_rows
+from esnode.display.site_tree import _fold_tree, indented_name, notes_of, overview_rows
 from esnode.display.table import TableStyle, choose_columns, lay_out, with_left_out
 from esnode.readings.schemas.cluster import (
     ClusterStatus,
@@ -49,6 +56,12 @@ class StatusOptions:
     style = FieldAlias[TableStyle]("look")
 
     @property
+    def may_fold(self) -> bool:
+        """Whether no option asks for a table."""
+        is_shaped = self.is_wide or self.columns or self.condition or self.order
+        return len(self.parts) > 1 and not is_shaped
+
+    @property
     def table_columns(self) -> tuple[Column, ...]:
         """The columns that --filter, --sort and --columns refer to."""
         return RACK_COLUMNS if self.parts == ("racks",) else NODE_COLUMNS
@@ -56,6 +69,9 @@ class StatusOptions:
 
 def render(document: ClusterStatus, wish: StatusOptions) -> str:
     """Render the status screen."""
+    is_large = len(document["nodes"]) > ROWS_MAX or "summarized_racks" in document
+    if is_large and wish.may_fold:
+        return _folded_screen(document, wish)
     blocks = []
     if "summary" in wish.parts:
         blocks.append(summary(document, wish.style))
@@ -70,8 +86,39 @@ def render(document: ClusterStatus, wish: StatusOptions) -> str:
     if "views" in document:
         blocks.append(views(document, wish.style))
     if "summary" in wish.parts or document["warnings"]:
-        blocks.append(warnings(document["warnings"], wish.style))
+        given = document["warnings"]
+        blocks.append(warnings(list(folded_warnings(given)) if is_large else given, wish.style))
     return "\n\n".join(block for block in blocks if block)
+
+
+def _folded_screen(document: ClusterStatus, options: StatusOptions) -> str:
+    """Render the verdict and the problems, and only name what is healthy."""
+    style, given = options.style, document["warnings"]
+    subjects = {one["subject"] for one in given if one["severity"] != "info"}
+    subjects |= {node["rack"] for node in document["nodes"] if node["name"] in subjects}
+    subjects |= {rack["id"] for rack in document["racks"] if rack["state"] != "ok"}
+    troubled = [rack for rack in document["racks"] if rack["id"] in subjects]
+    troubled.sort(key=lambda rack: (rack["state"] != "dark", rack["power"].get("grade") != "C"))
+    domains, domain_notes = _fold_tree(overview_rows(document), TROUBLED_MAX)
+    notes = (
+        names_line("More racks with problems", [one["id"] for one in troubled[TROUBLED_MAX:]]),
+        names_line(
+            "Healthy racks", [one["id"] for one in document["racks"] if one["id"] not in subjects]
+        ),
+        summaries_note(document),
+        "For more, run `esnode racks [RACK]` or `esnode nodes [NODE]`.",
+    )
+    blocks = (
+        summary(document, style),
+        warnings(list(folded_warnings(given)), style),
+        "\n".join([_domains(domains, style), *domain_notes] if domains else domain_notes),
+        table_of(troubled[:TROUBLED_MAX], RACK_COLUMNS, options, is_asked=False)
+        if troubled
+        else "",
+        views(document, style) if "views" in document else "",
+        at_width("\n".join(filter(None, notes)), style.width),
+    )
+    return "\n\n".join(filter(None, blocks))
 
 
 def _domains(domains: Sequence[SiteRow], style: TableStyle) -> str:
@@ -194,7 +241,7 @@ def _power(document: ClusterStatus, style: TableStyle) -> str:
         if node["state"] in ("alive", "degraded")
         and (age := figure(find(node, "power", "draw_watts", "age_seconds"))) is not None
     ]
-    if ages:
+    if ages and "summarized_racks" not in document:
         parts.append(f"oldest reading {short_duration(max(ages))}")
     return _folded(parts, style.width)
 
@@ -261,7 +308,7 @@ def warnings(given: Sequence[ClusterWarning], look: TableStyle) -> str:
         mark = "-" if severity == "info" else "!"
         subject = cell_text(warning.get("subject"))
         text = cell_text(warning.get("text"))
-        is_named = re.search(rf"(?<![\w-]){re.escape(subject)}(?![\w-])", text)
+        is_named = re.search(rf"(?<![\w-]){re.escape(subject)}(?![\w-])", re.sub("`.*?`", "", text))
         named = "" if subject in (UNKNOWN, "cluster") or is_named else f"{subject}: "
         lines.append(look.paint(f"{mark} {severity}: {named}{text}{age}", severity))
     return at_width("\n".join(lines), look.width)

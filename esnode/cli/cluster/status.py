@@ -83,7 +83,12 @@ def with_table_options(command: Command) -> Command:
 @click.option("--fail-on", metavar="LIST",
               help="Conditions that cause exit code 1: failed, suspect, degraded, overcap, "
 "stale, gpus, views, warning, critical, warning codes, or none.")  # fmt: skip
-@click.option("--timeout", default="3s", show_default=True, help="Request timeout.")
+@click.option(
+    "--timeout",
+    default="3s",
+    show_default=True,
+    help="Request timeout. Above 16 racks, the time to read them is added.",
+)
 @click.pass_context
 @exits_on_error
 def status(
@@ -101,6 +106,7 @@ def status(
     """Show the cluster, its racks and its nodes, as this agent sees them.
 
     `-` means not reported, `~` an estimate, and `?` a stale value. Unknown is never shown as 0.
+    Above 40 nodes, healthy racks are folded; --nodes, --racks, --wide and --json list everything.
 
     \b
     esnode cluster status
@@ -111,10 +117,18 @@ def status(
     Exit codes: 0 healthy, 1 degraded (see --fail-on), 2 usage error or no cluster, 3 agent
     unreachable, 4 permission denied, 5 partitioned from the rest of the cluster.
     """
+    from esnode.client import _problems_path
+
     with usage_errors():
         conditions = parse_conditions(fail_on)
         options = parse_status_options(ctx, part, **looks)
     path = "/v1/cluster" if view == "local" else "/v1/cluster?view=all"
+    if (
+        view == "local"
+        and not as_json
+        and (node or options.may_fold or part in ("racks", "summary"))
+    ):
+        path = _problems_path(*filter(None, [node]))
     read = _reader(ctx, path, seconds_of("--timeout", timeout), options)
 
     def show(document: dict[str, Any], width: int | None) -> str:

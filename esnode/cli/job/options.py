@@ -16,6 +16,7 @@ import click
 from esnode.cli.shared.context import EXIT_USAGE, fail
 from esnode.cli.shared.options import note
 from esnode.cli.shared.remote import is_remote
+from esnode.inputs._ranges import expand_names
 from esnode.workloads.launch import PATH
 from esnode.workloads.runnable import local_scripts, missing_script
 
@@ -95,7 +96,7 @@ def _apply_limits(document: dict[str, Any], options: Mapping[str, Any]) -> None:
         # Slurm's K, M, G and T are powers of 1024.
         document["memory"] = re.sub(r"(?i)(?<=[0-9])([kmgt])$", r"\1iB", memory)
     if options.get("node"):
-        names = [name.strip() for text in options["node"] for name in text.split(",")]
+        names = [name.strip() for name in expand_names(options["node"])]
         document.setdefault("placement", {})["nodes"] = names
 
 

@@ -62,7 +62,7 @@ def _cells(name: str, budget: int, draw: float | None, watts: int) -> list[str]:
 
 
 def _draw_watts(context: PowerContext, target: RackTarget) -> float | None:
-    rack, holders = target.rack, target.config.holders
+    rack, holders = target.rack, set(target.config.holders)
     draws = [
         node.draw_watts for node in context.machines if node.rack == rack or node.node_id in holders
     ]

@@ -19,6 +19,7 @@ from esnode.cli.shared.options import (
 )
 from esnode.cli.shared.plans import final_document, open_operator
 from esnode.cli.shared.text import echo, one_line
+from esnode.inputs._ranges import expand_names
 from esnode.sdk._progress import Progress
 from esnode.sdk._recovery import KnownNode, job_action
 from esnode.sdk._recovery_power import PowerRecovery
@@ -89,8 +90,8 @@ def recover(
     if not dry_run:
         operator.require_permission()
     plan = operator.plan_recovery(
-        powered_off=nodes,
-        also_off=also_off,
+        powered_off=expand_names(nodes),
+        also_off=expand_names(also_off),
         replace_with=replace_with,
         evidence=evidence,
         timeout_seconds=seconds,

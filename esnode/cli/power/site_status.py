@@ -19,23 +19,31 @@ def status(ctx: click.Context, domain: str | None, as_json: bool) -> None:
     """Show the tree of budgets below DOMAIN, or all of it, and which budgets hold nodes back.
 
     Exits with 1 if `esnode power status` would for any of these domains.
-    `-` means unknown, `~` a partial sum.
+    `-` means unknown, `~` a partial sum. Above 40 budgets, the lower levels are folded.
 
     \b
     esnode power site status
     esnode power site status row-a
     """
-    from esnode.client import request_document
+    from esnode.client import _problems_path, request_document
+    from esnode.display._folding import ROWS_MAX, summaries_note
     from esnode.display.freeze import freeze_line
-    from esnode.display.site_tree import is_in_trouble, render_tree, site_rows
+    from esnode.display.site_tree import _fold_tree, is_in_trouble, render_tree, site_rows
     from esnode.inputs.errors import BadValue
 
-    cluster = request_document(query_endpoint(ctx), "/v1/cluster", schema="esnode.cluster_status/")
+    path = "/v1/cluster" if as_json else _problems_path()
+    cluster = request_document(query_endpoint(ctx), path, schema="esnode.cluster_status/")
     try:
         rows = site_rows(cluster, domain)
     except BadValue as error:
         fail(str(error), code=EXIT_USAGE)
     document = {"schema": "esnode.site_status/1", "domains": rows}
-    lines = [render_tree(rows), *map(freeze_line, cluster["cluster"].get("freezes") or ())]
-    echo(json.dumps(document, indent=2) if as_json else "\n".join(lines))
+    shown, lines = _fold_tree(rows, ROWS_MAX)
+    if lines:
+        verdict = f"{sum(map(is_in_trouble, rows)):,} of {len(rows):,} domains have a problem."
+        hint = "Name a domain to see its parts."
+        lines = [verdict, render_tree(shown) if shown else "", *lines, hint]
+    lines = [*(lines or [render_tree(rows)]), summaries_note(cluster)]
+    lines += map(freeze_line, cluster["cluster"].get("freezes") or ())
+    echo(json.dumps(document, indent=2) if as_json else "\n".join(filter(None, lines)))
     sys.exit(EXIT_DEGRADED if any(map(is_in_trouble, rows)) else 0)

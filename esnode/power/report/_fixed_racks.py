@@ -7,6 +7,7 @@ from typing import TYPE_CHECKING
 from cluster.base.errors import Malformed
 from cluster.base.ids import RackId
 from cluster.base.structs import dataclass
+from cluster.identity.operator_log import OperatorLog, cached_per_log
 from cluster.rack.domain_ids import is_rack_domain, rack_domain_id
 from cluster.rack.ledger.domain_config import DomainConfig, domain_configs_of
 from cluster.rack.ledger.nesting import fixed_racks
@@ -17,7 +18,7 @@ if TYPE_CHECKING:
     from cluster.membership.peer import Peer
 
 _FRESH_SECONDS = 20.0
-"""Racks gossip their summaries every 5 s."""
+"""A fixed rack gossips its summary every 5 s, in a cluster of any size."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -30,6 +31,13 @@ class FixedRack:
     is_shadow: bool = False
 
 
+@cached_per_log
+def all_fixed_racks(log: OperatorLog) -> frozenset[str]:
+    """Return the racks whose summary decides the grade of a domain above them."""
+    above = (one for key, one in domain_configs_of(log).items() if not is_rack_domain(key))
+    return frozenset(rack for config in above for rack in fixed_racks(config))
+
+
 def gossiped_fixed_racks(
     peer: "Peer", domains: Iterable[DomainConfig], now: float
 ) -> dict[str, FixedRack]:
@@ -37,7 +45,7 @@ def gossiped_fixed_racks(
     above = (config for config in domains if not is_rack_domain(config.domain_id))
     if not (names := {RackId(name) for config in above for name in fixed_racks(config)}):
         return {}
-    summaries, configs = peer.gossip.view(now).racks, domain_configs_of(peer.roster.log)
+    summaries, configs = peer.gossip.queries.racks(now), domain_configs_of(peer.roster.log)
     racks: dict[str, FixedRack] = {}
     for name in names & summaries.keys():
         with suppress(Malformed):

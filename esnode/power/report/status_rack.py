@@ -25,6 +25,7 @@ from cluster.rack.limit_schedule import levels
 from cluster.rack.rebalancing import ROW_ALIVE_SECONDS, deadband_watts
 from cluster.rack.regulator import BudgetControl
 from cluster.rack.units import SHARES_TOTAL, PowerDomainId, watts_of
+from esnode.inputs.errors import shortened_list
 from esnode.power.measure.external_meters.rack_total import RackTotal, RackTotalTracker
 from esnode.power.report._fallback import describe_fallback
 from esnode.power.report._fixed_racks import FixedRack
@@ -49,6 +50,7 @@ from esnode.power.report.status_limits import OVER, describe_limit, limit_in_for
 from esnode.readings.schemas.power import DomainStatus, NodePowerStatus, SlotStatus
 from esnode.runtime.documents import Document
 
+_NAMES_MAX = 8
 FRESH_SECONDS = 10.0
 """Older node reports are stale."""
 
@@ -111,7 +113,11 @@ def describe_domain(known: PowerStatus, currency: PowerDomainId) -> DomainStatus
     known = scoped_to(known, config)
     ledger = known.ledger(currency)
     graded = grade(known, config)
-    slots = [_describe_slot(known, config, slot, graded) for slot in config.slots]
+    value, claims = _share_value(known, config), dict(graded.states)
+    slots = [
+        _describe_slot(known, config, slot, graded, claims[slot.name], value)
+        for slot in config.slots
+    ]
     caps = [slot["cap_watts"] for slot in slots]
     draws = [slot["draw_watts"] for slot in slots if slot["draw_watts"] is not None]
     # Nodes without a slot also load the breaker.
@@ -369,7 +375,7 @@ def grade_reason(graded: EnforcementStatus, noun: str = "rack") -> str:
     """Explain the grade in one line."""
     reasons = []
     if graded.missing:
-        reasons.append(f"no confirmed cap for {', '.join(graded.missing)}")
+        reasons.append(f"no confirmed cap for {shortened_list(graded.missing, _NAMES_MAX)}")
     if graded.outside:
         verb = "is" if len(graded.outside) == 1 else "are"
         reasons.append(
@@ -378,16 +384,20 @@ def grade_reason(graded: EnforcementStatus, noun: str = "rack") -> str:
     if graded.is_below_floors:
         reasons.append("the budget minus its margin is below the sum of the slot floors")
     elif graded.excess_watts:
-        late = f" (still on an older budget: {', '.join(graded.late)})" if graded.late else ""
+        late = (
+            f" (still on an older budget: {shortened_list(graded.late, _NAMES_MAX)})"
+            if graded.late
+            else ""
+        )
         reasons.append(f"caps total {graded.excess_watts:,} W too much{late}")
     if reasons:
         return f"budget NOT enforced: {'; '.join(reasons)}"
     if graded.late:
-        return f"still on an older budget: {', '.join(graded.late)}"
+        return f"still on an older budget: {shortened_list(graded.late, _NAMES_MAX)}"
     if graded.unread:
-        return f"cap unreadable, assumed unchanged: {', '.join(graded.unread)}"
+        return f"cap unreadable, assumed unchanged: {shortened_list(graded.unread, _NAMES_MAX)}"
     if graded.silent:
-        return f"not reporting, last known cap assumed: {', '.join(graded.silent)}"
+        return f"not reporting, last known cap assumed: {shortened_list(graded.silent, _NAMES_MAX)}"
     return "enforced and metered" if graded.grade == "A" else "enforced; some draws are modelled"
 
 
@@ -460,20 +470,25 @@ def _fact(status: PowerStatus, config: DomainConfig, slot: Slot) -> SlotObservat
 
 
 def _describe_slot(
-    status: PowerStatus, config: DomainConfig, slot: Slot, graded: EnforcementStatus
+    status: PowerStatus,
+    config: DomainConfig,
+    slot: Slot,
+    graded: EnforcementStatus,
+    claimed: str,
+    share_value: int,
 ) -> SlotStatus:
     fact, report = _row(status, config, slot.node_id), _peer_report(status, slot.node_id)
-    state, reason = _state(status, config, slot, graded)
+    state, reason = _state(status, config, slot, graded, claimed)
     if state == "off":
         fact = None  # its last report predates the retirement
     is_fixed = state in ("static", "empty", "off")
     is_fresh = report is not None and _is_fresh(report)
     share = None
     if fact is not None:
-        share = slot.floor_watts + watts_of(fact.row.shares, _share_value(status, config))
+        share = slot.floor_watts + watts_of(fact.row.shares, share_value)
     control = report.budget_control if report is not None and is_fresh and not is_fixed else None
     # Under a temporary limit on the caps, no node uses its meter.
-    is_limited = _share_value(status, config) < config.version.watts and state == "enforcing"
+    is_limited = share_value < config.version.watts and state == "enforcing"
     if config.peak_watts and not is_fixed and not (is_limited and control is BudgetControl.CAP):
         reason = "; ".join(filter(None, (reason, _peak_note(state, control))))
     cap = whole(report.cap_watts) if report is not None and is_fresh else None
@@ -526,10 +541,9 @@ def _peak_note(state: str, control: BudgetControl | None) -> str:
 
 
 def _state(
-    status: PowerStatus, config: DomainConfig, slot: Slot, graded: EnforcementStatus
+    status: PowerStatus, config: DomainConfig, slot: Slot, graded: EnforcementStatus, claimed: str
 ) -> tuple[str, str]:
     """Return a slot's state and the reason for it."""
-    claimed = dict(graded.states)[slot.name]
     if claimed == "static":
         return "static", "counted at its maximum"
     if claimed == "proven_off":

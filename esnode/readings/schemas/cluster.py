@@ -181,5 +181,7 @@ class ClusterStatus(TypedDict):
     nodes: list[MemberStatus]
     waiting: list[TableRow]
     warnings: list[ClusterWarning]
+    summarized_racks: NotRequired[list[str]]
+    """With `?nodes=problems`: the healthy racks that were not asked. Their nodes are omitted."""
     views: NotRequired[list[TableRow]]
     domains: NotRequired[list[DomainSummary]]

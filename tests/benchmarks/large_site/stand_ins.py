@@ -19,6 +19,7 @@ from cluster.membership import records
 from cluster.node.factory import chain_of
 from cluster.node.state_store import ClusterStateStore
 from cluster.rack import wire as rack_wire
+from cluster.rack._all_clear import AllClear, ClearDomain
 from cluster.rack._summary_pace import summary_seconds
 from cluster.rack.freeze import active_freezes, freeze_of
 from cluster.rack.ledger import messages as ledger
@@ -52,7 +53,7 @@ class StandIns:
         self.template, self.digest, self.stamp, self.seen = None, 0, 1 << STAMP_BITS, None
         self.demand, self.domains, self.freezes = PowerDemand(demand_watts=0), {}, ()
         self.agents, self.down, self.down_count = {self.agent}, {}, 0
-        self.queue = BroadcastQueue()
+        self.queue, self.terms, self.verdicts = BroadcastQueue(), {}, {}
 
     def sign_statement(self, one, kind, body):
         one.statements_count += 1
@@ -100,9 +101,15 @@ class StandIns:
             version, named = config.version, rack_limits(limits, domain.removeprefix("rack:"))
             if lower := levels(named, config.budget_watts, now, now):
                 version = replace(version, watts=config.layout.shared_watts(min(lower.values())))
+            self.terms[domain] = config, min(lower.values(), default=None)
             floors = {slot.node_id: slot.floor_watts for slot in config.slots}
             for node, shares in config.genesis.shares:
                 self.domains.setdefault(node, {})[domain] = shares, version, floors[node]
+        for name, rack in self.racks.items():
+            terms = map(self.terms.get, self.domains.get(rack[0].id, ()))
+            verdict = bool(self.freezes), [(config.version, limit) for config, limit in terms]
+            if verdict != self.verdicts.get(name):
+                self.verdicts[name], min(rack, key=lambda one: one.id).summary = verdict, b""
 
     def fail_members(self):
         """Silence as many members as the site asks for. Their rack peers report the failures."""
@@ -114,6 +121,7 @@ class StandIns:
             one = rack.pop()
             one.is_down, self.down_count = True, self.down_count + 1
             one.server.cancel()
+            one.last_state = rack_wire.encode_node_state(self.state(one))
             self.down.setdefault(one.rack, []).append(one)
             for accuser in rack:
                 accuser.summary = b""
@@ -206,7 +214,10 @@ class StandIns:
             return [records.wrap_statement(m.alive.encoded) for m in self.members if is_full]
         if kind == "rack" and self.template:
             live = sorted(self.racks[one.rack], key=lambda member: member is not one)
-            down = (NodeReport(node_id=m.id, status="failed") for m in self.down.get(one.rack, ()))
+            down = (
+                NodeReport(node_id=m.id, status="failed", state=m.last_state, state_age_seconds=60)
+                for m in self.down.get(one.rack, ())
+            )
             return [*map(self.report, live), *map(encode_report, down)]
         if kind == "view":
             own = NodeReport(node_id=one.id, status="alive", view_digest=self.digest)
@@ -271,6 +282,23 @@ class StandIns:
             )
         self.send_power(rack[0], domain, rack_report.RackReport(nodes=tuple(nodes)), channel=2)
 
+    def all_clear(self, speaker):
+        state, is_quiet, domains = self.state(speaker), speaker.rack not in self.down, []
+        for config, limit in map(self.terms.get, self.domains.get(speaker.id, ())):
+            count = len(config.genesis.shares)
+            domains.append(
+                ClearDomain(
+                    domain_id=config.domain_id,
+                    sequence=config.version.sequence,
+                    grade="A" if is_quiet else "B",
+                    limit_watts=limit,
+                    draw_watts=round(count * state.power_draw_watts),
+                    caps_watts=round(count * state.power_cap_watts),
+                    is_draw_complete=is_quiet,
+                )
+            )
+        return AllClear(is_quiet=is_quiet, is_frozen=bool(state.flags), domains=tuple(domains))
+
     def gossip_summaries(self, due):
         """Send what one node sends, which on average is what it receives."""
         for rack in due:
@@ -287,7 +315,10 @@ class StandIns:
                     grade="B" if down else "A",
                 )
                 speaker.summary = rack_wire.encode_rack_state(
-                    summarise(speaker.rack, seen, power=power)
+                    replace(
+                        summarise(speaker.rack, seen, power=power),
+                        all_clear=self.all_clear(speaker),
+                    )
                 )
             encoded = wire.encode_message(
                 self.sign_statement(speaker, KIND.SUMMARY, (speaker.rack, speaker.summary))

@@ -18,6 +18,7 @@ from esnode.cli.shared.options import (
 )
 from esnode.cli.shared.text import echo
 from esnode.display.cluster_text import utc_time
+from esnode.inputs._ranges import expand_names
 from esnode.inputs.errors import shortened_list
 from esnode.sdk._helm_secrets import (
     check_invite_lifetime,
@@ -83,7 +84,7 @@ def secrets(
     esnode cluster kubernetes secrets --rack r01 --founder gpu-01 | kubectl apply -f -
     esnode cluster kubernetes secrets --rack r01 --rack r02 | kubectl apply -f -
     """
-    names = tuple(dict.fromkeys(parse_rack(name) for text in racks for name in text.split(",")))
+    names = tuple(dict.fromkeys(parse_rack(name) for name in expand_names(racks)))
     ttl_seconds = int(seconds_of("--ttl", ttl))
     check_invite_lifetime(ttl_seconds)
     path, folder = load_operator_folder(keys["operator_dir"], keys["cluster_name"])

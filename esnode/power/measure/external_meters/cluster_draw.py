@@ -5,6 +5,7 @@ from collections.abc import Iterable
 from cluster.base.errors import Malformed
 from cluster.gossip.view import RackView
 from cluster.node.host import ClusterHost
+from cluster.rack._summary_pace import summary_age_seconds_max
 from cluster.rack.rebalancing import ROW_ALIVE_SECONDS
 from cluster.rack.wire import decode_rack_state
 from esnode.power.measure.external_meters.rack_total import RackNode, RackTotal
@@ -19,11 +20,11 @@ def cluster_watts(
     """Sum the local rack, metered if it has meters, and the other racks. None if incomplete."""
     parts = [rack.watts] if rack else list(map(_node_watts, nodes))
     if host is not None:
-        gossip = host.view().gossip
-        racks = {member.rack for member in gossip.members if member.status not in DEPARTED}
-        parts += [
-            _rack_watts(gossip.racks.get(rack_id)) for rack_id in racks - {host.keys.identity.rack}
-        ]
+        queries = host.peer.gossip.queries
+        members, views = queries.statuses(host.now), queries.racks(host.now)
+        racks = {one.identity.rack for one, status in members if status not in DEPARTED}
+        age_max = max(SUMMARY_AGE_SECONDS_MAX, summary_age_seconds_max(len(racks)))
+        parts += [_rack_watts(views.get(one), age_max) for one in racks - {host.keys.identity.rack}]
     return None if None in parts else sum(watts or 0.0 for watts in parts)
 
 
@@ -31,8 +32,8 @@ def _node_watts(node: RackNode) -> float | None:
     return node.state.power_draw_watts if node.age_seconds <= ROW_ALIVE_SECONDS else None
 
 
-def _rack_watts(view: RackView | None) -> float | None:
-    if view is None or view.age_seconds > SUMMARY_AGE_SECONDS_MAX:
+def _rack_watts(view: RackView | None, age_seconds_max: float) -> float | None:
+    if view is None or view.age_seconds > age_seconds_max:
         return None
     try:
         rack = decode_rack_state(view.payload)

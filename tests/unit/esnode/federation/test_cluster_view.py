@@ -45,6 +45,7 @@ class AskedHost:
         self.address_error, self.is_accepted, self.is_own_seed = None, True, False
         self.peer = SimpleNamespace(
             roster=SimpleNamespace(log=OperatorLog(), limit_log=LimitLog()),
+            gossip=SimpleNamespace(queries=self),
             sync_timer=SimpleNamespace(has_lost_records=False),
         )
 
@@ -54,6 +55,9 @@ class AskedHost:
 
     def view(self) -> PeerView:
         return self.seen.view
+
+    def members_in(self, racks, now) -> list[MemberView]:
+        return [one for one in self.seen.view.gossip.members if one.rack in racks]
 
     def standing(self) -> LocalGossipStatus:
         return self.seen.view.gossip

@@ -151,17 +151,25 @@ def test_pue_is_a_ratio_or_has_a_reason(facility, it, ratio):
 
 
 @pytest.mark.parametrize(
-    ("third", "age", "watts"), [("left", 5, 5000), ("failed", 5, None), ("left", 100, None)]
+    ("third", "age", "racks", "watts"),
+    [
+        ("left", 5, 1, 5000),
+        ("failed", 5, 1, None),
+        ("left", 100, 1, None),
+        ("left", 100, 800, 3_201_000),
+    ],
 )
-def test_the_clusters_draw_needs_every_node_of_every_rack(third, age, watts):
+def test_the_clusters_draw_needs_every_node_of_every_rack(third, age, racks, watts):
     draw = Total(value=4000, known_count=2)
     summary = RackState(rack="r2", counts=(("alive", 2), (third, 1)), power_draw_watts=draw)
-    gossip = SimpleNamespace(
-        members=[SimpleNamespace(rack="r2", status="alive")],
-        racks={"r2": SimpleNamespace(payload=encode_rack_state(summary), age_seconds=age)},
-    )
+    view = SimpleNamespace(payload=encode_rack_state(summary), age_seconds=age)
+    views = {f"other{number}": view for number in range(racks)}
+    members = [(SimpleNamespace(identity=SimpleNamespace(rack=one)), "alive") for one in views]
+    queries = SimpleNamespace(statuses=lambda _: members, racks=lambda _: views)
     keys = SimpleNamespace(identity=SimpleNamespace(rack="r1"))
-    host = SimpleNamespace(keys=keys, view=lambda: SimpleNamespace(gossip=gossip))
+    host = SimpleNamespace(
+        keys=keys, now=0, peer=SimpleNamespace(gossip=SimpleNamespace(queries=queries))
+    )
 
     assert cluster_watts(host, [node()], None) == watts
 

@@ -1,0 +1,29 @@
+"""The part of a rack summary that says what needs no attention, so that nobody has to ask."""
+
+from cluster.base.structs import dataclass
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class ClearDomain:
+    """A power domain without a problem, as one member sees it."""
+
+    domain_id: str
+    sequence: int
+    """The budget version that was graded."""
+    grade: str
+    limit_watts: int | None = None
+    """The temporary limit that is met."""
+    draw_watts: int | None = None
+    caps_watts: int | None = None
+    is_draw_complete: bool = False
+    is_binding: bool = False
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class AllClear:
+    """The default confirms nothing. Older agents and small clusters send only that."""
+
+    is_quiet: bool = False
+    """Every node reports, has only routine conditions, and agrees on `is_frozen`."""
+    is_frozen: bool = False
+    domains: tuple[ClearDomain, ...] = ()

@@ -1,0 +1,52 @@
+"""Serves documents whose cost grows with the cluster: one build at a time, shared by requests."""
+
+import math
+from collections.abc import AsyncGenerator, Awaitable, Callable
+from contextlib import suppress
+
+import trio
+
+from esnode.api.web import Response
+from esnode.federation._rack_reader import read_seconds_max
+from esnode.federation.service import ClusterService, NotInCluster
+from esnode.runtime._steps import in_turns, json_pieces
+
+_Build = Callable[[], Awaitable[object]]
+
+
+class SharedDocument:
+    """Gives a build to the equal requests that waited for it, unless a record was signed since."""
+
+    def __init__(self, cluster: ClusterService) -> None:
+        self._cluster = cluster
+        self._lock = trio.Lock()
+        self._built: dict[object, list[bytes]] = {}
+
+    async def respond(self, key: object, build: _Build) -> Response:
+        """In a large cluster, send the headers first, with the time that the body may take."""
+        peer = self._cluster.running().peer
+        records = (*peer.roster.log.heads, *peer.roster.limit_log.records)
+        key = key, frozenset(one.hash for one in records)
+        if not (seconds := read_seconds_max(peer.gossip.queries.members.racks_count)):
+            pieces = await in_turns(json_pieces(await build()))
+            return Response(b"".join((*pieces, b"\n")), media_type="application/json")
+
+        async def body() -> AsyncGenerator[bytes, None]:
+            with suppress(NotInCluster):  # too late for a status code; an empty body is no JSON
+                for piece in (*await self._pieces(key, build), b"\n"):
+                    yield piece
+
+        headers = {
+            "Content-Type": "application/json",
+            "Esnode-Wait-Seconds": str(math.ceil(seconds)),
+        }
+        return Response(body(), headers=headers)
+
+    async def _pieces(self, key: object, build: _Build) -> list[bytes]:
+        built = self._built  # what is finished from now on, while this request waits
+        async with self._lock:
+            if key not in built:
+                pieces = await in_turns(json_pieces(await build()))
+                built[key] = self._built[key] = pieces
+                self._built = {}
+            return built[key]

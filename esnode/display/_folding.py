@@ -1,0 +1,54 @@
+"""Fits a large site on about one screen: equal problems share a line, and healthy parts fold."""
+
+import re
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from typing import Any
+
+from esnode.display.cluster_text import cell_text, short_duration
+from esnode.inputs._ranges import range_list
+from esnode.readings.schemas.cluster import ClusterWarning
+
+ROWS_MAX = 40
+"""A table with more rows is folded."""
+TROUBLED_MAX = 10
+RUNS_MAX = 128
+_WORDINGS_MAX = 3
+
+
+def generic(text: str, subject: str) -> str:
+    """Replace the subject of a message with NAME."""
+    if not subject or subject not in text:
+        return text
+    return re.sub(rf"(?<![\w-]){re.escape(subject)}(?![\w-])", "NAME", text)
+
+
+def folded_warnings(warnings: Iterable[ClusterWarning]) -> Iterator[ClusterWarning]:
+    """Merge the warnings that differ only in their subject, and cut each code to a few lines."""
+    codes: dict[tuple[str, str], dict[str, list[ClusterWarning]]] = {}
+    for one in warnings:
+        wordings = codes.setdefault((one["severity"], one["code"]), {})
+        wordings.setdefault(generic(one["text"], one["subject"]), []).append(one)
+    for (_, code), wordings in codes.items():
+        groups = list(wordings.items())
+        if rest := [one for _, group in groups[_WORDINGS_MAX:] for one in group]:
+            groups[_WORDINGS_MAX:] = [(f"also {code}; see `esnode cluster alerts`", rest)]
+        for text, group in groups:
+            subject = range_list((one["subject"] for one in group), RUNS_MAX)
+            oldest = max(group, key=lambda one: one["since_seconds"] or 0)
+            yield {**oldest, "subject": subject, "text": text} if group[1:] else oldest
+
+
+def names_line(label: str, names: Sequence[str], runs_max: int = 8) -> str:
+    """Return, for example, "healthy racks (3): r[01-03]"; empty without names."""
+    return f"{label} ({len(names):,}): {range_list(map(cell_text, names), runs_max)}" * bool(names)
+
+
+def summaries_note(cluster: Mapping[str, Any]) -> str:
+    """Say which part of a cluster status was not read from the nodes; empty if all was."""
+    if not (names := set(cluster.get("summarized_racks") or ())):
+        return ""
+    age = max(rack["age_seconds"] or 0 for rack in cluster["racks"] if rack["id"] in names)
+    return (
+        f"{len(names):,} racks report no problem and were not asked; their figures are up to "
+        f"{short_duration(age)} old."
+    )

@@ -1,0 +1,62 @@
+"""Long computations as generators that yield wherever other tasks may run.
+
+A thread would not do: it holds the interpreter lock for 5 ms after each system call of the loop.
+"""
+
+import json
+from collections.abc import Callable, Generator, Iterable
+from typing import TypeAlias, TypeVar, cast
+
+_T, _R = TypeVar("_T"), TypeVar("_R")
+Steps: TypeAlias = Generator[None, None, _R]
+_ITEMS_PER_STEP = 64
+_encode = json.JSONEncoder(separators=(",", ":"), allow_nan=False).encode
+
+
+def at_once(steps: Steps[_R]) -> _R:
+    """Run the steps without a pause."""
+    try:
+        while True:
+            next(steps)
+    except StopIteration as end:
+        return cast("_R", end.value)
+
+
+async def in_turns(steps: Steps[_R]) -> _R:
+    """Run the steps, and every other ready task between them."""
+    import trio  # commands import this module
+
+    try:
+        while True:
+            next(steps)
+            await trio.lowlevel.checkpoint()
+    except StopIteration as end:
+        return cast("_R", end.value)
+
+
+def mapped(function: Callable[[_T], _R], items: Iterable[_T]) -> Steps[list[_R]]:
+    """Apply a cheap function to each item."""
+    results = []
+    for item in items:
+        results.append(function(item))
+        if len(results) % _ITEMS_PER_STEP == 0:
+            yield
+    return results
+
+
+def json_pieces(value: object) -> Steps[list[bytes]]:
+    """Encode a long list, or a document that holds some."""
+    pieces = []
+    if isinstance(value, dict) and value:
+        for at, (key, item) in enumerate(value.items()):
+            pieces.append(f"{',' if at else '{'}{_encode(key)}:".encode())
+            is_list = isinstance(item, list)
+            pieces += (yield from json_pieces(item)) if is_list else [_encode(item).encode()]
+        return [*pieces, b"}"]
+    if isinstance(value, list) and value:
+        for at in range(0, len(value), _ITEMS_PER_STEP):
+            text = _encode(value[at : at + _ITEMS_PER_STEP])[1:-1]
+            pieces.append(f"{',' if at else '['}{text}".encode())
+            yield
+        return [*pieces, b"]"]
+    return [_encode(value).encode()]
