@@ -172,6 +172,8 @@ def request_document(
 
 def _problems_path(*names: str) -> str:
     """Return the path of a cluster status that may omit the nodes of healthy racks not named."""
+    if len(names) > 64:  # the agent's limit
+        return "/v1/cluster"
     named = f"&with={quote(','.join(names), errors='replace')}" if names else ""
     return f"/v1/cluster?nodes=problems{named}"
 

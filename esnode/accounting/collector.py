@@ -89,6 +89,8 @@ async def collect_report(
             for peer in members:
                 name = unique_name(peers, peer, namesakes[peer.name])
                 nursery.start_soon(read_node, name, peer.rack, partial(read_peer, peer))
+                with trio.CancelScope(shield=True):  # so that every node is at least named
+                    await trio.lowlevel.checkpoint()
     names = [peers.own_name(), *namesakes, *(name for name, _ in removed.values())]
     for node_id, (name, unix) in removed.items():
         if unix > query.hours.start * HOUR_SECONDS:

@@ -82,7 +82,7 @@ def nodes(
     esnode nodes --filter 'state!=alive' --sort -draw
     """
     from cluster.base.ids import parse_rack
-    from esnode.client import AgentRefused, request_document
+    from esnode.client import AgentRefused, _problems_path, request_document
 
     if rack is not None:
         if node is not None or table_options["expression"] is not None:
@@ -90,7 +90,7 @@ def nodes(
         table_options["expression"] = f"rack={parse_rack(rack)}"
     endpoint = query_endpoint(ctx)
     try:
-        request_document(endpoint, "/v1/cluster", schema=cluster_status.SCHEMA)
+        request_document(endpoint, _problems_path(), schema=cluster_status.SCHEMA)
     except AgentRefused as error:
         if error.code != "no-cluster" or node is not None or rack is not None:
             raise

@@ -136,11 +136,21 @@ class _Session:
     def request(self, arguments: _Message) -> _Message:
         _, inbox = self._send(arguments)
         seconds = arguments.get("timeout_seconds", TIMEOUT_SECONDS) + TRANSIT_SECONDS
+        if arguments.get("path", "").partition("?")[0] == "/v1/cluster":
+            return self._slow_reply(inbox, seconds)
         later = "" if arguments.get("order") is None else "; the request may still take effect"
         try:
             return dict(self._checked(inbox.get(timeout=seconds), later)["document"])
         except Empty:
             raise self._lost(f"no reply within {seconds:g} s", later) from None
+
+    def _slow_reply(self, inbox: "SimpleQueue[_Message | None]", seconds: float) -> _Message:
+        """A large cluster's agent extends the timeout, so wait while the connection works."""
+        while True:
+            try:
+                return dict(self._checked(inbox.get(timeout=seconds))["document"])
+            except Empty:
+                self.request({"call": "ping"})
 
     def stream(self, arguments: _Message) -> Iterator[_Message]:
         number, inbox = self._send({"call": "follow", **arguments})

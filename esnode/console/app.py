@@ -13,6 +13,7 @@ from textual import events
 from textual.app import App, ComposeResult
 from textual.binding import Binding, BindingType
 
+from esnode.client import _problems_path
 from esnode.console import chrome, theme
 from esnode.console.backend import Backend
 from esnode.console.intents import Expand, Intent, Route, RunCommand, SetSwitches
@@ -116,6 +117,10 @@ class Console(App[None]):
 
     def _update(self) -> None:
         self.navigation.build()
+        route = self.navigation.route
+        opened = (one.id for one in (route.node, route.subject) if one)
+        names = sorted({*opened, *self.navigation.toggled})
+        self._backend.opened = None if route.screen == "gpus" else names
         self.poller.subscribe(self.navigation.used)
         self._draw()
 
@@ -238,7 +243,8 @@ class Console(App[None]):
             self._open(screens[0])
         else:
             try:
-                nodes = (await in_background(partial(self._backend.fetch, CLUSTER)))["nodes"]
+                query = CLUSTER._replace(path=_problems_path(name))
+                nodes = (await in_background(partial(self._backend.fetch, query)))["nodes"]
                 self._follow(open_node({node["name"]: node for node in nodes}[name]))
             except Exception:  # no such node, or no cluster
                 self._toast(f"No screen or node {name!r}. Screens: {', '.join(MENU)}.")

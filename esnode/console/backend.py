@@ -60,8 +60,8 @@ class Backend:
     options: Sequence[str] = ()
     """Options that select the same agent and operator key in commands."""
     config_file: Path | None = None
-    opened: Sequence[str] = field(default=(), init=False)
-    """The racks and nodes that the cluster status must list, even if they are healthy."""
+    opened: Sequence[str] | None = field(default=(), init=False)
+    """The racks and nodes that the cluster status must list, even if healthy; None for all."""
     _endpoint: AgentEndpoint | None = None
     _logs: dict[str, _LogFollower] = field(default_factory=dict)
     _logs_lock: threading.Lock = field(default_factory=threading.Lock)
@@ -87,8 +87,8 @@ class Backend:
     def _request(self, query: Query) -> Document:
         timeout = STATUS_SECONDS if query == STATUS else QUERY_SECONDS
         request = partial(request_document, schema=query.schema, timeout_seconds=timeout)
-        if query == CLUSTER:
-            query = query._replace(path=_problems_path(*self.opened))
+        if query == CLUSTER and (opened := self.opened) is not None:
+            query = query._replace(path=_problems_path(*opened))
         if query.window_seconds:
             start_ms = int(1000 * (unix_seconds() - query.window_seconds))
             query = query._replace(path=f"{query.path}&from={start_ms}")

@@ -22,7 +22,9 @@ def generic(text: str, subject: str) -> str:
     return re.sub(rf"(?<![\w-]){re.escape(subject)}(?![\w-])", "NAME", text)
 
 
-def folded_warnings(warnings: Iterable[ClusterWarning]) -> Iterator[ClusterWarning]:
+def folded_warnings(
+    warnings: Iterable[ClusterWarning], runs_max: int = RUNS_MAX
+) -> Iterator[ClusterWarning]:
     """Merge the warnings that differ only in their subject, and cut each code to a few lines."""
     codes: dict[tuple[str, str], dict[str, list[ClusterWarning]]] = {}
     for one in warnings:
@@ -33,7 +35,7 @@ def folded_warnings(warnings: Iterable[ClusterWarning]) -> Iterator[ClusterWarni
         if rest := [one for _, group in groups[_WORDINGS_MAX:] for one in group]:
             groups[_WORDINGS_MAX:] = [(f"also {code}; see `esnode cluster alerts`", rest)]
         for text, group in groups:
-            subject = range_list((one["subject"] for one in group), RUNS_MAX)
+            subject = range_list((one["subject"] for one in group), runs_max)
             oldest = max(group, key=lambda one: one["since_seconds"] or 0)
             yield {**oldest, "subject": subject, "text": text} if group[1:] else oldest
 

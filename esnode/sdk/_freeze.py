@@ -74,7 +74,7 @@ def plan_freeze(session: Session, rack: str | None, reason: str) -> FreezePlan:
     reason = " ".join(reason.split())
     if not (0 < len(reason) <= NOTE_CHARACTERS_MAX and reason.isprintable()):
         raise InvalidRequest(f"--reason needs 1 to {NOTE_CHARACTERS_MAX} printable characters")
-    with session.snapshot():
+    with session.snapshot([rack] if rack else ()):
         context, place, racks = _read_scope(session, rack)
         members = members_in(session.fetch("status", session.status), racks)
     freezes = active_freezes(context.log.log)
@@ -98,7 +98,8 @@ def plan_freeze(session: Session, rack: str | None, reason: str) -> FreezePlan:
 
 def plan_unfreeze(session: Session, rack: str | None) -> FreezePlan:
     """Plan the end of every freeze of a rack, of a domain's racks, or with None of all racks."""
-    context, place, racks = _read_scope(session, rack)
+    with session.snapshot([rack] if rack else ()):
+        context, place, racks = _read_scope(session, rack)
     freezes = active_freezes(context.log.log)
     commands = tuple(
         UnfreezeCommand(rack=scope, lifted=lifted)

@@ -153,7 +153,8 @@ def plan_limit(
         return plan_periods(start_text, until_text, duration, is_daily=is_daily, now=now)
 
     periods = periods_at(int(unix_seconds()))
-    context = fetch_context(session)
+    with session.snapshot(expand_names(racks or ())):
+        context = fetch_context(session)
     targets, unlimited = _targets(session, context, racks or (), target)
     terms = LimitAdded(
         rack_watts=tuple((RackId(one.rack), one.watts) for one in targets),

@@ -2,7 +2,7 @@
 
 import json
 import secrets
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterator, Mapping
 from contextlib import contextmanager
 from functools import cached_property, partial
 from math import inf
@@ -51,9 +51,12 @@ class Session:
         self._log: VerifiedLog | None = None
 
     @contextmanager
-    def snapshot(self) -> Iterator[None]:
-        """Let `fetch` read each document only once, for a plan that is made of many others."""
-        self._snapshot = {}
+    def snapshot(self, racks: Collection[str] = ()) -> Iterator[None]:
+        """Let `fetch` read each document only once, for a plan that is made of many others.
+
+        `racks` is for a plan that needs no other nodes; see `status`.
+        """
+        self._snapshot = {"status": self.status(racks)} if racks else {}
         try:
             yield
         finally:
@@ -113,13 +116,17 @@ class Session:
         """Report a condition that does not stop the change."""
         self.report("note", message)
 
-    def status(self) -> dict[str, Any]:
-        """Fetch the cluster status and check that the keys belong to that cluster."""
-        from esnode.client import request_document
+    def status(self, racks: Collection[str] = ()) -> dict[str, Any]:
+        """Fetch the cluster status and check that the keys belong to that cluster.
+
+        If each of `racks` is the name of a rack, the nodes of other racks may be missing.
+        """
+        from esnode.client import _problems_path, request_document
         from esnode.sdk._log import check_cluster
 
         authority = self.keys.authority
-        document = request_document(self.endpoint, "/v1/cluster", schema="esnode.cluster_status/")
+        path = _problems_path(*racks) if racks else "/v1/cluster"
+        document = request_document(self.endpoint, path, schema="esnode.cluster_status/")
         with parsing_response(self.endpoint.shown):
             check_cluster(document, authority, self.path)
             # Validate the fields that callers rely on.
@@ -127,6 +134,8 @@ class Session:
                 (node["id"], node["name"], node["rack"], node["state"])
                 for node in document["nodes"]
             ]
+        if "summarized_racks" in document and {*racks} - {one["id"] for one in document["racks"]}:
+            return self.status()
         return document
 
     def read_log(self) -> "VerifiedLog":

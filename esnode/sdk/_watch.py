@@ -47,7 +47,8 @@ class Watch:
 
     def _document(self, goal: Goal, read: Callable[[str], dict[str, Any]]) -> Mapping[str, Any]:
         if isinstance(goal, ClusterGoal):
-            path = _problems_path() if isinstance(goal, SiteGoal) else "/v1/cluster"
+            racks = () if isinstance(goal, SiteGoal) else goal.racks
+            path = "/v1/cluster" if racks is None else _problems_path(*racks)
             return request_document(self._endpoint, path, schema="esnode.cluster_status/")
         local, name = read(""), domain_argument(goal.domain_id)
         is_local = name == local["rack"] or isinstance(goal, RetirementGoal)

@@ -2,6 +2,7 @@
 
 import dataclasses
 import json
+import re
 import sys
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
@@ -30,6 +31,7 @@ if TYPE_CHECKING:
 SCHEMA = "esnode.cluster_status/"
 WATCH_SECONDS_MIN = 0.2
 Command = TypeVar("Command", bound=Callable[..., Any])
+_ONE_RACK = re.compile(r"rack=([\w.-]+)")
 _PARTS = {"nodes": ("nodes",), "racks": ("racks",), "summary": ("summary",)}
 
 
@@ -106,7 +108,7 @@ def status(
     """Show the cluster, its racks and its nodes, as this agent sees them.
 
     `-` means not reported, `~` an estimate, and `?` a stale value. Unknown is never shown as 0.
-    Above 40 nodes, healthy racks are folded; --nodes, --racks, --wide and --json list everything.
+    Above 40 nodes, healthy racks are folded.
 
     \b
     esnode cluster status
@@ -129,6 +131,10 @@ def status(
         and (node or options.may_fold or part in ("racks", "summary"))
     ):
         path = _problems_path(*filter(None, [node]))
+    elif (
+        view == "local" and not as_json and (rack := _ONE_RACK.fullmatch(looks["expression"] or ""))
+    ):
+        path = _problems_path(rack[1])
     read = _reader(ctx, path, seconds_of("--timeout", timeout), options)
 
     def show(document: dict[str, Any], width: int | None) -> str:

@@ -9,6 +9,7 @@ from esnode.cli.cluster.status import seconds_of
 from esnode.cli.shared.options import confirm, exits_on_error, with_yes
 from esnode.cli.shared.plans import apply_plan
 from esnode.cli.shared.text import echo
+from esnode.inputs._ranges import expand_names
 
 if TYPE_CHECKING:
     from cluster.rack.ledger.commands import RetireCommand
@@ -58,7 +59,7 @@ def reset(
 
     seconds = seconds_of("--timeout", timeout)
     session = operator_session(ctx, keys["operator_dir"], keys["cluster_name"], keys["socket_path"])
-    plan = plan_reset(session, rack, off)
+    plan = plan_reset(session, rack, expand_names(off))
     echo(_preview(plan.context, plan.command, plan.reports), err=as_json or not dry_run)
     if not dry_run:
         confirm(f"Reset the ledgers of {plan.command.domain_id}?", is_sure=is_sure)

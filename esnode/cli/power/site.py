@@ -135,7 +135,7 @@ def apply(
     operator, planned = _plan(ctx, keys, file, undo_cuts=undo_cuts, prune=prune)
     for change in planned.changes:
         operator.require_permission(change.domain_id)
-    text = render_plan(plan_document(operator.agent.endpoint, planned))
+    text = render_plan(plan_document(operator.agent.endpoint, planned, is_reviewed=not is_sure))
     echo(text, err=bool(planned.steps))
     if planned.steps:
         count = len(planned.steps)

@@ -13,6 +13,7 @@ from esnode.console.store import STATUS, Unavailable, View
 from esnode.console.table import Table
 from esnode.console.theme import GREEN, MARKS, RED, level_of, marked
 from esnode.display import fields
+from esnode.display._folding import ROWS_MAX, folded_warnings
 from esnode.display.cluster_text import count, long_watts, quantity
 from esnode.display.columns import NODE_COLUMNS, RACK_COLUMNS, Column, Row
 from esnode.readings.schemas.cluster import ClusterSummary
@@ -88,7 +89,13 @@ def page(view: View) -> Page:
     overloaded = overloaded_racks(view.store)
     rack_keys = [] if opened else [RowKey("enter", "Open", _open_rack)]
     node_keys = [RowKey("enter", "Open", open_node), *_DRAIN_KEYS]
-    warnings = Table("Warnings", _WARNINGS, cluster["warnings"], level=lambda row: row["severity"])
+    given = cluster["warnings"]
+    if is_large := not opened and (len(nodes) > ROWS_MAX or "summarized_racks" in cluster):
+        subjects = {one["subject"] for one in given}
+        nodes = [node for node in nodes if node["name"] in subjects]
+        racks = sorted(racks, key=lambda rack: rack["state"] == "ok")
+        given = list(folded_warnings(given, runs_max=3))
+    warnings = Table("Warnings", _WARNINGS, given, level=lambda row: row["severity"])
     rack_table = Table(
         "Racks",
         RACK_COLUMNS,
@@ -97,11 +104,13 @@ def page(view: View) -> Page:
         graphics={_BAR: lambda rack: _power_bar(rack, is_over=rack["id"] in overloaded)},
         keys=rack_keys,
     )
+    title = "Nodes with warnings" if is_large else "Nodes"
     return [
         [_summary(cluster["cluster"], is_over=bool(overloaded))],
+        [warnings] if given and is_large else [],
         [rack_table],
-        [_node_table(view, "Nodes", nodes, node_keys)],
-        [warnings] if warnings.rows else [],
+        [_node_table(view, title, nodes, node_keys)] if nodes or not is_large else [],
+        [warnings] if given and not is_large else [],
         charts.rack_charts(view, opened and opened.id),
     ]
 
@@ -131,6 +140,8 @@ def node_page(view: View) -> Page:
     subject = view.route.node or view.route.subject
     assert subject is not None
     nodes = [node for node in view.require_cluster()["nodes"] if node["id"] == subject.id]
+    if not nodes and "summarized_racks" in view.require_cluster():
+        raise Unavailable(f"Looking for {subject.name} in the cluster.")
     if not nodes:
         raise Unavailable(f"{subject.name} is no longer a member of the cluster.")
     member = _node_table(view, "Member", nodes, _DRAIN_KEYS)

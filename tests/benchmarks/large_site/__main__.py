@@ -8,6 +8,7 @@ The stand-ins share one core, so judge a timeout by the agent's CPU time.
 """
 
 import argparse
+import re
 import signal
 import sys
 import time
@@ -33,9 +34,11 @@ def main():
         "first-apply": "`site apply` creates every budget",
         "no-summaries": "racks publish no summaries",
         "join": "a second real agent joins through the first, and is measured instead",
+        "print": "print the output of each command",
         "hold": "stay up, and print the environment for commands",
     }.items():
         parser.add_argument(f"--{name}", action="store_true", help=text)
+    parser.add_argument("--only", default="", help="a pattern that selects among the commands")
     options = parser.parse_args()
     sys.stdout.reconfigure(line_buffering=True)
     with Site(
@@ -48,6 +51,7 @@ def main():
 
         def show(command):
             result = vars(site.run(*command.split(), seconds=options.timeout))
+            print(result["text"] * options.print, end="")
             last = result.pop("text").strip().rpartition("\n")[2][:200]
             print(command.replace(f"{site.root}/", ""), result, last if result["exit"] else "")
 
@@ -74,10 +78,13 @@ def main():
             "power site status",
             f"power site plan {site.site_file()}",
             f"power site plan {site.site_file(RACK_WATTS - 500)}",
+            f"power limit add dc1-r[0000-{min(62, len(site.racks) - 1):04}] --reduce 5% --for 1h "
+            "--reason racks --yes",
             f"power limit add {top} --reduce 10% --for 1h --reason grid --yes",
             "cluster freeze --reason test --yes",
         ):
-            show(command)
+            if re.search(options.only, command):
+                show(command)
         print("end: CPU seconds and MiB", site.usage())
 
 

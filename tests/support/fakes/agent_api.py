@@ -56,7 +56,8 @@ class PretendedAgent:
         )
 
     def answer(self, path: str) -> Answer:
-        if path.startswith("/v1/cluster/operator-log?"):  # agents before 0.5.0 ignore the query
+        # Agents before 0.5.0 ignore these queries.
+        if path.startswith(("/v1/cluster/operator-log?", "/v1/cluster?nodes=")):
             path = path.partition("?")[0]
         if path == "/v1/cluster/operator-log" and self.authority is not None:
             return 200, self._log_document()

@@ -114,7 +114,7 @@ def test_on_a_terminal_the_screen_is_drawn_in_place_and_clipped_to_it(
         status_document(*(node(f"n{i:02}") for i in range(60)), state="degraded"),
     )
     ours, theirs = pty.openpty()
-    watching = started(machine, "status", "--watch", "0.2", stdout=theirs, stderr=theirs)
+    watching = started(machine, "status", "--wide", "--watch", "0.2", stdout=theirs, stderr=theirs)
     os.close(theirs)
     drawn = b""
     ends_at = monotonic_seconds() + 20

@@ -1,8 +1,6 @@
 """Looking at the whole cluster by asking others, who may be slow, silent or lie."""
 
 from dataclasses import replace
-from types import SimpleNamespace
-from typing import TYPE_CHECKING, cast
 
 import pytest
 import trio
@@ -10,87 +8,14 @@ import trio.testing
 
 from cluster.base.ids import NodeName, RackId
 from cluster.gossip.effects import MemberStatus
-from cluster.gossip.messages import Address
-from cluster.gossip.view import GossipView, LocalGossipStatus, MemberView
-from cluster.identity.limit_log import LimitLog
-from cluster.identity.operator_log import OperatorLog
-from cluster.membership.peer import PeerView
-from cluster.rack.model import RackBudgetSummary
+from cluster.gossip.view import GossipView
 from cluster.rack.report import NodeReport, encode_report
-from cluster.rack.wire import encode_node_state
-from cluster.transport.connection import StreamFailed
-from esnode.federation.service import ClusterService
 from esnode.federation.stats import state_ages
 from esnode.federation.view import DETAIL_SECONDS, VIEWS_SECONDS, ClusterView
-from tests.support.builders.cluster_known import OWN, R01, R02, STATE, known, member, node_id
-
-if TYPE_CHECKING:
-    from cluster.node.host import ClusterHost
+from tests.support.builders.asked_host import AskedHost, place, report
+from tests.support.builders.cluster_known import R01, R02, known, member, node_id
 
 R03 = RackId("r03")
-
-
-class AskedHost:
-    """A host whose members answer what a test says."""
-
-    def __init__(self, *members: MemberView, answers: dict[str, list[bytes] | None]) -> None:
-        self.seen = known(*members)
-        self.answers = answers
-        self.asked: list[str] = []
-        self.answer_seconds = 0.0
-        self.bind_host = "0.0.0.0"
-        self.keys = SimpleNamespace(identity=OWN, authority=SimpleNamespace(name="lab"))
-        self.address, self.disk_error, self.last_failure = "10.0.0.1:7947", None, None
-        self.losses = ()
-        self.address_error, self.is_accepted, self.is_own_seed = None, True, False
-        self.peer = SimpleNamespace(
-            roster=SimpleNamespace(log=OperatorLog(), limit_log=LimitLog()),
-            gossip=SimpleNamespace(queries=self),
-            sync_timer=SimpleNamespace(has_lost_records=False),
-        )
-
-    @property
-    def now(self) -> float:
-        return trio.current_time()
-
-    def view(self) -> PeerView:
-        return self.seen.view
-
-    def members_in(self, racks, now) -> list[MemberView]:
-        return [one for one in self.seen.view.gossip.members if one.rack in racks]
-
-    def standing(self) -> LocalGossipStatus:
-        return self.seen.view.gossip
-
-    def observed_elsewhere(self) -> None:
-        return None
-
-    async def ask(self, address: Address, kind: str) -> list[bytes]:
-        self.asked.append(address)
-        answer = self.answers.get(address)
-        await trio.sleep(60.0 if answer is None else self.answer_seconds)
-        if answer is None:
-            raise StreamFailed("nobody")
-        return answer
-
-    @property
-    def peering(self) -> ClusterService:
-        host = cast("ClusterHost", self)
-        return cast(
-            "ClusterService",
-            SimpleNamespace(
-                bind_host=self.bind_host,
-                running=lambda: host,
-                own_state=STATE,
-                rack_power=RackBudgetSummary(),
-            ),
-        )
-
-
-def report(number: int, watts: float) -> bytes:
-    state = encode_node_state(replace(STATE, power_draw_watts=watts))
-    told = NodeReport(node_id=node_id(number), status="alive", state=state, state_age_seconds=0.5)
-    return encode_report(told)
 
 
 async def draws(view: ClusterView) -> dict[str, float | None]:
@@ -139,10 +64,6 @@ async def test_view_cache_lifetime_grows_with_cluster_size(
         await trio.sleep(1.0)
 
     assert sorted(host.asked) == ["10.0.0.2:7947"] * 2 + ["10.0.0.3:7947"] * 2
-
-
-def place(number: int) -> str:
-    return f"10.0.0.{number}:7947"
 
 
 def view_of(number: int, digest: int = 0xABCDEF, **others: str) -> list[bytes]:
