@@ -277,13 +277,14 @@ class Peer:
         unknown = self._roster.record_store.strangers(asked, request.marks)
         statements = self.gossip.words_about(dict.fromkeys((self._own.node_id, *unknown)))
         flagged = (one.admission.record.node_id for one in self._roster.settlement.flagged)
+        marks = (*request.marks, *self._roster.record_store.marks_in(request.buckets))
         parts = (
             *(
                 wrap_statement(statement.encoded)
                 for statement in statements
                 if not statement.is_claim
             ),
-            *self._roster.give(asked and (*asked, *flagged), request.marks, request.digests),
+            *self._roster.give(asked and (*asked, *flagged), marks, request.digests),
             *(wrap_statement(statement.encoded) for statement in statements if statement.is_claim),
         )
         lacking = self._roster.record_store.lacking(request.marks)
@@ -312,7 +313,7 @@ class Peer:
             marks=marks,
             papers=(*statements, *exchange.offered, *self._roster.local_records()),
         )
-        return replace(request, digests=digests)
+        return replace(request, digests=digests, buckets=self._roster.record_store.buckets())
 
     def merge_records(
         self, parts: Sequence[bytes], source: Address | None, now: float, *, are_news: bool = True

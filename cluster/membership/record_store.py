@@ -4,6 +4,7 @@ The operator log is indexed in blocks of sequence numbers. A request has one dig
 block instead of its fingerprints, so a sync costs the same at any length of the log.
 """
 
+from bisect import insort
 from collections.abc import Iterable, Sequence
 from itertools import count
 
@@ -13,6 +14,9 @@ from cluster.membership.records import fingerprint_of
 _BLOCK_RECORDS = 256
 _RECENT_BLOCKS = 3
 _DIGESTS_MAX = 1024
+_BUCKETS = 1024
+_BUCKETS_FROM_RECORDS = 4000
+"""Fewer node records fit a request as fingerprints."""
 _DETACHED = -1
 """The block of the records that have no sequence number."""
 
@@ -28,6 +32,8 @@ class RecordStore:
         self._blocks: dict[int, dict[bytes, int]] = {}
         """The fingerprints of each block's operator records, with their order of arrival."""
         self._digests: dict[int, bytes] = {}
+        self._buckets: dict[int, list[bytes]] = {}
+        """The fingerprints of the nodes' records, sorted, by their own first bits."""
         self._arrivals = count()
 
     def has(self, encoded: bytes) -> bool:
@@ -62,6 +68,19 @@ class RecordStore:
         recent = (block for number, block in self._blocks.items() if number not in old)
         marks = tuple(mark for marks in (*recent, *self._of_node.values()) for mark in marks)
         return tuple(map(self._digest, old)), marks
+
+    def buckets(self) -> tuple[bytes, ...]:
+        """Return a digest of each bucket of node records; none in a small cluster."""
+        is_large = sum(map(len, self._buckets.values())) >= _BUCKETS_FROM_RECORDS
+        return tuple(map(self._bucket_digest, range(_BUCKETS * is_large)))
+
+    def marks_in(self, buckets: Sequence[bytes]) -> list[bytes]:
+        """Return the fingerprints that a peer with these `buckets` is known to have."""
+        equal = (at for at, one in enumerate(buckets[:_BUCKETS]) if one == self._bucket_digest(at))
+        return [mark for at in equal for mark in self._buckets.get(at, ())]
+
+    def _bucket_digest(self, number: int) -> bytes:
+        return fingerprint_of(b"".join(self._buckets.get(number, ())))
 
     def keep_chain(self, node_id: NodeId, encoded: bytes) -> None:
         """Store a node's certificate chain."""
@@ -124,6 +143,8 @@ class RecordStore:
 
     def _store(self, place: list[bytes], encoded: bytes) -> None:
         mark = fingerprint_of(encoded)
+        if mark not in self._encoded_records:
+            insort(self._buckets.setdefault(int.from_bytes(mark[:2]) % _BUCKETS, []), mark)
         self._encoded_records[mark] = encoded
         place.append(mark)
 

@@ -130,19 +130,23 @@ class SyncRequest:
     """Of the old blocks of the caller's operator log. Agents before 0.5.0 resend those blocks."""
     offset: int | None = None
     """Asks for the page that starts at this part of the response."""
+    buckets: tuple[bytes, ...] = field(repr=False, default=())
+    """Digests of the caller's node records, if their marks may not fit."""
 
 
 def encode_request(request: SyncRequest) -> bytes:
     """Encode a sync request."""
-    offset = () if request.offset is None else (request.offset,)
+    buckets = (b"".join(request.buckets),) if request.buckets else ()
+    offset = () if request.offset is None and not buckets else (request.offset,)
     return encode_document(
         (
             _FORMAT,
             b"".join(request.node_ids),
-            b"".join(request.marks[: FINGERPRINTS_MAX - len(request.digests)]),
+            b"".join(request.marks[: FINGERPRINTS_MAX - len(request.digests + request.buckets)]),
             request.offered[:OFFER_MAX],
             *([b"".join(request.digests)] if request.digests or offset else []),
             *offset,
+            *buckets,
         )
     )
 
@@ -151,19 +155,22 @@ def decode_request(body: bytes) -> SyncRequest:
     """Decode a sync request, or raise `Malformed`."""
     match decode_document(body):
         case (1, bytes() as ids, bytes() as marks, tuple() as offered, *rest):
-            digests = rest[0] if rest and isinstance(rest[0], bytes) else b""
             records = tuple(record for record in offered if isinstance(record, bytes))
             return SyncRequest(
                 node_ids=tuple(NodeId(record) for record in _split(ids, KEY_ID_BYTES)),
                 marks=_split(marks, FINGERPRINT_BYTES),
                 offered=records[:OFFER_MAX],
                 offset=max(0, rest[1]) if rest[1:] and isinstance(rest[1], int) else None,
-                digests=()
-                if len(digests) % FINGERPRINT_BYTES
-                else _split(digests, FINGERPRINT_BYTES),
+                digests=_digests(rest[:1]),
+                buckets=_digests(rest[2:3]),
             )
         case _:
             raise Malformed("not a membership sync request")
+
+
+def _digests(optional: Iterable[object]) -> tuple[bytes, ...]:
+    data = b"".join(one for one in optional if isinstance(one, bytes))
+    return () if len(data) % FINGERPRINT_BYTES else _split(data, FINGERPRINT_BYTES)
 
 
 def encode_wanted(marks: Iterable[bytes]) -> bytes:
