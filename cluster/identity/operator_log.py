@@ -94,18 +94,38 @@ class OperatorLog:
         return frozenset(record.hash for record, _ in self.refused if record.hash not in links)
 
 
-def cached_per_log(read: Callable[[OperatorLog], _Result]) -> Callable[[OperatorLog], _Result]:
-    """Keep what a function derives from the latest log. Callers must not change the result."""
+def cached_per_log(
+    read: Callable[[OperatorLog], _Result],
+    after_append: Callable[[_Result, OperatorLog], _Result | None] | None = None,
+) -> Callable[[OperatorLog], _Result]:
+    """Keep what a function derives from the latest log. Callers must not change the result.
+
+    `after_append` may update the result for one new record that knows all others.
+    """
     latest: tuple[OperatorLog, _Result] | None = None
 
     @wraps(read)
     def cached(log: OperatorLog) -> _Result:
         nonlocal latest
         if (entry := latest) is None or entry[0] is not log:
-            entry = latest = log, read(log)
+            result = None
+            if entry and after_append and _is_appended(entry[0], log):
+                result = after_append(entry[1], log)
+            entry = latest = log, read(log) if result is None else result
         return entry[1]
 
     return cached
+
+
+def _is_appended(before: OperatorLog, log: OperatorLog) -> bool:
+    return (
+        len(log.records) == len(before.records) + 1 > 1
+        and log.records[-1].record.previous == before.records[-1].hash
+        and not (before.waiting or log.waiting)
+        and before.records[-1].hash not in log.merged
+        and all(one.hash in before.merged for one in before.heads[:-1])
+        and (log.records[:-1], log.links) == (before.records, before.links)
+    )
 
 
 def merge_records(*known: Iterable[SignedRecord]) -> tuple[SignedRecord, ...]:

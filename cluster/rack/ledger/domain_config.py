@@ -196,9 +196,49 @@ def domain_configs_of(
     }
 
 
-@cached_per_log
-def _all_configs(log: OperatorLog) -> Mapping[PowerDomainId, DomainConfig]:
-    return read_domain_configs(log.records, log.links)
+def _after_append(
+    configs: Mapping[PowerDomainId, DomainConfig], log: OperatorLog
+) -> Mapping[PowerDomainId, DomainConfig] | None:
+    """Apply the last record if it is a plain budget; None if the whole log must be read."""
+    command = power_command_of(signed := log.records[-1])
+    if not isinstance(command, BudgetSet | GenesisCommand):
+        return None
+    key = command.domain_id
+    if isinstance(command, GenesisCommand):
+        name, earlier = key.encode(), (one.record.statement for one in log.records[:-1])
+        if any(name in getattr(one, "body", b"") for one in earlier) or _has_fixed(command.slots):
+            return None
+        return dict(sorted({**configs, **read_domain_configs([signed])}.items()))
+    config = configs.get(key)
+    if config is None or config.alarms or command.settles:
+        return None
+    if config.layout.spare_watts(command.budget_watts) < 0 or any(
+        _has_fixed(one.layout.slots) for name, one in configs.items() if not is_rack_domain(name)
+    ):
+        return None
+    limit_watts = command.peak_watts or command.budget_watts
+    shared_watts = config.layout.shared_watts(limit_watts)
+    version = BudgetVersion(sequence=signed.record.sequence, watts=shared_watts)
+    versions = [*config.budgets[:-1], version]
+    if len(versions) > _VERSIONS_MAX + 1:
+        versions[:2] = [replace(versions[1], watts=max(one.watts for one in versions[:2]))]
+    config = replace(
+        config,
+        version=version,
+        budgets=(*versions, version),
+        budget_watts=command.budget_watts,
+        peak_watts=limit_watts if limit_watts > command.budget_watts else None,
+    )
+    return {**configs, key: config}
+
+
+def _has_fixed(slots: Iterable[Slot]) -> bool:
+    return any(slot.is_static and is_rack_domain(PowerDomainId(slot.name)) for slot in slots)
+
+
+_all_configs = cached_per_log(
+    lambda log: read_domain_configs(log.records, log.links), _after_append
+)
 
 
 def read_domain_configs(

@@ -1,15 +1,20 @@
 """Keeps automation from raising a budget that someone has lowered."""
 
 from collections import defaultdict
-from collections.abc import Iterable, Mapping
+from collections.abc import Container, Iterable, Mapping
 
 from cluster.identity.chains import OperatorIdentity
 from cluster.identity.operator_log import OperatorLog, cached_per_log
+from cluster.identity.operator_records import SignedRecord
 from cluster.rack.declarations import declaration_of
 from cluster.rack.domain_ids import domain_argument
 from cluster.rack.ledger.commands import BudgetSet, GenesisCommand, power_command_of
 from cluster.rack.ledger.domain_config import DomainConfig
 from cluster.rack.units import WATTS_MAX, PowerDomainId
+
+_Declared = dict[PowerDomainId, tuple[int, int | None]]
+_Cuts = tuple[_Declared, dict[PowerDomainId, tuple[int, int]]]
+"""The unused declarations, and each domain's last budget with the one before its cut."""
 
 
 def within_cut(
@@ -26,7 +31,13 @@ def within_cut(
     its key is restricted; an admin key may be shared with a person. Nor is a budget that was
     declared just before, as `esnode power site apply` does.
     """
-    history = _histories(log, signer)[config.domain_id]
+    own = {
+        operator_id
+        for operator_id, operator in log.operators.items()
+        if signer is not None and operator.name == signer.name  # also the keys that it replaced
+        if operator.permissions.is_restricted
+    }
+    history = _histories(log.records, own, {})[config.domain_id]
     budget = min(watts, _cut((budget, is_own) for budget, _, is_own in history)[0])
     limit = min(peak_watts or watts, _cut((limit, is_own) for _, limit, is_own in history)[0])
     if not config.version.is_unanimous:  # the order of the branches says nothing
@@ -34,14 +45,23 @@ def within_cut(
     return budget, limit if limit > budget else None
 
 
-@cached_per_log
 def budgets_before_cuts(log: OperatorLog) -> Mapping[PowerDomainId, int]:
     """Return the earlier budget of each domain whose cut is still in force."""
-    before = {
-        domain_id: _cut((budget, is_own) for budget, _, is_own in history)[1]
-        for domain_id, history in _histories(log, None).items()
-    }
-    return {domain_id: watts for domain_id, watts in before.items() if watts}
+    return {domain_id: watts for domain_id, (_, watts) in _cuts_of(log)[1].items() if watts}
+
+
+def _read_cuts(state: _Cuts, records: Iterable[SignedRecord]) -> _Cuts:
+    declared, cuts = dict(state[0]), dict(state[1])
+    for key, history in _histories(records, (), declared).items():
+        budgets = ((budget, is_own) for budget, _, is_own in history)
+        cuts[key] = history[-1][0], _cut(budgets, *cuts.get(key, (0, 0)))[1]
+    return declared, cuts
+
+
+_cuts_of = cached_per_log(
+    lambda log: _read_cuts(({}, {}), log.records),
+    lambda state, log: _read_cuts(state, log.records[-1:]),
+)
 
 
 def cut_advice(config: DomainConfig, watts: int, peak_watts: int | None) -> str:
@@ -54,9 +74,11 @@ def cut_advice(config: DomainConfig, watts: int, peak_watts: int | None) -> str:
     )
 
 
-def _cut(history: Iterable[tuple[int, bool]]) -> tuple[int, int]:
+def _cut(
+    history: Iterable[tuple[int, bool]], previous: int = 0, before_cut: int = 0
+) -> tuple[int, int]:
     """Return the ceiling that a cut sets, and the value before it; 0 without a cut."""
-    ceiling, previous, before_cut = WATTS_MAX, 0, 0
+    ceiling = WATTS_MAX
     for watts, is_own in history:
         if not is_own:
             before_cut = max(before_cut, previous)
@@ -66,18 +88,11 @@ def _cut(history: Iterable[tuple[int, bool]]) -> tuple[int, int]:
 
 
 def _histories(
-    log: OperatorLog, signer: OperatorIdentity | None
+    records: Iterable[SignedRecord], own: Container[bytes], declared: _Declared
 ) -> dict[PowerDomainId, list[tuple[int, int, bool]]]:
     """List each budget, the limit on its caps, and whether the signer set or a file planned it."""
-    own = {
-        operator_id
-        for operator_id, operator in log.operators.items()
-        if signer is not None and operator.name == signer.name  # also the keys that it replaced
-        if operator.permissions.is_restricted
-    }
-    declared: dict[PowerDomainId, tuple[int, int | None]] = {}
     histories: dict[PowerDomainId, list[tuple[int, int, bool]]] = defaultdict(list)
-    for signed in log.records:
+    for signed in records:
         if one := declaration_of(signed):
             declared[one.domain_id] = one.budget_watts, one.peak_watts
         command = power_command_of(signed)

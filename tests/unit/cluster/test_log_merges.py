@@ -1,5 +1,6 @@
 """Concurrent operator commands, and the cost of a long log."""
 
+import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
@@ -14,6 +15,7 @@ from cluster.identity.operator_records import (
     OperatorRecord,
     sign_record,
 )
+from cluster.membership.record_store import RecordStore
 from cluster.membership.records import SyncRequest, decode_request, encode_request
 from cluster.rack.declarations import Declaration, encode_declaration
 from cluster.rack.ledger.commands import (
@@ -23,8 +25,9 @@ from cluster.rack.ledger.commands import (
     Slot,
     encode_power_command,
 )
-from cluster.rack.ledger.domain_config import domain_configs_of
+from cluster.rack.ledger.domain_config import domain_configs_of, read_domain_configs
 from cluster.rack.units import SHARES_TOTAL
+from esnode.power.admin.cuts import budgets_before_cuts
 from esnode.sdk._log import _verify
 from tests.support.builders.identities import NOW
 from tests.support.builders.rosters import RosterBuilder, roster_of
@@ -161,6 +164,54 @@ def test_incremental_log_and_history_match_their_definitions(steps):
         parents = {signed.record.previous, *merged_heads(signed.record.statement)}
         known = ancestors[signed.hash] = parents.union(*(ancestors.get(one, ()) for one in parents))
         assert all(history.knows(signed, one) == (one.hash in known) for one in log.records)
+
+
+_STEP = st.tuples(
+    st.sampled_from([1, 1, 1, 1, 2, 3]),
+    st.sampled_from(["budget"] * 4 + ["peak", "settle", "merge", "create", "margin", "meters"]),
+    st.sampled_from([R01, R01, R02, "rack:r03", "row:a"]),
+    st.integers(90, 3000),
+)
+
+
+@settings(max_examples=examples(100))
+@given(st.lists(_STEP, min_size=6, max_size=16))
+def test_configs_updated_by_each_record_equal_those_of_the_whole_log(steps):
+    log = TwoRackLog()
+    first = domain_configs_of(log.roster.log)[R01].genesis
+    fixed = Slot(name=R02, floor_watts=500, is_static=True)
+    for back, kind, key, watts in steps:
+        others, slots = log.roster.log.heads[:-1], first.slots + (fixed,) * (key == "row:a")
+        statements = {
+            "budget": budget(key, watts),
+            "peak": power(BudgetSet(currency=key, budget_watts=watts, peak_watts=watts + 9)),
+            "settle": budget(key, watts, *others),
+            "merge": merge(*others, log.base),
+            "create": power(replace(first, currency=key, slots=slots)),
+            "margin": power(ChangePrepared(currency=key, margin_ppm=10 * watts)),
+            "meters": encode_declaration(
+                Declaration(domain_id=key, budget_watts=watts, meters=("m",))
+            ),
+        }
+        with pytest.MonkeyPatch.context() as patch:
+            patch.setattr("cluster.rack.ledger.domain_config._VERSIONS_MAX", 2)
+            log.sign(statements[kind], log.records[-back])
+            assert domain_configs_of(log.roster.log) == read_domain_configs(log.roster.log.records)
+        assert budgets_before_cuts(log.roster.log) == budgets_before_cuts(replace(log.roster.log))
+
+
+def test_records_beyond_the_marks_of_a_request_are_not_sent_again():
+    own, peer = RecordStore(), RecordStore()
+    for number in range(8000):
+        for store in (own, peer) if number else (peer,):
+            store.keep_chain(number.to_bytes(16), b"%d" % number)
+    request = SyncRequest(marks=own.summary()[1], buckets=own.buckets())
+    request = decode_request(encode_request(request))
+
+    sent = peer.about((), (*request.marks, *peer.marks_in(request.buckets)))
+
+    assert b"0" in sent
+    assert len(sent) < 20
 
 
 def test_long_log_is_verified_once_and_syncs_only_the_difference(monkeypatch):
