@@ -19,6 +19,8 @@ RPC = "usage/1"
 ROWS_MAX = 200_000
 """Of all nodes together, to bound the asking agent's memory."""
 _ALL_SECONDS = 45.0
+_NODES_PER_SECOND = 40
+_MORE_SECONDS_MAX = 250
 _LOCAL_SECONDS = 10.0
 
 
@@ -83,7 +85,9 @@ async def collect_report(
     namesakes: dict[str, list[PeerNode]] = {}
     for peer in members:
         namesakes.setdefault(peer.name, []).append(peer)
-    with trio.move_on_after(_ALL_SECONDS):
+    with trio.move_on_after(
+        _ALL_SECONDS + min(_MORE_SECONDS_MAX, len(members) // _NODES_PER_SECOND)
+    ):
         async with trio.open_nursery() as nursery:
             nursery.start_soon(read_node, peers.own_name(), own.rack if own else "", read_local)
             for peer in members:

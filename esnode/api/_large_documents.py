@@ -9,7 +9,8 @@ import trio
 from esnode.api.web import Response
 from esnode.federation._rack_reader import read_seconds_max
 from esnode.federation.service import ClusterService, NotInCluster
-from esnode.runtime._steps import in_turns, json_pieces
+from esnode.runtime._steps import json_pieces
+from esnode.runtime._turns import in_turns
 
 _Build = Callable[[], Awaitable[object]]
 

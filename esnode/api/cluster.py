@@ -1,8 +1,9 @@
 """Public, read-only routes for cluster and rack status."""
 
-import base64
 from collections.abc import AsyncGenerator
 from functools import partial
+
+import msgspec
 
 from cluster.identity._log_history import log_position
 from cluster.identity.operator_log import merge_records
@@ -16,6 +17,8 @@ from esnode.federation.operator_text import record_line
 from esnode.federation.service import ClusterService, NotInCluster
 from esnode.federation.view import ClusterView
 from esnode.inputs.names import fold_name
+from esnode.runtime._steps import Steps, at_once, mapped
+from esnode.runtime._turns import in_turns
 from esnode.runtime.documents import Document
 
 EVENTS_SCHEMA = "esnode.cluster_events/1"
@@ -72,7 +75,8 @@ def add_cluster_routes(app: App, peering: ClusterService, view: ClusterView) -> 
 
     @app.get("/v1/cluster/operator-log")
     async def operator_log(request: Request) -> Response:
-        return json_response(describe_log(peering, request.query_params.get("after")))
+        document = await in_turns(_log_steps(peering, request.query_params.get("after")))
+        return Response(msgspec.json.encode(document) + b"\n", media_type="application/json")
 
     app.explain(NotInCluster, lambda error: error_response(str(error), 409, error.code))
 
@@ -85,6 +89,11 @@ def describe_log(peering: ClusterService, after: str | None = None) -> Document:
     Raises:
         NotInCluster: the node has not joined a cluster.
     """
+    return dict(msgspec.to_builtins(at_once(_log_steps(peering, after))))
+
+
+def _log_steps(peering: ClusterService, after: str | None) -> Steps[Document]:
+    """The document has bytes, which msgspec encodes as base64."""
     roster = peering.running().peer.roster
     log = roster.log
     voids = {record.hash for record in log.links}
@@ -94,18 +103,17 @@ def describe_log(peering: ClusterService, after: str | None = None) -> Document:
     skipped = int(count) if count.isdecimal() and log_position(shown[: int(count)]) == after else 0
 
     def describe(signed: SignedRecord) -> Document:
-        described: Document = {
-            "payload": base64.b64encode(signed.payload).decode(),
-            "signature": base64.b64encode(signed.signature).decode(),
-        }
+        described: Document = {"payload": signed.payload, "signature": signed.signature}
         if after is None:
             line = record_line(signed, peering.name_of, peering.operator_of)
             described["line"] = line + " (void)" * (signed.hash in voids)
         return described
 
+    new = shown[skipped:]  # only the descriptions take long
+    records = (yield from mapped(describe, new)) if after is None else list(map(describe, new))
     return {
         "schema": LOG_SCHEMA,
-        "records": [describe(signed) for signed in shown[skipped:]],
+        "records": records,
         "skipped": skipped,
         "limit_records": [describe(signed) for signed in roster.limit_log.records],
         "forks": [fork.line for fork in log.open_forks],

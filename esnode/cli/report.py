@@ -13,8 +13,9 @@ from esnode.cli.shared.context import EXIT_DEGRADED, fail
 from esnode.cli.shared.html_output import with_html, write_html
 from esnode.cli.shared.options import exits_on_error, note, parsing_response, query_endpoint
 from esnode.cli.shared.since import parse_since
-from esnode.cli.shared.text import echo, echo_document, fitted
+from esnode.cli.shared.text import echo, echo_document, fitted, progress_line
 from esnode.display.text import UNKNOWN, number, one_line, table
+from esnode.inputs._ranges import range_list
 from esnode.inputs.errors import shortened_list
 from esnode.runtime.clock import unix_seconds
 
@@ -24,7 +25,8 @@ if TYPE_CHECKING:
     from esnode.display.html_page import Page
 
 _Row = Mapping[str, Any]
-_TIMEOUT_SECONDS = 90.0
+_TIMEOUT_SECONDS = 340.0
+"""The agent asks every node, and takes up to 295 s for 10,000."""
 _NAMES_SHOWN = 5
 _BARS_MAX = 12
 _ESTIMATES = "SLOWDOWN, SAVED KWH and GAINED H are estimated from a speed curve, not measured."
@@ -102,7 +104,9 @@ def report(
         raise click.UsageError("--since must be in the past, and before --until")
     endpoint = query_endpoint(ctx)
     try:
-        document = fetch_report(endpoint, by=by, job=job, **period)
+        with progress_line() as show:
+            show("asking every node for its usage")
+            document = fetch_report(endpoint, by=by, job=job, **period)
     except AgentRefused as error:
         if error.status != 404:
             raise
@@ -268,8 +272,14 @@ def _gain(total: _Row) -> Iterator[str]:
 
 
 def _warnings(document: _Row) -> Iterator[str]:
+    by_reason: dict[str, list[str]] = {}
     for name, reason in document["unreachable"].items():
-        yield f"{name} did not answer ({reason}); its usage is missing"
+        by_reason.setdefault(reason, []).append(name)
+    for reason, names in by_reason.items():
+        if len(names) > _NAMES_SHOWN:
+            yield f"{range_list(names, 32)} did not answer ({reason}); their usage is missing"
+        else:
+            yield from (f"{one} did not answer ({reason}); its usage is missing" for one in names)
     for node in document["nodes"]:
         if node["error"]:
             yield f"{node['name']}: {node['error']}"

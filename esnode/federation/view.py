@@ -20,7 +20,7 @@ from cluster.identity.limit_records import TemporaryLimit
 from cluster.identity.operator_log import cached_per_log
 from cluster.node.host import ClusterHost
 from cluster.rack._summary_pace import is_paced
-from cluster.rack.declarations import divided_domains
+from cluster.rack.declarations import declaration_of, divided_domains
 from cluster.rack.domain_ids import domain_argument, is_rack_domain, rack_domain_id
 from cluster.rack.freeze import active_freezes, freeze_of
 from cluster.rack.ledger.domain_config import DomainConfig, domain_configs_of
@@ -62,7 +62,8 @@ from esnode.power.report.status_remote import (
 )
 from esnode.readings.schemas.cluster import ClusterStatus
 from esnode.readings.schemas.power import DomainStatus
-from esnode.runtime._steps import Steps, in_turns, mapped
+from esnode.runtime._steps import Steps, mapped
+from esnode.runtime._turns import in_turns
 from esnode.runtime.clock import unix_seconds
 from esnode.runtime.documents import Document
 
@@ -72,7 +73,10 @@ REPORTS_PER_SECOND_MAX = 10_000
 """Rate limit for collecting all views, which any client can request and which is quadratic."""
 _Reports = Mapping[RackId, Mapping[NodeId, RemoteNodeReport]]
 _Configs = Mapping[PowerDomainId, DomainConfig]
-_divided_domains = cached_per_log(lambda log: divided_domains(log.records))
+_divided_domains = cached_per_log(
+    lambda log: divided_domains(log.records),
+    lambda divided, log: None if declaration_of(log.records[-1]) else divided,
+)
 VIEW_SECONDS = 1.0
 """Timeout for one member's view."""
 VIEWS_SECONDS = 1.5

@@ -22,18 +22,6 @@ def at_once(steps: Steps[_R]) -> _R:
         return cast("_R", end.value)
 
 
-async def in_turns(steps: Steps[_R]) -> _R:
-    """Run the steps, and every other ready task between them."""
-    import trio  # commands import this module
-
-    try:
-        while True:
-            next(steps)
-            await trio.lowlevel.checkpoint()
-    except StopIteration as end:
-        return cast("_R", end.value)
-
-
 def mapped(function: Callable[[_T], _R], items: Iterable[_T]) -> Steps[list[_R]]:
     """Apply a cheap function to each item."""
     results = []

@@ -28,7 +28,7 @@ if TYPE_CHECKING:
     )
 
 _LISTING_SECONDS = 30.0
-_REPORT_SECONDS = 120.0
+_REPORT_SECONDS = 340.0
 _WEEK = timedelta(days=7)
 
 

@@ -298,11 +298,11 @@ class Site(contextlib.AbstractContextManager):
         with urllib.request.urlopen(self.url + path, timeout=300) as response:
             return response.read().decode()
 
-    def metric(self, prefix):
+    def metric(self, prefix, label=""):
         return sum(
             float(line.split()[-1])
             for line in self.get("/metrics").splitlines()
-            if line.startswith(prefix)
+            if line.startswith(prefix) and label in line
         )
 
     def usage(self):
@@ -325,14 +325,24 @@ class Site(contextlib.AbstractContextManager):
 
     def steady(self, seconds):
         """Measure an agent that is only scraped, every 15 s."""
+        names = "esnode_cluster_datagrams_total", "esnode_cluster_datagram_bytes_total"
+        sent = [self.metric(name, '"sent"') for name in names]
         began, before = unix_seconds(), self.usage()[0]
         for _ in range(max(1, seconds // 15)):
             series = sum(not line.startswith("#") for line in self.get("/metrics").splitlines())
             time.sleep(15)
         cpu, mib = self.usage()
         percent = round(100 * (cpu - before) / (unix_seconds() - began), 1)
+        rates = [
+            round((self.metric(name, '"sent"') - earlier) / (unix_seconds() - began))
+            for name, earlier in zip(names, sent, strict=True)
+        ]
         return SimpleNamespace(
-            core_percent=percent, rss_mib=mib, series=series, stall=self.stall(began)
+            core_percent=percent,
+            datagrams_and_bytes_per_second=rates,
+            rss_mib=mib,
+            series=series,
+            stall=self.stall(began),
         )
 
     def run(self, *words, seconds=300):

@@ -8,7 +8,6 @@ import trio.testing
 
 from cluster.base.ids import NodeName, RackId
 from cluster.gossip.effects import MemberStatus
-from cluster.gossip.view import GossipView
 from cluster.rack.report import NodeReport, encode_report
 from esnode.federation.stats import state_ages
 from esnode.federation.view import DETAIL_SECONDS, VIEWS_SECONDS, ClusterView
@@ -146,7 +145,7 @@ async def test_rack_power_comes_only_from_its_own_nodes() -> None:
 def test_reimaged_rack_peer_has_one_series() -> None:
     old = replace(member(2), state_age_seconds=900.0)
     new = replace(member(3), name=NodeName("n2"), state_age_seconds=0.5)
-    gossip: GossipView = known(old, new, member(4), member(5, rack=R02)).view.gossip
+    gossip = known(old, new, member(4), member(5, rack=R02)).view.gossip
 
     assert state_ages(gossip, R01) == ((("n2",), 0.5), (("n4",), None))
 

@@ -12,6 +12,7 @@ from cluster.gossip.messages import NEVER
 from cluster.gossip.view import RackView
 from cluster.rack._all_clear import AllClear, ClearDomain
 from cluster.rack.ledger.commands import GenesisCommand, Slot
+from cluster.rack.ledger.domain_config import read_domain_configs
 from cluster.rack.summary import ObservedNode, summarise
 from cluster.rack.units import SHARES_TOTAL
 from cluster.rack.wire import encode_rack_state
@@ -21,12 +22,14 @@ from esnode.federation._all_clear import all_clear_of
 from esnode.federation.view import ClusterView
 from tests.support.builders.asked_host import AskedHost, place, report
 from tests.support.builders.cluster_known import STATE, member, node_id
-from tests.support.builders.power_documents import charter_of
+from tests.support.builders.identities import NOW
+from tests.support.builders.power_documents import Log
 
 pytestmark = pytest.mark.usefixtures("autojump_clock")
 NUMBERS = range(100, 200)
 NODE = ObservedNode(status="alive", state=STATE, age_seconds=0.5)
-ROW = charter_of(
+LOG = Log()
+LOG.say(
     GenesisCommand(
         currency="row:a",
         budget_watts=9000,
@@ -35,7 +38,13 @@ ROW = charter_of(
         shares=((node_id(100), SHARES_TOTAL - 1), (node_id(101), 1)),
     )
 )
+ROW = read_domain_configs(LOG.records)["row:a"]
 CLEAR_ROW = ClearDomain(domain_id="row:a", sequence=ROW.version.sequence, grade="A", caps_watts=80)
+
+
+@pytest.fixture(autouse=True)
+def wall_clock(monkeypatch):
+    monkeypatch.setattr("esnode.federation.view.unix_seconds", lambda: float(NOW))
 
 
 def publish(host, number, *domains, age=1.0, is_quiet=True, is_frozen=False):
