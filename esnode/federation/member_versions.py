@@ -24,6 +24,7 @@ Release = tuple[int, int]
 """A major and a minor version."""
 
 _POLL_SECONDS = 5.0
+_REUSED_FROM_MEMBERS = 256
 _MEMBERS_PER_SECOND = 30
 """A poll reads every member, so a large cluster polls less often. A command always reads afresh."""
 _GONE = (MemberStatus.LEFT, MemberStatus.REMOVED)
@@ -53,6 +54,7 @@ class MemberVersions:
     def __init__(self, state_folder: Path) -> None:
         self._file = StateFile(state_folder / "member-versions.json", dict[str, Release])
         self._releases: dict[str, Release] = {}
+        self._recent: tuple[float, int, list[MemberVersion]] = 0.0, 0, []
 
     async def run(self, host: Callable[[], ClusterHost | None]) -> None:
         """Follow the members and persist their versions, until cancelled."""
@@ -67,6 +69,15 @@ class MemberVersions:
     def release_of(self, node_id: NodeId) -> Release | None:
         """Return a member's release as of the last poll."""
         return self._releases.get(node_id.hex())
+
+    def recent(self, host: ClusterHost) -> list[MemberVersion]:
+        """Like `update`, but a burst of records in a large cluster shares one pass."""
+        count, (at_seconds, counted, members) = len(host.peer.roster.member_ids), self._recent
+        if count < _REUSED_FROM_MEMBERS:
+            return self.update(host)
+        if count != counted or host.now - at_seconds > _POLL_SECONDS:
+            self._recent = host.now, count, (members := self.update(host))
+        return members
 
     def update(self, host: ClusterHost) -> list[MemberVersion]:
         """Return every other member, including those not heard from since the agent started."""

@@ -45,7 +45,7 @@ def check_submission(
     if signed.is_detached:
         _check_mean_limit(host, signed, versions)
         return
-    members = versions.update(host)
+    members = versions.recent(host)
     if operator.permissions.is_restricted:
         _check_roles(members)
     if older := _lacking(Feature.PEAKS, members):

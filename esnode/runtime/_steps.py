@@ -7,7 +7,8 @@ import json
 from collections.abc import Callable, Generator, Iterable
 from typing import TypeAlias, TypeVar, cast
 
-_T, _R = TypeVar("_T"), TypeVar("_R")
+_T = TypeVar("_T")
+_R = TypeVar("_R")
 Steps: TypeAlias = Generator[None, None, _R]
 _ITEMS_PER_STEP = 64
 _encode = json.JSONEncoder(separators=(",", ":"), allow_nan=False).encode

@@ -46,8 +46,9 @@ class Session:
         self.on_progress = on_progress
         self._operator_dir, self._cluster = operator_dir, cluster
         self._snapshot: dict[str, Any] | None = None
-        self._inventory: tuple[float, tuple[InventoryNode, ...]] | None = None
-        """Within `many_steps`: until when the nodes may be reused, and the nodes."""
+        self._inventory: tuple[float, tuple[InventoryNode, ...]] = -inf, ()
+        """Until when `many_steps` may reuse the nodes, and the nodes."""
+        self._has_many_steps = False
         self._log: VerifiedLog | None = None
 
     @contextmanager
@@ -65,21 +66,20 @@ class Session:
     @contextmanager
     def many_steps(self) -> Iterator[None]:
         """Spend only a small part of the time on reading all nodes, instead of once per step."""
-        self._inventory = -inf, ()
+        self._has_many_steps = True
         try:
             yield
         finally:
-            self._inventory = None
+            self._has_many_steps = False
 
     def machines(self, *, is_fresh: bool = False) -> "tuple[InventoryNode, ...]":
         """Return the cluster's nodes. Raises as `read_machines` does."""
         from esnode.power.admin.inventory import read_machines
 
-        began = monotonic_seconds()
-        if self._inventory and not is_fresh and began < self._inventory[0]:
+        if self._has_many_steps and not is_fresh and monotonic_seconds() < self._inventory[0]:
             return self._inventory[1]
-        nodes = read_machines(self.fetch("status", self.status, is_fresh=is_fresh))
-        if self._inventory:
+        nodes = read_machines(status := self.fetch("status", self.status, is_fresh=is_fresh))
+        if "summarized_racks" not in status:
             self._inventory = monotonic_seconds() + len(nodes) * _REUSE_SECONDS_PER_NODE, nodes
         return nodes
 
