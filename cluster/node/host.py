@@ -309,6 +309,14 @@ class ClusterHost:
         answer = await self.stream_client.ask(address, kind, body)
         return answer.parts
 
+    async def node_at(self, address: Address) -> NodeId | None:
+        """Return the node that answers on TCP at an address. Raises `StreamFailed` if none does."""
+        request = self.peer.request_for(
+            StartSync(ask=address, node_ids=(self.keys.identity.node_id,))
+        )
+        answer = await self.stream_client.ask(address, SYNC_RPC, encode_request(request))
+        return tls.node_id_of(answer.peer.hello.certificate)
+
     def submit(self, effects: Iterable[Effect]) -> None:
         """Execute the peer's effects."""
         self.datagrams.submit(drop_blocked_sends(effects, self._writer))

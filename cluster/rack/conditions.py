@@ -23,6 +23,9 @@ class ConditionKind(StrEnum):
     """The values are a stable interface: they are gossiped, and are metric labels."""
 
     GPU_FAULT = "gpu_fault"
+    DRIVER_MISMATCH = "driver_mismatch"
+    SUPPLY_FAULT = "supply_fault"
+    HARDWARE_FAULT = "hardware_fault"
     OVERHEATING = "overheating"
     THERMAL_SLOWDOWN = "thermal_slowdown"
     POWER_GATE_CLOSED = "power_gate_closed"
@@ -82,6 +85,7 @@ class KindTraits(NamedTuple):
 _K, (_CRITICAL, _WARNING, _INFO) = ConditionKind, Severity
 KIND_TRAITS: dict[str, KindTraits] = {
     _K.GPU_FAULT: KindTraits(_CRITICAL, "A GPU needs a reset, reboot or repair", True),
+    _K.DRIVER_MISMATCH: KindTraits(_CRITICAL, "New processes cannot use the GPU driver", True),
     _K.POWER_CAP_IGNORED: KindTraits(_CRITICAL, "Ignores its cap in an overloaded rack", True),
     _K.RACK_OVER_BUDGET: KindTraits(_CRITICAL, "The rack is over its budget", has_flag=False),
     _K.CLUSTER_FAULT: KindTraits(_CRITICAL, "The node's cluster membership is impaired", True),
@@ -95,6 +99,8 @@ KIND_TRAITS: dict[str, KindTraits] = {
     _K.CONTROLLER_FAILING: KindTraits(_WARNING, "A controller is failing", True),
     _K.SCHEDULER_UNAVAILABLE: KindTraits(_WARNING, "Slurm or Kubernetes is unavailable", True),
     _K.POWER_BRAKE: KindTraits(_WARNING, "The power brake slows a GPU", True),
+    _K.SUPPLY_FAULT: KindTraits(_WARNING, "A power supply has failed or is missing", True),
+    _K.HARDWARE_FAULT: KindTraits(_WARNING, "A drive, RAID array or DIMM is failing", True),
     _K.INVITE_EXPIRING: KindTraits(_WARNING, "An invite for new nodes expires soon", True),
     _K.POLICY_FIRING: KindTraits(_INFO, "A policy is firing"),
     _K.GPU_THROTTLE: KindTraits(_WARNING, "A GPU has reduced its clocks"),

@@ -181,6 +181,11 @@ tests:
       - {series: 'esnode_node_condition{kind="power_cap_ignored",severity="critical"}', values: 1x20}
       - {series: 'esnode_node_condition{kind="power_quarantined",severity="critical"}', values: 1x20}
       - {series: 'esnode_node_condition{kind="power_gate_closed",severity="warning"}', values: 1x20}
+      - {series: 'esnode_node_condition{kind="driver_mismatch",severity="critical"}', values: 1x20}
+      - {series: 'esnode_node_condition{kind="supply_fault",severity="warning"}', values: 1x20}
+      - {series: 'esnode_node_condition{kind="hardware_fault",severity="warning"}', values: 1x20}
+      - {series: 'esnode_node_condition{instance="n9",kind="power_fallback",subject="rack:r01"}', values: 1x20}
+      - {series: 'esnode_cluster_info{instance="n9",cluster_id="c"}', values: 1x20}
       - {series: 'esnode_node_condition{kind="power_brake",severity="warning"}', values: 1x20}
       - {series: 'esnode_node_condition{kind="scheduler_unavailable",severity="warning"}', values: 1x20}
       - {series: 'esnode_node_condition{kind="invite_expiring",severity="warning"}', values: 1x20}
@@ -196,6 +201,10 @@ tests:
           - {value: 1, labels: 'ALERTS{alertstate="firing",alertname="EsnodeNodeIgnoresPowerCap",severity="critical",kind="power_cap_ignored"}'}
           - {value: 1, labels: 'ALERTS{alertstate="firing",alertname="EsnodePowerQuarantined",severity="critical",kind="power_quarantined"}'}
           - {value: 1, labels: 'ALERTS{alertstate="firing",alertname="EsnodePowerGateClosed",severity="warning",kind="power_gate_closed"}'}
+          - {value: 1, labels: 'ALERTS{alertstate="firing",alertname="EsnodeDriverMismatch",severity="critical",kind="driver_mismatch"}'}
+          - {value: 1, labels: 'ALERTS{alertstate="firing",alertname="EsnodeSupplyFault",severity="warning",kind="supply_fault"}'}
+          - {value: 1, labels: 'ALERTS{alertstate="firing",alertname="EsnodeHardwareFault",severity="warning",kind="hardware_fault"}'}
+          - {value: 1, labels: 'ALERTS{alertstate="firing",alertname="EsnodePowerFallback",severity="warning",cluster_id="c",subject="rack:r01"}'}
           - {value: 1, labels: 'ALERTS{alertstate="firing",alertname="EsnodePowerBrake",severity="warning",kind="power_brake"}'}
           - {value: 1, labels: 'ALERTS{alertstate="firing",alertname="EsnodeSchedulerUnavailable",severity="warning",kind="scheduler_unavailable"}'}
           - {value: 1, labels: 'ALERTS{alertstate="firing",alertname="EsnodeInviteExpiring",severity="warning",kind="invite_expiring"}'}

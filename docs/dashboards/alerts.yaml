@@ -217,6 +217,30 @@ groups:
           summary: "{{ $labels.subject }} is limited to its fallback."
           runbook: Run `esnode cluster alerts`. It names the feed or meter.
 
+      - alert: EsnodeDriverMismatch
+        expr: esnode_node_condition{kind="driver_mismatch"} == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "New processes cannot use the GPUs of {{ $labels.instance }}."
+          runbook: The NVIDIA library was upgraded under the loaded kernel module. Drain the node and reboot it.
+
+      - alert: EsnodeSupplyFault
+        expr: esnode_node_condition{kind="supply_fault"} == 1
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "Power supply {{ $labels.subject }} of {{ $labels.instance }} has failed or is missing."
+          runbook: Check the supply, its cord and its feed.
+
+      - alert: EsnodeHardwareFault
+        expr: esnode_node_condition{kind="hardware_fault"} == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.subject }} of {{ $labels.instance }} is failing."
+          runbook: Run `esnode status` on the node, and replace the named part.
+
       - alert: EsnodePowerBrake
         expr: esnode_node_condition{kind="power_brake"} == 1
         for: 2m

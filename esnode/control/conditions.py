@@ -14,6 +14,7 @@ from cluster.rack.conditions import GATE_CLOSED_PREFIX, KIND_TRAITS, Condition, 
 from cluster.rack.domain_ids import domain_argument, rack_domain_id
 from cluster.rack.migration.policy import NodeConditions
 from cluster.rack.regulator import BudgetControl
+from esnode.control._hardware_conditions import braked_gpus, driver_mismatch
 from esnode.control.cooling.monitor import ThermalMonitor
 from esnode.control.status_conditions import gpu_names
 from esnode.federation.peers import MigrationPeers
@@ -23,6 +24,7 @@ from esnode.power.report.status_rack import describe_domain
 from esnode.power.view import power_status_of
 from esnode.readings.codes import EventCode, EventMessage
 from esnode.runtime.clock import unix_seconds
+from esnode.telemetry._pending_recovery import with_pending_recovery
 from esnode.workloads.manager import WorkloadManager
 
 SHORTFALL_RATIO = 0.03
@@ -135,6 +137,23 @@ class ConditionMonitor:
             mates_moving_count=sum(
                 1 for peer in rack_peers if peer.state and MOVING in peer.state.flags
             ),
+        )
+
+    def unusable_gpus(self) -> dict[str, str]:
+        """Return the GPUs that their driver reports as unusable now, with the reason."""
+        if (snapshot := self.work.snapshot) is None:
+            return {}
+        if driver_mismatch(snapshot):
+            return {gpu.uuid: "the driver is half upgraded" for gpu in snapshot.gpus}
+        pending = with_pending_recovery((), snapshot.gpus)
+        return {fault.gpu: "the driver asks for a reset or reboot" for fault in pending}
+
+    def slowed_gpus(self) -> dict[str, str]:
+        """Return the GPUs under a lasting power brake, with the reason. Running jobs stay."""
+        snapshot = self.work.snapshot
+        is_lasting = any(one.kind == ConditionKind.POWER_BRAKE for one in self.conditions)
+        return dict.fromkeys(
+            braked_gpus(snapshot) if snapshot and is_lasting else (), "power brake"
         )
 
     def _triggers(self) -> Iterator[Condition]:

@@ -6,6 +6,7 @@ from statistics import fmean
 
 from cluster.base.structs import replace
 from cluster.rack.conditions import Condition, ConditionKind
+from esnode.control._hardware_conditions import braked_gpus
 from esnode.control.status_conditions import gpu_names
 from esnode.power.controller import PowerController
 from esnode.power.report.status_rack import FRESH_SECONDS
@@ -94,12 +95,7 @@ class LastingConditions:
 
 
 def _power_brake(snapshot: Snapshot) -> Iterator[Condition]:
-    braked = [
-        gpu.uuid
-        for gpu in snapshot.gpus
-        if gpu.reading and "hw_power_brake_slowdown" in (gpu.reading.throttle_reasons or ())
-    ]
-    if braked:
+    if braked := braked_gpus(snapshot):
         names = gpu_names(snapshot)
         text = f"The power brake slows GPU {', '.join(names[uuid] for uuid in braked)}"
         yield Condition.of(ConditionKind.POWER_BRAKE, text)

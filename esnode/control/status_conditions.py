@@ -4,6 +4,7 @@ from collections.abc import Iterable, Iterator, Mapping
 
 from cluster.base.structs import dataclass
 from cluster.rack.conditions import Condition, ConditionKind
+from esnode.control._hardware_conditions import hardware_conditions
 from esnode.control.cooling.policy import ThermalDecision
 from esnode.control.guardrails.rules import GAP_SECONDS, Guardrails
 from esnode.control.guardrails.types import Mode
@@ -41,6 +42,7 @@ def telemetry_conditions(snapshot: Snapshot) -> Iterator[Condition]:
     """Degraded devices and failing collectors."""
     for flag in snapshot.health.flags:
         yield Condition.of(flag.kind, flag.detail, flag.subject)
+    yield from hardware_conditions(snapshot)
     kinds = {"failed": ConditionKind.FAILED_SOURCE, "stalled": ConditionKind.STALLED_SOURCE}
     for source in snapshot.sources:
         if source.state in kinds:  # omit the target and the error: a URL may hold a secret

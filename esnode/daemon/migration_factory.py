@@ -218,8 +218,9 @@ def _backups(
 def _excluded_gpus(monitor: ConditionMonitor, executor: ActionExecutor) -> dict[str, str]:
     """GPUs that get no new jobs, with the reason: a job placed there would have to move."""
     is_frozen = executor.rules.freeze() is not None  # a freeze must not open a failing GPU
-    failing = {} if executor.rules_line("migration") and not is_frozen else monitor.poll().failing
-    return {**failing, **monitor.heat.refusals()}
+    is_off = executor.rules_line("migration") and not is_frozen
+    failing = {} if is_off else {**monitor.slowed_gpus(), **monitor.poll().failing}
+    return {**monitor.unusable_gpus(), **failing, **monitor.heat.refusals()}
 
 
 def _inbound(

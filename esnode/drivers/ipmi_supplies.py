@@ -3,6 +3,7 @@
 Source: IPMI 2.0 specification, table 42-3 (sensor type 08h); ipmitool, lib/ipmi_sdr.c.
 """
 
+import re
 from collections.abc import Iterator
 
 from esnode.readings.host import Absence
@@ -14,6 +15,7 @@ _PRESENT = "presence detected"
 _FAULTS = (
     "failure", "ac lost", "input lost", "out-of-range", "config error", "mismatch",
     "redundancy lost", "redundancy degraded", "non-redundant", "critical", "non-recoverable",
+    "configuration error", "ac loss", "power off", "to degraded", "to off line",
 )  # fmt: skip
 """Substrings that indicate a fault, including "predictive failure"."""
 _NO_HEALTH = frozenset({
@@ -21,6 +23,12 @@ _NO_HEALTH = frozenset({
     "fully redundant", "transition to ok",
 })  # fmt: skip
 """Known states that are not exported: empty bays, and sensors that accompany a status sensor."""
+_FAULT_STATUSES = frozenset({"cr", "lcr", "ucr", "nr", "lnr", "unr"})
+"""Critical and non-recoverable, in the third column."""
+_FAULT_SENSOR = re.compile(r"fail|fault|los[st]", re.IGNORECASE)
+"""Such a sensor reports its fault as "State Asserted"."""
+_EMPTY = frozenset({"no reading", "device absent", "absent"})
+_FILLED = frozenset({_PRESENT, "device present", "present"})
 
 
 def parse_supplies(text: str) -> tuple[SupplyReading, ...]:
@@ -34,11 +42,8 @@ def parse_supplies(text: str) -> tuple[SupplyReading, ...]:
 def parse_supply_states(text: str) -> Iterator[SupplyReading | Absence]:
     """Yield each supply's health, or an absence that quotes a state of unknown meaning."""
     names: set[str] = set()
-    for line in text.splitlines():
-        cells = [" ".join(cell.split()) for cell in line.split("|")]
-        if len(cells) != 5 or not cells[0]:
-            continue
-        sensor, number, _, entity, state = cells
+    for sensor, number, status, entity, shown in _rows(text):
+        state = f"{shown}, critical".lstrip(", ") if status in _FAULT_STATUSES else shown
         states = _asserted_states(state)
         spellings = (sensor, f"{sensor} {entity}", f"{sensor} {entity} {number}")
         name = next((spelling for spelling in spellings if spelling not in names), None)
@@ -46,10 +51,35 @@ def parse_supply_states(text: str) -> Iterator[SupplyReading | Absence]:
             continue
         names.add(name)
         has_fault = any(fault in state for state in states for fault in _FAULTS)
+        has_fault |= "state asserted" in states and bool(_FAULT_SENSOR.search(sensor))
         if has_fault or _PRESENT in states:
             yield SupplyReading(sensor=name, is_ok=not has_fault, state=state[:120])
         else:
             yield Absence(what=f"ipmi:{name}", reason=f"unknown power supply state {state[:120]!a}")
+
+
+def _missing_supplies(text: str, seen: set[str]) -> tuple[str, ...]:
+    """Name the empty bays that were filled earlier, or that leave a supply without its pair.
+
+    Many chassis have spare bays. `seen` collects the filled ones.
+    """
+    filled, empty = list[str](), dict[str, str]()
+    for sensor, _, _, entity, state in _rows(text):
+        family, states = re.sub(r"\d+", "", sensor), _asserted_states(state)
+        name = sensor if family != sensor else f"{sensor} {entity}"
+        if states & _FILLED:
+            filled.append(family)
+            seen.add(name)
+        elif states <= _EMPTY and not state[:1].isdigit():
+            empty[name] = family
+    return tuple(name for name, family in empty.items() if name in seen or filled.count(family) % 2)
+
+
+def _rows(text: str) -> Iterator[list[str]]:
+    for line in text.splitlines():
+        cells = [" ".join(cell.split()) for cell in line.split("|")]
+        if len(cells) == 5 and cells[0]:
+            yield cells
 
 
 def _asserted_states(cell: str) -> set[str]:

@@ -59,6 +59,8 @@ class ClusterFaults:
     now_unix_seconds: float = 0.0
     freezes: tuple[Freeze, ...] = ()
     operators: tuple[OperatorIdentity, ...] = ()
+    tcp_only: frozenset[NodeId] = frozenset()
+    """The failed members that answer on TCP."""
 
 
 def find_warnings(
@@ -81,12 +83,16 @@ def find_warnings(
             for one in divided
             if one["problem"]
         ),
-        *_node_warnings(rows),
+        *_node_warnings(rows, troubles),
         *_condition_warnings(rows, troubles.now_unix_seconds),
         *_name_warnings(rows, troubles),
         *_certificate_warnings(rows, troubles),
         *_version_warnings(rows, racks),
     ]
+    running = {
+        (WarningCode.RACK_DARK, row.rack) for row in rows if row.node_id in troubles.tcp_only
+    }
+    warnings = [one for one in warnings if (one["code"], one["subject"]) not in running]
     order = {"critical": 0, "warning": 1, "info": 2}
     return sorted(warnings, key=lambda warning: order[str(warning["severity"])])
 
@@ -110,6 +116,8 @@ def _local_warnings(problems: ClusterFaults, own: NodeIdentity) -> Iterator[Clus
         yield _warning(WarningCode.NOT_ADMITTED, "critical", own.name, problems.admission_line)
     if problems.is_unanswered:
         text = "no other member responds to this node; check its network and cluster_advertise"
+        if problems.tcp_only:
+            text = "other members answer this node on TCP only; allow UDP on the cluster port"
         yield _warning(WarningCode.UNANSWERED, "critical", own.name, text)
     if problems.disk is not None:
         yield _warning(WarningCode.NOT_KEPT, "critical", own.name, problems.disk)
@@ -192,16 +200,23 @@ def _domain_warnings(domains: Sequence[DomainStatus]) -> Iterator[ClusterWarning
             yield _warning(WarningCode.DOMAIN_UNPROTECTED, "warning", name, text)
 
 
-def _node_warnings(rows: Sequence[NodeRow]) -> Iterator[ClusterWarning]:
+def _node_warnings(rows: Sequence[NodeRow], faults: ClusterFaults) -> Iterator[ClusterWarning]:
     for row in rows:
         since = row.status_age_seconds
         match row.status:
+            case "failed" if row.node_id in faults.tcp_only:
+                port = (row.address or "").rpartition(":")[2]
+                text = f"answers on TCP but not on UDP port {port}: it runs, but gossip is blocked"
+                yield _warning(WarningCode.UDP_BLOCKED, "critical", row.name, text, since)
             case "failed":
                 is_long = since is None or since >= RESTART_SECONDS
                 severity = "critical" if is_long else "warning"
-                yield _warning(
-                    WarningCode.NODE_FAILED, severity, row.name, _why_failed(row, is_long), since
-                )
+                text = _why_failed(row, is_long)
+                if is_long and (faults.is_unanswered or faults.tcp_only) and not row.is_stopped:
+                    text = (
+                        "was declared failed, but may be running: check this node's network first"
+                    )
+                yield _warning(WarningCode.NODE_FAILED, severity, row.name, text, since)
             case "suspect":
                 by = f" (reported by {', '.join(row.accusers[:3])})" if row.accusers else ""
                 yield _warning(

@@ -39,6 +39,7 @@ from esnode.federation._rack_reader import (
 from esnode.federation._rack_reader import DETAIL_SECONDS as DETAIL_SECONDS
 from esnode.federation._rack_reader import REPORTS_PER_MEMBER as REPORTS_PER_MEMBER
 from esnode.federation._rack_reader import TRIES as TRIES
+from esnode.federation._tcp_probe import TcpProbe
 from esnode.federation.discovery import ScrapeTargets
 from esnode.federation.freeze_status import describe_freeze
 from esnode.federation.reports import address_line, admission_line
@@ -94,6 +95,7 @@ class ClusterView:
         self._views: dict[NodeId, tuple[float, RemoteView]] = {}
         """(request time, response) by member."""
         self._views_seconds = -math.inf
+        self._tcp_probe = TcpProbe()
         self._targets = ScrapeTargets()
         self._asking = trio.Lock()
 
@@ -106,6 +108,7 @@ class ClusterView:
         of the racks that `detailed` names, directly or by the start of a node's name or ID.
         """
         known = await self._know(detailed)
+        known = await self._tcp_probe.annotate(self._cluster.running(), known)
         views = await self._ask_everybody() if is_everybody_asked else None
         return await in_turns(_cluster_steps(known, views))
 

@@ -130,6 +130,7 @@ class WarningCode(_Code):
     RACK_OVER_BUDGET = "rack-over-budget", "A rack draws more than its budget or peak"
     RACK_UNPROTECTED = "rack-unprotected", "A rack's budget is not enforced on every node"
     RECORDS_LOST = "records-lost", "Data was missing from this node's disk at startup"
+    UDP_BLOCKED = "udp-blocked", "A failed member answers on TCP, but not on UDP"
     UNANSWERED = "unanswered", "No member responds to this node"
     VERSION_SKEW = "version-skew", "Agents are more than one minor version apart"
 

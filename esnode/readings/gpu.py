@@ -206,6 +206,8 @@ class GpuReading:
     remapped_rows: tuple[tuple[str, int], ...] = ()
     """(kind, rows): ``corrected``, ``uncorrected``."""
     is_remap_pending: bool | None = None
+    recovery_action: int | None = None
+    """What the driver asks for, as nvmlDeviceGpuRecoveryAction_t; 0 for nothing."""
     is_remap_failed: bool | None = None
     pcie_link_generation: int | None = None
     pcie_link_generation_max: int | None = None

@@ -108,6 +108,8 @@ class IpmiReading:
     """Sensors at 0 W, such as a standby supply. Not exported: 0 W can also mean unknown."""
     unread_sensors: tuple[str, ...] = ()
     """Names of the sensors without a reading."""
+    missing_supplies: tuple[str, ...] = ()
+    """Status sensors of the empty bays that should hold a supply."""
     total_sensors: tuple[str, ...] = ()
     """The sensors named by `ipmi_power_sensor`, whose sum is the node's draw."""
     total_age_seconds: float | None = None

@@ -24,6 +24,9 @@ class Conditions(Struct, frozen=True, kw_only=True):
     is_cool: bool = True
     """Whether every GPU has recovered from heat."""
     gpu_count: int = 0
+    driver_mismatch: str = ""
+    power_brake: str = ""
+    """Like `driver_mismatch`, this drains the node but moves no running job."""
 
 
 def priority_of(job: SchedulerJob, priorities: Mapping[str, int], default: int) -> int:
@@ -56,7 +59,9 @@ def drain_reason(conditions: Conditions, current: str) -> Reason | None:
         Cause.DRAIN: conditions.operator_drain,
         Cause.FAULT: min(conditions.failing.values(), default=""),
         Cause.HEAT: min(conditions.hot.values(), default="cooling down" if is_cooling else ""),
+        Cause.DRIVER: conditions.driver_mismatch,
         Cause.GATE: conditions.closed_gate,
+        Cause.BRAKE: conditions.power_brake,
     }
     return next((Reason(cause, detail) for cause, detail in details.items() if detail), None)
 

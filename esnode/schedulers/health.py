@@ -2,8 +2,10 @@
 
 from collections import Counter
 
+from cluster.rack.conditions import ConditionKind
 from cluster.rack.migration.causes import Cause
 from cluster.rack.units import PowerDomainId, watts_of
+from esnode.control._hardware_conditions import braked_gpus, driver_mismatch
 from esnode.migration.service import drain_reason_of
 from esnode.power.admin.gate_check import evaluate_gate
 from esnode.power.controller import rack_domain
@@ -35,7 +37,17 @@ class NodeHealth:
         decisions = [decision for decision in monitor.heat.decisions if decision.gpu in present]
         hot = {gpu: text for gpu, text in conditions.hot.items() if gpu in present}
         short_seconds = now - (conditions.short_since_seconds or now)
+        mismatch = driver_mismatch(snapshot)
+        brakes = (one.text for one in monitor.conditions if one.kind == ConditionKind.POWER_BRAKE)
+        brake, is_read = next(brakes, ""), any(gpu.reading for gpu in snapshot.gpus)
+        # A restarted agent keeps its drain until a reading shows that the cause has gone.
+        if drain == Cause.DRIVER and not is_read:
+            mismatch = mismatch or "no GPU has been read yet"
+        if drain == Cause.BRAKE and (braked_gpus(snapshot) or not is_read):
+            brake = brake or "the power brake is not known to be released"
         self.conditions = Conditions(
+            driver_mismatch=mismatch,
+            power_brake=brake,
             operator_drain=drain_reason_of(monitor.peers),
             closed_gate=self._failed_prolog_check()
             if drain == Cause.GATE

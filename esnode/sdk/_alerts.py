@@ -71,10 +71,16 @@ _NEXT_STEPS = {
     "power-meter-unusable": "Run `esnode power meter test` on {node}.",
     "power-brake": "Check the power supplies and feeds of {node}.",
     "power-shortage": "`esnode power capacity {rack}` shows what a larger budget would gain.",
-    "gpu-fault": f"Run {_DRAIN}. `esnode events` on the node names the remedy.",
+    "gpu-fault": f"Run {_DRAIN}. `esnode status` on the node names the remedy.",
+    "driver-mismatch": f"Run {_DRAIN}, then reboot it. Until then keep its agent running: a new "
+    "one could not set power limits.",
+    "supply-fault": "Check that supply of {node}, its cord and its feed. The other supplies now "
+    "carry the node's whole draw.",
+    "hardware-fault": f"Run {_DRAIN}, then replace the named part.",
+    "udp-blocked": "Allow UDP both ways between the cluster ports of this node and {node}.",
     "gpu-ecc": f"Run {_DRAIN}, then reset the GPU.",
     "gpu-overheating": f"Check the fans and inlet temperature; {_DRAIN} moves the jobs.",
-    "gpu-throttle": "Run `esnode why GPU` on {node}.",
+    "gpu-throttle": "For a power brake, check the supplies and feeds of {node}; else its cooling.",
     "controller-failing": "Read the log of {node}. Report it with `esnode diagnostics --bundle`.",
     "scheduler-unavailable": "Check slurmctld or the API server. See `esnode scheduler` there.",
     "policy-firing": "Run `esnode policy status` on {node}.",

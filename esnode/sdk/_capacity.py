@@ -80,6 +80,7 @@ def read_capacity(
         problem,
         on_progress=on_progress,
         draw=draw,
+        fallback_watts=domain["fallback"]["watts"] if domain and domain.get("fallback") else None,
     ) | {"warnings": [f"{note}."] if note else []}
 
 

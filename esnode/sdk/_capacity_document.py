@@ -45,6 +45,7 @@ def describe_capacity(
     *,
     on_progress: Callable[[str], None] = lambda line: None,
     draw: RackDraw | None = None,
+    fallback_watts: int | None = None,
 ) -> dict[str, Any]:
     """Predict each number of nodes, up to `added` more or the first that does not fit."""
     demands = {node_id: count.demand for node_id, count in readings.items() if count.demand}
@@ -81,11 +82,25 @@ def describe_capacity(
         ),
         "fit_speed_ratio": FULL_SPEED_RATIO,
         "outlook": outlook,
+        "fallback": fallback_watts
+        and _describe_fallback(layout, min(fallback_watts, budget_watts), demands),
         "recording": draw and _describe_recording(draw, layout, budget_watts, nodes),
         "uncapped_draw": [
             {"at": utc_text(at / 1000), "watts": round(watts)}
             for at, watts in spread(draws, _DRAWS_MAX)
         ],
+    }
+
+
+def _describe_fallback(layout: Layout, watts: int, demands: Demands) -> dict[str, Any]:
+    """Predict the present nodes with a feed lost. A fallback bounds the caps, so it has no peak."""
+    return {
+        "watts": watts,
+        "speed_ratio": _rounded(predict_rack(layout, watts, demands).speed_ratio),
+        "full_load_speed_ratio": _rounded(
+            predict_rack(layout, watts, at_full_load(demands)).speed_ratio
+        ),
+        "added_nodes_max": max(_fitting(layout, watts), default=None),
     }
 
 

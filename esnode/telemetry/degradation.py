@@ -104,6 +104,10 @@ def _gpu_flags(gpus: tuple[GpuState, ...]) -> list[DegradationFlag]:
             ecc.append("row remapping waits for a reset")
         if gpu.reading.is_remap_failed:
             ecc.append("row remapping failed")
+        if gpu.detail and gpu.detail.is_retirement_pending:
+            ecc.append("page retirement waits for a reset")
+        if gpu.detail and gpu.detail.is_sram_threshold_exceeded:
+            ecc.append("SRAM errors exceed the threshold for replacement")
         if ecc:
             flags.append(DegradationFlag(kind="gpu_ecc", subject=gpu.uuid, detail=", ".join(ecc)))
     return flags

@@ -9,6 +9,7 @@ from dataclasses import field
 from cluster.base.structs import dataclass
 from esnode.readings.sample import Reading, SourceStatus
 from esnode.readings.snapshot import DegradationFlag, Snapshot
+from esnode.telemetry._pending_recovery import with_pending_recovery
 from esnode.telemetry.degradation import Thresholds, diagnose
 from esnode.telemetry.derive.allocations import derive_gpu_jobs
 from esnode.telemetry.derive.app import AppDeriver
@@ -106,6 +107,7 @@ class TelemetryPipeline:
             price=settings.price,
             now=now,
         )
+        faults = with_pending_recovery(reading.troubles, gpus)
         return Snapshot(
             taken_at_seconds=now,
             sequence=self._sequence,
@@ -138,9 +140,9 @@ class TelemetryPipeline:
             gpu_jobs=derive_gpu_jobs(reading, gpus, now=now),
             gpu_inventory=reading.gpu.fresh(now) if reading.gpu else None,
             gpus=gpus,
-            troubles=reading.troubles,
+            troubles=faults,
             app=app,
-            health=diagnose(rates, gpus, settings.thresholds, reading.troubles),
+            health=diagnose(rates, gpus, settings.thresholds, faults),
             tags=settings.tags,
         )
 

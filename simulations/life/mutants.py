@@ -102,7 +102,7 @@ def _ignore_limits_on_rows() -> None:
 
 
 def _returning(target: str, value: object) -> Callable[[], object]:
-    return lambda: patch(target, lambda *_: value)
+    return lambda: patch(target, lambda *_, **__: value)
 
 
 MUTANTS: Mapping[str, Mutant] = {

@@ -27,6 +27,8 @@ class Network:
         """By host."""
         self.isolated: set[str] = set()
         """The hosts on the other side of a partition."""
+        self.udp_blocked: set[str] = set()
+        """The hosts whose firewall passes only TCP."""
 
     def connects(self, one: str, other: str) -> bool:
         """Whether no partition lies between two hosts."""
@@ -61,7 +63,7 @@ class Socket:
 
     def sendto(self, data: bytes, to: tuple[str, int]) -> None:
         """Deliver a datagram, or lose it."""
-        peer = self._peer(to[0])
+        peer = None if self._network.udp_blocked & {self._host, to[0]} else self._peer(to[0])
         if peer is not None and self._network.rng.random() >= _LOSS_RATIO:
             peer._datagrams.append((data, self.getsockname()))
             peer._readers.unpark()

@@ -28,6 +28,19 @@ def clean_stop(row):
     assert not member(row, "n4")["is_stopped"]
 
 
+def blocked_udp(row):
+    row.life.network.udp_blocked.add(row.life.servers["n2"].host)
+    row.wait(80)
+    for node in ("n1", "n2"):
+        for command in ("cluster status", "cluster alerts"):
+            output = " ".join(row.run(node, command).output.split())
+            assert "on TCP but not on UDP port 7947" in output
+            assert "--powered-off" not in output
+            assert "power feed" not in output
+    row.life.servers["n2"].kill()
+    assert "critical: n2: is not responding" in row.run("n1", "cluster status").output
+
+
 def expiring_key(row):
     command = f"cluster operator add ups --role curtail --ttl 20d --to {row.life.key_folder('ups')}"
     assert row.life.sign(row.life.servers["n1"], command).exit_code == 0

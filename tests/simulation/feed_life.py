@@ -138,6 +138,9 @@ def commands(rack):
     assert rack.fallback().watts == FALLBACK_WATTS
     changed = rack.sign("n1", SET.replace("2300", "2200") + " --if-changed --json")
     assert changed.document["accepted"]
+    lost = rack.run("n1", "power capacity --add 0 --json").document
+    assert 0.3 < lost["fallback"]["speed_ratio"] < lost["rows"][0]["speed_ratio"]
+    assert "With a feed lost (2,200 W)" in rack.text("power capacity --add 0")
     exported = rack.run("n1", "power site export").stdout
     rack.sign("n1", "power budget set r01 3kW --fallback none")
     assert rack.fallback() is None

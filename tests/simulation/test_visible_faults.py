@@ -12,6 +12,7 @@ from tests.support.harness.agents import REPOSITORY
     "scenario",
     [
         "clean_stop",
+        "blocked_udp",
         "expiring_key",
         "pinned_job",
         "larger_replacement",

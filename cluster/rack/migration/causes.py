@@ -13,6 +13,8 @@ class Cause(StrEnum):
     FAULT = "gpu-fault"
     HEAT = "overheating"
     GATE = "power-gate"
+    DRIVER = "driver-mismatch"
+    BRAKE = "power-brake"
     SHORTAGE = "power-shortage"
     POLICY = "policy"
     OPERATOR = "operator"

@@ -41,7 +41,11 @@ def render_capacity(document: Mapping[str, Any]) -> str:
     sections = [
         _lines(f"CAPACITY of {_subject(document)}", *verdict.what_was_read(document)),
         table(head, cells, right=range(len(head) - 1)),
-        _lines(*verdict.recorded_draw(document), *verdict.comparisons(document)),
+        _lines(
+            *verdict.recorded_draw(document),
+            *verdict.comparisons(document),
+            *_fallback_lines(document),
+        ),
         _lines(*verdict.recommendation(document)),
         labelled(_legend(document)),
         _lines(*_BASIS, _POINT, *_range_lines(document)),
@@ -63,6 +67,7 @@ def capacity_page(document: Mapping[str, Any]) -> "Page":
         *verdict.what_was_read(document),
         *verdict.recorded_draw(document),
         *verdict.recommendation(document),
+        *_fallback_lines(document),
         *(f"Caution: {line[2:]}" for line in notes if line.startswith("! ")),
     )
     page = html.Page(f"Predicted capacity of {_subject(document)}", opening)
@@ -146,6 +151,20 @@ def _draw_chart(document: Mapping[str, Any]) -> tuple[str, str]:
         if watts := document[f"{name.lower()}_watts"]:
             series[name] = colour, [(at, watts) for at in times[:1] + times[-1:]]
     return html.power_chart(series), html.paragraphs(notes)
+
+
+def _fallback_lines(document: Mapping[str, Any]) -> Iterator[str]:
+    if not (fallback := document.get("fallback")):
+        return
+    opening, room = f"With a feed lost ({fallback['watts']:,} W)", fallback["added_nodes_max"]
+    if room is None:
+        yield f"{opening}, the floors do not fit."
+    else:
+        yield (
+            f"{opening}, the present nodes run at {percent(fallback['speed_ratio'])}, or "
+            f"{percent(fallback['full_load_speed_ratio'])} if all are busy. That fallback holds "
+            f"the floors of {room or 'no'} more node{'s' * (room != 1)}."
+        )
 
 
 def _range_lines(document: Mapping[str, Any]) -> Iterator[str]:

@@ -10,6 +10,7 @@ two, so the switch happens only when no other session is open.
 
 import ctypes
 import os
+import re
 import threading
 
 import pynvml
@@ -68,6 +69,14 @@ def take_replacement() -> bool:
         pynvml.nvmlLib = found
         pynvml._nvmlGetFunctionPointer_cache.clear()
         return True
+
+
+def _installed_version() -> str | None:
+    """Return the version in the name of the library file that a new process would load."""
+    library = pynvml.nvmlLib
+    path = _path_of(library) if system.IS_LINUX and isinstance(library, ctypes.CDLL) else None
+    match = re.search(r"\.so\.(\d+(?:\.\d+)+)$", os.path.realpath(path)) if path else None
+    return match[1] if match else None
 
 
 def _path_of(library: ctypes.CDLL) -> str | None:

@@ -40,7 +40,12 @@ from esnode.drivers.nvml.faults import (
 )
 from esnode.drivers.nvml.fields import NvmlFieldReader, UnsupportedFields, from_milli
 from esnode.drivers.nvml.identity import MODULE_LIMIT, read_identity
-from esnode.drivers.nvml.library import begin_session, end_session, take_replacement
+from esnode.drivers.nvml.library import (
+    _installed_version,
+    begin_session,
+    end_session,
+    take_replacement,
+)
 from esnode.drivers.nvml.processes import ReadName, read_processes
 from esnode.drivers.nvml.slow_fields import CACHE_SECONDS, SlowFieldCache
 from esnode.readings.events import GpuEvent
@@ -192,8 +197,18 @@ class Session:
             gpus=tuple(device.identity for device in devices.values()),
             lost=tuple(lost),
             found_count=count,
-            absent=(_SLOW_DRIVER,) if NVML_CALLS.is_slow else (),
+            absent=(_SLOW_DRIVER,) * NVML_CALLS.is_slow + self._check_installed_library(),
         )
+
+    def _check_installed_library(self) -> tuple[Absence, ...]:
+        """Report an upgrade without a reboot. The session stays: no new one could set limits."""
+        installed, module = _installed_version(), self._driver_version
+        if not installed or module in (None, installed):
+            return ()
+        if (self._library_version or "").endswith(installed):
+            return ()  # this session uses that library
+        reason = f"driver mismatch: library {installed}, module {module}; reboot the node"
+        return (Absence(what="installed library", reason=reason),)
 
     def read(self, gpu: GpuIdentity, read_name: ReadName, reuse_seconds: float = 0.0) -> GpuReading:
         """Read a device's regular metrics. Secondary ones may be `reuse_seconds` old.

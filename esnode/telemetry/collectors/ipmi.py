@@ -14,7 +14,7 @@ from esnode.drivers.ipmi import (
     parse_dcmi,
     parse_sensors,
 )
-from esnode.drivers.ipmi_supplies import SUPPLIES_COMMAND, parse_supply_states
+from esnode.drivers.ipmi_supplies import SUPPLIES_COMMAND, _missing_supplies, parse_supply_states
 from esnode.readings.host import Absence
 from esnode.readings.power import DcmiPowerReading, IpmiReading, SupplyReading
 from esnode.telemetry.collectors.base import CollectFailed, CollectUnavailable
@@ -40,6 +40,7 @@ class IpmiCollector:
         names = (" ".join(name.split()) for name in (power_sensor or "").split(","))
         self._total_sensors = tuple({name.casefold(): name for name in names if name}.values())
         self._binary = binary
+        self._filled_bays: set[str] = set()
         self._deadline_seconds = deadline_seconds
         self._run = run or ProcessRunner()
 
@@ -70,7 +71,8 @@ class IpmiCollector:
         if list_failed or table is None:
             reason = list_failed or "the output contains no sensors"
             absent.append(Absence(what="sensors", reason=reason))
-        supplies = self._ask_supplies(absent) if table and not listed.is_overdue else ()
+        is_answering = table and not listed.is_overdue
+        supplies, missing = self._ask_supplies(absent) if is_answering else ((), ())
         if dcmi is None and table is None:
             raise CollectFailed("; ".join(dict.fromkeys(absence.reason for absence in absent)))
         return IpmiReading(
@@ -78,13 +80,16 @@ class IpmiCollector:
             power_sensors=table.power_sensors if table else (),
             sensors=table.sensors if table else (),
             supplies=supplies,
+            missing_supplies=missing,
             total_sensors=self._total_sensors,
             zero_sensors=table.zero_sensors if table else (),
             unread_sensors=table.unread_sensors if table else (),
             absent=tuple(absent) + (table.absent if table else ()),
         )
 
-    def _ask_supplies(self, absent: list[Absence]) -> tuple[SupplyReading, ...]:
+    def _ask_supplies(
+        self, absent: list[Absence]
+    ) -> tuple[tuple[SupplyReading, ...], tuple[str, ...]]:
         outcome, failed = self.run_command(SUPPLIES_COMMAND)
         states = list(parse_supply_states(outcome.output))
         absent.extend(state for state in states if isinstance(state, Absence))
@@ -92,7 +97,7 @@ class IpmiCollector:
         if not supplies:
             reason = failed or "the BMC reports no power supply status"
             absent.append(Absence(what="supplies", reason=reason))
-        return supplies
+        return supplies, () if failed else _missing_supplies(outcome.output, self._filled_bays)
 
     def run_command(self, question: Sequence[str]) -> tuple[ProcessOutcome, str]:
         """Run ipmitool; return its outcome and an error message, empty on success."""

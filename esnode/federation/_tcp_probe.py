@@ -1,0 +1,50 @@
+"""Finds the failed members that answer on TCP. Those run, and UDP does not reach them."""
+
+from contextlib import suppress
+from math import inf
+
+import trio
+
+from cluster.base.ids import NodeId
+from cluster.base.structs import replace
+from cluster.gossip.effects import MemberStatus
+from cluster.node.host import ClusterHost
+from cluster.transport.connection import StreamFailed
+from esnode.federation.status import ClusterSnapshot
+
+_TIMEOUT_SECONDS = 0.5
+_REPEAT_SECONDS = 10.0
+_PROBES_MAX = 32
+_FAILED_SECONDS = 3.0
+"""A member that has only just failed may be restarting."""
+
+
+class TcpProbe:
+    """Probes only when the cluster's status is read."""
+
+    def __init__(self) -> None:
+        self._silent_seconds: dict[NodeId, float] = {}
+
+    async def annotate(self, host: ClusterHost, known: ClusterSnapshot) -> ClusterSnapshot:
+        """Probe the failed members, except those that did not answer a moment ago."""
+        failed = {
+            member.node_id: member.address
+            for member in known.view.gossip.members
+            if member.status is MemberStatus.FAILED and member.status_age_seconds >= _FAILED_SECONDS
+        }
+        silent = self._silent_seconds = {key: self._silent_seconds.get(key, -inf) for key in failed}
+        due = sorted((at, key) for key, at in silent.items() if host.now - at >= _REPEAT_SECONDS)
+        answering = set()
+
+        async def probe(node_id: NodeId) -> None:
+            with trio.move_on_after(_TIMEOUT_SECONDS), suppress(StreamFailed):
+                if (address := failed[node_id]) and await host.node_at(address) == node_id:
+                    answering.add(node_id)
+                    return
+            self._silent_seconds[node_id] = host.now
+
+        if due:
+            async with trio.open_nursery() as nursery:
+                for _, node_id in due[:_PROBES_MAX]:
+                    nursery.start_soon(probe, node_id)
+        return replace(known, troubles=replace(known.troubles, tcp_only=frozenset(answering)))

@@ -1,0 +1,172 @@
+"""Conditions that follow the hardware's present state, and the work that they keep away."""
+
+from types import SimpleNamespace
+
+import pytest
+
+from cluster.base.structs import replace
+from cluster.rack.conditions import Condition
+from cluster.rack.migration.policy import NodeConditions
+from esnode.control.conditions import ConditionMonitor
+from esnode.control.status_conditions import telemetry_conditions
+from esnode.daemon.migration_factory import _excluded_gpus
+from esnode.drivers.ipmi_supplies import _missing_supplies, parse_supplies
+from esnode.drivers.nvml import NvmlDriver
+from esnode.drivers.nvml.faults import explain_unavailable
+from esnode.readings.gpu import GpuIdentity, GpuReading
+from esnode.readings.hardware import HardwareReading, MemoryErrorsReading, NvmeReading
+from esnode.readings.power import IpmiReading
+from esnode.readings.sample import SourceStatus
+from esnode.readings.snapshot import GpuState, Snapshot
+from esnode.readings.system import ArrayReading
+from esnode.schedulers.decisions import drain_reason
+from esnode.schedulers.health import NodeHealth
+from esnode.telemetry._pending_recovery import with_pending_recovery
+from tests.support.fakes.nvml import StandInNvml, install
+from tests.support.fakes.nvml_gpu import make_gpus
+
+EMPTY = Snapshot(taken_at_seconds=0.0, sequence=1)
+FIRST = "PS1 Status | 50h | ok | 10.1 | Presence detected\n"
+
+
+def with_gpu(*reasons, **fields):
+    identity = GpuIdentity(uuid="GPU-1", index=0, name="H100", vendor="nvidia")
+    reading = GpuReading(identity=identity, throttle_reasons=reasons, **fields)
+    return replace(EMPTY, gpus=(GpuState(uuid="GPU-1", is_up=True, reading=reading),))
+
+
+REFUSAL = str(explain_unavailable("nvmlInit_v2", 18, "; library 580.95, module 580.82"))
+BRAKED = with_gpu("hw_power_brake_slowdown")
+MISMATCHED = replace(with_gpu(), sources=(SourceStatus(collector="gpu", reason=REFUSAL),))
+
+
+def conditions(**parts):
+    return list(telemetry_conditions(replace(EMPTY, **parts)))
+
+
+def supply_faults(text, seen):
+    ipmi = IpmiReading(
+        supplies=parse_supplies(text), missing_supplies=_missing_supplies(text, seen)
+    )
+    return [one.subject for one in conditions(ipmi=ipmi) if one.kind == "supply_fault"]
+
+
+@pytest.mark.parametrize(
+    "line",
+    [
+        "PS2 Status | 51h | ok | 10.2 | Presence detected, Failure detected",
+        "PS2 Status | 51h | ok | 10.2 | Presence detected, Power Supply AC lost",
+        "PS2 Status | 51h | cr | 10.2 | Presence detected",
+        "PS2 Status | 51h | ok | 10.2 |",
+        "PS2 Status | 51h | ns | 10.2 | No Reading",
+        "PS2 Status | 51h | ok | 10.2 | Device Absent",
+        "PSU2 AC Lost | 52h | ok | 10.2 | State Asserted",
+        "PS Redundancy | 77h | ok | 7.1 | Redundancy Lost",
+    ],
+)
+def test_supply_fault_names_its_sensor(line):
+    assert supply_faults(FIRST + line, set()) == [line.partition(" |")[0]]
+
+
+def test_empty_pair_of_bays_is_a_fault_only_if_it_was_filled():
+    full = "".join(FIRST.replace("1", bay) for bay in "1234") + "PS1 Fail | 6h | ok | 10.1 |"
+    half, seen = full.replace("Presence detected", "No Reading", 2), set()
+
+    faults = [supply_faults(text, seen) for text in (half, full, half, full)]
+
+    assert faults == [[], [], ["PS1 Status", "PS2 Status"], []]
+
+
+@pytest.mark.parametrize(("action", "text"), [(0, ""), (1, "GPU reset"), (2, "reboot"), (5, "")])
+def test_pending_recovery_action_is_a_fault_without_an_event(action, text):
+    (gpu,) = gpus = make_gpus(1)
+    gpu.field_values[230] = action
+    with install(StandInNvml(gpus)):
+        driver = NvmlDriver()
+        state = GpuState(uuid="GPU-1", is_up=True, reading=driver.read(driver.discover().gpus[0]))
+
+    faults = with_pending_recovery((), [state])
+
+    assert [text in fault.line for fault in faults] == [True] * bool(text)
+    assert with_pending_recovery(faults, [state]) == faults
+
+
+def test_upgraded_library_is_reported_while_the_session_keeps_working(tmp_path, monkeypatch):
+    link, library = tmp_path / "libnvidia-ml.so.1", StandInNvml(make_gpus(1))
+    library.versions["nvmlSystemGetDriverVersion"] = "580.82.05"
+    library.versions["nvmlSystemGetNVMLVersion"] = "13.580.82.05"
+    monkeypatch.setattr("esnode.drivers.nvml.library.ctypes", SimpleNamespace(CDLL=object))
+    monkeypatch.setattr("esnode.drivers.nvml.library._path_of", lambda _: str(link))
+    driver, found = NvmlDriver(), []
+    with install(library):
+        for version in ("580.82.05", "580.95.05", "580.82.05"):
+            link.unlink(missing_ok=True)
+            link.symlink_to(f"libnvidia-ml.so.{version}")
+            inventory = driver.discover()
+            driver.set_power_limit(inventory.gpus[0], 300)
+            found.append(
+                [one.text.partition("(")[2] for one in conditions(gpu_inventory=inventory)]
+            )
+
+    assert found == [[], ["library 580.95.05, module 580.82.05)"], []]
+
+
+def test_mismatch_is_found_after_a_restart():
+    (condition,) = telemetry_conditions(MISMATCHED)
+
+    assert (condition.kind, "580.95, module 580.82" in condition.text) == ("driver_mismatch", True)
+
+
+def test_failing_drive_memory_and_array_are_named():
+    drive = NvmeReading(device="nvme0", model="", serial="", firmware="", state="dead")
+    hardware = HardwareReading(
+        drives=(drive, replace(drive, device="nvme1", state="live")),
+        memory_errors=tuple(
+            MemoryErrorsReading(controller=str(n), uncorrected_errors_total=n) for n in (0, 1)
+        ),
+    )
+    array = ArrayReading(
+        array="md0", state="active", disks_active=1, disks_failed=1, disks_spare=0,
+        disks_required=2, size_bytes=1, synced_bytes=1,
+    )  # fmt: skip
+    system = SimpleNamespace(arrays=(array, replace(array, array="md1", disks_active=2)))
+
+    found = conditions(hardware=hardware, system=system)
+
+    assert [one.subject for one in found] == ["nvme0", "mc1", "md0"]
+
+
+@pytest.mark.parametrize(
+    ("snapshot", "is_lasting", "drain", "cause", "is_excluded"),
+    [
+        (MISMATCHED, False, "", "driver-mismatch", True),
+        (with_gpu(recovery_action=1), False, "", None, True),  # `poll` causes its drain
+        (BRAKED, True, "", "power-brake", True),
+        (BRAKED, False, "", None, False),
+        (BRAKED, False, "power-brake", "power-brake", False),
+        (EMPTY, False, "driver-mismatch", "driver-mismatch", False),
+        (with_gpu(), False, "driver-mismatch", None, False),
+        (with_gpu(), False, "power-brake", None, False),
+    ],
+)
+def test_fault_keeps_new_work_away(monkeypatch, snapshot, is_lasting, drain, cause, is_excluded):
+    monkeypatch.setattr(ConditionMonitor, "poll", lambda _: NodeConditions())
+    monkeypatch.setattr("esnode.schedulers.health.drain_reason_of", lambda _: "")
+    monitor = ConditionMonitor(
+        neighbours=None,
+        heat=SimpleNamespace(decisions=(), refusals=dict),
+        power=SimpleNamespace(host=None),
+        work=SimpleNamespace(snapshot=snapshot),
+        clock=float,
+        conditions=(Condition.of("power_brake"),) * is_lasting,
+    )
+    rules = SimpleNamespace(freeze=lambda: None)
+    executor = SimpleNamespace(now=0.0, rules=rules, rules_line=lambda _: "")
+    config = SimpleNamespace(scheduler_shortage_duration=60, scheduler_interval=5)
+    health = NodeHealth(SimpleNamespace(config=config, monitor=monitor, executor=executor))
+
+    health.observe(snapshot, drain)
+
+    reason = drain_reason(health.conditions, drain)
+    assert (reason and reason.cause) == cause
+    assert bool(_excluded_gpus(monitor, executor)) is is_excluded
