@@ -44,8 +44,7 @@ nav:
   - Power:
       - How rack power works: operating/power.md
       - Managing a budget: operating/power-tasks.md
-      - Rows and feeds: operating/rows.md
-      - The site file: operating/site-file.md
+      - Rows and the site file: operating/site-file.md
       - Status and troubleshooting: operating/power-troubleshooting.md
       - Power allocation: operating/allocation.md
       - Model servers: operating/serving.md

@@ -5,6 +5,7 @@ from math import inf
 from simulations.life._feeds import NAMES, wire
 from simulations.life.cluster import Cluster, Skip
 from simulations.life.operations import NODES, operation, rack_watts, wait
+from simulations.life.server import Server
 
 _NOTICE_SECONDS = {"lost": 0.0, "silent": 4.0}
 """In addition to the time that any change may take to spread."""
@@ -56,3 +57,12 @@ def restore_feeds(life: Cluster) -> None:
     for rack in sorted({server.rack for server in metered}):
         wire(life, rack).states[NAMES[0]] = "ok"
     life.expected.feed_lost_seconds.clear()
+
+
+def drill(life: Cluster, busy: list[Server]) -> None:
+    """Cut a feed of each busy rack that has a fallback, until the invariants have checked it."""
+    for server in busy:
+        if (config := life.config(server.rack)) and config.fallback:
+            feed(life, server.name, "lost")
+            wait(life, 10)
+    restore_feeds(life)

@@ -11,7 +11,7 @@ import trio
 from esnode.drivers.simulated.parts import SUPPLY_EFFICIENCY_RATIO
 from esnode.power.view import rack_power_of
 from simulations.life import operations
-from simulations.life._feed_operations import restore_feeds
+from simulations.life._feed_operations import drill, restore_feeds
 from simulations.life.cluster import ADMIN, Cluster, Skip
 from simulations.life.hardware import MODEL
 from simulations.life.invariants import MARGIN_RATIO, static_limit_watts
@@ -53,6 +53,7 @@ def end_life(life: Cluster) -> None:
     for server in busy:
         operations.load(life, server.name, 1.0)
     _expect(life, "trading", lambda: _why_not_traded(life, busy), _RELEASE_SECONDS)
+    drill(life, busy)
     _expect(life, "operator-log", lambda: _why_not_removed(life, budgeted), _CONVERGE_SECONDS)
     for server in busy:
         operations.load(life, server.name, 0.0)

@@ -1,10 +1,14 @@
-"""Runs the scenarios of `feed_life`."""
+"""Runs the scenarios of `feed_life`, and a day of readings through the decision alone."""
 
+import random
 import subprocess
 import sys
 
 import pytest
 
+from cluster.rack._feeds import FeedWatch, newest_readings
+from cluster.rack.meter import MeterReport, MeterState
+from simulations.life._feeds import LOSS_RATIO, NAMES, TIMEOUT_SECONDS, Feeds
 from tests.support.harness.agents import REPOSITORY
 from tests.support.harness.slow_cases import slow_cases
 
@@ -24,3 +28,32 @@ def test_fallback_follows_the_feeds(scenario):
     done = subprocess.run(command, capture_output=True, text=True, cwd=REPOSITORY, check=False)
 
     assert done.returncode == 0, done.stdout[-3000:] + done.stderr
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", [1, 2, 3])
+def test_day_with_idle_periods_and_lost_polls_has_no_false_fallback(seed):
+    """The node polls nothing itself: two readers gossip to it, a tick late and with losses."""
+    rng, watts, watch = random.Random(seed), 5000, FeedWatch(NAMES)
+    feeds = Feeds(lambda: watts, rng)
+    due = {(reader, name): rng.random() for reader in "xy" for name in NAMES}
+    polled, received, false_seconds = {}, {}, []
+    for now in range(86_400):
+        if rng.random() < 1 / 120:
+            watts = rng.choice((5000, 5000, 22_000, 40_000))
+        readings = newest_readings((report, now - at) for report, at in received.values())
+        if watch.update(readings, now) and not watch.is_starting:
+            false_seconds.append(now)
+        for key, at in due.items():
+            if at <= now:
+                value = feeds.read(key[1], at)
+                due[key] += TIMEOUT_SECONDS if value is None else 1
+                polled |= {} if value is None else {key: (value, at)}
+            if key in polled and rng.random() >= LOSS_RATIO:
+                report = MeterReport(
+                    id=key[1], fingerprint=0, state=MeterState.OK, watts=polled[key][0],
+                    age_seconds=now - polled[key][1], max_age_seconds=10, interval_seconds=1,
+                )  # fmt: skip
+                received[key] = report, now
+
+    assert false_seconds == []

@@ -18,6 +18,8 @@ from esnode.drivers.nvml.fields import (
 from esnode.drivers.nvml.identity import is_power_usage_averaged
 from esnode.readings.gpu import THROTTLE_REASONS, GpuIdentity
 
+_RECOVERY_ACTION = (230, 0)
+"""NVML_FI_DEV_GET_GPU_RECOVERY_ACTION, which older bindings lack."""
 _NANO = 1_000_000_000
 
 _POWER_FIELDS = ("power_average_watts", "power_instant_watts")
@@ -173,9 +175,10 @@ def read_draw(identity: GpuIdentity, fields: NvmlFieldReader) -> Values:
 
 
 def read_violations(fields: NvmlFieldReader, violations: Mapping[str, FieldId]) -> Values:
-    """Read the cumulative throttle time per policy."""
+    """Read the cumulative throttle time per policy and, in the same call, the recovery action."""
     key_of = {name: f"violation_seconds_total.{name}" for name in violations}
-    values = fields.take_field_values({key_of[name]: violations[name] for name in violations})
+    wanted = {key_of[name]: violations[name] for name in violations}
+    values = fields.take_field_values(wanted | {"recovery_action": _RECOVERY_ACTION})
     for name in _REASON_COUNTERS:
         if name not in violations:
             fields.mark_absent(
@@ -183,9 +186,10 @@ def read_violations(fields: NvmlFieldReader, violations: Mapping[str, FieldId]) 
                 "the field ID is not known for this driver branch",
             )
     return {
+        "recovery_action": int(values["recovery_action"]) if "recovery_action" in values else None,
         "violation_seconds_total": tuple(
             (name, values[key] / _NANO) for name, key in key_of.items() if key in values
-        )
+        ),
     }
 
 

@@ -31,12 +31,6 @@ _RETIRED_PAGE_FIELDS = {
     "retired_pages.multiple_single_bit_ecc_errors": (pynvml.NVML_FI_DEV_RETIRED_SBE, 0),
     "retired_pages.double_bit_ecc_error": (pynvml.NVML_FI_DEV_RETIRED_DBE, 0),
 }
-_RECOVERY_FIELDS = {"recovery_action": (230, 0)}
-"""NVML_FI_DEV_GET_GPU_RECOVERY_ACTION, which older bindings lack."""
-
-
-def _read_recovery_action(identity: GpuIdentity, fields: NvmlFieldReader) -> Values:
-    return {name: int(code) for name, code in fields.take_field_values(_RECOVERY_FIELDS).items()}
 
 
 def read_ecc(identity: GpuIdentity, fields: NvmlFieldReader) -> Values:

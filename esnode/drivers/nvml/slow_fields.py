@@ -8,7 +8,6 @@ from esnode.drivers.nvml.activity import read_bar1, read_fans, read_violations
 from esnode.drivers.nvml.bounds import read_highest_clocks, read_limit_range, read_thresholds
 from esnode.drivers.nvml.fields import FieldId, NvmlFieldReader, Values
 from esnode.drivers.nvml.health import (
-    _read_recovery_action,
     read_best_pcie,
     read_ecc,
     read_ecc_by_location,
@@ -82,7 +81,6 @@ class SlowFieldCache:
                 lambda _, fields: read_violations(fields, violations),
                 read_ecc,
                 read_lost_memory,
-                _read_recovery_action,
                 read_pcie,
                 read_modes,
             )

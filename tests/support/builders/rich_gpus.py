@@ -99,6 +99,7 @@ def gpu_reading(index: int) -> GpuReading:
         remapped_rows=(("corrected", 3), ("uncorrected", 1)),
         is_remap_pending=True,
         is_remap_failed=False,
+        recovery_action=0,
         pcie_link_generation=5,
         pcie_link_generation_max=5,
         pcie_link_width=16,

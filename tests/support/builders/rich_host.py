@@ -246,6 +246,7 @@ IPMI = IpmiReading(
     total_sensors=("Sys Power",),
     total_age_seconds=1.5,
     unread_sensors=("PS3 Input Power",),
+    missing_supplies=("PS4 Status",),
     zero_sensors=(
         PowerSensorReading(
             chip="bmc", sensor="PS2", label="PS2", power_watts=0.0, chip_driver="ipmi", entity="10"
