@@ -11,6 +11,7 @@ from cluster.base.ids import NodeId, RackId
 from cluster.base.structs import dataclass, replace
 from cluster.identity.chains import NodeIdentity
 from cluster.membership.peer import PeerView
+from cluster.rack._summary_pace import is_paced
 from cluster.rack.declarations import Declaration
 from cluster.rack.domain_ids import domain_argument, is_rack_domain, rack_domain_id
 from cluster.rack.model import JobCounts, NodeState, RackBudgetSummary, RackState, Total
@@ -330,6 +331,7 @@ def _rack_row_steps(known: ClusterSnapshot, rows: Sequence[NodeRow]) -> Steps[li
     for row in rows:
         by_rack.setdefault(row.rack, []).append(row)
     names = {row.node_id: row.name for row in rows}
+    is_large = is_paced(len({*by_rack, *known.unread_racks}))
 
     def rack_row(rack: RackId) -> RackRow:
         inside = by_rack[rack]
@@ -338,6 +340,14 @@ def _rack_row_steps(known: ClusterSnapshot, rows: Sequence[NodeRow]) -> Steps[li
         here = [row for row in inside if row.status in LIVE_STATES]
         if is_own and here:
             speaker = min(row.node_id for row in here)
+        power = known.power if is_own else None
+        if is_large and here and not is_own and (domain := known.rack_domains.get(rack)):
+            power = RackBudgetSummary(  # its summary may be minutes away
+                budget_watts=domain["budget_watts"],
+                stranded_watts=domain["stranded_watts"],
+                grade=domain["grade"],
+                peak_watts=domain["peak_watts"],
+            )
         known_rack = build_rack_row(
             rack,
             inside,
@@ -345,7 +355,7 @@ def _rack_row_steps(known: ClusterSnapshot, rows: Sequence[NodeRow]) -> Steps[li
             summary_age_seconds=age,
             speaker=None if speaker is None else names.get(speaker),
             is_own=is_own,
-            power=known.power if is_own else None,
+            power=power,
         )
         if rack in known.caps_watts:
             caps = Total(

@@ -108,6 +108,8 @@ def _render(listed: Sequence[Alert], incomplete: Sequence[str], paint: Painter) 
         lines.append(f"{label}  {places[key]:<{width}}  {short_duration(age):>4}  {top}")
         lines += [" " * len(head) + line for line in rest]
     counts = Counter(severity for severity, _, _ in groups)
+    if is_long:
+        counts = Counter(alert["severity"] for alert in listed)
     total = ", ".join(f"{counts[name]} {name}" for name in _SEVERITIES if counts[name])
     if is_long:
         lines[:0] = total, ""

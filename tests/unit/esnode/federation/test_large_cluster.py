@@ -130,6 +130,18 @@ async def test_rack_is_quiet_only_with_routine_conditions(change, is_quiet):
     assert all_clear_of([NODE, replace(NODE, **change)], ()).is_quiet == is_quiet
 
 
+async def test_rack_without_a_summary_is_graded_by_its_nodes(monkeypatch):
+    config = replace(ROW, founded=replace(ROW.genesis, currency="rack:r100"))
+    monkeypatch.setattr("esnode.federation.view.domain_configs_of", lambda _: {"rack:r100": config})
+    host = large_host()
+    del host.seen.view.gossip.racks["r100"]
+
+    document = await ClusterView(host.peering).document(detailed=())
+
+    assert document["racks"][1]["power"]["budget_watts"]["value"] == 9000
+    assert [one["code"] for one in document["warnings"]] == ["rack-unprotected"]
+
+
 async def test_service_discovery_asks_each_rack_once():
     view = ClusterView((host := large_host()).peering)
     first = await view.scrape_targets()
