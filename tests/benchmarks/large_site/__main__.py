@@ -57,7 +57,8 @@ def main():
 
         site.start()
         print("start: CPU seconds and MiB", site.usage(), "stall", site.stall(0))
-        show(f"power site apply {site.site_file()} --yes")
+        if options.first_apply:
+            show(f"power site apply {site.site_file()} --yes")
         print({name: (site.state / name).stat().st_size for name in ("operator.log", "roster.log")})
         site.fail_members(options.down)
         if options.join:

@@ -27,6 +27,7 @@ from cluster.identity.admission import sign_admissions
 from cluster.identity.batch_admission import record_admission
 from cluster.node.factory import chain_of
 from cluster.node.state_store import ClusterStateStore
+from cluster.rack.declarations import Declaration, encode_declaration
 from cluster.rack.ledger import commands
 from cluster.rack.units import SHARES_TOTAL
 from esnode.runtime.clock import monotonic_seconds, unix_seconds
@@ -227,6 +228,12 @@ class Site(contextlib.AbstractContextManager):
             nodes.setdefault(one.rack, []).append(one.id)
         domains = [(f"rack:{rack}", [rack], RACK_WATTS) for rack in self.racks]
         domains += [(f"row:n{at}", racks, ROW_WATTS) for at, racks in enumerate(self.rows)]
+        if self.count > 256:
+            parts = tuple(f"row:n{at}" for at in range(len(self.rows)))
+            whole = Declaration(
+                domain_id="site:main", budget_watts=ROW_WATTS * self.count, parts=parts
+            )
+            self.sign(encode_declaration(whole))
         for domain, racks, watts in sorted(domains, key=lambda one: self.racks[0] in one[1]):
             slots = tuple(
                 commands.Slot(

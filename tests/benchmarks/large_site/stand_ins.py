@@ -30,7 +30,7 @@ from cluster.rack.model import RackBudgetSummary
 from cluster.rack.report import NodeReport, encode_report
 from cluster.rack.rows import STAMP_BITS, AccountReport, PowerDemand
 from cluster.rack.summary import ObservedNode, summarise
-from cluster.rack.units import FIRST_EPOCH, watts_of
+from cluster.rack.units import FIRST_EPOCH, SHARES_TOTAL, watts_of
 from cluster.transport import tls
 from cluster.transport.stream import StreamServer
 from cluster.transport.stream_frames import Hello
@@ -97,10 +97,16 @@ class StandIns:
         )
         limits = read_limit_log(detached, authority, log.operators, trusting).limits
         self.freezes, self.domains, now = active_freezes(log), {}, unix_seconds()
+        down = {one.id for rack in self.down.values() for one in rack}
         for domain, config in domain_configs_of(log).items():
             version, named = config.version, rack_limits(limits, domain.removeprefix("rack:"))
             if lower := levels(named, config.budget_watts, now, now):
-                version = replace(version, watts=config.layout.shared_watts(min(lower.values())))
+                # As agents do, make up for the failed members, which keep their old caps.
+                lost = sum(shares for node, shares in config.genesis.shares if node in down)
+                left = config.layout.shared_watts(min(lower.values())) * SHARES_TOTAL
+                version = replace(
+                    version, watts=(left - lost * version.watts) // (SHARES_TOTAL - lost)
+                )
             self.terms[domain] = config, min(lower.values(), default=None)
             floors = {slot.node_id: slot.floor_watts for slot in config.slots}
             for node, shares in config.genesis.shares:

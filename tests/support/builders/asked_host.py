@@ -58,6 +58,9 @@ class AskedHost:
     def observed_elsewhere(self) -> None:
         return None
 
+    async def node_at(self, address: Address) -> None:
+        raise StreamFailed("nobody")
+
     async def ask(self, address: Address, kind: str) -> list[bytes]:
         self.asked.append(address)
         answer = self.answers.get(address)
