@@ -21,6 +21,7 @@ from esnode.accounting.usage import (
 from esnode.migration.job_speed import Speed, estimate_speed
 from esnode.policy.workloads import SCHEDULED_KINDS, UNMANAGED, Workload
 from esnode.power.capacity.uncapped_draw import UncappedDraws
+from esnode.readings._speed_curves import Points
 from esnode.readings.gpu import GpuReading
 from esnode.readings.snapshot import GpuState, Snapshot
 from esnode.workloads._running_curve import running_curve
@@ -60,6 +61,7 @@ class MeterContext(NamedTuple):
     optimizer_joules: Mapping[tuple[str, str], float] = {}
     """The optimizer's total savings, by `Workload.key`."""
     own_limit: Callable[[str], int | None] = lambda uuid: None
+    site_curve: Points = ()
 
 
 class GpuMark(msgspec.Struct):
@@ -154,7 +156,9 @@ class UsageMeter:
             own = [readings[uuid] for uuid in workload.gpus if uuid in readings]
             draw_ratio = self._draws.ratio(own[0].identity.uuid) if own else None
             job = workload.job
-            curve = (context.curve_of(job) if job else None) or running_curve(job, own, draw_ratio)
+            curve = (context.curve_of(job) if job else None) or running_curve(
+                job, own, draw_ratio, context.site_curve
+            )
             expected = job and job.spec and job.spec.expected_watts
             if not draw_ratio and expected and own and own[0].power_limit_max_watts:
                 draw_ratio = expected / own[0].power_limit_max_watts

@@ -83,6 +83,7 @@ class UsageSources:
             limit_source=self._limit_source,
             own_limit=lambda uuid: self._power.limits.job_limit_watts(uuid),
             curve_of=self._curves.measured_curve_of,
+            site_curve=self._curves.site,
             optimizer_joules=self._policies.saved_joules(),
         )
 

@@ -19,6 +19,12 @@ PATH = "/v1/control/calibration"
 class _Start(msgspec.Struct, forbid_unknown_fields=True):
     hold_seconds: Annotated[float, msgspec.Meta(ge=2, le=600)]
     margin_ratio: Annotated[float, msgspec.Meta(ge=0, le=1)]
+    self_test: bool = False
+
+
+class _LoadNews(msgspec.Struct):
+    load_mode: Annotated[str, msgspec.Meta(max_length=20)] = ""
+    step_seconds: list[Annotated[float, msgspec.Meta(gt=0, le=1e6)]] = []
 
 
 def add_calibration_controls(app: App, calibrator: Calibrator) -> None:
@@ -27,7 +33,8 @@ def add_calibration_controls(app: App, calibrator: Calibrator) -> None:
         CalibrationError, lambda error: error_response(f"cannot calibrate: {error}", 409, "busy")
     )
 
-    def describe(run: Run) -> Response:
+    def describe(run: Run, *, has_readings: bool = False) -> Response:
+        test = run.self_test
         return json_response(
             {
                 "schema": "esnode.calibration_run/1",
@@ -38,6 +45,8 @@ def add_calibration_controls(app: App, calibrator: Calibrator) -> None:
                 "restore_blocker": calibrator.restore_blocker,
                 "error": run.error,
                 "result": msgspec.to_builtins(run.result),
+                "load_mode": test.mode if test else None,
+                "readings": msgspec.to_builtins(test.readings) if test and has_readings else None,
             }
         )
 
@@ -55,6 +64,9 @@ def add_calibration_controls(app: App, calibrator: Calibrator) -> None:
                 "steps_count": STEPS,
                 "cap_watts": devices.cap_watts,
                 "highest_watts": devices.highest_watts,
+                "reserve_watts": devices.chassis.rest_watts,
+                "are_cpus_uncounted": not devices.is_rest_configured
+                and devices.names == devices.gpu_names,
             }
         )
 
@@ -63,7 +75,12 @@ def add_calibration_controls(app: App, calibrator: Calibrator) -> None:
         user = await name_of(_authorize(request))
         body = convert(parse_object(await request.body(), BadRequest), _Start, BadRequest)
         return describe(
-            calibrator.start(user, hold_seconds=body.hold_seconds, margin_ratio=body.margin_ratio)
+            calibrator.start(
+                user,
+                hold_seconds=body.hold_seconds,
+                margin_ratio=body.margin_ratio,
+                is_self_test=body.self_test,
+            )
         )
 
     @app.post(f"{PATH}/renew")
@@ -71,7 +88,11 @@ def add_calibration_controls(app: App, calibrator: Calibrator) -> None:
         _authorize(request)
         body = await json_body(request)
         cancels = body.get("cancel") is True
-        return describe(calibrator.renew(required_string(body, "run"), cancels=cancels))
+        news = convert(body, _LoadNews, BadRequest)
+        run = calibrator.renew(required_string(body, "run"), cancels=cancels)
+        if run.self_test:
+            run.self_test.hear_load(news.load_mode, news.step_seconds)
+        return describe(run, has_readings=body.get("readings") is True)
 
 
 def _authorize(request: Request) -> int:

@@ -32,6 +32,10 @@ def add_settings_view(app: App, current: Callable[[], LoadedConfig], *, shows_fi
             },
             "file": str(_reloaded_file(loaded)) if shows_file else None,
         }
+        if shows_file:
+            document["overridden_keys"] = [
+                key for key, one in loaded.origins.items() if one.source not in ("default", "file")
+            ]
         return json_response(document)
 
 

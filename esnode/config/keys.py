@@ -10,6 +10,7 @@ from typing import Any, cast
 
 from cluster.base.structs import dataclass
 from esnode.config import values
+from esnode.config._speed_curve import parse_curve
 from esnode.config.schema import (
     ADDRESS,
     ALIAS_SETS,
@@ -336,6 +337,12 @@ class Config(WorkKeys):
         "Default: 200 W plus 300 W per GPU, plus 0.8 W for each watt of a GPU's maximum above "
         "700 W. A higher metered draw raises this value; a lower one never reduces it.",
     )
+    power_speed_curve: str | None = key(
+        None,
+        ("POWER:SPEED,...", parse_curve),
+        "Speed of a typical job at parts of its uncapped draw, such as 0.4:0.5,0.7:0.9. It "
+        "replaces the assumed curve. `esnode power calibrate --self-test` measures it.",
+    )
     power_supply_efficiency: float = key(
         0.92,
         ("RATIO", values.parse_efficiency),
@@ -352,7 +359,8 @@ class Config(WorkKeys):
         False,
         BOOLEAN,
         "Let a rack budget raise a device to its maximum, above the vendor's default and above a "
-        "limit that the site set before the budget.",
+        "limit that the site set before the budget. Takes effect once no node under the budget "
+        "is in shadow mode.",
     )
     power_budget_racks: tuple[str, ...] = key(
         (),

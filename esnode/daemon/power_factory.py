@@ -9,6 +9,7 @@ from pathlib import Path
 
 from cluster.base import system
 from esnode.config import Config
+from esnode.config._speed_curve import curve_points
 from esnode.drivers.base import DriverUnavailable
 from esnode.power.controller import PowerController
 from esnode.power.dependencies import (
@@ -50,6 +51,9 @@ def make_power_controller(
             static_reason=_static_reason(config, hardware, state_folder),
             is_observing=config.power_control != "enforce",
             budget_racks=config.power_budget_racks,
+            speed_curve=curve_points(config.power_speed_curve),
+            is_diskless=config.hardware == "auto" and bool(ephemeral_reason(state_folder)),
+            may_raise_limits=config.power_raise_limits,
         ),
         gate=PowerGate(),
         logs=LedgerStore(state_folder, lambda line: deps.alarm(line, is_standing=True)),

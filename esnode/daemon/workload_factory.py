@@ -56,7 +56,7 @@ def make_workloads(
     workloads: WorkloadManager
     local_scheduler = LocalScheduler(
         saved_at=lambda job: workloads.saved_at(job),
-        curves=LearnedCurves(power.uncapped_draws),
+        curves=LearnedCurves(power.uncapped_draws, power.deps.settings.speed_curve),
         node=partial(_node_name, power),
         power=partial(_power_headroom, power),
         boot_id=power.deps.read_boot_id,

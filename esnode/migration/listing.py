@@ -120,7 +120,7 @@ class JobLister:
             return row
         job = self.work.job_table.get(JobId(row.job))
         curve = (job and self.curves.measured_curve_of(job)) or running_curve(
-            job, readings, self.uncapped_ratio(row.gpu_uuids[0])
+            job, readings, self.uncapped_ratio(row.gpu_uuids[0]), self.curves.site
         )
         watts = sum_if_complete([reading.power_watts for reading in readings])
         speed = estimate_speed(readings, curve, None, lambda uuid: "rack", self.own_limit)

@@ -41,6 +41,10 @@ class NodePowerSettings:
     is_observing: bool = False
     budget_racks: tuple[str, ...] = ()
     """Racks whose nodes start no work without a budget."""
+    speed_curve: tuple[tuple[float, float], ...] = ()
+    """The measured curve, if one is configured."""
+    is_diskless: bool = False
+    may_raise_limits: bool = False
 
 
 @dataclass(slots=True, kw_only=True, eq=False)

@@ -60,6 +60,8 @@ def power_status_of(powering: PowerController) -> PowerStatus:
         floor_watts=None if governor is None else governor.floor_watts,
         lowest_watts=devices.lowest_watts if devices is not None and is_found else None,
         highest_watts=devices.highest_watts if devices is not None and is_found else None,
+        is_diskless=deps.settings.is_diskless,
+        speed_curve=deps.settings.speed_curve,
         is_calibrated=None if devices is None else devices.is_rest_configured,
         needed_floor_watts=None if devices is None else devices.needed_floor_watts,
         settle_seconds=deps.settings.settle_seconds,

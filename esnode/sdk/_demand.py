@@ -70,11 +70,14 @@ class NodeReading:
     is_limit_guessed: bool = False
     route: str = ""
     """Where the agent serves the record that was read."""
+    is_diskless: bool = False
 
 
 @dataclass(slots=True, kw_only=True)
 class _Node:
     is_calibrated: bool | None = None
+    is_diskless: bool = False
+    speed_curve: tuple[tuple[float, float], ...] = ()
     machine: InventoryNode
     get: Callable[..., dict[str, Any]]
     cap: dict[str, Any] = field(default_factory=dict)
@@ -172,6 +175,8 @@ def _read_present(node: _Node) -> None:
         with parsing_response(node.machine.name):
             node.cap = {key: power["cap"][key] for key in ("lowest_watts", "highest_watts")}
             node.is_calibrated = power["cap"].get("is_calibrated")
+            node.is_diskless = bool(power["cap"].get("is_diskless"))
+            node.speed_curve = tuple((x, y) for x, y in power["cap"].get("speed_curve", ()))
             gpus = [device for device in power["devices"] if device["kind"] == "gpu"]
             figures = [*node.cap.values(), *(gpu["draw_watts"] for gpu in gpus)]
             figures += [gpu[f"{key}_watts"] for gpu in gpus for key in ("minimum", "maximum")]
@@ -319,12 +324,13 @@ def _node_demand(node: _Node, gpus: Sequence[GpuDemand]) -> NodeDemand:
         highest_watts=lowest + part * (highest - lowest),
         gpus=tuple(gpus),
         meter=_meter_line(node),
+        speed_curve=node.speed_curve,
     )
 
 
 def _reading(node: _Node, instants: Sequence[int]) -> NodeReading:
     if node.error:
-        return NodeReading(name=node.machine.name, reason=node.error)
+        return NodeReading(name=node.machine.name, reason=node.error, is_diskless=node.is_diskless)
     gpus, limited, capped = [], [], 0
     for gpu in node.gpus:
         demand, count = _gpu_demand(node, gpu, reachable := _reachable_watts(gpu), instants)
@@ -341,6 +347,7 @@ def _reading(node: _Node, instants: Sequence[int]) -> NodeReading:
         limited=_node_demand(node, limited) if limited != gpus else None,
         route=node.route if times else "",
         is_calibrated=node.is_calibrated,
+        is_diskless=node.is_diskless,
         source="history" if times else "present",
         reason="" if times else node.history_error,
         capped_ratio=capped / (len(instants) * len(gpus)) if gpus else None,

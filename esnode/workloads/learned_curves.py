@@ -5,10 +5,12 @@ from collections.abc import Iterable
 
 from cluster.base.structs import replace
 from esnode.power.capacity.uncapped_draw import UncappedDraws
+from esnode.readings._speed_curves import Points
+from esnode.readings.gpu import GpuReading
 from esnode.readings.snapshot import Snapshot
+from esnode.workloads._running_curve import running_curve
 from esnode.workloads.job import Job
 from esnode.workloads.machine import resource_request_of
-from esnode.workloads.scheduler._job_curve import job_curve
 from esnode.workloads.scheduler.curves import MeasuredCurve, PowerCurve
 from esnode.workloads.scheduler.request import ResourceRequest
 
@@ -18,7 +20,10 @@ CURVES_MAX = 200
 class LearnedCurves:
     """Curves from the power optimizer, and the uncapped draw of running jobs."""
 
-    def __init__(self, draws: UncappedDraws | None = None) -> None:
+    def __init__(self, draws: UncappedDraws | None = None, site: Points = ()) -> None:
+        self.site = site
+        """The configured `power_speed_curve`."""
+        self._gpus = list[GpuReading]()
         self._draws = draws or UncappedDraws()
         self.measured: dict[str, MeasuredCurve] = {}
         """By user, job name and command, so that later runs benefit. Oldest first."""
@@ -33,6 +38,7 @@ class LearnedCurves:
     def observe(self, snapshot: Snapshot, running: Iterable[Job]) -> None:
         """Track the uncapped draw of each job's first GPU."""
         self._draws.observe(snapshot)
+        self._gpus = [gpu.reading for gpu in snapshot.gpus if gpu.reading]
         self._draw_ratios = {job.id: self._draws.ratio(job.gpus[0]) for job in running if job.gpus}
 
     def measured_curve_of(self, job: Job) -> MeasuredCurve | None:
@@ -44,7 +50,9 @@ class LearnedCurves:
         if curve := self.measured_curve_of(job):
             return curve
         ratio = self._draw_ratios.get(job.id)
-        return None if ratio is None or job.spec is None else job_curve(job.spec.load, ratio)
+        if job.spec is None or (ratio is None and not self.site):
+            return None
+        return running_curve(job, self._gpus, ratio, self.site)
 
     def request_of(self, job: Job) -> ResourceRequest:
         """Build a job's scheduling request, with its learned curve."""

@@ -1,17 +1,22 @@
 """`esnode power calibrate`. This process runs the load; the agent sets limits and measures."""
 
 import json
+import os
 import shlex
 import shutil
 import signal
 import sys
 import time
 from collections.abc import Callable, Iterator
+from contextlib import ExitStack
+from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 import click
 
+from esnode import __version__
 from esnode.cli.cluster.status import seconds_of
+from esnode.cli.power._calibrated_settings import Settings, settings_of, snippet_lines, snippets
 from esnode.cli.power.load_command import running
 from esnode.cli.shared.context import EXIT_DEGRADED, EXIT_USAGE, fail
 from esnode.cli.shared.options import (
@@ -28,6 +33,8 @@ from esnode.runtime.clock import monotonic_seconds
 
 if TYPE_CHECKING:
     from esnode.client import AgentEndpoint
+    from esnode.control.calibration._checks import Check
+    from esnode.readings._speed_curves import Points
 
 PATH = "/v1/control/calibration"
 RUN_SCHEMA = "esnode.calibration_run/1"
@@ -42,10 +49,18 @@ ADVICE = {
     "rejected": "did not accept its lowest limit; see `esnode power status --gpus`.",
     "unknown": "stopped reporting its draw; see `esnode diagnostics`.",
 }
+_SELF_TEST_PLAN = (
+    "The self-test then takes up to seven minutes, and writes a temporary file of up to 2 GiB in "
+    "the working directory."
+)
+_CPUS_UNCOUNTED = (
+    "This node's CPUs have no power limit, and the default reserve has no separate part for them. "
+    "Set power_rest_watts from a run that also loads the CPUs."
+)
 
 
 @click.command(context_settings={"allow_interspersed_args": False})
-@click.argument("command", nargs=-1, required=True, type=click.UNPROCESSED)
+@click.argument("command", nargs=-1, type=click.UNPROCESSED)
 @click.option(
     "--hold", default="20s", show_default=True, metavar="TIME", help="Length of a step, 2s to 10m."
 )
@@ -56,6 +71,15 @@ ADVICE = {
     metavar="PERCENT",
     help="Added to the measured settle time and non-GPU draw.",
 )
+@click.option(
+    "--self-test", is_flag=True, help="Also check esnode's assumptions about this hardware."
+)
+@click.option(
+    "--report",
+    type=click.Path(dir_okay=False, writable=True, path_type=Path),
+    help="Write the self-test's raw readings as JSON, without host names or secrets.",
+)
+@click.option("--apply", is_flag=True, help="Store the settings in this agent's esnode.toml.")
 @click.option("--json", "as_json", is_flag=True, help="As JSON (esnode.power_calibration/1).")
 @with_yes
 @click.pass_context
@@ -67,24 +91,38 @@ def calibrate(
     margin: str,
     as_json: bool,
     is_sure: bool,
+    self_test: bool = False,
+    report: Path | None = None,
+    apply: bool = False,
 ) -> None:
     """Measure this node's floor, settle time and non-GPU draw.
 
     Drain the node first. COMMAND must keep every GPU busy until it is stopped. The agent steps the
-    GPU limits down and up, never above the node's cap, and checks that they are obeyed. No setting
-    is changed. Ctrl-C stops the load and restores the limits.
+    GPU limits down and up, never above the node's cap, and checks that they are obeyed. Ctrl-C
+    stops the load and restores the limits.
+
+    The self-test takes about ten minutes. Without COMMAND, it runs a built-in PyTorch load.
 
     \b
     esnode power calibrate -- gpu_burn 3600
-    esnode power calibrate --hold 2m -- python train.py
+    esnode power calibrate --self-test --report self-test.json
+    esnode power calibrate --hold 2m --apply -- python train.py
 
-    Exit codes: 0 all limits obeyed and all figures measured, 1 otherwise, 2 usage error, 3 agent
+    Exit codes: 0 everything was measured and holds, 1 otherwise, 2 usage error, 3 agent
     unreachable, 4 permission denied.
     """
+    from esnode.cli.power._self_test_load import shipped_load
     from esnode.client import request_document
 
     require_local(ctx, "runs its load on the local GPUs")
     options = _parse_options(hold, margin)
+    if not self_test and (report or not command):
+        raise click.UsageError(
+            "--report needs --self-test" if report else "give a load after --, or use --self-test"
+        )
+    if report and not os.access(report.parent, os.W_OK):
+        fail(f"--report: {report.parent} is not a writable directory", code=EXIT_USAGE)
+    is_own_load, command = bool(command), command or shipped_load()
     if shutil.which(command[0]) is None:
         fail(
             f"load command {command[0]!r} was not found or is not executable; give the program "
@@ -93,16 +131,107 @@ def calibrate(
         )
     agent = control_endpoint(ctx)
     plan = request_document(agent, PATH, schema="esnode.calibration_plan/1")
+    if (self_test or apply) and "reserve_watts" not in plan:
+        fail("the agent is too old for --self-test and --apply; upgrade it", code=EXIT_DEGRADED)
+    file = _settings_file(agent) if apply else None
     note(fitted(_describe_plan(plan, command, options["hold_seconds"]), indent=0))
+    if self_test:
+        note(fitted(_SELF_TEST_PLAN, indent=0))
     confirm("Start the calibration?", is_sure=is_sure)
-    run = request_document(agent, f"{PATH}/start", schema=RUN_SCHEMA, order=options)
-    result = _supervise(agent, run["run"], command)
+    order = options | ({"self_test": True} if self_test else {})
+    run = request_document(agent, f"{PATH}/start", schema=RUN_SCHEMA, order=order)
+    run, error = _supervise(agent, run, command, options["hold_seconds"])
+    checks, curve = _judge(run, report) if self_test else ([], ())
+    if checks and not as_json:
+        echo("\n".join(_check_lines(checks)) + "\n")
+    if error:
+        fail(f"calibration stopped: {error}", code=EXIT_DEGRADED)
+    result = run["result"]
+    result["warnings"] += [_CPUS_UNCOUNTED] if plan.get("are_cpus_uncounted") else []
+    # The built-in load's curve says nothing about the site's jobs.
+    settings = settings_of(result, plan.get("reserve_watts", 0), curve if is_own_load else ())
+    texts = snippets(settings, result["recommended"]["floor_watts"])
     if as_json:
+        result |= {"checks": checks, "settings": settings, "snippets": texts}
         echo(json.dumps({"schema": "esnode.power_calibration/1", **options, **result}, indent=2))
     else:
-        echo(fitted("\n".join(_render(result, options["margin_ratio"]))))
-    if None in result["measured"].values():
+        summary = fitted("\n".join(_render(result, options["margin_ratio"])))
+        echo("\n".join((summary, *snippet_lines(texts))))
+    if file:
+        _store(file, settings)
+    if None in result["measured"].values() or any(one["result"] != "holds" for one in checks):
         sys.exit(EXIT_DEGRADED)
+
+
+def _settings_file(agent: "AgentEndpoint") -> Path:
+    """Return the file that the agent has read, or exit if settings there would have no effect."""
+    from esnode.client import request_document
+
+    loaded = request_document(agent, "/v1/settings", schema="esnode.settings/")
+    file = Path(loaded["file"])
+    if not file.is_file():
+        fail(f"--apply: {file} does not exist; create it, readable by the agent", code=EXIT_USAGE)
+    if not (os.access(file, os.W_OK) and os.access(file.parent, os.W_OK)):
+        fail(f"--apply: cannot write {file}; run as root, or omit --apply", code=EXIT_USAGE)
+    for key in ("power_settle", "power_rest_watts", "power_speed_curve"):
+        if key in loaded["overridden_keys"]:
+            fail(
+                f"--apply: a flag or variable of the agent overrides {key}; remove it",
+                code=EXIT_USAGE,
+            )
+    return file
+
+
+def _store(file: Path, settings: Settings) -> None:
+    from esnode.config import ConfigError
+    from esnode.config.edit import set_keys
+
+    if not settings:
+        fail("nothing was stored, because not every GPU obeyed its limits", code=EXIT_DEGRADED)
+    try:
+        set_keys(file, {key: str(value) for key, value in settings.items()})
+    except ConfigError as error:
+        fail(*error.problems, code=EXIT_DEGRADED)
+    note(fitted(f"\nStored {', '.join(settings)} in {file}; restart the agent."))
+
+
+def _judge(run: dict[str, Any], report: Path | None) -> tuple[list["Check"], "Points"]:
+    """Return the self-test's checks and speed curve, and write its report."""
+    import msgspec
+
+    from esnode.control.calibration._checks import judge, measured_curve
+    from esnode.control.calibration._readings import Readings
+    from esnode.control.calibration.analysis import Result
+
+    readings = msgspec.convert(run["readings"], Readings)
+    result = msgspec.convert(run["result"], Result) if run["result"] else None
+    checks = judge(readings, result)
+    if report:
+        if calibration := msgspec.to_builtins(result):
+            for index, gpu in enumerate(calibration["gpus"]):
+                gpu["uuid"] = str(index)
+            meter = (calibration["node_meter"] or {}).items()  # its texts can name a host
+            calibration["node_meter"] = {k: v for k, v in meter if not isinstance(v, str)}
+        document = {
+            "schema": "esnode.power_self_test/1",
+            "version": __version__,
+            "checks": checks,
+            "calibration": calibration,
+            "readings": readings,
+        }
+        try:
+            report.write_bytes(msgspec.json.encode(document))
+        except OSError as error:
+            note("\n".join(_check_lines(checks)))
+            fail(f"cannot write {report}: {error.strerror}", code=EXIT_DEGRADED)
+    return checks, measured_curve(readings, result) if result else ()
+
+
+def _check_lines(checks: list["Check"]) -> Iterator[str]:
+    for one in checks:
+        yield f"{one['result'].replace('fails', 'FAILS'):<14}{one['assumption']}"
+        for text in filter(None, (one["evidence"], one["remedy"])):
+            yield fitted(f"{'':16}{text}", indent=16)
 
 
 def _parse_options(hold: str, margin: str) -> dict[str, float]:
@@ -131,22 +260,34 @@ def _describe_plan(plan: dict[str, Any], command: tuple[str, ...], hold_seconds:
     )
 
 
-def _supervise(agent: "AgentEndpoint", run_id: str, command: tuple[str, ...]) -> dict[str, Any]:
-    """Run the load until the result is ready, then wait for the limits to be restored."""
+def _supervise(
+    agent: "AgentEndpoint", started: dict[str, Any], command: tuple[str, ...], hold_seconds: float
+) -> tuple[dict[str, Any], str]:
+    """Run the load, wait for the limits to be restored, and return the run and any error."""
+    from esnode.cli.power._self_test_load import SteeredLoad
     from esnode.client import AgentUnreachable, request_document
 
-    def renew(*, cancel: bool = False) -> dict[str, Any]:
-        body = {"run": run_id, "cancel": cancel}
+    def renew(**fields: object) -> dict[str, Any]:
+        body = {"run": started["run"], **fields}
         try:
             return request_document(agent, f"{PATH}/renew", schema=RUN_SCHEMA, order=body)
         except AgentUnreachable:
             note("GPU limits may stay lowered until the agent runs again.")
             raise
 
+    def steer(load: SteeredLoad) -> dict[str, Any]:
+        run = renew(**load.news())
+        load.set_mode(run["load_mode"])
+        return run
+
     signal.signal(signal.SIGTERM, signal.default_int_handler)
     try:
-        with running(command) as load:
-            error = _follow(renew, load.poll)
+        with ExitStack() as stack:
+            if started.get("load_mode"):
+                load = SteeredLoad(stack, command, hold_seconds)
+                error = _follow(lambda: steer(load), load.poll)
+            else:
+                error = _follow(renew, stack.enter_context(running(command)).poll)
     except KeyboardInterrupt:
         error = "interrupted"
     except OSError as cause:
@@ -159,9 +300,7 @@ def _supervise(agent: "AgentEndpoint", run_id: str, command: tuple[str, ...]) ->
     blocker = run["restore_blocker"] or "the agent keeps trying"
     outcome = "restored" if run["is_restored"] else f"are not restored yet: {blocker}"
     note(fitted(f"GPU limits {outcome}."))
-    if error:
-        fail(f"calibration stopped: {error}", code=EXIT_DEGRADED)
-    return dict(run["result"])
+    return renew(readings=True) if started.get("load_mode") else run, error
 
 
 def _follow(renew: Callable[[], dict[str, Any]], exit_code: Callable[[], int | None]) -> str:
@@ -199,19 +338,20 @@ def _render(result: dict[str, Any], margin_ratio: float) -> Iterator[str]:
     yield table(
         ["GPU", "LIMITS", "HIGH DRAW", "LOW LIMIT", "LOW DRAW", "SETTLE", "OVERSHOOT"], rows
     )
-    yield f"\nSettings, with a margin of {margin_ratio * 100:g}%:"
-    for name, key, form, unit, place in (
-        ("floor", "floor_watts", "{}", "W", "the node's slot"),
-        ("power_settle", "settle_seconds", '"{}s"', "s", "esnode.toml"),
-        ("power_rest_watts", "rest_watts", "{}", "W", "esnode.toml"),
-    ):
-        if (value := result["recommended"][key]) is None:
-            yield f"  # {name}: not measured; keep the current value"
-        else:
-            setting = f"{name} = {form.format(value)}"
-            yield f"  {setting:<26}# in {place}; measured {result['measured'][key]:,} {unit}"
+    figures = [
+        [name, *(_shown(result[column][key], form) for column in ("measured", "recommended"))]
+        for name, key, form in (
+            ("floor", "floor_watts", "{:,} W"),
+            ("settle time", "settle_seconds", "{:.2f} s"),
+            ("non-GPU draw", "rest_watts", "{:,} W"),
+        )
+    ]
+    yield "\n" + table(["FIGURE", "MEASURED", f"WITH {margin_ratio * 100:g}% MARGIN"], figures)
     if meter := result.get("node_meter"):
-        yield f"\nNode meter {describe_timing(meter)};\n{describe_peak_gain(meter)}."
+        gain = describe_peak_gain(meter)
+        if not meter["problem"] and meter["unused_reserve_watts"] is None:
+            gain = "a longer --hold shows whether a peak would gain"
+        yield f"\nNode meter {describe_timing(meter)};\n{gain}."
     for gpu in result["gpus"]:
         if gpu["verdict"] in ADVICE:
             yield f"! {gpu['uuid']} {ADVICE[gpu['verdict']]}"

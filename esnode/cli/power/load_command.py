@@ -3,7 +3,7 @@
 import contextlib
 import subprocess
 import sys
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 
 _WATCHDOG = """
 read -r _
@@ -15,10 +15,19 @@ kill -s KILL -- "-$1"
 
 
 @contextlib.contextmanager
-def running(command: Sequence[str]) -> Iterator[subprocess.Popen[bytes]]:
-    """Run the command, with its output on standard error. Raises `OSError` if it cannot start."""
+def running(
+    command: Sequence[str],
+    *,
+    stdout: int | None = None,
+    environment: Mapping[str, str] | None = None,
+) -> Iterator[subprocess.Popen[bytes]]:
+    """Run the command, by default with its output on standard error, or raise `OSError`."""
     load = subprocess.Popen(
-        command, stdin=subprocess.DEVNULL, stdout=sys.stderr, start_new_session=True
+        command,
+        stdin=subprocess.DEVNULL,
+        stdout=stdout or sys.stderr,
+        env=environment,
+        start_new_session=True,
     )
     with subprocess.Popen(
         ["/bin/sh", "-c", _WATCHDOG, "esnode-watchdog", str(load.pid)],

@@ -1,6 +1,6 @@
 """The part of a preview that shows GPU watts and the expected slowdown."""
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from typing import NamedTuple
 
 from cluster.base.ids import NodeId
@@ -13,6 +13,7 @@ from esnode.power.admin.budgets import BudgetPlan
 from esnode.power.admin.genesis import GenesisPlan
 from esnode.power.admin.inventory import InventoryNode
 from esnode.power.admin.layout_changes import ChangePlan
+from esnode.power.capacity._outlook import lifted
 from esnode.power.capacity.model import Prediction
 from esnode.power.capacity.rack import (
     Demands,
@@ -133,7 +134,8 @@ def _describe(
     readings = _read(socket, machines, after.layout)
     present = _demands(readings)
     if not any(node.gpus for node in present.values()):
-        return "GPU watts and slowdown are unknown: no node reports GPUs with a power limit."
+        unknown = "GPU watts and slowdown are unknown: no node reports GPUs with a power limit."
+        return "\n".join((unknown, *_diskless_warning(readings)))
     full = "all GPUs busy" + (", empty slots filled" if empty_slot_count(after.layout) else "")
     rows = [
         [label, *_compared(before or after, after, present, is_full=is_full)]
@@ -154,7 +156,29 @@ def _describe(
             f"! Not calibrated: {sentence_list(names)}. The reserve for fans and CPUs is a default "
             "that full load can exceed; run `esnode power calibrate` on each kind of node."
         )
-    return "\n".join(lines)
+    return "\n".join((*lines, *_site_limit_warning(after, readings), *_diskless_warning(readings)))
+
+
+def _diskless_warning(readings: Mapping[NodeId, NodeReading]) -> Iterator[str]:
+    if names := [one.name for one in readings.values() if one.is_diskless]:
+        yield (
+            f"! Diskless: {sentence_list(names)}. A node whose state_dir does not survive a reboot "
+            "cannot enforce a budget, and starts no jobs outside shadow mode. Move state_dir to "
+            "persistent storage, or give the node a static slot with `esnode power create`."
+        )
+
+
+def _site_limit_warning(setting: _Setting, readings: Mapping[NodeId, NodeReading]) -> Iterator[str]:
+    if not (names := [one.name for one in readings.values() if one.limited]):
+        return
+    nodes = {key: one.limited or one.demand for key, one in readings.items() if one.demand}
+    kept, raised = (_predict(setting, one, False).speed_ratio for one in (nodes, lifted(nodes)))
+    points = round(100 * ((raised or 0) - (kept or 0)))
+    gain = f"; without them, the present load would run {points} points faster" * (points > 1)
+    yield (
+        f"! The site's own GPU limits stay in force on {sentence_list(names)}{gain}. Set "
+        "`power_raise_limits = true` to lift them once every node enforces."
+    )
 
 
 def _predict(setting: _Setting, demands: Demands, is_full: bool) -> Prediction:

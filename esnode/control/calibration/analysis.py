@@ -91,6 +91,10 @@ class Result:
     """The measured figures plus the margin."""
     warnings: list[str]
     node_meter: NodeMeterStatus | None = None
+    is_capped: bool = False
+    """A limit below the default held the load back even in the high steps."""
+    is_rest_understated: bool = False
+    """The fans may not have reached the speed of full load."""
 
 
 def analyze(
@@ -116,14 +120,19 @@ def analyze(
             rest_watts=watts,
         )
 
+    capped = list(_cap_warnings(steps, parts))
+    doubts = [
+        *capped,
+        *_heat_warnings(steps),
+        *([] if meter_problem else _fan_warnings(under_load)),
+    ]
     return Result(
         gpus=gpus,
         measured=scaled(1.0),
         recommended=scaled(1.0 + margin_ratio),
-        warnings=[
-            *_heat_warnings(steps),
-            *([meter_problem] if meter_problem else _fan_warnings(under_load)),
-        ],
+        warnings=[*doubts, *filter(None, [meter_problem])],
+        is_capped=bool(capped),
+        is_rest_understated=bool(doubts),
     )
 
 
@@ -187,6 +196,21 @@ def _settle_seconds(step: Step, gpu: str, limit_watts: int) -> float | None:
 def _worst(values: Sequence[float | None]) -> float | None:
     known = [value for value in values if value is not None]
     return max(known) if len(known) == len(values) else None
+
+
+def _cap_warnings(steps: Sequence[Step], parts: Sequence[NodePart]) -> Iterator[str]:
+    for part in parts:
+        gpu, default = part.range.device, part.range.default_watts or part.range.maximum_watts
+        if not (high := [step for step in steps if not step.is_low and step.steady_watts(gpu)]):
+            continue
+        limit = max(step.samples[gpu][-1].limit_watts for step in high)
+        draw = max(fmean(step.steady_watts(gpu)) for step in high)
+        if limit < 0.95 * default and draw >= 0.9 * limit:
+            yield (
+                f"The run was capped at {limit} W of {default} W per GPU, so the fans ran slower "
+                "than at full load. To lower the reserve, calibrate a node that is not capped."
+            )
+            return
 
 
 def _heat_warnings(steps: Sequence[Step]) -> Iterator[str]:

@@ -6,6 +6,7 @@ the node's cap or the limits found at the start. Those are persisted before the 
 
 import secrets
 from collections.abc import Iterator, Mapping
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -27,6 +28,7 @@ from esnode.workloads.job import LIVE
 from esnode.workloads.manager import WorkloadManager
 
 if TYPE_CHECKING:  # imported on first use, because most agents never calibrate
+    from esnode.control.calibration._self_test import SelfTest
     from esnode.control.calibration.analysis import Result
     from esnode.control.calibration.experiment import Experiment
 
@@ -49,6 +51,8 @@ class Run:
     renewed_seconds: float
     result: "Result | None" = None
     error: str = ""
+    self_test: "SelfTest | None" = None
+    """The experiment, if it is a self-test."""
 
 
 class Calibrator:
@@ -66,6 +70,7 @@ class Calibrator:
         self._clock = power.deps.clock
         self._limits = ClaimedLimits(power, ClaimSource.CALIBRATION, "power calibration")
         self._file = StateFile(state_folder / "calibration.json", dict[str, int])
+        self._state_folder = state_folder
         self._run: Run | None = None
         self._requested = trio.Event()
         self.is_active = False
@@ -100,18 +105,25 @@ class Calibrator:
         assert isinstance(self._power.hardware, CapWriter)
         return self._power.hardware
 
-    def start(self, user: str, *, hold_seconds: float, margin_ratio: float) -> Run:
+    def start(
+        self, user: str, *, hold_seconds: float, margin_ratio: float, is_self_test: bool = False
+    ) -> Run:
         """Start a calibration, or raise `CalibrationError`."""
+        from esnode.control.calibration._self_test import SelfTest, sync_file
         from esnode.control.calibration.experiment import Experiment
 
-        experiment = Experiment(
+        sync = partial(sync_file, self._state_folder)
+        experiment = (partial(SelfTest, sync=sync) if is_self_test else Experiment)(
             self.check(),
             set_limits=self._set_limits,
             snapshot=lambda: self._work.snapshot,
             clock=self._clock,
             hold_seconds=hold_seconds,
         )
+        if self_test := experiment if isinstance(experiment, SelfTest) else None:
+            self_test.readings.speed_curve = self._power.deps.settings.speed_curve
         self._run = Run(
+            self_test=self_test,
             id=secrets.token_hex(8),
             user=user,
             experiment=experiment,
@@ -158,6 +170,8 @@ class Calibrator:
             result = await trio.to_thread.run_sync(
                 analyze, steps, experiment.parts, experiment.efficiency, run.margin_ratio
             )
+            if run.self_test:
+                await run.self_test.run_phases()
             run.result = replace(result, node_meter=meter)
         except CalibrationError as error:
             run.error = str(error)

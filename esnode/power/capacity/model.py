@@ -8,7 +8,7 @@ from statistics import fmean
 from typing import NamedTuple
 
 from cluster.base.structs import dataclass
-from esnode.readings._speed_curves import DEFAULT, MEASURED
+from esnode.readings._speed_curves import DEFAULT, MEASURED, Points
 from esnode.readings.interpolation import interpolate
 
 SPEED_CURVE = DEFAULT
@@ -59,6 +59,8 @@ class NodeDemand:
     gpus: tuple[GpuDemand, ...]
     meter: MeterLine | None = None
     """None if the node has no power meter."""
+    speed_curve: Points = ()
+    """The node's `power_speed_curve`. It counts if all nodes have the same."""
 
     @property
     def gpu_range_watts(self) -> float:
@@ -124,9 +126,11 @@ def predict(
     for served, work in work_by_served.items():  # the curves are nearly straight within a bin
         one = bins[int(500 * served)]
         one[0], one[1] = one[0] + work, one[1] + work * served
+    curves = {node.speed_curve for node in nodes if node.gpus}
+    site = curves.pop() if len(curves) == 1 else ()
     speed, *others = (
         sum(work * interpolate(curve, total / work) for work, total in bins.values()) / demanded
-        for curve in (SPEED_CURVE, *MEASURED.values())
+        for curve in (site or SPEED_CURVE, *(site or one for one in MEASURED.values()))
     )
     return Prediction(
         speed_ratio=speed, gpu_watts=drawn / demanded, curve_speed_ratios=tuple(others)

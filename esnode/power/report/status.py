@@ -125,6 +125,8 @@ class PowerStatus:
     """Lowest enforceable cap."""
     highest_watts: int | None = None
     """Maximum draw."""
+    is_diskless: bool = False
+    speed_curve: tuple[tuple[float, float], ...] = ()
     is_calibrated: bool | None = None
     needed_floor_watts: int | None = None
     settle_seconds: float = 0.0
@@ -198,6 +200,8 @@ def describe_cap(known: PowerStatus) -> CapStatus:
         "lowest_watts": known.lowest_watts,
         "highest_watts": known.highest_watts,
         "is_calibrated": known.is_calibrated,
+        "is_diskless": known.is_diskless,
+        "speed_curve": [list(point) for point in known.speed_curve],
         "needed_floor_watts": known.needed_floor_watts,
         "wanted_watts": None if actuator is None else known.cap_watts(actuator.wanted_watts),
         "in_force_watts": None if actuator is None else known.cap_watts(actuator.in_force_watts),

@@ -22,6 +22,8 @@ class CapStatus(TypedDict):
     lowest_watts: int | None
     highest_watts: int | None
     is_calibrated: bool | None
+    is_diskless: NotRequired[bool]
+    speed_curve: NotRequired[list[list[float]]]
     """Whether `power_rest_watts` is set."""
     needed_floor_watts: int | None
     """Set while the slot's floor is too low for the default reserve of GPUs above 700 W."""

@@ -1,15 +1,20 @@
 """`esnode power calibrate` with real agents on simulated hardware."""
 
 import json
+import os
 import shlex
 import signal
 import subprocess
+import sys
 from contextlib import ExitStack
+from importlib.util import find_spec
 
 import psutil
 import pytest
 import trio
 
+from esnode.cli.power._self_test_load import SteeredLoad
+from esnode.control.calibration import _torch_load
 from esnode.drivers.simulated.machine import LimitSet
 from esnode.drivers.simulated.parts import PARTS, SUPPLY_EFFICIENCY_RATIO
 from esnode.drivers.simulated.store import Store
@@ -148,3 +153,47 @@ def test_a_refusal_names_its_cause_and_a_replaced_gpu_is_forgotten(tmp_path, sta
     rack.run("control", "resume")
     wait_until(lambda: "GPU 1 is limited to 200 W" in refusal(rack), seconds=60, why="the limit")
     assert limits(rack) == {700, 200}
+
+
+def test_shipped_load_follows_every_mode_on_the_cpu():
+    python = os.environ.get("TORCH_PYTHON") or (find_spec("torch") and sys.executable)
+    if not python:
+        pytest.skip("needs PyTorch: pip install '.[torch]', or name its Python in TORCH_PYTHON")
+    with ExitStack() as stack:
+        load = SteeredLoad(stack, [python, _torch_load.__file__, "--cpu"], 2)
+        for mode in _torch_load.MODES:
+            load.set_mode(mode)
+            wait_until(
+                lambda m=mode: (news := load.news())["load_mode"] == m and news["step_seconds"],
+                seconds=120,
+                why=f"a step in mode {mode}",
+            )
+        assert load.poll() is None
+
+
+@pytest.mark.slow
+def test_self_test_reports_without_names_and_stores_the_settings(tmp_path, stack):
+    (tmp_path / "esnode.toml").write_text("# the site's own\n")
+    rack = PowerRack(tmp_path, stack, [ONE])
+    rack.start(ONE)
+    wait_until(lambda: "pass --yes" in refusal(rack), seconds=60, why="the node is ready")
+    state = f"--state-dir={rack.state_dir(ONE)}"
+    script = shlex.join(esnode_command(state, "simulated", "load", "all", "1"))
+    script += '; while sleep 0.2; do echo step 0.1 $(cat "$ESNODE_LOAD_MODE_FILE"); done'
+    words = "power calibrate --self-test --report=r.json --apply --yes --hold=4s -- sh -c"
+
+    done = subprocess.run(
+        esnode_command(state, *words.split(), script),
+        cwd=tmp_path,
+        env=clean_environment(tmp_path),
+        timeout=600,
+        check=False,
+    )
+
+    text = (tmp_path / "r.json").read_text()
+    results = {one["check"]: one["result"] for one in json.loads(text)["checks"]}
+    assert (results["access"], results["overhead"], results["speed"]) == ("holds", "holds", "fails")
+    assert done.returncode == 1
+    assert not any(name in text for name in (ONE, "GPU-", str(tmp_path), "echo step"))
+    assert "power_speed_curve = " in (tmp_path / "esnode.toml").read_text()
+    assert limits(rack) == {700}

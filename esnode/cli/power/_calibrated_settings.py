@@ -1,0 +1,55 @@
+"""Turns a calibration's result into settings: for this node, and for all nodes of its kind."""
+
+import json
+from collections.abc import Iterator, Mapping
+from typing import Any
+
+from esnode.readings._speed_curves import Points
+
+Settings = dict[str, str | int]
+
+
+def settings_of(result: Mapping[str, Any], reserve_watts: int, curve: Points = ()) -> Settings:
+    """Return what is safe to store. A run that may understate the reserve can only raise it."""
+    settings: Settings = {}
+    if any(gpu["verdict"] != "obeyed" for gpu in result["gpus"]):
+        return settings
+    settle, rest = (result["recommended"][key] for key in ("settle_seconds", "rest_watts"))
+    if settle is not None:
+        settings["power_settle"] = f"{settle}s"
+    if rest is not None and (rest > reserve_watts or not result.get("is_rest_understated")):
+        settings["power_rest_watts"] = rest
+    if curve:
+        settings["power_speed_curve"] = ",".join(f"{x:g}:{y:g}" for x, y in curve)
+    return settings
+
+
+def snippets(settings: Settings, floor_watts: int | None) -> dict[str, str]:
+    """Return the text for each kind of file."""
+    if not settings:
+        return {}
+    toml = [f"{key} = {json.dumps(value)}" for key, value in settings.items()]
+    yaml = [f"{key}: {json.dumps(value)}" for key, value in settings.items()]
+    texts = {
+        "toml": "\n".join(toml),
+        "ansible": "\n  ".join(("esnode_config:", *yaml)),
+        "helm": "\n    ".join(("config:\n  extra: |", *toml)),
+    }
+    if floor_watts and "power_rest_watts" in settings:
+        texts["site"] = f'floor = "{floor_watts} W"'
+    return texts
+
+
+HEADINGS = {
+    "toml": "esnode.toml, above any table",
+    "ansible": "Ansible: the group_vars of this kind of node",
+    "helm": "Helm: values.yaml",
+    "site": "Site file: the table of each rack of such nodes. Apply a higher floor\n"
+    "# before the agents restart, and a lower one afterwards",
+}
+
+
+def snippet_lines(texts: Mapping[str, str]) -> Iterator[str]:
+    """Yield each snippet below a comment that says where it goes."""
+    for kind, text in texts.items():
+        yield f"\n# {HEADINGS[kind]}\n{text}"

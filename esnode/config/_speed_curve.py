@@ -1,0 +1,29 @@
+"""Parses `power_speed_curve`."""
+
+from itertools import pairwise
+
+from esnode.inputs.errors import BadValue
+
+POINTS_MAX = 32
+
+
+def curve_points(text: str | None) -> tuple[tuple[float, float], ...]:
+    """Return the points from 0:0 to 1:1, or raise `BadValue`. Empty without a text."""
+    if not text:
+        return ()
+    try:
+        pairs = [(float(x), float(y)) for x, y in (one.split(":") for one in text.split(","))]
+    except ValueError:
+        raise BadValue("must be POWER:SPEED pairs, such as 0.4:0.5,0.7:0.9") from None
+    if len(pairs) > POINTS_MAX:
+        raise BadValue(f"has more than {POINTS_MAX} points")
+    points = tuple(dict.fromkeys(((0.0, 0.0), *pairs, (1.0, 1.0))))
+    if points[-1] != (1, 1) or not all(a[0] < b[0] and a[1] <= b[1] for a, b in pairwise(points)):
+        raise BadValue("must rise from 0:0 to 1:1 in both power and speed")
+    return points
+
+
+def parse_curve(value: object) -> str | None:
+    """Validate the setting, which stays text."""
+    text = str(value).strip()
+    return text if curve_points(text) else None

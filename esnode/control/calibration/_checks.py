@@ -1,0 +1,264 @@
+"""Judges each assumption about the hardware by a self-test's readings. No I/O."""
+
+from collections.abc import Callable, Sequence
+from itertools import accumulate, pairwise
+from statistics import fmean, median, stdev
+from typing import Literal, TypedDict
+
+from esnode.control.calibration._readings import DISK, EXIT, Phase, Reading, Readings
+from esnode.control.calibration.analysis import Result
+from esnode.power.measure.settling import ERROR_RATIO
+from esnode.readings._speed_curves import DEFAULT, Points
+from esnode.readings.interpolation import interpolate
+
+POLL_SECONDS_MAX = 0.1
+STALL_SECONDS_MAX = 1.5
+COST_RATIO_MAX = 0.01
+SPEED_ERROR_MAX = 0.1
+METER_DELAY_SECONDS_MAX = 60.0
+SYNC_SECONDS_MAX = 1.0
+
+Finding = tuple[bool | None, str]
+"""Whether the assumption holds, or None if that was not measured, and the evidence."""
+NO_STEPS: Finding = None, "the load printed no `step SECONDS` lines"
+STOPPED: Finding = None, "the test stopped before this phase"
+
+
+class Check(TypedDict):
+    """The result for one assumption."""
+
+    check: str
+    assumption: str
+    result: Literal["holds", "fails", "not measured"]
+    evidence: str
+    remedy: str | None
+
+
+def _access(readings: Readings, result: Result | None) -> Finding:
+    if result is None:
+        return STOPPED
+    if bad := sum(gpu.verdict in ("rejected", "unknown") for gpu in result.gpus):
+        return False, f"{bad} GPU(s) rejected a limit or could not be read"
+    if readings.is_bmc_failing:
+        return False, "the BMC cannot be read"
+    return True, f"{len(result.gpus)} GPU(s) were read and limited"
+
+
+def _calls(readings: Readings, result: Result | None) -> Finding:
+    if not (polls := [one for mode in readings.polls.values() for one in mode]):
+        return STOPPED
+    return median(polls) <= POLL_SECONDS_MAX, f"median {1000 * median(polls):.1f} ms"
+
+
+def _stalls(readings: Readings, result: Result | None) -> Finding:
+    seconds, mode = max(((max(p), mode) for mode, p in readings.polls.items()), default=(0, ""))
+    text = f"the longest poll took {seconds:.2f} s, in load mode {mode}"
+    if seconds > STALL_SECONDS_MAX:
+        return False, text
+    return (True, text) if readings.named(EXIT) else STOPPED
+
+
+def _overhead(readings: Readings, result: Result | None) -> Finding:
+    names = "silent", "polling", "writing"
+    rounds = zip(*([p.step for p in readings.named(name)] for name in names), strict=False)
+    if len(steps := [one for one in rounds if all(one)]) < 3:
+        return NO_STEPS if result else STOPPED
+    polls, writes = ([one[at] / one[0] - 1 for one in steps] for at in (1, 2))
+    worse = max(polls, writes, key=fmean)
+    error = 3 * stdev(worse) / len(worse) ** 0.5
+    count = sum(
+        a.limit_watts != b.limit_watts
+        for p in readings.named("writing")
+        for a, b in pairwise(p.gpus[0])
+    )
+    text = f"step time {fmean(polls):+.1%} with polls, {fmean(writes):+.1%} with {count} writes"
+    if error > max(COST_RATIO_MAX, fmean(worse)):
+        return None, f"{text}, but it varies by {error:.1%}; use a steadier load"
+    return fmean(worse) <= COST_RATIO_MAX and (True if count else None), text
+
+
+def _settling(readings: Readings, result: Result | None) -> Finding:
+    if result is None:
+        return STOPPED
+    if over := [gpu for gpu in result.gpus if gpu.verdict == "exceeded"]:
+        return False, f"a GPU drew {over[0].low_draw_watts} W at {over[0].lowest_limit_watts} W"
+    if (down := result.measured.settle_seconds) is None:
+        return None, "the GPUs did not take their lowest limit"
+    up = []
+    for before, phase in pairwise(readings.named("curve")):
+        for gpu, samples in enumerate(phase.gpus):
+            draw, limit = phase.draw_watts(gpu), phase.limit_watts(gpu)
+            allowed = limit * (1 + ERROR_RATIO)
+            if phase.level_ratio == 0 and phase.mode == "memory":
+                if draw > allowed:
+                    return False, f"a GPU drew {draw:.0f} W at {limit} W under memory-bound load"
+                down = max(down, next(s.at_seconds for s in samples if s.draw_watts <= allowed))
+            elif phase.level_ratio > before.level_ratio:
+                up.append(next(s.at_seconds for s in samples if s.draw_watts >= 0.95 * draw))
+    text = f"down in {down:.2f} s" + (f", up in {max(up):.2f} s" if up else "")
+    return down <= readings.settle_seconds, f"{text}; power_settle is {readings.settle_seconds:g} s"
+
+
+def _highest_ratio(gpus: Sequence[Sequence[Reading]], seconds: float) -> float:
+    """Return the highest mean of these GPUs' draw over `seconds`, as a part of their limits."""
+    polls = list(zip(*gpus, strict=False))
+    polls = polls[len(polls) // 4 :]  # while the limit settles
+    ratios = [sum(s.draw_watts for s in one) / sum(s.limit_watts for s in one) for one in polls]
+    span = polls[-1][0].at_seconds - polls[0][0].at_seconds
+    count = min(len(polls), max(1, round(len(polls) * seconds / (span or 1))))
+    sums = [0.0, *accumulate(ratios)]
+    return max(b - a for a, b in zip(sums, sums[count:], strict=False)) / count
+
+
+def _pulses(readings: Readings, result: Result | None) -> Finding:
+    if not (phases := readings.named("pulse")):
+        return (None, "the load has no pulsed mode") if result else STOPPED
+    windows = 0, 1, 10
+    each = [max(_highest_ratio([g], w) for p in phases for g in p.gpus) for w in windows]
+    summed = [max(_highest_ratio(p.gpus, w) for p in phases) for w in windows]
+    one, together = (", ".join(f"{ratio:.0%}" for ratio in row) for row in (each, summed))
+    text = f"highest instant, 1 s and 10 s draw: {one} of the limit; all GPUs: {together}"
+    return each[1] <= 1 + ERROR_RATIO, text
+
+
+def _throttling(readings: Readings, result: Result | None) -> Finding:
+    if not (curve := readings.named("curve", "steady")):
+        return STOPPED
+    top, shown = curve[0], []
+    slowed = [p for p in readings.named("pulse") if p.step > 1.2 * top.step > 0]
+    for phase in (*curve[1:], *slowed):
+        for gpu in range(len(phase.gpus)):
+            if phase.limit_watts(gpu) < 0.85 * top.draw_watts(gpu):
+                samples = phase.steady(gpu)
+                seen = (s.is_throttled or s.draw_watts >= 0.95 * s.limit_watts for s in samples)
+                shown.append((fmean(seen), phase.mode))
+    if not shown:
+        return None, "no limit was well below the load's draw"
+    ratio, mode = min(shown)
+    return ratio >= 0.1, f"shown in at least {ratio:.0%} of the polls, in load mode {mode}"
+
+
+def _points(phases: Sequence[Phase]) -> Points:
+    """Return the speeds at the limits below the draw of the first phase."""
+    if len(phases) < 3 or phases[0].level_ratio < 1 or not all(phase.step for phase in phases):
+        return ()
+    top, points = phases[0], {}
+    for phase in phases[1:]:
+        power = min(phase.limit_watts(n) / max(1, top.draw_watts(n)) for n in range(len(top.gpus)))
+        points[round(power, 2)] = round(min(1.0, top.step / phase.step), 2)
+    return tuple(sorted(point for point in points.items() if point[0] < 1))
+
+
+def measured_curve(readings: Readings, result: Result) -> Points:
+    """Return a value for `power_speed_curve`; empty if the uncapped speed is unknown."""
+    if result.is_capped or len(points := _points(readings.named("curve", "steady"))) < 2:
+        return ()
+    powers, speeds = zip(*points, strict=True)
+    return (*zip(powers, accumulate(speeds, max), strict=True), (1.0, 1.0))
+
+
+def _speed(readings: Readings, result: Result | None) -> Finding:
+    if result is None:
+        return STOPPED
+    if not any(phase.step for phase in readings.phases):
+        return NO_STEPS
+    if not (points := measured_curve(readings, result)):
+        return None, "needs an uncapped run, and a step time at each limit"
+    model = readings.speed_curve or DEFAULT
+    memory = _points(readings.named("curve", "memory"))
+    points += tuple(one for one in memory if one[1] < interpolate(model, one[0]))  # may be faster
+    power, speed = max(points, key=lambda one: abs(one[1] - interpolate(model, one[0])))
+    assumed = interpolate(model, power)
+    text = f"at {power:.0%} of the uncapped draw, speed is {speed:.0%}; assumed {assumed:.0%}"
+    return abs(speed - assumed) <= SPEED_ERROR_MAX, text
+
+
+def _reserve(readings: Readings, result: Result | None) -> Finding:
+    if result is None:
+        return STOPPED
+    delay = result.node_meter["delay_seconds"] if result.node_meter else None
+    if delay is not None and delay > METER_DELAY_SECONDS_MAX:
+        return False, f"the node meter is {delay:.0f} s behind the GPUs"
+    if (rest := result.measured.rest_watts) is None:
+        return None, "there was no usable reading of the whole node"
+    text = f"non-GPU draw is {rest:,} W, and the reserve {readings.reserve_watts:,} W"
+    if rest <= readings.reserve_watts and result.is_rest_understated:
+        return None, f"{text}, but the fans may not have reached full speed"
+    return rest <= readings.reserve_watts, text
+
+
+def _disk(readings: Readings, result: Result | None) -> Finding:
+    if not (syncs := [one for p in readings.phases if p.name == DISK for one in p.sync_seconds]):
+        return (None, "no file could be written in the working directory") if result else STOPPED
+    return max(syncs) < SYNC_SECONDS_MAX, f"the longest took {max(syncs):.3f} s"
+
+
+CHECKS: dict[str, tuple[Callable[[Readings, Result | None], Finding], str, str]] = {
+    "access": (
+        _access,
+        "The agent can read and limit the hardware",
+        "Run `esnode diagnostics` as the agent's user; it names the missing permission.",
+    ),
+    "calls": (
+        _calls,
+        "A poll of all GPUs takes under 100 ms",
+        "Enable persistence mode, and stop other programs that poll the GPUs.",
+    ),
+    "stalls": (
+        _stalls,
+        "The driver never stalls for over 1.5 s",
+        "Job starts and budget cuts wait during a stall. Update the driver, or pin less memory.",
+    ),
+    "overhead": (
+        _overhead,
+        "Polls and writes cost a job under 1%",
+        "Subtract this from the predicted gain, and keep static caps if none remains.",
+    ),
+    "settling": (
+        _settling,
+        "The lowest limit is reached within power_settle",
+        "Use the measured power_settle and floor. Add any draw above the limit to the floor.",
+    ),
+    "pulses": (
+        _pulses,
+        "Each second's draw stays within 5% of the limit",
+        "Cover the excess with `esnode power margin set`.",
+    ),
+    "throttling": (
+        _throttling,
+        "Throttling shows in the flag or the draw",
+        "Throttled GPUs would lose power. Keep static caps, or `esnode cluster freeze`.",
+    ),
+    "speed": (
+        _speed,
+        "Speed is within 10 points of the assumed curve",
+        "Run the self-test with a typical job as its load, and set its power_speed_curve.",
+    ),
+    "reserve": (
+        _reserve,
+        "The reserve covers the non-GPU draw, on a timely meter",
+        "Use the measured power_rest_watts and floor. Set no peak with a meter over 60 s late.",
+    ),
+    "disk": (
+        _disk,
+        "fsync takes under 1 s beside a large write",
+        "Move state_dir to a disk that jobs do not write to.",
+    ),
+}
+
+
+def judge(readings: Readings, result: Result | None) -> list[Check]:
+    """Return every check. `result` is None if the test stopped early."""
+    checks = []
+    for name, (measure, assumption, remedy) in CHECKS.items():
+        holds, evidence = measure(readings, result)
+        checks.append(
+            Check(
+                check=name,
+                assumption=assumption,
+                result="not measured" if holds is None else "holds" if holds else "fails",
+                evidence=evidence,
+                remedy=remedy if holds is False else None,
+            )
+        )
+    return checks

@@ -1,0 +1,68 @@
+"""The raw readings of a self-test. They go into bug reports, so nothing here names a machine."""
+
+from statistics import fmean, median
+from typing import NamedTuple
+
+from msgspec import Struct
+
+DISK, EXIT = "disk", "exit"
+"""The modes that the command carries out itself: write a large file, and stop the load."""
+
+
+class Reading(NamedTuple):
+    """One poll of one GPU."""
+
+    at_seconds: float
+    draw_watts: float
+    limit_watts: int
+    is_throttled: bool | None = None
+    clock_megahertz: int | None = None
+
+
+class Phase(Struct, kw_only=True):
+    """A period with one load mode and one limit."""
+
+    name: str
+    mode: str
+    level_ratio: float
+    """0 is the lowest limit, and 1 the highest allowed."""
+    gpus: list[list[Reading]]
+    step_seconds: list[float] = []
+    sync_seconds: list[float] = []
+
+    def steady(self, gpu: int) -> list[Reading]:
+        """Return the second half of a GPU's readings."""
+        return self.gpus[gpu][len(self.gpus[gpu]) // 2 :]
+
+    def draw_watts(self, gpu: int) -> float:
+        """Return a GPU's steady draw."""
+        return fmean(one.draw_watts for one in self.steady(gpu))
+
+    def limit_watts(self, gpu: int) -> int:
+        """Return a GPU's steady limit."""
+        return max(one.limit_watts for one in self.steady(gpu))
+
+    @property
+    def step(self) -> float:
+        """The steady step time; 0 if the load printed none."""
+        return median(self.step_seconds[len(self.step_seconds) // 2 :] or [0.0])
+
+
+class Readings(Struct, kw_only=True):
+    """Everything that the self-test adds to a calibration."""
+
+    settle_seconds: float
+    """The configured `power_settle`."""
+    reserve_watts: int
+    """The reserve for non-GPU draw at the start."""
+    speed_curve: tuple[tuple[float, float], ...] = ()
+    """The configured `power_speed_curve`."""
+    models: list[str] = []
+    is_bmc_failing: bool = False
+    polls: dict[str, list[float]] = {}
+    """By load mode: the seconds until all GPUs had answered."""
+    phases: list[Phase] = []
+
+    def named(self, name: str, mode: str = "") -> list[Phase]:
+        """Return the phases of one kind in which every GPU was read."""
+        return [p for p in self.phases if p.name == name and mode in ("", p.mode) and all(p.gpus)]

@@ -1,0 +1,153 @@
+"""Takes a calibrated node through the self-test's load modes and limits. `_checks` judges them."""
+
+import os
+import tempfile
+from collections.abc import Awaitable, Callable, Sequence
+from pathlib import Path
+from typing import Any
+
+import trio
+
+from esnode.control.calibration import CalibrationError
+from esnode.control.calibration._readings import DISK, EXIT, Phase, Reading, Readings
+from esnode.control.calibration.experiment import SAMPLE_SECONDS, WRITE_SECONDS, Experiment
+from esnode.readings.limits import EnforcedLimit
+
+LEVELS = (1.0, 0.0, 0.25, 0.5, 0.75)
+PULSES = ("pulse-5", "pulse-50", "pulse-500")
+POLL_SECONDS = 0.1
+"""At least the rate of an agent under a budget."""
+MODE_SECONDS = 60.0
+"""How long a load may take to change its mode; pinning memory is slow."""
+HOLD_SECONDS_MAX = 20.0
+"""Only the calibration's own steps gain from more."""
+SAMPLES_MAX = 20_000
+
+
+async def sync_file(folder: Path) -> None:
+    """Write and sync one block, as the ledger does."""
+
+    def write() -> None:
+        with tempfile.TemporaryFile(dir=folder, buffering=0) as file:
+            file.write(bytes(4096))
+            os.fsync(file.fileno())
+
+    try:
+        await trio.to_thread.run_sync(write, abandon_on_cancel=True)
+    except OSError as error:
+        raise CalibrationError(f"cannot write in the state directory: {error.strerror}") from None
+
+
+class SelfTest(Experiment):
+    """An experiment that times its polls, and has further phases."""
+
+    def __init__(
+        self, *arguments: Any, sync: Callable[[], Awaitable[None]], **options: Any
+    ) -> None:
+        super().__init__(*arguments, **options)
+        devices = self._writer.devices
+        self.readings = Readings(
+            settle_seconds=devices.settle_seconds, reserve_watts=devices.chassis.rest_watts
+        )
+        self.mode = "full"
+        """What the load should do now."""
+        self._sync = sync
+        self._seconds = min(self._hold_seconds, HOLD_SECONDS_MAX)
+        self._load_mode, self._has_steps = "", False
+        self._steps: list[float] = []
+        self._top: dict[str, int] = {}
+        self._unanswered_since: float | None = None
+
+    def hear_load(self, mode: str, step_seconds: Sequence[float]) -> None:
+        """Record the mode that the load last confirmed, if any, and its new step times."""
+        self._load_mode = mode
+        self._has_steps |= bool(step_seconds)
+        self._steps += step_seconds[: SAMPLES_MAX - len(self._steps)]
+
+    async def run_phases(self) -> None:
+        """Run the phases that the load supports."""
+        seconds, has_modes = self._seconds, bool(self._load_mode)
+        self.mode = "steady"
+        for mode in ("steady", "memory") if has_modes else ("steady",):
+            if not has_modes or await self._switch(mode):
+                for level in LEVELS if self._has_steps else LEVELS[:2]:
+                    await self._phase("curve", level, seconds / 2)
+        if has_modes:
+            await self._switch("steady")
+        await self._wait_for_load()
+        for name in ("silent", "polling", "writing") * 4 if self._has_steps else ():
+            await self._phase(name, 0.75, seconds / 2)
+        for mode in (*PULSES, "pin") if has_modes else ():
+            if await self._switch(mode):
+                await self._phase(mode.partition("-")[0], 0.3, seconds)
+        for mode in (EXIT, DISK):
+            if await self._switch(mode):
+                await self._phase(mode, 0.0, seconds / 2)
+        if snapshot := self._snapshot():
+            readings = (gpu.reading for gpu in snapshot.gpus if gpu.reading)
+            self.readings.models = sorted({one.identity.name for one in readings})
+            self.readings.is_bmc_failing = any(
+                one.collector == "ipmi" and one.state in ("failed", "stalled")
+                for one in snapshot.sources
+            )
+
+    async def _switch(self, mode: str) -> bool:
+        self.mode, self.progress = mode, f"self-test: switching the load to {mode}"
+        deadline = self._clock() + MODE_SECONDS
+        while self._load_mode != mode and self._clock() < deadline:
+            await self._read()
+            await trio.sleep(POLL_SECONDS)
+        return self._load_mode == mode
+
+    async def _phase(self, name: str, level: float, seconds: float) -> None:
+        self.progress = f"self-test: {name} phase, limits at {level:.0%} of their range"
+        limits = self._highest
+        if level < 1:
+            limits = {
+                gpu: round(low + level * (self._top.get(gpu, low) - low))
+                for gpu, low in self._lowest.items()
+            }
+        await self._set_limits(limits)
+        deadline = self._clock() + WRITE_SECONDS
+        while self._clock() < deadline:
+            if all((one.requested_watts or 0) <= limits[one.device] for one in await self._read()):
+                break
+            await trio.sleep(SAMPLE_SECONDS)
+        gpus: dict[str, list[Reading]] = {gpu: [] for gpu in limits}
+        phase = Phase(name=name, mode=self.mode, level_ratio=level, gpus=list(gpus.values()))
+        self._steps, started, count = phase.step_seconds, self._clock(), 0
+        while (now := self._clock()) < started + seconds:
+            if name == DISK:
+                await self._sync()
+                phase.sync_seconds.append(round(self._clock() - now, 4))
+            if name == "writing" and count % 2 == 0:
+                await self._set_limits({gpu: w - count // 2 % 2 for gpu, w in limits.items()})
+            await self._record(gpus, started)
+            pauses = {"silent": seconds, "pulse": 1.3 * SAMPLE_SECONDS}  # no divisor of a pulse
+            await trio.sleep(pauses.get(name, POLL_SECONDS))
+            count += 1
+        self._steps = []
+        self.readings.phases.append(phase)
+
+    async def _record(self, gpus: dict[str, list[Reading]], started: float) -> None:
+        for one in await self._read():
+            if (draw := self._draw(one)) is None or one.enforced_watts is None:
+                continue
+            flag, load = one.is_held_back, self._writer.devices.draws.snapshot_loads.get(one.device)
+            if flag is None and load:
+                flag = load.is_capped
+            at = round(self._clock() - started, 3)
+            limit = min(one.enforced_watts, one.requested_watts or one.enforced_watts)
+            gpus[one.device].append(Reading(at, draw, limit, flag, one.clock_megahertz))
+
+    async def _read(self) -> list[EnforcedLimit]:
+        """Time each poll. One that timed out counts on until every GPU answers again."""
+        since = self._clock() if self._unanswered_since is None else self._unanswered_since
+        limits = await super()._read()
+        known = {one.device: one.enforced_watts for one in limits if one.enforced_watts}
+        self._unanswered_since = None if len(known) == len(self._lowest) else since
+        self._top |= {gpu: max(watts, self._top.get(gpu, 0)) for gpu, watts in known.items()}
+        polls, seconds = self.readings.polls.setdefault(self.mode, []), self._clock() - since
+        if len(polls) < SAMPLES_MAX or seconds > POLL_SECONDS:
+            polls.append(round(seconds, 4))
+        return limits

@@ -1,0 +1,92 @@
+"""The self-test's load. It runs under any Python that has PyTorch, so it imports nothing of ours.
+
+It takes its mode from the file that ESNODE_LOAD_MODE_FILE names, and prints `step SECONDS MODE`
+about five times a second: the mean time of one step, without the pauses between pulses.
+"""
+
+import argparse
+import importlib
+import os
+import sys
+import threading
+import time
+from pathlib import Path
+from typing import Any
+
+MODES = ("steady", "full", "memory", "pin", "pulse-5", "pulse-50", "pulse-500")
+REPORT_SECONDS = 0.2
+PINNED_BYTES_MAX = 16 * 2**30
+
+
+class Load:
+    """Matrix products or memory copies on every device, in lockstep."""
+
+    def __init__(self, torch: Any, devices: list[str], size: int) -> None:
+        self._torch, self._size = torch, size
+        self._gpus = [device for device in devices if device != "cpu"]
+        dtype = torch.float16 if self._gpus else torch.float32
+
+        def pairs(rows: int) -> list[Any]:  # random values draw more power than zeros
+            return [torch.randn(2, rows, size, dtype=dtype, device=one) for one in devices]
+
+        self._matrices, self._buffers = pairs(size), pairs(16 * size)
+        self._pinned: Any = None
+        self._loads_cpus = threading.Event()
+        threading.Thread(target=self._load_cpus, daemon=True).start()
+
+    def _load_cpus(self) -> None:
+        matrix = self._torch.randn(self._size // 2, self._size // 2)
+        while self._loads_cpus.wait():
+            self._torch.mm(matrix, matrix)
+
+    def _step(self, mode: str) -> float:
+        started = time.perf_counter()
+        for source, target in self._buffers if mode == "memory" else self._matrices:
+            if mode == "memory":
+                target.copy_(source)
+            else:
+                self._torch.mm(source, source, out=target)
+        for gpu in self._gpus:
+            self._torch.cuda.synchronize(gpu)
+        return time.perf_counter() - started
+
+    def run(self, mode: str) -> float:
+        """Work for a moment, and return the mean step time."""
+        (self._loads_cpus.set if mode == "full" else self._loads_cpus.clear)()
+        if mode == "pin" and self._gpus and self._pinned is None:
+            free = os.sysconf("SC_AVPHYS_PAGES") * os.sysconf("SC_PAGE_SIZE")
+            count = min(PINNED_BYTES_MAX, free // 4)
+            self._pinned = self._torch.empty(count, dtype=self._torch.uint8, pin_memory=True)
+        pulse = int(mode.removeprefix("pulse-")) / 1000 if mode.startswith("pulse-") else 0.0
+        steps, end = list[float](), time.perf_counter() + REPORT_SECONDS
+        while not steps or time.perf_counter() < end:
+            pause_at = time.perf_counter() + pulse
+            steps.append(self._step(mode))
+            while time.perf_counter() < pause_at:
+                steps.append(self._step(mode))
+            if pulse:
+                time.sleep(pulse)
+        return sum(steps) / len(steps)
+
+
+def main() -> None:
+    """Run until stopped."""
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--mode", choices=MODES, default="steady")
+    parser.add_argument("--cpu", action="store_true", help="use the CPU and small matrices")
+    options = parser.parse_args()
+    torch = importlib.import_module("torch")
+    devices = ["cpu"] if options.cpu else [f"cuda:{n}" for n in range(torch.cuda.device_count())]
+    if not devices:
+        sys.exit("PyTorch sees no GPU; install its CUDA or ROCm build, or give a load after --")
+    load, mode = Load(torch, devices, 128 if options.cpu else 8192), options.mode
+    while True:
+        if path := os.environ.get("ESNODE_LOAD_MODE_FILE"):
+            wanted = Path(path).read_text(encoding="utf-8")
+            mode = wanted if wanted in MODES else mode
+        sys.stdout.write(f"step {load.run(mode):.6g} {mode}\n")
+        sys.stdout.flush()
+
+
+if __name__ == "__main__":
+    main()
