@@ -89,6 +89,10 @@ class UsageMeter:
         """Of the running workloads."""
         self.renamed: dict[tuple[str, str], Consumer] = {}
         """By kind and ID: consumers whose stored rows belong to a job that a scheduler lists."""
+        self.accounts: dict[tuple[str, str], str] = {}
+        """By kind and ID: the Slurm accounts of the jobs whose usage is not written yet."""
+        self.total = Usage()
+        """The work since the agent started."""
         self._aliases: dict[tuple[str, str], Consumer] = {}
         self._held_at: dict[str, float] = {}
         self._optimizer_joules: Mapping[tuple[str, str], float] = {}
@@ -132,6 +136,10 @@ class UsageMeter:
         consumer = _consumer(workload)
         if workload.tracked is None:
             return self._aliases.get(consumer[:2], consumer)
+        if consumer.kind == "slurm" and (account := workload.labels.get("account")):
+            self.accounts[consumer[:2]] = (
+                account[:_TEXT_CHARACTERS_MAX].encode(errors="replace").decode()
+            )
         keys = {consumer[:2], (consumer.kind, workload.tracked.job.cgroup_id)}
         if any(self._aliases.get(key) != consumer for key in keys):
             aliases = dict.fromkeys(keys, consumer)
@@ -213,6 +221,7 @@ class UsageMeter:
                     context.rates.apply(usage)
                 if not is_gap and (speed := self.speeds.get(consumer)):
                     _add_work(usage, speed, held, gpu.reading.utilization_ratio)
+                    _add_work(self.total, speed, held, gpu.reading.utilization_ratio)
                     usage.saved_joules += saved_watts.get(consumer, 0.0) * held
 
     def _usage(self, hour: int, consumer: Consumer, context: MeterContext) -> Usage:
@@ -247,6 +256,8 @@ def _add_work(usage: Usage, speed: Speed, seconds: float, utilization: float | N
     usage.work += work * speed.ratio
     if speed.static_ratio is not None:
         usage.static_work += work * speed.static_ratio
+        usage.compared_work += work
+        usage.compared_static_work += work * speed.static_ratio
         usage.gained_work += work * (speed.ratio - speed.static_ratio)
 
 

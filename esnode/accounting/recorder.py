@@ -123,6 +123,11 @@ class UsageRecorder:
             start = oldest.hour * HOUR_SECONDS
             self._note_loss("the disk failed for too long", start, start + HOUR_SECONDS)
 
+    @property
+    def total(self) -> Usage | None:
+        """The work since the agent started, for metrics."""
+        return self._meter.total if self._meter else None
+
     def _add_node_energy(self, snapshot: Snapshot) -> None:
         total, node = snapshot.power.node_energy_joules_total, snapshot.power.node
         before, self._node_joules = self._node_joules, total
@@ -191,13 +196,15 @@ class UsageRecorder:
             if priced_in != currency:
                 usage.cost, usage.unpriced_joules = 0.0, usage.joules
             rows.append(UsageRow(consumer, usage))
+        rows = [row for row in rows if query.job in ("", row.consumer.id, row.consumer.name)]
         for row in rows:
             row.consumer = self._named(row.consumer)
+            if query.by == "account":
+                row.consumer = row.consumer._replace(id=meter.accounts.get(row.consumer[:2], ""))
         return [
             row
             for row in rows
-            if query.job in ("", row.consumer.id, row.consumer.name)
-            and (query.after is None or query.group_of(row.consumer) > query.after)
+            if (query.after is None or query.group_of(row.consumer) > query.after)
             and (last is None or query.group_of(row.consumer) <= last)
         ]
 
@@ -242,7 +249,12 @@ class UsageRecorder:
                 encoded = msgspec.json.encode(position)
                 await self._in_thread(
                     partial(
-                        self._store.add, taken, encoded, renamed=renamed, node_energy=node_energy
+                        self._store.add,
+                        taken,
+                        encoded,
+                        renamed=renamed,
+                        node_energy=node_energy,
+                        accounts=dict(meter.accounts),
                     )
                 )
 
@@ -253,6 +265,8 @@ class UsageRecorder:
                     await add()  # starts a new file, with the loss
                 self._write_error = ""
                 meter.renamed = dict(meter.renamed.items() - renamed.items())
+                recent = {bucket.consumer[:2] for bucket in (*taken, *meter.pending)}
+                meter.accounts = {k: name for k, name in meter.accounts.items() if k in recent}
                 self._forget_written(node_energy)
             except StoreError as error:
                 for bucket, usage in meter.pending.items():

@@ -2,6 +2,7 @@
 
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
+from math import isclose
 from typing import NotRequired, TypedDict
 
 from esnode.accounting.usage import (
@@ -39,10 +40,12 @@ class ReportFigures(TypedDict):
     saved_kilowatt_hours: float | None
     gained_gpu_hours: float | None
     gained_ratio: float | None
+    gained_points: NotRequired[float | None]
+    """The gain in percent of the uncapped speed."""
 
 
 class ReportRow(ReportFigures):
-    """A job, user, node or rack."""
+    """A job, user, account, node or rack."""
 
     name: str
     kind: str
@@ -168,6 +171,8 @@ def _group(by: str, consumer: Consumer, node: str, rack: str) -> Consumer:
         return Consumer(by, name, name)
     if consumer.kind in (IDLE, UNOBSERVED):
         return Consumer(consumer.kind)
+    if by == "account":
+        return Consumer(by, consumer.id, consumer.id)
     return consumer if by == "job" else Consumer(by, consumer.user, consumer.user, consumer.user)
 
 
@@ -218,6 +223,9 @@ def _figures(entry: _Sum) -> ReportFigures:
         ),
         "saved_kilowatt_hours": energy(usage.saved_joules) if usage.saved_joules else None,
         "gained_gpu_hours": hours(usage.gained_work) if usage.static_work else None,
+        "gained_points": round(100 * usage.gained_work / usage.compared_work, 2)
+        if usage.compared_work and isclose(usage.compared_static_work, usage.static_work)
+        else None,
         "gained_ratio": (
             round(usage.gained_work / usage.static_work, 4) if usage.static_work else None
         ),

@@ -4,7 +4,7 @@ The rollback journal, unlike a write-ahead log, allows reads on a full or read-o
 """
 
 import sqlite3
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import closing, contextmanager
 from pathlib import Path
 
@@ -61,12 +61,13 @@ _ADD_NODE = """
 INSERT INTO node_energy VALUES (?, ?, ?) ON CONFLICT (hour) DO UPDATE SET
 joules = joules + excluded.joules, estimated_joules = estimated_joules + excluded.estimated_joules
 """
+_SET_ACCOUNT = "UPDATE usage SET account = ? WHERE kind = ? AND id = ? AND account = ''"
 _IN_CURRENCY = {  # energy that was priced in another currency counts as not priced
     "cost": "cost * (currency = :currency)",
     "unpriced_joules": "CASE currency WHEN :currency THEN unpriced_joules ELSE joules END",
 }
 _CATEGORY = f"CASE WHEN kind IN ('{IDLE}', '{UNOBSERVED}') THEN kind ELSE '' END"
-_GROUPS = {"job": "kind, id", "user": f"{_CATEGORY}, user"}
+_GROUPS = {"job": "kind, id", "user": f"{_CATEGORY}, user", "account": f"{_CATEGORY}, {{account}}"}
 """As `UsageQuery.group_of`."""
 
 
@@ -107,6 +108,7 @@ class UsageStore:
         *,
         renamed: Mapping[tuple[str, str], Consumer] | None = None,
         node_energy: Mapping[int, NodeEnergy] | None = None,
+        accounts: Mapping[tuple[str, str], str] | None = None,
     ) -> None:
         """Add usage and replace the position, both or neither, and delete the oldest hours.
 
@@ -124,6 +126,10 @@ class UsageStore:
                 for key, consumer in (renamed or {}).items():
                     _rename(db, key, consumer)
                 db.executemany(_ADD, rows)
+                if accounts and _missing_columns(db, ["account"]):
+                    db.execute("ALTER TABLE usage ADD COLUMN account TEXT NOT NULL DEFAULT ''")
+                for key, account in (accounts or {}).items():
+                    db.execute(_SET_ACCOUNT, (account, *key))
                 db.execute(_NODE_SCHEMA)
                 for hour, energy in (node_energy or {}).items():
                     db.execute(_ADD_NODE, (hour, energy.joules, energy.estimated_joules))
@@ -149,7 +155,8 @@ class UsageStore:
                 return UsagePage()
             terms = _IN_CURRENCY | dict.fromkeys(_missing_columns(db), "0")
             sums = ", ".join(f"TOTAL({terms.get(name, name)})" for name in FIELDS)
-            found = db.execute(sql.format(sums=sums), values).fetchall()
+            account = "''" if _missing_columns(db, ["account"]) else "account"
+            found = db.execute(sql.format(sums=sums, account=account), values).fetchall()
             return UsagePage(
                 rows=[UsageRow(Consumer(*row[:4]), Usage(*row[4:])) for row in found],
                 last=found[-1][:2] if len(found) == PAGE_ROWS else None,
@@ -215,10 +222,10 @@ class UsageStore:
         return True
 
 
-def _missing_columns(db: sqlite3.Connection) -> list[str]:
+def _missing_columns(db: sqlite3.Connection, names: Sequence[str] = FIELDS) -> list[str]:
     """Return the fields that are newer than the file."""
     present = {row[1] for row in db.execute("PRAGMA table_info(usage)")}
-    return [name for name in FIELDS if name not in present]
+    return [name for name in names if name not in present]
 
 
 def _rename(db: sqlite3.Connection, key: tuple[str, str], consumer: Consumer) -> None:

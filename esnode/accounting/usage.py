@@ -40,6 +40,10 @@ class Usage(msgspec.Struct, omit_defaults=True):
     first_tokens: float = 0.0
     next_token_seconds: float = 0.0
     next_tokens: float = 0.0
+    compared_work: float = 0.0
+    """The part of `uncapped_work` that was done under a budget."""
+    compared_static_work: float = 0.0
+    """The part of `static_work` that `compared_work` covers; agents before 0.5.0 record neither."""
 
     def add(self, other: "Usage") -> None:
         """Add another record to this one."""
@@ -91,7 +95,7 @@ class UsageQuery(msgspec.Struct, frozen=True):
 
     since: _Time = 0
     until: _Time = 1e11
-    by: Literal["job", "user", "node", "rack"] = "job"
+    by: Literal["job", "user", "node", "rack", "account"] = "job"
     job: Annotated[str, msgspec.Meta(max_length=400)] = ""
     """An ID or a name."""
     after: tuple[str, str] | None = None
@@ -107,6 +111,8 @@ class UsageQuery(msgspec.Struct, frozen=True):
         if self.by == "job":
             return consumer.kind, consumer.id
         kind = consumer.kind if consumer.kind in (IDLE, UNOBSERVED) else ""
+        if self.by == "account":  # such a row has the account as its ID
+            return kind, consumer.id
         return kind, consumer.user if self.by == "user" else ""
 
 

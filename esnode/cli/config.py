@@ -155,6 +155,7 @@ def set_(ctx: click.Context, assignment: tuple[str, ...]) -> None:
 
     \b
     esnode config set scrape_interval=1s
+    esnode config set power_control=observe    shadow mode; enforce ends it
     esnode config set orchestrator.token=... tags=env=prod,row=7
 
     Edits the active file, or creates esnode.toml. The output says whether a running agent needs

@@ -14,6 +14,7 @@ from esnode.cli.shared.html_output import with_html, write_html
 from esnode.cli.shared.options import exits_on_error, note, parsing_response, query_endpoint
 from esnode.cli.shared.since import parse_since
 from esnode.cli.shared.text import echo, echo_document, fitted, progress_line
+from esnode.display._gain import points_text
 from esnode.display.text import UNKNOWN, number, one_line, table
 from esnode.inputs._ranges import range_list
 from esnode.inputs.errors import shortened_list
@@ -55,10 +56,10 @@ _LATENCY_NOTE = (
 @click.option("--until", metavar="TIME", help="End, rounded up to the hour. Default: now.")
 @click.option(
     "--by",
-    type=click.Choice(["job", "user", "node", "rack"]),
+    type=click.Choice(["job", "user", "account", "node", "rack"]),
     default="job",
     show_default=True,
-    help="What a row stands for.",
+    help="What a row stands for. Accounts are Slurm's.",
 )
 @click.option("--job", default="", metavar="JOB", help="Only this job, by name or full id.")
 @click.option("--json", "as_json", is_flag=True, help="As JSON (esnode.report/1).")
@@ -264,11 +265,10 @@ def _notes(document: _Row) -> Iterator[str]:
 
 
 def _gain(total: _Row) -> Iterator[str]:
-    if (gained := total["gained_ratio"]) is not None:
-        yield (
-            f"Estimated work under rack budgets: {gained:+.1%} against an equal static cap for "
-            "each node."
-        )
+    if (points := total.get("gained_points")) is not None:
+        yield f"Under rack budgets, work ran {points_text(points)} static equal caps (estimated)."
+    elif (hours := total["gained_gpu_hours"]) is not None:  # partly recorded by older agents
+        yield f"Estimated gain over static equal caps: {_amount(hours)} GPU-hours."
 
 
 def _warnings(document: _Row) -> Iterator[str]:

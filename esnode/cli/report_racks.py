@@ -15,6 +15,7 @@ from esnode.cli.shared.options import note
 from esnode.cli.shared.since import parse_since
 from esnode.cli.shared.text import progress_line
 from esnode.client import AgentEndpoint, AgentRefused, AgentUnreachable, request_document
+from esnode.display._gain import points_text
 from esnode.inputs.errors import shortened_list
 from esnode.power.admin.inventory import InventoryNode, read_machines
 from esnode.power.capacity import record
@@ -143,19 +144,26 @@ def prediction_lines(report: Mapping[str, Any]) -> Iterator[str]:
         if slowdown is None or static is None:
             yield f"{head} nothing, because no GPU work is recorded in this period."
             continue
-        gain = "" if one["gained_ratio"] is None else f": {one['gained_ratio']:+.1%} work"
-        yield (
-            f"{head} enforcing {budget_text(one['budget_watts'], one['peak_watts'])} would have "
-            f"slowed work by {slowdown:.0%}, against {static:.0%} with static equal caps{gain}."
-        )
-        if (tuned := one.get("tuned_static_slowdown_ratio")) is not None:
-            yield f"Static caps tuned by the meter would have slowed it by {tuned:.0%}."
+        head += f" under {budget_text(one['budget_watts'], one['peak_watts'])}, work would have run"
         if limits := one.get("site_limits"):
-            yield (
-                f"That is on top of the site's GPU limits on {shortened_list(limits['nodes'])}. "
-                f"Against no limits, the slowdown is {limits['kept_slowdown_ratio']:.0%} with them "
-                f"kept, and {limits['lifted_slowdown_ratio']:.0%} with `power_raise_limits = true`."
+            today, kept, lifted = (
+                limits[f"{key}_slowdown_ratio"] for key in ("present", "kept", "lifted")
             )
+            yield (
+                f"{head} {points_text(100 * (today - lifted))} the site's GPU limits on "
+                f"{shortened_list(limits['nodes'])}, if `power_raise_limits = true` lifts them."
+            )
+            yield (
+                f"The slowdown is {today:.0%} today. Under the budget, it would be {kept:.0%} with "
+                f"those limits kept, and {lifted:.0%} with them lifted."
+            )
+        else:
+            yield (
+                f"{head} {points_text(100 * (static - slowdown))} static equal caps: slowed by "
+                f"{slowdown:.0%}, against {static:.0%}."
+            )
+            if (tuned := one.get("tuned_static_slowdown_ratio")) is not None:
+                yield f"Static caps tuned by the meter would have slowed it by {tuned:.0%}."
         yield f"This replays the demand from {one['recorded_since']} to {one['recorded_until']}."
         if names := one["assumed_nodes"]:
             yield f"Average demand is assumed for {shortened_list(names)}: no record was read."

@@ -96,7 +96,7 @@ def why(
       esnode why train
       esnode why act-12
 
-    Exit codes: 0 decisions found, 1 none found, 2 usage error, 3 node unreachable, 4 permission
+    Exit codes: 0 explained, 1 nothing found, 2 usage error, 3 node unreachable, 4 permission
     denied.
     """
     if not what.strip():
@@ -151,7 +151,9 @@ def why(
     )
     if now.is_node:
         note(f"{what} is a node: `esnode power explain {what}` explains its power cap")
-    if not (now.decisions or before or is_slowed or now.scheduler_runs or now.listed_jobs):
+    if not (
+        now.decisions or before or is_slowed or now.scheduler_runs or now.listed_jobs or now.usage
+    ):
         hint = f"; `esnode job explain {what}` explains its placement" if now.is_job else ""
         note(f"no decisions about {what} are active or recorded in {folder}{hint}")
         ctx.exit(EXIT_DEGRADED)

@@ -6,6 +6,7 @@ from typing import Any, cast
 from cluster.base.ids import NodeId
 from cluster.rack.domain_ids import domain_argument
 from cluster.rack.ledger.layout import Layout
+from cluster.rack.units import WATTS_MAX
 from esnode.accounting.report import RackPrediction
 from esnode.client import AgentEndpoint, AgentRefused, AgentUnreachable
 from esnode.power.admin.inventory import InventoryNode, read_machines
@@ -127,6 +128,9 @@ def _effect(
         )
         if kept is not None:
             limits = {"nodes": names, "kept_slowdown_ratio": kept, "lifted_slowdown_ratio": raised}
+            limits["present_slowdown_ratio"] = _slowdown(
+                predict_rack(layout, WATTS_MAX, nodes, is_static=True)
+            )
     return {
         "slowdown_ratio": _slowdown(ours),
         "static_slowdown_ratio": _slowdown(static),

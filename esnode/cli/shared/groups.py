@@ -1,6 +1,6 @@
 """Conventions of every command group: `help`, aliases, and suggestions for typos."""
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING, Any
 
 import click
@@ -23,6 +23,7 @@ SAFE_TO_SUGGEST = frozenset({
 SHOWS_ALL = "esnode.help_all"
 """Key in the click context's `meta`: whether the help lists every command."""
 _WORDS = "esnode.words"
+_TYPO_RATIO = 0.8
 
 
 def _accept_short_help(command: click.Command) -> None:
@@ -88,20 +89,29 @@ class CommandGroup(click.Group):
     ) -> tuple[str | None, click.Command | None, list[str]]:
         """Replace click's suggestions, which can name a disruptive command."""
         if not ctx.resilient_parsing:
-            self.require_command(ctx, args[0])
+            self.require_command(ctx, args[0], args[1:])
         return super().resolve_command(ctx, args)
 
-    def require_command(self, ctx: click.Context, name: str) -> click.Command:
+    def require_command(
+        self, ctx: click.Context, name: str, rest: Sequence[str] = ()
+    ) -> click.Command:
         """Return a command, or raise a usage error with a safe suggestion."""
         if command := self.get_command(ctx, name):
             return command
         import difflib
+
+        from esnode.cli.shared._command_search import related_commands
 
         current = [known for known in self.list_commands(ctx) if known not in self.replaced]
         near = difflib.get_close_matches(name, current, n=1)
         hint = f"`{ctx.command_path} --help` lists the commands"
         if near and near[0] in SAFE_TO_SUGGEST:
             hint = f"did you mean {near[0]}?"
+        is_typo = bool(difflib.get_close_matches(name, current, cutoff=_TYPO_RATIO))
+        if related := related_commands(ctx, (name, *rest), only_names=is_typo):
+            hint = "\n  ".join(
+                (f"{hint} See also:" if is_typo and "?" in hint else "see:", *related)
+            )
         raise click.UsageError(f"no command {name!r}; {self._hints.get(name, hint)}", ctx)
 
 

@@ -1,4 +1,7 @@
-"""Points users of kubectl and Slurm from a command or option that esnode lacks to the right one."""
+"""Points users of kubectl and Slurm from a command or option that esnode lacks to the right one.
+
+Words that esnode's own help contains need no entry: `_command_search` finds them.
+"""
 
 from collections.abc import Sequence
 
@@ -16,11 +19,8 @@ _ADVICE = {
         **dict.fromkeys(("describe", "scontrol", "show"), _DESCRIBE),
         "sstat": "`esnode job show JOB`",
         "cluster-info": "`esnode cluster status`",
-        "rack": "`esnode racks`",
-        "gpu": "`esnode gpus`",
         "budget": "`esnode power budget set` or `esnode power status`",
         **dict.fromkeys(("queue", "squeue", "ps", "pods"), "`esnode jobs`"),
-        "alerts": "`esnode cluster alerts`",
         **dict.fromkeys(("sacct", "sreport"), "`esnode report`"),
         "sinfo": "`esnode nodes`",
         **dict.fromkeys(("submit", "sbatch", "srun", "run"), "`esnode job submit`"),
@@ -39,7 +39,11 @@ _ADVICE = {
         **dict.fromkeys(("-j", "--job", "--name"), "`esnode job show JOB`"),
         "--nodelist": "`--node NODE`",
     },
-    "report": dict.fromkeys(("-u", "--user"), "`--by user`"),
+    "report": {
+        **dict.fromkeys(("-u", "--user"), "`--by user`"),
+        **dict.fromkeys(("-A", "--account"), "`--by account`"),
+        "--month": "`--since 2026-11-01 --until 2026-12-01`",
+    },
     "status": {
         "--cluster": "`esnode cluster status`",
         "--node": "`esnode nodes NODE`",
@@ -48,11 +52,7 @@ _ADVICE = {
     "apply": {"--dry-run": "`esnode policy plan FILE`"},
     "policy apply": {"--dry-run": "`esnode policy plan FILE`"},
     "cluster": {
-        "nodes": "`esnode nodes`",
-        "gpus": "`esnode gpus`",
-        "racks": "`esnode racks`",
         "top": "`esnode gpus --watch`",
-        "health": "`esnode cluster status`",
         "cordon": _DRAIN,
         "uncordon": _UNDRAIN,
     },

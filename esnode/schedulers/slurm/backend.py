@@ -237,7 +237,7 @@ def _job_of(row: JobRecord, gpus: tuple[int, ...] | None) -> SchedulerJob:
     obstacle = obstacle_of(row)
     watts, limit_error = parse_power_option(row.comment)
     reserve, reserve_error = parse_reserve_option(row.comment)
-    names = {"qos": row.qos.lower(), "partition": row.partition}
+    names = {"qos": row.qos.lower(), "partition": row.partition, "account": row.account}
     labels = {key: text for key, text in names.items() if text}
     return SchedulerJob(
         id=row.id,

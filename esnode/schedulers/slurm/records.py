@@ -32,6 +32,7 @@ class JobRecord(Struct, frozen=True, kw_only=True):
     uid: int = field(name="UserID")
     partition: str = field(name="Partition", default="")
     qos: str = field(name="QOS", default="")
+    account: str = field(name="Account", default="")
     nodes: str = field(name="NodeList", default="")
     required_nodes: str = field(name="ReqNodes", default="")
     cpus_per_node: str = field(name="MinCpus", default="")

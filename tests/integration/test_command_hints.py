@@ -1,0 +1,69 @@
+"""An unknown command names the right one, from anywhere in the command tree."""
+
+import pytest
+from click.testing import CliRunner
+
+from esnode.cli import cli
+
+REPORTED = {
+    "freeze": "cluster freeze",
+    "calibrate": "power calibrate",
+    "site status": "power site status",
+    "estimate": "power capacity",
+    "power estimate": "power capacity",
+    "cluster thaw": "cluster unfreeze",
+    "power site diff": "power site plan",
+    "power site validate": "power site plan",
+    "power history": "history",
+    "doctor": "diagnostics",
+    "power shadow": "config set",
+    "power enforce": "config set",
+    "dashboards": "metrics",
+}
+UNTUNED = {
+    "invite": "cluster invite",
+    "power freeze": "cluster freeze",
+    "power peak": "power budget set",
+    "self-test": "power calibrate",
+    "bundle": "diagnostics",
+    "pause": "control pause",
+    "cluster budget": "power budget",
+    "limits": "power limit",
+    "power curtail": "power limit",
+    "energy": "report",
+    "cost": "report",
+    "job move": "job migrate",
+    "node remove": "cluster remove",
+    "certificate renew": "cluster renew",
+    "power floor": "power slot set",
+    "meters": "power meter",
+    "cluster decommission": "cluster recover",
+    "power predict": "power capacity",
+    "job output": "job logs",
+    "settings": "config",
+}
+"""Model-written before the search first ran. Do not change a help text to suit them."""
+
+
+def answer(guess):
+    result = CliRunner().invoke(cli, guess.split())
+    assert result.exit_code == 2
+    return result.output
+
+
+@pytest.mark.parametrize("guess", REPORTED)
+def test_reported_guess_names_the_command(guess):
+    assert f"`esnode {REPORTED[guess]}" in answer(guess)
+
+
+def test_sixteen_of_twenty_new_guesses_name_the_command():
+    missed = {
+        g: text for g, right in UNTUNED.items() if f"`esnode {right}" not in (text := answer(g))
+    }
+    print(missed)
+    assert len(missed) <= 4
+
+
+@pytest.mark.parametrize("word", ["zzqq", "(", "é" * 5000])
+def test_unrelated_word_gets_no_hint(word):
+    assert "lists the commands" in answer(word)
