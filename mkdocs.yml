@@ -54,7 +54,6 @@ nav:
       - Shadow mode: operating/shadow-mode.md
       - Estimate the gain and the capacity: operating/capacity.md
       - Calibration: operating/calibration.md
-      - Estimating a node's draw: operating/node-draw.md
       - Power meters: operating/meters.md
       - Efficiency profiles: operating/policies.md
       - Saving energy: operating/efficiency.md

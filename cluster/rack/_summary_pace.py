@@ -35,7 +35,7 @@ class SummaryPace:
         bound_watts = power.peak_watts or power.budget_watts or inf
         totals = rack.power_draw_watts, rack.power_cap_watts
         verdict = (
-            (power.grade, power.budget_watts, power.peak_watts),
+            (power.grade, power.is_shadow, power.budget_watts, power.peak_watts),
             [(total.value or 0) > bound_watts for total in totals],
             (rack.counts, rack.versions, rack.gpu_healthy_count),
             (clear.is_quiet, clear.is_frozen),

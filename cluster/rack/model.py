@@ -159,6 +159,10 @@ class RackBudgetSummary:
     """Enforcement grade ``A``, ``B`` or ``C``; empty without a budget."""
     peak_watts: float | None = None
     """If set, this bounds the caps, and the budget bounds the mean draw."""
+    is_shadow: bool = False
+    """Every node is in shadow mode."""
+    predicted_cap_min_watts: float | None = None
+    predicted_cap_max_watts: float | None = None
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

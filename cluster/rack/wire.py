@@ -182,6 +182,9 @@ def encode_rack_state(state: RackState) -> bytes:
             for one in state.all_clear.domains[:_CLEAR_DOMAINS_MAX]
             if one.domain_id == _cut(one.domain_id)
         ),
+        state.power.is_shadow,
+        _scale(state.power.predicted_cap_min_watts, 1),
+        _scale(state.power.predicted_cap_max_watts, 1),
     )
     return encode_document((*fields, *_trim_defaults(later)))
 
@@ -218,6 +221,12 @@ def decode_rack_state(data: bytes) -> RackState:
         )
     except Malformed:
         all_clear = AllClear()
+    power = replace(
+        power,
+        is_shadow=fields.truth(),
+        predicted_cap_min_watts=fields.scaled_or_none(1),
+        predicted_cap_max_watts=fields.scaled_or_none(1),
+    )
     return replace(state, power=power, jobs=jobs, all_clear=all_clear)
 
 

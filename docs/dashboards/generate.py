@@ -3,7 +3,10 @@
 Racks come from `esnode_cluster_info`, so the queries work with any kind of service discovery.
 """
 
+import tomllib
+from collections.abc import Callable
 from pathlib import Path
+from string import ascii_uppercase
 
 from grafana_foundation_sdk.builders import common, dashboard, prometheus, stat, timeseries
 from grafana_foundation_sdk.cog.encoder import JSONEncoder
@@ -14,6 +17,11 @@ SOURCE = models.DataSourceRef(type_val="prometheus", uid="${datasource}")
 NODE = '{instance="$instance"}'
 CLUSTER = 'cluster="$cluster"'
 CLUSTERS = "label_values(esnode_cluster_info, cluster)"
+DESCRIPTIONS = tomllib.loads(Path(__file__).with_name("descriptions.toml").read_text("utf-8"))
+UNPROTECTED = (
+    '(esnode_rack_power_grade{grade="C"} - ignoring (grade) '
+    "(esnode_rack_power_shadow or 0 * esnode_rack_power_budget_watts))"
+)
 
 
 def tile(title: str, unit: str, query: str, *, is_fault: bool = False) -> stat.Panel:
@@ -25,6 +33,7 @@ def tile(title: str, unit: str, query: str, *, is_fault: bool = False) -> stat.P
     return (
         stat.Panel()
         .title(title)
+        .description(DESCRIPTIONS[title])
         .datasource(SOURCE)
         .unit(unit)
         .no_value("unknown")
@@ -40,9 +49,9 @@ def graph(title: str, unit: str, queries: dict[str, str]) -> timeseries.Panel:
     """A time series of queries, keyed by legend."""
     legend = common.VizLegendOptions().show_legend(True).placement(styles.LegendPlacement.BOTTOM)
     panel = timeseries.Panel().title(title).datasource(SOURCE).unit(unit).span(12).height(8)
-    for reference, (name, query) in zip("ABCDEF", queries.items(), strict=False):
+    for reference, (name, query) in zip(ascii_uppercase, queries.items(), strict=False):
         panel.with_target(prometheus.Dataquery().ref_id(reference).expr(query).legend_format(name))
-    return panel.axis_soft_min(0).legend(legend)
+    return panel.description(DESCRIPTIONS[title]).axis_soft_min(0).legend(legend)
 
 
 def page(
@@ -110,6 +119,40 @@ def per_node(metric: str) -> dict[str, str]:
     return {"{{instance}}": rack("max by (instance)", metric)}
 
 
+def effect_graphs(select: Callable[[str, str], str]) -> list[timeseries.Panel]:
+    """The slowdown and the gain of each rack: estimated, or predicted in shadow mode."""
+
+    def work(name: str) -> str:
+        return select("sum by (rack)", f"rate(esnode_work_{name}_seconds_total[$__rate_interval])")
+
+    def predicted(name: str) -> str:
+        return select("avg by (rack, site_limits)", f"esnode_rack_power_predicted_{name}_ratio")
+
+    legend = "{{rack}} predicted, site limits {{site_limits}}"
+    slowdown = f"1 - {work('done')} / ({work('uncapped')} > 0)"
+    gain = f"({work('budgeted_done')} - {work('static')}) / ({work('budgeted')} > 0)"
+    return [
+        graph("Slowdown", "percentunit", {"{{rack}}": slowdown, legend: predicted("slowdown")}),
+        graph(
+            "Gain over static caps", "percentunit", {"{{rack}}": gain, legend: predicted("gain")}
+        ),
+    ]
+
+
+def state_tiles(select: Callable[[str, str], str]) -> list[stat.Panel]:
+    """The nodes in each state that explains a missing gain."""
+    states = {
+        "Nodes in shadow mode": 'kind="observe",subject="power"',
+        "Nodes frozen": 'kind="frozen"',
+        "Nodes held by site limits": 'kind="site_limited"',
+    }
+    query = "(esnode_node_condition{%s} or on (instance) 0 * esnode_agent_build_info)"
+    return [
+        tile(title, "none", select("sum", query % labels)).span(8)
+        for title, labels in states.items()
+    ]
+
+
 def node_dashboard() -> models.Dashboard:
     """One node and its GPUs. Needs no cluster."""
     draw = f"max(esnode_node_power_watts{NODE})"
@@ -123,7 +166,15 @@ def node_dashboard() -> models.Dashboard:
         tile("Hottest GPU", "celsius", f"max(esnode_gpu_temperature_celsius{NODE})"),
         tile("Running jobs", "none", 'esnode_jobs{instance="$instance",state="running"}'),
         tile("Degradations", "none", f"esnode_degradation_score{NODE}", is_fault=True),
-        graph("Node power", "watt", {"draw": draw, "cap": f"esnode_power_cap_watts{NODE}"}),
+        graph(
+            "Node power",
+            "watt",
+            {
+                "draw": draw,
+                "cap": f"esnode_power_cap_watts{NODE}",
+                "predicted cap": f"esnode_power_predicted_cap_watts{NODE}",
+            },
+        ),
         graph(
             "GPU power",
             "watt",
@@ -164,8 +215,9 @@ def node_dashboard() -> models.Dashboard:
 
 def fleet_dashboard() -> models.Dashboard:
     """Every rack of one cluster."""
-    unprotected = fleet("max by (currency)", 'esnode_rack_power_grade{grade="C"}')
-    used = "esnode_rack_power_draw_watts / esnode_rack_power_budget_watts"
+    unprotected = fleet("max by (currency)", UNPROTECTED)
+    budget = "esnode_rack_power_budget_watts"
+    used = f"esnode_rack_power_draw_watts / (esnode_rack_power_limit_watts < {budget} or {budget})"
     binding = fleet("max by (currency)", "esnode_rack_power_binding")
     return page(
         "esnode-fleet",
@@ -181,7 +233,9 @@ def fleet_dashboard() -> models.Dashboard:
         tile("GPUs up", "none", fleet("sum", "esnode_gpu_up")),
         tile("GPUs down", "none", fleet("sum", "(1 - esnode_gpu_up)"), is_fault=True),
         tile("Draw of reporting nodes", "watt", fleet("sum", "esnode_node_power_watts")),
-        tile("Budgets not enforced", "none", f"sum({unprotected})", is_fault=True),
+        tile("Enforcement faults", "none", f"sum({unprotected})", is_fault=True),
+        *state_tiles(fleet),
+        *effect_graphs(fleet),
         graph("Power draw", "watt", per_rack("sum", "esnode_node_power_watts")),
         graph("Budget used", "percentunit", {"{{currency}}": fleet("max by (currency)", used)}),
         graph("Budgets that hold nodes back", "bool_yes_no", {"{{currency}}": binding}).span(24),
@@ -207,8 +261,13 @@ def fleet_dashboard() -> models.Dashboard:
 
 def rack_dashboard() -> models.Dashboard:
     """The budget of one rack and its distribution."""
-    grade_c = rack("max", 'esnode_rack_power_grade{grade="C"}')
-    totals = {name: rack_watts(name) for name in ("budget", "caps", "draw", "metered", "floors")}
+    grade_c = rack("max", UNPROTECTED)
+    names = "budget", "peak", "limit", "caps", "draw", "metered", "floors"
+    totals = {name: rack_watts(name) for name in names}
+    predicted = "esnode_power_predicted_cap_watts"
+    totals["predicted caps"] = rack("sum", predicted)
+    caps = per_node("esnode_power_cap_watts")
+    caps["{{instance}} predicted"] = rack("max by (instance)", predicted)
     meters = rack("max by (meter)", 'esnode_meter_power_watts{role="rack"}')
     shortfall = "clamp_min(esnode_power_demand_watts - esnode_power_cap_watts, 0)"
     domains = {
@@ -222,16 +281,21 @@ def rack_dashboard() -> models.Dashboard:
         "esnode-rack-power",
         "Rack power",
         {"cluster": CLUSTERS, "rack": f"label_values(esnode_cluster_info{{{CLUSTER}}}, rack)"},
-        tile("Unprotected", "bool_yes_no", grade_c, is_fault=True),
+        tile("Enforcement fault", "bool_yes_no", grade_c, is_fault=True),
         tile("Budget", "watt", totals["budget"]),
         tile("Caps", "watt", totals["caps"]),
         tile("Draw of reporting nodes", "watt", totals["draw"]),
         tile("Stranded", "watt", rack_watts("stranded", "min"), is_fault=True),
         tile("Gates closed", "none", rack("sum", "(1 - esnode_power_gate_open)"), is_fault=True),
+        tile("Peak", "watt", totals["peak"]).no_value("-").span(8),
+        tile("Temporary limit", "watt", totals["limit"]).no_value("-").span(8),
+        tile("Predicted caps", "watt", totals["predicted caps"]).no_value("-").span(8),
+        *state_tiles(rack),
         graph("Rack power", "watt", totals).span(24),
+        *effect_graphs(rack),
         graph("The rack and the domains above it", "watt", domains),
         graph("Nodes by the budget that sets their cap", "none", {"{{currency}}": capped_by}),
-        graph("Node caps", "watt", per_node("esnode_power_cap_watts")),
+        graph("Node caps", "watt", caps),
         graph("Node draw", "watt", per_node("esnode_node_power_watts")),
         graph("Demand above the cap", "watt", per_node(shortfall)),
         graph("Emergency throttle", "watt", per_node("esnode_power_throttle_watts")),

@@ -124,9 +124,18 @@ class UsageRecorder:
             self._note_loss("the disk failed for too long", start, start + HOUR_SECONDS)
 
     @property
-    def total(self) -> Usage | None:
-        """The work since the agent started, for metrics."""
-        return self._meter.total if self._meter else None
+    def work_seconds(self) -> tuple[tuple[str, float], ...]:
+        """The work since the agent started, by the name of its metric."""
+        if self._meter is None:
+            return ()
+        total = self._meter.total
+        return (
+            ("uncapped", total.uncapped_work),
+            ("done", total.work),
+            ("budgeted", total.compared_work),
+            ("budgeted_done", round(total.static_work + total.gained_work, 3)),
+            ("static", total.static_work),
+        )
 
     def _add_node_energy(self, snapshot: Snapshot) -> None:
         total, node = snapshot.power.node_energy_joules_total, snapshot.power.node

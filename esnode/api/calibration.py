@@ -88,7 +88,7 @@ def add_calibration_controls(app: App, calibrator: Calibrator) -> None:
         _authorize(request)
         body = await json_body(request)
         cancels = body.get("cancel") is True
-        news = convert(body, _LoadNews, BadRequest)
+        news = convert(parse_object(await request.body(), BadRequest), _LoadNews, BadRequest)
         run = calibrator.renew(required_string(body, "run"), cancels=cancels)
         if run.self_test:
             run.self_test.hear_load(news.load_mode, news.step_seconds)

@@ -183,6 +183,8 @@ def describe_power_cap(workloads: WorkloadManager, job: Job) -> dict[str, int | 
     }
     if domain := workloads.deps.binding_domain():
         document["domain"] = domain
+    if limit := workloads.deps.temporary_limit():
+        document["limit"] = limit
     if throttle := workloads.deps.throttle_watts():
         document["throttle_watts"] = throttle
     return document

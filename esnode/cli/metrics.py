@@ -18,15 +18,32 @@ PROFILES = {
 
 @click.command()
 @click.argument("profile", type=click.Choice(list(PROFILES)), default="full")
+@click.option(
+    "--dashboard",
+    type=click.Choice(["node", "rack", "fleet"]),
+    help="Print a Grafana dashboard instead. Needs no agent.",
+)
+@click.option("--alert-rules", is_flag=True, help="Print the rules for Prometheus instead.")
 @click.pass_context
-def metrics(ctx: click.Context, profile: str) -> None:
+def metrics(
+    ctx: click.Context, profile: str, dashboard: str | None = None, alert_rules: bool = False
+) -> None:
     """Print the metrics that the agent serves, in Prometheus' text format.
 
     \b
     esnode metrics                all of them
     esnode metrics gpu-only       only the GPUs
     esnode metrics | grep watts
+    esnode metrics --dashboard rack > rack.json
     """
+    if dashboard and alert_rules:
+        raise click.UsageError("pass either --dashboard or --alert-rules")
+    if dashboard or alert_rules:
+        from importlib.resources import files
+
+        name = f"{dashboard}.json" if dashboard else "alerts.yaml"
+        echo_document(files("esnode").joinpath(f"metrics/_monitoring/{name}").read_text("utf-8"))
+        return
     from esnode.cli.shared.options import read_agent
     from esnode.client import fetch
 

@@ -34,6 +34,7 @@ if TYPE_CHECKING:
     from esnode.client import AgentEndpoint
     from esnode.control.audit import AuditEntry
 
+_LIMIT_FIRST = "Wait for the temporary limit to end; see `esnode power limit list`."
 _THROTTLE_FIRST = "Wait for the emergency throttle to end."
 _CLOCK_CAUSES = {
     "power": "its power limit holds it",
@@ -138,9 +139,8 @@ def why(
             echo(power_cap_line(now.power_cap))
         if now.freeze:
             echo(fitted(_freeze_line(now.freeze)))
-        is_throttled = bool(now.power_cap and now.power_cap.get("throttle_watts"))
         for incident in reversed(now.slowdowns):
-            echo(format_incident(_under_throttle(incident) if is_throttled else incident))
+            echo(format_incident(_with_present_advice(incident, now.power_cap or {})))
         for line in (*map(run_line, now.scheduler_runs), *_decision_lines(now, before)):
             echo(fitted(named_gpus(line, now.gpu_indices)))
     is_slowed = (
@@ -247,12 +247,13 @@ def _freeze_line(freeze: Mapping[str, Any]) -> str:
     )
 
 
-def _under_throttle(incident: dict[str, Any]) -> dict[str, Any]:
-    """Replace advice about the budget, which does not help against the emergency throttle."""
-    if incident["ended_ms"] is not None:
+def _with_present_advice(incident: dict[str, Any], cap: Mapping[str, Any]) -> dict[str, Any]:
+    """Replace advice about the budget, which does not help against a throttle or a limit."""
+    advice = _THROTTLE_FIRST if cap.get("throttle_watts") else cap.get("limit") and _LIMIT_FIRST
+    if incident["ended_ms"] is not None or not advice:
         return incident
     causes = [
-        cause | {"next_step": _THROTTLE_FIRST}
+        cause | {"next_step": advice}
         if cause_code(cause) == ReasonCode.LIMITED_BY_BUDGET
         else cause
         for cause in incident["causes"]

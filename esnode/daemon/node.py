@@ -67,6 +67,7 @@ from esnode.policy.job_limits import JobLimits
 from esnode.policy.service import PolicyService
 from esnode.policy.serving_reserves import ServingReserves
 from esnode.policy.workloads import OWN
+from esnode.power._held_back import SiteLimitMonitor
 from esnode.power.curtailment._fallback_recorder import FallbackRecorder
 from esnode.power.curtailment.recorder import LimitRecorder
 from esnode.power.stats import count_power
@@ -216,6 +217,7 @@ class Node:
         self._calibrator = Calibrator(
             self.power, self.work, self.migration.peers, self.executor, self._state_path
         )
+        self._site_limits = SiteLimitMonitor(self.power)
         self._usage = self._make_usage_recorder()
         self._report = ReportApi(self._usage, ClusterPeers(self.cluster_service, self._state_path))
         self.cluster_service.rpc_handlers[collector.RPC] = self._report.answer
@@ -344,7 +346,9 @@ class Node:
             "power": Controller(
                 run=self.power.run,
                 observe=self.power.tick,
-                status=lambda: count_power(self.power),
+                status=lambda: count_power(
+                    self.power, self._usage.work_seconds if self._usage else ()
+                ),
             ),
             "limit-recorder": advisory(
                 run=self._limit_recorder.run, conditions=self._limit_recorder.conditions
@@ -577,6 +581,7 @@ class Node:
         yield from self._freeze.conditions()
         yield from self._fallbacks.conditions()
         yield from self._lasting.update(snapshot)
+        yield from self._site_limits.conditions(snapshot)
         yield from membership_conditions(self.cluster_service.host)
         yield from telemetry_conditions(snapshot)
         yield from gpu_conditions(

@@ -16,6 +16,7 @@ from esnode.control.executor import ActionExecutor
 from esnode.control.guardrails.types import PREEMPTION, SHARING, THERMAL
 from esnode.control.preemption import PreemptionAuthorizer
 from esnode.control.priority_throttling import PriorityThrottler
+from esnode.power._held_back import temporary_limit_of
 from esnode.power.controller import PowerController
 from esnode.power.dependencies import NoPowerHardware
 from esnode.power.report.headroom import spare_watts
@@ -81,6 +82,7 @@ def make_workloads(
         why_left_on_gpus=GpuContexts(hardware.another_driver).why_left,
         tell=tell,
         binding_domain=partial(binding_domain_of, power),
+        temporary_limit=partial(temporary_limit_of, power),
         throttle_watts=partial(throttle_watts_of, power),
         describe_own_limit=describe_own_limit,
         is_own_limit_binding=is_own_limit_binding,

@@ -284,7 +284,8 @@ def rack_state(state: RackState) -> str:
     limit = state.power.peak_watts or state.power.budget_watts
     totals = state.power_draw_watts, state.power_cap_watts
     is_over = limit is not None and any((total.value or 0.0) > limit for total in totals)
-    return "degraded" if is_troubled or is_over or state.power.grade == "C" else "ok"
+    is_unprotected = state.power.grade == "C" and not state.power.is_shadow
+    return "degraded" if is_troubled or is_over or is_unprotected else "ok"
 
 
 def describe_counts(counts: tuple[tuple[str, int], ...]) -> dict[str, int]:
@@ -321,6 +322,7 @@ def describe_power(
         "reserved_watts": quantity(reserved, age_seconds=draw.age_seconds, source="ledger"),
         "stranded_watts": quantity(power.stranded_watts, source="ledger"),
         "grade": power.grade or None,
+        "is_shadow": power.is_shadow,
     }
 
 

@@ -1,5 +1,6 @@
 """Warnings in the cluster status document. Warning codes are a stable interface."""
 
+from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 
 from cluster.base.ids import NodeId, NodeName
@@ -21,8 +22,9 @@ from esnode.federation.condition_flags import (
 from esnode.federation.freeze_status import freeze_warnings
 from esnode.federation.status_domains import domain_draw_watts
 from esnode.federation.status_rows import LIVE_STATES, STALE_SECONDS, NodeRow, RackRow, rack_state
+from esnode.power.report._observed import is_only_observed
 from esnode.power.report._verdict import bound_problem
-from esnode.power.report.shadow import is_observing
+from esnode.power.report.shadow import OBSERVING_FLAG, is_observing
 from esnode.readings.codes import WarningCode, warning_code_of
 from esnode.readings.schemas.cluster import ClusterWarning, DomainSummary
 from esnode.readings.schemas.power import DomainStatus
@@ -31,6 +33,7 @@ KEY_CONTESTED = (
     "another machine is using this node's key (a cloned disk?): stop one of them, then have it "
     "leave and rejoin with a token"
 )
+_SHADOW = "shadow mode: nothing is enforced"
 RESTART_SECONDS = 60.0
 """An agent restart or upgrade is expected to finish within this time."""
 
@@ -153,6 +156,7 @@ def _rack_warnings(
                     now_unix_seconds - condition.since_unix_seconds,
                 )
                 ages[key] = max(age, ages.get(key, 0.0))
+    observing = Counter(row.rack for row in rows if row.state and is_observing(row.state))
     for rack in racks:
         over_age = ages.get((rack.rack, ConditionKind.RACK_OVER_BUDGET))
         uncapped_age = ages.get((rack.rack, ConditionKind.POWER_GATE_CLOSED))
@@ -180,10 +184,16 @@ def _rack_warnings(
             yield _warning(
                 WarningCode.RACK_CAPS_OVER_BUDGET, "critical", rack.rack, text, uncapped_age
             )
-        if power.grade == "C":
+        if power.is_shadow:
+            text, low, high = _SHADOW, power.predicted_cap_min_watts, power.predicted_cap_max_watts
+            if low and high:
+                span = f"{low:,.0f} to " * (low < high)
+                text += f"; predicted node caps are {span}{high:,.0f} W"
+            yield _warning(WarningCode.RACK_SHADOW_MODE, "info", rack.rack, text)
+        elif power.grade == "C":
             where = f"`esnode power status --rack {rack.rack}`"
             text = f"power budget NOT enforced on every node; see {where}"
-            if count := sum(is_observing(r.state) for r in rows if r.rack == rack.rack and r.state):
+            if count := observing[rack.rack]:
                 text = f"power budget not enforced: shadow mode on {count} node(s); see {where}"
             yield _warning(WarningCode.RACK_UNPROTECTED, "warning", rack.rack, text, uncapped_age)
 
@@ -195,7 +205,9 @@ def _domain_warnings(domains: Sequence[DomainStatus]) -> Iterator[ClusterWarning
         if draw is not None and draw > limit:
             text = f"draws {draw:,} W of a {bound} of {limit:,} W"
             yield _warning(WarningCode.DOMAIN_OVER_BUDGET, "critical", name, text)
-        if problem := bound_problem(domain):
+        if is_only_observed(domain) and not domain.get("limit"):
+            yield _warning(WarningCode.DOMAIN_UNPROTECTED, "info", name, _SHADOW)
+        elif problem := bound_problem(domain):
             text = f"{problem}; see `esnode power status {name}`"
             yield _warning(WarningCode.DOMAIN_UNPROTECTED, "warning", name, text)
 
@@ -250,6 +262,8 @@ def _condition_warnings(
             traits = KIND_TRAITS.get(condition.kind)
             if condition.kind == ConditionKind.CLUSTER_FAULT and row.is_asked:
                 continue  # a local warning already
+            if condition.flag == OBSERVING_FLAG:
+                continue  # the rack has one line for all its nodes
             if (traits and traits.is_cluster_warning) or (
                 condition.severity is not Severity.INFO
                 and (traits is None or condition.kind == ConditionKind.POLICY_FIRING)

@@ -140,6 +140,11 @@ class RackPowerStats:
     has_disk_trouble: bool | None = None
     counts: tuple[tuple[str, int], ...] = ()
     allowance_watts: int | None = None
+    work_seconds: tuple[tuple[str, float], ...] = ()
+    shadows: tuple[Sample, ...] = ()
+    predicted_cap_watts: int | None = None
+    predicted_slowdowns: tuple[Sample, ...] = ()
+    predicted_gains: tuple[Sample, ...] = ()
     serving_reserve_watts: int | None = None
     budgets_watts: tuple[Sample, ...] = ()
     """By power domain, like the following fields."""

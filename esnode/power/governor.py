@@ -47,6 +47,7 @@ from esnode.power.dependencies import PowerDependencies, log
 from esnode.power.enforce.cap_link import REBALANCE_SECONDS, CapLink
 from esnode.power.enforce.cap_writer import CapWriter
 from esnode.power.plan._policy import CapPolicy
+from esnode.power.rack._handover import Handover
 from esnode.power.rack.domain_draw import rack_reading
 from esnode.power.rack.offline import OfflineHost
 from esnode.power.rack.rack_state import Rows, floor_of
@@ -94,6 +95,7 @@ class PowerGovernor:
         floor = floor_of(deps.rack_state.domain_configs.values(), self._node_id)
         self._slot_floor, self._weights = floor, weights
         self.freeze: Freeze | None = None
+        self._handover = Handover(deps, devices)
         devices.set_policy(self._policy())  # the node's range depends on its floor
         self._standing = deps.rack_state.removed, deps.rack_state.readmitted
         self.floor_watts = devices.lowest_watts if floor is None else floor
@@ -175,6 +177,7 @@ class PowerGovernor:
     def _policy(self) -> CapPolicy:
         return CapPolicy(
             is_frozen=self.freeze is not None,
+            keeps_originals=self._handover.keeps_originals(),
             weights=self._weights(),
             slot_floor_watts=self._slot_floor,
             older_peers=self._deps.rack_state.older_peers(),

@@ -9,6 +9,7 @@ from cluster.rack.ledger.domain_config import DomainConfig
 from cluster.rack.units import PowerDomainId
 from esnode.metrics.model import RackPowerStats, Sample
 from esnode.power.controller import PowerController
+from esnode.power.report._observed import is_only_observed
 from esnode.power.report.guarantee import Guarantee
 from esnode.power.report.status import PowerStatus
 from esnode.power.report.status_rack import describe_domain, grade, stranded_watts
@@ -19,7 +20,9 @@ from esnode.readings.schemas.power import DomainStatus
 GRADES = ("A", "B", "C")
 
 
-def count_power(powering: PowerController) -> RackPowerStats | None:
+def count_power(
+    powering: PowerController, work_seconds: tuple[tuple[str, float], ...] = ()
+) -> RackPowerStats | None:
     """Return node and rack power metrics, or None if there is no budget."""
     controller = powering
     if not controller.deps.rack_state.domain_configs and controller.governor is None:
@@ -34,7 +37,16 @@ def count_power(powering: PowerController) -> RackPowerStats | None:
     coming = {name: due for name, domain in domains.items() if (due := _next_limit(domain))}
     governor = controller.governor
     lowest = governor and governor.power.binding_domain(controller.deps.clock())
+    shadow = status.shadow_rack()
+    effects = shadow.effects() if shadow else {}
+    own_id = status.node_id and status.node_id.hex()
+    own = (slot for one in domains.values() for slot in one["slots"] if slot["node_id"] == own_id)
     return RackPowerStats(
+        work_seconds=work_seconds,
+        shadows=tuple(((name,), is_only_observed(one)) for name, one in domains.items()),
+        predicted_cap_watts=next(filter(None, (s.get("predicted_cap_watts") for s in own)), None),
+        predicted_slowdowns=tuple(((name,), one[0]) for name, one in effects.items()),
+        predicted_gains=tuple(((name,), one[1]) for name, one in effects.items()),
         state=status.state,
         cap_wanted_watts=None if actuator is None else status.cap_watts(actuator.wanted_watts),
         cap_watts=None if actuator is None else status.cap_watts(actuator.in_force_watts),
@@ -116,6 +128,8 @@ def _totals(
 def _slots(domains: Mapping[PowerDomainId, DomainStatus]) -> tuple[Sample, ...]:
     samples: list[Sample] = []
     for domain_id, domain in domains.items():
-        counts = Counter(slot["state"] for slot in domain["slots"])
+        counts = Counter(
+            "observing" if slot.get("is_observing") else slot["state"] for slot in domain["slots"]
+        )
         samples += [((domain_id, state), count) for state, count in sorted(counts.items())]
     return tuple(samples)

@@ -1,19 +1,23 @@
 """Read-only snapshots of the power controller, for status documents and metrics."""
 
 from collections.abc import Mapping
+from functools import partial
 
 from cluster.rack.actuator import ActuatorView
 from cluster.rack.domain_ids import is_rack_domain
 from cluster.rack.ledger.domain_config import DomainConfig
+from cluster.rack.limit_schedule import levels
 from cluster.rack.model import RackBudgetSummary
 from cluster.rack.power_effects import PowerView
 from cluster.rack.units import PowerDomainId
 from esnode.power._mode import Mode
+from esnode.power.capacity._gossiped import ShadowRack, gossiped_demands
 from esnode.power.controller import PowerController, rack_domain
 from esnode.power.dependencies import NoPowerHardware
 from esnode.power.report._fixed_racks import gossiped_fixed_racks
+from esnode.power.report._observed import is_only_observed
 from esnode.power.report.status import DeviceFact, PowerStatus
-from esnode.power.report.status_rack import grade, stranded_watts
+from esnode.power.report.status_rack import FRESH_SECONDS, describe_domain, grade, stranded_watts
 from esnode.runtime.clock import unix_seconds
 
 _STATES = {Mode.OBSERVING: "observing", Mode.UNABLE: "static", Mode.HELD_LOWEST: "unavailable"}
@@ -60,6 +64,7 @@ def power_status_of(powering: PowerController) -> PowerStatus:
         floor_watts=None if governor is None else governor.floor_watts,
         lowest_watts=devices.lowest_watts if devices is not None and is_found else None,
         highest_watts=devices.highest_watts if devices is not None and is_found else None,
+        shadow_rack=partial(_shadow_rack, controller),
         is_diskless=deps.settings.is_diskless,
         speed_curve=deps.settings.speed_curve,
         is_calibrated=None if devices is None else devices.is_rest_configured,
@@ -107,6 +112,22 @@ def power_status_of(powering: PowerController) -> PowerStatus:
     )
 
 
+def _shadow_rack(controller: PowerController) -> ShadowRack | None:
+    deps, config = controller.deps, controller.deps.rack_state.rack_config
+    if not (deps.settings.is_observing and config and (writer := controller.limits.writer)):
+        return None
+    if not (gpu := next((v.range for v in writer.devices.views() if v.range.kind == "gpu"), None)):
+        return None
+    nodes = deps.rack_state.nodes(deps.clock()).items()
+    states = {key: one.state for key, one in nodes if one.age_seconds <= FRESH_SECONDS}
+    if not (demands := gossiped_demands(config.layout, states, gpu, deps.settings.speed_curve)):
+        return None
+    now, watts, peak = unix_seconds(), config.budget_watts, config.peak_watts
+    if limits := levels(deps.rack_state.limits, watts, now, now):
+        watts, peak = min(watts, *limits.values()), None
+    return ShadowRack(config.layout, watts, peak, demands, gpu.default_watts or gpu.maximum_watts)
+
+
 def observable_configs(controller: PowerController) -> Mapping[PowerDomainId, DomainConfig]:
     """Omit the domains that span racks and in which this node has no ledger: it gets no reports."""
     rack_state = controller.deps.rack_state
@@ -129,7 +150,13 @@ def rack_power_of(powering: PowerController) -> RackBudgetSummary:
     if config is None:
         return RackBudgetSummary()
     status = power_status_of(controller)
+    domain = describe_domain(status, config.domain_id) if status.state == "observing" else None
+    slots = domain["slots"] if domain else []
+    caps = [watts for slot in slots if (watts := slot.get("predicted_cap_watts"))]
     return RackBudgetSummary(
+        is_shadow=domain is not None and is_only_observed(domain),
+        predicted_cap_min_watts=min(caps, default=None),
+        predicted_cap_max_watts=max(caps, default=None),
         budget_watts=config.budget_watts,
         stranded_watts=stranded_watts(status, config),
         grade=grade(status, config).grade,

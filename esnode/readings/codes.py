@@ -128,6 +128,7 @@ class WarningCode(_Code):
     RACK_DARK = "rack-dark", "No node of a rack is reachable"
     RACK_FROZEN = "rack-frozen", "An operator froze a rack"
     RACK_OVER_BUDGET = "rack-over-budget", "A rack draws more than its budget or peak"
+    RACK_SHADOW_MODE = "rack-shadow-mode", "Every node of a rack observes; nothing is enforced"
     RACK_UNPROTECTED = "rack-unprotected", "A rack's budget is not enforced on every node"
     RECORDS_LOST = "records-lost", "Data was missing from this node's disk at startup"
     UDP_BLOCKED = "udp-blocked", "A failed member answers on TCP, but not on UDP"

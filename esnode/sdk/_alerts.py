@@ -8,6 +8,7 @@ from typing import Any
 
 from cluster.rack.conditions import KIND_TRAITS, ConditionDocument, ConditionKind
 from esnode.client import AgentEndpoint, AgentRefused, AgentUnreachable, request_document
+from esnode.power.report.shadow import OBSERVING_FLAG
 from esnode.readings.codes import warning_code_of
 from esnode.readings.schemas.cluster import Alert, ClusterStatus, MemberStatus
 from esnode.runtime.clock import monotonic_seconds
@@ -50,6 +51,10 @@ _NEXT_STEPS = {
     "rack-caps-over-budget": _POWER,
     "rack-unprotected": "Repair each node without a confirmed cap; give a new one a slot with "
     "`esnode power join`. A node in shadow mode needs no repair.",
+    "rack-shadow-mode": "`esnode report` predicts the gain. To enforce, set power_control = "
+    '"enforce" for rack {rack} in esnode_config (Ansible) or config.extra (Helm), and deploy.',
+    "site-limited": "Set power_raise_limits = true on {node}, and restart its agent. Stop any job "
+    "that keeps setting the limits.",
     "rack-dark": "Check the rack's power feed and its switch.",
     "power-cap-ignored": (
         f"Move its jobs with {_DRAIN}, stop those that cannot move with `esnode job stop JOB`, or "
@@ -194,7 +199,7 @@ def _node_alerts(node: MemberStatus, now: float) -> Iterator[Alert]:
         return  # its last conditions may have ended
     for condition in node.get("conditions") or ():
         kind, since = condition["kind"], condition["since_unix_seconds"]
-        if kind not in _COVERED_KINDS:
+        if kind not in _COVERED_KINDS and condition["flag"] != OBSERVING_FLAG:
             yield _alert(
                 condition["severity"],
                 warning_code_of(kind),

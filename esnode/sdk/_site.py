@@ -183,6 +183,8 @@ def _plan_step(
         _check_fixed_rack(context, *change.load)
     if change.action in (Action.STATIC_LOAD, Action.FIXED_RACK):
         return plan_slot(session, name, *change.load, is_static=True, node=None, exists=None)
+    if change.action is Action.FLOOR:
+        return plan_slot(session, name, *change.load, is_static=False, node=None, exists=True)
     if change.action is Action.REMOVE_RACKS:
         return plan_departure(session, key, change.racks)
     if change.action in (Action.DIVIDE, Action.METERS):
@@ -411,7 +413,12 @@ def _refusals(
         involved = {change.domain_id, *map(rack_domain_id, racks)}
         # An earlier step may finish what an interrupted run has left pending.
         is_resumed = involved & pending and involved & reshaped
-        if change.action in (Action.STATIC_LOAD, Action.CHANGE_RACKS, Action.FIXED_RACK):
+        if change.action in (
+            Action.STATIC_LOAD,
+            Action.FLOOR,
+            Action.CHANGE_RACKS,
+            Action.FIXED_RACK,
+        ):
             reshaped.add(change.domain_id)
         if is_resumed:
             continue
@@ -448,6 +455,7 @@ def describe(change: SiteChange) -> str:
         Action.FALLBACK: f"set the fallback of {name} to {change.fallback or 'none'}",
         Action.CREATE_RACK: f"create a budget of {after} for {name}",
         Action.LOWER: f"lower {name} from {before} to {after}",
+        Action.FLOOR: f"set the floor of {load} in {name} to {watts:,} W",
         Action.STATIC_LOAD: f"reserve {watts:,} W in {name} for {load}",
         Action.CREATE_DOMAIN: f"create a budget of {after} for {name}" + f": {racks}" * bool(racks),
         Action.CHANGE_RACKS: f"change the racks of {name} to {racks}",

@@ -61,6 +61,8 @@ class WorkloadDependencies:
     """Returns once a peer holds the job's spec, or the first attempt to find a peer has failed."""
     binding_domain: Callable[[], str] = lambda: ""
     """The row or feed that holds the node's cap lower than its rack does; otherwise empty."""
+    temporary_limit: Callable[[], str] = lambda: ""
+    """Describes the temporary limit that sets the node's cap; otherwise empty."""
     throttle_watts: Callable[[], int] = lambda: 0
     """What the rack's emergency throttle withholds from the node's cap."""
     describe_own_limit: Callable[[Job], str] = lambda job: ""

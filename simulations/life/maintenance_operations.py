@@ -50,13 +50,13 @@ def renew(life: Cluster, node: str) -> None:
 
 @operation("calibration", 1, node=NODES)
 def calibrate(life: Cluster, node: str) -> None:
-    """Drain a node, start a calibration and its load, and abandon both."""
+    """Drain a node, start a calibration or self-test and its load, and abandon both."""
     server = life.running(node)
     drain(life, node)
     load(life, node, 0.0)
     wait(life, 3)
     endpoint = socket_endpoint(server.folder / "agent.sock")
-    order = {"hold_seconds": 2.0, "margin_ratio": 0.05}
+    order = {"hold_seconds": 2.0, "margin_ratio": 0.05, "self_test": node != "n1"}
     try:
         request_document(endpoint, "/v1/control/calibration/start", schema="esnode.", order=order)
     except AgentRefused as refusal:

@@ -95,6 +95,7 @@ class Server:
     network: Network
     sensors: str
     is_observing: bool = False
+    may_raise_limits: bool = False
     serving_reserve: str = "auto"
     meter_tables: Sequence[Mapping[str, object]] = ()
     old_version: str = ""
@@ -148,6 +149,7 @@ class Server:
             "simulated_hardware_path": f"/{self.name}",  # never opened; it seeds the sensors
             "simulated_sensors": self.sensors,
             "cluster_bind": f"{self.host}:{PORT}",
+            "power_raise_limits": str(self.may_raise_limits).lower(),
             "control_mode": "observe" if self.is_observing else "enforce",
             "power_rest_watts": str(REST_WATTS_PER_GPU * len(self.hardware.gpus)),
             "power_serving_reserve": self.serving_reserve,

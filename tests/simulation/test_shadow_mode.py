@@ -6,6 +6,8 @@ import sys
 
 import pytest
 
+from tests.support.harness.agents import REPOSITORY
+
 pytestmark = pytest.mark.xdist_group("shadow-mode")
 
 OBSERVERS = 62
@@ -66,3 +68,11 @@ def test_silent_observer_is_a_fault_and_its_demand_is_assumed(phases):
 def test_last_switch_gives_grade_a_and_ends_the_predictions(phases):
     assert "grade A: enforced and metered" in phases["enforced"]
     assert "PREDICTED" not in phases["enforced"]
+
+
+def test_static_caps_stay_until_the_last_node_enforces_and_return_afterwards():
+    command = [sys.executable, "-m", "tests.simulation.handover_life"]
+
+    done = subprocess.run(command, capture_output=True, text=True, cwd=REPOSITORY, check=False)
+
+    assert done.returncode == 0, done.stdout[-3000:] + done.stderr

@@ -12,6 +12,7 @@ from esnode.cli.shared.options import exits_on_error
 from esnode.cli.shared.text import duration, echo, sanitize_document, table
 from esnode.display.gpu_names import named_gpus
 from esnode.display.jobs import job_state
+from esnode.display.text import one_line
 from esnode.sdk._jobs import fetch_trace
 
 if TYPE_CHECKING:
@@ -89,6 +90,7 @@ def power_cap_line(cap: dict[str, Any]) -> str:
             "`esnode cluster alerts` names the cause."
         )
     budget = f"the budget of {domain}" if domain else "the rack budget"
+    budget = one_line(cap.get("limit") or budget)
     return (
         f"Power-capped by {budget}: the node's cap is {cap['cap_watts']:,} W, its demand "
         f"{cap['demand_watts']:,} W ({cap['missing_watts']:,} W short). See `esnode power status`."

@@ -185,6 +185,11 @@ def _summary(domain: DomainStatus, style: TableStyle, meter: Mapping[str, Any] |
         )
     if observed and any(slot["state"] == "enforcing" for slot in slots):
         lines.append(f" note      {_MIXED}")
+    if held := [cell_text(slot["node"]) for slot in slots if slot.get("is_site_limited")]:
+        lines.append(
+            f" note      only the site's own GPU limits hold back {shortened_list(held)}; set "
+            "power_raise_limits = true there, and restart the agent"
+        )
     return "\n".join(lines)
 
 

@@ -164,7 +164,7 @@ def _diskless_warning(readings: Mapping[NodeId, NodeReading]) -> Iterator[str]:
         yield (
             f"! Diskless: {sentence_list(names)}. A node whose state_dir does not survive a reboot "
             "cannot enforce a budget, and starts no jobs outside shadow mode. Move state_dir to "
-            "persistent storage, or give the node a static slot with `esnode power create`."
+            "persistent storage, or count the node as a static load."
         )
 
 

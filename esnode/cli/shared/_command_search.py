@@ -11,6 +11,15 @@ HINTS_MAX = 3
 WORDS_MAX = 4
 NAME, OPTION, SUMMARY, HELP = 8.0, 4.0, 3.0, 1.0
 """The weight of a word, by where the command has it."""
+SYNONYMS = (
+    "estimate predict forecast", "unfreeze thaw", "resume unpause continue",
+    "plan diff preview validate", "lint validate verify check test", "migrate move evacuate",
+    "diagnostics doctor troubleshoot debug", "remove delete destroy forget", "add create new",
+    "recover decommission retire replace", "limit curtail shed throttle reduce", "set edit update",
+    "config settings configure options", "report usage accounting billing stats", "export dump",
+    "status health info state", "renew rotate refresh", "events timeline", "pause suspend halt",
+)  # fmt: skip
+"""Words that command lines use for the same thing."""
 
 
 class Entry(NamedTuple):
@@ -43,7 +52,7 @@ def entries(ctx: click.Context, group: click.Group, path: tuple[str, ...] = ()) 
         texts = (
             (HELP, ["" if is_group else command.help or "", *(one.help or "" for one in flags)]),
             (SUMMARY, [summary, *values]),
-            (OPTION, [*options.values(), *path]),
+            (OPTION, [*(() if name == "agent" else options.values()), *path]),  # has every setting
             (NAME, [name]),
         )
         weights = {stem: weight for weight, parts in texts for stem in stems(" ".join(parts))}
@@ -62,6 +71,11 @@ def related_commands(ctx: click.Context, words: Sequence[str], *, only_names: bo
     known = list(entries(root, root.command))
     unknown = stems(words[0])[:WORDS_MAX]
     group = ctx.command_path.removeprefix(root.command_path)
+    if not only_names:
+        for similar in (row for row in map(stems, SYNONYMS) if set(row) & set(unknown)):
+            for one in known:
+                if (best := max(one.weights.get(stem, 0) for stem in similar)) >= SUMMARY:
+                    one.weights[unknown[0]] = max(0.7 * best, one.weights.get(unknown[0], 0))
     context = stems(" ".join((group, *(w for w in words[1:WORDS_MAX] if w.isalpha()))))
     rarity = {
         stem: math.log(1 + len(known) / (1 + sum(stem in one.weights for one in known)))

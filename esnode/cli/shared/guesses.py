@@ -12,6 +12,7 @@ _DESCRIBE = "`esnode nodes NODE` or `esnode job show JOB`"
 _DRAIN = "`esnode cluster drain NODE`, which also migrates its jobs"
 _UNDRAIN = "`esnode cluster undrain NODE`"
 _CREATE = "`esnode power budget set`, or `esnode power create` for custom slots"
+_MODE = "`esnode config set power_control=observe` or `=enforce` on each node, then restart it"
 _ADVICE = {
     "": {
         "get": _LISTINGS,
@@ -68,6 +69,7 @@ _ADVICE = {
     "job list": dict.fromkeys(("-A", "--cluster", "wide", "-u", "--user"), "`esnode jobs`"),
     "power": {
         "top": "`esnode power status --watch`",
+        **dict.fromkeys(("shadow", "observe", "enforce", "mode"), _MODE),
         **dict.fromkeys(("get", "show"), "`esnode power status`"),
         **dict.fromkeys(("list", "ls"), "`esnode racks`"),
         **dict.fromkeys(("set", "cap"), "`esnode power budget set` or `esnode power limit add`"),

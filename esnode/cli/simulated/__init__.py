@@ -1,7 +1,6 @@
 """``esnode simulated``: inject load, heat and faults into a simulated machine.
 
-Commands edit the machine's file under its lock and need no agent. None sets a power limit: as on
-real hardware, only the agent does.
+Commands edit the machine's file under its lock and need no agent.
 """
 
 import json
@@ -33,14 +32,16 @@ from esnode.drivers.simulated.machine import (
     CoolingSet,
     Event,
     FaultInjected,
+    Gpu,
     InletSet,
+    LimitSet,
     Load,
     LoadSet,
     Machine,
     MigSet,
     Rebooted,
 )
-from esnode.drivers.simulated.parts import CURVES
+from esnode.drivers.simulated.parts import CURVES, PARTS
 from esnode.drivers.simulated.store import Store
 
 FAULT_WORDS = ("xid", "ecc", *(kind for kind in FAULT_KINDS if not kind.startswith(("xid", "ecc"))))
@@ -157,7 +158,7 @@ def simulated() -> None:
     """Inject load, heat and faults into simulated GPUs.
 
     The machine's state is a file, so limits and load persist when the agent stops. GPU is an index,
-    a UUID prefix, or "all". Only the agent sets power limits.
+    a UUID prefix, or "all".
     """
 
 
@@ -220,6 +221,27 @@ def load_command(
     load = Load(ratio=ratio, kind=kind, owner_pid=pid)
     plan = for_each_gpu(gpu, lambda chosen: LoadSet(gpu=chosen.uuid, load=load))
     change(store, plan, f"load {gpu} {ratio:g} --kind {kind}")
+
+
+@simulated.command("limit")
+@click.argument("gpu")
+@click.argument("watts", type=int)
+@path_option
+@click.pass_context
+def _limit_command(context: click.Context, gpu: str, watts: int, path: Path | None) -> None:
+    """Set a static power limit, as `nvidia-smi -pl` does.
+
+    \b
+    esnode simulated limit all 400
+    """
+
+    def limit(chosen: Gpu) -> LimitSet:
+        lowest, highest = PARTS[chosen.part].limit_min_watts, PARTS[chosen.part].limit_max_watts
+        if not lowest <= watts <= highest:
+            raise click.UsageError(f"WATTS must be from {lowest:g} to {highest:g}")
+        return LimitSet(gpu=chosen.uuid, watts=watts)
+
+    change(open_store(context, path), for_each_gpu(gpu, limit), f"limit {gpu} {watts}")
 
 
 @simulated.command("heat", epilog=HEAT_EXAMPLES)

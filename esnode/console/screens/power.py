@@ -25,6 +25,7 @@ from esnode.display.columns import ALWAYS, Column, Row
 from esnode.display.limits import limit_facts
 from esnode.display.power import GRADE_WORDS, STATE_WORDS, headroom_parts, state_of_slot
 from esnode.display.text import number
+from esnode.power.report._observed import is_only_observed
 from esnode.readings.schemas.power import DomainStatus, SlotStatus
 
 EXPANDED_NODES_MAX = 4
@@ -146,6 +147,7 @@ def _allowed_watts(budget: DomainStatus) -> int:
 
 def _rack(rack: Row, *, is_open: bool, is_over: bool) -> Document:
     state = "not enforcing" if rack["power"].get("grade") == "C" else rack["state"]
+    state = "observing" if rack["power"].get("is_shadow") else state
     budget = watts_of(rack, "budget")
     return {
         "id": rack["id"],
@@ -253,16 +255,20 @@ def _summary(view: View, rack: str) -> Facts:
         advice = f"none; create one with `esnode power budget set {rack} WATTS`"
         missing = view.why_missing(_rack_query(rack))
         return Facts(title, [("Budget", missing or advice), *_meter_facts(view)])
-    level = theme.level_of(GRADE_WORDS.get(budget["grade"]))
+    is_observed = is_only_observed(budget)
+    word = "warning" if budget.get("is_shadow") else GRADE_WORDS.get(budget["grade"])
+    text = f"{budget['budget_watts']:,} W, {budget['grade_reason']}"
+    is_predicted = any(slot.get("predicted_cap_watts") for slot in budget["slots"])
+    bar = "Caps" if not is_observed else "Predicted" if is_predicted else "Floors"
     facts: list[Fact] = [
-        ("Budget", marked(f"{budget['budget_watts']:,} W, {budget['grade_reason']}", level)),
+        ("Budget", text if is_observed else marked(text, theme.level_of(word))),
         ("Draw", _draw_gauge(view, rack, budget)),
         *_peak_facts(budget),
         *(
             (label.capitalize(), f"{watts:,} W, {text}")
             for label, watts, text in limit_facts(budget)
         ),
-        ("Caps", partial(_shares, budget, is_legend=False)),
+        (bar, partial(_shares, budget, is_legend=False)),
         ("", partial(_shares, budget, is_legend=True)),
         *_headroom_facts(budget),
         *_meter_facts(view),
@@ -310,7 +316,10 @@ def _meter_facts(view: View) -> Iterator[Fact]:
 
 def _shares(budget: DomainStatus, width: int, *, is_legend: bool) -> Line:
     """Draw the budget as one bar with a section per slot. The borders move as power does."""
-    caps = [s["cap_watts"] or s["share_watts"] or s["floor_watts"] for s in budget["slots"]]
+    caps = [
+        s["cap_watts"] or s.get("predicted_cap_watts") or s["share_watts"] or s["floor_watts"]
+        for s in budget["slots"]
+    ]
     scale = width / max(budget["budget_watts"], sum(caps))
     line, start, total = [], 0, 0
     for at, (slot, cap) in enumerate(zip(budget["slots"], caps, strict=True)):

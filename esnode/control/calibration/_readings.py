@@ -58,6 +58,7 @@ class Readings(Struct, kw_only=True):
     speed_curve: tuple[tuple[float, float], ...] = ()
     """The configured `power_speed_curve`."""
     models: list[str] = []
+    driver_version: str | None = None
     is_bmc_failing: bool = False
     polls: dict[str, list[float]] = {}
     """By load mode: the seconds until all GPUs had answered."""

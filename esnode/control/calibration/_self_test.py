@@ -64,9 +64,10 @@ class SelfTest(Experiment):
         self._has_steps |= bool(step_seconds)
         self._steps += step_seconds[: SAMPLES_MAX - len(self._steps)]
 
-    async def run_phases(self) -> None:
-        """Run the phases that the load supports."""
-        seconds, has_modes = self._seconds, bool(self._load_mode)
+    async def run_phases(self, settle_seconds: float | None) -> None:
+        """Run the phases that the load supports, each long enough for the measured settle time."""
+        seconds = max(self._seconds, 5 * (settle_seconds or 0))
+        has_modes = bool(self._load_mode)
         self.mode = "steady"
         for mode in ("steady", "memory") if has_modes else ("steady",):
             if not has_modes or await self._switch(mode):
@@ -82,10 +83,12 @@ class SelfTest(Experiment):
                 await self._phase(mode.partition("-")[0], 0.3, seconds)
         for mode in (EXIT, DISK):
             if await self._switch(mode):
-                await self._phase(mode, 0.0, seconds / 2)
+                await self._phase(mode, 0.0, self._seconds / 2)
         if snapshot := self._snapshot():
             readings = (gpu.reading for gpu in snapshot.gpus if gpu.reading)
             self.readings.models = sorted({one.identity.name for one in readings})
+            if inventory := snapshot.gpu_inventory:
+                self.readings.driver_version = inventory.driver_version
             self.readings.is_bmc_failing = any(
                 one.collector == "ipmi" and one.state in ("failed", "stalled")
                 for one in snapshot.sources
@@ -122,14 +125,16 @@ class SelfTest(Experiment):
                 phase.sync_seconds.append(round(self._clock() - now, 4))
             if name == "writing" and count % 2 == 0:
                 await self._set_limits({gpu: w - count // 2 % 2 for gpu, w in limits.items()})
-            await self._record(gpus, started)
+            await self._record(gpus, started, is_writing=name == "writing")
             pauses = {"silent": seconds, "pulse": 1.3 * SAMPLE_SECONDS}  # no divisor of a pulse
             await trio.sleep(pauses.get(name, POLL_SECONDS))
             count += 1
         self._steps = []
         self.readings.phases.append(phase)
 
-    async def _record(self, gpus: dict[str, list[Reading]], started: float) -> None:
+    async def _record(
+        self, gpus: dict[str, list[Reading]], started: float, *, is_writing: bool
+    ) -> None:
         for one in await self._read():
             if (draw := self._draw(one)) is None or one.enforced_watts is None:
                 continue
@@ -137,7 +142,8 @@ class SelfTest(Experiment):
             if flag is None and load:
                 flag = load.is_capped
             at = round(self._clock() - started, 3)
-            limit = min(one.enforced_watts, one.requested_watts or one.enforced_watts)
+            limit = one.requested_watts or one.enforced_watts
+            limit = limit if is_writing else min(limit, one.enforced_watts)  # which lags
             gpus[one.device].append(Reading(at, draw, limit, flag, one.clock_megahertz))
 
     async def _read(self) -> list[EnforcedLimit]:

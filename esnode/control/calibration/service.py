@@ -171,7 +171,7 @@ class Calibrator:
                 analyze, steps, experiment.parts, experiment.efficiency, run.margin_ratio
             )
             if run.self_test:
-                await run.self_test.run_phases()
+                await run.self_test.run_phases(result.measured.settle_seconds)
             run.result = replace(result, node_meter=meter)
         except CalibrationError as error:
             run.error = str(error)

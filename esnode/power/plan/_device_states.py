@@ -377,7 +377,9 @@ class DeviceStates:
         """Narrow a range to the lowest claim and the original limit."""
         claims = self._claims_on(limits.device, is_free=is_free)
         original = self.original_watts(limits.device)
-        may_exceed = self._may_exceed_originals and not self.policy.is_frozen
+        may_exceed = self._may_exceed_originals and not (
+            self.policy.is_frozen or self.policy.keeps_originals
+        )
         if original is not None and original < limits.maximum_watts and not (is_free or may_exceed):
             claims.append(LimitClaim(source=ClaimSource.OTHER, watts=original))
         if module_watts := self._uncapped_load.module_watts(

@@ -15,6 +15,8 @@ class CapPolicy:
     """The cap is divided equally, and never above a device's original limit."""
     is_static: bool = False
     """The driver is too slow to follow demand, so the cap is divided equally."""
+    keeps_originals: bool = False
+    """A peer does not enforce yet, so `power_raise_limits` waits."""
     weights: Mapping[str, int] = field(default_factory=dict)
     """Each device's share under contention; 1 by default."""
     slot_floor_watts: int | None = None

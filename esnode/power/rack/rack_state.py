@@ -291,6 +291,7 @@ class RackStateCache:
                 acknowledged_changes=state.acknowledged_changes,
                 budget_control=state.budget_control,
                 is_observing=is_observing(state),
+                is_site_limited=ConditionKind.SITE_LIMITED in state.flags,
                 is_quarantined=ConditionKind.POWER_QUARANTINED in state.flags,
                 domain_meters=state.domain_meters,
                 has_left=node_id in self._departed,

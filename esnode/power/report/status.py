@@ -3,7 +3,7 @@
 Node figures are whole watts at the inlet. Unknown values are null, never 0.
 """
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import field
 from math import ceil
 
@@ -20,6 +20,7 @@ from cluster.rack.power_effects import PowerView
 from cluster.rack.regulator import BudgetControl
 from cluster.rack.rows import AccountReport
 from cluster.rack.units import PowerDomainId
+from esnode.power.capacity._gossiped import ShadowRack
 from esnode.power.measure.demand.serving_reserve import ReserveView
 from esnode.power.measure.external_meters.rack_total import RackTotal
 from esnode.power.measure.settling import ObservedSettleTime
@@ -82,6 +83,7 @@ class PeerPowerReport:
     """The node has left the cluster, or was removed."""
     is_observing: bool = False
     """The node is in shadow mode."""
+    is_site_limited: bool = False
     supports_nested_domains: bool = False
     is_quarantined: bool = False
     """The node reports that one of its ledgers is quarantined."""
@@ -125,6 +127,8 @@ class PowerStatus:
     """Lowest enforceable cap."""
     highest_watts: int | None = None
     """Maximum draw."""
+    shadow_rack: Callable[[], ShadowRack | None] = lambda: None
+    """Returns the input of the predictions, while this node is in shadow mode."""
     is_diskless: bool = False
     speed_curve: tuple[tuple[float, float], ...] = ()
     is_calibrated: bool | None = None

@@ -118,6 +118,10 @@ def describe_domain(known: PowerStatus, currency: PowerDomainId) -> DomainStatus
         _describe_slot(known, config, slot, graded, claims[slot.name], value)
         for slot in config.slots
     ]
+    if currency == rack_domain_id(known.rack) and (shadow := known.shadow_rack()):
+        predicted = shadow.caps()
+        for one in slots:
+            one["predicted_cap_watts"] = predicted.get(one["slot"])
     caps = [slot["cap_watts"] for slot in slots]
     draws = [slot["draw_watts"] for slot in slots if slot["draw_watts"] is not None]
     # Nodes without a slot also load the breaker.
@@ -519,6 +523,7 @@ def _describe_slot(
         "age_seconds": None if fact is None else round(fact.age_seconds, 1),
         "why": OBSERVING_REASON if is_observing else reason,
         "is_observing": is_observing,
+        "is_site_limited": report is not None and is_fresh and report.is_site_limited,
         "budget_control": control and control.value,
     }
 

@@ -147,6 +147,7 @@ def _rack_status(
                 age_seconds=node.age_seconds,
                 is_unset=node.state.is_power_unset,
                 is_observing=is_observing(node.state),
+                is_site_limited=ConditionKind.SITE_LIMITED in node.state.flags,
                 is_quarantined=ConditionKind.POWER_QUARANTINED in node.state.flags,
                 supports_layout_changes=node.state.supports_layout_changes,
                 supports_nested_domains=node.state.supports_nested_domains,

@@ -26,7 +26,7 @@ from esnode.inputs.errors import first_errors
 from esnode.power.admin._fallback import check_floors
 from esnode.power.admin.errors import PowerCommandError, raise_if_any
 from esnode.power.admin.inventory import InventoryNode
-from esnode.power.admin.layout_changes import slot_name
+from esnode.power.admin.layout_changes import floor_for, slot_name
 from esnode.power.admin.nested_domains import check_any_member, check_domain_name, slots_by_rack
 from esnode.power.admin.quantities import watts_text
 from esnode.power.site.divisions import division_excess
@@ -72,6 +72,8 @@ class Action(IntEnum):
     FIXED_RACK = 9
     REMOVE_RACKS = 10
     REMOVE = 11
+    FLOOR = 12
+    """Applied with the static loads."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -97,6 +99,8 @@ class SiteChange:
     @property
     def stage(self) -> int:
         """The position in the order of changes."""
+        if self.action is Action.FLOOR:
+            return Action.STATIC_LOAD
         return Action.REMOVE + 1 if self.is_late else self.action
 
 
@@ -162,6 +166,24 @@ def compare_site(
     return changes, warnings
 
 
+def _new_floors(
+    domain: SiteDomain, layout: Layout, state: SiteState, budget_watts: int
+) -> list[tuple[str, int]]:
+    """Return the slots whose floor differs, reductions first, if all of them can change."""
+    if (watts := domain.floor_watts) is None:
+        return []
+    slots = [slot for slot in layout.slots if not slot.is_static and slot.floor_watts != watts]
+    for machine in state.machines:
+        if any(slot.node_id == machine.node_id for slot in slots):
+            floor_for(machine, watts)
+    if sum(watts - slot.floor_watts for slot in slots) > max(0, layout.spare_watts(budget_watts)):
+        raise PowerCommandError(
+            f"floors of {watts_text(watts)} do not fit {watts_text(budget_watts)}; apply a higher "
+            "budget first"
+        )
+    return [(slot.name, watts) for slot in sorted(slots, key=lambda slot: -slot.floor_watts)]
+
+
 def _changes(
     domain: SiteDomain, site: Site, state: SiteState, warnings: list[str]
 ) -> Iterator[SiteChange]:
@@ -187,6 +209,13 @@ def _changes(
     change = replace(change, layout=layout, fixed=tuple(membership.fixed) if membership else ())
     if membership:
         check_any_member(domain.racks, membership.fixed)
+    for load in _new_floors(
+        domain,
+        layout,
+        state,
+        min(allowed.watts, config.budget_watts) if config and is_active else allowed.watts,
+    ):
+        yield replace(change, action=Action.FLOOR, load=load)
     for name, watts in domain.static_watts.items():
         slot = config and config.layout.slot(slot_name(config, name))
         if not slot or not slot.is_static or slot.floor_watts < watts:

@@ -27,7 +27,7 @@ from esnode.power.admin.errors import PowerCommandError, raise_if_any
 from esnode.power.site.names import domain_id_in_file
 
 _KEYS = {
-    "racks": ("budget", "peak", "nodes", "static", "fallback", "feeds"),
+    "racks": ("budget", "peak", "nodes", "static", "floor", "fallback", "feeds"),
     "domains": ("budget", "peak", "contains", "nodes", "meters", "fallback", "feeds"),
 }
 _SYNONYMS = {
@@ -57,6 +57,8 @@ class SiteDomain:
     nodes: tuple[str, ...] = ()
     node_count: int | None = None
     static_watts: Mapping[str, int] = field(default_factory=dict)
+    floor_watts: int | None = None
+    """Of every node slot of a rack."""
     meters: tuple[str, ...] = ()
     """Sorted IDs of [[drivers]] tables."""
     fallback: Fallback | None = None
@@ -179,6 +181,7 @@ def _read_table(
         peak_watts=peak,
         nodes=listed,
         node_count=read_node_count(nodes) if is_counted else len(listed) or None,
+        floor_watts=read_budget("floor", values["floor"], None)[0] if "floor" in values else None,
         static_watts=read_static_loads(values.get("static")),
         meters=_meters(values.get("meters")),
         fallback=read_fallback(values.get("fallback"), values.get("feeds"), peak or budget),

@@ -28,6 +28,7 @@ class PowerTotals(TypedDict):
     reserved_watts: Quantity
     stranded_watts: Quantity
     grade: str | None
+    is_shadow: NotRequired[bool]
 
 
 class MemberIdentity(TypedDict):

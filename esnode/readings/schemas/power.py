@@ -116,6 +116,8 @@ class SlotStatus(TypedDict):
     why: str
     budget_control: NotRequired[str | None]
     is_observing: NotRequired[bool]
+    is_site_limited: NotRequired[bool]
+    predicted_cap_watts: NotRequired[int | None]
 
 
 class DomainStatus(TypedDict):

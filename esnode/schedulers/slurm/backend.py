@@ -237,7 +237,7 @@ def _job_of(row: JobRecord, gpus: tuple[int, ...] | None) -> SchedulerJob:
     obstacle = obstacle_of(row)
     watts, limit_error = parse_power_option(row.comment)
     reserve, reserve_error = parse_reserve_option(row.comment)
-    names = {"qos": row.qos.lower(), "partition": row.partition, "account": row.account}
+    names = {"qos": row.qos.lower(), "partition": row.partition}
     labels = {key: text for key, text in names.items() if text}
     return SchedulerJob(
         id=row.id,
@@ -250,7 +250,7 @@ def _job_of(row: JobRecord, gpus: tuple[int, ...] | None) -> SchedulerJob:
         started_unix_seconds=int(row.start_time) if row.start_time.isdigit() else None,
         is_first_run=not row.restarts,
         classes=tuple(f"{key}:{text}" for key, text in labels.items()),
-        labels=labels | {"user": str(row.uid)},
+        labels=labels | {"user": str(row.uid)} | ({"account": row.account} if row.account else {}),
         gang=row.id if len(expand(row.nodes)) > 1 else "",
         gpu_count=None if gpus is None else len(gpus),
         gpu_indices=gpus or (),

@@ -1,6 +1,7 @@
 """Real agents on simulated GPUs, under a real Slurm."""
 
 import json
+import re
 import shutil
 import signal
 import sys
@@ -11,6 +12,7 @@ import pytest
 from tests.support.builders.profiles import ALWAYS, policy
 from tests.support.harness.agents import REPOSITORY, esnode_command, running_agent, wait_until
 from tests.support.harness.consoles import in_terminal
+from tests.support.harness.manual import bash_blocks, run_script
 from tests.support.harness.policy_agents import (
     apply,
     esnode,
@@ -412,3 +414,13 @@ def test_a_drain_in_observe_mode_names_the_command_that_finishes_it(slurm, tmp_p
     wait_for_text(rack.agents[ONE], command)
     slurm.run(*command.split())
     rack.run("cluster", "drain", ONE)
+
+
+def test_manuals_first_job_is_reported_by_account(slurm, tmp_path, capfd):
+    write_program(tmp_path, "esnode simulated load all 1 --pid $$; exec sleep 600", "train.sh")
+    prelude = f"set -e; export SLURM_CONF={slurm.config} ESNODE_STATE_DIR={tmp_path}/s1-state\n"
+    script = prelude + bash_blocks("operating/slurm.md")[0]
+    with lone_agent(slurm, tmp_path):
+        assert run_script(script, tmp_path, timeout_seconds=180) == 0
+
+    assert re.search(r"^physics +~?0\.\d+", capfd.readouterr().out, re.MULTILINE)

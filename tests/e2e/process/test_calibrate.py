@@ -19,7 +19,13 @@ from esnode.drivers.simulated.machine import LimitSet
 from esnode.drivers.simulated.parts import PARTS, SUPPLY_EFFICIENCY_RATIO
 from esnode.drivers.simulated.store import Store
 from esnode.runtime.state_file import StateFile
-from tests.support.harness.agents import clean_environment, esnode_command, run_esnode, wait_until
+from tests.support.harness.agents import (
+    clean_environment,
+    esnode_command,
+    run_esnode,
+    running_agent,
+    wait_until,
+)
 from tests.support.harness.power_racks import NAMES, PowerRack
 
 pytestmark = pytest.mark.process
@@ -175,7 +181,8 @@ def test_shipped_load_follows_every_mode_on_the_cpu():
 def test_self_test_reports_without_names_and_stores_the_settings(tmp_path, stack):
     (tmp_path / "esnode.toml").write_text("# the site's own\n")
     rack = PowerRack(tmp_path, stack, [ONE])
-    rack.start(ONE)
+    flags = "--hardware=simulated:h100x2", "--enable-ipmi=false"
+    stack.enter_context(running_agent(tmp_path, *flags, state_dir=rack.state_dir(ONE)))
     wait_until(lambda: "pass --yes" in refusal(rack), seconds=60, why="the node is ready")
     state = f"--state-dir={rack.state_dir(ONE)}"
     script = shlex.join(esnode_command(state, "simulated", "load", "all", "1"))

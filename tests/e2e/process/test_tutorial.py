@@ -26,31 +26,24 @@ expect() {    # EXIT_CODES PATTERN COMMAND
     printf '[%s s] $ %s\n%s\n' "$SECONDS" "$3" "$output"
 }
 """
+PREDICTED = r"(?s)PREDICTED for rack r01.*?\s(3[5-9])\s+points\s+faster"
+REPORTED = r"work ran (3[5-9]) points faster"
 TUTORIAL = (
     ("power capacity", "0", r"esnode is 3\d points faster than static caps"),
-    ("power status", "1", r"(?s)grade C: shadow mode: .*u01 +n1 +\S+ +- +2\.2\dk +1\.31k +observ"),
-    (
-        "report",
-        "0",
-        r"PREDICTED for rack r01.* enforcing 5,000 W would have slowed work by [12]?\d%",
-    ),
+    ("cluster status", "0", r"shadow mode: nothing is enforced; predicted node caps are 1,3\d\d"),
+    ("report", "0", PREDICTED),
     ("power gate", "0", ""),
-    # A stalled agent may leave a figure unmeasured.
-    ("power calibrate", "01", r"Settings, with a margin of 5%"),
-    ("power status", "1", r"shadow mode on n1, n2: 1/3 nodes are capped"),
-    # A stall can also raise an alarm that lasts for minutes, and with it exit code 1.
-    ("power status", "01", r"(?s)grade A: enforced and metered.*u01 +n1 +\S+ +2\.\d\dk +[89]\d\d "),
-    ("jobs", "0", r"(?s)(?=.*train +n1 +running[^\n]* [78]\d%).*tune +n2 +running[^\n]* [78]\d%"),
-    ("power status", "01", r"peak +6\.00 kW +caps stay within the peak"),
-    # 49 to 59 % by the default curve; 57 to 68 % if the restarted agent saw the job uncapped first.
-    ("why", "0", r"Power limits make train [4-6]\d% slower now"),
+    ("power calibrate", "1", r"(?s)holds +The agent can read and limit.*capped at 340 W of 700 W"),
+    # A stall can raise an alarm that lasts for minutes, and with it exit code 1.
+    ("power status", "01", r"(?s)grade A: enforced and metered.*peak +6\.00 kW +caps stay within"),
+    ("report", "0", REPORTED),
+    ("why", "0", r"(?s)make train [2-5]\d% slower now.*temporary limit \w+ \(grid event\) until"),
     # A stalled agent leaves a gap in the limit's record for good.
     ("power limit report", "01", r"r01 .* 4\.40 kW"),
-    ("cluster events", "0", ""),
-    ("report", "0", r"(?s)tune +esnode .*Estimated work under rack budgets"),
     ("cluster freeze", "0", ""),
     ("power status", "01", r"of 1\.6\d kW \(frozen at its equal part"),
     ("cluster unfreeze", "0", ""),
+    ("cluster events", "0", ""),
 )
 """Each repeatable command in order, with its exit codes and a pattern from the page's output."""
 MIGRATION = (
@@ -84,7 +77,10 @@ def test_tutorial_and_migration_example_give_the_documented_results(tmp_path, ca
     output = "".join(capfd.readouterr())
     print(output)  # for the failure report
     assert code == 0
-    assert re.search(r"shared +920 W", output)
+    predicted, reported = (int(re.search(one, output)[1]) for one in (PREDICTED, REPORTED))
+    assert abs(predicted - reported) <= 4
+    assert "The site's own GPU limits stay in force on n1, n2 and n3" in output
+    assert "Stored power_settle" in output
     assert "4,400 W for rack r01" in output
     assert re.search(r"\(counter\) migrated to n\d", output)
     assert not list(tmp_path.glob("tmp.*"))

@@ -97,10 +97,10 @@ class Node(Machine):
         async def run():
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(self.load)
-                steps = await test.run()
-                await test.run_phases()
+                result = analyze(await test.run(), test.parts, test.efficiency, 0.05)
+                await test.run_phases(result.measured.settle_seconds)
                 nursery.cancel_scope.cancel()
-            return analyze(steps, test.parts, test.efficiency, 0.05)
+            return result
 
         self.result = trio.run(run, clock=MockClock(autojump_threshold=0))
         checks = judge(test.readings, self.result)
@@ -126,7 +126,7 @@ DEFECTS = [
 
 
 def test_sound_machine_passes_every_check():
-    assert Node().check() == {}
+    assert Node(settle=0.9).check() == {}
     assert {name for name, _ in DEFECTS} == set(CHECKS)
 
 

@@ -1,0 +1,80 @@
+"""A rack goes from static caps to a freeze and back, watched by a real Prometheus."""
+
+import json
+from contextlib import ExitStack
+from string import Template
+
+import pytest
+
+from esnode.drivers.simulated.store import Store
+from tests.e2e.deploy.test_monitoring import DASHBOARDS, RULES, VARIABLES, discovering_prometheus
+from tests.support.harness.agents import esnode_command, wait_until
+from tests.support.harness.consoles import in_terminal
+from tests.support.harness.power_racks import NAMES, PowerRack
+
+pytestmark = [pytest.mark.peers, pytest.mark.slow]
+BUSY, IDLE = NAMES[:2]
+
+
+def read_panels(server):
+    """Run every query, and return the highest value of each panel that has data."""
+    variables, values = VARIABLES | {"instance": BUSY, "__rate_interval": "8s"}, {}
+    for path in DASHBOARDS.glob("*.json"):
+        for panel in json.loads(path.read_text())["panels"]:
+            for target in panel["targets"]:
+                query = f"max({Template(target['expr']).substitute(variables)})"
+                if (value := server.one(query)) is not None:
+                    values[panel["title"]] = max(value, values.get(panel["title"], value))
+    return values
+
+
+def test_dashboards_and_alerts_show_each_state(tmp_path):
+    def expect(alerts, panels):
+        def matches():
+            values = read_panels(server)
+            active = {name for name, rule in RULES.items() if server.query(rule["expr"])}
+            shown = {title: values.get(title) for title in panels}
+            print(active, shown)
+            return active == alerts and shown == pytest.approx(panels, rel=0.01, abs=0.06)
+
+        wait_until(matches, seconds=120, why=f"{alerts} and {panels}")
+
+    def restart(name, **settings):
+        rack.agents[name].end()
+        rack.start(name, ESNODE_POWER_CONTROL="enforce", **settings)
+
+    def limits():
+        return {gpu.limit_requested_watts for gpu in Store(rack.machine_path(BUSY)).read().gpus}
+
+    gain, fault = "Gain over static caps", "Enforcement fault"
+    (tmp_path / "esnode.toml").write_text('power_control = "observe"\n')
+    with ExitStack() as stack:
+        rack = PowerRack(tmp_path, stack, (BUSY, IDLE), ["--scrape-interval=1s"])
+        rack.form()
+        for name in rack.names:
+            rack.run("simulated", "limit", "all", "400", on=name)
+        rack.load(BUSY, 1)
+        rack.run("power", "budget", "set", "r01", "3200W", "--peak=3800W", "--yes")
+        with discovering_prometheus(tmp_path, rack.agents[BUSY].address) as server:
+            expect({"EsnodeShadowMode"}, {"Nodes in shadow mode": 2, fault: 0, gain: 0.2})
+            assert read_panels(server)["Predicted caps"] > 2000
+            command = esnode_command(
+                "console", "--screen=power", f"--state-dir={rack.state_dir(BUSY)}"
+            )
+            with in_terminal(tmp_path, command) as console:
+                console.sees("shadow mode", "Predicted")
+                print(console.text)
+                assert "✗" not in console.text
+            restart(IDLE)
+            expect({"EsnodeRackUnprotected"}, {"Nodes in shadow mode": 1, fault: 1})
+        with discovering_prometheus(tmp_path, rack.agents[IDLE].address) as server:
+            restart(BUSY)
+            expect({"EsnodeSiteLimitsHoldBackWork"}, {"Nodes held by site limits": 1, gain: 0})
+            restart(BUSY, ESNODE_POWER_RAISE_LIMITS="true")
+            expect(set(), {"Peak": 3800, "Slowdown": 0, gain: 0.22, "Predicted caps": None})
+            rack.run("power", "limit", "add", "r01", "--reduce=5%", "--for=1h", "--yes")
+            expect(set(), {"Temporary limit": 3040})
+            rack.run("cluster", "freeze")
+            expect(set(), {"Nodes frozen": 2, "Nodes held by site limits": 0, gain: 0})
+        rack.run("power", "budget", "remove", "r01", "--yes")
+        wait_until(lambda: limits() == {400}, seconds=60, why="the site's limits")

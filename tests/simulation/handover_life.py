@@ -1,0 +1,96 @@
+"""From static caps to an enforced rack and back, in virtual time. Run as a program."""
+
+import os
+import sys
+import tempfile
+import traceback
+from pathlib import Path
+
+from tests.simulation.row_life import Row
+
+SITE_WATTS = 400
+
+
+class CappedRow(Row):
+    """Two racks in shadow mode, under static caps."""
+
+    def _watch(self, server):
+        super()._watch(server)
+        server.is_observing, server.hardware.site_watts = True, SITE_WATTS
+        server.hardware.reset()
+
+    def enforce(self, name, *, may_raise):
+        server = self.life.servers[name]
+        server.stop()
+        server.is_observing, server.may_raise_limits = False, may_raise
+        self.life.start(server)
+
+    def alerts(self, name="n3"):
+        alerts = self.run(name, "cluster alerts --json").document["alerts"]
+        return {(one["code"], one["severity"]): one for one in alerts if one["rack"] == "r01"}
+
+
+def handover(row):
+    row.load(1.0, "n1", "n2")
+    assert "points faster" in row.sign("n1", "power budget set r01 3kW").output
+    row.wait(15)
+    assert "predicted node caps" in row.alerts()["rack-shadow-mode", "info"]["message"]
+    assert [row.run("n3", f"{group} status").exit_code for group in ("cluster", "power")] == [0, 1]
+
+    row.hold(round(row.caps_watts() / 0.97) + 1)  # after every write, while n2 observes
+    row.enforce("n1", may_raise=True)
+    row.wait(70)
+    assert row.limit("n1") == SITE_WATTS
+    assert ("rack-unprotected", "warning") in row.alerts()
+
+    row.hold(None)
+    row.enforce("n2", may_raise=False)
+    row.wait(30)
+    assert (row.limit("n1") > 600, row.limit("n2")) == (True, SITE_WATTS)
+    assert row.alerts()["site-limited", "info"]["node"] == "n2"
+    assert "GPU limits hold back n2;" in row.run("n3", "power status r01").output
+
+    lowest = []
+    row.life.servers["n1"].hardware.on_write = lambda: lowest.append(row.limit("n1"))
+    row.enforce("n1", may_raise=True)
+    row.wait(10)
+    assert min(lowest, default=700) > SITE_WATTS
+
+
+def floors(row):
+    def apply(floor, exit_code):
+        Path("site.toml").write_text(f'[racks.r01]\nbudget = "3 kW"\nfloor = "{floor} W"\n')
+        return row.sign("n1", "power site apply site.toml", exit_code).output
+
+    assert "is too low" in apply(100, 1)
+    assert "do not fit" in apply(2000, 1)
+    apply(600, 0)
+    (rack,) = row.run("n1", "power status --json").document["currencies"]
+    assert [slot["floor_watts"] for slot in rack["slots"]] == [600, 600]
+    assert "set the floor" not in apply(600, 0)
+
+
+def way_back(row):
+    row.sign("n1", "power budget set r01 1.4kW")
+    row.wait(15)
+    assert ("site-limited", "info") not in row.alerts("n1")
+    row.sign("n1", "power budget remove r01")
+    row.until(lambda: row.limit("n1") == row.limit("n2") == SITE_WATTS)
+
+
+def main():
+    with tempfile.TemporaryDirectory() as folder:
+        os.chdir(folder)
+        Path("esnode.toml").touch()
+        try:
+            row = CappedRow(Path(folder))
+            for part in (handover, floors, way_back):
+                part(row)
+        except Exception:
+            traceback.print_exc(file=sys.__stderr__)
+            return 1
+    return 0
+
+
+if __name__ == "__main__":
+    os._exit(main())
