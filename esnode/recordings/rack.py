@@ -300,7 +300,8 @@ class RecordedRack:
         if guessed := [m or "unknown" for m, one in self._ranges.items() if one.basis == "guessed"]:
             yield (
                 f"The limits of GPU model {shortened_list(sorted(guessed))} are guessed from the "
-                "highest reading. Pass --gpu-min and --gpu-max, from `nvidia-smi -q -d POWER`."
+                "highest reading. Pass --gpu-min and --gpu-max, from `nvidia-smi -q -d POWER` or "
+                "`amd-smi static --limit`."
             )
         if self.flat_tops:
             highest = max(one.highest_watts for one in self._ranges.values())

@@ -32,10 +32,13 @@ class CappedRow(Row):
 
 def handover(row):
     row.load(1.0, "n1", "n2")
+    row.wait(8)
     assert "points faster" in row.sign("n1", "power budget set r01 3kW").output
     row.wait(15)
     assert "predicted node caps" in row.alerts()["rack-shadow-mode", "info"]["message"]
-    assert [row.run("n3", f"{group} status").exit_code for group in ("cluster", "power")] == [0, 1]
+    racks = row.run("n3", "cluster status --json").document["racks"]
+    assert [rack["state"] for rack in racks] == ["ok", "ok"]
+    assert row.run("n3", "power status").exit_code == 1
 
     row.hold(round(row.caps_watts() / 0.97) + 1)  # after every write, while n2 observes
     row.enforce("n1", may_raise=True)
@@ -74,6 +77,7 @@ def way_back(row):
     row.sign("n1", "power budget set r01 1.4kW")
     row.wait(15)
     assert ("site-limited", "info") not in row.alerts("n1")
+    assert "stay in force on n2." in row.sign("n1", "power budget set r01 1.5kW").output
     row.sign("n1", "power budget remove r01")
     row.until(lambda: row.limit("n1") == row.limit("n2") == SITE_WATTS)
 

@@ -348,7 +348,7 @@ class CoolingController:
             line = (
                 f"GPU {decision.gpu} is {decision.word} but "
                 f"{hot.shown} cannot be evicted: {reason}; "
-                "check the GPU"
+                "check the GPU if the job does not migrate"
             )
             self._warn_once(episode, line)
             return

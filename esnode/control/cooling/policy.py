@@ -370,6 +370,8 @@ class ThermalPolicy:
             lines.append(f"thermal power target {gpu.ceiling_watts} W")
         elif gpu.level >= ThermalLevel.HOT and (sample is None or sample.minimum_watts is None):
             lines.append("power limits are not supported")
+        if gpu.newest < gpu.level:
+            lines.append("cooling down")
         left = gpu.penalty_until_seconds - now
         if left > 0:
             lines.append(f"overheated {_times(gpu.flap_count)}: on probation for {left:.0f} s")

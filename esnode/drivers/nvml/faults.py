@@ -39,7 +39,8 @@ _ADVICE = {
     ),
     pynvml.NVML_ERROR_DRIVER_NOT_LOADED: (
         "the NVIDIA kernel module is not loaded, though its library is installed: "
-        "try `modprobe nvidia` and read `dmesg`"
+        "try `modprobe nvidia` and read `dmesg`; if /dev/nvidiactl is missing, enable "
+        "nvidia-persistenced"
         if system.IS_LINUX
         else "the NVIDIA driver is installed, but not running"
     ),
@@ -49,7 +50,7 @@ _ADVICE = {
     ),
     pynvml.NVML_ERROR_NO_PERMISSION: (
         "no permission to open the NVIDIA devices: the agent's user needs read and write access "
-        "to /dev/nvidiactl and /dev/nvidia*"
+        "to /dev/nvidiactl and /dev/nvidia* (on SUSE, the group video)"
     ),
 }
 

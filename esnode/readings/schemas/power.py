@@ -22,6 +22,7 @@ class CapStatus(TypedDict):
     lowest_watts: int | None
     highest_watts: int | None
     is_calibrated: bool | None
+    may_raise_limits: NotRequired[bool]
     is_diskless: NotRequired[bool]
     speed_curve: NotRequired[list[list[float]]]
     """Whether `power_rest_watts` is set."""
