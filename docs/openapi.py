@@ -40,6 +40,7 @@ _FIELD_TYPES: dict[str, Any] = {
     "boolean": bool,
     "object": dict[str, Any],
     "strings": list[str],
+    "numbers": list[float],
 }
 _REFERENCE = "#/components/schemas/{name}"
 _JSON = "application/json"

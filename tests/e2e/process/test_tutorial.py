@@ -30,7 +30,7 @@ PREDICTED = r"(?s)PREDICTED for rack r01.*?\s(3[5-9])\s+points\s+faster"
 REPORTED = r"work ran (3[5-9]) points faster"
 TUTORIAL = (
     ("power capacity", "0", r"esnode is 3\d points faster than static caps"),
-    ("cluster status", "0", r"shadow mode: nothing is enforced; predicted node caps are 1,3\d\d"),
+    ("cluster status", "0", r"shadow mode: nothing is enforced; predicted node caps are 1,6\d\d"),
     ("report", "0", PREDICTED),
     ("power gate", "0", ""),
     ("power calibrate", "1", r"(?s)holds +The agent can read and limit.*capped at 340 W of 700 W"),
