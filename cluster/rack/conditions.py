@@ -62,6 +62,7 @@ class ConditionKind(StrEnum):
     GPU_TOO_HOT = "gpu_too_hot"
     POWER_CAPPED = "power_capped"
     POWER_SHORTAGE = "power_shortage"
+    CONTROL_PAUSED = "control_paused"
     SITE_LIMITED = "site_limited"
     OVER_ENVELOPE = "over_envelope"
     AGENT_STOPPED = "agent_stopped"
@@ -127,6 +128,7 @@ KIND_TRAITS: dict[str, KindTraits] = {
     _K.POWER_LIMIT: KindTraits(_INFO, "The rack is under a temporary power limit"),
     _K.JOB_LIMIT_NOT_APPLIED: KindTraits(_INFO, "A job's own limit is not applied", has_flag=False),
     _K.POWER_SHORTAGE: KindTraits(_INFO, "Power demand exceeds the node's cap", has_flag=False),
+    _K.CONTROL_PAUSED: KindTraits(_INFO, "Automatic actions are paused", True, has_flag=False),
     _K.SITE_LIMITED: KindTraits(_INFO, "Only the site's own GPU limits hold work back", True),
     _K.OVER_ENVELOPE: KindTraits(_INFO, "The node draws more than its power envelope"),
     _K.AGENT_STOPPED: KindTraits(_INFO, "The agent was stopped cleanly"),

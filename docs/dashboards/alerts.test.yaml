@@ -42,6 +42,25 @@ tests:
           - {value: 1, labels: 'ALERTS{alertstate="firing",alertname="EsnodeRackOverBudget",severity="critical",cluster_id="a",currency="row:a"}'}
           - {value: 1, labels: 'ALERTS{alertstate="firing",alertname="EsnodeRackMeterFailed",severity="warning",cluster_id="a",currency="site:main"}'}
 
+  - name: shadow mode and site limits are notices, and a partly enforcing rack is not
+    interval: 1m
+    input_series:
+      - {series: 'esnode_cluster_info{instance="n1",cluster_id="a"}', values: 1x35}
+      - {series: 'esnode_rack_power_grade{instance="n1",currency="rack:r01",grade="C"}', values: 1x35}
+      - {series: 'esnode_rack_power_shadow{instance="n1",currency="rack:r01"}', values: 1x35}
+      - {series: 'esnode_rack_power_grade{instance="n1",currency="rack:r02",grade="C"}', values: 1x35}
+      - {series: 'esnode_rack_power_shadow{instance="n1",currency="rack:r02"}', values: 0x35}
+      - {series: 'esnode_rack_power_stranded_watts{instance="n1",currency="rack:r02"}', values: 600x35}
+      - {series: 'esnode_rack_power_slots{instance="n1",currency="rack:r02",state="observing"}', values: 2x35}
+      - {series: 'esnode_node_condition{kind="site_limited"}', values: 1x35}
+    promql_expr_test:
+      - expr: ALERTS{alertstate="firing"}
+        eval_time: 31m
+        exp_samples:
+          - {value: 1, labels: 'ALERTS{alertstate="firing",alertname="EsnodeShadowMode",severity="info",cluster_id="a",currency="rack:r01"}'}
+          - {value: 1, labels: 'ALERTS{alertstate="firing",alertname="EsnodeRackUnprotected",severity="critical",cluster_id="a",currency="rack:r02"}'}
+          - {value: 1, labels: 'ALERTS{alertstate="firing",alertname="EsnodeSiteLimitsHoldBackWork",severity="info",kind="site_limited"}'}
+
   - name: a rack that can hold only its peak
     interval: 1m
     input_series:

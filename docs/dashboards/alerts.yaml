@@ -60,13 +60,33 @@ groups:
       - alert: EsnodeRackUnprotected
         expr: |
           max by (cluster_id, currency) (
-            esnode_rack_power_grade{grade="C"} * on (job, instance) group_left (cluster_id) esnode_cluster_info
+            (esnode_rack_power_grade{grade="C"} unless ignoring (grade) esnode_rack_power_shadow == 1)
+            * on (job, instance) group_left (cluster_id) esnode_cluster_info
           ) == 1
         for: 5m
         labels: {severity: critical}
         annotations:
           summary: "The budget of {{ $labels.currency }} is not enforced."
-          runbook: Run `esnode power status` in the rack. Repair the node that it names, or add it with `esnode power join`.
+          runbook: Run `esnode power status` in the rack. Repair the node that it names, end its shadow mode, or add it with `esnode power join`.
+
+      - alert: EsnodeShadowMode
+        expr: |
+          min by (cluster_id, currency) (
+            esnode_rack_power_shadow * on (job, instance) group_left (cluster_id) esnode_cluster_info
+          ) == 1
+        for: 5m
+        labels: {severity: info}
+        annotations:
+          summary: "{{ $labels.currency }} is in shadow mode, so nothing is enforced."
+          runbook: Keep the site's own protection. Run `esnode power status` for the predicted caps, and `esnode report` for the gain.
+
+      - alert: EsnodeSiteLimitsHoldBackWork
+        expr: esnode_node_condition{kind="site_limited"} == 1
+        for: 15m
+        labels: {severity: info}
+        annotations:
+          summary: "Only the site's own GPU limits slow the work on {{ $labels.instance }}."
+          runbook: Set power_raise_limits = true on the node, and restart its agent.
 
       - alert: EsnodeDomainHoldsBackRacks
         # Expected in a busy, oversubscribed site. It says which budget is worth raising.
@@ -84,7 +104,8 @@ groups:
         # An isolated node counts all others as stranded, so take the smallest figure.
         expr: |
           min by (cluster_id, currency) (
-            esnode_rack_power_stranded_watts * on (job, instance) group_left (cluster_id) esnode_cluster_info
+            (esnode_rack_power_stranded_watts unless ignoring (state) esnode_rack_power_slots{state="observing"})
+            * on (job, instance) group_left (cluster_id) esnode_cluster_info
           ) > 0
         for: 30m
         labels: {severity: warning}

@@ -6,7 +6,7 @@ from cluster.base.structs import dataclass
 from cluster.rack.conditions import Condition, ConditionKind
 from esnode.control._hardware_conditions import hardware_conditions
 from esnode.control.cooling.policy import ThermalDecision
-from esnode.control.guardrails.rules import GAP_SECONDS, Guardrails
+from esnode.control.guardrails.rules import EVERYTHING, GAP_SECONDS, Guardrails
 from esnode.control.guardrails.types import Mode
 from esnode.federation.condition_flags import OBSERVE, RATE_LIMITED, condition_of_flag
 from esnode.readings.snapshot import Snapshot
@@ -105,3 +105,6 @@ def controller_conditions(
         cause = RATE_LIMITED if rules.configured_mode(name) is Mode.ENFORCE else OBSERVE
         flags.append(f"{cause}:{name}")
     yield from map(condition_of_flag, flags)
+    if paused := sorted(rules.memory.pauses):
+        which = "" if EVERYTHING in paused else f": {', '.join(paused)}"
+        yield Condition.of(ConditionKind.CONTROL_PAUSED, f"Automatic actions are paused{which}")

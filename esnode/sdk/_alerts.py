@@ -53,6 +53,7 @@ _NEXT_STEPS = {
     "`esnode power join`. A node in shadow mode needs no repair.",
     "rack-shadow-mode": "`esnode report` predicts the gain. To enforce, set power_control = "
     '"enforce" for rack {rack} in esnode_config (Ansible) or config.extra (Helm), and deploy.',
+    "control-paused": "Run `esnode control resume` on {node}.",
     "site-limited": "Set power_raise_limits = true on {node}, and restart its agent. Stop any job "
     "that keeps setting the limits.",
     "rack-dark": "Check the rack's power feed and its switch.",

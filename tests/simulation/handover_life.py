@@ -75,7 +75,9 @@ def floors(row):
 
 def way_back(row):
     row.sign("n1", "power budget set r01 1.4kW")
+    row.run("n4", "control pause")
     row.wait(15)
+    assert "n4: Automatic actions are paused" in row.run("n1", "cluster status").output
     assert ("site-limited", "info") not in row.alerts("n1")
     assert "stay in force on n2." in row.sign("n1", "power budget set r01 1.5kW").output
     row.sign("n1", "power budget remove r01")

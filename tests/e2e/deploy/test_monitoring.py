@@ -84,6 +84,9 @@ def test_one_url_finds_the_rack_and_every_dashboard_query_returns_data(tmp_path)
         queries = [Template(query).substitute(VARIABLES) for query in dashboard_queries()]
         assert len(queries) > 50
         for query in queries:
+            if re.search(r"_predicted_|esnode_work_|rack_power_(peak|limit)_watts\{", query):
+                assert not server.query(query)  # test_dashboard_states.py has their states
+                continue
             wait_until(lambda query=query: server.query(query), seconds=30, why=query)
         wait_until(lambda: not alerts(), seconds=30, why="a healthy rack raises no alert")
 
@@ -140,3 +143,12 @@ def test_the_dashboards_match_their_generator():
     rendered = runpy.run_path(str(DASHBOARDS / "generate.py"))["render"]()
 
     assert rendered == {path.name: path.read_text() for path in DASHBOARDS.glob("*.json")}
+
+
+def test_the_command_prints_the_shipped_files(tmp_path):
+    options = "--alert-rules", *(f"--dashboard={name}" for name in ("node", "rack", "fleet"))
+    files = DASHBOARDS / "alerts.yaml", *DASHBOARDS.glob("*.json")
+
+    printed = {run_esnode(tmp_path, "metrics", option).stdout for option in options}
+
+    assert printed == {path.read_text() for path in files}
