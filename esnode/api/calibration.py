@@ -91,7 +91,7 @@ def add_calibration_controls(app: App, calibrator: Calibrator) -> None:
         news = convert(parse_object(await request.body(), BadRequest), _LoadNews, BadRequest)
         run = calibrator.renew(required_string(body, "run"), cancels=cancels)
         if run.self_test:
-            run.self_test.hear_load(news.load_mode, news.step_seconds)
+            run.self_test.record_load(news.load_mode, news.step_seconds)
         return describe(run, has_readings=body.get("readings") is True)
 
 

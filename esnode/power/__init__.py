@@ -13,8 +13,9 @@ These run the four steps:
 - `controller` follows the node through boots, clusters and budgets, with the help of `lifecycle`.
 - `governor` runs the protocol core under a budget. `rack` has its ledgers and the peers' reports.
 - `_mode` decides why the gate is closed; jobs and schedulers wait on `gate`.
+- `_handover` keeps the site's own limits until every node enforces.
 - `limit_manager` applies the limits that thermal control, policies and jobs claim.
-- `view`, `stats`, `readiness` and `_gossip_state` read the running node for status, metrics,
+- `view`, `stats`, `readiness`, `_held_back` and `_gossip_state` read the node for status, metrics,
   probes and peers.
 
 The operator's planning is beside them: `admin` (budgets and slots), `site` (the site file),

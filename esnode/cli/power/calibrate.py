@@ -141,7 +141,7 @@ def calibrate(
     order = options | ({"self_test": True} if self_test else {})
     run = request_document(agent, f"{PATH}/start", schema=RUN_SCHEMA, order=order)
     run, error = _supervise(agent, run, command, options["hold_seconds"])
-    checks, curve = _judge(run, report) if self_test else ([], ())
+    checks, curve = _evaluate(run, report) if self_test else ([], ())
     if checks and not as_json:
         echo("\n".join(_check_lines(checks)) + "\n")
     if error:
@@ -195,17 +195,17 @@ def _store(file: Path, settings: Settings) -> None:
     note(fitted(f"\nStored {', '.join(settings)} in {file}; restart the agent."))
 
 
-def _judge(run: dict[str, Any], report: Path | None) -> tuple[list["Check"], "Points"]:
+def _evaluate(run: dict[str, Any], report: Path | None) -> tuple[list["Check"], "Points"]:
     """Return the self-test's checks and speed curve, and write its report."""
     import msgspec
 
-    from esnode.control.calibration._checks import judge, measured_curve
+    from esnode.control.calibration._checks import evaluate, measured_curve
     from esnode.control.calibration._readings import Readings
     from esnode.control.calibration.analysis import Result
 
     readings = msgspec.convert(run["readings"], Readings)
     result = msgspec.convert(run["result"], Result) if run["result"] else None
-    checks = judge(readings, result)
+    checks = evaluate(readings, result)
     if report:
         if calibration := msgspec.to_builtins(result):
             for index, gpu in enumerate(calibration["gpus"]):

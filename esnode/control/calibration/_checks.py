@@ -247,7 +247,7 @@ CHECKS: dict[str, tuple[Callable[[Readings, Result | None], Finding], str, str]]
 }
 
 
-def judge(readings: Readings, result: Result | None) -> list[Check]:
+def evaluate(readings: Readings, result: Result | None) -> list[Check]:
     """Return every check. `result` is None if the test stopped early."""
     checks = []
     for name, (measure, assumption, remedy) in CHECKS.items():

@@ -58,7 +58,7 @@ class SelfTest(Experiment):
         self._top: dict[str, int] = {}
         self._unanswered_since: float | None = None
 
-    def hear_load(self, mode: str, step_seconds: Sequence[float]) -> None:
+    def record_load(self, mode: str, step_seconds: Sequence[float]) -> None:
         """Record the mode that the load last confirmed, if any, and its new step times."""
         self._load_mode = mode
         self._has_steps |= bool(step_seconds)

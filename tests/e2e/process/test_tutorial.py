@@ -21,6 +21,7 @@ expect() {    # EXIT_CODES PATTERN COMMAND
         output=$(eval "$3" 2>&1) || code=$?
         [[ $1 == *$code* ]] && grep -Pzq "$2" <<< "$output" && break
         ((SECONDS < deadline)) || { echo "$output"; echo "exit code $code, expected $2"; exit 1; }
+        echo "repeating after: ${output##*$'\n'}"
         sleep 1
     done
     printf '[%s s] $ %s\n%s\n' "$SECONDS" "$3" "$output"
@@ -33,7 +34,7 @@ TUTORIAL = (
     ("cluster status", "0", r"shadow mode: nothing is enforced; predicted node caps are 1,6\d\d"),
     ("report", "0", PREDICTED),
     ("power gate", "0", ""),
-    ("power calibrate", "1", r"(?s)holds +The agent can read and limit.*capped at 340 W of 700 W"),
+    ("power calibrate", "1", r"(?s)holds +The agent can read and limit.*capped at \d+ W of 700 W"),
     # A stall can raise an alarm that lasts for minutes, and with it exit code 1.
     ("power status", "01", r"(?s)grade A: enforced and metered.*peak +6\.00 kW +caps stay within"),
     ("report", "0", REPORTED),

@@ -1,7 +1,6 @@
 import json
 from pathlib import Path
 
-import click
 import pytest
 from click.testing import CliRunner, Result
 
@@ -281,10 +280,11 @@ def test_help_teaches_with_an_example(command: str | None) -> None:
     assert f"  esnode simulated {command or 'show'}" in result.output
 
 
-def test_there_is_no_command_for_power_limits() -> None:
-    commands = ["fault", "heat", "history", "load", "mig", "reboot", "replay", "show"]
-    assert sorted(simulated.commands) == commands
-    assert isinstance(simulated, click.Group)
+def test_static_limit_is_set_on_all_gpus_or_on_none(path: Path) -> None:
+    assert run(path, "limit", "all", "300").exit_code == 0
+    assert run(path, "limit", "all", "600").exit_code == 2  # too high for the L40S
+
+    assert {gpu.limit_requested_watts for gpu in gpus(path)} == {300}
 
 
 def test_a_narrow_screen_leaves_columns_out_instead_of_breaking_lines(path: Path) -> None:

@@ -18,7 +18,7 @@ from esnode.cli.power._calibrated_settings import settings_of, snippets
 from esnode.cli.power._self_test_load import parse_step
 from esnode.config._speed_curve import curve_points
 from esnode.config.edit import set_keys
-from esnode.control.calibration._checks import CHECKS, judge, measured_curve
+from esnode.control.calibration._checks import CHECKS, evaluate, measured_curve
 from esnode.control.calibration._self_test import SelfTest
 from esnode.control.calibration.analysis import analyze
 from esnode.inputs.errors import BadValue
@@ -80,9 +80,9 @@ class Node(Machine):
             cost += self.write_cost * (now - written_at < 0.4)
             cost += self.chance.uniform(0, self.step_noise)
             if self.prints_steps:
-                self.test.hear_load(mode, [(1 + cost) / interpolate(self.curve, limit / 700)])
+                self.test.record_load(mode, [(1 + cost) / interpolate(self.curve, limit / 700)])
             elif mode in ("exit", "disk"):
-                self.test.hear_load(mode, [])
+                self.test.record_load(mode, [])
 
     def check(self):
         self.test = test = SelfTest(
@@ -103,7 +103,7 @@ class Node(Machine):
             return result
 
         self.result = trio.run(run, clock=MockClock(autojump_threshold=0))
-        checks = judge(test.readings, self.result)
+        checks = evaluate(test.readings, self.result)
         assert all(bool(one["remedy"]) == (one["result"] == "fails") for one in checks)
         return {one["check"]: one["result"] for one in checks if one["result"] != "holds"}
 
