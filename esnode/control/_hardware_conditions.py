@@ -6,7 +6,8 @@ from collections.abc import Iterator
 from cluster.rack.conditions import Condition, ConditionKind
 from esnode.readings.snapshot import Snapshot
 
-_MISMATCH = "driver mismatch"
+_MISMATCH = "LIB_RM_VERSION_MISMATCH"
+"""NVML's name for the error, which the driver's reasons quote."""
 _VERSIONS = re.compile(r"library [\w.]+, module [\w.]+")
 
 

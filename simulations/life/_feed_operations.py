@@ -1,5 +1,6 @@
 """Fallbacks, and feeds that fail and return."""
 
+from contextlib import suppress
 from math import inf
 
 from simulations.life._feeds import NAMES, wire
@@ -17,14 +18,13 @@ _NOTICE_SECONDS = {"lost": 0.0, "silent": 4.0}
 def fallback(life: Cluster, node: str, ratio: float, peak_ratio: float) -> None:
     """Meter the feeds of a node's rack, and set a budget with a fallback."""
     server = life.running(node)
-    if not life.is_current(server):
-        raise Skip
     rack, watts = server.rack, rack_watts(life, server.rack, 0.7)
     wire(life, rack)
     wait(life, 3)
     options = f"--fallback {rack_watts(life, rack, ratio)}W --feeds {','.join(NAMES)}"
     options += f" --peak {round(watts * peak_ratio)}W" if peak_ratio else ""
-    life.sign(server, f"power budget set {rack} {watts}W {options} --yes --wait 0s")
+    with suppress(Skip):  # the meters stay
+        life.sign(server, f"power budget set {rack} {watts}W {options} --yes --wait 0s")
 
 
 @operation("feeds", 0.5, node=NODES)

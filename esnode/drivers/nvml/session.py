@@ -207,7 +207,8 @@ class Session:
             return ()
         if (self._library_version or "").endswith(installed):
             return ()  # this session uses that library
-        reason = f"driver mismatch: library {installed}, module {module}; reboot the node"
+        error = describe("nvmlInit_v2", pynvml.NVML_ERROR_LIB_RM_VERSION_MISMATCH)
+        reason = f"new processes get {error}: library {installed}, module {module}; reboot the node"
         return (Absence(what="installed library", reason=reason),)
 
     def read(self, gpu: GpuIdentity, read_name: ReadName, reuse_seconds: float = 0.0) -> GpuReading:
