@@ -25,7 +25,6 @@ from tests.support.builders.cluster_known import STATE, member, node_id
 from tests.support.builders.identities import NOW
 from tests.support.builders.power_documents import Log
 
-pytestmark = pytest.mark.usefixtures("autojump_clock")
 NUMBERS = range(100, 200)
 NODE = ObservedNode(status="alive", state=STATE, age_seconds=0.5)
 LOG = Log()
@@ -64,7 +63,7 @@ def large_host(*others):
     return host
 
 
-async def test_slow_full_read_asks_every_rack_and_finds_nothing_stale():
+async def test_slow_full_read_asks_every_rack_and_finds_nothing_stale(autojump_clock):
     host = large_host()
     host.answer_seconds = 1.4
 
@@ -126,7 +125,7 @@ async def test_row_is_graded_by_summaries_only_if_each_rack_confirms_it(monkeypa
         ({"state": replace(STATE, omitted_condition_count=1)}, False),
     ],
 )
-async def test_rack_is_quiet_only_with_routine_conditions(change, is_quiet):
+def test_rack_is_quiet_only_with_routine_conditions(change, is_quiet):
     assert all_clear_of([NODE, replace(NODE, **change)], ()).is_quiet == is_quiet
 
 
@@ -142,7 +141,7 @@ async def test_rack_without_a_summary_is_graded_by_its_nodes(monkeypatch):
     assert [one["code"] for one in document["warnings"]] == ["rack-unprotected"]
 
 
-async def test_service_discovery_asks_each_rack_once():
+async def test_service_discovery_asks_each_rack_once(autojump_clock):
     view = ClusterView((host := large_host()).peering)
     first = await view.scrape_targets()
     await trio.sleep(60)
@@ -150,7 +149,7 @@ async def test_service_discovery_asks_each_rack_once():
     assert (await view.scrape_targets(), len(first), len(host.asked)) == (first, 101, 100)
 
 
-async def test_concurrent_requests_share_one_build_and_later_ones_do_not():
+async def test_concurrent_requests_share_one_build_and_later_ones_do_not(autojump_clock):
     shared, builds, bodies = SharedDocument(large_host().peering), [], []
 
     async def build():
