@@ -28,6 +28,8 @@ from esnode.display.text import number
 from esnode.power.report._observed import is_only_observed
 from esnode.readings.schemas.power import DomainStatus, SlotStatus
 
+_ROW_LEVELS = STATE_WORDS | {"observing": "info"}
+"""A rack that only partly observes has a mark on its own row."""
 EXPANDED_NODES_MAX = 4
 """In a rack of up to this size, the nodes' GPUs are shown from the start."""
 CHANGE_SECONDS = 10
@@ -114,7 +116,7 @@ def _table(rows: list[Document], notes: list[str]) -> Table:
         rows,
         caption=f"▲▼ cap change in the last {CHANGE_SECONDS} s",
         notes=few(list(dict.fromkeys(notes)), "info"),
-        level=lambda row: STATE_WORDS.get(row["state"]) or theme.level_of(row["state"]),
+        level=lambda row: _ROW_LEVELS.get(row["state"]) or theme.level_of(row["state"]),
         graphics={"■ DRAW □ CAP": draw},
         needs_graphics=True,
         keys=[RowKey("enter", "Expand", enter), RowKey("o", "Open node", lambda r: r.get("route"))],
@@ -147,7 +149,7 @@ def _allowed_watts(budget: DomainStatus) -> int:
 
 def _rack(rack: Row, *, is_open: bool, is_over: bool) -> Document:
     state = "not enforcing" if rack["power"].get("grade") == "C" else rack["state"]
-    state = "observing" if rack["power"].get("is_shadow") else state
+    state = "observing" if rack["power"].get("is_shadow") and rack["state"] == "ok" else state
     budget = watts_of(rack, "budget")
     return {
         "id": rack["id"],
@@ -258,6 +260,7 @@ def _summary(view: View, rack: str) -> Facts:
     is_observed = is_only_observed(budget)
     word = "warning" if budget.get("is_shadow") else GRADE_WORDS.get(budget["grade"])
     text = f"{budget['budget_watts']:,} W, {budget['grade_reason']}"
+    budget = _with_predictions(view, budget) if is_observed else budget
     is_predicted = any(slot.get("predicted_cap_watts") for slot in budget["slots"])
     bar = "Caps" if not is_observed else "Predicted" if is_predicted else "Floors"
     facts: list[Fact] = [
@@ -276,6 +279,16 @@ def _summary(view: View, rack: str) -> Facts:
     ]
     caption = f"caps {number(budget['caps_watts'], ' W')}, margin {budget['margin_ratio']:.0%}"
     return Facts(title, facts, caption=caption)
+
+
+def _with_predictions(view: View, budget: DomainStatus) -> DomainStatus:
+    """Return the budget as one of its nodes describes it, because only they predict its caps."""
+    members = {slot["node_id"] for slot in budget["slots"] if slot.get("is_observing")}
+    nodes = (node for node in view.require_cluster()["nodes"] if node["id"] in members)
+    source = min(("" if node["is_asked"] else node["id"] for node in nodes), default="")
+    power = view.power(POWER._replace(node=source))
+    domains = power["currencies"] if power else []
+    return next((one for one in domains if one["currency"] == budget["currency"]), budget)
 
 
 def _draw_gauge(view: View, rack: str, budget: DomainStatus) -> Graphic:

@@ -1,6 +1,8 @@
 """A rack goes from static caps to a freeze and back, watched by a real Prometheus."""
 
 import json
+import re
+import time
 from contextlib import ExitStack
 from string import Template
 
@@ -31,6 +33,7 @@ def read_panels(server):
 def test_dashboards_and_alerts_show_each_state(tmp_path):
     def expect(alerts, panels):
         def matches():
+            time.sleep(1)  # one scrape
             values = read_panels(server)
             active = {name for name, rule in RULES.items() if server.query(rule["expr"])}
             shown = {title: values.get(title) for title in panels}
@@ -54,7 +57,7 @@ def test_dashboards_and_alerts_show_each_state(tmp_path):
         for name in rack.names:
             rack.run("simulated", "limit", "all", "400", on=name)
         rack.load(BUSY, 1)
-        rack.run("power", "budget", "set", "r01", "3200W", "--peak=3800W", "--yes")
+        rack.run("power", "budget", "set", "r01", "3200W", "--yes")
         with discovering_prometheus(tmp_path, rack.agents[BUSY].address) as server:
             expect({"EsnodeShadowMode"}, {"Nodes in shadow mode": 2, fault: 0, gain: 0.2})
             assert read_panels(server)["Predicted caps"] > 2000
@@ -63,14 +66,15 @@ def test_dashboards_and_alerts_show_each_state(tmp_path):
             )
             with in_terminal(tmp_path, command) as console:
                 console.sees("shadow mode", "Predicted")
-                print(console.text)
-                assert "✗" not in console.text
+                assert not re.search(r"[✗!] +▾", console.text)
             restart(IDLE)
             expect({"EsnodeRackUnprotected"}, {"Nodes in shadow mode": 1, fault: 1})
-        with discovering_prometheus(tmp_path, rack.agents[IDLE].address) as server:
+        (folder := tmp_path / "second").mkdir()  # a restart changes the port of the first URL
+        with discovering_prometheus(folder, rack.agents[IDLE].address) as server:
             restart(BUSY)
             expect({"EsnodeSiteLimitsHoldBackWork"}, {"Nodes held by site limits": 1, gain: 0})
             restart(BUSY, ESNODE_POWER_RAISE_LIMITS="true")
+            rack.run("power", "budget", "set", "r01", "3200W", "--peak=3800W", "--yes")
             expect(set(), {"Peak": 3800, "Slowdown": 0, gain: 0.22, "Predicted caps": None})
             rack.run("power", "limit", "add", "r01", "--reduce=5%", "--for=1h", "--yes")
             expect(set(), {"Temporary limit": 3040})

@@ -36,7 +36,7 @@ TUTORIAL = (
     ("power gate", "0", ""),
     ("power calibrate", "1", r"(?s)holds +The agent can read and limit.*capped at \d+ W of 700 W"),
     # A stall can raise an alarm that lasts for minutes, and with it exit code 1.
-    ("power status", "01", r"(?s)grade A: enforced and metered.*peak +6\.00 kW +caps stay within"),
+    ("power status", "01", r"grade A: enforced and metered"),
     ("report", "0", REPORTED),
     ("why", "0", r"(?s)make train [2-5]\d% slower now.*temporary limit \w+ \(grid event\) until"),
     # A stalled agent leaves a gap in the limit's record for good.
@@ -81,6 +81,7 @@ def test_tutorial_and_migration_example_give_the_documented_results(tmp_path, ca
     predicted, reported = (int(re.search(one, output)[1]) for one in (PREDICTED, REPORTED))
     assert abs(predicted - reported) <= 4
     assert "The site's own GPU limits stay in force on n1, n2 and n3" in output
+    assert "is 5,000 W with a peak of 6,000 W" in output
     assert "Stored power_settle" in output
     assert "4,400 W for rack r01" in output
     assert re.search(r"\(counter\) migrated to n\d", output)
