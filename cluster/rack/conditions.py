@@ -128,7 +128,7 @@ KIND_TRAITS: dict[str, KindTraits] = {
     _K.POWER_LIMIT: KindTraits(_INFO, "The rack is under a temporary power limit"),
     _K.JOB_LIMIT_NOT_APPLIED: KindTraits(_INFO, "A job's own limit is not applied", has_flag=False),
     _K.POWER_SHORTAGE: KindTraits(_INFO, "Power demand exceeds the node's cap", has_flag=False),
-    _K.CONTROL_PAUSED: KindTraits(_INFO, "Automatic actions are paused", True, has_flag=False),
+    _K.CONTROL_PAUSED: KindTraits(_INFO, "Automatic actions are paused", True),
     _K.SITE_LIMITED: KindTraits(_INFO, "Only the site's own GPU limits hold work back", True),
     _K.OVER_ENVELOPE: KindTraits(_INFO, "The node draws more than its power envelope"),
     _K.AGENT_STOPPED: KindTraits(_INFO, "The agent was stopped cleanly"),

@@ -234,8 +234,6 @@ def _explain_reserve(reserve: Mapping[str, Any], limit_watts: int | None) -> str
         text += f"; a burst would draw up to {watts_text(reserve['burst_watts'])}"
     if limit_watts is not None and limit_watts < _RESERVE_MET_RATIO * reserve["watts"]:
         text += ". The limit is lower: a reserve gets no more than a busy GPU would"
-    elif limit_watts is not None and _RESERVE_MET_RATIO * limit_watts > reserve["watts"]:
-        text += f". The limit in force is {watts_text(limit_watts)}, which other GPUs cannot use"
     return text
 
 
