@@ -76,7 +76,9 @@ def test_dashboards_and_alerts_show_each_state(tmp_path):
             restart(BUSY, ESNODE_POWER_RAISE_LIMITS="true")
             rack.run("power", "budget", "set", "r01", "3200W", "--peak=3800W", "--yes")
             expect(set(), {"Peak": 3800, "Slowdown": 0, gain: 0.22, "Predicted caps": None})
-            rack.run("power", "limit", "add", "r01", "--reduce=5%", "--for=1h", "--yes")
+            rack.run(
+                "power", "limit", "add", "r01", "--reduce=5%", "--for=1h", "--reason=test", "--yes"
+            )
             expect(set(), {"Temporary limit": 3040})
             rack.run("cluster", "freeze")
             expect(set(), {"Nodes frozen": 2, "Nodes held by site limits": 0, gain: 0})
