@@ -81,7 +81,7 @@ def main():
             f"power site plan {site.site_file(RACK_WATTS - 500)}",
             f"power limit add dc1-r[0000-{min(62, len(site.racks) - 1):04}] --reduce 5% --for 1h "
             "--reason racks --yes",
-            f"power limit add {top} --reduce 10% --for 1h --reason grid --yes",
+            f"power limit add {top} --reduce 10% --for 1h --reason grid --yes --wait 3m",
             "cluster freeze --reason test --yes",
         ):
             if re.search(options.only, command):

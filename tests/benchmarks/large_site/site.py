@@ -14,6 +14,7 @@ import socket
 import subprocess
 import sys
 import tempfile
+import threading
 import time
 import urllib.request
 from pathlib import Path
@@ -25,6 +26,7 @@ import trio
 from cluster.identity import credentials, enrolment, operator_records
 from cluster.identity.admission import sign_admissions
 from cluster.identity.batch_admission import record_admission
+from cluster.membership.records import decode_membership_records
 from cluster.node.factory import chain_of
 from cluster.node.state_store import ClusterStateStore
 from cluster.rack.declarations import Declaration, encode_declaration
@@ -151,7 +153,26 @@ class Site(contextlib.AbstractContextManager):
         assert joined.exit == 0, joined.text
         self.env["STALLS"] = str(self.root / "joined-stalls")
         self._start_agent()
+        threading.Thread(target=self._relay_records, daemon=True).start()
         return round(monotonic_seconds() - began)
+
+    def _relay_records(self):
+        """Pass the joined agent's new records to the first, because stand-ins gossip none."""
+        store = ClusterStateStore(self.root / "joined")
+        logs = {"operator.log": store._operators, "limits.log": store._limits}
+        known, sizes = {one.hash for one in self.log}, {}
+        while self.root.exists():
+            for name, log in logs.items():
+                path = self.root / "joined" / name
+                if path.exists() and sizes.get(name) != (size := path.stat().st_size):
+                    new = [
+                        one
+                        for one in decode_membership_records(log.peek())
+                        if one.hash not in known
+                    ]
+                    self._post(new)
+                    known, sizes[name] = known | {one.hash for one in new}, size
+            time.sleep(0.5)
 
     def _enrol(self):
         now = {"now_unix_seconds": int(unix_seconds())}
@@ -259,11 +280,11 @@ class Site(contextlib.AbstractContextManager):
             self.sign(operator_records.OpaqueCommand(kind=kind, body=body))
         self.store.persist_records(self.log[stored:-2])
 
-    def _post_own_budgets(self):
+    def _post(self, records):
         with httpx.Client(
             transport=httpx.HTTPTransport(uds=str(self.state / "agent.sock")), timeout=300
         ) as client:
-            for signed in self.log[-2:]:
+            for signed in records:
                 body = {
                     key: base64.b64encode(getattr(signed, key)).decode()
                     for key in ("payload", "signature")
@@ -271,6 +292,9 @@ class Site(contextlib.AbstractContextManager):
                 client.post(
                     "http://localhost/v1/control/cluster/records", json=body
                 ).raise_for_status()
+
+    def _post_own_budgets(self):
+        self._post(self.log[-2:])
         self.wait(
             lambda: (
                 [one["grade"] for one in json.loads(self.get("/v1/power"))["currencies"]]
