@@ -38,7 +38,7 @@ def test_dashboards_and_alerts_show_each_state(tmp_path):
             active = {name for name, rule in RULES.items() if server.query(rule["expr"])}
             shown = {title: values.get(title) for title in panels}
             print(active, shown)
-            return active == alerts and shown == pytest.approx(panels, rel=0.01, abs=0.06)
+            return active == alerts and shown == pytest.approx(panels, abs=0.06)
 
         wait_until(matches, seconds=120, why=f"{alerts} and {panels}")
 
@@ -80,7 +80,7 @@ def test_dashboards_and_alerts_show_each_state(tmp_path):
                 "power", "limit", "add", "r01", "--reduce=5%", "--for=1h", "--reason=test", "--yes"
             )
             expect(set(), {"Temporary limit": 3040})
-            rack.run("cluster", "freeze")
+            rack.run("cluster", "freeze", "--reason=test")
             expect(set(), {"Nodes frozen": 2, "Nodes held by site limits": 0, gain: 0})
         rack.run("power", "budget", "remove", "r01", "--yes")
         wait_until(lambda: limits() == {400}, seconds=60, why="the site's limits")
