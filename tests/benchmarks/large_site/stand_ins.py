@@ -53,6 +53,7 @@ class StandIns:
         self.template, self.digest, self.stamp, self.seen = None, 0, 1 << STAMP_BITS, None
         self.demand, self.domains, self.freezes = PowerDemand(demand_watts=0), {}, ()
         self.agents, self.down, self.down_count = {self.agent}, {}, 0
+        self.agent_reports = {}
         self.queue, self.terms, self.verdicts = BroadcastQueue(), {}, {}
 
     def sign_statement(self, one, kind, body):
@@ -184,6 +185,15 @@ class StandIns:
                 self.send(accused, [accused.alive], source)
         elif isinstance(message, messages.Statement) and message.kind is KIND.STATE:
             state = rack_wire.decode_node_state(statements.read_state(message.body))
+            if source == self.agent and state.power_rows:
+                own = NodeReport(
+                    node_id=self.own.identity.node_id,
+                    status="alive",
+                    state=statements.read_state(message.body),
+                    state_age_seconds=0.5,
+                )
+                if state.power_rows[0][1].node_id == own.node_id:
+                    self.agent_reports = {self.own.identity.rack: [encode_report(own)]}
             if state.power_lowest_watts and state.power_draw_watts and not self.template:
                 self.template = state
             if state.power_rows:
@@ -224,7 +234,11 @@ class StandIns:
                 NodeReport(node_id=m.id, status="failed", state=m.last_state, state_age_seconds=60)
                 for m in self.down.get(one.rack, ())
             )
-            return [*map(self.report, live), *map(encode_report, down)]
+            return [
+                *map(self.report, live),
+                *map(encode_report, down),
+                *self.agent_reports.get(one.rack, ()),
+            ]
         if kind == "view":
             own = NodeReport(node_id=one.id, status="alive", view_digest=self.digest)
             return [encode_report(own), *(part for node, part in self.view if node != one.id)]
