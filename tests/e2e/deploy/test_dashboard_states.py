@@ -81,6 +81,6 @@ def test_dashboards_and_alerts_show_each_state(tmp_path):
             )
             expect(set(), {"Temporary limit": 3040})
             rack.run("cluster", "freeze", "--reason=test")
-            expect(set(), {"Nodes frozen": 2, "Nodes held by site limits": 0, gain: 0})
+            expect({"EsnodeFrozen"}, {"Nodes frozen": 2, "Nodes held by site limits": 0, gain: 0})
         rack.run("power", "budget", "remove", "r01", "--yes")
         wait_until(lambda: limits() == {400}, seconds=60, why="the site's limits")
