@@ -82,5 +82,8 @@ def test_dashboards_and_alerts_show_each_state(tmp_path):
             expect(set(), {"Temporary limit": 3040})
             rack.run("cluster", "freeze", "--reason=test")
             expect({"EsnodeFrozen"}, {"Nodes frozen": 2, "Nodes held by site limits": 0, gain: 0})
+        rack.run("cluster", "unfreeze")
+        restart(BUSY)
+        wait_until(lambda: max(limits()) <= 400, seconds=60, why="no limit above the site's")
         rack.run("power", "budget", "remove", "r01", "--yes")
         wait_until(lambda: limits() == {400}, seconds=60, why="the site's limits")
