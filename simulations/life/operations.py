@@ -519,12 +519,19 @@ def destroy(life: Cluster, node: str, extent: str) -> None:
     others = [server for server in life.servers.values() if server not in lost]
     if life.destroyed or not others or not all(map(life.is_current, others)):
         raise Skip
+    if not _limit_ids(lost) <= _limit_ids(others):  # signed without a wait, and not yet spread
+        raise Skip
     claims.note_jobs_at_risk(life, lost)
     life.disturb()
     for server in lost:
         server.power_off()
         life.destroyed[server.name] = life.servers.pop(server.name)
         life.unrecovered.append(server.name)
+
+
+def _limit_ids(servers: list[Server]) -> set[str]:
+    members = (server.member for server in servers if server.member)
+    return {one.id for member in members for one in member.peer.roster.limit_log.limits}
 
 
 @operation("losses", 1, via=NODES)

@@ -410,3 +410,15 @@ def test_bad_option_is_a_usage_error(words, message, capsys):
 
     assert stopped.value.code == 2
     assert message in capsys.readouterr().err
+
+
+def test_mean_limit_does_not_hide_an_unmet_limit_on_the_caps():
+    steps = f"{BUDGET}; mean-limit n1 0.1 admin; wait 30; isolate n2; confirmed-limit n1 0.1"
+
+    assert report(TWO_NODES, steps)["violation"] is None
+
+
+def test_rack_gains_a_static_load_while_it_leaves_a_row():
+    steps = "apply-site n1 together 0.3 0.7 15; edit-site n1 swapped 0.6 30 nothing row:b 1"
+
+    assert report(TWO_NODES, steps)["violation"] is None

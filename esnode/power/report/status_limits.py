@@ -59,7 +59,8 @@ def limit_in_force(
 ) -> LimitInForce | None:
     """Return the lowest limit now. Without `compliance`, only the reported caps can prove it.
 
-    A limit on the mean is also met if the rack's `draw_watts` is within it.
+    A limit on the mean is also met if the rack's `draw_watts` is within it, unless that would
+    hide an unmet limit on the caps.
     """
     by_id = levels(limits, config.budget_watts, now, now)
     if not by_id:
@@ -68,6 +69,10 @@ def limit_in_force(
     is_met, cause = judge_limit(by_id[limit_id], config, domain, compliance)
     if not is_met and any(one.limit.id == limit_id and one.limit.terms.is_mean for one in limits):
         is_met, cause = judge_mean_limit(by_id[limit_id], domain, draw_watts)
+        strict = [one for one in limits if not one.limit.terms.is_mean]
+        on_caps = limit_in_force(strict, config, domain, compliance, now)
+        if on_caps and not on_caps["is_met"]:
+            return on_caps
     return {"id": limit_id, "watts": by_id[limit_id], "is_met": is_met, "cause": cause}
 
 

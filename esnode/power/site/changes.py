@@ -20,7 +20,7 @@ from cluster.rack.ledger._fallback import Fallback
 from cluster.rack.ledger.commands import Slot, fits_genesis
 from cluster.rack.ledger.domain_config import DomainConfig
 from cluster.rack.ledger.layout import Layout
-from cluster.rack.ledger.nesting import fixed_racks
+from cluster.rack.ledger.nesting import fixed_racks, nested_slot_name
 from cluster.rack.units import PowerDomainId
 from esnode.inputs.errors import first_errors
 from esnode.power.admin._fallback import check_floors
@@ -325,6 +325,10 @@ def _membership(
     if config is not None:
         present = occupied_layout(config)
         slot_names, counted = slots_by_rack(config, state.machines), fixed_racks(config)
+        for rack in sorted(slot_names.keys() - racks.keys()):
+            added = _new_static_loads(rack, site, present)
+            present = replace(present, slots=(*present.slots, *added))
+            slot_names[rack] = [*slot_names[rack], *(slot.name for slot in added)]
 
     def planned(fixed: set[str]) -> Membership:
         return plan_membership(
@@ -355,6 +359,17 @@ def _membership(
         )
         return planned(older | upgraded)
     return membership
+
+
+def _new_static_loads(rack: str, site: Site, parent: Layout) -> list[Slot]:
+    """Return the loads that a rack adds to its old domain before it leaves."""
+    declared = site.get(rack_domain_id(rack))
+    counted = {slot.name.casefold(): slot.floor_watts for slot in parent.slots}
+    return [
+        Slot(name=nested_slot_name(rack, f"+{name}"), floor_watts=more, is_static=True)
+        for name, watts in (declared.static_watts.items() if declared else ())
+        if (more := watts - counted.get(nested_slot_name(rack, name).casefold(), 0)) > 0
+    ]
 
 
 def _layout(domain: SiteDomain, state: SiteState) -> Layout:
