@@ -41,22 +41,24 @@ nav:
       - History: operating/history.md
       - Slowdowns and failure risk: operating/aiops.md
       - Usage report: operating/report.md
-  - Power:
-      - How rack power works: operating/power.md
-      - Managing a budget: operating/power-tasks.md
-      - Rows and the site file: operating/site-file.md
-      - Status and troubleshooting: operating/power-troubleshooting.md
-      - Power allocation: operating/allocation.md
-      - Model servers: operating/serving.md
+  - Planning power:
+      - Estimate the gain and the capacity: operating/capacity.md
+      - Shadow mode: operating/shadow-mode.md
+      - Calibration: operating/calibration.md
       - Continuous budget and peak: operating/peak.md
+  - Operating power:
+      - Managing a budget: operating/power-tasks.md
+      - Status and troubleshooting: operating/power-troubleshooting.md
+      - Rows and the site file: operating/site-file.md
       - Temporary limits: operating/temporary-limits.md
       - Freezing and uninstalling: operating/freeze.md
-      - Shadow mode: operating/shadow-mode.md
-      - Estimate the gain and the capacity: operating/capacity.md
-      - Calibration: operating/calibration.md
       - Power meters: operating/meters.md
       - Efficiency profiles: operating/policies.md
       - Saving energy: operating/efficiency.md
+  - How power moves:
+      - How rack power works: operating/power.md
+      - Power allocation: operating/allocation.md
+      - Model servers: operating/serving.md
   - Jobs and control:
       - Jobs: operating/jobs.md
       - Checkpoints: operating/checkpoints.md
