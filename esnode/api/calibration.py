@@ -64,6 +64,7 @@ def add_calibration_controls(app: App, calibrator: Calibrator) -> None:
                 "steps_count": STEPS,
                 "cap_watts": devices.cap_watts,
                 "highest_watts": devices.highest_watts,
+                "settle_seconds": devices.settle_seconds,
                 "reserve_watts": devices.chassis.rest_watts,
                 "are_cpus_uncounted": not devices.is_rest_configured
                 and devices.names == devices.gpu_names,

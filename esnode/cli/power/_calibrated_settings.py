@@ -9,13 +9,17 @@ from esnode.readings._speed_curves import Points
 Settings = dict[str, str | int]
 
 
-def settings_of(result: Mapping[str, Any], reserve_watts: int, curve: Points = ()) -> Settings:
-    """Return what is safe to store. A run that may understate the reserve can only raise it."""
+def settings_of(
+    result: Mapping[str, Any], reserve_watts: int, curve: Points = (), settle_seconds: float = 0.0
+) -> Settings:
+    """Return what is safe to store. A run that may understate a present value can only raise it."""
     settings: Settings = {}
     if any(gpu["verdict"] != "obeyed" for gpu in result["gpus"]):
         return settings
     settle, rest = (result["recommended"][key] for key in ("settle_seconds", "rest_watts"))
     if settle is not None:
+        if result.get("is_capped"):  # its steps were smaller than later ones will be
+            settle = max(settle, settle_seconds)
         settings["power_settle"] = f"{settle}s"
     if rest is not None and (rest > reserve_watts or not result.get("is_rest_understated")):
         settings["power_rest_watts"] = rest

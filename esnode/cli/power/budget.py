@@ -168,6 +168,8 @@ def set_(
     else:
         config, text = plan.config, budget_text(plan.watts, plan.peak_watts)
         if plan.effect is None:
+            if not as_json:
+                note("note: enforcement was not checked; see `esnode power status`")
             print_result(
                 f"the budget of {config.domain_id} is already {text}",
                 as_json=as_json,

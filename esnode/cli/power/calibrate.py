@@ -149,7 +149,12 @@ def calibrate(
     result = run["result"]
     result["warnings"] += [_CPUS_UNCOUNTED] if plan.get("are_cpus_uncounted") else []
     # The built-in load's curve says nothing about the site's jobs.
-    settings = settings_of(result, plan.get("reserve_watts", 0), curve if is_own_load else ())
+    settings = settings_of(
+        result,
+        plan.get("reserve_watts", 0),
+        curve if is_own_load else (),
+        plan.get("settle_seconds", 0.0),
+    )
     texts = snippets(settings, result["recommended"]["floor_watts"])
     if as_json:
         result |= {"checks": checks, "settings": settings, "snippets": texts}

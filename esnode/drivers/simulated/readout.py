@@ -91,6 +91,7 @@ def nameplate(identity: GpuIdentity, part_key: str) -> GpuReading:
         remapped_rows=(("corrected", 0), ("uncorrected", 0)),
         is_remap_pending=False,
         is_remap_failed=False,
+        recovery_action=0,
         pcie_link_generation=model.pcie_link_generation,
         pcie_link_generation_max=model.pcie_link_generation,
         pcie_link_width=PCIE_LINK_WIDTH,

@@ -244,7 +244,7 @@ def _notes(
             f"this removes the peak of {watts_text(config.peak_watts)}; pass --peak to keep one"
         )
     if (watts, peak_watts) == (config.budget_watts, config.peak_watts) and not settles:
-        notes.append("the budget already has this value; nothing changes")
+        notes.append("the budget already has this value")
     silent = [node for node in machines if _is_silent(node, changes)]
     if silent and (peak_watts or watts) < config.limit_watts:
         names = ", ".join(node.name for node in silent)

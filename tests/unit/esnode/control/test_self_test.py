@@ -156,6 +156,7 @@ def test_capped_run_warns_and_can_only_raise_the_reserve():
     assert "site" not in snippets(settings_of(result, 500), 700)
     assert "power_rest_watts" not in settings_of(result, 500)
     assert settings_of(result, 300)["power_rest_watts"] > 400
+    assert settings_of(result, 500, settle_seconds=9.0)["power_settle"] == "9.0s"
 
 
 def test_snippets_are_valid_and_the_measured_curve_replaces_the_assumed_one(tmp_path):
