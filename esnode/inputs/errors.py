@@ -29,9 +29,16 @@ def shortened(text: str, characters_max: int = 60) -> str:
     return text if len(text) <= characters_max else text[: characters_max - 3] + "..."
 
 
-def shortened_list(names: Sequence[str], count_max: int = 4) -> str:
-    """Join the first names with commas, and count the rest. Many names become ranges."""
-    if len(names) > count_max and "[" in (ranges := range_list(names, count_max)):
+def shortened_list(names: Sequence[str], count_max: int = 4, *, is_literal: bool = False) -> str:
+    """Join the first names with commas, and count the rest. Many names become ranges.
+
+    `is_literal` prevents that, for names that the user must copy.
+    """
+    if (
+        not is_literal
+        and len(names) > count_max
+        and "[" in (ranges := range_list(names, count_max))
+    ):
         return ranges
     more = f" and {len(names) - count_max} more" if len(names) > count_max else ""
     return ", ".join(names[:count_max]) + more

@@ -109,7 +109,7 @@ def parse_columns(text: str) -> tuple[list[str], list[tuple[str, str]]]:
 
 def missing_column(what: str, role: str, header: Sequence[str]) -> BadDocument:
     """Return the error for a column that was not found."""
-    found = shortened_list([shortened(cell, 30) for cell in header], 8)
+    found = shortened_list([shortened(cell, 30) for cell in header], 8, is_literal=True)
     return BadDocument(f"has no column {what}; pass --columns {role}=NAME with one of: {found}")
 
 
