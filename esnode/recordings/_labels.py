@@ -41,5 +41,5 @@ def describe_labels(label_sets: Iterable[Labels]) -> str:
         for name in labels.keys() - {"__name__", *GPU_LABELS, *INDEX_LABELS}:
             values[name].add(shortened(labels[name], 30))
     names = sorted(values, key=lambda name: (name not in ("rack", *metrics.NODE_LABELS), name))
-    labels = [f"{n} ({shortened_list(sorted(values[n]), 3, is_literal=True)})" for n in names]
-    return shortened_list(labels, 15, is_literal=True)
+    described = [f"{n} ({shortened_list(sorted(values[n]), 3, is_literal=True)})" for n in names]
+    return shortened_list(described, 15, is_literal=True)
