@@ -258,6 +258,13 @@ class RackPower:
         """Record the members whose agents ignore a peak."""
         self.older_peers = peers
 
+    def add_observers(self, peers: Collection[NodeId]) -> None:
+        """Record members in shadow mode. They never trade, so they hold their initial shares."""
+        for domain in self._domains.values():
+            if peers and domain.config is not None:
+                shares = dict(domain.config.genesis.shares)
+                domain.rebalancer.add_observers({node: shares.get(node, 0) for node in peers})
+
     def set_lending(self, *, may_lend: bool) -> None:
         """Allow or forbid loans of unused allowance."""
         self.may_lend = may_lend

@@ -572,6 +572,9 @@ class PowerDomain:
             is_older = self.exchange.is_older
             regulating = {node: held for node, held in regulating.items() if not is_older(node)}
         regulating = {node: held for node, held in regulating.items() if node not in older_peers}
+        if mean_watts is None:  # a limit answers an emergency, so shadow mode does not excuse it
+            observers = self.rebalancer.observers
+            regulating |= {node: observers[node] for node in config.holders if node in observers}
         ratio = allowance_ratio(config, regulating, mean_watts)
         self.budget_ratio = ratio if mean_watts is None else allowance_ratio(config, regulating)
         if not 0 <= ratio - self.allowance_ratio < _RATIO_STEP_MIN:

@@ -89,6 +89,7 @@ class Rebalancer:
         self._policy = aim
         self._rows: dict[NodeId, AccountReport] = {}
         self._received_at: dict[NodeId, float] = {}
+        self._observers: dict[NodeId, int] = {}
         self._aimed: (
             tuple[tuple[int, Mapping[NodeId, PowerDemand], int], Mapping[NodeId, int]] | None
         )
@@ -97,12 +98,26 @@ class Rebalancer:
         self._surveyed: tuple[tuple[object, ...], _Survey] | None = None
         """Shared by the questions of one trading round."""
 
+    @property
+    def observers(self) -> Mapping[NodeId, int]:
+        """The shares of the members in shadow mode, each until its first report.
+
+        They have no cap, so the budget is not enforced, and compensating for them would only
+        slow the others. They count as if they kept to their part.
+        """
+        return self._observers
+
+    def add_observers(self, shares: Mapping[NodeId, int]) -> None:
+        """Record members in shadow mode, unless they have reported an account."""
+        self._observers |= {node: held for node, held in shares.items() if node not in self._rows}
+
     def record_report(self, row: AccountReport, now: float) -> bool:
         """Store a report if it is the node's newest; return whether it was."""
         known = self._rows.get(row.node_id)
         if known is not None and known.stamp >= row.stamp:
             return False
         self._rows[row.node_id], self._surveyed = row, None
+        self._observers.pop(row.node_id, None)
         self._received_at[row.node_id] = now
         return True
 
@@ -309,7 +324,7 @@ class Rebalancer:
         confirmed = {own_row.node_id: own_row}
         at_worst = newest.watts
         for node_id in members:
-            if node_id == own_row.node_id:
+            if node_id == own_row.node_id or node_id in self._observers:
                 continue
             row = self._rows.get(node_id)
             has_grace = waits and self.is_alive(node_id, now)
@@ -322,7 +337,7 @@ class Rebalancer:
             else:
                 at_worst = max(at_worst, _largest_since(row, versions))
         balances = holdings(confirmed, own_row.node_id, last_in)
-        all_held = sum(balances.values())
+        all_held = sum(balances.values()) + sum(self._observers.get(one, 0) for one in members)
         if at_worst <= newest.watts or all_held <= 0:
             return 0
         # The unconfirmed nodes' excess times the local fraction of confirmed shares, rounded up.

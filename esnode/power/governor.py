@@ -175,12 +175,14 @@ class PowerGovernor:
         self._link.apply(self._policy())
 
     def _policy(self) -> CapPolicy:
+        observers = self._handover.observers(self._host)
         return CapPolicy(
             is_frozen=self.freeze is not None,
-            keeps_originals=self._handover.keeps_originals(),
+            keeps_originals=self._handover.keeps_originals(observers),
             weights=self._weights(),
             slot_floor_watts=self._slot_floor,
             older_peers=self._deps.rack_state.older_peers(),
+            observers=observers,
         )
 
     def _constrain(self) -> None:

@@ -52,8 +52,7 @@ _NEXT_STEPS = {
     "rack-unprotected": "Repair each node without a confirmed cap; give a new one a slot with "
     "`esnode power join`. A node in shadow mode needs no repair.",
     "rack-shadow-mode": "`esnode report` predicts the gain. To enforce, set power_control = "
-    '"enforce" for rack {rack} in esnode_config (Ansible) or config.extra (Helm), and deploy. '
-    "Leave any peak out until every node enforces.",
+    '"enforce" for rack {rack} in esnode_config (Ansible) or config.extra (Helm), and deploy.',
     "control-paused": "Run `esnode control resume` on {node}.",
     "site-limited": "Set power_raise_limits = true on {node}, and restart its agent. Stop any job "
     "that keeps setting the limits.",

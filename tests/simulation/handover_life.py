@@ -1,4 +1,4 @@
-"""From static caps to an enforced rack and back, in virtual time. Run as a program."""
+"""From static caps to enforcing and back, in virtual time. Run with the names of its parts."""
 
 import os
 import sys
@@ -60,6 +60,35 @@ def handover(row):
     assert min(lowest, default=700) > SITE_WATTS
 
 
+def under_peak(row):
+    """The budget was lowered and given a peak in shadow mode; one node then enforces."""
+    row.load(1.0, "n1", "n2")
+    budget = round(row.caps_watts() / 2 / 0.97) + 150
+    row.sign("n1", f"power budget set r01 {budget} --peak {round(1.25 * budget)}")
+    keep_static_caps(row, "n1")
+
+
+def under_row(row):
+    """The same for a row in which one rack enforces."""
+    row.load(1.0, "n1", "n3", "n4")
+    budget = round(row.caps_watts() / 0.97) + 300
+    row.sign("n1", "power budget set row:a 7kW --racks r01,r02")
+    row.sign("n1", f"power budget set row:a {budget} --peak {round(1.25 * budget)}")
+    row.enforce("n2", may_raise=True)
+    keep_static_caps(row, "n1")
+    for name in ("n3", "n4"):
+        row.enforce(name, may_raise=True)
+    row.until(lambda: row.limit("n1") > SITE_WATTS)
+
+
+def keep_static_caps(row, name):
+    row.enforce(name, may_raise=True)
+    row.wait(10)
+    for second in range(10, 80):
+        row.wait(1)
+        assert row.limit(name) == SITE_WATTS, (second, row.limit(name))
+
+
 def floors(row):
     def apply(floor, exit_code):
         Path("site.toml").write_text(f'[racks.r01]\nbudget = "3 kW"\nfloor = "{floor} W"\n')
@@ -84,14 +113,14 @@ def way_back(row):
     row.until(lambda: row.limit("n1") == row.limit("n2") == SITE_WATTS)
 
 
-def main():
+def main(parts):
     with tempfile.TemporaryDirectory() as folder:
         os.chdir(folder)
         Path("esnode.toml").touch()
         try:
             row = CappedRow(Path(folder))
-            for part in (handover, floors, way_back):
-                part(row)
+            for part in parts:
+                globals()[part](row)
         except Exception:
             traceback.print_exc(file=sys.__stderr__)
             return 1
@@ -99,4 +128,4 @@ def main():
 
 
 if __name__ == "__main__":
-    os._exit(main())
+    os._exit(main(sys.argv[1:]))

@@ -70,8 +70,9 @@ def test_last_switch_gives_grade_a_and_ends_the_predictions(phases):
     assert "PREDICTED" not in phases["enforced"]
 
 
-def test_static_caps_stay_until_the_last_node_enforces_and_return_afterwards():
-    command = [sys.executable, "-m", "tests.simulation.handover_life"]
+@pytest.mark.parametrize("parts", ["handover floors way_back", "under_peak", "under_row"])
+def test_static_caps_stay_until_the_last_node_enforces_and_return_afterwards(parts):
+    command = [sys.executable, "-m", "tests.simulation.handover_life", *parts.split()]
 
     done = subprocess.run(command, capture_output=True, text=True, cwd=REPOSITORY, check=False)
 

@@ -185,11 +185,6 @@ def _summary(domain: DomainStatus, style: TableStyle, meter: Mapping[str, Any] |
         )
     if observed and any(slot["state"] == "enforcing" for slot in slots):
         lines.append(f" note      {_MIXED}")
-    if observed and domain.get("peak_watts"):
-        lines.append(
-            " note      remove the peak while you switch to enforcing: until the last node has "
-            "switched, it can hold the others at their floors"
-        )
     if held := [cell_text(slot["node"]) for slot in slots if slot.get("is_site_limited")]:
         lines.append(
             f" note      only the site's own GPU limits hold back {shortened_list(held)}; set "

@@ -73,6 +73,7 @@ class CapLink:
         devices.set_policy(replace(policy, is_static=self._is_static))
         self.actuator.set_exact(is_exact=policy.is_frozen)
         self.power.set_older_peers(policy.older_peers)
+        self.power.add_observers(policy.observers)
 
     def request(self, cap: SetCap) -> None:
         """Write this cap in the next step."""

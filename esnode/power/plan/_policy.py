@@ -22,6 +22,8 @@ class CapPolicy:
     slot_floor_watts: int | None = None
     older_peers: Collection[NodeId] = ()
     """Peers that would compute other targets from a gain."""
+    observers: Collection[NodeId] = ()
+    """Peers in shadow mode."""
 
 
 def policy_field(name: str) -> property:

@@ -324,6 +324,15 @@ class RackStateCache:
             if state.budget_control is None and node_id in holders
         )
 
+    def unreported_holders(self) -> set[NodeId]:
+        """Return the other members whose account in some domain has never been reported."""
+        return {
+            node_id
+            for domain_id, config in self.domain_configs.items()
+            for node_id in config.holders
+            if node_id != self.own_id and (domain_id, node_id) not in self._rows
+        }
+
     @property
     def has_meters(self) -> bool:
         """Whether any member has reported a rack meter."""
