@@ -309,7 +309,7 @@ def _sample_row(sample: Mapping[str, Any], started_at: float) -> tuple[str, ...]
         number(sample["node_power_watts"], " W"),
         number(sample["temperature_celsius"], " C"),
         number(sample["memory_temperature_celsius"], " C"),
-        number(None if busy is None else busy * 100, " %"),
+        number(None if busy is None else busy * 100, "%"),
         size(sample["memory_used_bytes"]),
         number(None if clock is None else clock / 1e6, " MHz"),
         # Idle is not throttling, as in `esnode status`.

@@ -103,7 +103,7 @@ def _machine(document: NodeStatus) -> str:
         size, (document["disk_root_used_bytes"], document["disk_root_total_bytes"])
     )
     received, sent = size(document["net_rx_bytes_per_sec"]), size(document["net_tx_bytes_per_sec"])
-    busy, cores = number(document["cpu_util_percent"], " %"), document["cpu_cores"] or UNKNOWN
+    busy, cores = number(document["cpu_util_percent"], "%"), document["cpu_cores"] or UNKNOWN
     rows = [
         ("CPU", f"{busy} of {cores} cores, load {loads}"),
         ("Memory", f"{used} of {total} used, swap {size(document['swap_used_bytes'])}"),
@@ -132,7 +132,7 @@ def _gpus(document: NodeStatus, paint: Any) -> str:
             gpu["name"].removeprefix("NVIDIA "),
             "MIG"
             if gpu.get("mig_tree") and gpu["util_percent"] is None
-            else number(gpu["util_percent"], " %"),
+            else number(gpu["util_percent"], "%"),
             f"{size(gpu['memory_used_bytes'])} / {size(gpu['memory_total_bytes'])}",
             number(gpu["temperature_celsius"], " C"),
             number(gpu["power_watts"], " W"),
@@ -159,7 +159,7 @@ def _instances(document: NodeStatus) -> str:
             rows.append([
                 f"{gpu['gpu'] or UNKNOWN}.{instance['gpu_instance']}",
                 instance["profile"],
-                number(None if busy is None else busy * 100, " %"),
+                number(None if busy is None else busy * 100, "%"),
                 f"{size(instance['memory_used_bytes'])} / {size(instance['memory_total_bytes'])}",
                 ", ".join(inner["uuid"] for inner in instance["compute_instances"]),
             ])  # fmt: skip

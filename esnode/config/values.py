@@ -190,7 +190,7 @@ def parse_ratio(value: object) -> float:
     """Parse a ratio from 0 to 1."""
     number = float(quantities.parse_ratio(value))
     if not 0 <= number <= 1:
-        raise BadValue("must lie between 0 and 1 (0.8 is 80 %)")
+        raise BadValue("must lie between 0 and 1 (0.8 is 80%)")
     return number
 
 
@@ -198,7 +198,7 @@ def parse_efficiency(value: object) -> float:
     """Parse the efficiency of a power supply."""
     number = float(quantities.parse_ratio(value))
     if not 0.5 <= number <= 1:
-        raise BadValue("must lie between 0.5 and 1 (0.96 is 96 %)")
+        raise BadValue("must lie between 0.5 and 1 (0.96 is 96%)")
     return number
 
 

@@ -289,7 +289,7 @@ class RecordedRack:
             *(Assumption("GPU limits", text, "--gpu-min, --gpu-max") for text in ranges),
             Assumption("past limits", limits, "--recorded-limit"),
             Assumption("non-GPU draw", rest, "--rest"),
-            Assumption("supplies", f"{100 * self._efficiency_ratio:g} % efficient", "--efficiency"),
+            Assumption("supplies", f"{100 * self._efficiency_ratio:g}% efficient", "--efficiency"),
             Assumption("node power", meters, "--node-power"),
             Assumption("jobs", jobs, "--job-size"),
         ]

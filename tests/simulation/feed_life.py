@@ -65,7 +65,7 @@ class Rack(Row):
 
 
 def lost_feed(rack):
-    assert "up to 3,300 W, 143 % of the fallback, for about 6 s, or 12 s" in rack.begin(
+    assert "up to 3,300 W, 143% of the fallback, for about 6 s, or 12 s" in rack.begin(
         "--peak 3300"
     )
     assert "lifted while pdu-a, pdu-b work; reactive" in rack.text("power status")
@@ -133,7 +133,7 @@ def commands(rack):
     rack.sign("n1", SET.partition(" --feeds")[0], exit_code=2)
     assert rack.life.config("r01") is None
     assert "% of the fallback" not in rack.sign("n1", SET.replace("3kW", "2875")).output
-    assert "130 % of the fallback" in rack.sign("n1", "power budget set r01 3kW").output
+    assert "130% of the fallback" in rack.sign("n1", "power budget set r01 3kW").output
     rack.sign("n1", SET.replace("2300", "2400") + " --keep-cut")
     assert rack.fallback().watts == FALLBACK_WATTS
     changed = rack.sign("n1", SET.replace("2300", "2200") + " --if-changed --json")

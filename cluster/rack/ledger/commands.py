@@ -224,7 +224,7 @@ def check_power_command(decree: PowerCommand) -> None:
 
 def _check_change(change: ChangePrepared) -> None:
     if not 0 <= (change.margin_ppm or 0) <= MARGIN_PPM_MAX:
-        raise Malformed("the margin must be between 0 and 50 % of the budget")
+        raise Malformed("the margin must be between 0 and 50% of the budget")
     names = [*(slot.name for slot in change.slots), *change.removed]
     if len(set(names)) != len(names) or len(names) > SLOTS_MAX:
         raise Malformed(f"a change lists at most {SLOTS_MAX} slots, each of them once")
@@ -242,7 +242,7 @@ def _check_change(change: ChangePrepared) -> None:
 def _check_founded(command: GenesisCommand) -> None:
     _check_watts(command.budget_watts, "the budget")
     if not 0 <= command.margin_ppm <= MARGIN_PPM_MAX:
-        raise Malformed("the margin must be 0 to 50 % of the budget")
+        raise Malformed("the margin must be 0 to 50% of the budget")
     if not 1 <= len(command.slots) <= (most := slots_max(command.domain_id)):
         kind = domain_kind(command.domain_id)
         raise Malformed(f"a {kind} must have 1 to {most} slots, not {len(command.slots)}")

@@ -97,5 +97,5 @@ def change_text(change: ChangePrepared) -> str:
     if len(change.removed) > _NAMES_MAX:
         parts.append(f"remove {len(change.removed) - _NAMES_MAX} more")
     if change.margin_ppm is not None:
-        parts.append(f"margin {change.margin_ppm / 10_000:g} %")
+        parts.append(f"margin {change.margin_ppm / 10_000:g}%")
     return "; ".join(parts)

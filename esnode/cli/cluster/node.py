@@ -78,8 +78,8 @@ def _gpus(node: Mapping[str, Any]) -> str:
         return UNKNOWN
     parts = [f"{healthy} healthy"]
     for what, name, write, unit in (
-        ("utilization", "utilization_ratio", percent, " %"),
-        ("memory", "memory_used_ratio", percent, " %"),
+        ("utilization", "utilization_ratio", percent, "%"),
+        ("memory", "memory_used_ratio", percent, "%"),
         ("hottest", "temperature_max_celsius", celsius, " C"),
     ):
         text = quantity(gpus.get(name), write, is_last_known=_is_silent(node))

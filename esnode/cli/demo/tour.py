@@ -183,7 +183,7 @@ class _Tour:
         gain = gain_ratio((node.hardware_path for node in machines), DYNAMIC_RATIO, capped_since)
         if gain is not None:
             echo(
-                f"  Gain       The simulated GPUs did {100 * abs(gain):.0f} % "
+                f"  Gain       The simulated GPUs did {100 * abs(gain):.0f}% "
                 f"{'less' if gain < 0 else 'more'} work than under static equal caps."
             )
 

@@ -240,7 +240,7 @@ def _progress(migration: Mapping[str, Any]) -> str:
     line = f"{migration['name']}: {step_text(migration['step'])}"
     total, verified = migration["checkpoint_bytes"], migration["verified_bytes"]
     if migration["step"] == "staging" and total:
-        share = "" if verified is None else f" {100 * verified / total:.0f} %"
+        share = "" if verified is None else f" {100 * verified / total:.0f}%"
         line += f"{share} of {size(total)}"
     if migration.get("waiting_for"):
         line += f": {migration['waiting_for']}"

@@ -51,7 +51,7 @@ _USAGE = (
     fields.numeric("TOKENS", "tokens"),
     fields.numeric("TOK/J", "tokens_per_joule", partial(number, digits=2)),
 )
-_CPU = fields.ratio("CPU", "cpu_ratio", write=partial(number, unit=" %"))
+_CPU = fields.ratio("CPU", "cpu_ratio", write=partial(number, unit="%"))
 _TOP_COLUMNS = (*JOB_COLUMNS[:3], _GPUS, _CPU, *_USAGE)
 _OTHER_COLUMNS = (
     fields.text("OTHER WORKLOADS", "line"),

@@ -25,7 +25,7 @@ _CASES = {
 
 def percent(ratio: float | None) -> str:
     """Format a ratio."""
-    return UNKNOWN if ratio is None else f"{100 * ratio:.0f} %"
+    return UNKNOWN if ratio is None else f"{100 * ratio:.0f}%"
 
 
 def kilowatts(watts: float) -> str:

@@ -115,7 +115,7 @@ def _summary(domain: DomainStatus, style: TableStyle, meter: Mapping[str, Any] |
     telling = [slot for slot in slots if slot["state"] not in ("empty", "off", "static")]
     is_part = (figure(domain.get("draw_known_count")) or 0) < len(telling)
     margin = figure(domain.get("margin_ratio"))
-    words = UNKNOWN if margin is None else f"{percent(margin)} %"
+    words = UNKNOWN if margin is None else f"{percent(margin)}%"
     is_contested = domain.get("is_unanimous") is False
     kind, _, domain_name = cell_text(domain["currency"]).partition(":")
     head = f"{kind.upper()} {domain_name}  {shown}: {cell_text(domain.get('grade_reason'))}"
@@ -199,14 +199,14 @@ def _prediction(domain: Mapping[str, Any]) -> list[tuple[str, str, str]]:
     if (slowdown := predicted.get("slowdown_ratio")) is None:
         return []
     static = percent(predicted["static_slowdown_ratio"])
-    text = f"predicted; {static} % with static caps"
+    text = f"predicted; {static}% with static caps"
     if assumed := predicted.get("assumed_nodes"):
         text += f"; average demand is assumed for {cell_text(shortened_list(assumed))}"
-    rows = [("slowdown", f"{percent(slowdown)} %", text)]
+    rows = [("slowdown", f"{percent(slowdown)}%", text)]
     if limits := predicted.get("site_limits"):
         kept, lifted = (percent(limits[f"{key}_slowdown_ratio"]) for key in ("kept", "lifted"))
-        text = f"with the site's own GPU limits; {lifted} % with power_raise_limits = true"
-        rows.append(("in total", f"{kept} %", text))
+        text = f"with the site's own GPU limits; {lifted}% with power_raise_limits = true"
+        rows.append(("in total", f"{kept}%", text))
     return rows
 
 
@@ -214,7 +214,7 @@ def _draw(draw: float | None, budget: float | None, style: TableStyle, *, is_par
     if draw is None:
         return UNKNOWN
     mark = "at least " if is_part else ""
-    share = f" ({percent(draw / budget)} %)" if budget else ""
+    share = f" ({percent(draw / budget)}%)" if budget else ""
     return f"{mark}{long_watts(draw, style.units)}{share}"
 
 

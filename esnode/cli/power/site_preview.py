@@ -93,7 +93,7 @@ def _acknowledgers(step: SiteStep) -> str:
 
 def _slowdown(step: SiteStep) -> str:
     before, after = (
-        UNKNOWN if ratio is None else f"{100 * ratio:.0f} %"
+        UNKNOWN if ratio is None else f"{100 * ratio:.0f}%"
         for ratio in (step["slowdown_before_ratio"], step["slowdown_ratio"])
     )
     return after if before in (after, UNKNOWN) else f"{after} (was {before})"

@@ -47,7 +47,7 @@ def prompt_rack_spec(look: "PowerContext", rack: str | None) -> RackSpec:
         f"{highest:,} W at once."
     )
     budget = _ask("Budget", read_watts, str(highest))
-    margin = _ask("Margin for meter error", _margin, "3 %")
+    margin = _ask("Margin for meter error", _margin, "3%")
     note(
         "\nA slot's floor is its machine's idle draw at the lowest power limits. It is "
         "always\nreserved: too high costs performance, too low can exceed the budget."

@@ -55,7 +55,7 @@ class SysfsFieldReader:
         """Read a percentage as a ratio."""
         percent = self.count(what, path)
         if percent is not None and percent > 100:
-            self.mark_absent(what, f"{path} reports {percent} %")
+            self.mark_absent(what, f"{path} reports {percent}%")
             return None
         return None if percent is None else percent / 100
 

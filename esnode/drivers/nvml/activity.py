@@ -317,6 +317,6 @@ def _to_ratio(what: str, percent: int | None, fields: NvmlFieldReader) -> float 
     if percent is None:
         return None
     if percent > 100:
-        fields.mark_absent(what, f"NVML reports {percent} %, which is out of range")
+        fields.mark_absent(what, f"NVML reports {percent}%, which is out of range")
         return None
     return percent / 100

@@ -115,6 +115,6 @@ def _to_ratio(what: str, percent: float, fields: NvmlFieldReader) -> float:
     """Convert to a ratio, clamping the values above 100% seen on MIG (DCGM issue 152)."""
     if percent > 100:
         if percent > 101:
-            fields.mark_absent(what, f"NVML reports {percent:.0f} %: clamped to 100 %")
+            fields.mark_absent(what, f"NVML reports {percent:.0f}%: clamped to 100%")
         return 1.0
     return round(percent / 100, 6)

@@ -82,10 +82,10 @@ def fallback_notes(
     if limit_watts > _BREAKER_RATIO * fallback.watts > 0:
         yield (
             f"after a feed is lost, the others carry up to {limit_watts:,} W, "
-            f"{100 * limit_watts / fallback.watts:.0f} % of the fallback, for about "
+            f"{100 * limit_watts / fallback.watts:.0f}% of the fallback, for about "
             f"{interval + _REACT_SECONDS:.0f} s, or "
             f"{evidence_seconds(interval) + _COVER_SECONDS:.0f} s if a meter and an agent go "
-            "silent, plus the meter's own delay; without running agents, it lasts. Above 125 %, "
+            "silent, plus the meter's own delay; without running agents, it lasts. Above 125%, "
             "breakers and UPSs depend on this reaction: check their overload curves"
         )
     if feeds and (problem := feed_problem({name: one["watts"] for name, one in feeds.items()})):

@@ -191,7 +191,7 @@ def _share_problems(slots: Sequence[SlotSpec]) -> list[str]:
         total = sum((slot.share_ratio or Fraction(0) for slot in holders), Fraction(0))
         if total != 1:
             lines.append(
-                f"shares add up to {float(total) * 100:.10g} %, not to 100 %; correct them or use "
+                f"shares add up to {float(total) * 100:.10g}%, not to 100%; correct them or use "
                 "weights"
             )
     return lines

@@ -114,7 +114,7 @@ class _SpecParser:
             self.lines.append(f"margin {bad}")
             return 0
         if part > Fraction(1, 2):
-            self.lines.append(f"margin is {value!r}; the maximum is 50 %")
+            self.lines.append(f"margin is {value!r}; the maximum is 50%")
         return int(part * MILLION)
 
     def slots(self, value: object) -> tuple[SlotSpec, ...]:

@@ -17,7 +17,7 @@ def check_peak_margin(rack: str, margin_ppm: int) -> None:
     """Refuse a margin that cannot absorb the brief overdraws under a peak."""
     if margin_ppm < _MARGIN_PPM_MIN:
         raise PowerCommandError(
-            "a budget with a peak needs a margin of at least 3 %, or a minute's mean draw can "
+            "a budget with a peak needs a margin of at least 3%, or a minute's mean draw can "
             f"exceed it. Use `esnode power margin set {rack} 3%`, or a budget without --peak"
         )
 

@@ -32,8 +32,8 @@ def read_part(value: object) -> Fraction:
     with _reporting(value):
         ratio = parse_ratio(value)
         if ratio > 1:
-            hint = "" if "%" in str(value) else f'; did you mean "{ratio} %"?'
-            raise BadValue(f"is more than 100 %{hint}")
+            hint = "" if "%" in str(value) else f'; did you mean "{ratio}%"?'
+            raise BadValue(f"is more than 100%{hint}")
         return Fraction(ratio)
 
 
@@ -68,4 +68,4 @@ def watts_text(watts: int) -> str:
 def percent_text(part: Fraction | float) -> str:
     """Format a ratio as a percentage with at most one decimal."""
     hundred = float(part) * 100
-    return f"{hundred:.0f} %" if abs(hundred - round(hundred)) < 0.05 else f"{hundred:.1f} %"
+    return f"{hundred:.0f}%" if abs(hundred - round(hundred)) < 0.05 else f"{hundred:.1f}%"

@@ -197,7 +197,7 @@ def test_text_gives_the_verdict_and_the_options(folder, url):
     text = run(folder, f"{url}/graph?g0.expr=up", "plain")
 
     assert "With 2 nodes, esnode is 22 points faster than static caps." in text
-    assert "Nodes that fit at 95 % speed: 1 with static caps, 2 with esnode." in text
+    assert "Nodes that fit at 95% speed: 1 with static caps, 2 with esnode." in text
     assert "--gpu-min, --gpu-max" in text
     assert "gains nothing" in run(folder, url, "plain", "--budget=20kW")
 
@@ -394,5 +394,5 @@ def test_readme_estimate_runs_after_the_readme_install(tmp_path, url):
     done = shell(readme_estimate(url))
 
     assert done.returncode == 0, done.stderr
-    assert re.search("Read 2 nodes with 8 GPUs, .* cover 100 %", done.stdout)
+    assert re.search("Read 2 nodes with 8 GPUs, .* cover 100%", done.stdout)
     assert read_page((tmp_path / "gain.html").read_text()).charts == 2

@@ -20,8 +20,8 @@ def test_top_shows_jobs_and_other_workloads(monkeypatch, capsys):
     views._top(None, is_live=False)
 
     assert capsys.readouterr().out.splitlines() == [
-        "JOB       NAME   STATE    GPUS   CPU   MEMORY    WATTS  ENERGY  TOKENS  TOK/J",
-        "abcd1234  train  running     1  50 %  1.0 GiB  1,234 W  4.5 kJ       -   0.50",
+        "JOB       NAME   STATE    GPUS  CPU   MEMORY    WATTS  ENERGY  TOKENS  TOK/J",
+        "abcd1234  train  running     1  50%  1.0 GiB  1,234 W  4.5 kJ       -   0.50",
         "",
         "OTHER WORKLOADS  GPUS  PIDS   MEMORY    WATTS  ENERGY  TOKENS  TOK/J",
         "slurm 812           1     2  1.0 GiB  1,234 W  4.5 kJ       -   0.50",

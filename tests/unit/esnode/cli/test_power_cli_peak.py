@@ -33,13 +33,13 @@ def test_peak_is_refused_with_a_margin_below_three_percent(rack):
     result = create(0.02)(SET_PEAK)
 
     assert (result.exit_code, charter(agent).peak_watts) == (1, None)
-    assert "margin of at least 3 %" in result.output
+    assert "margin of at least 3%" in result.output
 
 
 @pytest.mark.parametrize(
     ("line", "code", "text"),
     [
-        ("margin set r01 2% --dry-run", 1, "margin of at least 3 %"),
+        ("margin set r01 2% --dry-run", 1, "margin of at least 3%"),
         ("slot add r01 pump --static 16kW", 1, "--peak 25000`"),
         ("slot add r01 pump --static 26kW", 1, "--peak WATTS`"),
         ("slot add r01 pump --static 1kW --dry-run", 0, "peak    25,000 W"),

@@ -36,11 +36,11 @@ def test_power_status_matches_expected_screen() -> None:
         "\n"
         "RACK r01  grade A: enforced and metered\n"
         " budget    20.0 kW\n"
-        " shared    15.5 kW         after 0 % margin and 4.50 kW of floors\n"
-        " caps      20.0 kW         in force, static loads included\n"
-        " draw      9.00 kW (45 %)  3/3 nodes reporting\n"
-        " headroom  10.5 kW         budget less draw and static loads\n"
-        " blocked   0 W             reserved by unreachable nodes\n"
+        " shared    15.5 kW        after 0% margin and 4.50 kW of floors\n"
+        " caps      20.0 kW        in force, static loads included\n"
+        " draw      9.00 kW (45%)  3/3 nodes reporting\n"
+        " headroom  10.5 kW        budget less draw and static loads\n"
+        " blocked   0 W            reserved by unreachable nodes\n"
         "\n"
         "SLOT  NODE            DRAW    CAP  SHARE  DEMAND  FLOOR  PRIO(0=TOP)  STATE      AGE\n"
         "u01   gpu-01         3.00k  6.16k  5.17k   4.00k  1.00k            1  enforcing   0s\n"
@@ -65,7 +65,7 @@ def test_partly_unknown_draw_shows_no_headroom() -> None:
 
     shown = render(document(slots=slots, draw_watts=3000, draw_known_count=1), WIDE)
 
-    assert " draw      at least 3.00 kW (15 %)  1/2 nodes reporting" in shown
+    assert " draw      at least 3.00 kW (15%)  1/2 nodes reporting" in shown
     assert " headroom  at most 16.5 kW" in shown
     assert "u02   gpu-02             -" in shown
 
@@ -178,12 +178,12 @@ def test_control_characters_from_peers_are_escaped() -> None:
 def test_explain_traces_the_cap_from_shares_to_hardware() -> None:
     assert explain(document(), "gpu-01") == [
         "gpu-01 is allocated 6,166 W in rack:r01: the 1,000 W floor of slot u01 plus 5,166 W of "
-        "shared power (33.3 % of the pool).",
+        "shared power (33.3% of the pool).",
         "Demand of 4,000 W is met; unused power is available to other nodes. Power priority 1 (0 "
         "is highest).",
         "The hardware enforces 5,990 W; the cap has settled.",
         "Limiting factor: shares of rack:r01 (6,000 W).",
-        "The node draws 3,000 W, 50.1 % of its cap (source: simulated).",
+        "The node draws 3,000 W, 50.1% of its cap (source: simulated).",
     ]
 
 

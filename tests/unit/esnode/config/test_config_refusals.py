@@ -123,7 +123,7 @@ FILE_MISTAKES = [
     ),
     pytest.param(
         "degradation_disk_busy_ratio = 80",
-        "esnode.toml:1: degradation_disk_busy_ratio: 80 must lie between 0 and 1 (0.8 is 80 %)",
+        "esnode.toml:1: degradation_disk_busy_ratio: 80 must lie between 0 and 1 (0.8 is 80%)",
         id="percent-for-a-ratio",
     ),
     pytest.param(

@@ -138,7 +138,7 @@ def test_activity_above_100_percent_is_clamped_and_reported(gpu: StandInGpu) -> 
     detail = read(NvmlDriver(), times=2)
 
     assert detail.activity == (("graphics", 1.0), ("sm", 1.0))
-    assert "131 %" in reasons(detail)["gpm.sm"]
+    assert "131%" in reasons(detail)["gpm.sm"]
     assert "gpm.graphics" not in reasons(detail)
 
 

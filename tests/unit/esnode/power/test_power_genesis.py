@@ -85,7 +85,7 @@ def test_ratios_parse_exactly_and_weights_are_integers() -> None:
     assert read_part("3 %") == read_part(0.03) == Fraction(3, 100)
     assert read_part("33.4%") == Fraction(334, 1000)
     assert read_weight("8") == 8
-    with pytest.raises(BadQuantity, match='did you mean "3 %"'):
+    with pytest.raises(BadQuantity, match='did you mean "3%"'):
         read_part(3)
     with pytest.raises(BadQuantity, match="from 1 to 1000"):
         read_weight("0")
@@ -180,8 +180,8 @@ REFUSED = [
     pytest.param("watts = 500", "floor = 500", "(not a floor)", id="static-floor"),
     pytest.param("floor = 1000", "", "slot u01: needs a floor", id="no-floor"),
     pytest.param("floor = 1000", "watts = 9", "watts requires static = true", id="watts"),
-    pytest.param('margin = "5 %"', 'margin = "60 %"', "the maximum is 50 %", id="margin"),
-    pytest.param('margin = "5 %"', "margin = 5", 'did you mean "5 %"?', id="margin-unit"),
+    pytest.param('margin = "5 %"', 'margin = "60 %"', "the maximum is 50%", id="margin"),
+    pytest.param('margin = "5 %"', "margin = 5", 'did you mean "5%"?', id="margin-unit"),
     pytest.param('margin = "5 %"', 'margn = "5 %"', "did you mean margin?", id="misspelt"),
     pytest.param('budget = "20 kW"', "", "budget: a value in watts is required", id="no-budget"),
     pytest.param('rack = "r01"', "", "rack: required", id="no-rack"),
@@ -202,7 +202,7 @@ def test_shares_that_do_not_add_up_are_refused_with_their_sum() -> None:
         '"gpu-02"', '"gpu-02"\nshare = "50 %"'
     )
 
-    with pytest.raises(PowerCommandError, match="shares add up to 110 %, not to 100 %"):
+    with pytest.raises(PowerCommandError, match="shares add up to 110%, not to 100%"):
         plan(text)
 
 

@@ -253,7 +253,7 @@ def test_status_shows_instances_and_down_links() -> None:
 
     screen = render(document, is_colored=False)
 
-    assert "3g.40gb  25 %" in screen
+    assert "3g.40gb   25%" in screen
     assert "! GPU 0: 3 of 4 NVLinks are up" in screen
 
 
