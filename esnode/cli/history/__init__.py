@@ -69,7 +69,7 @@ def history(
 
     \b
       esnode history node_power_watts --since 6h
-      esnode history 'gpu_clock_hertz{domain="sm"}' --csv
+      esnode history 'gpu_clock_hertz{clock="sm"}' --csv
       esnode history gpu_energy_joules_total --rate
       esnode history --import /var/lib/esnode/tsdb
 
