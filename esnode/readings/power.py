@@ -114,6 +114,8 @@ class IpmiReading:
     """The sensors named by `ipmi_power_sensor`, whose sum is the node's draw."""
     total_age_seconds: float | None = None
     """If the total is polled alone: its age when this read began, negative if it came later."""
+    total_call_seconds: float | None = None
+    """How long the BMC took, if this read polled the total alone."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

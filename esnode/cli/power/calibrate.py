@@ -53,6 +53,10 @@ _SELF_TEST_PLAN = (
     "The self-test then takes up to seven minutes, and writes a temporary file of up to 2 GiB in "
     "the working directory."
 )
+_RESERVE_KEPT = (
+    "power_rest_watts was not stored: that needs a node meter and an uncapped run with the fans at "
+    "full speed. A node without that setting is reported as not calibrated."
+)
 _CPUS_UNCOUNTED = (
     "This node's CPUs have no power limit, and the default reserve has no separate part for them. "
     "Set power_rest_watts from a run that also loads the CPUs."
@@ -198,6 +202,8 @@ def _store(file: Path, settings: Settings) -> None:
     except ConfigError as error:
         fail(*error.problems, code=EXIT_DEGRADED)
     note(fitted(f"\nStored {', '.join(settings)} in {file}; restart the agent."))
+    if "power_rest_watts" not in settings:
+        note(fitted(_RESERVE_KEPT, indent=0))
 
 
 def _evaluate(run: dict[str, Any], report: Path | None) -> tuple[list["Check"], "Points"]:

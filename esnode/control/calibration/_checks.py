@@ -7,11 +7,16 @@ from typing import Literal, TypedDict
 
 from esnode.control.calibration._readings import DISK, EXIT, Phase, Reading, Readings
 from esnode.control.calibration.analysis import Result
+from esnode.power.measure.demand.serving_reserve import _CLOCK_EXPONENT
 from esnode.power.measure.settling import ERROR_RATIO
 from esnode.readings._speed_curves import DEFAULT, Points
 from esnode.readings.interpolation import interpolate
 
 POLL_SECONDS_MAX = 0.1
+GPU_POLL_SECONDS_MAX = 0.05
+BMC_SECONDS_MAX = 2.0
+MODULE_FALL_RATIO_MIN = 0.8
+CLOCK_DEMAND_RATIO_MIN = 0.85
 STALL_SECONDS_MAX = 1.5
 COST_RATIO_MAX = 0.01
 SPEED_ERROR_MAX = 0.1
@@ -44,10 +49,30 @@ def _access(readings: Readings, result: Result | None) -> Finding:
     return True, f"{len(result.gpus)} GPU(s) were read and limited"
 
 
+def _timing(seconds: Sequence[float]) -> str:
+    return f"median {1000 * median(seconds):,.1f} ms, longest {1000 * max(seconds):,.1f} ms"
+
+
 def _calls(readings: Readings, result: Result | None) -> Finding:
     if not (polls := [one for mode in readings.polls.values() for one in mode]):
         return STOPPED
-    return median(polls) <= POLL_SECONDS_MAX, f"median {1000 * median(polls):.1f} ms"
+    return median(polls) <= POLL_SECONDS_MAX, _timing(polls)
+
+
+def _gpu_calls(readings: Readings, result: Result | None) -> Finding:
+    if not (gpus := readings.gpu_polls):
+        return STOPPED
+    if not all(gpus):
+        return None, "a GPU could not be read alone; upgrade and restart the power helper"
+    seconds = median(slowest := max(gpus, key=median))
+    text = f"the slowest GPU: {_timing(slowest)}"
+    if len(gpus) > 1 and seconds and (together := readings.polls.get("steady")):
+        text += f"; all {len(gpus)} at once take {median(together) / seconds:.1f} times as long"
+    return seconds <= GPU_POLL_SECONDS_MAX, text
+
+
+def _bmc_calls(readings: Readings, result: Result | None) -> Finding:
+    return median(readings.bmc_polls) <= BMC_SECONDS_MAX, _timing(readings.bmc_polls)
 
 
 def _stalls(readings: Readings, result: Result | None) -> Finding:
@@ -173,6 +198,52 @@ def _speed(readings: Readings, result: Result | None) -> Finding:
     return abs(speed - assumed) <= SPEED_ERROR_MAX, text
 
 
+def _clocks(readings: Readings, result: Result | None) -> Finding:
+    """The agent infers a throttled GPU's demand from its clock. Too little would starve the GPU."""
+    if result is None or not (curve := readings.named("curve", "steady")):
+        return STOPPED
+    ratios = []
+    for gpu, fastest in enumerate(readings.clock_max_megahertz):
+        demand = curve[0].draw_watts(gpu)
+        points = sorted(
+            (phase.limit_watts(gpu), median(clocks))
+            for phase in curve[1:]
+            if phase.limit_watts(gpu) < 0.85 * demand
+            if (clocks := [s.clock_megahertz for s in phase.steady(gpu) if s.clock_megahertz])
+        )
+        if not (points and fastest):
+            return None, "a GPU reported no clock at a limit well below its draw"
+        (low, slow), (high, fast) = points[0], points[-1]
+        if high > 1.2 * low and fast <= slow:
+            return False, f"a GPU ran at {slow:,.0f} MHz at {low} W, and {fast:,.0f} at {high} W"
+        ratios += (w / min(1, clock / fastest) ** _CLOCK_EXPONENT / demand for w, clock in points)
+    if not ratios:
+        return None, "the agent recorded no maximum clock"
+    text = f"clocks imply {min(ratios):.0%} to {max(ratios):.0%} of the draw at the highest limit"
+    if min(ratios) < CLOCK_DEMAND_RATIO_MIN:
+        return False, text
+    return (None, f"{text}, but the run was capped") if result.is_capped else (True, text)
+
+
+def _module(readings: Readings, result: Result | None) -> Finding:
+    if len(phases := readings.named("module")) < 2:
+        return STOPPED
+    (high, low), falls = phases, []
+    for gpu in range(len(high.gpus)):
+        top, bottom = high.gpus[gpu][-1], low.gpus[gpu][-1]
+        is_fresh = len({s.module_draw_watts for s in low.gpus[gpu]}) > 1
+        if not (top.module_draw_watts and bottom.module_draw_watts and is_fresh):
+            return None, "a module gave no new reading; gpu_detail_interval must be at most 10 s"
+        if (limit := top.module_limit_watts) and top.module_draw_watts > limit * (1 + ERROR_RATIO):
+            return False, f"a module drew {top.module_draw_watts:,.0f} W at a limit of {limit:,} W"
+        if (fall := high.draw_watts(gpu) - low.draw_watts(gpu)) < 0.1 * high.draw_watts(gpu):
+            return None, "a GPU's draw did not fall at its lowest limit"
+        falls.append((top.module_draw_watts - bottom.module_draw_watts, fall))
+    module, fall = min(falls, key=lambda one: one[0] / one[1])
+    text = f"a module's draw fell by {module:,.0f} W when its GPU's fell by {fall:,.0f} W"
+    return module >= MODULE_FALL_RATIO_MIN * fall, text
+
+
 def _reserve(readings: Readings, result: Result | None) -> Finding:
     if result is None:
         return STOPPED
@@ -204,6 +275,16 @@ CHECKS: dict[str, tuple[Callable[[Readings, Result | None], Finding], str, str]]
         "A poll of all GPUs takes under 100 ms",
         "Enable persistence mode, and stop other programs that poll the GPUs.",
     ),
+    "gpu_calls": (
+        _gpu_calls,
+        "A poll of one GPU takes under 50 ms",
+        "Enable persistence mode. If only one GPU is slow, check `esnode events` and reset it.",
+    ),
+    "bmc_calls": (
+        _bmc_calls,
+        "The BMC reports the node's draw within 2 s",
+        "Stop other programs that poll the BMC, or add a node meter. A peak may gain less.",
+    ),
     "stalls": (
         _stalls,
         "The driver never stalls for over 1.5 s",
@@ -234,6 +315,16 @@ CHECKS: dict[str, tuple[Callable[[Readings, Result | None], Finding], str, str]]
         "Speed is within 10 points of the assumed curve",
         "Run the self-test with a typical job as its load, and set its power_speed_curve.",
     ),
+    "clocks": (
+        _clocks,
+        "Clocks fall with the limit, and reveal a throttled GPU's demand",
+        "Remove clock locks (`nvidia-smi -rgc`). Otherwise, give serving reserves a fixed size.",
+    ),
+    "module": (
+        _module,
+        "A superchip keeps its module limit, and its draw falls with the GPU's",
+        "Add the difference, for each module, to power_rest_watts and the floor.",
+    ),
     "reserve": (
         _reserve,
         "The reserve covers the non-GPU draw, on a timely meter",
@@ -248,9 +339,12 @@ CHECKS: dict[str, tuple[Callable[[Readings, Result | None], Finding], str, str]]
 
 
 def evaluate(readings: Readings, result: Result | None) -> list[Check]:
-    """Return every check. `result` is None if the test stopped early."""
+    """Return the checks for this hardware. `result` is None if the test stopped early."""
     checks = []
+    applies = {"bmc_calls": bool(readings.bmc_polls), "module": readings.has_modules}
     for name, (measure, assumption, remedy) in CHECKS.items():
+        if not applies.get(name, True):
+            continue
         holds, evidence = measure(readings, result)
         checks.append(
             Check(

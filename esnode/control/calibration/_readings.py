@@ -17,6 +17,9 @@ class Reading(NamedTuple):
     limit_watts: int
     is_throttled: bool | None = None
     clock_megahertz: int | None = None
+    module_draw_watts: float | None = None
+    """Of a superchip; up to `gpu_detail_interval` old."""
+    module_limit_watts: int | None = None
 
 
 class Phase(Struct, kw_only=True):
@@ -62,6 +65,12 @@ class Readings(Struct, kw_only=True):
     is_bmc_failing: bool = False
     polls: dict[str, list[float]] = {}
     """By load mode: the seconds until all GPUs had answered."""
+    gpu_polls: list[list[float]] = []
+    """By GPU: the seconds of each read of that GPU alone."""
+    bmc_polls: list[float] = []
+    """The seconds of each read of the BMC's total."""
+    clock_max_megahertz: list[float | None] = []
+    has_modules: bool = False
     phases: list[Phase] = []
 
     def named(self, name: str, mode: str = "") -> list[Phase]:

@@ -22,6 +22,9 @@ MODE_SECONDS = 60.0
 HOLD_SECONDS_MAX = 20.0
 """Only the calibration's own steps gain from more."""
 SAMPLES_MAX = 20_000
+GPU_POLLS = 15
+MODULE_SECONDS = 25.0
+"""Over two periods of the default `gpu_detail_interval`."""
 
 
 async def sync_file(folder: Path) -> None:
@@ -57,6 +60,7 @@ class SelfTest(Experiment):
         self._steps: list[float] = []
         self._top: dict[str, int] = {}
         self._unanswered_since: float | None = None
+        self._bmc: object = None
 
     def record_load(self, mode: str, step_seconds: Sequence[float]) -> None:
         """Record the mode that the load last confirmed, if any, and its new step times."""
@@ -76,6 +80,9 @@ class SelfTest(Experiment):
         if has_modes:
             await self._switch("steady")
         await self._wait_for_load()
+        await self._read_each_gpu()
+        for level in LEVELS[:2] if self.readings.has_modules else ():
+            await self._phase("module", level, max(seconds, MODULE_SECONDS))
         for name in ("silent", "polling", "writing") * 4 if self._has_steps else ():
             await self._phase(name, 0.75, seconds / 2)
         for mode in (*PULSES, "pin") if has_modes else ():
@@ -93,6 +100,25 @@ class SelfTest(Experiment):
                 one.collector == "ipmi" and one.state in ("failed", "stalled")
                 for one in snapshot.sources
             )
+
+    async def _read_each_gpu(self) -> None:
+        self.progress = "self-test: timing each GPU"
+        for gpu in self._lowest:
+            load, seconds = self._writer.devices.draws.snapshot_loads.get(gpu), []
+            hertz = load.clock_max_hertz if load else None
+            self.readings.clock_max_megahertz.append(hertz and hertz / 1e6)
+            for _ in range(GPU_POLLS):
+                started = self._clock()
+                limits = await self._writer.read(gpu)
+                if len(limits) == 1 and limits[0].enforced_watts:  # an older helper reads all
+                    seconds.append(round(self._clock() - started, 4))
+                await trio.sleep(SAMPLE_SECONDS)
+            self.readings.gpu_polls.append(seconds)
+
+    def _module_draw_watts(self, uuid: str) -> float | None:
+        gpus = snapshot.gpus if (snapshot := self._snapshot()) else ()
+        detail = next((gpu.detail for gpu in gpus if gpu.uuid == uuid), None)
+        return dict(detail.scope_power_watts).get("module") if detail else None
 
     async def _switch(self, mode: str) -> bool:
         self.mode, self.progress = mode, f"self-test: switching the load to {mode}"
@@ -144,7 +170,11 @@ class SelfTest(Experiment):
             at = round(self._clock() - started, 3)
             limit = one.requested_watts or one.enforced_watts
             limit = limit if is_writing else min(limit, one.enforced_watts)  # which lags
-            gpus[one.device].append(Reading(at, draw, limit, flag, one.clock_megahertz))
+            clock = one.clock_megahertz
+            if clock is None and load and load.clock_hertz:
+                clock = round(load.clock_hertz / 1e6)
+            module = self._module_draw_watts(one.device), one.module_watts
+            gpus[one.device].append(Reading(at, draw, limit, flag, clock, *module))
 
     async def _read(self) -> list[EnforcedLimit]:
         """Time each poll. One that timed out counts on until every GPU answers again."""
@@ -156,4 +186,9 @@ class SelfTest(Experiment):
         polls, seconds = self.readings.polls.setdefault(self.mode, []), self._clock() - since
         if len(polls) < SAMPLES_MAX or seconds > POLL_SECONDS:
             polls.append(round(seconds, 4))
+        self.readings.has_modules |= any(one.module for one in limits)
+        if (snapshot := self._snapshot()) and (bmc := snapshot.ipmi) and bmc is not self._bmc:
+            self._bmc = bmc
+            if bmc.total_call_seconds is not None:
+                self.readings.bmc_polls.append(round(bmc.total_call_seconds, 3))
         return limits

@@ -203,9 +203,9 @@ class CapWriter:
             await self.arrange("a limit was changed externally")
         return self.devices.in_force_watts
 
-    async def read(self) -> tuple[EnforcedLimit, ...]:
+    async def read(self, device: str = "") -> tuple[EnforcedLimit, ...]:
         """Return the devices' limits and draw without acting on them; empty after a failure."""
-        reply = await self._ask(ReadLimits())
+        reply = await self._ask(ReadLimits(device=device))
         return reply.limits if isinstance(reply, LimitsRead) else ()
 
     async def set_cap(

@@ -1,7 +1,9 @@
 """Polls the BMC's total draw alone between its slow sensor listings, for power control."""
 
 from collections.abc import Callable
+from contextlib import suppress
 from math import inf
+from tempfile import NamedTemporaryFile
 from typing import TypeGuard
 
 from cluster.base.structs import replace
@@ -12,6 +14,8 @@ from esnode.telemetry.collectors.ipmi import IpmiCollector
 from esnode.telemetry.derive.sensor_names import classify_supply, is_node_total
 
 INTERVAL_SECONDS = 2.0
+_RECORDS_SECONDS = 600.0
+"""How long sensor records are cached. A firmware update can change them."""
 
 
 class IpmiTotalCollector:
@@ -25,6 +29,7 @@ class IpmiTotalCollector:
         self._listing, self._listing_seconds, self._clock = listing, listing_seconds, clock
         self._last: IpmiReading | CollectFailed = CollectFailed("the BMC has not been read yet")
         self._listing_due = self._poll_due = self._total_seconds = -inf
+        self._records, self._records_due = b"", -inf
 
     def read(self) -> IpmiReading:
         """Return the last listing with the latest total. Raises as `IpmiCollector.read` does."""
@@ -34,29 +39,54 @@ class IpmiTotalCollector:
             try:
                 self._last = self._listing.read()
             except CollectFailed as error:
-                self._last = error
+                self._last, self._records = error, b""
             self._poll_due = -inf
+        elif started >= max(self._records_due, self._poll_due):
+            self._cache_records(started)
         if isinstance(self._last, CollectFailed):
             raise self._last.with_traceback(None)
-        before = self._clock()
+        before, call_seconds = self._clock(), None
         if before >= self._poll_due and before - self._total_seconds >= INTERVAL_SECONDS / 2:
             polled, after = self._poll(self._last), self._clock()
             self._poll_due = after + (after - before)
             if polled is not None:
                 self._last, self._total_seconds = polled, (before + after) / 2
-        return replace(self._last, total_age_seconds=started - self._total_seconds)
+            if polled is not None or after - before > INTERVAL_SECONDS:
+                call_seconds = after - before
+        age_seconds = started - self._total_seconds
+        return replace(self._last, total_age_seconds=age_seconds, total_call_seconds=call_seconds)
+
+    def _cache_records(self, now: float) -> None:
+        """Copy the sensor records, which `sensor reading` would otherwise fetch in every poll."""
+        last = self._last
+        if isinstance(last, CollectFailed) or _uses_dcmi(last) or not _total_sensors(last):
+            return
+        self._records, self._records_due = b"", now + _RECORDS_SECONDS
+        with suppress(OSError), NamedTemporaryFile(prefix="esnode-sdr-") as file:
+            _, failed = self._listing.run_command(("sdr", "dump", file.name))
+            self._records = b"" if failed else file.read()
+
+    def _read_sensors(self, names: list[str]) -> str:
+        command = (*READING_COMMAND, *names)
+        if self._records:
+            with suppress(OSError), NamedTemporaryFile(prefix="esnode-sdr-") as file:
+                file.write(self._records)
+                file.flush()
+                return self._listing.run_command(("-S", file.name, *command))[0].output
+        return self._listing.run_command(command)[0].output
 
     def _poll(self, last: IpmiReading) -> IpmiReading | None:
         """Return the reading with a new total; None if the BMC gave none."""
-        if not last.total_sensors and _is_usable(last.dcmi):
+        if _uses_dcmi(last):
             outcome, failed = self._listing.run_command(DCMI_COMMAND)
             dcmi = None if failed else parse_dcmi(outcome.output)
             return replace(last, dcmi=dcmi) if _is_usable(dcmi) else None
         names = _total_sensors(last)
         if not names:
             return None
-        watts = parse_readings(self._listing.run_command((*READING_COMMAND, *names))[0].output)
+        watts = parse_readings(self._read_sensors(names))
         if not all(name in watts for name in names):
+            self._records = b""
             return None
         return replace(
             last,
@@ -67,6 +97,10 @@ class IpmiTotalCollector:
                 for sensor in last.power_sensors
             ),
         )
+
+
+def _uses_dcmi(reading: IpmiReading) -> bool:
+    return not reading.total_sensors and _is_usable(reading.dcmi)
 
 
 def _is_usable(dcmi: object) -> TypeGuard[DcmiPowerReading]:

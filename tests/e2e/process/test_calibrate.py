@@ -200,6 +200,7 @@ def test_self_test_reports_without_names_and_stores_the_settings(tmp_path, stack
     text = (tmp_path / "r.json").read_text()
     results = {one["check"]: one["result"] for one in json.loads(text)["checks"]}
     assert (results["access"], results["overhead"], results["speed"]) == ("holds", "holds", "fails")
+    assert "not measured" not in (results["gpu_calls"], results["clocks"])
     assert done.returncode == 1
     assert not any(name in text for name in (ONE, "GPU-", str(tmp_path), "echo step"))
     assert "power_speed_curve = " in (tmp_path / "esnode.toml").read_text()

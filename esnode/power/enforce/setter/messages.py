@@ -46,6 +46,9 @@ class ListRanges:
 class ReadLimits:
     """Request: read every device's enforced limit."""
 
+    device: str = ""
+    """Read only this device. A setter before 0.5.0 reads all."""
+
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class SetLimits:
@@ -127,7 +130,7 @@ def encode_request(request: Request) -> bytes:
         case ListRanges():
             return encode_document((VERSION, _LIST))
         case ReadLimits():
-            return encode_document((VERSION, _READ))
+            return encode_document((VERSION, _READ, *filter(None, [request.device])))
         case SetClockLimit():
             return encode_document((VERSION, _SET_CLOCK, request.device, request.megahertz or 0))
         case SetLimits():
@@ -143,7 +146,8 @@ def decode_request(data: bytes) -> Request:
     if tag == _LIST:
         return ListRanges()
     if tag == _READ:
-        return ReadLimits()
+        only = fields[0] if fields else ""
+        return ReadLimits(device=only if isinstance(only, str) else "")
     if tag == _SET_CLOCK:
         megahertz = read_number(_field(fields, 1), _MEGAHERTZ_MAX)
         return SetClockLimit(device=_text(fields, 0, NAME_MAX), megahertz=megahertz or None)

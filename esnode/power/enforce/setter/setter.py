@@ -121,7 +121,7 @@ class PowerSetter:
             case ListRanges():
                 return self._list_ranges()
             case ReadLimits():
-                return self._read_limits()
+                return self._read_limits(request.device)
             case SetLimits():
                 return self._set_limits(request)
             case SetClockLimit():
@@ -194,10 +194,11 @@ class PowerSetter:
             return Absence(what=f"limit:{limits.device}", reason=reason)
         return replace(limits, minimum_watts=low, maximum_watts=high)
 
-    def _read_limits(self) -> LimitsRead:
+    def _read_limits(self, only: str = "") -> LimitsRead:
         absent = [] if self._homes else self._discover()
         with self._turn:
-            limits = self._device_calls.run(QuickReads(self._reads(self._homes)))
+            devices = [only] if only in self._homes else self._homes
+            limits = self._device_calls.run(QuickReads(self._reads(devices)))
         known: list[EnforcedLimit] = []
         for device, answer in limits.items():
             if isinstance(answer, EnforcedLimit):

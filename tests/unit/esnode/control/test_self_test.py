@@ -23,8 +23,11 @@ from esnode.control.calibration._self_test import SelfTest
 from esnode.control.calibration.analysis import analyze
 from esnode.inputs.errors import BadValue
 from esnode.power.capacity.model import DemandStep, GpuDemand, NodeDemand, predict
+from esnode.power.measure.device_draws import DeviceLoad
 from esnode.readings._speed_curves import DEFAULT
+from esnode.readings.gpu_detail import GpuDetail
 from esnode.readings.interpolation import interpolate
+from esnode.readings.power import IpmiReading
 from esnode.workloads.scheduler._job_curve import job_curve
 from tests.unit.esnode.control.test_calibration import Machine
 
@@ -52,7 +55,28 @@ class Node(Machine):
     curve: tuple = DEFAULT
     sync_seconds: float = 0.01
     prints_steps: bool = True
+    gpu_poll_seconds: float = 0.01
+    has_older_helper: bool = False
+    bmc_seconds: float | None = None
+    clock_curve: tuple = ((0.2, 0.25), (0.43, 0.46), (1, 1))  # a B300 has 46% at 43% of its draw
+    module_limit: int | None = None
+    module_slope: float = 1.0
+    has_module_sensor: bool = True
     polled_at = 0.0
+
+    def __post_init__(self):
+        super().__post_init__()
+        load = DeviceLoad(draw_watts=700, is_capped=None, clock_max_hertz=2e9)
+        self.devices.loaded(dict.fromkeys(self.names, load), 0)
+
+    def snapshot(self):
+        if self.latest is not (new := super().snapshot()):
+            watts = 900 - self.module_slope * (700 - self.draw(new.sequence // 10 * 10))
+            scopes = (("module", watts),) * self.has_module_sensor
+            gpu = replace(new.gpus[0], detail=GpuDetail(uuid="GPU-0", scope_power_watts=scopes))
+            bmc = IpmiReading(total_call_seconds=self.bmc_seconds)
+            self.latest = replace(new, gpus=(gpu,), ipmi=bmc)
+        return self.latest
 
     async def set_limits(self, limits):
         await super().set_limits({gpu: min(w, self.site_limit) for gpu, w in limits.items()})
@@ -63,14 +87,19 @@ class Node(Machine):
             return max(watts, self.memory_watts)
         return watts * (self.pulse_ratio if mode.startswith("pulse") else 1)
 
-    async def read(self):
+    async def read(self, device=""):
+        if device and not self.has_older_helper:
+            await trio.sleep(self.gpu_poll_seconds if device == self.names[-1] else 0.01)
+            return [one for one in await super().read() if one.device == device]
         if self.test.mode == "pin" and self.pin_stall_seconds > 0:
             self.pin_stall_seconds -= 1
             await trio.sleep(1)  # the setter's deadline
             return []
         await trio.sleep(self.poll_seconds)
         self.polled_at = trio.current_time()
-        return [replace(one, is_held_back=self.has_flag) for one in await super().read()]
+        more = {"module": "m", "module_watts": self.module_limit} if self.module_limit else {}
+        more["clock_megahertz"] = 2000 * interpolate(self.clock_curve, self.limits[-1][1] / 700)
+        return [replace(one, is_held_back=self.has_flag, **more) for one in await super().read()]
 
     async def load(self):
         while True:
@@ -111,6 +140,12 @@ class Node(Machine):
 DEFECTS = [
     ("access", {"accepts_limits": False, "prints_steps": False}),
     ("calls", {"poll_seconds": 0.16}),
+    ("gpu_calls", {"gpus": 2, "gpu_poll_seconds": 0.06, "prints_steps": False}),
+    ("bmc_calls", {"bmc_seconds": 3.5, "prints_steps": False}),
+    ("clocks", {"clock_curve": ((0, 0.5), (1, 0.5))}),
+    ("clocks", {"clock_curve": ((0, 0.8), (1, 1)), "prints_steps": False}),
+    ("module", {"module_limit": 800, "prints_steps": False}),
+    ("module", {"module_limit": 1000, "module_slope": 0.5, "prints_steps": False}),
     ("stalls", {"pin_stall_seconds": 3}),
     ("overhead", {"poll_cost": 0.03}),
     ("overhead", {"write_cost": 0.03}),
@@ -126,7 +161,7 @@ DEFECTS = [
 
 
 def test_sound_machine_passes_every_check():
-    assert Node(settle=0.9).check() == {}
+    assert Node(settle=0.9, bmc_seconds=1.0, module_limit=1000).check() == {}
     assert {name for name, _ in DEFECTS} == set(CHECKS)
 
 
@@ -140,7 +175,9 @@ def test_defect_fails_its_check_and_no_other(name, defect):
     [
         ({"prints_steps": False, "has_meter": False}, ["overhead", "pulses", "speed", "reserve"]),
         ({"step_noise": 0.08}, ["overhead"]),
-        ({"site_limit": 400}, ["speed", "reserve"]),
+        ({"site_limit": 400}, ["speed", "clocks", "reserve"]),
+        ({"gpus": 2, "rest": 700, "has_older_helper": True}, ["gpu_calls"]),
+        ({"module_limit": 1000, "has_module_sensor": False}, ["module"]),
     ],
 )
 def test_missing_evidence_is_not_measured(gap, names):

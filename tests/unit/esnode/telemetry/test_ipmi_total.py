@@ -1,5 +1,7 @@
 """Polling the BMC's total between slow sensor listings, on a fake clock."""
 
+from pathlib import Path
+
 import pytest
 
 from esnode.drivers.ipmi import ProcessOutcome, ProcessUnavailable, parse_readings
@@ -19,19 +21,24 @@ class Bmc:
     def __init__(self, *, poll_seconds=0.1, has_dcmi=True, sensor="Pwr Consumption"):
         self.now, self.poll_seconds, self.has_dcmi = 0.0, poll_seconds, has_dcmi
         self.sensor, self.commands, self.busy_seconds = sensor, [], 0.0
-        self.is_answering_polls = True
+        self.is_answering_polls, self.records = True, "records"
         self.collector = IpmiTotalCollector(
             IpmiCollector(run=self.run), listing_seconds=30, clock=lambda: self.now
         )
 
     def run(self, command, deadline):
         self.commands.append(command[1:])
+        if command[1] == "-S" and Path(command[2]).read_text() == self.records:
+            command = command[2:]
+        elif command[1:3] == ("sdr", "dump"):
+            Path(command[3]).write_text(self.records)
         seconds = 4.0 if command[1] == "sdr" else self.poll_seconds
         watts = round(3000 + self.now + seconds / 2)
         self.now, self.busy_seconds = self.now + seconds, self.busy_seconds + seconds
         output = {
             ("dcmi", "power"): DCMI.format(watts) * (self.has_dcmi and self.is_answering_polls),
             ("sdr", "elist"): f"{self.sensor} | 77h | ok | 7.1 | {watts} Watts\n",
+            ("sdr", "dump"): "Dumping Sensor Data Repository",
             ("sensor", "reading"): f"{self.sensor:<16} | {watts}\n",
         }.get(command[1:3], "")
         return ProcessOutcome(exit_status=0 if output else 1, output=output, errors="failed")
@@ -84,12 +91,28 @@ def test_failed_poll_keeps_the_last_total_with_its_age():
     assert (last.power_watts, round(last.age_seconds)) == (first.power_watts, 10)
 
 
+def test_sensor_records_are_cached_until_they_fail():
+    bmc = Bmc(has_dcmi=False)
+    bmc.collect(25)
+    option, file, *_ = bmc.commands[-1]
+    assert (option, Path(file).exists()) == ("-S", False)
+    assert bmc.sample.value.total_call_seconds == pytest.approx(0.1)
+
+    bmc.records = "after a firmware update"
+
+    assert bmc.collect(20)[-1][1].age_seconds < 0.1
+    assert bmc.commands[-1][0] == "sensor"
+    bmc.collect(600)
+    assert bmc.commands[-1][0] == "-S"
+    assert sum("dump" in command for command in bmc.commands) == 2
+
+
 def test_sensor_name_is_never_passed_as_an_option():
     bmc = Bmc(has_dcmi=False, sensor="-Total Power")
 
     bmc.collect(20)
 
-    assert not [command for command in bmc.commands if command[0] == "sensor"]
+    assert not [command for command in bmc.commands if "sensor" in command]
 
 
 def test_missing_ipmitool_is_tried_once_per_listing_interval():
