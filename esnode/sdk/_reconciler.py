@@ -16,7 +16,7 @@ from esnode.power.admin.declared import DeclaredRack
 from esnode.power.admin.errors import PowerCommandError
 from esnode.power.admin.inventory import find_domain, read_domains
 from esnode.power.admin.reserved_slots import next_slot_command, plan_first_budget
-from esnode.power.site.changes import Budget, budget_of
+from esnode.power.site.changes import Budget, _new_floors, budget_of, occupied_layout
 from esnode.power.site.file import Site
 from esnode.sdk._budgets import next_budget
 from esnode.sdk._context import PowerContext, fetch_context, read_first_power, read_node_power
@@ -26,11 +26,12 @@ from esnode.sdk._log import last_record, post_records
 from esnode.sdk._plan import Run
 from esnode.sdk._session import Session
 from esnode.sdk._site import next_nested_plan
+from esnode.sdk._slots import plan_slot
 
 _REGISTRATION = "registration"
 """In the key directory: the first record of a new cluster's log, which registers the key."""
 _DOMAIN_SECONDS = 60.0
-"""How long a change above racks may wait for nodes, while no rack is checked."""
+"""How long a new floor or a change above racks may wait for nodes, while no rack is checked."""
 
 
 class Reconciler:
@@ -39,7 +40,9 @@ class Reconciler:
     def __init__(
         self, session: Session, racks: Sequence[DeclaredRack], site: Site | None = None
     ) -> None:
-        self._session, self._racks, self._site = session, racks, site
+        self._session, self._racks = session, racks
+        # A floor that has to wait must not block the domains above racks.
+        self._site = site and {key: replace(one, floor_watts=None) for key, one in site.items()}
         self._heads: set[bytes] | None = None
         self._first_shares: dict[str, object] = {}
         """By rack: the nodes that its first budget would have had in the previous pass."""
@@ -68,7 +71,7 @@ class Reconciler:
             for line in _register(self._session, registration):
                 self._session.report("accepted", line)
             return True
-        is_signed = False
+        is_signed, floors = False, {}
         for rack in self._racks:
             problems: list[str] = []
             try:
@@ -77,12 +80,32 @@ class Reconciler:
                 command = None
                 problems += error.lines
             if command is None:
-                self._report(rack.rack, "; ".join(problems) or "as declared")
+                if floor := _next_floor(context, rack, problems):
+                    floors[rack.rack] = floor, problems
+                else:
+                    self._report(rack.rack, "; ".join(problems) or "as declared")
                 continue
             Run(self._session, 0).append_power("record", command, context)
             self._reported.pop(rack.rack, None)
             context, is_signed = fetch_context(self._session), True
-        return is_signed or self._step_domains(context)
+        return (
+            is_signed
+            or self._step_domains(context)
+            or any(self._set_floor(rack, *change) for rack, change in floors.items())
+        )
+
+    def _set_floor(self, rack: str, floor: tuple[str, int], problems: list[str]) -> bool:
+        """Change one slot's floor, in its rack and in the domains above."""
+        run = Run(self._session, _DOMAIN_SECONDS)
+        try:
+            with translated():
+                run.execute(
+                    plan_slot(self._session, rack, *floor, is_static=False, node=None, exists=True)
+                )
+            self._reported.pop(rack, None)
+        except EsnodeError as error:
+            self._report(rack, "; ".join((*problems, f"floor of slot {floor[0]}: {error}")))
+        return bool(run.records)
 
     def _step_domains(self, context: PowerContext) -> bool:
         """Apply the domains above racks, once every rack has a budget."""
@@ -187,6 +210,26 @@ class Reconciler:
         if self._reported.get(subject) != line:
             self._session.report("status", f"{subject}: {line}")
         self._reported[subject] = line
+
+
+def _next_floor(
+    context: PowerContext, rack: DeclaredRack, problems: list[str]
+) -> tuple[str, int] | None:
+    """Return a slot that lacks the declared floor, and that floor."""
+    if rack.floor_watts is None or (config := context.domain_configs.get(rack.domain_id)) is None:
+        return None
+    layout = replace(occupied_layout(config), pending={})
+    try:
+        floors = _new_floors(rack.floor_watts, layout, context.machines, config.budget_watts)
+    except PowerCommandError as error:
+        problems += error.lines
+        return None
+    nodes = (node for node in context.machines if node.rack == rack.rack and node.is_reporting)
+    if not all(config.has_slot(node.node_id) for node in nodes):
+        # An empty slot may have been enlarged for the node that waits.
+        occupied = {slot.name for slot in layout.slots if slot.node_id}
+        floors = [floor for floor in floors if floor[0] in occupied]
+    return floors[0] if floors else None
 
 
 def _register(session: Session, file: Path) -> list[str]:

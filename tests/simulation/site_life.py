@@ -212,7 +212,7 @@ def reconcile(site):
     """The reconciler of the Helm chart keeps the same file, and admits a new node to each level."""
     server = site.life.servers["n1"]
 
-    def settle():
+    def settle(steps=40):
         declared = load_site("site.toml")
         session = Session(
             socket_endpoint(server.folder / SOCKET_NAME),
@@ -220,21 +220,29 @@ def reconcile(site):
             on_progress=lambda progress: lines.append(str(progress)),
         )
         reconciler, lines = Reconciler(session, declared_racks(declared), declared), []
-        for _ in range(40):
+        for _ in range(steps):
             reconciler.step()
             site.wait(1)
         assert lines[-1].endswith("as declared"), lines
+        return "\n".join(lines)
 
     site.load(1.0, *RACKS)
-    site.write(5400, 4000, 2000)
-    settle()
+    site.write(5400, 4000, 2000, "floor = 100")
+    assert "floor of 100 W is too low" in settle(20)
+    assert "floor" not in site.keyed("n5", "power site export").stdout
     site.keep({SITE: 5400, ROW_A: 4000, ROW_B: 2000})
+    site.write(5400, 4000, 2000, "floor = 600")
+    settle(5)
     assert site.actions() == []
+    for domain in site.run("n1", "power status --json").document["currencies"]:
+        assert [slot["floor_watts"] for slot in domain["slots"]].count(600) == 2
+    site.check_export()
+    assert Path("exported.toml").read_text().count('floor = "600 W"') == 1
 
     site.keep({})  # a new server boots at its default limits
     site.life.add("n7", "r01")
     site.load(1.0, "n7")
-    site.write(5400, 4000, 2000, "static = { switch = 50 }")
+    site.write(5400, 4000, 2000, "static = { switch = 50 }\nfloor = 600")
     Path("site.toml").write_text(Path("site.toml").read_text().replace("nodes = 2", "nodes = 3", 1))
     settle()
     site.keep({SITE: 5350, ROW_A: 3950, ROW_B: 2000})

@@ -15,7 +15,7 @@ from esnode.power.admin._fallback import read_fallback
 from esnode.power.admin.errors import raise_if_any
 from esnode.power.admin.quantities import BadQuantity, read_watts
 
-_KEYS = ("power", "peak", "nodes", "static", "fallback", "feeds")
+_KEYS = ("power", "peak", "nodes", "static", "floor", "fallback", "feeds")
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -29,6 +29,8 @@ class DeclaredRack:
     peak_watts: int | None = None
     static_watts: Mapping[str, int] = field(default_factory=dict)
     fallback: Fallback | None = None
+    floor_watts: int | None = None
+    """Of every node slot."""
 
     @property
     def domain_id(self) -> PowerDomainId:
@@ -68,6 +70,7 @@ def _read_rack(name: str, table: object) -> DeclaredRack:
         nodes=nodes,
         peak_watts=peak,
         static_watts=loads,
+        floor_watts=_watts("floor", table["floor"]) if "floor" in table else None,
         fallback=read_fallback(table.get("fallback"), table.get("feeds"), peak or budget),
     )
 

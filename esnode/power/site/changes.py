@@ -167,13 +167,13 @@ def compare_site(
 
 
 def _new_floors(
-    domain: SiteDomain, layout: Layout, state: SiteState, budget_watts: int
+    watts: int | None, layout: Layout, machines: Sequence[InventoryNode], budget_watts: int
 ) -> list[tuple[str, int]]:
     """Return the slots whose floor differs, reductions first, if all of them can change."""
-    if (watts := domain.floor_watts) is None:
+    if watts is None:
         return []
     slots = [slot for slot in layout.slots if not slot.is_static and slot.floor_watts != watts]
-    for machine in state.machines:
+    for machine in machines:
         if any(slot.node_id == machine.node_id for slot in slots):
             floor_for(machine, watts)
     if sum(watts - slot.floor_watts for slot in slots) > max(0, layout.spare_watts(budget_watts)):
@@ -210,9 +210,9 @@ def _changes(
     if membership:
         check_any_member(domain.racks, membership.fixed)
     for load in _new_floors(
-        domain,
+        domain.floor_watts,
         layout,
-        state,
+        state.machines,
         min(allowed.watts, config.budget_watts) if config and is_active else allowed.watts,
     ):
         yield replace(change, action=Action.FLOOR, load=load)

@@ -9,6 +9,7 @@ from cluster.rack.domain_ids import domain_argument, is_rack_domain
 from cluster.rack.ledger.domain_config import DomainConfig
 from cluster.rack.units import PowerDomainId
 from esnode.power.admin.inventory import InventoryNode
+from esnode.power.admin.layout_changes import floor_for
 from esnode.power.admin.nested_domains import racks_under
 from esnode.power.site.names import name_in_file
 from esnode.power.site.nesting import infer_parts
@@ -45,7 +46,9 @@ def site_text(
         if config.meters:
             members["meters"] = _list(config.meters)
         tables.append(_table("domains", name(key), config, **members))
-    tables += [_table("racks", rack, one, **dict(_slots(one))) for rack, one in racks.items()]
+    tables += [
+        _table("racks", rack, one, **dict(_slots(one, machines))) for rack, one in racks.items()
+    ]
     tables += [
         f'# [racks.{rack}]\n# budget = "? kW"  # this rack has no budget yet'
         for rack in sorted({node.rack for node in machines} - racks.keys())
@@ -53,9 +56,14 @@ def site_text(
     return "\n\n".join(tables) + "\n"
 
 
-def _slots(config: DomainConfig) -> Iterator[tuple[str, str]]:
+def _slots(config: DomainConfig, machines: Sequence[InventoryNode]) -> Iterator[tuple[str, str]]:
     if count := sum(not slot.is_static for slot in config.slots):
         yield "nodes", str(count)
+    floors = {slot.floor_watts for slot in config.slots if not slot.is_static}
+    holders = set(config.holders)
+    defaults = {floor_for(n, None) for n in machines if n.node_id in holders and n.lowest_watts}
+    if len(floors) == 1 and floors != defaults:  # a default would only keep larger nodes out
+        yield "floor", _watts(*floors)
     static = (slot for slot in config.slots if slot.is_static)
     if loads := [f"{_key(slot.name)} = {_watts(slot.floor_watts)}" for slot in static]:
         yield "static", f"{{ {', '.join(loads)} }}"

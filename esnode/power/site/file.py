@@ -131,6 +131,7 @@ def declared_racks(site: Site) -> tuple[DeclaredRack, ...]:
             peak_watts=rack.peak_watts,
             static_watts=rack.static_watts,
             fallback=rack.fallback,
+            floor_watts=rack.floor_watts,
         )
         for rack in racks
     )

@@ -108,7 +108,7 @@ From Kubernetes 1.35, GPU pods cannot start the init container esnode-gate unles
 {{- fail "set budgets or site, not both; `esnode power site export` prints the budgets as a site file" }}
 {{- end }}
 {{- range $rack, $budget := .Values.budgets }}
-{{- range $key, $value := pick $budget "power" "peak" "fallback" }}
+{{- range $key, $value := pick $budget "power" "peak" "floor" "fallback" }}
 {{- if not (regexMatch "(?i)^[0-9.,_'e+ ]+(k|[km]?w|(kilo|mega)?watts?)?$" (toString $value | trim)) }}
 {{- fail (printf "budgets.%s.%s (%v) is not a power value; write watts, such as 350W or 5.2kW" $rack $key $value) }}
 {{- end }}
