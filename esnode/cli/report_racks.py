@@ -23,7 +23,7 @@ from esnode.power.capacity.timeline import RackTimeline, rack_timeline
 from esnode.power.report.shadow import OBSERVING_FLAG
 from esnode.sdk._capacity import read_domain
 from esnode.sdk._demand import node_reader
-from esnode.sdk._predictions import predict_observed_racks
+from esnode.sdk._predictions import WORK_SECONDS_MIN, predict_observed_racks
 from esnode.sdk._text import budget_text
 
 if TYPE_CHECKING:
@@ -142,7 +142,7 @@ def prediction_lines(report: Mapping[str, Any]) -> Iterator[str]:
         head = f"PREDICTED for rack {one['rack']}, which is in shadow mode:"
         slowdown, static = one["slowdown_ratio"], one["static_slowdown_ratio"]
         if slowdown is None or static is None:
-            yield f"{head} nothing, because no GPU work is recorded in this period."
+            yield f"{head} unknown until {WORK_SECONDS_MIN} s of GPU work are recorded in the period."
             continue
         head += f" under {budget_text(one['budget_watts'], one['peak_watts'])}, work would have run"
         if limits := one.get("site_limits"):

@@ -35,6 +35,10 @@ if TYPE_CHECKING:
     from esnode.control.audit import AuditEntry
 
 _LIMIT_FIRST = "Wait for the temporary limit to end; see `esnode power limit list`."
+_NODE_SHORTFALL = (
+    "That demand is a forecast for the whole node. At their last reading, this job's GPUs had "
+    "nearly all the power that they could use."
+)
 _THROTTLE_FIRST = "Wait for the emergency throttle to end."
 _CLOCK_CAUSES = {
     "power": "its power limit holds it",
@@ -137,6 +141,9 @@ def why(
             echo(fitted(_slowest_line(now.slowest_gpu)))
         if now.power_cap:
             echo(power_cap_line(now.power_cap))
+            present = (row["present_slowdown_ratio"] for row in now.usage)
+            if any(ratio is not None and ratio < 0.01 for ratio in present):
+                echo(fitted(_NODE_SHORTFALL))
         if now.freeze:
             echo(fitted(_freeze_line(now.freeze)))
         for incident in reversed(now.slowdowns):
@@ -261,6 +268,10 @@ def _with_present_advice(incident: dict[str, Any], cap: Mapping[str, Any]) -> di
     return incident | {"causes": causes}
 
 
+def _slowdown_text(ratio: float) -> str:
+    return "under 1%" if ratio < 0.01 else f"{ratio:.0%}"
+
+
 def _speed_line(row: Mapping[str, Any], limits: str) -> str:
     """Say how much speed power limits cost a job."""
     name, present = one_line(row["name"]), row["present_slowdown_ratio"]
@@ -269,11 +280,11 @@ def _speed_line(row: Mapping[str, Any], limits: str) -> str:
     capped = duration(row["capped_gpu_hours"] * 3600), duration(row["gpu_hours"] * 3600)
     subject = f"made {name}"
     if present:
-        subject = f"make {name} {present:.0%} slower now, and"
+        subject = f"make {name} {_slowdown_text(present)} slower now, and"
     elif present is not None:
         subject = f"do not slow {name} now, but made it"
     return (
-        f"{limits} {subject} {row['slowdown_ratio']:.0%} slower over its whole "
+        f"{limits} {subject} {_slowdown_text(row['slowdown_ratio'])} slower over its whole "
         f"run (estimated). Capped for {capped[0]} of {capped[1]} of GPU time."
     )
 

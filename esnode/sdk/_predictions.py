@@ -11,12 +11,15 @@ from esnode.accounting.report import RackPrediction
 from esnode.client import AgentEndpoint, AgentRefused, AgentUnreachable
 from esnode.power.admin.inventory import InventoryNode, read_machines
 from esnode.power.capacity._outlook import Outlook, lifted
-from esnode.power.capacity.model import Prediction
+from esnode.power.capacity.model import Prediction, _work_watts
 from esnode.power.capacity.rack import node_slots, predict_rack, predict_rack_caps, thinned
 from esnode.power.report.shadow import OBSERVING_FLAG
 from esnode.runtime.times import optional_utc_text
 from esnode.sdk._capacity import layout_of, part_of_domains, read_domain
 from esnode.sdk._demand import NodeReading, read_demand
+
+WORK_SECONDS_MIN = 20
+"""A shorter record may hold only the ramp at a job's start, which no budget slows."""
 
 
 def predict_observed_racks(
@@ -82,17 +85,31 @@ def predict_period(
     recorded = {node_id: one for node_id, one in readings.items() if one.period_ms}
     times = [at / 1000 for one in recorded.values() for at in one.period_ms or ()]
     budget_watts, peak_watts = domain["budget_watts"], domain.get("peak_watts")
+    effect = _effect(layout, budget_watts, peak_watts, recorded)
+    is_known = any(_work_seconds(one) >= WORK_SECONDS_MIN for one in recorded.values())
     prediction = {
         "rack": domain_argument(domain["currency"]),
         "budget_watts": budget_watts,
         "peak_watts": peak_watts,
         "recorded_since": optional_utc_text(min(times, default=None)),
         "recorded_until": optional_utc_text(max(times, default=None)),
-        **_effect(layout, budget_watts, peak_watts, recorded),
+        **(effect if is_known else dict.fromkeys(effect)),
         "assumed_nodes": _assumed_nodes(domain, layout, recorded),
         "estimated_nodes": [one.name for one in recorded.values() if one.capped_ratio],
     }
     return cast("RackPrediction", prediction)
+
+
+def _work_seconds(reading: NodeReading) -> float:
+    """Return the time from a node's first recorded work to its last."""
+    first_ms, last_ms = reading.period_ms or (0, 0)
+    times = [
+        min(max(at, first_ms), last_ms)
+        for gpu in (reading.demand.gpus if reading.demand else ())
+        for at, step in zip(reading.instants_ms, gpu.steps, strict=False)
+        if _work_watts(gpu, step)
+    ]
+    return (max(times) - min(times)) / 1000 if times else 0.0
 
 
 def _assumed_nodes(domain: Mapping[str, Any], layout: Layout, read: Container[object]) -> list[str]:

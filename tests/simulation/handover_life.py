@@ -34,6 +34,11 @@ def handover(row):
     row.load(1.0, "n1", "n2")
     row.wait(8)
     assert "points faster" in row.sign("n1", "power budget set r01 3kW").output
+    (early,) = (
+        p for p in row.run("n1", "report --json").document["predictions"] if p["rack"] == "r01"
+    )
+    assert (early["slowdown_ratio"], early["site_limits"]) == (None, None)
+    assert "unknown until 20 s of GPU work" in row.run("n1", "report").output
     row.wait(15)
     assert "predicted node caps" in row.alerts()["rack-shadow-mode", "info"]["message"]
     racks = row.run("n3", "cluster status --json").document["racks"]

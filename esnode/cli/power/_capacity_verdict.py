@@ -149,6 +149,8 @@ def comparisons(document: Document) -> Iterator[str]:
         metered = f" Relying on meters: {', '.join(counts[2:])}." * (len(counts) > 2)
         speed = percent(document["fit_speed_ratio"])
         yield f"Nodes that fit at {speed} speed: {', '.join(counts[:2])}.{metered}"
+        if fits["strict"] and not fits["static"]:
+            yield "Static caps slow even one node more than that: its idle GPUs keep their watts."
     for other in outlook.get("alternatives", ()):
         speeds = ((other[f"{key}_speed_ratio"], name) for key, name in NAMES.items())
         text = ", ".join(f"{percent(one)} with {name}" for one, name in speeds if one is not None)

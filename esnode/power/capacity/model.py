@@ -80,6 +80,11 @@ class Prediction:
     """The speed on each of the measured curves."""
 
 
+def _work_watts(gpu: GpuDemand, step: DemandStep) -> float:
+    """Return the part of a GPU's demand that does work."""
+    return max(0.0, step.watts - _IDLE_RATIO * gpu.highest_watts)
+
+
 def predict(
     nodes: Sequence[NodeDemand],
     shared_watts: float,

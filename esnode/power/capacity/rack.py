@@ -3,7 +3,9 @@
 Such nodes are assumed to be like the average known node.
 """
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
+from functools import partial
+from math import ceil, inf
 from statistics import fmean
 
 from cluster.base.ids import NodeId
@@ -11,12 +13,20 @@ from cluster.base.structs import replace
 from cluster.rack.ledger.commands import Slot
 from cluster.rack.ledger.layout import Layout
 from esnode.power.capacity.demand import typical_meter
-from esnode.power.capacity.model import DemandStep, NodeDemand, Prediction, predict, predict_caps
+from esnode.power.capacity.model import (
+    DemandStep,
+    NodeDemand,
+    Prediction,
+    _work_watts,
+    predict,
+    predict_caps,
+)
 from esnode.power.capacity.sampling import spread
 
 Demands = Mapping[NodeId, NodeDemand]
 
 _GPU_STEPS_MAX = 64_000
+_GROUPS_MIN = 4
 _STEPS_MIN = 96
 """Two of each sampled window."""
 
@@ -98,15 +108,40 @@ def predict_rack(
     """
     slots = node_slots(layout)
     known = list(_known_nodes(layout, demands).values())
-    grown, part = with_room_for(layout, added), len(known) / (len(slots) + added)
+    grown = with_room_for(layout, added)
+    scaled = partial(_predict_scaled, known, len(slots) + added, is_static=is_static)
     if peak_watts is None or not is_metered(demands):
         shared_watts = max(0, spare_watts(layout, budget_watts, added))
-        return predict(known, part * shared_watts, is_static=is_static)
+        return scaled(shared_watts, inf)
     empty = [slot for slot in grown.slots if slot.node_id is None and not slot.is_static]
     floors = sum(slot.floor_watts for slot in (*slots, *empty[: max(0, added)]))
     metered_watts = max(0, grown.spare_watts(budget_watts) + floors)
     shared_watts = max(0, spare_watts(layout, peak_watts, added))
-    return predict(known, part * shared_watts, part * metered_watts, is_static=is_static)
+    return scaled(shared_watts, metered_watts)
+
+
+def _predict_scaled(
+    known: Sequence[NodeDemand],
+    count: int,
+    shared_watts: float,
+    metered_watts: float,
+    *,
+    is_static: bool,
+) -> Prediction:
+    """Predict `count` nodes. Fewer nodes have fewer peers to trade with, so groups are averaged."""
+    if (part := len(known) / count) <= 1:
+        return predict(known, part * shared_watts, part * metered_watts, is_static=is_static)
+    groups, rows, weights = min(len(known), max(_GROUPS_MIN, ceil(part))), [], []
+    for number in range(groups):
+        nodes = [*known, *known][number * len(known) // groups :][:count]
+        one = predict(nodes, shared_watts, metered_watts, is_static=is_static)
+        if one.speed_ratio is not None and one.gpu_watts is not None:
+            rows.append((one.speed_ratio, one.gpu_watts, *one.curve_speed_ratios))
+            weights.append(sum(_work_watts(g, s) for n in nodes for g in n.gpus for s in g.steps))
+    if not rows:
+        return Prediction(speed_ratio=None, gpu_watts=None)
+    speed, watts, *curves = (fmean(column, weights) for column in zip(*rows, strict=True))
+    return Prediction(speed_ratio=speed, gpu_watts=watts, curve_speed_ratios=tuple(curves))
 
 
 def predict_rack_caps(

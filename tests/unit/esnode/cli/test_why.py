@@ -223,3 +223,14 @@ def test_why_of_a_node_points_to_power_explain(agent: PretendedAgent) -> None:
     list_job(agent, why="")
 
     assert "`esnode power explain n1`" in run("why", "n1").stderr
+
+
+def test_small_slowdown_is_not_shown_as_zero(agent: PretendedAgent) -> None:
+    row = {
+        "name": "counter", "slowdown_ratio": 0.0, "present_slowdown_ratio": 0.004,
+        "capped_gpu_hours": 1.0, "gpu_hours": 2.0,
+    }  # fmt: skip
+    report = {"schema": "esnode.report/1", "rows": [row], "unreachable": {}}
+    agent.answers[f"/v1/report?job={JOB}"] = (200, report)
+
+    assert "under 1% slower now, and under 1% slower over" in run("why", "counter").stdout

@@ -106,6 +106,16 @@ def test_added_node_takes_an_empty_slot_before_a_new_floor():
     assert watts == pytest.approx([600, 400])
 
 
+def test_single_remaining_node_gains_nothing_from_its_removed_peers():
+    demands = {node_id(1): node(700, 100), node_id(2): node(100, 700)}
+    rack = layout(*demands)
+
+    alone = predict_rack(rack, 1300, demands, -1)
+
+    assert alone == predict_rack(rack, 1300, demands, -1, is_static=True)
+    assert alone.gpu_watts == pytest.approx(440)
+
+
 def test_unreadable_node_counts_as_an_average_node():
     rack = layout(node_id(1), node_id(2))
     assert predict_rack(rack, 2500, {node_id(1): node(700)}).gpu_watts == pytest.approx(400)
