@@ -27,9 +27,17 @@ relink_units() {
     done
 }
 
+# SUSE's driver restricts /dev/nvidia* to this group. Elsewhere, the agent does not need it.
+join_video_group() {
+    if grep -Eqs '^ID(_LIKE)?=.*suse' /etc/os-release || [ "$(stat -c %G /dev/nvidiactl 2> /dev/null)" = video ]; then
+        echo 'm esnode video' | systemd-sysusers - || echo "warning: add the user esnode to the group video" >&2
+    fi
+}
+
 prepare() {
     relink_units
     systemd-sysusers "$(dirname "$0")/systemd/esnode.sysusers"
+    join_video_group
     if_running daemon-reload
     if [ -f /etc/systemd/system/esnode.service ]; then
         echo "warning: /etc/systemd/system/esnode.service overrides the installed unit; remove it" >&2

@@ -30,7 +30,7 @@ from esnode.cli.watch import refresh
 from esnode.display import fields
 from esnode.display.filter import parse_filter, parse_order
 from esnode.display.gpus import CLUSTER_GPU_COLUMNS, missing_gpus
-from esnode.display.jobs import job_state, missing_jobs
+from esnode.display.jobs import _speed_notes, job_state, missing_jobs
 from esnode.display.table import TableStyle, lay_out, with_left_out
 from esnode.inputs._ranges import expand_names
 
@@ -402,7 +402,10 @@ def _fetch_gpus(endpoint: "AgentEndpoint") -> dict[str, Any]:
 def _job_notes(document: dict[str, Any]) -> list[str]:
     warning = document.get("warning")
     local = [f"only this node is listed: {warning}"] if warning else []
-    return [one_line(line) for line in (*local, *missing_jobs(document["nodes"]))]
+    return [
+        one_line(line)
+        for line in (*local, *missing_jobs(document["nodes"]), *_speed_notes(document["jobs"]))
+    ]
 
 
 def _gpu_notes(document: dict[str, Any]) -> list[str]:

@@ -48,6 +48,8 @@ class ProcessChannel:
         """`explain` gets the exit status (None after a timeout) and the lines of standard error."""
         self._explain = explain
         self._lines: list[str] = []
+        self.last_output = b""
+        """The last line of standard output that was no reply, such as the refusal of `nologin`."""
         self._shown_bytes = 0
         self._may_prompt = may_prompt
         # Not a pipe: a background ControlMaster would keep it open.
@@ -87,7 +89,11 @@ class ProcessChannel:
         with self._stderr as file:
             start = max(0, os.fstat(file.fileno()).st_size - _STDERR_BYTES_MAX)
             self._lines = _printable_lines(system.read_at(file.fileno(), _STDERR_BYTES_MAX, start))
-        return self._explain(status, self._lines)
+        lines = self._lines
+        if status in (0, 1) and (output := _printable_lines(self.last_output[:200])):
+            # Either stream may hold only a banner, so the error quotes both.
+            lines = [*lines[:-1], " / ".join((*output, *lines[-1:]))]
+        return self._explain(status, lines)
 
     def last_error(self) -> str:
         """Return the program's last message, if it failed."""

@@ -16,7 +16,7 @@ from esnode.client import (
     AgentStopped,
     AgentUnreachable,
 )
-from esnode.connection.channel import Channel
+from esnode.connection.channel import Channel, ProcessChannel
 from esnode.connection.errors import ConnectionFailed
 from esnode.connection.relay_server import PROTOCOL
 from esnode.runtime.clock import monotonic_seconds
@@ -228,6 +228,8 @@ class _Session:
                 for line in source:
                     if (reply := _parse_reply(line)) is not None:
                         self._deliver(reply)
+                    elif line.strip() and isinstance(self._channel, ProcessChannel):
+                        self._channel.last_output = line
         finally:
             self._end()
 

@@ -93,7 +93,7 @@ def make_migration_service(
     backups, recovery = _backups(ownership, inbound.judge, peers, cluster)
 
     def emit_outbound(kind: str, job: JobId, line: str) -> None:
-        if kind == "moved":
+        if kind in ("moved", "placed"):
             recovery.store.keep_migrated(job)
         emit(kind, job, line)
 

@@ -40,9 +40,15 @@ JOB_COLUMNS = (
     fields.prose("REASON", "why", keeps=8),
 )
 _NODE = fields.text("NODE", "node_name")
+_SPEED = fields.ratio("SPEED", "speed_ratio", keeps=8)
 _POWER = (
     fields.watts("WATTS", "power_watts", keeps=8),
-    fields.ratio("SPEED", "speed_ratio", keeps=8),
+    replace(
+        _SPEED,
+        write=lambda job, units: (
+            "~" * bool(job.get("is_demand_assumed")) + _SPEED.write(job, units)
+        ),
+    ),
 )
 _USAGE = (
     fields.numeric("ENERGY", "energy_joules", joules_text, keeps=7),
@@ -59,6 +65,11 @@ def cluster_job_columns(jobs: Sequence[Row]) -> tuple[Column, ...]:
         return (job_id, name, _NODE, *details, reason)
     # Commands take these jobs by id only.
     return (replace(job_id, keeps=ALWAYS), replace(name, keeps=6), _NODE, *details, *_USAGE, reason)
+
+
+def _speed_notes(jobs: Sequence[Row]) -> Iterator[str]:
+    if any(job.get("is_demand_assumed") for job in jobs):
+        yield "~ marks a speed with assumed demand: the job has not been seen uncapped"
 
 
 def job_reason(job: Row) -> str:

@@ -119,15 +119,17 @@ class JobLister:
         if len(readings) < len(row.gpu_uuids):
             return row
         job = self.work.job_table.get(JobId(row.job))
-        curve = (job and self.curves.measured_curve_of(job)) or running_curve(
-            job, readings, self.uncapped_ratio(row.gpu_uuids[0]), self.curves.site
-        )
+        measured = job and self.curves.measured_curve_of(job)
+        draw_ratio = self.uncapped_ratio(row.gpu_uuids[0])
+        curve = measured or running_curve(job, readings, draw_ratio, self.curves.site)
+        is_known = measured or draw_ratio or (job and job.spec and job.spec.expected_watts)
         watts = sum_if_complete([reading.power_watts for reading in readings])
         speed = estimate_speed(readings, curve, None, lambda uuid: "rack", self.own_limit)
         return replace(
             row,
             power_watts=None if watts is None else round(watts),
             speed_percent=None if speed is None else round(100 * speed.ratio),
+            is_demand_assumed=bool(speed and speed.is_capped and not is_known),
             slowest_gpu=slowest_gpu(readings),
         )
 

@@ -62,6 +62,8 @@ class ListedJob:
     has_own_limit: bool | None = None
     """Whether the job runs with a power limit that it asked for; None from older agents."""
     slowest_gpu: SlowestGpu | None = None
+    is_demand_assumed: bool = False
+    """The job was never seen uncapped, so its speed rests on a default demand."""
     gpu_uuids: tuple[str, ...] = ()
     """Of a running job of this node; not sent to peers."""
 
@@ -182,6 +184,7 @@ def describe_listed(one: ListedJob) -> dict[str, Any]:
         "has_own_limit": one.has_own_limit,
         "power_watts": one.power_watts,
         "speed_ratio": None if one.speed_percent is None else one.speed_percent / 100,
+        **({"is_demand_assumed": True} if one.is_demand_assumed else {}),
         **({"slowest_gpu": one.slowest_gpu._asdict()} if one.slowest_gpu else {}),
         **({"scheduler": one.scheduler, **usage} if one.scheduler else {}),
     }
@@ -194,8 +197,10 @@ def _rank(job: ListedJob) -> tuple[int, bool]:
 def _row(job: ListedJob) -> tuple[str | int | None, ...]:
     """Encode positionally; new fields may only be appended."""
     newer = (job.power_watts, job.speed_percent, job.is_cancelled or None)
-    has_newest = job.has_own_limit is not None or job.slowest_gpu
-    newest = (job.has_own_limit, *(job.slowest_gpu or ())) if has_newest else ()
+    last: tuple[str | int | None, ...] = job.slowest_gpu or ()
+    if job.is_demand_assumed:
+        last = (*(last or (None, None, None)), True)
+    newest = (job.has_own_limit, *last) if job.has_own_limit is not None or last else ()
     has_newer = any(value is not None for value in (*newer, *newest))
     is_long = job.scheduler or has_newer
     return (
@@ -255,6 +260,7 @@ def _read_row(row: object, read_id: Callable[[str], str] = read_job) -> ListedJo
                 is_cancelled=is_cancelled is True,
                 has_own_limit=_read_flag(*newest),
                 slowest_gpu=_read_slowest_gpu(newest[1:]),
+                is_demand_assumed=bool(_read_flag(*newest[4:])),
             )
         case _:
             raise Malformed("malformed job list entry")

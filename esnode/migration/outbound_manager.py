@@ -293,8 +293,11 @@ class OutboundManager:
             return
         migration.is_told = outcome is not None
         name = self.peers.name_of(migration.departure.plan.to)
+        is_first = migration.cause == "placement"
         words = {
-            MigrationStep.RELEASED: ("moved", f"to {name}"),
+            MigrationStep.RELEASED: ("placed", f"on {name}")
+            if is_first
+            else ("moved", f"to {name}"),
             MigrationStep.REOWNED: ("came back", f"{name} declined it: {line}"),
             MigrationStep.ABORTED: ("not moved", f"to {name}: {line}"),
         }

@@ -189,6 +189,7 @@ _BY_STATE: dict[tuple[str, str | None], EventCode] = {
     ("job", "overtaken"): _E.JOB_OVERTAKEN,
     ("job", "moving"): _E.MIGRATION_ADVANCED,
     ("job", "moved"): _E.MIGRATION_COMPLETED,
+    ("job", "placed"): _E.MIGRATION_COMPLETED,
     ("job", "not moved"): _E.MIGRATION_ABORTED,
     ("job", "came back"): _E.MIGRATION_RETURNED,
     ("job", "came"): _E.MIGRATION_RECEIVED,

@@ -10,6 +10,7 @@ from cluster.identity.operator_records import OpaqueCommand
 from cluster.rack.migration.commands import TEXT_CHARACTERS_MAX, Drain, encode_workload_command
 from esnode import client
 from esnode.client import AgentEndpoint, AgentRefused, AgentUnreachable
+from esnode.inputs._ranges import range_list
 from esnode.readings.older_agents import migration_cause
 from esnode.runtime.clock import monotonic_seconds
 from esnode.sdk._errors import InvalidRequest, TimedOut
@@ -36,17 +37,23 @@ class DrainPlan(RecordPlan):
     """The node's row of the cluster status."""
     via: str
     """The ID of the agent's node."""
+    others: tuple["DrainPlan", ...] = ()
+    """Drains that are signed before any wait, so that no job moves to a node that drains next."""
 
     def _execute(self, run: Run) -> bool:
         super()._execute(run)
+        for other in self.others:
+            run.append(f"drain {other.node['id']}", other.statement)
         if not run.timeout_seconds:
             return False
-        is_empty = _follow(run, self.node)
-        _report_lost_progress(
-            run.session, run.session.endpoint_for(via=self.via, to=self.node["id"])
-        )
-        if not is_empty:
-            name = self.node["name"]
+        ends, busy = monotonic_seconds() + run.timeout_seconds, []
+        for node in (plan.node for plan in (self, *self.others)):
+            if not _follow(run, node, ends):
+                busy.append(node["name"])
+            _report_lost_progress(
+                run.session, run.session.endpoint_for(via=self.via, to=node["id"])
+            )
+        if name := range_list(busy):
             raise TimedOut(
                 f"{name} is not empty yet; run `esnode migrations` on that node for progress"
             )
@@ -85,9 +92,9 @@ def _statement(node: dict[str, Any], *, is_on: bool, reason: str) -> OpaqueComma
     return OpaqueCommand(kind=kind, body=body)
 
 
-def _follow(run: Run, node: dict[str, Any]) -> bool:
+def _follow(run: Run, node: dict[str, Any], ends: float) -> bool:
     """Wait until the node reports that it is drained; return False on timeout."""
-    session, ends = run.session, monotonic_seconds() + run.timeout_seconds
+    session = run.session
     report = partial(session.report, "status")
     reported = ""
     reported_by_job: dict[str, str] = {}

@@ -1,12 +1,14 @@
 """Faults that must show in status, alerts or an exit code. Run as a program, like `row_life`."""
 
 import os
+import re
 import shutil
 import sys
 import tempfile
 import traceback
 from pathlib import Path
 
+from simulations.life.invariants import wall_watts
 from tests.simulation.row_life import Row
 
 
@@ -100,6 +102,66 @@ def restored_state(row, has_traded=True):
 
 def restored_state_without_budget(row):
     restored_state(row, has_traded=False)
+
+
+def slurm_power_saving(row):
+    """The advice of slurm.md: a node is shut down while idle, and resumed later."""
+
+    def suspend():
+        server.stop()
+        server.power_off()
+        row.load(1.0, "n1")
+        row.wait(40)
+        assert member(row, "n2")["state"] == "failed"
+        assert "blocked" in row.run("n1", "power status").output
+        assert "cluster recover" not in row.run("n1", "cluster alerts").output
+        (rack,) = row.run("n1", "power status --json").document["currencies"]
+        assert rack["grade"] in "AB"
+        return rack["stranded_watts"], row.limit("n1")
+
+    def resume():
+        row.life.start(server)
+        row.until(lambda: row.run("n2", "power status --json").document["gate"]["is_open"])
+        row.wait(20)
+        assert wall_watts(map(row.limit, ("n1", "n2"))) <= 1600
+
+    server = row.life.servers["n2"]
+    row.sign("n1", "power budget set r01 1.6kW")
+    row.wait(10)
+    blocked, limit = suspend()  # in an idle rack, so with its share
+    resume()
+    assert row.limit("n1") > limit + 100  # as with SuspendExcNodes
+    less_blocked, higher_limit = suspend()  # beside a busy peer
+    assert (less_blocked < blocked - 100, higher_limit > limit + 100) == (True, True)
+    resume()
+    row.load(1.0, "n2")
+    row.until(lambda: abs(row.limit("n2") - limit) < 30)
+
+
+def drained_host_list(row):
+    def drained():
+        row.wait(5)
+        return [name for name in row.life.servers if "drained" in member(row, name)["flags"]]
+
+    row.sign("n1", "cluster drain n[3-5]", exit_code=2)
+    row.sign("n1", "cluster drain n[3-", exit_code=2)
+    assert len(row.run("n1", "cluster drain n[2-3] --dry-run --json").document["nodes"]) == 2
+    assert drained() == []
+    row.sign("n1", "cluster drain n[2-3],n2")
+    assert drained() == ["n2", "n3"]
+    row.sign("n1", "cluster undrain n[2-3]")
+    assert drained() == []
+
+
+def job_that_starts_capped(row):
+    row.sign("n1", "power budget set r01 1.3kW")
+    row.run("n1", "job submit --name train --node n2 --gpus 1 -- true")
+    row.wait(15)
+    assert re.search(r"(?s)train .* ~\d+%.*assumed demand", row.run("n3", "jobs").output)
+    assert "job train placed" in row.run("n1", "cluster events --since 1h").output
+    row.sign("n1", "power budget set r01 4kW")
+    row.wait(15)
+    assert "~" not in row.run("n3", "jobs").output
 
 
 def main(scenario):

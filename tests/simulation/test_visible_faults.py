@@ -18,6 +18,9 @@ from tests.support.harness.agents import REPOSITORY
         "larger_replacement",
         "restored_state",
         "restored_state_without_budget",
+        "slurm_power_saving",
+        "drained_host_list",
+        "job_that_starts_capped",
     ],
 )
 def test_fault_shows_and_its_remedy_works(scenario):

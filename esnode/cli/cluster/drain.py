@@ -3,6 +3,9 @@
 A drain is a record in the operator log, so the node need not be reachable when it is requested.
 """
 
+import shlex
+from dataclasses import replace
+
 import click
 
 from esnode.cli.cluster.admission import with_signing_options
@@ -10,6 +13,7 @@ from esnode.cli.cluster.status import seconds_of
 from esnode.cli.shared.context import EXIT_DEGRADED
 from esnode.cli.shared.options import control_endpoint, exits_on_error
 from esnode.cli.shared.plans import apply_plan, open_operator
+from esnode.inputs._ranges import expand_names
 
 FOLLOW_SECONDS = 1.0
 
@@ -46,13 +50,14 @@ def drain(
     """Migrate all jobs off NODE and keep new jobs away until `undrain`.
 
     Jobs that can checkpoint or restart move to other nodes, one at a time. Other jobs stay until
-    they finish, and the reason is printed. No job is killed.
+    they finish, and the reason is printed. No job is killed. NODE may be a host list.
 
     --dry-run changes nothing and needs no operator key. Without NODE it checks every node.
 
     \b
       esnode cluster drain --dry-run           which nodes can be unplugged?
       esnode cluster drain gpu-07 --reason "new power supply"
+      esnode cluster drain 'gpu-[01-04]'
 
     Exit codes: 0 the node is empty (or would be, or --wait 0s), 1 jobs remain, 2 usage error.
     """
@@ -65,19 +70,16 @@ def drain(
         raise click.UsageError("Name the NODE to drain, or use --dry-run to check every node.")
     wait_seconds = seconds_of("--wait", wait)  # reject a bad value before the drain is signed
     operator = open_operator(ctx, keys)
-    plan = operator.plan_drain(node, reason=reason)
-    name = plan.node["name"]
-    on_interrupt = (
-        f"{name} is still draining; follow it with `esnode migrations` on that node, or "
-        f"cancel with `esnode cluster undrain {name}`"
-    )
+    plans = [operator.plan_drain(one, reason=reason) for one in dict.fromkeys(expand_names([node]))]
+    name = node if plans[1:] else plans[0].node["name"]
     if not apply_plan(
         operator,
-        plan,
-        as_json=as_json,
+        replace(plans[0], others=tuple(plans[1:])),
         wait_seconds=wait_seconds,
+        as_json=as_json,
         poll_seconds=FOLLOW_SECONDS,
-        on_interrupt=on_interrupt,
+        on_interrupt=f"{name} is still draining; follow it with `esnode migrations` on that node, "
+        f"or cancel with `esnode cluster undrain {shlex.quote(name)}`",
         is_timeout_an_error=False,
     ):
         ctx.exit(EXIT_DEGRADED)
@@ -90,10 +92,11 @@ def drain(
 @click.pass_context
 @exits_on_error
 def undrain(ctx: click.Context, /, node: str, as_json: bool, **keys: str | None) -> None:
-    """Allow NODE to run jobs again. Migrated jobs do not move back.
+    """Allow NODE, or a host list, to run jobs again. Migrated jobs do not move back.
 
     \b
       esnode cluster undrain gpu-07
     """
     operator = open_operator(ctx, keys)
-    apply_plan(operator, operator.plan_undrain(node), as_json=as_json)
+    for plan in [operator.plan_undrain(one) for one in dict.fromkeys(expand_names([node]))]:
+        apply_plan(operator, plan, as_json=as_json)

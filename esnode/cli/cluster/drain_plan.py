@@ -8,6 +8,7 @@ from typing import Any
 from esnode.cli.shared.node_lookup import find_node
 from esnode.cli.shared.text import echo, fitted, one_line
 from esnode.client import AgentEndpoint, AgentRefused, request_document
+from esnode.inputs._ranges import expand_names
 
 SCHEMA = "esnode.drain_preview/1"
 TIMEOUT_SECONDS = 15.0
@@ -23,10 +24,14 @@ _VERDICTS = {
 
 
 def preview_drain(door: AgentEndpoint, node: str | None, *, as_json: bool) -> bool:
-    """Print the drain plan of one node or of each node; True if all of them can be emptied."""
+    """Print the drain plan of a host list or of each node; True if all of them can be emptied."""
     cluster = request_document(door, "/v1/cluster", schema="esnode.cluster_status/")
     members = [row for row in cluster["nodes"] if row["state"] not in ("left", "removed")]
-    nodes = members if node is None else [find_node(cluster, node)]
+    nodes = (
+        members
+        if node is None
+        else [find_node(cluster, one) for one in dict.fromkeys(expand_names([node]))]
+    )
     plans = []
     with ThreadPoolExecutor(PARALLEL_REQUESTS) as pool:
         for plan in pool.map(partial(_fetch_plan, door), nodes):

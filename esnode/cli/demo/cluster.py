@@ -26,6 +26,7 @@ from esnode.client import (
     request_document,
     socket_endpoint,
 )
+from esnode.readings.codes import WarningCode
 from esnode.runtime.clock import monotonic_seconds
 from esnode.sdk._authority import create_cluster_keys, create_invite
 from esnode.sdk._enrolment import save_stopped_node
@@ -215,7 +216,9 @@ class DemoCluster:
             if document is None or not self._is_complete(document):
                 return None
             budgets = [rack["power"]["budget_watts"]["value"] for rack in document["racks"]]
-            return None if has_budget and None in budgets else document
+            codes = {warning["code"] for warning in document["warnings"]}
+            is_pending = None in budgets or WarningCode.RACK_CAPS_OVER_BUDGET in codes
+            return None if has_budget and is_pending else document
 
         return wait_for(poll, SETTLE_SECONDS, "the cluster did not form")
 

@@ -83,6 +83,7 @@ def _create_budgets(demo: DemoCluster, options: ClusterDemoOptions) -> DemoRacks
     demo.settled()
     racks = DemoRacks(demo, options.budget_watts, has_row=options.has_row)
     racks.found(_report)
+    demo.settled(has_budget=True)
     return racks
 
 

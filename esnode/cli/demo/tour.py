@@ -73,8 +73,10 @@ def run_tour(folder: Path, *, keep_running: bool) -> None:
     try:
         with running_demo(folder, nodes=3, racks=1, hardware="h100x2", tell=lambda _: None) as demo:
             state_dir = demo.machines[0].folder
+            tour = _Tour(demo, folder, started)
+            tour.create_budget()  # first, or the console would open on caps above the budget
             with demo_console(state_dir, "power", demo.operator_folder) as caption:
-                _Tour(demo, folder, started, caption).run()
+                tour.run(caption)
                 has_passed = True
                 if caption:
                     caption(
@@ -121,25 +123,27 @@ def resumed_step(progress: list[tuple[str, int]]) -> int:
 class _Tour:
     """The steps of the demo, on a cluster whose agents have started."""
 
-    def __init__(
-        self, demo: DemoCluster, folder: Path, started: float, caption: Caption | None = None
-    ) -> None:
-        self._caption = caption
+    def __init__(self, demo: DemoCluster, folder: Path, started: float) -> None:
+        self._caption: Caption | None = None
+        self._stable_at = self._capped_since = 0.0
         self._demo = demo
         self._folder = folder
         self._started = started
         self._racks = DemoRacks(demo, None)
 
-    def run(self) -> None:
-        machines = self._demo.machines
-        for machine in machines:
+    def create_budget(self) -> None:
+        for machine in self._demo.machines:
             apply_load(machine.folder, IDLE)
         nodes = self._demo.settled()["nodes"]
-        stable_at = monotonic_seconds() + STEADY_SECONDS
+        self._stable_at = monotonic_seconds() + STEADY_SECONDS
         self._narrate(f"Nodes {', '.join(node['name'] for node in nodes)} formed a cluster.")
 
         self._racks.found(lambda _: None)
-        capped_since = boottime_seconds()
+        self._capped_since = boottime_seconds()
+        self._demo.settled(has_budget=True)
+
+    def run(self, caption: Caption | None) -> None:
+        self._caption, machines = caption, self._demo.machines
         (rack,) = self._racks.states()
         nodes = self._demo.settled(has_budget=True)["nodes"]
         uncapped = sum(node["power"]["highest_watts"]["value"] for node in nodes)
@@ -155,7 +159,7 @@ class _Tour:
         self._narrate(
             f"Automatic migration starts once membership is stable for {STEADY_SECONDS:g} s."
         )
-        time.sleep(max(0.0, stable_at - monotonic_seconds() - REBALANCE_SECONDS))
+        time.sleep(max(0.0, self._stable_at - monotonic_seconds() - REBALANCE_SECONDS))
         source = job["machine"]
         self._overheat(source, job["gpus"][0])
 
@@ -180,7 +184,9 @@ class _Tour:
         echo(
             f"  Power      Hardware limits peaked at {peak}; the budget is {rack.budget_watts:,} W."
         )
-        gain = gain_ratio((node.hardware_path for node in machines), DYNAMIC_RATIO, capped_since)
+        gain = gain_ratio(
+            (node.hardware_path for node in machines), DYNAMIC_RATIO, self._capped_since
+        )
         if gain is not None:
             echo(
                 f"  Gain       The simulated GPUs did {100 * abs(gain):.0f}% "

@@ -8,7 +8,7 @@ import click
 from esnode.cli.shared.options import exits_on_error, note, parsing_response, query_endpoint
 from esnode.cli.shared.text import echo, table, terminal_width
 from esnode.display.cluster_text import Units
-from esnode.display.jobs import cluster_job_columns, missing_jobs
+from esnode.display.jobs import _speed_notes, cluster_job_columns, missing_jobs
 from esnode.display.table import TableStyle, lay_out, with_left_out
 
 PATH = "/v1/cluster/jobs"
@@ -40,7 +40,7 @@ def jobs(ctx: click.Context, *, is_all: bool, as_json: bool) -> None:
     document = request_document(endpoint, path, schema=SCHEMA, timeout_seconds=TIMEOUT_SECONDS)
     with parsing_response(endpoint.shown):
         screen = job_table(document["jobs"])
-        missing = list(missing_jobs(document["nodes"]))
+        missing = [*missing_jobs(document["nodes"]), *_speed_notes(document["jobs"])]
     if as_json:
         echo(json.dumps(document, indent=2))
     else:

@@ -22,7 +22,14 @@ from esnode.display import fields
 from esnode.display.cluster_text import find
 from esnode.display.columns import ALWAYS, Row
 from esnode.display.gpu_names import named_gpus
-from esnode.display.jobs import SHORT, cluster_job_columns, job_reason, job_state, missing_jobs
+from esnode.display.jobs import (
+    SHORT,
+    _speed_notes,
+    cluster_job_columns,
+    job_reason,
+    job_state,
+    missing_jobs,
+)
 from esnode.migration.step_names import step_text
 
 MIGRATION_NODES_MAX = 16
@@ -82,6 +89,7 @@ def job_table(view: View, node: str | None = None) -> Table:
     listing = view.watch(query)
     rows = [job for job in listing.get("jobs", ()) if node in (None, job["node"])]
     notes = list(missing_jobs([n for n in listing.get("nodes", ()) if node in (None, n["node"])]))
+    notes += _speed_notes(listing.get("jobs", ()))
     entry = view.store.entries[query]
     if not listing and entry.error and node is None:
         query = JOBS

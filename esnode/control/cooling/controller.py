@@ -347,8 +347,8 @@ class CoolingController:
         if reason := await self._stop_refusal(job):
             line = (
                 f"GPU {decision.gpu} is {decision.word} but "
-                f"{hot.shown} cannot be evicted: {reason}; "
-                "check the GPU if the job does not migrate"
+                f"{hot.shown} is not stopped: {reason}; "
+                "the job may still migrate, otherwise check the GPU"
             )
             self._warn_once(episode, line)
             return

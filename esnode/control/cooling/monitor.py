@@ -82,7 +82,8 @@ class ThermalMonitor:
                 log.warning(
                     "gpu_heat", gpu=decision.gpu, word=decision.word, before=before, detail=lines
                 )
-                text = f"GPU {decision.gpu} is {decision.word}, was {before}: {lines}{end}"
+                state = "cooling down" if decision.is_cooling else decision.word
+                text = f"GPU {decision.gpu} is {state}, was {before}: {lines}{end}"
                 is_ok = decision.word == "ok"
                 code = EventCode.THERMAL_RECOVERED if is_ok else EventCode.THERMAL_CHANGED
                 self._notify(EventMessage(text, code))

@@ -82,6 +82,8 @@ class ThermalDecision:
     """The latest sample, possibly stale."""
     lines: tuple[str, ...]
     """Evidence and consequences, for display."""
+    is_cooling: bool = False
+    """The temperature is already below `level`, which falls with a delay."""
     sample = FieldAlias[ThermalSample | None]("look")
 
 
@@ -337,6 +339,7 @@ class ThermalPolicy:
             is_degraded=gpu.is_degraded,
             level=gpu.level,
             look=gpu.sample,
+            is_cooling=is_known and gpu.newest < gpu.level,
             lines=tuple(self._lines(gpu, now, is_known=is_known)),
         )
 

@@ -75,7 +75,7 @@ def find_domain_config(
     if not is_rack_domain(domain_id):
         raise PowerCommandError(
             f"{domain_id} has no budget yet. To create it from whole racks, add --racks to the "
-            f'command that sets its budget. Otherwise write a file with currency = "{domain_id}" '
+            f'command that sets its budget. Otherwise write a file with domain = "{domain_id}" '
             "and its slots, and run `esnode power create --file FILE`"
         )
     if rack not in racks:

@@ -8,6 +8,7 @@ from esnode.power.admin.inventory import Document, find, integer_of, number_of
 from esnode.power.admin.quantities import percent_text, watts_text
 
 PREFIX_DIGITS_MIN = 6
+_RESERVE_GROWN_RATIO = 1.2
 _RESERVE_MET_RATIO = 0.95
 """Smaller differences are not worth a transfer."""
 CLASS_WORDS = ("first", "second", "third", "last")
@@ -212,6 +213,7 @@ def _explain_hardware(document: Document, name: str) -> list[str]:
 def _explain_devices(document: Document) -> list[str]:
     """Name each reserve, and what holds a device below its maximum unless that is the budget."""
     groups: dict[tuple[str, str], list[str]] = {}
+    has_reserves = any(device.get("serving_reserve") for device in document.get("devices") or ())
     for device in document.get("devices") or ():
         watts, holder = integer_of(device, "limit_watts"), _HOLDERS.get(str(device.get("held_by")))
         facts = []
@@ -223,9 +225,18 @@ def _explain_devices(document: Document) -> list[str]:
             )
         if reserve := device.get("serving_reserve"):
             facts.append(_explain_reserve(reserve, watts))
+        elif has_reserves and _is_capped_gpu(device):
+            facts.append("capped, and cannot use the power that the serving GPUs hold")
         for fact in facts:
             groups.setdefault((str(device["kind"]).upper(), fact), []).append(str(device["index"]))
     return [f"{kind} {', '.join(indices)}: {fact}." for (kind, fact), indices in groups.items()]
+
+
+def _is_capped_gpu(device: Mapping[str, Any]) -> bool:
+    limit, draw = integer_of(device, "limit_watts") or 0, number_of(device, "draw_watts") or 0
+    is_lowered = 0 < limit < (integer_of(device, "maximum_watts") or 0)
+    is_budgeted = (device["kind"], device.get("held_by")) == ("gpu", "budget")
+    return is_budgeted and is_lowered and draw >= 0.95 * limit
 
 
 def _explain_reserve(reserve: Mapping[str, Any], limit_watts: int | None) -> str:
@@ -234,6 +245,12 @@ def _explain_reserve(reserve: Mapping[str, Any], limit_watts: int | None) -> str
         text += f"; a burst would draw up to {watts_text(reserve['burst_watts'])}"
     if limit_watts is not None and limit_watts < _RESERVE_MET_RATIO * reserve["watts"]:
         text += ". The limit is lower: a reserve gets no more than a busy GPU would"
+    elif (
+        limit_watts
+        and reserve["burst_watts"]
+        and limit_watts > _RESERVE_GROWN_RATIO * reserve["watts"]
+    ):
+        text += f". The limit in force is {watts_text(limit_watts)}: a reserve grows with the cap"
     return text
 
 

@@ -14,9 +14,9 @@ from esnode.inputs.names import fold_currency, parse_name
 from esnode.power.admin.errors import raise_if_any
 from esnode.power.admin.quantities import BadQuantity, read_part, read_watts, read_weight
 
-RACK_KEYS = ("rack", "currency", "budget", "margin", "slots")
+RACK_KEYS = ("rack", "domain", "currency", "budget", "margin", "slots")
 SLOT_KEYS = ("slot", "node", "floor", "static", "watts", "weight", "share")
-NAME_PATHS = ("rack", "currency", "slots.slot", "slots.node")
+NAME_PATHS = ("rack", "domain", "currency", "slots.slot", "slots.node")
 """Fields that are text even if they look like a number or a boolean in YAML."""
 MARGIN_PPM_DEFAULT = 30_000
 """3%, the typical error of node power meters."""
@@ -77,11 +77,13 @@ class _SpecParser:
                 self.lines.append(f"{where}: unknown key {shortened(str(key))!r}; {hint}")
 
     def domain_id(self, document: Mapping[str, object]) -> str:
-        rack, domain_id = document.get("rack"), document.get("currency")
+        rack, domain_id = document.get("rack"), document.get("domain", document.get("currency"))
+        if document.keys() >= {"domain", "currency"}:
+            self.lines.append("currency is the older name of domain; remove it")
         if isinstance(domain_id, str) and domain_id.partition(":")[2]:
             return fold_currency(domain_id)
         if domain_id is not None:
-            self.lines.append('currency: expected KIND:NAME, e.g. "feed-a:r01"')
+            self.lines.append('domain: expected KIND:NAME, e.g. "feed-a:r01"')
         elif rack not in (None, ""):
             return rack_domain_id(self.name("rack", rack, parse_rack))
         else:

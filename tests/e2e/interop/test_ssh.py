@@ -359,6 +359,7 @@ def test_banner_of_the_login_shell_is_skipped(laptop):
         ("outsider@node", "", 4, "access is limited to root, the agent's user and the group"),
         ("node", "PATH=/usr/bin/none", 3, "esnode is not on the PATH"),
         ("node", "echo account expired >&2; exit 1", 3, "did not start on node: account expired"),
+        ("node", "echo banner >&2; exec /usr/sbin/nologin", 3, "on node: This account is"),
         ("node/no/agent.sock", "", 3, "node: no agent answers at /no/agent.sock"),
     ],
 )

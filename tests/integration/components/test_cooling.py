@@ -165,7 +165,7 @@ async def test_nonpreemptible_job_stays_and_is_reported_once(bench, mock_clock):
 
         assert bench.on(job) == hot
 
-    told = [line for line in bench.told if "cannot be evicted" in line]
+    told = [line for line in bench.told if "is not stopped" in line]
     assert len(told) == 1
     assert "not preemptible" in told[0]
 
@@ -176,7 +176,7 @@ async def test_unstoppable_job_gets_no_checkpoint_signal(bench, mock_clock, is_p
     async with bench.life():
         job = await bench.submit(replace(MOVABLE, is_preemptible=is_preemptible))
         bench.cool(bench.on(job), 0.1)
-        await bench.run_until(lambda: any("cannot be evicted" in line for line in bench.told), 120)
+        await bench.run_until(lambda: any("is not stopped" in line for line in bench.told), 120)
         await bench.run(3)
 
         assert len(bench.jobs.starts) == 1

@@ -143,7 +143,7 @@ def test_budget_command_resolves_a_fork_by_naming_other_heads() -> None:
         pytest.param(
             "feed-a:r01", "^(?!.*budget set).*power create --file", id="advice-for-a-feed"
         ),
-        pytest.param("row:a", 'currency = "row:a"', id="row"),
+        pytest.param("row:a", 'domain = "row:a"', id="row"),
     ],
 )
 def test_rack_without_budget_gives_an_error(text: str, says: str) -> None:

@@ -227,6 +227,7 @@ def test_a_node_of_another_rack_is_refused_in_a_rack_but_not_in_a_row() -> None:
         plan(FILE, machines)
     row = plan(FILE.replace('rack = "r01"', 'currency = "row:3"'), machines)
     assert row.founded.currency == "row:3"
+    assert plan(FILE.replace('rack = "r01"', 'domain = "row:3"'), machines).founded == row.founded
 
 
 def test_a_second_genesis_is_refused() -> None:

@@ -116,6 +116,21 @@ def test_explanation_groups_gpus_and_says_when_a_reserve_is_not_met():
     assert unmet.endswith("a reserve gets no more than a busy GPU would.")
 
 
+def test_explanation_shows_a_grown_reserve_and_the_gpu_that_pays():
+    gpu = {"kind": "gpu", "held_by": "budget", "maximum_watts": 700}
+    reserve = {"watts": 280, "burst_watts": 700, "reason": "job chat"}
+    devices = [
+        gpu | {"index": 0, "limit_watts": 429, "draw_watts": 120, "serving_reserve": reserve},
+        gpu | {"index": 1, "limit_watts": 525, "draw_watts": 520},
+        gpu | {"index": 2, "limit_watts": 200, "draw_watts": 70},
+    ]
+
+    serving, busy = _explain_devices({"devices": devices})
+
+    assert "The limit in force is 429 W" in serving
+    assert busy == "GPU 1: capped, and cannot use the power that the serving GPUs hold."
+
+
 def test_capacity_model_takes_the_reserve_from_the_busy_gpus():
     idle, busy = (
         GpuDemand(lowest_watts=200, highest_watts=700, steps=(DemandStep(watts, watts),))
