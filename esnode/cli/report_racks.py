@@ -142,7 +142,7 @@ def prediction_lines(report: Mapping[str, Any]) -> Iterator[str]:
         head = f"PREDICTED for rack {one['rack']}, which is in shadow mode:"
         slowdown, static = one["slowdown_ratio"], one["static_slowdown_ratio"]
         if slowdown is None or static is None:
-            yield f"{head} unknown until {WORK_SECONDS_MIN} s of GPU work are recorded in the period."
+            yield f"{head} unknown until {WORK_SECONDS_MIN} s of GPU work are recorded."
             continue
         head += f" under {budget_text(one['budget_watts'], one['peak_watts'])}, work would have run"
         if limits := one.get("site_limits"):

@@ -59,7 +59,7 @@ class FreezeMonitor:
             limits = "GPU limits are fixed"
         yield Condition.of(
             ConditionKind.FROZEN,
-            f"Frozen by {freeze.operator} since {utc_text(freeze.since_unix_seconds)} "
+            f"Frozen by operator {freeze.operator} since {utc_text(freeze.since_unix_seconds)} "
             f"({freeze.reason}): {limits}",
         )
         has_budget = self._power.deps.rack_state.charters and not self._power.static_reason

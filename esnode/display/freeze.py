@@ -13,4 +13,6 @@ def freeze_line(freeze: FreezeStatus | None) -> str:
     if freeze["except_racks"]:
         place += f" except {', '.join(freeze['except_racks'])}"
     since = utc_text(figure(freeze["since_unix_seconds"]) or 0)
-    return cell_text(f"FROZEN {place}, by {freeze['operator']} since {since}: {freeze['reason']}")
+    return cell_text(
+        f"FROZEN {place}, by operator {freeze['operator']} since {since}: {freeze['reason']}"
+    )

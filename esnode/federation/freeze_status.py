@@ -44,7 +44,7 @@ def freeze_warnings(
     for one in freezes:
         code = WarningCode.RACK_FROZEN if one.rack else WarningCode.CLUSTER_FROZEN
         but = f", except {', '.join(one.except_racks)}" if one.except_racks else ""
-        text = f"frozen by {one.operator} ({one.reason}){but}"
+        text = f"frozen by operator {one.operator} ({one.reason}){but}"
         yield warning(code, "info", one.rack or "cluster", text, one)
     for row in rows:
         freeze = freeze_of(freezes, row.rack)

@@ -55,21 +55,22 @@ def record_line(
     signer = operator_of(record.signed_by) if operator_of else record.signed_by.short
     if signed.is_detached:
         return _describe_limit_record(signed, signer)
-    return f"record {record.sequence} by {signer}: {_describe_statement(signed, call)}"
+    return f"record {record.sequence} by operator {signer}: {_describe_statement(signed, call)}"
 
 
 def _describe_limit_record(signed: SignedRecord, signer: str) -> str:
     """Describe a detached record, which was validated when it was accepted."""
     command = decode_limit_command(signed.record.statement)
     if isinstance(command, LimitCancelled):
-        return f"limit {limit_id(command.limit_hash)} cancelled by {signer}"
+        return f"limit {limit_id(command.limit_hash)} cancelled by operator {signer}"
     racks, (start, seconds, days) = command.rack_watts, command.periods[0]
     names = [name if ":" in name else f"rack {name}" for name, _ in racks]
     noun = "domains" if any(":" in name for name in names) else "racks"
     where = names[0] if len(names) == 1 else f"{len(names)} {noun}"
     daily = ", daily" if days > 1 or len(command.periods) > 1 else ""
     return (
-        f"limit {limit_id(signed.hash)} added by {signer}: {sum(watts for _, watts in racks):,} W "
+        f"limit {limit_id(signed.hash)} added by operator {signer}: "
+        f"{sum(watts for _, watts in racks):,} W "
         f"for {where} from {utc_text(start)} until {utc_text(start + seconds)}{daily}"
         f"{_note_suffix(command.reason)}"
     )

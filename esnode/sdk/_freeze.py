@@ -80,7 +80,11 @@ def plan_freeze(session: Session, rack: str | None, reason: str) -> FreezePlan:
     freezes = active_freezes(context.log.log)
     whole = next((one for one in freezes if one.rack is None and not one.except_racks), None)
     earlier = {one: freeze_of(freezes, one) if one else whole for one in racks or (None,)}
-    notes = (f"already frozen by {one.operator} ({one.reason})" for one in earlier.values() if one)
+    notes = (
+        f"already frozen by operator {one.operator} ({one.reason})"
+        for one in earlier.values()
+        if one
+    )
     gaps = _gaps(context, members)
     commands = tuple(FreezeCommand(rack=one, reason=reason) for one in earlier if not earlier[one])
     step = f"freeze {place}: fix GPU limits; stop trading, migration and policies"

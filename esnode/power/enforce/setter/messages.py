@@ -130,7 +130,8 @@ def encode_request(request: Request) -> bytes:
         case ListRanges():
             return encode_document((VERSION, _LIST))
         case ReadLimits():
-            return encode_document((VERSION, _READ, *filter(None, [request.device])))
+            only = [(request.device,)] if request.device else []
+            return encode_document((VERSION, _READ, *only))
         case SetClockLimit():
             return encode_document((VERSION, _SET_CLOCK, request.device, request.megahertz or 0))
         case SetLimits():
@@ -146,8 +147,8 @@ def decode_request(data: bytes) -> Request:
     if tag == _LIST:
         return ListRanges()
     if tag == _READ:
-        only = fields[0] if fields else ""
-        return ReadLimits(device=only if isinstance(only, str) else "")
+        only = fields[0] if fields else None
+        return ReadLimits(device=_text(only, 0, NAME_MAX) if isinstance(only, tuple) else "")
     if tag == _SET_CLOCK:
         megahertz = read_number(_field(fields, 1), _MEGAHERTZ_MAX)
         return SetClockLimit(device=_text(fields, 0, NAME_MAX), megahertz=megahertz or None)

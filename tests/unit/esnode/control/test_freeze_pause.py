@@ -41,7 +41,7 @@ def test_freeze_line_names_the_exceptions_and_keeps_text_as_text():
 
     line = freeze_line(freeze | {"reason": "a\x1b[2J\nb"})
 
-    assert line.startswith("FROZEN all racks except r02, by ada since 1970-01-01")
+    assert line.startswith("FROZEN all racks except r02, by operator ada since 1970-01-01")
     assert line.isprintable()
 
 

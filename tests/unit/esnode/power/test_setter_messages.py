@@ -36,6 +36,7 @@ from tests.support.examples import examples
 REQUESTS = [
     pytest.param(ListRanges(), id="list"),
     pytest.param(ReadLimits(), id="read"),
+    pytest.param(ReadLimits(device="GPU-1"), id="read one"),
     pytest.param(
         SetLimits(limits=(Limit(device="GPU-1", watts=400),), reason="less", source="rack"),
         id="set",

@@ -73,6 +73,8 @@ def test_remote_setter_matches_local_setter(tmp_path: Path) -> None:
         ranges = remote.ask(ListRanges())
         written = remote.ask(order(400))
         read = remote.ask(ReadLimits())
+        last = read.limits[-1].device
+        assert [one.device for one in remote.ask(ReadLimits(device=last)).limits] == [last]
 
     assert ranges == near.ask(ListRanges())
     assert written == LimitsSet(
