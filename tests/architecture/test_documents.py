@@ -35,6 +35,7 @@ def generator() -> ModuleType:
     "name",
     [
         "architecture.md",
+        "operating/maintenance.md",
         "configuration.md",
         "metrics.md",
         "../tests/reported-faults.md",
