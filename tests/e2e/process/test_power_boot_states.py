@@ -114,24 +114,19 @@ def test_full_disk_fails_closed_tells_peers_and_recovers(rack: PowerRack) -> Non
     disks.make_image(image)
     state.rename(copy)
     state.mkdir()
-    for journal in copy.rglob("*.sqlite3-*"):  # SQLite would delete it and free its blocks
-        journal.unlink()
-    # Blocks that delayed allocation reserved become free again once the data is written.
-    fill = (
-        f"for _ in 1 2 3; do dd if=/dev/zero bs=1k >>'{state}/fill' 2>/dev/null; "
-        f"sync -f '{state}'; done; true"
-    )
-    rack.within[NODE] = private_mounts(
-        f"mount -o loop '{image}' '{state}' && cp -a '{copy}/.' '{state}' && ({fill})"
+    # The reserved blocks are filled too, so the agent cannot reuse the few that it frees.
+    subprocess.run(["tune2fs", "-m", "20", image], check=True, capture_output=True)
+    rack.within[NODE] = (
+        *private_mounts(
+            f"mount -o loop '{image}' '{state}' && cp -a '{copy}/.' '{state}' && "
+            f"! dd if=/dev/zero of='{state}/fill' bs=1k 2>/dev/null && "
+            f"mount -o remount,resuid=65534 '{state}'"
+        ),
+        *("setpriv", "--bounding-set=-sys_resource"),
     )
     rack.start(NODE)
 
-    def is_reported() -> bool:
-        """The agent frees a block when it empties its gate file, and one is enough to go on."""
-        in_mounts_of(rack, "sh", "-c", fill)
-        return "No space" in slot(rack)["why"]
-
-    wait_until(is_reported, seconds=40, why="the peer has the reason")
+    wait_until(lambda: "No space" in slot(rack)["why"], seconds=40, why="the peer has the reason")
     assert_fails_closed(rack, "No space left on device")
 
     in_mounts_of(rack, "rm", str(state / "fill"))
