@@ -60,6 +60,7 @@ def unreleased_legacy_definitions():
             )
 
 
+@pytest.mark.costly
 def test_new_definitions_use_no_legacy_word():
     new = set(unreleased_legacy_definitions()) - set(EXISTING.read_text().split())
 

@@ -39,6 +39,7 @@ def test_scenario_passes_at_its_minimum_fleet_size(name: str) -> None:
     assert report.violations == (), report.table()
 
 
+@pytest.mark.costly
 def test_hundred_node_fleet_detects_a_crash() -> None:
     report = run("crash", 100, seed=1)
 

@@ -18,6 +18,7 @@ SOON = range(1, 3)
 LATER = slow_cases(range(3, 21))
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("seed", [*SOON, *LATER])
 def test_fifty_nodes_converge_within_three_seconds(seed: int) -> None:
     fleet = Fleet(50, seed=seed)
@@ -43,6 +44,7 @@ def test_nodes_with_real_keys_converge_and_detect_a_crash() -> None:
     assert len(changes_to(fleet, MemberStatus.FAILED)) == 7
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("seed", [*SOON, *LATER])
 def test_crash_with_connection_refused_is_detected_within_three_seconds(seed: int) -> None:
     fleet = joined(50, seed=seed)
@@ -58,6 +60,7 @@ def test_crash_with_connection_refused_is_detected_within_three_seconds(seed: in
     assert {node_id for _, _, node_id in failed} == {victim.node_id}
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("seed", [*SOON, *LATER])
 def test_silent_host_is_suspected_then_failed_after_timeout(
     seed: int,
@@ -76,6 +79,7 @@ def test_silent_host_is_suspected_then_failed_after_timeout(
     assert {node_id for _, _, node_id in failed} == {victim.node_id}
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize(
     ("loss_ratio", "seconds"),
     [
@@ -93,6 +97,7 @@ def test_packet_loss_marks_no_node_failed(loss_ratio: float, seconds: float) -> 
     assert changes_to(fleet, MemberStatus.FAILED) == []
 
 
+@pytest.mark.costly
 @pytest.mark.parametrize("seed", [*SOON, *LATER])
 def test_five_second_pause_causes_suspicion_but_no_failure(
     seed: int,
@@ -132,6 +137,7 @@ def test_mostly_paused_node_is_never_shown_healthy() -> None:
     assert changes_to(fleet, MemberStatus.FAILED) == []
 
 
+@pytest.mark.costly
 def test_rack_outage_marks_only_that_racks_nodes_failed() -> None:
     fleet = joined(50)
     dark = fleet.nodes[10:20]
@@ -161,6 +167,7 @@ def test_full_cluster_restart_converges_from_persisted_state() -> None:
     assert {len(node.heads) for node in fleet.nodes} == {11}
 
 
+@pytest.mark.costly
 def test_partition_marks_other_side_failed_then_heals() -> None:
     fleet = joined(20)
 
@@ -282,6 +289,7 @@ def test_member_address_change_is_detected_immediately() -> None:
     assert told[-1] == "moved"
 
 
+@pytest.mark.costly
 def test_leaving_node_is_marked_left_and_exits_once_peers_know() -> None:
     fleet = joined(20)
     node = fleet.nodes[4]
@@ -333,6 +341,7 @@ def test_late_joiner_learns_which_nodes_failed() -> None:
     assert known
 
 
+@pytest.mark.costly
 def test_node_state_spreads_only_within_its_rack_despite_packet_loss() -> None:
     fleet = joined(20)
 
@@ -371,6 +380,7 @@ def test_a_rack_is_summarised_by_its_live_node_of_lowest_id() -> None:
     assert view_of(fleet, second).is_speaker
 
 
+@pytest.mark.costly
 def test_same_seed_gives_same_trace_for_any_python_hash_seed() -> None:
     here = run_eventful(7)
 

@@ -68,6 +68,7 @@ def line_of(lines, text):
     return " ".join(next(line for line in lines if text in line).split())
 
 
+@pytest.mark.costly
 def test_overview_counts_a_gpu_that_was_not_read_yet(backend):
     backend.documents["/status"]["gpus"][0]["up"] = None
     assert "1/2 up" in line_of(drawn(backend, "overview"), "avg draw")

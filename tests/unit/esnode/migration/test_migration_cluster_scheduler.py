@@ -279,6 +279,7 @@ async def test_unplaced_job_goes_to_a_node_that_can_preempt(
     assert bench.sent == ([True] if is_sent else [])
 
 
+@pytest.mark.costly
 async def test_search_error_for_one_job_does_not_stop_the_scheduler(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:

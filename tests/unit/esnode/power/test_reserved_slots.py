@@ -199,6 +199,7 @@ def race(seed, *, awaits_acknowledgements=True):
     return {join.node_id for join in log.charter().joined}
 
 
+@pytest.mark.costly
 def test_racing_signers_never_join_two_nodes_to_one_slot():
     outcomes = [race(seed) for seed in range(60)]
 
