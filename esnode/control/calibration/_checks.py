@@ -202,7 +202,7 @@ def _clocks(readings: Readings, result: Result | None) -> Finding:
     """The agent infers a throttled GPU's demand from its clock. Too little would starve the GPU."""
     if result is None or not (curve := readings.named("curve", "steady")):
         return STOPPED
-    ratios = []
+    ratios: list[float] = []
     for gpu, fastest in enumerate(readings.clock_max_megahertz):
         demand = curve[0].draw_watts(gpu)
         points = sorted(
