@@ -81,12 +81,13 @@ class ServerSource:
         period = min(at for at, _ in periods.values()), max(at for _, at in periods.values())
         steps = min(STEPS_MAX, _POINTS_MAX // (len(nodes) or 1))
         step_ms = step_ms_for(max(sample.interval_ms, (period[1] - period[0]) / steps))
-        tracks = []
+        tracks, all_zero = [], set(probes)
         for selection, probe in probes.items():
             total = _node_totals(selection, probe, series.node_labels)
             for labels, track in self._tracks(total, periods[selection], step_ms, len(nodes)):
                 series.add_track(labels, track)
                 tracks.append(track)
+                all_zero.discard(selection)
         if tracks:
             window_ms = window_ms_for(round(sample.interval_ms, -3))
             starts = windows_of(tracks, sum(len(one.gpus) for one in nodes.values()), window_ms)
@@ -95,7 +96,10 @@ class ServerSource:
             windows = [self._clipped(start - 1, start - 1 + window_ms) for start in starts]
             for selection, (first, last) in periods.items():
                 within = [(a, b) for a, b in windows if a < b and a < last and b >= first]
+                dropped_count = series.dropped_count
                 self._read_gpus(series, selection, within)
+                if selection in all_zero:  # AMD's exporter serves an unsupported metric as 0
+                    series.dropped_count = dropped_count
             for meters in self._meter_selectors(series):
                 self._read_meters(series, meters, windows, period, step_ms, len(nodes))
         series.warnings |= {f"The server warned: {line}": None for line in self._api.warnings}

@@ -76,6 +76,7 @@ def series_of_gpu(node, gpu):
         labels = {"site": "amd", "hostname": f"amd-{node}", "card_model": "0x74a1"}
         labels |= {"gpu_id": 2 * gpu + partition, "gpu_partition_id": partition}
         yield "amd_gpu_package_power", labels, points
+        yield "amd_gpu_average_package_power", labels, [(at, 0) for at, _ in points]
     yield DCGM, dcgm("metered", node, gpu), points
     yield DCGM, dcgm("localhost", node, gpu, Hostname="localhost"), points
     yield DCGM, dcgm("cloned", node, gpu, Hostname="ubuntu"), points
@@ -172,7 +173,9 @@ def test_gaps_are_reported_and_do_not_count_as_idle(folder, url, plain, site, wa
 
 
 def test_unknown_model_is_guessed_until_its_limits_are_given(folder, url, plain):
-    assert "guessed" in estimate(folder, url, "amd")["warnings"][0]
+    warnings = estimate(folder, url, "amd")["warnings"]
+    assert "guessed" in warnings[0]
+    assert "were ignored" not in " ".join(warnings)
     assert estimate(folder, url, "amd", "--gpu-min=200", "--gpu-max=700")["rows"] == plain["rows"]
 
 
