@@ -221,7 +221,12 @@ def _legend(document: Mapping[str, Any]) -> list[tuple[str, str]]:
     peak = verdict.kilowatts(outlook["peak_watts"] or 0)
     legend = [(_COLUMNS[name], _MEANINGS[name].format(peak=peak)) for name in methods]
     shown = NAMES[outlook.get("method", methods[-1])]
-    return [*legend, ("TOTAL WORK", f"Nodes times speed. The last three columns describe {shown}")]
+    return [
+        *legend,
+        ("GPU WATTS", "The mean draw of a busy GPU"),
+        ("IF ALL BUSY", "The speed if every GPU demands its maximum"),
+        ("TOTAL WORK", f"Nodes times speed. The last three columns describe {shown}"),
+    ]
 
 
 def _demand_lines(document: Mapping[str, Any]) -> list[str]:

@@ -62,7 +62,7 @@ class Breaker:
             "",
             f"circuit     {product} = {volt_amps}",
             f"rating      {volt_amps} x power factor {factor} = {rating}",
-            f"continuous  {rating} x {percent:f} % = {watts_text(self.continuous_watts)}{rule}",
+            f"continuous  {rating} x {percent:f}% = {watts_text(self.continuous_watts)}{rule}",
         ]
         if self.phases == 3:
             lines += ["", "This assumes balanced phases: esnode limits the total, not each phase."]

@@ -17,7 +17,7 @@ TAIL = """\
 # static = true
 # watts = 400
 #
-# Shares are equal unless slots have a weight (weight = 2) or a percentage (share = "25 %").
+# Shares are equal unless slots have a weight (weight = 2) or a percentage (share = "25%").
 """
 
 

@@ -43,8 +43,8 @@ def test_genesis_is_previewed_then_appended_to_the_log(
 
     assert result.exit_code == 0, result.output
     assert "NEW BUDGET of rack:r01" in result.stderr
-    assert "u01   gpu-01             2,000  1,000  33.3 %      6,166" in result.stderr
-    assert "u40   (static load)          -    500       -          -" in result.stderr
+    assert "u01   gpu-01             2,000  1,000  33.3%      6,166" in result.stderr
+    assert "u40   (static load)          -    500      -          -" in result.stderr
     assert "budget  20,000 W" in result.stderr
     assert "shared  15,500 W  traded between nodes" in result.stderr
     assert "gpu-04: in this rack but assigned no slot" in result.stderr

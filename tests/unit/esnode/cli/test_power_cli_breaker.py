@@ -29,7 +29,7 @@ def test_breaker_sets_the_continuous_budget_and_a_peak_only_on_request(rack, opt
     assert (charter(agent).budget_watts, charter(agent).peak_watts) == (17_292, peak)
     assert "60 A x 208 V line to line x 1.732 = 21,615 VA" in result.stderr
     assert "power factor 1 (assumed" in result.stderr
-    assert "21,615 W x 80 % = 17,292 W" in result.stderr
+    assert "21,615 W x 80% = 17,292 W" in result.stderr
 
 
 @pytest.mark.parametrize(
@@ -62,4 +62,4 @@ def test_breaker_factor_replaces_the_80_percent_rule(rack):
     result = run("--breaker 32A --volts 400 --phases 3 --breaker-factor 100%")
 
     assert charter(agent).budget_watts == 22_170
-    assert "22,170 W x 100 % = 22,170 W\n" in result.stderr
+    assert "22,170 W x 100% = 22,170 W\n" in result.stderr
