@@ -209,12 +209,26 @@ def test_refused_limit_after_a_reboot_lowers_the_grade_until_it_clears(rack: Pow
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("faults", [("hang",), ("refuse-limit", "forget-limit")])
-def test_node_stops_refusing_once_the_fault_clears(rack: PowerRack, faults: tuple[str]) -> None:
+def test_stalled_driver_closes_the_gate_until_it_answers(rack):
+    rack.start(NODE)
+    wait_recovered(rack)
+    simulate(rack, "fault", "all", "hang")
+    assert_fails_closed(rack, "driver is busy")
+
+    simulate(rack, "fault", "all", "clear")
+    wait_recovered(rack)
+    assert not rack.power(NODE)["cap"]["is_refusing"]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("gpus", "faults"), [("0", ("hang",)), ("all", ("refuse-limit", "forget-limit"))]
+)
+def test_node_stops_refusing_once_the_fault_clears(rack, gpus, faults):
     rack.start(NODE)
     wait_recovered(rack)
     for fault in faults:
-        simulate(rack, "fault", "all", fault)
+        simulate(rack, "fault", gpus, fault)
     wait_until(lambda: rack.power(NODE)["cap"]["is_refusing"], seconds=90, why="it refuses")
 
     simulate(rack, "fault", "all", "clear")
