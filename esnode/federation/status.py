@@ -147,6 +147,9 @@ def _cluster_steps(
     nodes = yield from mapped(
         partial(describe_node, now_unix_seconds=known.now_unix_seconds), listed
     )
+    blocked = {node_id.hex() for node_id in known.troubles.tcp_only}
+    for node in (one for one in nodes if one["id"] in blocked):
+        node["is_udp_blocked"] = True
     summaries = {
         str(rack): domain_summary(one, known.cuts) for rack, one in known.rack_domains.items()
     }

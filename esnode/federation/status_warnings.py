@@ -337,7 +337,9 @@ def _name_warnings(rows: Sequence[NodeRow], problems: ClusterFaults) -> Iterator
     """Warn about keys that share a node name: a reimaged machine or a name conflict."""
     status = {row.node_id: row.status for row in rows}
     for name, node_ids in sorted(problems.shared_names.items()):
-        live = [node_id for node_id in node_ids if status.get(node_id) in LIVE_STATES]
+        live = [
+            one for one in node_ids if status.get(one) in LIVE_STATES or one in problems.tcp_only
+        ]
         ids = ", ".join(node_id.short for node_id in node_ids)
         if len(live) > 1:
             text = (

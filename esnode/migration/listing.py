@@ -38,6 +38,8 @@ ALL_SECONDS = 5.0
 """Timeout for the whole listing."""
 CACHE_SECONDS = 1.0
 """Minimum cache lifetime."""
+_FAILED_SECONDS = 0.5
+"""Timeout for the nodes that were declared failed."""
 _FORMAT = 1
 _REMOVED = "the node is down or was removed"
 
@@ -170,8 +172,13 @@ class JobLister:
                     node=peer, jobs=tuple(result[0]), more_count=result[1]
                 )
         down = [node_id for node_id, node in jobs_by_node.items() if node.trouble]
-        for held in await self.held_jobs(down) if self.held_jobs else ():
-            node_id = NodeId.parse(held.backup.node)
+        backups = await self.held_jobs(down) if self.held_jobs else ()
+        owners = {held.backup.node for held in backups}
+        running = await self._ask_failed([p for p in others if p.node_id.hex() in owners], is_all)
+        jobs_by_node |= running
+        for held in backups:
+            if (node_id := NodeId.parse(held.backup.node)) in running:
+                continue
             removed = PeerNode(node_id=node_id, name=held.backup.node_name, rack="", is_here=False)
             node = jobs_by_node.get(node_id) or NodeJobs(node=removed, trouble=_REMOVED)
             if held.has_spec or is_all or node.trouble != _REMOVED:
@@ -186,6 +193,19 @@ class JobLister:
                 node for node in jobs_by_node.values() if node.jobs or not node.node.is_replaced
             ),
         )
+
+    async def _ask_failed(self, peers: list[PeerNode], is_all: bool) -> dict[NodeId, NodeJobs]:
+        """List the jobs of the failed peers that answer on TCP. Those jobs need no recovery."""
+        failed = [replace(one, is_here=True) for one in peers if not (one.is_here or one.has_left)]
+        results = await ask_peers(
+            self.peers, failed, LISTING, encode_document((_FORMAT, is_all)), decode_job_list,
+            all_seconds=_FAILED_SECONDS,
+        )  # fmt: skip
+        return {
+            peer.node_id: NodeJobs(node=peer, jobs=tuple(result[0]), more_count=result[1])
+            for peer in failed
+            if not isinstance(result := results[peer.node_id], PeerRequestFailed)
+        }
 
 
 def _held_job(held: HeldBackup) -> ListedJob:

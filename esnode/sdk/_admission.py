@@ -13,6 +13,8 @@ from cluster.identity.operator_records import (
     NodeRevoked,
 )
 from cluster.rack.ledger.domain_config import domain_configs_of
+from esnode.power.admin._blocked_udp import udp_advice
+from esnode.power.admin.inventory import read_machines
 from esnode.sdk._errors import InvalidRequest
 from esnode.sdk._nodes import (
     find_node,
@@ -97,10 +99,13 @@ def _reserved_power(session: Session, node: dict[str, Any]) -> tuple[str, ...]:
     warnings = []
     for domain_id, config in domain_configs_of(session.read_log().log).items():
         if node_id_of(node) in config.holders:
+            advice = udp_advice(read_machines({"nodes": [node]}), config.holders) or (
+                "To release them, power the node off and run "
+                f"`esnode cluster recover {node['name']} --powered-off`"
+            )
             warnings.append(
                 f"the watts of {node['name']} stay reserved in the power budget of "
-                f"{domain_id}. To release them, power the node off and run "
-                f"`esnode cluster recover {node['name']} --powered-off`"
+                f"{domain_id}. {advice}"
             )
     return tuple(warnings)
 

@@ -16,6 +16,7 @@ from cluster.rack.ledger.commands import ChangePrepared
 from cluster.rack.ledger.domain_config import DomainConfig
 from cluster.rack.units import PowerDomainId
 from esnode.inputs.errors import shortened_list
+from esnode.power.admin._blocked_udp import udp_advice
 from esnode.power.admin.errors import PowerCommandError
 from esnode.power.admin.layout_changes import check_no_pending_change
 from esnode.power.admin.memberships import plan_release
@@ -107,10 +108,10 @@ def plan_departure(
     up = {node.node_id for node in context.machines if node.is_reporting}
     up.update(_holders(config, change))
     if down := [context.names.get(one, one.short) for one in config.holders if one not in up]:
-        raise Rejected(
-            f"a rack can leave only while the remaining nodes are up. Start "
-            f"{shortened_list(down)}, or run `esnode cluster recover NODE --powered-off`"
+        advice = udp_advice(context.machines, set(config.holders) - up) or (
+            f"Start {shortened_list(down)}, or run `esnode cluster recover NODE --powered-off`"
         )
+        raise Rejected(f"a rack can leave only while the remaining nodes are up. {advice}")
     if leaving := _holders(config, change):
         check_ledgers_run(
             session, context, config, [one for one in config.holders if one not in leaving]

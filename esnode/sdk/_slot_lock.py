@@ -10,6 +10,7 @@ from cluster.rack.ledger.claims import claim_slot, claimant_of
 from cluster.rack.ledger.commands import ChangeFinished, JoinCommand
 from cluster.rack.ledger.domain_config import DomainConfig
 from esnode.inputs.errors import shortened_list
+from esnode.power.admin._blocked_udp import udp_advice
 from esnode.power.admin.budgets import find_domain_config
 from esnode.power.admin.layout_changes import find_slot
 from esnode.sdk._context import PowerContext, fetch_context, read_first_power
@@ -24,9 +25,12 @@ def absent_holders(context: PowerContext, config: DomainConfig) -> list[NodeId]:
     absent = [node_id for node_id in config.holders if node_id not in reporting]
     if absent and 2 * len(absent) + (config.holders[0] in absent) > len(config.holders):
         names = shortened_list([context.names.get(one, one.short) for one in absent])
+        advice = udp_advice(context.machines, absent) or (
+            "Start their agents, or run `esnode cluster recover NODE --powered-off`"
+        )
         raise Rejected(
             f"most nodes of {config.domain_id} must confirm that the slot is free; not reporting: "
-            f"{names}. Start their agents, or run `esnode cluster recover NODE --powered-off`"
+            f"{names}. {advice}"
         )
     return absent
 

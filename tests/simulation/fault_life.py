@@ -31,6 +31,8 @@ def clean_stop(row):
 
 
 def blocked_udp(row):
+    row.run("n2", "job submit --name train --gpus 1 -- true")
+    row.wait(5)
     row.life.network.udp_blocked.add(row.life.servers["n2"].host)
     row.wait(80)
     for node in ("n1", "n2"):
@@ -39,8 +41,23 @@ def blocked_udp(row):
             assert "on TCP but not on UDP port 7947" in output
             assert "--powered-off" not in output
             assert "power feed" not in output
+    assert [job["state"] for job in row.run("n1", "jobs --json").document["jobs"]] == ["running"]
+    for command in (
+        "power reset r01 --yes",
+        "power reset r01 --powered-off n2 --yes",
+        "power retire n2 --powered-off --yes",
+        "power slot remove r01 u02 --yes",
+        "power margin r01 5% --yes",
+        "cluster revoke n2",
+    ):
+        refusal = row.life.sign(row.life.servers["n1"], command)
+        assert refusal.exit_code != 0
+        assert "n2 is running and answers on TCP" in " ".join(refusal.output.split())
+        assert "--powered-off" not in refusal.output
     row.life.servers["n2"].kill()
+    row.wait(2)
     assert "critical: n2: is not responding" in row.run("n1", "cluster status").output
+    assert "recover n2 --powered-off" in row.run("n1", "jobs --json").output
 
 
 def expiring_key(row):

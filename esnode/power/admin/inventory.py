@@ -39,6 +39,8 @@ class InventoryNode:
     highest_watts: float | None = None
     """Maximum draw, as reported by the node."""
     version: str | None = None
+    is_udp_blocked: bool = False
+    """The node was declared failed, but answers on TCP, so it is running."""
 
     @property
     def is_reporting(self) -> bool:
@@ -108,6 +110,7 @@ def read_machines(cluster: Document) -> tuple[InventoryNode, ...]:
             lowest_watts=number_of(node, "power", "lowest_watts", "value"),
             highest_watts=number_of(node, "power", "highest_watts", "value"),
             version=str(node["version"]) if node.get("version") else None,
+            is_udp_blocked=node.get("is_udp_blocked") is True,
         )
         for node in cluster["nodes"]
     )

@@ -17,6 +17,7 @@ from cluster.rack.ledger.commands import (
 from cluster.rack.ledger.domain_config import DomainConfig
 from cluster.rack.ledger.layout import Layout, change_text
 from cluster.rack.units import EMERGENCY_RATIO
+from esnode.power.admin._blocked_udp import udp_advice
 from esnode.power.admin.budgets import CapChange, cap_changes, parked_slots
 from esnode.power.admin.errors import PowerCommandError, raise_if_any
 from esnode.power.admin.inventory import InventoryDomain, InventoryNode
@@ -164,7 +165,7 @@ def support_problems(machine: InventoryNode, known: InventoryDomain) -> list[str
         return []  # the local agent is too old to tell, and is reported itself
     is_supported = known.layout_support is not None and known.layout_support.get(machine.node_id)
     if not machine.is_reporting:
-        return [_not_reporting(machine.name)]
+        return [_not_reporting(machine.name, udp_advice([machine], [machine.node_id]))]
     if is_supported is None:
         return [
             f"{machine.name} is {machine.state}, but is not reporting its power state in "
@@ -223,6 +224,8 @@ def check_removable(charter: DomainConfig, slot: Slot, machines: Sequence[Invent
         return
     machine = next((node for node in machines if node.node_id == slot.node_id), None)
     name = slot.node_id.short if machine is None else machine.name
+    if advice := udp_advice(machines, [slot.node_id]):
+        raise PowerCommandError(f"slot {slot.name} is occupied: {advice}")
     if slot.node_id in charter.holders:
         raise PowerCommandError(
             f"slot {slot.name} is occupied by {name}. Power the node off and run "
@@ -257,11 +260,14 @@ def _node_problems(
     return lines
 
 
-def _not_reporting(name: str) -> str:
+def _not_reporting(name: str, advice: str = "") -> str:
+    advice = advice or (
+        "Start its agent, or power the node off and run "
+        f"`esnode cluster recover {name} --powered-off`"
+    )
     return (
         f"{name} is not reporting, and every node of the budget must acknowledge the change. "
-        f"Start its agent, or power the node off and run "
-        f"`esnode cluster recover {name} --powered-off`"
+        f"{advice}"
     )
 
 

@@ -20,6 +20,7 @@ from cluster.rack.ledger.commands import (
 from cluster.rack.ledger.domain_config import DomainConfig
 from cluster.rack.units import Epoch
 from esnode.inputs.errors import shortened_list
+from esnode.power.admin._blocked_udp import udp_advice
 from esnode.power.admin.errors import PowerCommandError, raise_if_any
 from esnode.power.admin.inventory import InventoryDomain, InventoryNode
 from esnode.power.admin.layout_changes import check_no_pending_change, support_problems
@@ -156,10 +157,12 @@ def plan_release(
         evidence=RELEASE_EVIDENCE,
     )
     if absent := _absent(command, known, machines):
+        advice = udp_advice(machines, command.signers) or (
+            "Start their agents, or run `esnode cluster recover NODE --powered-off`"
+        )
         raise PowerCommandError(
             f"every remaining node of {config.domain_id} must acknowledge that a rack leaves, and "
-            f"these are not reporting: {shortened_list(absent)}. Start their agents, or run "
-            "`esnode cluster recover NODE --powered-off`"
+            f"these are not reporting: {shortened_list(absent)}. {advice}"
         )
     return command
 
@@ -223,6 +226,8 @@ def _check_retirable(config: DomainConfig, machine: InventoryNode, epoch: Epoch)
         raise PowerCommandError(
             f"{machine.name} is not a member of {config.domain_id}", is_usage=True
         )
+    if advice := udp_advice([machine], [node_id]):
+        raise PowerCommandError(f"a node that draws power cannot be retired: {advice}")
     if machine.is_reporting:
         report_age_seconds = machine.heard_seconds
         ago = (
@@ -315,7 +320,10 @@ def _newcomer_problems(
     elif any(slot.is_static and slot.node_id == node_id for slot in config.slots):
         lines.append(f"{machine.name} is counted as a static load; remove that slot first")
     if not machine.is_reporting:
-        lines.append(f"{machine.name} is not reporting ({machine.state}); start its agent first")
+        lines.append(
+            udp_advice([machine], [node_id])
+            or f"{machine.name} is not reporting ({machine.state}); start its agent first"
+        )
     slots = {slot.name: slot for slot in config.slots}
     slot = slots.get(newcomer.slot)
     if slot is None and creates_slot:
@@ -333,8 +341,11 @@ def _newcomer_problems(
     elif slot.node_id not in (None, node_id, *leaving, *gone):
         holder = next((node.name for node in machines if node.node_id == slot.node_id), None)
         who = holder or (slot.node_id.short if slot.node_id is not None else "somebody")
-        lines.append(
-            f"slot {slot.name} is occupied by {who}; if that node is off for good, run `esnode "
-            f"cluster recover {who} --powered-off --replace-with {machine.name}`"
+        advice = udp_advice(machines, [slot.node_id]) or (
+            f"if that node is off for good, run `esnode cluster recover {who} --powered-off "
+            f"--replace-with {machine.name}`"
         )
+        if any(node.is_reporting for node in machines if node.node_id == slot.node_id):
+            advice = "that node is running, so choose another slot"
+        lines.append(f"slot {slot.name} is occupied by {who}; {advice}")
     return lines

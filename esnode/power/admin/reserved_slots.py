@@ -19,6 +19,7 @@ from cluster.rack.ledger.commands import (
 )
 from cluster.rack.ledger.domain_config import DomainConfig
 from cluster.rack.ledger.layout import change_text
+from esnode.power.admin._blocked_udp import udp_advice
 from esnode.power.admin.declared import DeclaredRack
 from esnode.power.admin.errors import PowerCommandError, raise_if_any
 from esnode.power.admin.genesis import plan_genesis
@@ -107,11 +108,17 @@ def next_slot_command(
             return plan_change(config, claim, known=known, machines=machines).change
     if change := _layout_change(declared, config, newcomers):
         return plan_change(config, change, known=known, machines=machines).change
-    problems = [_why_waiting(declared, node, known, predecessors) for node in outside]
+    problems = [
+        udp_advice((one for one in machines if one.name == node.name), config.holders)
+        or _why_waiting(declared, node, known, predecessors)
+        for node in outside
+    ]
     if len(config.holders) > declared.nodes:
+        advice = udp_advice(machines, config.holders) or (
+            "Power the others off and run `esnode cluster recover NODE --powered-off`"
+        )
         problems.append(
-            f"{len(config.holders)} nodes hold a slot, but nodes is {declared.nodes}. Power the "
-            "others off and run `esnode cluster recover NODE --powered-off`"
+            f"{len(config.holders)} nodes hold a slot, but nodes is {declared.nodes}. {advice}"
         )
     raise_if_any(problems)
     return None

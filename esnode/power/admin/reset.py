@@ -8,6 +8,7 @@ from cluster.rack.ledger.commands import RetireCommand
 from cluster.rack.ledger.domain_config import DomainConfig
 from cluster.rack.ledger.nesting import rack_of_slot
 from cluster.rack.units import FIRST_EPOCH, Epoch
+from esnode.power.admin._blocked_udp import udp_advice
 from esnode.power.admin.errors import PowerCommandError, raise_if_any
 from esnode.power.admin.inventory import InventoryNode
 
@@ -32,7 +33,9 @@ def plan_reset(
         node = by_id.get(node_id)
         name = str(node_id) if node is None else node.name
         is_reporting = node is not None and node.is_reporting
-        if is_reporting and node_id in off:
+        if advice := udp_advice([node] if node else [], [node_id]):
+            problems.append(advice)
+        elif is_reporting and node_id in off:
             problems.append(f"{name} is reporting, so it may still draw power; power it off first")
         elif not is_reporting and node_id not in off:
             problems.append(

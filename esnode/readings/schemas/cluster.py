@@ -44,6 +44,7 @@ class MemberStatus(MemberIdentity):
 
     state: str
     is_stopped: NotRequired[bool]
+    is_udp_blocked: NotRequired[bool]
     is_asked: bool
     last_heard_seconds: float | None
     state_seconds: float | None
