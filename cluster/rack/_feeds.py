@@ -8,6 +8,8 @@ from typing import NamedTuple
 
 from cluster.rack.meter import MeterReport
 
+FALLBACK_ID = "fallback"
+"""The ID under which a fallback in force appears as a limit."""
 INTERVAL_SECONDS_MAX = 2.0
 HOLD_SECONDS = 30.0
 """After a failure, every feed must work for this long."""

@@ -92,7 +92,9 @@ KIND_TRAITS: dict[str, KindTraits] = {
     _K.RACK_OVER_BUDGET: KindTraits(_CRITICAL, "The rack is over its budget", has_flag=False),
     _K.CLUSTER_FAULT: KindTraits(_CRITICAL, "The node's cluster membership is impaired", True),
     _K.POWER_BUDGET_EXCEEDED: KindTraits(_CRITICAL, "The node exceeds its continuous budget", True),
-    _K.POWER_LIMIT_UNMET: KindTraits(_CRITICAL, "The rack does not meet a temporary limit", True),
+    _K.POWER_LIMIT_UNMET: KindTraits(
+        _CRITICAL, "The rack does not meet a temporary limit or its fallback", True
+    ),
     _K.POWER_QUARANTINED: KindTraits(_CRITICAL, "The node's power ledger is quarantined", True),
     _K.POWER_FALLBACK: KindTraits(_WARNING, "A feed is not known to work: fallback in force", True),
     _K.OVERHEATING: KindTraits(_WARNING, "A GPU is overheating", True),

@@ -15,6 +15,7 @@ from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
 from cluster.base.ids import NodeId
+from cluster.rack._feeds import FALLBACK_ID
 from cluster.rack.ledger.domain_config import DomainConfig
 from cluster.rack.ledger.state import LedgerState
 from cluster.rack.limit_schedule import RackLimit, is_held_as_mean, levels
@@ -64,6 +65,8 @@ class LimitEnforcer:
         """The rack's lowest limit on the mean draw, floors included; None if none applies."""
         self.compliance: LimitCompliance | None = None
         """None unless a limit is in force, about to be, or has just ended."""
+        self.is_fallback = False
+        """Whether the lowest limit is, or last was, the fallback for a lost feed."""
         self.is_covering = False
         """Whether the level already compensates for every node on an older budget."""
 
@@ -96,6 +99,8 @@ class LimitEnforcer:
         self.mean_watts = None
         if is_held_as_mean(self._limits, config.budget_watts, time, time + lead):
             self.mean_watts, coming, required = min(coming.values(), default=None), {}, {}
+        if coming:
+            self.is_fallback = coming.get(FALLBACK_ID) == min(coming.values())
         if required != self._required:
             self._required, self._required_seconds = required, now
         self.is_covering = False

@@ -376,7 +376,8 @@ class PowerDomain:
     @property
     def cap_reason(self) -> str:
         """What `ceiling_watts` derives from."""
-        limited = "" if self.limits.enforced_watts is None else " under a temporary limit"
+        limit = "the fallback" if self.limits.is_fallback else "a temporary limit"
+        limited = "" if self.limits.enforced_watts is None else f" under {limit}"
         return f"its part of the budget of {self.domain_id}{limited}"
 
     def allowance_watts(self, floor_watts: int, wants: PowerDemand) -> int:

@@ -9,6 +9,7 @@ from urllib.parse import urlencode
 import click
 
 from cluster.base.structs import dataclass, replace
+from cluster.rack._feeds import FALLBACK_ID
 from esnode.cli.aiops import fetch_results, format_incident
 from esnode.cli.audit import audit_folder, exit_if_unreadable, format_entry
 from esnode.cli.control import PATH, SCHEMA, evidence_text, verdict_line
@@ -39,6 +40,7 @@ _NODE_SHORTFALL = (
     "That demand is a forecast for the whole node. At their last reading, this job's GPUs had "
     "nearly all the power that they could use."
 )
+_FEED_FIRST = "Restore the feed or its meter; see `esnode cluster alerts`."
 _THROTTLE_FIRST = "Wait for the emergency throttle to end."
 _CLOCK_CAUSES = {
     "power": "its power limit holds it",
@@ -256,7 +258,9 @@ def _freeze_line(freeze: Mapping[str, Any]) -> str:
 
 def _with_present_advice(incident: dict[str, Any], cap: Mapping[str, Any]) -> dict[str, Any]:
     """Replace advice about the budget, which does not help against a throttle or a limit."""
-    advice = _THROTTLE_FIRST if cap.get("throttle_watts") else cap.get("limit") and _LIMIT_FIRST
+    limit = cap.get("limit") or ""
+    advice = _FEED_FIRST if limit.startswith(f"the {FALLBACK_ID}") else limit and _LIMIT_FIRST
+    advice = _THROTTLE_FIRST if cap.get("throttle_watts") else advice
     if incident["ended_ms"] is not None or not advice:
         return incident
     causes = [

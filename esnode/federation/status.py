@@ -163,7 +163,13 @@ def _cluster_steps(
     yield
     divided = divided_summaries(known.divided, [*above, *summaries.values()])
     warnings = find_warnings(
-        rows, racks, known.troubles, own=known.own, domains=known.domains, divided=divided
+        rows,
+        racks,
+        known.troubles,
+        own=known.own,
+        domains=known.domains,
+        divided=divided,
+        rack_summaries=summaries,
     )
     yield
     power = _sum_power([rack.state.power for rack in racks])
@@ -372,6 +378,9 @@ def _rack_row_steps(known: ClusterSnapshot, rows: Sequence[NodeRow]) -> Steps[li
             known_rack = replace(known_rack, state=replace(known_rack.state, jobs=jobs))
         slots = known.slots.get(rack, BudgetConsumers())
         unclaimed = None if rack in known.unknown_headroom else _unclaimed_watts(rack, here)
+        domain = known.rack_domains.get(rack)
+        if unclaimed and domain and any(slot["is_behind"] for slot in domain["slots"]):
+            unclaimed = (domain.get("headroom") or {}).get("usable_watts")  # peers cover for it
         return replace(
             known_rack,
             away_count=len(slots.holders - present),  # includes forgotten nodes, which have no row

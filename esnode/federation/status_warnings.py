@@ -74,11 +74,12 @@ def find_warnings(
     own: NodeIdentity,
     domains: Sequence[DomainStatus] = (),
     divided: Sequence[DomainSummary] = (),
+    rack_summaries: Mapping[str, DomainSummary] | None = None,
 ) -> list[ClusterWarning]:
     """Return all warnings, most severe first."""
     warnings = [
         *_local_warnings(troubles, own),
-        *_rack_warnings(racks, rows, troubles.now_unix_seconds),
+        *_rack_warnings(racks, rows, troubles.now_unix_seconds, rack_summaries or {}),
         *freeze_warnings(troubles.freezes, rows, troubles.now_unix_seconds),
         *_domain_warnings(domains),
         *(
@@ -142,7 +143,10 @@ def _local_warnings(problems: ClusterFaults, own: NodeIdentity) -> Iterator[Clus
 
 
 def _rack_warnings(
-    racks: Sequence[RackRow], rows: Sequence[NodeRow], now_unix_seconds: float
+    racks: Sequence[RackRow],
+    rows: Sequence[NodeRow],
+    now_unix_seconds: float,
+    summaries: Mapping[str, DomainSummary],
 ) -> Iterator[ClusterWarning]:
     ages: dict[tuple[str, str], float] = {}  # of the oldest condition, by rack and kind
     overloads: dict[str, str] = {}
@@ -192,7 +196,10 @@ def _rack_warnings(
             yield _warning(WarningCode.RACK_SHADOW_MODE, "info", rack.rack, text)
         elif power.grade == "C":
             where = f"`esnode power status --rack {rack.rack}`"
-            text = f"power budget NOT enforced on every node; see {where}"
+            reason = "budget NOT enforced"
+            if (summary := summaries.get(rack.rack)) and summary["problem"].startswith(reason):
+                reason = summary["problem"]
+            text = f"power {reason}; see {where}"
             if count := observing[rack.rack]:
                 text = f"power budget not enforced: shadow mode on {count} node(s); see {where}"
             yield _warning(WarningCode.RACK_UNPROTECTED, "warning", rack.rack, text, uncapped_age)

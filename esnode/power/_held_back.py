@@ -3,6 +3,7 @@
 from collections.abc import Iterator
 from math import inf
 
+from cluster.rack._feeds import FALLBACK_ID
 from cluster.rack.conditions import Condition, ConditionKind
 from esnode.power.controller import PowerController
 from esnode.power.report.status_rack import describe_domain
@@ -25,6 +26,8 @@ def temporary_limit_of(power: PowerController) -> str:
     domain = describe_domain(status, key)
     if not (in_force := domain.get("limit")):
         return ""
+    if in_force["id"] == FALLBACK_ID and (fallback := domain.get("fallback")):
+        return f"the {FALLBACK_ID} of {key} ({fallback['reason']})"
     text = f"temporary limit {in_force['id']}"
     for one in domain["limits"]:
         if one["id"] == in_force["id"]:

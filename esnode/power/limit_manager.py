@@ -1,4 +1,4 @@
-"""The only writer of the limits that thermal control, policies, jobs and calibration claim.
+"""Holds the limits that thermal control, policies, jobs and calibration claim.
 
 `esnode.power.plan.claim_table` has the rules. Under a rack budget the governor applies the claims
 within a second; without one, `sync` writes them. Nothing is written after startup until it is known

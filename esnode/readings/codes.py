@@ -129,7 +129,7 @@ class WarningCode(_Code):
     RACK_FROZEN = "rack-frozen", "An operator froze a rack"
     RACK_OVER_BUDGET = "rack-over-budget", "A rack draws more than its budget or peak"
     RACK_SHADOW_MODE = "rack-shadow-mode", "Every node of a rack observes; nothing is enforced"
-    RACK_UNPROTECTED = "rack-unprotected", "A rack's budget is not enforced on every node"
+    RACK_UNPROTECTED = "rack-unprotected", "A rack's caps are not known to fit its budget"
     RECORDS_LOST = "records-lost", "Data was missing from this node's disk at startup"
     UDP_BLOCKED = "udp-blocked", "A failed member answers on TCP, but not on UDP"
     UNANSWERED = "unanswered", "No member responds to this node"

@@ -16,6 +16,7 @@ from cluster.rack.units import PowerDomainId
 from esnode.inputs.errors import BadValue, shortened_list
 from esnode.power.admin._fallback import check_floors, check_meters, fallback_notes, read_fallback
 from esnode.power.admin.errors import PowerCommandError
+from esnode.power.site.changes import occupied_layout
 from esnode.readings._features import Feature, lacks
 from esnode.readings.schemas._fallback import FeedMeter
 from esnode.sdk._context import PowerContext, read_first_power
@@ -32,6 +33,7 @@ class FallbackStep(NamedTuple):
     before: Fallback | None
     after: Fallback | None
     notes: Sequence[str] = ()
+    layout: Layout | None = None
 
     def __str__(self) -> str:
         if self.after is None:
@@ -83,7 +85,6 @@ def with_fallback(
     plan: _Plan,
     watts: int | Literal["none"] | None,
     feeds: str | Sequence[str],
-    *,
     limit_watts: int,
     keep_cut: bool,
 ) -> _Plan:
@@ -109,7 +110,9 @@ def with_fallback(
         notes = check_feeds(session, context, domain_id, racks, after, limit_watts)
     if not (before or after):
         return plan
-    step = FallbackStep(domain_id, before, after, notes)
+    step = FallbackStep(
+        domain_id, before, after, notes, occupied_layout(config, layout) if config else layout
+    )
     own = () if before == after else (str(step),)
     steps = (*own, *plan.steps) if after else (*plan.steps, *own)
     return replace(plan, fallback=step, steps=steps, warnings=(*plan.warnings, *notes))

@@ -137,23 +137,17 @@ class Operator:
         from esnode.sdk._budgets import plan_budget
         from esnode.sdk._fallback import with_fallback
 
+        watts, peak = _budget(watts, peak_watts)
         plan = plan_budget(
             self._session,
             rack,
-            _watts("watts", watts),
-            peak_watts=None if peak_watts is None else _watts("peak_watts", peak_watts),
+            watts,
+            peak_watts=peak,
             if_changed=if_changed,
             keep_cut=keep_cut,
             min_nodes=min_nodes,
         )
-        return with_fallback(
-            self._session,
-            plan,
-            fallback_watts,
-            feeds,
-            limit_watts=int(peak_watts or watts),
-            keep_cut=keep_cut,
-        )
+        return with_fallback(self._session, plan, fallback_watts, feeds, peak or watts, keep_cut)
 
     @translated()
     def plan_domain(
@@ -186,23 +180,17 @@ class Operator:
         from esnode.sdk._domains import plan_domain
         from esnode.sdk._fallback import with_fallback
 
+        watts, peak = _budget(watts, peak_watts)
         plan = plan_domain(
             self._session,
             domain,
             _names(racks),
-            _watts("watts", watts),
-            peak_watts=None if peak_watts is None else _watts("peak_watts", peak_watts),
+            watts,
+            peak_watts=peak,
             if_changed=if_changed,
             keep_cut=keep_cut,
         )
-        return with_fallback(
-            self._session,
-            plan,
-            fallback_watts,
-            feeds,
-            limit_watts=int(peak_watts or watts),
-            keep_cut=keep_cut,
-        )
+        return with_fallback(self._session, plan, fallback_watts, feeds, peak or watts, keep_cut)
 
     @translated()
     def plan_site(
@@ -502,6 +490,10 @@ class Operator:
 
 def _names(names: str | Sequence[str]) -> Sequence[str]:
     return [names] if isinstance(names, str) else names
+
+
+def _budget(watts: int, peak_watts: int | None) -> tuple[int, int | None]:
+    return _watts("watts", watts), None if peak_watts is None else _watts("peak_watts", peak_watts)
 
 
 def _watts(name: str, value: object) -> int:

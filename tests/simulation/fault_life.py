@@ -60,6 +60,29 @@ def blocked_udp(row):
     assert "recover n2 --powered-off" in row.run("n1", "jobs --json").output
 
 
+def cut_beside_dead_agent(row):
+    row.load(1.0, "n2")
+    row.wait(10)
+    row.life.servers["n2"].kill()
+    row.wait(15)
+    cut = "power budget set r01 1.5kW --if-changed --wait"
+    assert "present load   unknown" in row.sign("n1", f"{cut} 3s", exit_code=1).output
+    assert "is already" in row.sign("n1", f"{cut} 3s", exit_code=1).output
+    row.sign("n1", f"{cut} 0s")
+    row.sign("n1", f"{cut} 3s --dry-run")
+    row.wait(10)
+    power = member(row, "n2")["power"]
+    above_floor = power["cap_watts"]["value"] - 550
+    for node in ("n1", "n3"):
+        assert "W too much" in " ".join(row.run(node, "cluster alerts").output.split())
+        assert "power  at least" in row.run(node, "cluster status").output
+        rack = row.run(node, "cluster status --json").document["racks"][0]["power"]
+        assert rack["stranded_watts"]["value"] >= above_floor
+        assert rack["usable_watts"]["value"] == 0
+    row.life.start(row.life.servers["n2"])
+    row.sign("n1", f"{cut} 30s")
+
+
 def expiring_key(row):
     command = f"cluster operator add ups --role curtail --ttl 20d --to {row.life.key_folder('ups')}"
     assert row.life.sign(row.life.servers["n1"], command).exit_code == 0

@@ -9,6 +9,7 @@ import tempfile
 import traceback
 from pathlib import Path
 
+from esnode.power._held_back import temporary_limit_of
 from esnode.power.admin.declared import read_declared_racks
 from esnode.sdk import Agent, Operator
 from esnode.sdk._reconciler import Reconciler
@@ -77,6 +78,8 @@ def lost_feed(rack):
         rack.wait(12)
     assert rack.text("cluster alerts").count("feed pdu-a carries almost no load") == 1
     assert "ACTIVE, met" in rack.text("power status")
+    assert "under the fallback" in rack.text("power status")
+    assert temporary_limit_of(rack.life.servers["n1"].agent.power).startswith("the fallback of")
     print(f"measured use: {rack.caps_watts() / FALLBACK_WATTS:.1%}", flush=True)
     assert rack.caps_watts() >= 0.9 * FALLBACK_WATTS
     assert "after the last good readings" in rack.text("cluster events")
@@ -138,6 +141,7 @@ def commands(rack):
     assert rack.fallback().watts == FALLBACK_WATTS
     changed = rack.sign("n1", SET.replace("2300", "2200") + " --if-changed --json")
     assert changed.document["accepted"]
+    assert "all GPUs busy 711 W" in " ".join(changed.output.partition("A FEED LOST")[2].split())
     lost = rack.run("n1", "power capacity --add 0 --json").document
     assert 0.3 < lost["fallback"]["speed_ratio"] < lost["rows"][0]["speed_ratio"]
     assert "With a feed lost (2,200 W)" in rack.text("power capacity --add 0")

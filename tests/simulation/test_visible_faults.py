@@ -13,6 +13,7 @@ from tests.support.harness.agents import REPOSITORY
     [
         "clean_stop",
         "blocked_udp",
+        "cut_beside_dead_agent",
         "expiring_key",
         "pinned_job",
         "larger_replacement",

@@ -216,7 +216,8 @@ def _power(document: ClusterStatus, style: TableStyle) -> str:
         return figure(find(power, name, "value")) is not None
 
     draw = figure(find(power, "draw_watts", "value"))
-    parts = [shown("draw_watts")]
+    reporting = _partial_count(power.get("draw_watts"))
+    parts = ["at least " * bool(reporting) + shown("draw_watts")]
     if is_known("budget_watts"):
         budget = whole_figure(power.get("budget_watts"))
         share = f" ({percent(draw / budget)} %)" if draw is not None and budget else ""
@@ -225,6 +226,8 @@ def _power(document: ClusterStatus, style: TableStyle) -> str:
             parts[0] = style.paint(parts[0], "critical")
     elif budgeted := _budgeted_racks(document, style):
         parts.append(budgeted)
+    if reporting:
+        parts.insert(1, f"{reporting} nodes reporting")
     if is_known("cap_watts"):
         is_whole = whole_figure(power.get("cap_watts")) is not None
         parts.append(f"caps {shown('cap_watts')}{'' if is_whole else ' (some nodes only)'}")
@@ -234,7 +237,7 @@ def _power(document: ClusterStatus, style: TableStyle) -> str:
     elif is_known("headroom_watts") and is_known("budget_watts"):
         parts.append(f"{shown('headroom_watts')} left")
     if figure(find(power, "stranded_watts", "value")):  # omit zero
-        parts.append(f"{shown('stranded_watts')} on unreachable nodes")
+        parts.append(f"unreachable nodes may draw {shown('stranded_watts')} above their floors")
     ages = [
         age
         for node in document["nodes"]
@@ -244,6 +247,12 @@ def _power(document: ClusterStatus, style: TableStyle) -> str:
     if ages and "summarized_racks" not in document:
         parts.append(f"oldest reading {short_duration(max(ages))}")
     return _folded(parts, style.width)
+
+
+def _partial_count(total: object) -> str:
+    """Return ``2/3`` for a total over two of three nodes; empty for a complete one."""
+    found = re.fullmatch(r"nodes (\d+/\d+)", str(find(total, "source")))
+    return found[1] if found else ""
 
 
 def _budgeted_racks(document: ClusterStatus, style: TableStyle) -> str:

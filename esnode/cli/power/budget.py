@@ -61,7 +61,9 @@ def budget() -> None:
 @click.option("--feeds", metavar="METER,...", help="With --fallback: the meter of each feed.")
 @click.option("--racks", metavar="RACK,...", help="All racks of a row, feed or site.")
 @click.option("--dry-run", is_flag=True, help="Preview only; change nothing.")
-@click.option("--if-changed", is_flag=True, help="Sign nothing if the budget has this value.")
+@click.option(
+    "--if-changed", is_flag=True, help="If the budget has this value, sign nothing and only wait."
+)
 @click.option(
     "--keep-cut", is_flag=True, help="For automation: never raise a budget that someone lowered."
 )
@@ -125,7 +127,7 @@ def set_(
     esnode power budget set row:a 90kW --racks r01,r02
     """
     from esnode.cli.power.previews import preview_budget, preview_genesis, preview_restored_budget
-    from esnode.cli.power.slowdown import budget_slowdown, genesis_slowdown
+    from esnode.cli.power.slowdown import _fallback_effect, budget_slowdown, genesis_slowdown
     from esnode.sdk._budgets import BudgetChangePlan, FirstBudgetPlan
     from esnode.sdk._domain_growth import DomainGrowthPlan
 
@@ -168,13 +170,14 @@ def set_(
     else:
         config, text = plan.config, budget_text(plan.watts, plan.peak_watts)
         if plan.effect is None:
-            if not as_json:
-                note("note: enforcement was not checked; see `esnode power status`")
+            wait_seconds = seconds_of("--wait", wait)
             print_result(
                 f"the budget of {config.domain_id} is already {text}",
                 as_json=as_json,
                 accepted=False,
             )
+            if not dry_run:
+                apply_plan(operator, plan, as_json=as_json, wait_seconds=wait_seconds)
             return
         slowdown = budget_slowdown(endpoint, context.machines, config, plan.effect)
         preview = preview_restored_budget if config.is_removed else preview_budget
@@ -184,6 +187,9 @@ def set_(
     if plan.fallback and not isinstance(plan, DomainGrowthPlan):
         lines = (f"\nFALLBACK: {plan.fallback}", *(f"! {line}" for line in plan.fallback.notes))
         echo("\n".join(lines), err=is_stderr)
+    if (step := plan.fallback) and step.after and step.layout and step.after != step.before:
+        effect = _fallback_effect(endpoint, context.machines, step.layout, step.after.watts)
+        echo(f"\n{effect}", err=is_stderr)
     if not dry_run:
         confirm(question, is_sure=is_sure)
         wait_seconds, step_seconds = seconds_of("--wait", wait), seconds_of("--timeout", TIMEOUT)

@@ -22,9 +22,12 @@ from esnode.power.capacity.rack import (
     is_metered,
     node_slots,
     predict_rack,
+    predict_rack_caps,
 )
 from esnode.power.site.changes import occupied_layout
 from esnode.sdk._demand import NodeReading, read_demand
+
+_IDLE = ("idle", UNKNOWN)
 
 
 class _Setting(NamedTuple):
@@ -91,6 +94,21 @@ def limit_slowdown(
     return _compared(before, limited, present, is_full=False)
 
 
+def _fallback_effect(
+    socket: AgentEndpoint, machines: Sequence[InventoryNode], layout: Layout, watts: int
+) -> str:
+    """Describe the caps and the slowdown while a fallback applies."""
+    present, setting = _demands(_read(socket, machines, layout)), _Setting(layout, watts)
+    if not any(node.gpus for node in present.values()):
+        return "Caps with a feed lost are unknown: no node reports GPUs with a power limit."
+    rows = []
+    for label, demands in (("present load", present), ("all GPUs busy", at_full_load(present))):
+        caps = predict_rack_caps(layout, watts, demands, None).values()
+        span = " to ".join(f"{one:,}" for one in sorted({min(caps), max(caps)}))
+        rows.append([label, f"{span} W", *_compared(setting, setting, demands, is_full=False)])
+    return table(["WITH A FEED LOST", "NODE CAPS", "WATTS PER GPU", "SLOWDOWN"], rows)
+
+
 def present_slowdowns(
     readings: Mapping[NodeId, NodeReading],
     layout: Layout,
@@ -122,6 +140,8 @@ def _demands(readings: dict[NodeId, NodeReading]) -> Demands:
 
 def _compared(before: _Setting, after: _Setting, demands: Demands, *, is_full: bool) -> list[str]:
     old, new = (_cells(_predict(setting, demands, is_full)) for setting in (before, after))
+    if new == _IDLE and any(slot.node_id not in demands for slot in node_slots(after.layout)):
+        return ["unknown", UNKNOWN]  # the unreadable nodes may be the busy ones
     return [b if a == b else f"{b} (was {a})" for a, b in zip(old, new, strict=True)]
 
 
@@ -191,5 +211,5 @@ def _predict(setting: _Setting, demands: Demands, is_full: bool) -> Prediction:
 
 def _cells(prediction: Prediction) -> tuple[str, str]:
     if prediction.speed_ratio is None:
-        return "idle", UNKNOWN
+        return _IDLE
     return f"{prediction.gpu_watts:,.0f} W", f"{100 * (1 - prediction.speed_ratio):.0f} %"

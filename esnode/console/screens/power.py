@@ -7,6 +7,7 @@ from urllib.parse import quote
 from rich.style import Style
 
 from cluster.base.structs import replace
+from cluster.rack._feeds import FALLBACK_ID
 from cluster.rack.domain_ids import rack_domain_id
 from esnode.console import theme
 from esnode.console.graphics import Graphic, bar, gauge
@@ -139,7 +140,8 @@ def _rack_chart(view: View, rack: str) -> list[Chart]:
         limits = view.store.sample(CLUSTER, f"allowed {rack}", watts)
         found[0].limits = [*found[0].limits[: -len(limits)], *limits]
         if watts < budget["budget_watts"]:
-            found[0].caption = "─ temporary limit"
+            is_fallback = find(budget, "limit", "id") == FALLBACK_ID
+            found[0].caption = "─ fallback" if is_fallback else "─ temporary limit"
     return found
 
 

@@ -177,7 +177,7 @@ class CoolingController:
                     f"GPU {decision.gpu} accepts new jobs again", target=decision.gpu
                 )
             episode.logged.clear()
-        elif orders.NO_NEW_WORK not in episode.rules and facts:
+        elif orders.NO_NEW_WORK not in episode.rules and facts and not self._has_failed(decision):
             await self._ask(episode, orders.exclude_gpu(decision, facts), self._keep_away)
         await self._apply_power_limit(decision, episode, facts)
         jobs = self._jobs_on(decision.gpu)
@@ -192,6 +192,13 @@ class CoolingController:
         if decision.must_leave:
             for job in jobs:
                 await self._send_away(decision, episode, facts, job)
+
+    def _has_failed(self, decision: ThermalDecision) -> bool:
+        """Whether the temperature is missing because of a GPU fault, which is no thermal matter."""
+        snapshot = self._work.snapshot
+        if decision.word != "unknown" or snapshot is None:
+            return False
+        return not any(gpu.uuid == decision.gpu and gpu.reading for gpu in snapshot.gpus)
 
     def _opened(self, gpu: str) -> _Episode:
         return self._open.setdefault(gpu, _Episode())

@@ -14,6 +14,7 @@ import msgspec
 import trio
 
 from cluster.base.files import atomic_write
+from cluster.rack._feeds import FALLBACK_ID
 from cluster.rack.conditions import Condition, ConditionKind
 from cluster.rack.domain_ids import domain_argument, domain_kind, is_rack_domain
 from cluster.rack.ledger.domain_config import DomainConfig
@@ -21,7 +22,6 @@ from cluster.rack.limit_schedule import RackLimit, Window, current_window
 from cluster.rack.units import PowerDomainId
 from esnode.power.controller import PowerController
 from esnode.power.curtailment.occurrence import MinuteMean, Occurrence, Point
-from esnode.power.report._verdict import FALLBACK_ID
 from esnode.power.report.status_limits import describe_limit, judge_limit, judge_mean_limit
 from esnode.power.report.status_rack import describe_domain, metered_watts, rack_draw, scoped_to
 from esnode.power.view import observable_configs, power_status_of

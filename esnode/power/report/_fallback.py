@@ -4,13 +4,13 @@ from collections.abc import Iterable, Mapping
 
 from cluster.base.ids import KEY_ID_BYTES, OperatorId
 from cluster.identity.limit_records import LimitAdded, Period, TemporaryLimit
+from cluster.rack._feeds import FALLBACK_ID
 from cluster.rack.conditions import ConditionKind
 from cluster.rack.ledger.domain_config import DomainConfig
 from cluster.rack.limit_enforcer import LimitCompliance
 from cluster.rack.limit_schedule import RackLimit
 from cluster.rack.model import NodeState
 from cluster.rack.units import PowerDomainId
-from esnode.power.report._verdict import FALLBACK_ID
 from esnode.power.report.status_limits import judge_limit
 from esnode.readings.schemas._fallback import FallbackStatus
 from esnode.readings.schemas.power import DomainStatus

@@ -3,9 +3,6 @@
 from collections.abc import Mapping
 from typing import Any
 
-FALLBACK_ID = "fallback"
-"""The ID under which a fallback in force appears as a limit."""
-
 
 def bound_problem(domain: Mapping[str, Any]) -> str:
     """Say why a domain's budget or temporary limit is not known to hold; empty if both do."""

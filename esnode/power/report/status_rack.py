@@ -7,6 +7,7 @@ from msgspec import to_builtins
 
 from cluster.base.ids import NodeId
 from cluster.base.structs import replace
+from cluster.rack._feeds import FALLBACK_ID
 from cluster.rack._gangs import gang_name
 from cluster.rack.domain_ids import domain_argument, domain_kind, is_rack_domain, rack_domain_id
 from cluster.rack.enforcement_grade import (
@@ -30,7 +31,7 @@ from esnode.power.measure.external_meters.rack_total import RackTotal, RackTotal
 from esnode.power.report._fallback import describe_fallback
 from esnode.power.report._fixed_racks import FixedRack
 from esnode.power.report._reported_compliance import reported_compliance, silent_cap_watts
-from esnode.power.report._verdict import FALLBACK_ID, fallback_problem
+from esnode.power.report._verdict import fallback_problem
 from esnode.power.report.domain_total import domain_total
 from esnode.power.report.guarantee import Guarantee, current_guarantee
 from esnode.power.report.headroom import describe_headroom, live_reports, unclaimed_watts
@@ -220,11 +221,16 @@ def describe_domain(known: PowerStatus, currency: PowerDomainId) -> DomainStatus
 
 def _usable_watts(status: PowerStatus, domain_id: PowerDomainId) -> int | None:
     """Return what new load can use. A rack's load must also fit the domains above it."""
-    own = unclaimed_watts(live_reports(status, domain_id))
+
+    def unclaimed(key: PowerDomainId) -> int | None:
+        watts = unclaimed_watts(live_reports(status, key))
+        return watts and max(0, watts - _missed_cut_watts(status, status.charters[key]))
+
+    own = unclaimed(domain_id)
     if own is None or not is_rack_domain(domain_id):
         return own
     above = (
-        unclaimed_watts(live_reports(status, other))
+        unclaimed(other)
         for other, config in status.charters.items()
         if status.rack in contained_racks(config, status.racks)
     )
@@ -426,7 +432,19 @@ def stranded_watts(known: PowerStatus, charter: DomainConfig) -> int | None:
     under_way = sum(
         promise.shares for row in rows for promise in row.promises if promise.to in live
     )
-    return watts_of(max(0, SHARES_TOTAL - held - under_way), charter.version.watts)
+    shares = max(0, SHARES_TOTAL - held - under_way)
+    return watts_of(shares, charter.version.watts) + _missed_cut_watts(known, charter)
+
+
+def _missed_cut_watts(status: PowerStatus, config: DomainConfig) -> int:
+    """Return how far the silent members may exceed their shares, because they missed a cut."""
+    facts = ((node_id, _row(status, config, node_id)) for node_id in config.holders)
+    return sum(
+        max(0, silent_cap_watts(fact.row, config) - watts_of(fact.row.shares, config.version.watts))
+        for node_id, fact in facts
+        if fact and fact.age_seconds > ROW_ALIVE_SECONDS
+        if not _is_quarantined(fact, _peer_report(status, node_id))
+    )
 
 
 def _outside(status: PowerStatus, config: DomainConfig) -> dict[NodeId, PeerPowerReport]:
