@@ -123,3 +123,4 @@ class ChassisPowerReading:
     """The total power draw of a simulated machine."""
 
     power_watts: float
+    failed_supplies: tuple[SupplyReading, ...] = ()

@@ -6,7 +6,8 @@ simulations in virtual time.
 
 from dataclasses import field
 
-from cluster.base.structs import dataclass
+from cluster.base.structs import dataclass, replace
+from esnode.readings.power import IpmiReading
 from esnode.readings.sample import Reading, SourceStatus
 from esnode.readings.snapshot import DegradationFlag, Snapshot
 from esnode.telemetry._pending_recovery import with_pending_recovery
@@ -126,7 +127,7 @@ class TelemetryPipeline:
             rates=rates,
             numa=reading.numa.fresh(now) if reading.numa else None,
             power_reading=reading.power.fresh(now) if reading.power else None,
-            ipmi=reading.ipmi.fresh(now) if reading.ipmi else None,
+            ipmi=_bmc_reading(reading, now),
             power=power,
             hardware=reading.hardware.fresh(now) if reading.hardware else None,
             rdma=reading.rdma.fresh(now) if reading.rdma else None,
@@ -217,3 +218,12 @@ class TelemetryPipeline:
 
 def _flag_name(flag: DegradationFlag) -> str:
     return f"flag {flag.kind} {flag.subject}".rstrip()
+
+
+def _bmc_reading(reading: Reading, now: float) -> IpmiReading | None:
+    """Return the BMC's reading, with the failed supplies of a simulated machine."""
+    ipmi = reading.ipmi.fresh(now) if reading.ipmi else None
+    chassis = reading.chassis.fresh(now) if reading.chassis else None
+    if chassis and chassis.failed_supplies:
+        return replace(ipmi or IpmiReading(), supplies=chassis.failed_supplies)
+    return ipmi

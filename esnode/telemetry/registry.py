@@ -376,7 +376,8 @@ def _with_gpu_detail(
 def _chassis(hardware: Hardware) -> object:
     from esnode.telemetry.collectors.chassis import ChassisCollector
 
-    return ChassisCollector(hardware.simulated())
+    driver = hardware.simulated()
+    return ChassisCollector(driver, driver.failed_supplies)
 
 
 def _app_collector(config: Config) -> object:

@@ -88,6 +88,9 @@ FAULT_EXAMPLES = (
   high-floor                        under load, the GPU draws 20 % more than its lowest limit
   sensor-stuck                      temperature and power stay at their present values
   meter-lost                        the machine's power meter stops answering
+  supply-failed                     one of the machine's power supplies fails
+  needs-reset                       the driver asks for a reset of the GPU
+  power-brake                       the hardware power brake halves the GPU's clock
   clear                             end every lasting fault
 
 """

@@ -9,6 +9,8 @@ from msgspec import UNSET
 
 from cluster.base.structs import replace
 from esnode.drivers.simulated.machine import (
+    _POWER_BRAKE,
+    _SUPPLY_FAILED,
     CLEAR,
     COUNTED_FAULTS,
     ECC_CORRECTED,
@@ -292,7 +294,9 @@ def _restart(gpu: Gpu, machine: Machine, event: Rebooted, *, keeps_limit: bool) 
         fresh,
         temperature_celsius=fresh.temperature_celsius if is_cold else gpu.temperature_celsius,
         cooling_ratio=gpu.cooling_ratio,
-        faults=tuple(fault for fault in gpu.faults if fault == REFUSE_LIMIT),
+        faults=tuple(
+            fault for fault in gpu.faults if fault in (REFUSE_LIMIT, _SUPPLY_FAILED, _POWER_BRAKE)
+        ),
         mig_profiles=gpu.mig_profiles,
         ecc_corrected_aggregate_total=gpu.ecc_corrected_aggregate_total,
         ecc_uncorrected_aggregate_total=gpu.ecc_uncorrected_aggregate_total,

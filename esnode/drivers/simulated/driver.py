@@ -14,6 +14,7 @@ from esnode.drivers.simulated.changes import XID_FELL_OFF_BUS, as_of, boot_id, c
 from esnode.drivers.simulated.clocks import Clocks
 from esnode.drivers.simulated.detail import read_detail
 from esnode.drivers.simulated.machine import (
+    _SUPPLY_FAILED,
     HANG,
     METER_LOST,
     ChangeRefused,
@@ -41,6 +42,7 @@ from esnode.readings.gpu import GpuIdentity, GpuInventory, GpuReading
 from esnode.readings.gpu_detail import GpuDetail
 from esnode.readings.host import Absence
 from esnode.readings.limits import EnforcedLimit
+from esnode.readings.power import SupplyReading
 
 EVENTS_POLL_SECONDS = 0.5
 
@@ -329,6 +331,13 @@ class SimulatedGpus:
         if any(METER_LOST in gpu.faults for gpu in machine.gpus):
             raise DriverUnavailable("the chassis meter does not answer (simulated fault)")
         return self._meter.read(chassis_power_watts(machine), machine.at_seconds)
+
+    def failed_supplies(self) -> tuple[SupplyReading, ...]:
+        """Return the failed power supplies, as a BMC lists them. Raises `DriverUnavailable`."""
+        if not any(_SUPPLY_FAILED in gpu.faults for gpu in self._now().gpus):
+            return ()
+        state = "Presence detected, Failure detected"
+        return (SupplyReading(sensor="PS2 Status", is_ok=False, state=state),)
 
     def boot_id(self) -> str:
         """Return the simulated machine's boot ID.

@@ -14,13 +14,26 @@ FORGET_LIMIT = "forget-limit"
 HIGH_FLOOR = "high-floor"
 SENSOR_STUCK = "sensor-stuck"
 METER_LOST = "meter-lost"
+_SUPPLY_FAILED = "supply-failed"
+_NEEDS_RESET = "needs-reset"
+_POWER_BRAKE = "power-brake"
 XID = "xid"
 ECC_CORRECTED = "ecc-corrected"
 ECC_UNCORRECTED = "ecc-uncorrected"
 NVLINK = "nvlink"
 CLEAR = "clear"
 
-STANDING_FAULTS = (LOST, HANG, REFUSE_LIMIT, SENSOR_STUCK, METER_LOST, HIGH_FLOOR)
+STANDING_FAULTS = (
+    LOST,
+    HANG,
+    REFUSE_LIMIT,
+    SENSOR_STUCK,
+    METER_LOST,
+    HIGH_FLOOR,
+    _SUPPLY_FAILED,
+    _NEEDS_RESET,
+    _POWER_BRAKE,
+)
 """Faults that last until they are cleared."""
 
 COUNTED_FAULTS = (XID, ECC_CORRECTED, ECC_UNCORRECTED, NVLINK)

@@ -17,7 +17,7 @@ import math
 from msgspec import UNSET
 
 from cluster.base.structs import dataclass, replace
-from esnode.drivers.simulated.machine import HIGH_FLOOR, LOST, Gpu, Machine
+from esnode.drivers.simulated.machine import _POWER_BRAKE, HIGH_FLOOR, LOST, Gpu, Machine
 from esnode.drivers.simulated.parts import (
     COMPUTE,
     CURVES,
@@ -35,6 +35,9 @@ POWER_AVERAGE_SECONDS = 1.0
 
 _HIGH_FLOOR_RATIO = 1.2
 """The assumed lowest draw of a loaded GPU with `HIGH_FLOOR`, relative to its lowest limit."""
+
+_BRAKE_RATIO = 0.5
+"""The power brake at least halves the clock."""
 
 HELD_CELSIUS = 1e-6
 """Tolerance at the slowdown temperature, so that rounding cannot cause oscillation."""
@@ -81,9 +84,10 @@ def demanded_watts(gpu: Gpu) -> float:
 
 
 def _clock_ratio(gpu: Gpu) -> float:
+    highest = _BRAKE_RATIO if _POWER_BRAKE in gpu.faults else 1.0
     if gpu.clock_limit_megahertz is UNSET:
-        return 1.0
-    return min(1.0, gpu.clock_limit_megahertz * MEGAHERTZ / PARTS[gpu.part].clock_max_hertz)
+        return highest
+    return min(highest, gpu.clock_limit_megahertz * MEGAHERTZ / PARTS[gpu.part].clock_max_hertz)
 
 
 def _limited_watts(gpu: Gpu, demanded: float) -> float:
@@ -209,7 +213,9 @@ def throttle_reasons(gpu: Gpu, operation: OperatingPoint) -> tuple[str, ...]:
         reasons.append("sw_power_cap")
     if operation.is_thermally_held:
         reasons += ["hw_slowdown", "sw_thermal_slowdown", "hw_thermal_slowdown"]
-    return tuple(reasons)
+    if _POWER_BRAKE in gpu.faults:
+        reasons += ["hw_slowdown", "hw_power_brake_slowdown"]
+    return tuple(dict.fromkeys(reasons))
 
 
 def utilization_ratio(gpu: Gpu) -> float:

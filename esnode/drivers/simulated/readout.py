@@ -8,7 +8,7 @@ from collections.abc import Callable
 from functools import lru_cache
 
 from cluster.base.structs import replace
-from esnode.drivers.simulated.machine import Gpu, Machine
+from esnode.drivers.simulated.machine import _NEEDS_RESET, Gpu, Machine
 from esnode.drivers.simulated.parts import CURVES, PARTS, GpuModel
 from esnode.drivers.simulated.physics import (
     OperatingPoint,
@@ -26,6 +26,7 @@ PCIE_LINK_WIDTH = 16
 MEMORY_LOAD_CELSIUS = 6.0
 """Extra memory temperature above the core at full utilization; fitted."""
 
+_ACTION_GPU_RESET = 1
 VBIOS_VERSION = "96.00.00.00.01"
 
 NO_FAN = Absence(what="fan_speed_ratios", reason="this model has no fans")
@@ -161,6 +162,7 @@ def read_out(
             ("power", gpu.power_violation_seconds),
             ("thermal", gpu.thermal_violation_seconds),
         ),
+        recovery_action=_ACTION_GPU_RESET if _NEEDS_RESET in gpu.faults else 0,
         ecc=_ecc_counts(gpu),
         processes=_processes(gpu, memory_used, read_process_name),
     )

@@ -1,9 +1,10 @@
 """Chassis power collector for simulated machines."""
 
+from collections.abc import Callable
 from typing import Protocol
 
 from esnode.drivers.base import DriverUnavailable
-from esnode.readings.power import ChassisPowerReading
+from esnode.readings.power import ChassisPowerReading, SupplyReading
 from esnode.telemetry.collectors.base import CollectFailed
 
 
@@ -20,12 +21,17 @@ class ChassisCollector:
 
     name = "chassis"
 
-    def __init__(self, meter: ChassisMeter) -> None:
-        self._meter = meter
+    def __init__(
+        self, meter: ChassisMeter, failed_supplies: Callable[[], tuple[SupplyReading, ...]] = tuple
+    ) -> None:
+        self._meter, self._failed_supplies = meter, failed_supplies
 
     def read(self) -> ChassisPowerReading:
         """Read the meter; raise `CollectFailed` if it is unavailable."""
         try:
-            return ChassisPowerReading(power_watts=self._meter.chassis_power_watts())
+            return ChassisPowerReading(
+                power_watts=self._meter.chassis_power_watts(),
+                failed_supplies=self._failed_supplies(),
+            )
         except DriverUnavailable as error:
             raise CollectFailed(str(error)) from None

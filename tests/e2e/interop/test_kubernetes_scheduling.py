@@ -26,7 +26,9 @@ from tests.support.harness.kubernetes import control_plane
 from tests.support.harness.policy_agents import apply, esnode, wait_for_limits
 from tests.support.harness.scheduler_agents import (
     FLAGS,
+    check_health_drains,
     cool,
+    half_upgraded_driver,
     overheat,
     status,
     wait_for_job,
@@ -108,7 +110,7 @@ def taints(cluster):
 
 
 @contextmanager
-def agent_on_n1(cluster, folder, pods, *flags):
+def agent_on_n1(cluster, folder, pods, *flags, **environment):
     """The kubelet has given GPU N to the Nth pod."""
     allocations = b"".join(
         kubelets.pod("default", pod, kubelets.container("main", {"nvidia.com/gpu": [str(gpu)]}))
@@ -121,7 +123,7 @@ def agent_on_n1(cluster, folder, pods, *flags):
             folder, *FLAGS, "--hardware=simulated:h100x2", "--scheduler=kubernetes",
             "--enable-aiops=false", f"--kubelet-socket={path}", "--kubernetes-node-name=n1",
             f"--kubernetes-api-url={cluster.url}", f"--kubernetes-ca-path={cluster.ca_path}",
-            f"--kubernetes-token-path={cluster.folder}/token", *flags,
+            f"--kubernetes-token-path={cluster.folder}/token", *flags, **environment,
         ) as agent,
     ):  # fmt: skip
         yield agent
@@ -163,6 +165,12 @@ def test_annotation_limits_the_gpu_until_the_pod_is_deleted(cluster, tmp_path):
         ((pod, message),) = warnings()
         assert pod == typo
         assert f"'80%' in {key} is not a power value" in message
+
+
+def test_driver_and_power_faults_taint_the_node_until_repaired(cluster, tmp_path):
+    library = half_upgraded_driver(tmp_path)
+    with agent_on_n1(cluster, tmp_path, [], "--hardware=auto", **library.environment):
+        check_health_drains(library, lambda: taints(cluster).get("esnode.io/drain", ""))
 
 
 def test_heat_taints_the_node_and_evicts_the_pod_once_its_budget_allows(cluster, tmp_path):

@@ -25,7 +25,9 @@ from tests.support.harness.programs import write_program
 from tests.support.harness.scheduler_agents import (
     FLAGS,
     SlurmRack,
+    check_health_drains,
     cool,
+    half_upgraded_driver,
     overheat,
     wait_for_job,
     wait_for_text,
@@ -55,10 +57,10 @@ def stack(slurm):
         yield stack
 
 
-def lone_agent(slurm, folder, *flags, node="s1"):
+def lone_agent(slurm, folder, *flags, node="s1", **environment):
     flags = ("--scheduler=slurm", f"--slurm-node-name={node}", *FLAGS, *flags)
     return running_agent(
-        folder, "--hardware=simulated:h100x2", *flags, name=node, **slurm.environment
+        folder, "--hardware=simulated:h100x2", *flags, name=node, **slurm.environment | environment
     )
 
 
@@ -117,6 +119,13 @@ def test_a_job_on_a_hot_gpu_resumes_on_another_node(slurm, tmp_path, stack, cool
         cool(hot)
         wait_in_service(slurm, "s1", seconds=400)
         slurm.submit("--nodelist=s1")
+
+
+def test_driver_and_power_faults_drain_the_node_until_repaired(slurm, tmp_path):
+    library = half_upgraded_driver(tmp_path)
+    with lone_agent(slurm, tmp_path, "--hardware=auto", **library.environment):
+        check_health_drains(library, lambda: slurm.node("s1", "Reason").removeprefix("none"))
+        wait_in_service(slurm, "s1")
 
 
 def test_comment_limits_the_gpu_until_the_job_ends_even_with_slurm_down(slurm, tmp_path):

@@ -7,6 +7,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.support.harness import policy_agents
 from tests.support.harness.agents import AgentProcess, run_esnode, running_agent, wait_until
 
 pytestmark = pytest.mark.process
@@ -141,3 +142,18 @@ def test_status_exit_code_reports_a_broken_gpu(agent: AgentProcess) -> None:
     assert done.returncode == 1
     document = json.loads(done.stdout)
     assert [gpu["gpu"] for gpu in document["gpus"] if not gpu["up"]] == ["0"]
+
+
+def test_simulated_faults_raise_only_their_own_conditions_until_cleared(tmp_path: Path) -> None:
+    expected = {"supply_fault", "gpu_fault", "power_brake"}
+    with running_agent(tmp_path, "--hardware=simulated:h100x2", "--scrape-interval=500ms") as agent:
+
+        def flags() -> set[str]:
+            return {one["flag"] for one in agent.get("/status").json()["conditions"]}
+
+        for fault in ("power-brake", "supply-failed", "needs-reset"):
+            policy_agents.esnode(agent, "simulated", "fault", "0", fault)
+        wait_until(lambda: expected <= flags(), seconds=60, why="the conditions")
+        assert not flags() & {"overheating", "observe:thermal"}
+        policy_agents.esnode(agent, "simulated", "fault", "all", "clear")
+        wait_until(lambda: not expected & flags(), seconds=60, why="no condition")

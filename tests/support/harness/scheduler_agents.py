@@ -1,5 +1,6 @@
 """Real agents that act quickly through Slurm or Kubernetes."""
 
+from tests.support.fakes.nvml_library.library import NvmlLibrary
 from tests.support.harness import policy_agents
 from tests.support.harness.agents import NotInTime, wait_until
 from tests.support.harness.policy_agents import esnode
@@ -50,3 +51,25 @@ def overheat(agent):
 def cool(agent):
     esnode(agent, "simulated", "load", "0", "0")
     esnode(agent, "simulated", "heat", "0", "--cooling-ratio", "1")
+
+
+def half_upgraded_driver(folder):
+    library = NvmlLibrary(folder, gpu_count=2)
+    library.install("595.10")
+    return library
+
+
+def check_health_drains(library, drain_reason):
+    """Take a `half_upgraded_driver` through each fault that drains its node, and through repair."""
+
+    def wait_for(cause):
+        wait_until(lambda: cause in drain_reason(), seconds=90, why=f"a drain for {cause}")
+
+    wait_for("driver-mismatch")
+    library.change({"field.230": 1, "clocks_event_reasons": 0x88}, gpu=0)  # a reset, and the brake
+    library.load_module("595.10")
+    wait_for("gpu-fault")
+    library.change({"field.230": 0}, gpu=0)
+    wait_for("power-brake")
+    library.change({"clocks_event_reasons": 0}, gpu=0)
+    wait_until(lambda: not drain_reason(), seconds=90, why="the end of the drain")
