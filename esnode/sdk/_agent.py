@@ -159,6 +159,7 @@ class Agent:
         *,
         budget_watts: int | None = None,
         peak_watts: int | None = None,
+        fallback_watts: int | None = None,
         added_nodes: int | None = None,
         since: datetime | timedelta = _WEEK,
         until: datetime | timedelta | None = None,
@@ -171,13 +172,14 @@ class Agent:
         for name, value, lowest, highest in (
             ("budget_watts", budget_watts, 1, WATTS_MAX),
             ("peak_watts", peak_watts, 1, WATTS_MAX),
+            ("fallback_watts", fallback_watts, 1, WATTS_MAX),
             ("added_nodes", added_nodes, 0, SLOTS_MAX),
         ):
             if value is not None and not (type(value) is int and lowest <= value <= highest):
                 raise InvalidRequest(f"{name} must be an integer from {lowest} to {highest:,}")
         return read_capacity(
             self.endpoint, self._socket, rack, budget_watts=budget_watts, peak_watts=peak_watts,
-            added=added_nodes, period_ms=_period_ms(since, until),
+            added=added_nodes, period_ms=_period_ms(since, until), fallback_watts=fallback_watts,
         )  # fmt: skip
 
     @translated()

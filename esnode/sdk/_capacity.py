@@ -18,10 +18,15 @@ from esnode.sdk._demand import read_demand, read_draw
 from esnode.sdk._errors import InvalidRequest, Rejected, parsing_response
 
 
-def check_peak(budget_watts: int, peak_watts: int | None) -> None:
-    """Refuse a peak that is not above the budget."""
+def check_bounds(budget_watts: int, peak_watts: int | None, fallback_watts: int | None) -> None:
+    """Refuse a peak that is not above the budget, and a fallback that would lower nothing."""
     if peak_watts is not None and peak_watts <= budget_watts:
         raise InvalidRequest(f"--peak must be above the budget of {budget_watts:,} W")
+    if fallback_watts is not None and not 0 < fallback_watts < (peak_watts or budget_watts):
+        raise InvalidRequest(
+            "--fallback must be above 0 and below the budget or its peak "
+            f"({peak_watts or budget_watts:,} W); pass the planned budget with --budget"
+        )
 
 
 def read_capacity(
@@ -34,6 +39,7 @@ def read_capacity(
     added: int | None,
     period_ms: tuple[int, int],
     on_progress: Callable[[str], None] = lambda line: None,
+    fallback_watts: int | None = None,
 ) -> dict[str, Any]:
     """Return the capacity document. The control socket relays requests to other nodes."""
     watts, note = budget_watts, ""
@@ -57,7 +63,9 @@ def read_capacity(
                 raise InvalidRequest(f"rack {rack} has no power budget; pass --budget WATTS")
             watts, peak_watts = int(domain["budget_watts"]), peak_watts or domain.get("peak_watts")
             watts, peak_watts, note = part_of_domains(rack, watts, peak_watts, layout, cluster)
-        check_peak(watts, peak_watts)
+        check_bounds(watts, peak_watts, fallback_watts)
+        if fallback_watts is None and domain and domain.get("fallback"):
+            fallback_watts = domain["fallback"]["watts"]
         slot_node_ids = {slot.node_id for slot in node_slots(layout)}
         members = [node for node in machines if node.node_id in slot_node_ids]
         on_progress(f"reading the demand of {rack}")
@@ -80,7 +88,7 @@ def read_capacity(
         problem,
         on_progress=on_progress,
         draw=draw,
-        fallback_watts=domain["fallback"]["watts"] if domain and domain.get("fallback") else None,
+        fallback_watts=fallback_watts,
     ) | {"warnings": [f"{note}."] if note else []}
 
 

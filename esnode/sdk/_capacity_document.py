@@ -83,7 +83,7 @@ def describe_capacity(
         "fit_speed_ratio": FULL_SPEED_RATIO,
         "outlook": outlook,
         "fallback": fallback_watts
-        and _describe_fallback(layout, min(fallback_watts, budget_watts), demands),
+        and _describe_fallback(layout, min(fallback_watts, budget_watts), demands, added or 0),
         "recording": draw and _describe_recording(draw, layout, budget_watts, nodes),
         "uncapped_draw": [
             {"at": utc_text(at / 1000), "watts": round(watts)}
@@ -92,15 +92,22 @@ def describe_capacity(
     }
 
 
-def _describe_fallback(layout: Layout, watts: int, demands: Demands) -> dict[str, Any]:
-    """Predict the present nodes with a feed lost. A fallback bounds the caps, so it has no peak."""
+def _describe_fallback(layout: Layout, watts: int, demands: Demands, added: int) -> dict[str, Any]:
+    """Predict the speed with a feed lost. A fallback bounds the caps, so it has no peak."""
+    fitting = _fitting(layout, watts)
+
+    def speed(nodes: Demands, count: int) -> float | None:
+        if count not in fitting:
+            return None
+        return _rounded(predict_rack(layout, watts, nodes, count).speed_ratio)
+
     return {
         "watts": watts,
-        "speed_ratio": _rounded(predict_rack(layout, watts, demands).speed_ratio),
-        "full_load_speed_ratio": _rounded(
-            predict_rack(layout, watts, at_full_load(demands)).speed_ratio
-        ),
-        "added_nodes_max": max(_fitting(layout, watts), default=None),
+        "speed_ratio": speed(demands, 0),
+        "full_load_speed_ratio": speed(at_full_load(demands), 0),
+        "added_nodes_max": max(fitting, default=None),
+        "added_nodes": added,
+        "added_speed_ratio": speed(demands, added) if added else None,
     }
 
 

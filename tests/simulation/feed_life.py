@@ -148,6 +148,12 @@ def commands(rack):
     exported = rack.run("n1", "power site export").stdout
     rack.sign("n1", "power budget set r01 3kW --fallback none")
     assert rack.fallback() is None
+    planned = rack.run("n1", "power capacity --add 1 --fallback 2.6kW --json").document["fallback"]
+    assert planned["added_speed_ratio"] < lost["fallback"]["speed_ratio"] < planned["speed_ratio"]
+    assert "r01: With a feed lost (900 W), the floors do not fit" in rack.text(
+        "power capacity --by rack --fallback 900"
+    )
+    assert rack.run("n1", "power capacity --fallback 3kW").exit_code == 2
     for text, option, watts in (
         (exported, "", 2200),
         ('[racks.r01]\nbudget = "3 kW"', "", 2200),

@@ -6,6 +6,7 @@ from typing import TYPE_CHECKING, Any
 
 from esnode.cli.power import _capacity_verdict as verdict
 from esnode.cli.power._capacity_verdict import Document
+from esnode.cli.power.capacity_screen import _fallback_lines
 from esnode.cli.shared.text import UNKNOWN, fitted, table
 from esnode.sdk import InvalidRequest, Rejected
 
@@ -89,6 +90,7 @@ def _conclusion(document: Document) -> Iterator[str]:
 def _notes(document: Document) -> Iterator[str]:
     yield _LEGEND
     for rack in document["racks"]:
+        yield from (f"{_name(rack)}: {line}" for line in _fallback_lines(rack))
         yield from (f"! {_name(rack)}: {warning}" for warning in rack.get("warnings", ()))
     yield from (f"! {_name(one)} is left out: {one['reason']}" for one in document["skipped"])
 

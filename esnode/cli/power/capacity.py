@@ -42,6 +42,9 @@ _LATEST_SECONDS = 1e10
     "--peak", metavar="WATTS", help="Assume this peak. Default: the rack's, or none with --budget."
 )
 @click.option(
+    "--fallback", metavar="WATTS", help="Assume this limit with a feed lost. Default: the rack's."
+)
+@click.option(
     "--since",
     type=parse_since,
     default="7d",
@@ -80,6 +83,7 @@ def capacity(
     more_files: tuple[str, ...] = (),
     until: str | None = None,
     by: str | None = None,
+    fallback: str | None = None,
 ) -> None:
     """Predict the speed and total work of RACK with more nodes or another budget.
 
@@ -99,10 +103,11 @@ def capacity(
     from esnode.cli.power.capacity_screen import capacity_page, render_capacity
     from esnode.cli.power.rack_reader import relay_endpoint
     from esnode.sdk import Agent
-    from esnode.sdk._capacity import check_peak, read_capacity
+    from esnode.sdk._capacity import check_bounds, read_capacity
 
     watts = None if budget is None else watts_option("--budget", budget)
     peak_watts = None if peak is None else watts_option("--peak", peak)
+    fallback_watts = None if fallback is None else watts_option("--fallback", fallback)
     recording = recording_options(ctx)
     if recording and (files := recording["files"]):
         if rack and _is_like_files(rack, files):  # the shell has expanded `--file *.csv`
@@ -118,11 +123,12 @@ def capacity(
         terms: dict[str, Any] = {
             "budget_watts": watts, "peak_watts": peak_watts, "period_ms": period_ms,
             "added": (added or 0) if is_ranking else added, "on_progress": show,
+            "fallback_watts": fallback_watts,
         }  # fmt: skip
         if recording:
             if watts is None:
                 fail("pass --budget WATTS: the power that the nodes share", code=EXIT_USAGE)
-            check_peak(watts, peak_watts)
+            check_bounds(watts, peak_watts, fallback_watts)
             document = describe_recording(recording, rack=rack, by=by, **terms)
         elif by not in (None, "rack"):
             fail("agents can only be grouped with --by rack", code=EXIT_USAGE)

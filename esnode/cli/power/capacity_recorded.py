@@ -107,6 +107,7 @@ def describe_recording(
     period_ms: tuple[int, int],
     on_progress: Callable[[str], None],
     by: str | None = None,
+    fallback_watts: int | None = None,
 ) -> dict[str, Any]:
     """Read the recording and return the capacity document; with only `by`, that of all racks."""
     from cluster.rack.ledger.commands import MARGIN_PPM_MAX, MILLION
@@ -140,6 +141,7 @@ def describe_recording(
             peak_watts,
             added,
             on_progress,
+            fallback_watts,
         ) | {"origin": series.origin}
 
     def describe_group(name: str) -> dict[str, Any]:
@@ -182,6 +184,7 @@ def _describe(
     peak_watts: int | None,
     added: int | None,
     on_progress: Callable[[str], None],
+    fallback_watts: int | None,
 ) -> dict[str, Any]:
     from cluster.base.ids import NodeId
     from cluster.rack.ledger.commands import Slot
@@ -212,6 +215,7 @@ def _describe(
         added,
         on_progress=on_progress,
         draw=recorded.draw(),
+        fallback_watts=fallback_watts,
     )
     margin_text = f"{margin_ppm / 10_000:g} % of the budget, and no other load on it"
     assumptions = [*recorded.assumptions(), Assumption("margin", margin_text, "--margin")]

@@ -165,6 +165,8 @@ def _fallback_lines(document: Mapping[str, Any]) -> Iterator[str]:
             f"{percent(fallback['full_load_speed_ratio'])} if all are busy. That fallback holds "
             f"the floors of {room or 'no'} more node{'s' * (room != 1)}."
         )
+    if speed := fallback["added_speed_ratio"]:
+        yield f"With {fallback['added_nodes']} more and a feed lost, nodes run at {percent(speed)}."
 
 
 def _range_lines(document: Mapping[str, Any]) -> Iterator[str]:
