@@ -141,7 +141,8 @@ CLI_HEAD = """\
 | Code | Meaning |
 |---|---|
 | 0 | Success, or healthy |
-| 1 | Failed, refused or degraded. For `power status`: a budget or limit does not hold, a fallback is active, or there is another alarm |
+| 1 | Failed, refused or degraded. For `power status`: a budget or limit does not hold, \
+a fallback is active, or there is another alarm |
 | 2 | Usage error. For `cluster status`, also: the node is in no cluster |
 | 3 | The agent, or a job's node, is unreachable |
 | 4 | Permission denied |

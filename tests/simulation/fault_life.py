@@ -47,7 +47,7 @@ def blocked_udp(row):
         "power reset r01 --powered-off n2 --yes",
         "power retire n2 --powered-off --yes",
         "power slot remove r01 u02 --yes",
-        "power margin r01 5% --yes",
+        "power margin set r01 5% --yes",
         "cluster revoke n2",
     ):
         refusal = row.life.sign(row.life.servers["n1"], command)

@@ -438,13 +438,15 @@ def stranded_watts(known: PowerStatus, charter: DomainConfig) -> int | None:
 
 def _missed_cut_watts(status: PowerStatus, config: DomainConfig) -> int:
     """Return how far the silent members may exceed their shares, because they missed a cut."""
-    facts = ((node_id, _row(status, config, node_id)) for node_id in config.holders)
-    return sum(
-        max(0, silent_cap_watts(fact.row, config) - watts_of(fact.row.shares, config.version.watts))
-        for node_id, fact in facts
-        if fact and fact.age_seconds > ROW_ALIVE_SECONDS
-        if not _is_quarantined(fact, _peer_report(status, node_id))
-    )
+    total = 0
+    for slot in config.slots:
+        fact = _row(status, config, slot.node_id)
+        if fact is None or fact.age_seconds <= ROW_ALIVE_SECONDS or _is_retired(config, slot):
+            continue
+        if fact.row.version.sequence < config.version.sequence:
+            allowed = slot.floor_watts + watts_of(fact.row.shares, config.version.watts)
+            total += max(0, round(_fact(status, config, slot).cap_watts or 0) - allowed)
+    return total
 
 
 def _outside(status: PowerStatus, config: DomainConfig) -> dict[NodeId, PeerPowerReport]:
