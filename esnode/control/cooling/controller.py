@@ -198,7 +198,7 @@ class CoolingController:
         snapshot = self._work.snapshot
         if decision.word != "unknown" or snapshot is None:
             return False
-        return not any(gpu.uuid == decision.gpu and gpu.reading for gpu in snapshot.gpus)
+        return not any(gpu.uuid == decision.gpu and gpu.is_up for gpu in snapshot.gpus)
 
     def _opened(self, gpu: str) -> _Episode:
         return self._open.setdefault(gpu, _Episode())

@@ -135,7 +135,7 @@ def test_power_summary_wraps_on_a_narrow_screen() -> None:
 
     assert [line for line in lines if "kW" in line or "oldest" in line] == [
         " power  38.2 kW of 45.0 kW budget (85 %)  caps 42.0 kW  6.80 kW left",
-        "        1.45 kW on unreachable nodes  oldest reading 1s",
+        "        unreachable nodes may draw 1.45 kW above their floors  oldest reading 1s",
     ]
 
 

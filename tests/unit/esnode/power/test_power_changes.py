@@ -198,7 +198,7 @@ OPEN = RetireCommand(
             (founded(),),
             machine(4),
             "u02",
-            "slot u02 is occupied by gpu-02; if that node is off for good",
+            "slot u02 is occupied by gpu-02; that node is running",
             id="taken",
         ),
         pytest.param(
