@@ -3,7 +3,6 @@
 import json
 from dataclasses import replace
 from pathlib import Path
-from unittest.mock import AsyncMock
 
 import pytest
 from trio.testing import MockClock
@@ -278,12 +277,12 @@ async def test_limit_is_not_lowered_if_state_cannot_be_persisted(bench, mock_clo
     assert failed
 
 
-async def test_lost_gpu_is_excluded_without_a_thermal_action(bench, monkeypatch):
+async def test_lost_gpu_is_excluded_without_a_thermal_action(bench):
     async with bench.life() as life:
         await bench.run(3)
-        monkeypatch.setattr(life.acting, "authorize", authorize := AsyncMock())
         bench.blind.add(0)
         await bench.run(bench.settings.stale_seconds + 3)
 
         assert list(life.heat.refusals()) == [bench.gpus[0]]
-        authorize.assert_not_called()
+        assert not life.acting.rules.standing(life.acting.now, age_seconds=60)
+        assert bench.rules_done() == []
