@@ -220,7 +220,7 @@ def _power(document: ClusterStatus, style: TableStyle) -> str:
     parts = ["at least " * bool(reporting) + shown("draw_watts")]
     if is_known("budget_watts"):
         budget = whole_figure(power.get("budget_watts"))
-        share = f" ({percent(draw / budget)} %)" if draw is not None and budget else ""
+        share = f" ({percent(draw / budget)}%)" if draw is not None and budget else ""
         parts[0] += f" of {shown('budget_watts')} budget{share}"
         if draw is not None and budget and draw > budget:
             parts[0] = style.paint(parts[0], "critical")
@@ -269,7 +269,7 @@ def _budgeted_racks(document: ClusterStatus, style: TableStyle) -> str:
     return (
         f"racks with a budget ({len(racks)}/{len(document['racks'])}): "
         f"{'~' if any(estimated) else ''}{long_watts(sum(draws), style.units)} of "
-        f"{long_watts(sum(budgets), style.units)} ({percent(sum(draws) / sum(budgets))} %)"
+        f"{long_watts(sum(budgets), style.units)} ({percent(sum(draws) / sum(budgets))}%)"
     )
 
 

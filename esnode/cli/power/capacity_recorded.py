@@ -217,7 +217,7 @@ def _describe(
         draw=recorded.draw(),
         fallback_watts=fallback_watts,
     )
-    margin_text = f"{margin_ppm / 10_000:g} % of the budget, and no other load on it"
+    margin_text = f"{margin_ppm / 10_000:g}% of the budget, and no other load on it"
     assumptions = [*recorded.assumptions(), Assumption("margin", margin_text, "--margin")]
     if options["files"]:  # the other options need Prometheus
         changes = {"nodes": "--file", "node power": ""}

@@ -16,7 +16,7 @@ _BASIS = (
     "Speeds are relative to no caps, and are means over the demand named below.",
     "Added nodes are assumed to have the same hardware and load as the existing ones.",
 )
-_POINT = "A point is 1 % of the speed without any caps."
+_POINT = "A point is 1% of the speed without any caps."
 _COLUMNS = {"static": "STATIC", "strict": "ESNODE", "tuned_static": "TUNED", "peak": "PEAK"}
 _MEANINGS = {
     "static": "Equal, fixed GPU limits that keep the budget even if fans and CPUs draw their most",

@@ -173,8 +173,9 @@ def _describe(
         )
     if names := [one.name for one in readings.values() if one.is_calibrated is False]:
         lines.append(
-            f"! Not calibrated: {sentence_list(names)}. The reserve for fans and CPUs is a default "
-            "that full load can exceed; run `esnode power calibrate` on each kind of node."
+            f"! Not calibrated: {sentence_list(names)}. Without power_rest_watts, the reserve for "
+            "fans and CPUs is a default that full load can exceed. Run `esnode power calibrate` "
+            "uncapped on each kind of node, set its result on every node, and restart the agents."
         )
     return "\n".join((*lines, *_site_limit_warning(after, readings), *_diskless_warning(readings)))
 
@@ -212,4 +213,4 @@ def _predict(setting: _Setting, demands: Demands, is_full: bool) -> Prediction:
 def _cells(prediction: Prediction) -> tuple[str, str]:
     if prediction.speed_ratio is None:
         return _IDLE
-    return f"{prediction.gpu_watts:,.0f} W", f"{100 * (1 - prediction.speed_ratio):.0f} %"
+    return f"{prediction.gpu_watts:,.0f} W", f"{100 * (1 - prediction.speed_ratio):.0f}%"

@@ -85,7 +85,7 @@ FAULT_EXAMPLES = (
   hang                              reads of the GPU block until it is cleared
   refuse-limit                      power limits are refused and the old one stays
   forget-limit                      the limit is back at its default, as after a driver reload
-  high-floor                        under load, the GPU draws 20 % more than its lowest limit
+  high-floor                        under load, the GPU draws 20% more than its lowest limit
   sensor-stuck                      temperature and power stay at their present values
   meter-lost                        the machine's power meter stops answering
   supply-failed                     one of the machine's power supplies fails

@@ -116,7 +116,7 @@ def test_summary_shows_health_view_and_counts() -> None:
         "CLUSTER prod-a (7c1e0000)  degraded  11/12 nodes see the same members   "
         "as seen by n03  12:04:31Z",
         " nodes  3: 1 alive, 1 suspect, 1 failed             versions 0.4.0 ×11, 0.3.9 ×1",  # noqa: RUF001  # as people write it
-        " power  38.2 kW  racks with a budget (1/2): 12.9 kW of 14.0 kW (92 %)  caps 42.0 kW  "
+        " power  38.2 kW  racks with a budget (1/2): 12.9 kW of 14.0 kW (92%)  caps 42.0 kW  "
         "oldest reading 1s",
         " gpus   96: 81 busy, 12 idle, 3 unhealthy",
         " work   63 running, 2 migrating, 1 on unreachable nodes, 4 queued",
@@ -134,7 +134,7 @@ def test_power_summary_wraps_on_a_narrow_screen() -> None:
     lines = summary(document, TableStyle(width=80)).splitlines()
 
     assert [line for line in lines if "kW" in line or "oldest" in line] == [
-        " power  38.2 kW of 45.0 kW budget (85 %)  caps 42.0 kW  6.80 kW left",
+        " power  38.2 kW of 45.0 kW budget (85%)  caps 42.0 kW  6.80 kW left",
         "        unreachable nodes may draw 1.45 kW above their floors  oldest reading 1s",
     ]
 

@@ -112,4 +112,4 @@ def test_header_compares_the_budget_with_the_draw_of_budgeted_racks_only():
 
     text = summary(capped(cluster, 1000.0), TableStyle())
 
-    assert "1.60 kW  racks with a budget (1/2): 800 W of 1.50 kW (53 %)" in text
+    assert "1.60 kW  racks with a budget (1/2): 800 W of 1.50 kW (53%)" in text
