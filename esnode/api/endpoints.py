@@ -99,7 +99,7 @@ class Endpoints:
         add_gpu_controls(app, self.releasing)
         add_status_routes(app, self.snapshots, self.power)
         add_event_views(app, self.events)
-        add_event_controls(app, self.events)
+        add_event_controls(app, self.events, lambda: self.work.snapshot)
         add_forwarding_routes(app, self.migration, self.executor.folder)
         add_audit_search(app, self.executor.folder)
         add_peer_reads(app, self.migration.peers)

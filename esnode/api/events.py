@@ -1,11 +1,15 @@
 """Routes for GPU and kernel events."""
 
+from collections.abc import Callable
+
 from esnode.api.event_feed import event_id, feed_options, follow_feed
 from esnode.api.request_body import BadRequest, json_body, required_string
 from esnode.api.responses import error_response, json_response
 from esnode.api.status.events import SCHEMA, describe_event
 from esnode.api.web import App, Request, Response, event_stream
+from esnode.readings.snapshot import Snapshot
 from esnode.runtime.documents import Document
+from esnode.telemetry._pending_recovery import unusable_gpus
 from esnode.telemetry.event_watch import AmbiguousGpu, EventWatch
 
 KEEP_ALIVE_SECONDS = 15.0
@@ -39,12 +43,27 @@ def add_event_views(app: App, watch: EventWatch) -> None:
         return json_response({"schema": SCHEMA, "event": described, "flight": flight})
 
 
-def add_event_controls(app: App, watch: EventWatch) -> None:
+def _why_unusable(snapshot: Snapshot | None, prefix: str) -> str:
+    """Return what the driver reports about the only GPU whose UUID starts with `prefix`."""
+    if snapshot is None:
+        return ""
+    matches = [gpu.uuid for gpu in snapshot.gpus if gpu.uuid.lower().startswith(prefix.lower())]
+    return unusable_gpus(snapshot).get(matches[0], "") if len(matches) == 1 else ""
+
+
+def add_event_controls(
+    app: App, watch: EventWatch, latest: Callable[[], Snapshot | None] = lambda: None
+) -> None:
     """Add the control route that clears a GPU fault."""
 
     @app.post("/v1/control/events/resolve")
     async def resolve_trouble(request: Request) -> Response:
         gpu = required_string(await json_body(request), "gpu")
+        if reason := _why_unusable(latest(), gpu):
+            raise BadRequest(
+                f"{gpu[:60]} is still faulty: {reason}. The fault clears by itself after the "
+                "repair; see `esnode status`."
+            )
         try:
             resolved = watch.resolve(gpu)
         except AmbiguousGpu as error:

@@ -196,16 +196,22 @@ def _throttle(reasons: list[str] | None) -> str:
 
 
 def _problem_lines(document: NodeStatus, paint: Any) -> list[str]:
+    from esnode.readings._clock_causes import is_brake_only
+
     # Include the index, which is all that the GPU table shows.
     names = {
         gpu["uuid"]: f"GPU {gpu['gpu']} ({gpu['uuid']})" for gpu in document["gpus"] if gpu["gpu"]
     }
     lines = []
+    is_braked = any(one.get("kind") == "power_brake" for one in document.get("conditions", ()))
     for flag in document["degradation_flags"]:
-        whose = names.get(flag["subject"], flag["subject"])
-        lines.append(
-            paint(f"! {flag['kind']} {whose}: {flag['detail']}".replace(" :", ":"), "yellow")
-        )
+        if is_braked and is_brake_only(flag["kind"], flag["detail"]):
+            continue
+        subject = flag["subject"]
+        whose, detail = names.get(subject, subject), flag["detail"].removeprefix(f"GPU {subject}: ")
+        if subject in detail:
+            whose = whose.removesuffix(f" ({subject})")
+        lines.append(paint(f"! {flag['kind']} {whose}: {detail}".replace(" :", ":"), "yellow"))
     # Degradation flags, overheating GPUs and failing collectors have more detailed lines.
     detailed = {(flag["kind"], flag["subject"]) for flag in document["degradation_flags"]}
     for condition in document.get("conditions", ()):

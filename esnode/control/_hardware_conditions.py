@@ -1,14 +1,10 @@
 """Conditions that follow the hardware's present state: each is found after a restart too."""
 
-import re
 from collections.abc import Iterator
 
 from cluster.rack.conditions import Condition, ConditionKind
 from esnode.readings.snapshot import Snapshot
-
-_MISMATCH = "LIB_RM_VERSION_MISMATCH"
-"""NVML's name for the error, which the driver's reasons quote."""
-_VERSIONS = re.compile(r"library [\w.]+, module [\w.]+")
+from esnode.telemetry._pending_recovery import driver_mismatch
 
 
 def hardware_conditions(snapshot: Snapshot) -> Iterator[Condition]:
@@ -23,18 +19,6 @@ def hardware_conditions(snapshot: Snapshot) -> Iterator[Condition]:
             yield Condition.of(ConditionKind.SUPPLY_FAULT, text, sensor)
     for subject, text in _host_faults(snapshot):
         yield Condition.of(ConditionKind.HARDWARE_FAULT, text, subject)
-
-
-def driver_mismatch(snapshot: Snapshot) -> str:
-    """Describe a mismatch, whether the agent's session predates it or cannot open because of it."""
-    reasons = [source.reason for source in snapshot.sources if source.collector == "gpu"]
-    reasons += (
-        one.reason for one in (snapshot.gpu_inventory.absent if snapshot.gpu_inventory else ())
-    )
-    for reason in (one for one in reasons if _MISMATCH in one):
-        versions = "".join(f" ({one})" for one in _VERSIONS.findall(reason)[:1])
-        return f"New processes cannot use the GPUs: the NVIDIA driver is half upgraded{versions}"
-    return ""
 
 
 def braked_gpus(snapshot: Snapshot) -> list[str]:

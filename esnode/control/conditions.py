@@ -14,7 +14,7 @@ from cluster.rack.conditions import GATE_CLOSED_PREFIX, KIND_TRAITS, Condition, 
 from cluster.rack.domain_ids import domain_argument, rack_domain_id
 from cluster.rack.migration.policy import NodeConditions
 from cluster.rack.regulator import BudgetControl
-from esnode.control._hardware_conditions import braked_gpus, driver_mismatch
+from esnode.control._hardware_conditions import braked_gpus
 from esnode.control.cooling.monitor import ThermalMonitor
 from esnode.control.status_conditions import gpu_names
 from esnode.federation.peers import MigrationPeers
@@ -22,9 +22,10 @@ from esnode.migration.service import MOVING, why_closed
 from esnode.power.controller import PowerController
 from esnode.power.report.status_rack import describe_domain
 from esnode.power.view import power_status_of
+from esnode.readings._clock_causes import is_brake_only
 from esnode.readings.codes import EventCode, EventMessage
 from esnode.runtime.clock import unix_seconds
-from esnode.telemetry._pending_recovery import with_pending_recovery
+from esnode.telemetry._pending_recovery import unusable_gpus
 from esnode.workloads.manager import WorkloadManager
 
 SHORTFALL_RATIO = 0.03
@@ -56,6 +57,13 @@ _ANNOUNCED: dict[str, tuple[EventCode, EventCode, str]] = {
     ),
 }
 """Conditions on the timeline: the codes of the start and the end, and the end's text."""
+_HARDWARE_EVENT_KINDS: dict[str, str] = {
+    ConditionKind.SUPPLY_FAULT: "power",
+    ConditionKind.POWER_BRAKE: "power",
+    ConditionKind.DRIVER_MISMATCH: "gpu",
+    ConditionKind.GPU_FAULT: "gpu",
+    ConditionKind.HARDWARE_FAULT: "alarm",
+}
 _SLOT_FAULTS = {
     "refusing": "ignores its cap",
     "missing": "enforces no cap",
@@ -77,6 +85,9 @@ class ConditionMonitor:
     """Most severe first, then in the order of their kinds."""
     emit: Callable[[str], None] = lambda line: None
     """Adds a power event to the timeline."""
+    emit_hardware: Callable[[str, str], None] = lambda kind, line: None
+    """Adds an event of the given kind to the timeline."""
+    _announced_faults: dict[tuple[str, str], str] = field(default_factory=dict)
     _announced: list[str] = field(default_factory=list)
     _short_since: float | None = field(default=None)
     _gate_closed_since: float | None = field(default=None)
@@ -97,8 +108,33 @@ class ConditionMonitor:
         finally:
             if any((kind, "") in current for kind in _UNINTENDED_CAPS):
                 current.pop((ConditionKind.POWER_CAPPED, ""), None)
+            if (ConditionKind.POWER_BRAKE, "") in current:
+                current = {
+                    key: one
+                    for key, one in current.items()
+                    if not is_brake_only(one.kind, one.text)
+                }
             self.conditions = tuple(sorted(current.values(), key=_importance))
         self._announce_changes()  # not after a failure, which would look like a recovery
+        self._announce_faults()
+
+    def _announce_faults(self) -> None:
+        """Put the start and the end of hardware conditions on the timeline."""
+        before = self._announced_faults
+        self._announced_faults = active = {
+            (one.kind, one.subject): one.text
+            for one in self.conditions
+            if one.kind in _HARDWARE_EVENT_KINDS
+            # The event watch announces the other GPU faults.
+            and (one.kind != ConditionKind.GPU_FAULT or one.subject in self.unusable_gpus())
+        }
+        for key in sorted(before.keys() ^ active.keys()):
+            if key in active:
+                message = EventMessage(active[key], EventCode.FAULT_BEGAN)
+            else:
+                fault = before[key].partition(";")[0]  # without the remedy
+                message = EventMessage(f"No longer reported: {fault}", EventCode.FAULT_ENDED)
+            self.emit_hardware(_HARDWARE_EVENT_KINDS[key[0]], message)
 
     def _announce_changes(self) -> None:
         """Put the start and the end of power conditions on the timeline."""
@@ -141,12 +177,7 @@ class ConditionMonitor:
 
     def unusable_gpus(self) -> dict[str, str]:
         """Return the GPUs that their driver reports as unusable now, with the reason."""
-        if (snapshot := self.work.snapshot) is None:
-            return {}
-        if driver_mismatch(snapshot):
-            return {gpu.uuid: "the driver is half upgraded" for gpu in snapshot.gpus}
-        pending = with_pending_recovery((), snapshot.gpus)
-        return {fault.gpu: "the driver asks for a reset or reboot" for fault in pending}
+        return {} if self.work.snapshot is None else unusable_gpus(self.work.snapshot)
 
     def slowed_gpus(self) -> dict[str, str]:
         """Return the GPUs under a lasting power brake, with the reason. Running jobs stay."""

@@ -219,8 +219,13 @@ def _excluded_gpus(monitor: ConditionMonitor, executor: ActionExecutor) -> dict[
     """GPUs that get no new jobs, with the reason: a job placed there would have to move."""
     is_frozen = executor.rules.freeze() is not None  # a freeze must not open a failing GPU
     is_off = executor.rules_line("migration") and not is_frozen
-    failing = {} if is_off else {**monitor.slowed_gpus(), **monitor.poll().failing}
-    return {**monitor.unusable_gpus(), **failing, **monitor.heat.refusals()}
+    failing = {} if is_off else monitor.poll().failing
+    return {
+        **monitor.slowed_gpus(),
+        **monitor.unusable_gpus(),
+        **failing,
+        **monitor.heat.refusals(),
+    }
 
 
 def _inbound(

@@ -188,7 +188,7 @@ class Node:
             neighbours=ClusterPeers(self.cluster_service, self._state_path),
             heat=self.thermal_monitor,
             power=self.power, work=self.work, clock=boottime_seconds,
-            emit=partial(self._emit, "power"),
+            emit=partial(self._emit, "power"), emit_hardware=self._emit,
         )  # fmt: skip
         self._lasting = LastingConditions(self.power, boottime_seconds)
         self.migration = make_migration_service(

@@ -4,6 +4,7 @@ from cluster.rack.model import GPUS_MAX, GpuDigest, NodeState
 from esnode.readings.gpu import HARMFUL_THROTTLE_REASONS
 from esnode.readings.snapshot import GpuState, Snapshot
 from esnode.readings.totals import sum_if_complete
+from esnode.telemetry._pending_recovery import faulty_gpus
 
 BUSY_RATIO = 0.05
 """A GPU below this utilization is idle."""
@@ -17,6 +18,13 @@ def digest(snapshot: Snapshot, *, agent_version: str, loop_lag_seconds: float | 
     has_answered = is_followed and all(state.is_up is not None for state in snapshot.gpus)
     states = snapshot.gpus if has_answered else ()
     gpus = tuple(_gpu(state) for state in states)
+    faulty = faulty_gpus(snapshot)
+    # Peers take healthy minus busy as free, so a faulty GPU counts as neither.
+    healthy = [
+        gpu
+        for gpu, state in zip(gpus, states, strict=True)
+        if gpu.is_up and state.uuid not in faulty
+    ]
     has_inventory = snapshot.gpu_inventory is not None and has_answered
     memory = snapshot.memory
     temperatures = [gpu.temperature_celsius for gpu in gpus if gpu.temperature_celsius is not None]
@@ -30,8 +38,8 @@ def digest(snapshot: Snapshot, *, agent_version: str, loop_lag_seconds: float | 
         gpu_cap_watts=sum_if_complete(tuple(gpu.power_cap_watts for gpu in gpus)),
         gpu_limit_watts=sum_if_complete(tuple(_limit(state) for state in states)),
         gpu_count=_gpu_count(snapshot) if has_answered else None,
-        gpu_healthy_count=sum(gpu.is_up for gpu in gpus) if has_inventory else None,
-        gpu_busy_count=sum(_is_busy(gpu) for gpu in gpus) if has_inventory else None,
+        gpu_healthy_count=len(healthy) if has_inventory else None,
+        gpu_busy_count=sum(_is_busy(gpu) for gpu in healthy) if has_inventory else None,
         gpus=gpus[:GPUS_MAX],
         cpu_utilization_ratio=snapshot.cpu_usage.utilization_ratio,
         memory_used_ratio=_memory_ratio(memory.total_bytes, memory.available_bytes)

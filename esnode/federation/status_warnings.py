@@ -330,8 +330,8 @@ def _why_degraded(row: NodeRow) -> str:
     if row.flaps_ratio < 1.0:
         return "intermittently reachable: missed recent probes"
     return (
-        f"flapping: restarted or suspected {row.flaps_ratio:.0f} times recently; check for a "
-        "crash loop, a bad link or a cloned disk"
+        f"flapping: flap score {row.flaps_ratio:.0f} (each recent outage and each restart adds 1); "
+        "check for a crash loop, a bad link or a cloned disk"
     )
 
 

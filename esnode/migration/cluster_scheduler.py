@@ -69,7 +69,7 @@ BEGIN_SECONDS = 30.0
 """Time a newly arrived job gets to start before it may be forwarded again."""
 SEARCH_RESULTS_MAX = 500
 """Limit on retained search results."""
-_REASON_CHARACTERS_MAX = 80
+_REASON_CHARACTERS_MAX = 120
 """Of one node's reason in a job list; `esnode job explain` has the full text."""
 STALE_SECONDS = 1.0
 """Cache lifetime of a peer's capacity report; jobs often arrive in bursts."""
@@ -107,6 +107,16 @@ class PlacementSearch:
     not_asked_count: int
     """Nodes skipped as too small, full, or beyond the query limit."""
     at_seconds: float
+
+
+def _why_skipped(peer: PeerNode) -> str:
+    """Return why a search may skip a live peer that is not full."""
+    if not peer.is_fine:
+        return "degraded or suspect (recent restarts or missed probes)"
+    state = peer.state
+    if state and state.gpu_healthy_count not in (None, state.gpu_count):
+        return f"{state.gpu_healthy_count} of {state.gpu_count} GPUs are healthy"
+    return ""
 
 
 def _brief_reason(node: str, reason: str) -> str:
@@ -181,8 +191,17 @@ class ClusterScheduler:
             del reasons[own.name]
         reasons |= dict.fromkeys(search.silent, "no answer") | sought.feasibility.unable
         reasons = {name: _brief_reason(name, reason) for name, reason in reasons.items()}
+        skipped = {
+            peer.name: reason
+            for peer in self.peers.others()
+            if peer.is_here
+            and (reason := _why_skipped(peer))
+            and peer.name not in reasons
+            and (not job.spec or is_selected(job.spec, peer.node_id.hex(), peer.name, peer.rack))
+        }
+        reasons |= skipped
         is_restricted = job.spec is not None and (job.spec.nodes or job.spec.racks)
-        rest = 0 if is_restricted else search.not_asked_count
+        rest = 0 if is_restricted else max(0, search.not_asked_count - len(skipped))
         more = f"{rest} more full or not queried" if rest else ""
         details = "; ".join(filter(None, (by_reason(reasons), more))) or "the nodes are full"
         return f"no node can start the job now: {details}"

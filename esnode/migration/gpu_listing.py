@@ -11,6 +11,7 @@ from esnode.migration.listing import CACHE_SECONDS, JobLister
 from esnode.readings.gpu import SW_POWER_CAP, GpuReading
 from esnode.readings.schemas.gpus import ClusterGpus, GpuRow
 from esnode.readings.snapshot import GpuState
+from esnode.telemetry._pending_recovery import faulty_gpus
 from esnode.workloads.scheduler.filters import BUSY_RATIO
 
 GPU_LIST_RPC = "gpu-list/1"
@@ -62,7 +63,12 @@ class GpuLister:
                 if uuid not in named or other.owner.kind not in ("slurm", "kubernetes"):
                     names.setdefault(uuid, []).append(other.owner.line)
         gpus = work.snapshot.gpus if work.snapshot else ()
-        return [_row(self._peers.own_name(), gpu, names.get(gpu.uuid, [])) for gpu in gpus]
+        faulty = faulty_gpus(work.snapshot) if work.snapshot else set()
+        rows = [_row(self._peers.own_name(), gpu, names.get(gpu.uuid, [])) for gpu in gpus]
+        for row in rows:
+            if row["uuid"] in faulty and row["state"] != "down":
+                row["state"] = "faulty"
+        return rows
 
 
 def _row(node_name: str, gpu: GpuState, jobs: list[str]) -> GpuRow:

@@ -22,7 +22,7 @@ from esnode.migration.listing_wire import (
     select,
 )
 from esnode.migration.recovery import HeldBackup
-from esnode.readings._clock_causes import slowest_gpu
+from esnode.readings._clock_causes import clock_cause, slowest_gpu
 from esnode.readings.totals import sum_if_complete
 from esnode.workloads._running_curve import running_curve
 from esnode.workloads.ids import JobId
@@ -127,6 +127,8 @@ class JobLister:
         is_known = measured or draw_ratio or (job and job.spec and job.spec.expected_watts)
         watts = sum_if_complete([reading.power_watts for reading in readings])
         speed = estimate_speed(readings, curve, None, lambda uuid: "rack", self.own_limit)
+        if any(clock_cause(reading) == "brake" for reading in readings):
+            speed = None  # the estimate covers only power limits
         return replace(
             row,
             power_watts=None if watts is None else round(watts),

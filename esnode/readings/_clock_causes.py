@@ -25,6 +25,12 @@ def clock_cause(reading: GpuReading) -> ClockCause | None:
     return next((cause for reason, cause in _CAUSES.items() if reason in reasons), None)
 
 
+def is_brake_only(kind: str, detail: str) -> bool:
+    """Return whether a degradation flag only repeats the `power_brake` condition."""
+    causes = {cause for reason, cause in _CAUSES.items() if reason in detail}
+    return kind == "gpu_throttle" and "brake" in causes and "heat" not in causes
+
+
 class SlowestGpu(NamedTuple):
     """The throttled GPU with the lowest SM clock, which sets a synchronous job's pace."""
 

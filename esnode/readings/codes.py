@@ -52,6 +52,8 @@ class EventCode(_Code):
     THERMAL_RECOVERED = "thermal-recovered", "A GPU's thermal level returned to `ok`"
     THERMAL_ACTION = "thermal-action", "Thermal control changed a power limit"
     GPU_NOTICE = "gpu-notice", "A GPU error or its resolution, or a release of the GPUs"
+    FAULT_BEGAN = "fault-began", "A power brake, or a fault of a supply, driver, GPU or host, began"
+    FAULT_ENDED = "fault-ended", "A power brake or hardware fault is no longer reported"
     GPU_SLOWED = "gpu-slowed", "A GPU slowed down; `after` is the most likely cause"
     GPU_CAPPED = "gpu-capped", "A GPU slowed down under the rack's budget or an efficiency policy"
     RISK_CHANGED = "risk-changed", "A GPU's failure risk changed from `before` to `after`"

@@ -5,7 +5,7 @@ from collections import Counter
 from cluster.rack.conditions import ConditionKind
 from cluster.rack.migration.causes import Cause
 from cluster.rack.units import PowerDomainId, watts_of
-from esnode.control._hardware_conditions import braked_gpus, driver_mismatch
+from esnode.control._hardware_conditions import braked_gpus
 from esnode.migration.service import drain_reason_of
 from esnode.power.admin.gate_check import evaluate_gate
 from esnode.power.controller import rack_domain
@@ -15,6 +15,7 @@ from esnode.readings.snapshot import Snapshot
 from esnode.schedulers.decisions import Conditions, headroom_of
 from esnode.schedulers.dependencies import SchedulerDependencies
 from esnode.schedulers.model import Headroom
+from esnode.telemetry._pending_recovery import driver_mismatch
 
 HEADROOM_POLLS = 4
 REPORT_AGE_SECONDS_MAX = 60.0

@@ -40,5 +40,5 @@ def describe_event(event: HardwareEvent) -> Document:
         "sources": list(event.sources),
         "meaning": meaning.meaning or None,
         "action": str(meaning.remedy),
-        "advice": meaning.advice,
+        "advice": meaning.advice_for(event.device),
     }

@@ -11,7 +11,7 @@ class GpuRow(TypedDict):
     uuid: str
     name: str | None
     state: str
-    """``busy``, ``capped`` (slowed by its power limit), ``idle``, ``down``, ``unknown``."""
+    """``busy``, ``capped`` (by its power limit), ``idle``, ``faulty``, ``down``, ``unknown``."""
     power_watts: float | None
     cap_watts: float | None
     """The enforced power limit."""

@@ -223,7 +223,7 @@ f"{', '.join(meant[:4])}{' ...' if len(meant) > 4 else ''}")  # fmt: skip
         if not event.is_serious:
             return
         where = f"GPU {event.device}: " if event.device else ""
-        self._deps.tell(f"{where}{title}: {meaning.advice}")
+        self._deps.tell(f"{where}{title}: {meaning.advice_for(event.device)}")
         if event.device and now - event.at_unix_seconds <= FRESH_SECONDS:
             flight = self._recorder.begin(event.id, event.device, now)
             if flight is not None:

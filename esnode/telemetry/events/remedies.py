@@ -96,3 +96,7 @@ class EventExplanation:
         if self.if_again is not None and self.if_again is not self.remedy:
             line += f"; if it recurs, {REMEDY_TEXT[self.if_again]}"
         return line
+
+    def advice_for(self, gpu: str | None) -> str:
+        """Return the advice, with the GPU's UUID or PCI address in its command if known."""
+        return self.advice.replace("-i GPU", f"-i {gpu or 'GPU'}")

@@ -286,7 +286,7 @@ class EventTracker:
             event_id=event.id,
             at_unix_seconds=event.last_at_unix_seconds,
             remedy=meaning.remedy,
-            line=f"{title_of(event)}: {meaning.advice}",
+            line=f"{title_of(event)}: {meaning.advice_for(event.device)}",
             energy_joules=self._energies.get(event.device),
         )
 

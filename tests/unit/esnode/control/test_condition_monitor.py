@@ -55,6 +55,24 @@ def test_start_time_lasts_until_the_condition_clears(monitor, clock):
     ]
 
 
+@pytest.mark.parametrize(
+    "kind", ["supply_fault", "power_brake", "driver_mismatch", "hardware_fault"]
+)
+def test_hardware_condition_has_one_start_and_one_end_event(monitor, kind):
+    events, fault = [], Condition.of(kind, "broken")
+    monitor.emit_hardware = lambda _, line: events.append((line.code, line))
+    for reported in ([fault], [fault, FAULT], [], []):
+        monitor.update(reported)
+    assert events == [("fault-began", "broken"), ("fault-ended", "No longer reported: broken")]
+
+
+@pytest.mark.parametrize(("other", "count"), [("hw_slowdown", 1), ("hw_thermal_slowdown", 2)])
+def test_lasting_brake_replaces_its_throttle_warning(monitor, other, count):
+    throttle = Condition.of("gpu_throttle", f"{other}, hw_power_brake_slowdown", "GPU-1")
+    monitor.update([throttle, Condition.of("power_brake")])
+    assert len(monitor.conditions) == count
+
+
 def test_failing_source_keeps_the_conditions_reported_before_it(monitor):
     def report():
         yield FAULT

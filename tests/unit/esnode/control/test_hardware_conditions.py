@@ -1,5 +1,7 @@
 """Conditions that follow the hardware's present state, and the work that they keep away."""
 
+from collections import defaultdict
+from inspect import signature
 from types import SimpleNamespace
 
 import pytest
@@ -7,12 +9,18 @@ import pytest
 from cluster.base.structs import replace
 from cluster.rack.conditions import Condition
 from cluster.rack.migration.policy import NodeConditions
+from esnode.api.events import _why_unusable
+from esnode.cli.status import _problem_lines
 from esnode.control.conditions import ConditionMonitor
 from esnode.control.status_conditions import telemetry_conditions
 from esnode.daemon.migration_factory import _excluded_gpus
 from esnode.drivers.ipmi_supplies import _missing_supplies, parse_supplies
 from esnode.drivers.nvml import NvmlDriver
 from esnode.drivers.nvml.faults import explain_unavailable
+from esnode.federation.node_state import digest
+from esnode.migration.gpu_listing import GpuLister
+from esnode.migration.listing import JobLister
+from esnode.migration.listing_wire import ListedJob
 from esnode.readings.gpu import GpuIdentity, GpuReading
 from esnode.readings.hardware import HardwareReading, MemoryErrorsReading, NvmeReading
 from esnode.readings.power import IpmiReading
@@ -170,3 +178,53 @@ def test_fault_keeps_new_work_away(monkeypatch, snapshot, is_lasting, drain, cau
     reason = drain_reason(health.conditions, drain)
     assert (reason and reason.cause) == cause
     assert bool(_excluded_gpus(monitor, executor)) is is_excluded
+    executor.rules_line = lambda _: "observe mode"
+    assert bool(_excluded_gpus(monitor, executor)) is is_excluded
+
+
+@pytest.mark.parametrize(("reasons", "speed"), [((), 100), (("hw_power_brake_slowdown",), None)])
+def test_braked_job_has_no_speed_estimate(reasons, speed):
+    snapshot = with_gpu(
+        *reasons, power_average_watts=300, power_limit_enforced_watts=700, power_limit_max_watts=700
+    )
+    lister = SimpleNamespace(
+        work=SimpleNamespace(snapshot=snapshot, job_table={}),
+        curves=SimpleNamespace(site=()),
+        uncapped_ratio=lambda _: None,
+        own_limit=lambda _: None,
+    )
+    row = replace(ListedJob(**dict.fromkeys(signature(ListedJob).parameters)), gpu_uuids=("GPU-1",))
+
+    assert JobLister._with_usage(lister, row).speed_percent == speed
+
+
+@pytest.mark.parametrize("snapshot", [MISMATCHED, with_gpu(recovery_action=1, utilization_ratio=1)])
+def test_unusable_gpu_is_unhealthy_in_every_view(snapshot):
+    snapshot = replace(snapshot, gpu_inventory=SimpleNamespace(gpus=(), absent=(), found_count=1))
+    work = SimpleNamespace(snapshot=snapshot, others=SimpleNamespace(now=()))
+    lister = GpuLister(SimpleNamespace(work=work, running_jobs=list), SimpleNamespace(own_name=str))
+
+    state = digest(snapshot, agent_version="1", loop_lag_seconds=None)
+
+    assert (state.gpu_count, state.gpu_healthy_count, state.gpu_busy_count) == (1, 0, 0)
+    assert [row["state"] for row in lister._own_rows()] == ["faulty"]
+    assert _why_unusable(snapshot, "gpu-1").startswith("the driver")
+    assert not _why_unusable(snapshot, "GPU-2")
+
+
+def test_status_names_the_gpu_and_the_brake_once(monkeypatch):
+    monkeypatch.setattr("esnode.cli.status._links", lambda _: [])
+    (fault,) = with_pending_recovery((), with_gpu(recovery_action=1).gpus)
+    details = {"gpu_fault": fault.line, "gpu_throttle": "hw_slowdown, hw_power_brake_slowdown"}
+    document = defaultdict(
+        dict,
+        gpus=[{"gpu": "0", "uuid": "GPU-1", "up": True}],
+        degradation_flags=[
+            {"kind": kind, "subject": "GPU-1", "detail": text} for kind, text in details.items()
+        ],
+        conditions=[{"kind": "power_brake", "severity": "warning", "text": "brake"}],
+    )
+
+    text = " ".join(_problem_lines(document, lambda line, _: line))
+
+    assert [text.count(word) for word in ("GPU-1", "-i GPU-1", "brake")] == [1, 1, 1]

@@ -291,8 +291,8 @@ def test_expiring_certificate_gives_an_early_warning() -> None:
         pytest.param(0.0, "intermittently reachable: missed recent probes", id="silent-now"),
         pytest.param(
             9.2,
-            "flapping: restarted or suspected 9 times recently; check for a crash loop, a bad "
-            "link or a cloned disk",
+            "flapping: flap score 9 (each recent outage and each restart adds 1); check for a "
+            "crash loop, a bad link or a cloned disk",
             id="restarts",
         ),
     ],

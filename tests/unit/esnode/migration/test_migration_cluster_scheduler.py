@@ -336,4 +336,19 @@ def test_wait_reason_is_short_and_does_not_repeat_the_node(start: str) -> None:
     reason = f"{start}GPU-ce12f2b0-1111-2222-3333-444455556666: the driver refused a limit"
 
     assert _brief_reason("n1", reason) == "GPU-ce12f2b0: the driver refused a limit"
-    assert len(_brief_reason("n1", reason * 5)) <= 80
+    assert len(_brief_reason("n1", reason * 5)) <= 120
+
+
+@pytest.mark.parametrize(
+    ("is_fine", "healthy", "reason"), [(False, 2, "degraded"), (True, 0, "0 of 2 GPUs are healthy")]
+)
+async def test_wait_reason_names_a_skipped_node(is_fine, healthy, reason) -> None:
+    bench = Bench(spec=replace(SPEC, gpu_count=1, nodes=("other",)), there=SLOW, here=SLOW)
+    state = NodeState(agent_version="1", gpu_count=2, gpu_healthy_count=healthy, gpu_busy_count=0)
+    seeker = bench.seeker()
+    seeker.peers.others = lambda: [replace(bench.others()[0], is_fine=is_fine, state=state)]
+    seeker.placer.node = lambda: SimpleNamespace(id="01", name="own", rack="r1")
+    await seeker._seek(JOB, trio.CapacityLimiter(1))
+    seeker._sought[JOB].feasibility = SimpleNamespace(able=["other"], unable={})
+
+    assert f"other: {reason}" in seeker.wait_reason(seeker.work.job_table.get(JOB), "")
