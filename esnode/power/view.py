@@ -66,6 +66,7 @@ def power_status_of(powering: PowerController) -> PowerStatus:
         highest_watts=devices.highest_watts if devices is not None and is_found else None,
         shadow_rack=partial(_shadow_rack, controller),
         may_raise_limits=deps.settings.may_raise_limits and not deps.settings.is_observing,
+        is_raise_waiting=devices is not None and devices.policy.keeps_originals,
         is_diskless=deps.settings.is_diskless,
         speed_curve=deps.settings.speed_curve,
         is_calibrated=None if devices is None else devices.is_rest_configured,

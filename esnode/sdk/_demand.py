@@ -178,7 +178,7 @@ def _read_present(node: _Node) -> None:
             node.is_diskless = bool(power["cap"].get("is_diskless"))
             node.speed_curve = tuple((x, y) for x, y in power["cap"].get("speed_curve", ()))
             gpus = [device for device in power["devices"] if device["kind"] == "gpu"]
-            if power["cap"].get("may_raise_limits"):
+            if power["cap"].get("may_raise_limits") and not power["cap"].get("is_raise_waiting"):
                 gpus = [gpu | {"original_watts": gpu["maximum_watts"]} for gpu in gpus]
             figures = [*node.cap.values(), *(gpu["draw_watts"] for gpu in gpus)]
             figures += [gpu[f"{key}_watts"] for gpu in gpus for key in ("minimum", "maximum")]

@@ -50,6 +50,12 @@ def handover(row):
     row.wait(70)
     assert row.limit("n1") == SITE_WATTS
     assert ("rack-unprotected", "warning") in row.alerts()
+    (rack,) = row.run("n1", "power status --json").document["currencies"]
+    period = row.run("n1", "report --json").document["predictions"][0]
+    for limits in (rack["prediction"]["site_limits"], period["site_limits"]):
+        assert sorted(limits["nodes"]) == ["n1", "n2"]
+    assert rack["stranded_watts"] == 0
+    assert "until every node" in " ".join(row.run("n1", "power explain").output.split())
 
     row.hold(None)
     row.enforce("n2", may_raise=False)

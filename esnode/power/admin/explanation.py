@@ -44,8 +44,8 @@ STATE_SENTENCES = {
 _HOLDERS = {
     "bmc": "the BMC or other firmware. A higher budget would not raise the limit",
     "module": "the limit of its superchip module, which the GPUs share with the CPU",
-    "site": "the site: another program, such as nvidia-smi, set the limit. esnode never exceeds "
-    "it; use that program to change it",
+    "site": "the site: another program, such as nvidia-smi, set the limit. Change it there, "
+    "or stop that program and set `power_raise_limits = true`",
     "vendor": "the vendor's default. With `power_raise_limits = true`, a budget may exceed it",
     "thermal": "thermal control; see `esnode control status`",
     "policy": "a policy; see `esnode policy status`",
@@ -213,9 +213,12 @@ def _explain_hardware(document: Document, name: str) -> list[str]:
 def _explain_devices(document: Document) -> list[str]:
     """Name each reserve, and what holds a device below its maximum unless that is the budget."""
     groups: dict[tuple[str, str], list[str]] = {}
+    is_raise_waiting = (document.get("cap") or {}).get("is_raise_waiting")
     has_reserves = any(device.get("serving_reserve") for device in document.get("devices") or ())
     for device in document.get("devices") or ():
         watts, holder = integer_of(device, "limit_watts"), _HOLDERS.get(str(device.get("held_by")))
+        if is_raise_waiting and device.get("held_by") in ("site", "vendor"):
+            holder = "the original limit, which stays until every node under the budget enforces"
         facts = []
         if watts and holder and watts < (integer_of(device, "maximum_watts") or 0):
             facts.append(f"held at {watts_text(watts)} by {holder}")

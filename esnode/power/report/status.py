@@ -130,6 +130,8 @@ class PowerStatus:
     shadow_rack: Callable[[], ShadowRack | None] = lambda: None
     """Returns the input of the predictions, while this node is in shadow mode."""
     may_raise_limits: bool = False
+    is_raise_waiting: bool = False
+    """`power_raise_limits` waits for peers to enforce."""
     is_diskless: bool = False
     speed_curve: tuple[tuple[float, float], ...] = ()
     is_calibrated: bool | None = None
@@ -206,6 +208,7 @@ def describe_cap(known: PowerStatus) -> CapStatus:
         "highest_watts": known.highest_watts,
         "is_calibrated": known.is_calibrated,
         "may_raise_limits": known.may_raise_limits,
+        "is_raise_waiting": known.is_raise_waiting,
         "is_diskless": known.is_diskless,
         "speed_curve": [list(point) for point in known.speed_curve],
         "needed_floor_watts": known.needed_floor_watts,

@@ -428,7 +428,11 @@ def stranded_watts(known: PowerStatus, charter: DomainConfig) -> int | None:
     rows = [live[member] for member in members if member in live]
     if any(row.epoch != epoch for row in rows):
         return None
-    held = sum(row.shares for row in rows)
+    held = sum(row.shares for row in rows) + sum(
+        shares
+        for node_id, shares in charter.genesis.shares
+        if (report := _peer_report(known, node_id)) and report.is_observing and node_id not in live
+    )
     under_way = sum(
         promise.shares for row in rows for promise in row.promises if promise.to in live
     )

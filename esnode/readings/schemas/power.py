@@ -23,6 +23,7 @@ class CapStatus(TypedDict):
     highest_watts: int | None
     is_calibrated: bool | None
     may_raise_limits: NotRequired[bool]
+    is_raise_waiting: NotRequired[bool]
     is_diskless: NotRequired[bool]
     speed_curve: NotRequired[list[list[float]]]
     """Whether `power_rest_watts` is set."""
