@@ -35,6 +35,7 @@ PAGE_ROWS = 1000
 """At most 7 MB with the longest names; a peer's answer may have 16 MiB."""
 _KEY = "kind, id, hour, user, currency"
 _SCHEMA = f"""
+PRAGMA auto_vacuum = FULL;
 BEGIN IMMEDIATE;
 CREATE TABLE usage (
     hour INTEGER, kind TEXT, id TEXT, name TEXT, user TEXT, currency TEXT,

@@ -219,5 +219,5 @@ def test_size_bound_deletes_the_oldest_hours(tmp_path):
     for hour in range(60):
         rows = (Bucket(HOUR + hour, Consumer("slurm", f"{hour}-{n}"), "") for n in range(200))
         usage.add(dict.fromkeys(rows, Usage(1.5, 1.5, 1.5)), b"")
-    assert (tmp_path / store.FILE_NAME).stat().st_size < 250_000
+    assert (tmp_path / store.FILE_NAME).stat().st_size <= 200_000
     assert HOUR < usage.page(UsageQuery(), "").first_hour < HOUR + 59
