@@ -245,6 +245,7 @@ POWER_READING = PowerReading(
 IPMI = IpmiReading(
     total_sensors=("Sys Power",),
     total_age_seconds=1.5,
+    total_call_seconds=0.2,
     unread_sensors=("PS3 Input Power",),
     missing_supplies=("PS4 Status",),
     zero_sensors=(

@@ -42,6 +42,7 @@ def test_node_section_reports_whole_node_watts() -> None:
         "is_calibrated": None,
         "is_diskless": False,
         "may_raise_limits": False,
+        "is_raise_waiting": False,
         "speed_curve": [],
         "needed_floor_watts": None,
         "wanted_watts": 4000,
