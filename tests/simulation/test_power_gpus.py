@@ -5,6 +5,7 @@ import pytest
 from esnode.power.enforce.cap_writer import CapWriter
 from esnode.power.enforce.setter.journal import Journal
 from esnode.power.enforce.setter.setter import PowerSetter
+from esnode.power.plan import _device_states
 from esnode.power.plan import device_limits as devices
 from esnode.power.plan.arbiter import ClaimSource, LimitClaim
 from esnode.readings.limits import EnforcedLimit, LimitRange, LimitRefused, LimitWritten
@@ -28,7 +29,7 @@ BUGS = {
         property(lambda limit: limit.enforced_watts),
         "W owned",
     ),
-    "claims are ignored": (devices, "narrow", lambda limits, claim: limits, "exceeds"),
+    "claims are ignored": (_device_states, "narrow", lambda limits, claim: limits, "exceeds"),
     "a timeout counts as a rejection": (LimitRefused, "is_result_unknown", False, "mistook"),
 }
 
