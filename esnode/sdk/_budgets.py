@@ -21,7 +21,7 @@ from esnode.power.admin.inventory import InventoryNode, find_domain, read_domain
 from esnode.power.admin.peaks import check_peak, check_peak_range
 from esnode.power.admin.proposal import propose, read_local_bounds
 from esnode.power.admin.removal import plan_removal
-from esnode.power.site.changes import Budget, budget_of
+from esnode.power.site.changes import Budget, budget_of, occupied_layout
 from esnode.power.site.divisions import check_divisions
 from esnode.sdk._bounds import check_division_holds, check_not_frozen, pending_limits
 from esnode.sdk._context import (
@@ -157,6 +157,19 @@ def plan_budget(
         peak_watts=peak_watts,
         effect=effect,
     )
+
+
+def predict_slowdown(session: Session, plan: Plan, is_full_load: bool) -> float | None:
+    """Predict a planned budget as the command's preview does."""
+    from esnode.sdk._slowdown import Setting, slowdown_ratio
+
+    if isinstance(plan, FirstBudgetPlan):
+        setting = Setting(plan._domain()[1], plan.effect.genesis.budget_watts, plan.peak_watts)
+    elif isinstance(plan, BudgetChangePlan):
+        setting = Setting(occupied_layout(plan.config), plan.watts, plan.peak_watts)
+    else:
+        raise InvalidRequest("predict_slowdown needs a plan from plan_budget")
+    return slowdown_ratio(session.endpoint, plan.context.machines, setting, is_full_load)
 
 
 def next_budget(

@@ -64,8 +64,8 @@ def read_capacity(
             watts, peak_watts = int(domain["budget_watts"]), peak_watts or domain.get("peak_watts")
             watts, peak_watts, note = part_of_domains(rack, watts, peak_watts, layout, cluster)
         check_bounds(watts, peak_watts, fallback_watts)
-        if fallback_watts is None and domain and domain.get("fallback"):
-            fallback_watts = domain["fallback"]["watts"]
+        fallback = (domain or {}).get("fallback") or {}
+        fallback_watts, feeds = fallback_watts or fallback.get("watts"), fallback.get("feeds", ())
         slot_node_ids = {slot.node_id for slot in node_slots(layout)}
         members = [node for node in machines if node.node_id in slot_node_ids]
         on_progress(f"reading the demand of {rack}")
@@ -89,6 +89,7 @@ def read_capacity(
         on_progress=on_progress,
         draw=draw,
         fallback_watts=fallback_watts,
+        feeds=feeds,
     ) | {"warnings": [f"{note}."] if note else []}
 
 

@@ -1,12 +1,13 @@
 """The document of `esnode power capacity`."""
 
 import shlex
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from typing import Any, get_args
 
 from cluster.base.ids import NodeId
 from cluster.rack.ledger.commands import SLOTS_MAX
 from cluster.rack.ledger.layout import Layout
+from esnode.power.admin._fallback import BREAKER_RATIO
 from esnode.power.capacity._outlook import Outlook, calibrated, lifted
 from esnode.power.capacity._track import RackDraw
 from esnode.power.capacity.comparison import FULL_SPEED_RATIO, Comparison, Method
@@ -46,6 +47,7 @@ def describe_capacity(
     on_progress: Callable[[str], None] = lambda line: None,
     draw: RackDraw | None = None,
     fallback_watts: int | None = None,
+    feeds: Sequence[str] = (),
 ) -> dict[str, Any]:
     """Predict each number of nodes, up to `added` more or the first that does not fit."""
     demands = {node_id: count.demand for node_id, count in readings.items() if count.demand}
@@ -64,8 +66,17 @@ def describe_capacity(
         layout, budget_watts, peak_watts, demands, lambda n: on_progress(f"predicting {n} nodes")
     )
     busy = Comparison(layout, budget_watts, peak_watts, at_full_load(demands))
-    outlook = _describe_outlook(
-        rack, layout, budget_watts, peak_watts, readings, added, is_idle, on_progress
+    best, outlook = _describe_outlook(
+        rack,
+        layout,
+        budget_watts,
+        peak_watts,
+        readings,
+        added,
+        is_idle,
+        on_progress,
+        fallback_watts,
+        feeds,
     )
     return {
         "schema": "esnode.power_capacity/1",
@@ -83,7 +94,9 @@ def describe_capacity(
         "fit_speed_ratio": FULL_SPEED_RATIO,
         "outlook": outlook,
         "fallback": fallback_watts
-        and _describe_fallback(layout, min(fallback_watts, budget_watts), demands, added or 0),
+        and _describe_fallback(
+            best.layout, min(fallback_watts, budget_watts), best.demands, added or 0
+        ),
         "recording": draw and _describe_recording(draw, layout, budget_watts, nodes),
         "uncapped_draw": [
             {"at": utc_text(at / 1000), "watts": round(watts)}
@@ -103,6 +116,7 @@ def _describe_fallback(layout: Layout, watts: int, demands: Demands, added: int)
 
     return {
         "watts": watts,
+        "lowest_watts": layout.lowest_budget_watts,
         "speed_ratio": speed(demands, 0),
         "full_load_speed_ratio": speed(at_full_load(demands), 0),
         "added_nodes_max": max(fitting, default=None),
@@ -147,7 +161,9 @@ def _describe_outlook(
     added: int | None,
     is_idle: bool,
     on_progress: Callable[[str], None],
-) -> dict[str, Any]:
+    fallback_watts: int | None,
+    feeds: Sequence[str],
+) -> tuple[Outlook, dict[str, Any]]:
     """Predict the rack after calibration and with the site's limits lifted, and without each."""
     prepare = at_full_load if is_idle else thinned
     plain = {key: one.demand for key, one in readings.items() if one.demand}
@@ -176,15 +192,24 @@ def _describe_outlook(
     busy = Comparison(best.layout, budget_watts, best.peak_watts, at_full_load(best.demands))
     command = f"esnode power budget set {shlex.quote(rack or 'RACK')} {budget_watts}W"
     command += f" --peak {best.peak_watts}W" * (chosen == "peak")
+    limit_watts = (chosen == "peak" and best.peak_watts) or budget_watts
+    lost_watts = min(fallback_watts or limit_watts, limit_watts)
+    if has_fallback := lost_watts < limit_watts:
+        command += f" --fallback {lost_watts}W --feeds {shlex.quote(','.join(feeds) or 'A,B')}"
+    is_feasible = chosen and lost_watts >= best.layout.lowest_budget_watts
     steps = {
         "Check that the breaker and the feed can carry the peak, and that every node has a "
         "power meter.": chosen == "peak",
         "Run `esnode power calibrate` on each kind of node.": "uncalibrated" in others,
+        "Configure a meter for each feed, and use their IDs for A,B below.": has_fallback
+        and not feeds,
+        f"Check that the breakers and UPSs can carry {limit_watts:,} W with a feed lost, until "
+        "the fallback applies.": limit_watts > BREAKER_RATIO * lost_watts,
         f"Run `{command}`.": True,
-        "Once that is enforced, set `power_raise_limits = true` on every node.": "limits_kept"
-        in others,
+        "On every node, set `power_raise_limits = true` along with "
+        '`power_control = "enforce"`.': "limits_kept" in others,
     }
-    return {
+    return best, {
         "is_after_calibration": "uncalibrated" in others,
         "are_limits_lifted": "limits_kept" in others,
         "peak_watts": best.peak_watts,
@@ -196,8 +221,8 @@ def _describe_outlook(
             "gain": _describe_gain(
                 best, chosen or ("peak" if best.has_peak else "strict"), "tuned_static"
             ),
-            "command": command if chosen else None,
-            "steps": [step for step, is_needed in steps.items() if chosen and is_needed],
+            "command": command if is_feasible else None,
+            "steps": [step for step, is_needed in steps.items() if is_feasible and is_needed],
         },
         "alternatives": [
             {

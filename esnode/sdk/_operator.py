@@ -150,6 +150,20 @@ class Operator:
         return with_fallback(self._session, plan, fallback_watts, feeds, peak or watts, keep_cut)
 
     @translated()
+    def predict_slowdown(self, plan: "Plan", *, is_full_load: bool = False) -> float | None:
+        """Read the nodes' demand, and return the part of their speed that a budget would cost.
+
+        The result is None if all GPUs are idle or unreadable. An unreadable node counts as average.
+
+        Args:
+            plan: a plan from `plan_budget`.
+            is_full_load: assume that all slots are filled and all GPUs are busy.
+        """
+        from esnode.sdk._budgets import predict_slowdown
+
+        return predict_slowdown(self._session, plan, is_full_load)
+
+    @translated()
     def plan_domain(
         self,
         domain: str,

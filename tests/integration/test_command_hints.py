@@ -19,6 +19,9 @@ REPORTED = {
     "power shadow": "config set",
     "power enforce": "config set",
     "dashboards": "metrics",
+    "node test": "power calibrate --self-test",
+    "pause": "cluster freeze",
+    "grafana dashboard": "metrics --dashboard",
 }
 FIRST = {
     "invite": "cluster invite",
@@ -85,6 +88,11 @@ def test_sixteen_of_twenty_new_guesses_name_the_command(guesses):
     }
     print(missed)
     assert len(missed) <= 4
+
+
+@pytest.mark.parametrize("verb", ["drain", "undrain"])
+def test_several_nodes_get_a_hint_at_host_lists(verb):
+    assert "n2,n3" in answer(f"cluster {verb} n2 n3")
 
 
 @pytest.mark.parametrize("word", ["zzqq", "(", "é" * 5000])

@@ -144,6 +144,8 @@ def commands(rack):
     assert "all GPUs busy 711 W" in " ".join(changed.output.partition("A FEED LOST")[2].split())
     lost = rack.run("n1", "power capacity --add 0 --json").document
     assert 0.3 < lost["fallback"]["speed_ratio"] < lost["rows"][0]["speed_ratio"]
+    equal = rack.run("n1", "power capacity --add 0 --budget 2200 --json").document["outlook"]
+    assert abs(lost["fallback"]["speed_ratio"] - equal["rows"][0]["strict_speed_ratio"]) < 0.01
     assert "With a feed lost (2,200 W)" in rack.text("power capacity --add 0")
     exported = rack.run("n1", "power site export").stdout
     rack.sign("n1", "power budget set r01 3kW --fallback none")
@@ -170,6 +172,10 @@ def signer(rack):
     server = rack.life.servers["n1"]
     with Agent.connect(state_dir=server.folder) as agent:
         operator = Operator(agent, operator_dir=rack.life.key_folder("admin"))
+        slowdown = operator.predict_slowdown(operator.plan_budget("r01", 2500), is_full_load=True)
+        preview = rack.sign("n1", "power budget set r01 2500 --dry-run").output
+        assert slowdown > 0
+        assert f" {slowdown:.0%}" in preview.partition("all GPUs busy")[2].splitlines()[0]
     reconciler = Reconciler(operator._session, read_declared_racks({"r01": table}))
     for expected in ((2300, False), (3000, True)):
         for _ in range(3):

@@ -80,9 +80,11 @@ def _conclusion(document: Document) -> Iterator[str]:
     times = [one["recording"][key] for one in racks if one["recording"] for key in ("from", "to")]
     period = f", from {min(times)} to {max(times)}" if times else ""
     yield f"Read {sum(len(one['demand']) for one in racks):,} nodes by {document['by']}{period}."
-    if best := next((one for one in racks if _chosen(one)["method"] and one["rack"]), None):
+    if best := next((one for one in racks if _chosen(one)["command"] and one["rack"]), None):
         yield f"Begin with {_name(best)}."
         yield from verdict.recommendation(best)
+    elif any(_chosen(one)["method"] and one["rack"] for one in racks):
+        yield "No set-up is recommended: the fallback is too low for each rack that would gain."
     else:
         yield "esnode would not make any named rack faster than tuned static caps."
 
@@ -98,7 +100,9 @@ def _notes(document: Document) -> Iterator[str]:
 def _row(rack: Document) -> list[str]:
     read, outlook, chosen = rack["recording"], rack["outlook"], _chosen(rack)
     setup = "budget too low" if outlook["rows"][0]["missing_watts"] else "no gain"
-    if chosen["method"]:
+    if chosen["method"] and not chosen["command"]:
+        setup = "fallback too low"
+    elif chosen["method"]:
         is_peak = chosen["method"] == "peak"
         setup = (
             f"peak of {verdict.kilowatts(outlook['peak_watts'])}" if is_peak else "strict budget"

@@ -95,6 +95,11 @@ def recommendation(document: Document) -> Iterator[str]:
             yield f"The budget is in watts; did you mean {watts}kW?"
         elif "origin" in document and not outlook.get("is_after_calibration"):
             yield "Check that reserve under the assumptions; --rest changes it."
+    elif chosen and chosen["method"] and not chosen["command"]:
+        yield (
+            "No set-up is recommended: the fallback must be at least "
+            f"{document['fallback']['lowest_watts']:,} W. Use fewer nodes or larger feeds."
+        )
     elif chosen and chosen["method"]:
         setup = "a strict budget"
         if chosen["method"] == "peak":

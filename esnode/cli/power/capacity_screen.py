@@ -158,12 +158,12 @@ def _fallback_lines(document: Mapping[str, Any]) -> Iterator[str]:
         return
     opening, room = f"With a feed lost ({fallback['watts']:,} W)", fallback["added_nodes_max"]
     if room is None:
-        yield f"{opening}, the floors do not fit."
+        yield f"{opening}, the floors do not fit: they need {fallback['lowest_watts']:,} W."
     else:
         yield (
             f"{opening}, the present nodes run at {percent(fallback['speed_ratio'])}, or "
-            f"{percent(fallback['full_load_speed_ratio'])} if all are busy. That fallback holds "
-            f"the floors of {room or 'no'} more node{'s' * (room != 1)}."
+            f"{percent(fallback['full_load_speed_ratio'])} if all are busy. At their lowest "
+            f"limits, {room or 'no'} more node{'s' * (room != 1)} would fit within the fallback."
         )
     if speed := fallback["added_speed_ratio"]:
         yield f"With {fallback['added_nodes']} more and a feed lost, nodes run at {percent(speed)}."
@@ -176,7 +176,7 @@ def _range_lines(document: Mapping[str, Any]) -> Iterator[str]:
         yield f"A range covers {len(curves)} measured curves of GPU speed against power."
         if chosen["method"]:
             points = curves["H100 training"]
-            yield f"On that of H100 training, the recommended set-up gains {points:.1f} points."
+            yield f"On the H100 training curve, the recommended set-up gains {points:.1f} points."
 
 
 def _subject(document: Mapping[str, Any]) -> str:

@@ -49,7 +49,14 @@ def preview_limit(
     if total >= budget:
         notes.append("the limit is not below the budget")
     elif draw is not None and draw <= total:
-        notes.append("the present draw is already within this limit; the cut is from the budget")
+        risk = (
+            "work slows if the draw rises"
+            if terms.is_mean
+            else "busy GPUs can still slow sharply: it bounds the nodes' caps, and allows no peak"
+        )
+        notes.append(f"the present draw is within this limit, but {risk}")
+    if not predicts:
+        notes.append("--yes cuts without waiting to predict the slowdown; --dry-run shows it")
     notes += limit_notes(session, context, targets, terms) if remarks is None else remarks
     blocks = [f"TEMPORARY LIMIT: {terms.reason}", table(head, rows, right=(1, 2, 3, 4))]
     blocks += [_schedule(session, terms), "\n".join(f"note: {line}" for line in notes)]

@@ -1,7 +1,6 @@
 """The part of a preview that shows GPU watts and the expected slowdown."""
 
 from collections.abc import Iterator, Mapping, Sequence
-from typing import NamedTuple
 
 from cluster.base.ids import NodeId
 from cluster.rack.ledger.domain_config import DomainConfig
@@ -21,19 +20,13 @@ from esnode.power.capacity.rack import (
     empty_slot_count,
     is_metered,
     node_slots,
-    predict_rack,
     predict_rack_caps,
 )
 from esnode.power.site.changes import occupied_layout
-from esnode.sdk._demand import NodeReading, read_demand
+from esnode.sdk._demand import NodeReading
+from esnode.sdk._slowdown import Setting, known_demands, predict_setting, read_slots
 
 _IDLE = ("idle", UNKNOWN)
-
-
-class _Setting(NamedTuple):
-    layout: Layout
-    budget_watts: int
-    peak_watts: int | None = None
 
 
 def genesis_slowdown(
@@ -44,9 +37,7 @@ def genesis_slowdown(
 ) -> str:
     """Describe the effect of a rack's first budget."""
     layout = Layout(margin_ppm=plan.genesis.margin_ppm, slots=plan.genesis.slots)
-    return _describe(
-        socket, machines, None, _Setting(layout, plan.genesis.budget_watts, peak_watts)
-    )
+    return _describe(socket, machines, None, Setting(layout, plan.genesis.budget_watts, peak_watts))
 
 
 def budget_slowdown(
@@ -57,8 +48,8 @@ def budget_slowdown(
 ) -> str:
     """Describe the effect of a new budget."""
     layout = occupied_layout(config)
-    before = _Setting(layout, config.budget_watts, config.peak_watts)
-    after = _Setting(layout, plan.new_watts, plan.command.peak_watts)
+    before = Setting(layout, config.budget_watts, config.peak_watts)
+    after = Setting(layout, plan.new_watts, plan.command.peak_watts)
     return _describe(socket, machines, None if config.is_removed else before, after)
 
 
@@ -67,7 +58,7 @@ def change_slowdown(
 ) -> str:
     """Describe the effect of a change to slots or margin."""
     before, after = (
-        _Setting(occupied_layout(config, layout), plan.budget_watts, config.peak_watts)
+        Setting(occupied_layout(config, layout), plan.budget_watts, config.peak_watts)
         for layout in (plan.before, plan.after)
     )
     return _describe(socket, machines, before, after)
@@ -83,14 +74,14 @@ def limit_slowdown(
 ) -> list[str]:
     """Return the watts per GPU and the slowdown of the present load under a temporary limit."""
     layout = occupied_layout(config)
-    present = _demands(_read(socket, machines, layout))
+    present = known_demands(read_slots(socket, machines, layout))
     if not any(node.gpus for node in present.values()):
         return [UNKNOWN, UNKNOWN]
-    limited = _Setting(layout, max(layout.lowest_budget_watts, min(watts, config.budget_watts)))
+    limited = Setting(layout, max(layout.lowest_budget_watts, min(watts, config.budget_watts)))
     if is_mean:
         peak_watts = config.peak_watts or config.budget_watts
-        limited = _Setting(layout, min(watts, config.budget_watts), peak_watts)
-    before = _Setting(layout, config.budget_watts, config.peak_watts)
+        limited = Setting(layout, min(watts, config.budget_watts), peak_watts)
+    before = Setting(layout, config.budget_watts, config.peak_watts)
     return _compared(before, limited, present, is_full=False)
 
 
@@ -98,7 +89,7 @@ def _fallback_effect(
     socket: AgentEndpoint, machines: Sequence[InventoryNode], layout: Layout, watts: int
 ) -> str:
     """Describe the caps and the slowdown while a fallback applies."""
-    present, setting = _demands(_read(socket, machines, layout)), _Setting(layout, watts)
+    present, setting = known_demands(read_slots(socket, machines, layout)), Setting(layout, watts)
     if not any(node.gpus for node in present.values()):
         return "Caps with a feed lost are unknown: no node reports GPUs with a power limit."
     rows = []
@@ -116,10 +107,10 @@ def present_slowdowns(
 ) -> list[float | None]:
     """Return the slowdown of the present load under each budget and peak; None if unknown."""
     nodes = (slot.node_id for slot in node_slots(layout))
-    present = _demands({one: readings[one] for one in nodes if one and one in readings})
+    present = known_demands({one: readings[one] for one in nodes if one and one in readings})
     is_known = any(node.gpus for node in present.values())
     speeds = (
-        _predict(_Setting(layout, *budget), present, is_full=False).speed_ratio
+        predict_setting(Setting(layout, *budget), present, is_full=False).speed_ratio
         if budget and is_known and budget[0] >= layout.lowest_budget_watts
         else None
         for budget in budgets
@@ -127,19 +118,8 @@ def present_slowdowns(
     return [None if speed is None else round(1 - speed, 3) for speed in speeds]
 
 
-def _read(
-    socket: AgentEndpoint, machines: Sequence[InventoryNode], layout: Layout
-) -> dict[NodeId, NodeReading]:
-    slot_node_ids = {slot.node_id for slot in node_slots(layout)}
-    return read_demand(socket, socket, (node for node in machines if node.node_id in slot_node_ids))
-
-
-def _demands(readings: dict[NodeId, NodeReading]) -> Demands:
-    return {node_id: reading.demand for node_id, reading in readings.items() if reading.demand}
-
-
-def _compared(before: _Setting, after: _Setting, demands: Demands, *, is_full: bool) -> list[str]:
-    old, new = (_cells(_predict(setting, demands, is_full)) for setting in (before, after))
+def _compared(before: Setting, after: Setting, demands: Demands, *, is_full: bool) -> list[str]:
+    old, new = (_cells(predict_setting(setting, demands, is_full)) for setting in (before, after))
     if new == _IDLE and any(slot.node_id not in demands for slot in node_slots(after.layout)):
         return ["unknown", UNKNOWN]  # the unreadable nodes may be the busy ones
     return [b if a == b else f"{b} (was {a})" for a, b in zip(old, new, strict=True)]
@@ -148,11 +128,11 @@ def _compared(before: _Setting, after: _Setting, demands: Demands, *, is_full: b
 def _describe(
     socket: AgentEndpoint,
     machines: Sequence[InventoryNode],
-    before: _Setting | None,
-    after: _Setting,
+    before: Setting | None,
+    after: Setting,
 ) -> str:
-    readings = _read(socket, machines, after.layout)
-    present = _demands(readings)
+    readings = read_slots(socket, machines, after.layout)
+    present = known_demands(readings)
     if not any(node.gpus for node in present.values()):
         unknown = "GPU watts and slowdown are unknown: no node reports GPUs with a power limit."
         return "\n".join((unknown, *_diskless_warning(readings)))
@@ -189,25 +169,19 @@ def _diskless_warning(readings: Mapping[NodeId, NodeReading]) -> Iterator[str]:
         )
 
 
-def _site_limit_warning(setting: _Setting, readings: Mapping[NodeId, NodeReading]) -> Iterator[str]:
+def _site_limit_warning(setting: Setting, readings: Mapping[NodeId, NodeReading]) -> Iterator[str]:
     if not (names := [one.name for one in readings.values() if one.limited]):
         return
     nodes = {key: one.limited or one.demand for key, one in readings.items() if one.demand}
-    kept, raised = (_predict(setting, one, False).speed_ratio for one in (nodes, lifted(nodes)))
+    kept, raised = (
+        predict_setting(setting, one, False).speed_ratio for one in (nodes, lifted(nodes))
+    )
     points = round(100 * ((raised or 0) - (kept or 0)))
     gain = f"; without them, the present load would run {points} points faster" * (points > 1)
     yield (
         f"! The site's own GPU limits stay in force on {sentence_list(names)}{gain}. Set "
         "`power_raise_limits = true` to lift them once every node enforces."
     )
-
-
-def _predict(setting: _Setting, demands: Demands, is_full: bool) -> Prediction:
-    layout, budget_watts, peak_watts = setting
-    if is_full:
-        demands = at_full_load(demands)
-    added = empty_slot_count(layout) if is_full else 0
-    return predict_rack(layout, budget_watts, demands, added, peak_watts)
 
 
 def _cells(prediction: Prediction) -> tuple[str, str]:

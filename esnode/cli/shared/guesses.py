@@ -23,6 +23,9 @@ _ADVICE = {
         "budget": "`esnode power budget set` or `esnode power status`",
         **dict.fromkeys(("queue", "squeue", "ps", "pods"), "`esnode jobs`"),
         **dict.fromkeys(("sacct", "sreport"), "`esnode report`"),
+        "pause": "`esnode control pause` for a node's controllers, or `esnode cluster freeze` "
+        "to hold all GPUs at fixed limits",
+        "grafana": "`esnode metrics --dashboard`",
         "sinfo": "`esnode nodes`",
         **dict.fromkeys(("submit", "sbatch", "srun", "run"), "`esnode job submit`"),
         **dict.fromkeys(("cancel", "scancel", "kill", "delete"), "`esnode job cancel JOB`"),
@@ -30,6 +33,7 @@ _ADVICE = {
         **dict.fromkeys(("undrain", "uncordon"), _UNDRAIN),
     },
     "node": {
+        "test": "`esnode power calibrate --self-test`",
         **dict.fromkeys(("list", "ls"), "`esnode nodes`"),
         **dict.fromkeys(("describe", "show"), _DESCRIBE),
         **dict.fromkeys(("drain", "cordon"), _DRAIN),
@@ -89,6 +93,9 @@ def with_advice(error: click.UsageError, words: Sequence[str]) -> click.UsageErr
         names.insert(0, ctx.command.name or "")
         ctx = ctx.parent
     known, message = _ADVICE.get(" ".join(names), {}), error.format_message()
+    if names in (["cluster", "drain"], ["cluster", "undrain"]) and "extra argument" in message:
+        hint = "name several nodes as one host list, such as n2,n3 or 'gpu-[01-04]'"
+        return click.UsageError(f"{message}; {hint}", error.ctx)
     for word in (word.partition("=")[0] for word in words):
         if word in known and any(
             form in message.split(";")[0] for form in (f"'{word}'", f"({word}")

@@ -12,7 +12,7 @@ from esnode.power.admin.errors import PowerCommandError
 from esnode.power.admin.quantities import BadQuantity, read_watts
 from esnode.readings.schemas._fallback import FeedMeter
 
-_BREAKER_RATIO = 1.25
+BREAKER_RATIO = 1.25
 """A breaker's full rating, over its continuous one."""
 _REACT_SECONDS = 5.0
 """From a poll that reads zero until the limits have fallen."""
@@ -79,7 +79,7 @@ def fallback_notes(
     feeds = {name: meters[name] for name in fallback.feeds if name in meters}
     intervals = (one["interval_seconds"] for one in feeds.values())
     interval = max(filter(None, intervals), default=INTERVAL_SECONDS_MAX)
-    if limit_watts > _BREAKER_RATIO * fallback.watts > 0:
+    if limit_watts > BREAKER_RATIO * fallback.watts > 0:
         yield (
             f"after a feed is lost, the others carry up to {limit_watts:,} W, "
             f"{100 * limit_watts / fallback.watts:.0f}% of the fallback, for about "

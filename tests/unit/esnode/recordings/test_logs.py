@@ -8,6 +8,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from esnode.cli.power.capacity_screen import render_capacity
 from esnode.power.capacity._track import STEPS_MAX, Track
 from esnode.recordings import RecordingError
 from esnode.recordings._log_files import LogFile
@@ -91,6 +92,24 @@ def test_flat_draw_is_predicted_with_its_cap_kept_and_lifted(tmp_path):
     assert given["rows"][0]["strict_speed_ratio"] > 0.95
     assert uncapped["static_speed_ratio"] == 1
     assert "power_raise_limits" in given["recommendation"]["steps"][-1]
+
+
+def test_fallback_is_predicted_like_an_equal_budget_and_is_recommended(tmp_path):
+    files = log(lambda _: 340)
+
+    document = estimate_of(tmp_path, files, "--budget=3.7kW", "--fallback=3.1kW")
+    row = estimate_of(tmp_path, files, "--budget=3.1kW")["outlook"]["rows"][0]
+
+    assert document["fallback"]["speed_ratio"] == row["strict_speed_ratio"] < 0.9
+    assert document["outlook"]["recommendation"]["command"].endswith("--fallback 3100W --feeds A,B")
+
+
+def test_fallback_below_the_floors_gets_its_minimum_and_no_command(tmp_path):
+    document = estimate_of(tmp_path, log(lambda _: 340), "--budget=3.7kW", "--fallback=2kW")
+
+    text = " ".join(render_capacity(document).split())
+    assert "budget set" not in text
+    assert f"must be at least {document['fallback']['lowest_watts']:,} W" in text
 
 
 def test_noisy_steady_draw_is_not_taken_for_a_cap(tmp_path):

@@ -91,6 +91,25 @@ def test_planning_sends_nothing_and_records_the_log_heads(operator, server):
     assert plans[3].steps[0].startswith("limit r01 to 14,000 W from ")
 
 
+def test_limit_with_yes_says_that_the_slowdown_is_not_predicted(machine, server):
+    options = "--reduce=12%", "--for=1h", "--reason=grid", "--yes", "--wait=0s"
+
+    text = " ".join(machine.power("limit", "add", "r01", *options).output.split())
+
+    assert "--dry-run shows it" in text
+    assert "busy GPUs can still slow" in text
+
+
+def test_slowdown_is_unknown_without_readings_and_needs_a_budget_plan(operator, server):
+    plan = operator.plan_budget("r01", 9000)
+    assert operator.predict_slowdown(plan) == 0
+
+    server.answers["/v1/power"] = 404, {}
+    assert operator.predict_slowdown(plan) is None
+    with pytest.raises(InvalidRequest, match="plan_budget"):
+        operator.predict_slowdown(operator.plan_margin("r01", 0.05))
+
+
 def test_limit_below_the_floors_is_planned_with_a_warning(operator):
     plan = operator.plan_limit("r01", 1000, **LIMIT)
 
