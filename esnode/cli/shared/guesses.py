@@ -93,7 +93,8 @@ def with_advice(error: click.UsageError, words: Sequence[str]) -> click.UsageErr
         names.insert(0, ctx.command.name or "")
         ctx = ctx.parent
     known, message = _ADVICE.get(" ".join(names), {}), error.format_message()
-    if names in (["cluster", "drain"], ["cluster", "undrain"]) and "extra argument" in message:
+    has_extra = type(error) is click.UsageError and any(f"({word}" in message for word in words)
+    if names in (["cluster", "drain"], ["cluster", "undrain"]) and has_extra:
         hint = "name several nodes as one host list, such as n2,n3 or 'gpu-[01-04]'"
         return click.UsageError(f"{message}; {hint}", error.ctx)
     for word in (word.partition("=")[0] for word in words):

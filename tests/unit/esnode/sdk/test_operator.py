@@ -103,11 +103,11 @@ def test_limit_with_yes_says_that_the_slowdown_is_not_predicted(machine, server)
 def test_slowdown_is_unknown_without_readings_and_needs_a_budget_plan(operator, server):
     plan = operator.plan_budget("r01", 9000)
     assert operator.predict_slowdown(plan) == 0
+    with pytest.raises(InvalidRequest, match="plan_budget"):
+        operator.predict_slowdown(operator.plan_margin("r01", 0.05))
 
     server.answers["/v1/power"] = 404, {}
     assert operator.predict_slowdown(plan) is None
-    with pytest.raises(InvalidRequest, match="plan_budget"):
-        operator.predict_slowdown(operator.plan_margin("r01", 0.05))
 
 
 def test_limit_below_the_floors_is_planned_with_a_warning(operator):
