@@ -3,6 +3,7 @@
 Conditions use only the room that the rest of the state leaves, so they never displace power data.
 """
 
+import re
 from collections.abc import Sequence
 
 from cluster.base.codec import Value, encode_document
@@ -15,6 +16,7 @@ _COUNT_MAX = 15
 _NAME_CHARACTERS_MAX = 48
 _MESSAGE_CHARACTERS_MAX = 160
 _SINCE_MAX = 2**33
+_FOLDER = re.compile(r"(?<!\S)/\S{20,}/")
 
 
 def encode_conditions(conditions: Sequence[Condition], omitted_count: int, room: int) -> Value:
@@ -40,6 +42,8 @@ def encode_conditions(conditions: Sequence[Condition], omitted_count: int, room:
 
 
 def _entry(condition: Condition, message: str) -> Value:
+    if len(message) > _MESSAGE_CHARACTERS_MAX:  # an error's cause follows its path
+        message = _FOLDER.sub(".../", message)
     if len(message) > _MESSAGE_CHARACTERS_MAX:
         message = message[: _MESSAGE_CHARACTERS_MAX - 3] + "..."
     return (

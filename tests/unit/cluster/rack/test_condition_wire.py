@@ -49,6 +49,12 @@ def test_conditions_use_only_spare_room(conditions, gpu_count, flag_count):
     assert ranks == sorted(condition.rank for condition in conditions)[: len(ranks)]
 
 
+def test_long_path_is_shortened_before_the_cause():
+    fault = replace(FAULT, message=f"cannot write {'/folder' * 30}/heads: No space left on device")
+    (sent,) = decode_node_state(encode_node_state(replace(STATE, conditions=(fault,)))).conditions
+    assert sent.message == "cannot write .../heads: No space left on device"
+
+
 def test_full_state_is_sent_without_conditions():
     state = replace(STATE, flags=("é" * 40,) * 12)
     assert encode_node_state(replace(state, conditions=(FAULT,))) == encode_node_state(state)
