@@ -12,6 +12,7 @@ current budget version with the lower watts. Watts here are shared watts: above 
 
 from collections import deque
 from collections.abc import Mapping, Sequence
+from statistics import median_high
 from typing import NamedTuple
 
 from cluster.base.ids import NodeId
@@ -31,6 +32,7 @@ _SKEW_SECONDS = 1.5
 """A peer may report the end of a limit this much earlier without being covered."""
 _COVER_STEPS = 200
 """Coverage is rounded to this many steps, so that it does not follow every transfer."""
+_MISSING_SAMPLES = 5
 
 
 class LimitCompliance(NamedTuple):
@@ -59,6 +61,9 @@ class LimitEnforcer:
         """When the limits in force last changed. An earlier confirmation may have run out."""
         self._recent: deque[tuple[float, int]] = deque()
         """Until when each recent level holds, ascending in both time and watts."""
+        self._missing_shares: deque[int] = deque(maxlen=_MISSING_SAMPLES)
+        """The shares that recent rounds of reports did not show, since `_reporters` changed."""
+        self._reporters: object = None
         self.announced_watts: int | None = None
         """The level that this node is going to enforce; None if no limit applies."""
         self.mean_watts: int | None = None
@@ -137,8 +142,9 @@ class LimitEnforcer:
                 worst = max(worst, row.version.watts, *(version.watts for version in since))
         shares = holdings(rows, own.node_id, state.last_in)
         values = {node_id: live[node_id].watts if node_id in live else watts for node_id in rows}
-        unaccounted = worst * max(0, SHARES_TOTAL - sum(shares.values()))
         confirmed = {node_id for node_id in rows if values[node_id] <= watts}
+        shares[max(rows, key=values.__getitem__)] += self._moving_shares(rows, confirmed, shares)
+        unaccounted = worst * max(0, SHARES_TOTAL - sum(shares.values()))
         self.compliance = LimitCompliance(
             (unaccounted + sum(shares[node] * values[node] for node in rows)) // SHARES_TOTAL,
             frozenset(state.members).difference(confirmed),
@@ -156,6 +162,25 @@ class LimitEnforcer:
         fixed = unaccounted + sum(shares[node] * values[node] for node in rows.keys() - covering)
         level, step = (watts * SHARES_TOTAL - fixed) // held, max(1, watts // _COVER_STEPS)
         return max(0, level - level % step)
+
+    def _moving_shares(
+        self,
+        rows: Mapping[NodeId, AccountReport],
+        confirmed: set[NodeId],
+        shares: Mapping[NodeId, int],
+    ) -> int:
+        """Return the shares that are missing only because a recipient's report is the older one.
+
+        Nodes that have confirmed a limit trade only with each other. While the same nodes report
+        and promise no more to the rest, a brief rise in missing shares is such a transfer.
+        """
+        promised = [one for row in rows.values() for one in row.promises if one.to not in rows]
+        reporters = confirmed, promised, self._required_seconds
+        if reporters != self._reporters or confirmed != rows.keys():
+            self._reporters = reporters if confirmed == rows.keys() else None
+            self._missing_shares.clear()
+        self._missing_shares.append(missing := max(0, SHARES_TOTAL - sum(shares.values())))
+        return max(0, missing - median_high(self._missing_shares))
 
 
 def _shared_watts(config: DomainConfig, by_limit: Mapping[str, int]) -> int | None:

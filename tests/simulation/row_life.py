@@ -4,6 +4,7 @@ Run as a program, because the sandbox cannot be undone. It prints each command a
 """
 
 import os
+import random
 import sys
 import tempfile
 import traceback
@@ -237,12 +238,31 @@ def extend(row: Row) -> None:
     row.until(lambda: row.domain("n7")["grade"] == "A")
 
 
+def trade_under_limit(row: Row) -> None:
+    """A limit stays met while the nodes that cover for a dead agent trade."""
+    row.sign("n1", "power budget set row:a 3.4kW --racks r01,r02")
+    row.load(1.0, *RACKS)
+    row.wait(10)
+    row.life.servers["n2"].stop()
+    row.sign("n1", "power limit add row:a --to 3000 --for 1h --reason ups")
+    row.hold(3000)
+    rng, names = random.Random(1), ("n1", "n3", "n4")
+    for second in range(70):
+        for name in names if second % 7 == 0 else ():
+            row.load(rng.choice([0.0, 1.0]), name)
+        row.wait(1)
+        for server in map(row.life.servers.get, names):
+            compliance = server.agent.power.governor.power.limit_compliances["row:a"]
+            layout = server.agent.power.deps.rack_state.domain_configs["row:a"].layout
+            assert compliance.is_within(layout.shared_watts(3000)), (second, compliance)
+
+
 def main(scenario: str) -> int:
     with tempfile.TemporaryDirectory() as folder:
         os.chdir(folder)
         Path("esnode.toml").touch()
         try:
-            {"operate": operate, "grow": grow, "extend": extend}[scenario](Row(Path(folder)))
+            globals()[scenario](Row(Path(folder)))
         except Exception:
             traceback.print_exc(file=sys.__stderr__)
             return 1
