@@ -329,8 +329,9 @@ class ClusterScheduler:
         ):
             return False
         is_ready = self.mover.is_ready
+        has_joined = self.peers.own() is not None  # until then, no job can migrate
         if (sought is not None and sought.is_looked_for) or (
-            is_ready and self.mover.refusal_reason(job)
+            is_ready and has_joined and self.mover.refusal_reason(job)
         ):
             return False
         if self._ready_at is None and is_ready:

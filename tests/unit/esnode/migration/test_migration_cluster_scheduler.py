@@ -179,6 +179,17 @@ async def test_waiting_job_is_held_until_its_first_search() -> None:
     assert not seeker.why_held_back()
 
 
+async def test_waiting_job_is_held_while_a_restarted_node_rejoins():
+    bench = Bench(spec=PATIENT, there=FAST, here=SLOW)
+    scheduler = bench.seeker()
+    scheduler.peers.own = lambda: None
+    scheduler.mover.refusal_reason = lambda job: "the job's node is not in a cluster"
+
+    assert JOB in scheduler.why_held_back()
+    bench.now += 15.0
+    assert not scheduler.why_held_back()
+
+
 async def test_refused_preemption_falls_through_to_other_nodes() -> None:
     full = with_jobs(machine("n2"), running("a", *range(8)))
     there, third, fourth = (
