@@ -6,7 +6,6 @@ import socket
 import subprocess
 import sys
 
-import pytest
 import trio
 
 from tests.architecture.source_files import PACKAGES, ROOT, files, name_of, tree_of
@@ -27,7 +26,6 @@ assert not hasattr(gpu, "never_existed")
 """
 
 
-@pytest.mark.costly
 def test_every_form_of_import_works_in_a_fresh_process():
     done = subprocess.run(
         [sys.executable, "-W", "error", "-c", OLD_PROGRAM], cwd=ROOT, capture_output=True, text=True
@@ -35,7 +33,6 @@ def test_every_form_of_import_works_in_a_fresh_process():
     assert (done.returncode, done.stderr) == (0, "")
 
 
-@pytest.mark.costly
 def test_the_project_imports_no_alias():
     old = {module for table in TABLES for module in table.MODULES}
     old |= {

@@ -142,7 +142,6 @@ def is_routed(client, route):
         return response.status_code not in (401, 405)
 
 
-@pytest.mark.costly
 @pytest.mark.process
 def test_routes(tmp_path, frozen):
     token = "0123456789abcdef" * 2
