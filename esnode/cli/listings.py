@@ -277,7 +277,7 @@ def gpus(
 ) -> None:
     """List the GPUs of all nodes, or of each NODE, with draw, cap, load, temperature and job.
 
-    Exits with 1 if a node did not answer.
+    Exits with 1 if a node did not answer. For a health check, use `esnode cluster alerts`.
 
     \b
     esnode gpus

@@ -127,7 +127,7 @@ class JobLister:
         is_known = measured or draw_ratio or (job and job.spec and job.spec.expected_watts)
         watts = sum_if_complete([reading.power_watts for reading in readings])
         speed = estimate_speed(readings, curve, None, lambda uuid: "rack", self.own_limit)
-        if any(clock_cause(reading) == "brake" for reading in readings):
+        if any(clock_cause(reading) in ("brake", "heat", "hardware") for reading in readings):
             speed = None  # the estimate covers only power limits
         return replace(
             row,

@@ -182,8 +182,18 @@ def test_fault_keeps_new_work_away(monkeypatch, snapshot, is_lasting, drain, cau
     assert bool(_excluded_gpus(monitor, executor)) is is_excluded
 
 
-@pytest.mark.parametrize(("reasons", "speed"), [((), 100), (("hw_power_brake_slowdown",), None)])
-def test_braked_job_has_no_speed_estimate(reasons, speed):
+@pytest.mark.parametrize(
+    ("reasons", "speed"),
+    [
+        ((), 100),
+        (("applications_clocks_setting",), 100),
+        (("hw_power_brake_slowdown",), None),
+        (("hw_slowdown",), None),
+        (("hw_thermal_slowdown",), None),
+        (("sw_power_cap", "sw_thermal_slowdown"), None),
+    ],
+)
+def test_job_slowed_by_hardware_has_no_speed_estimate(reasons, speed):
     snapshot = with_gpu(
         *reasons, power_average_watts=300, power_limit_enforced_watts=700, power_limit_max_watts=700
     )
