@@ -116,7 +116,8 @@ class Site(contextlib.AbstractContextManager):
                 os._exit(1)
         self.stand_ins = pid
         self.wait((self.root / "ready").exists)
-        self.env["ESNODE_CLUSTER_SEEDS"] = self.members[0].address
+        seed = next(one for one in self.members if one.tcp.fileno() >= 0)
+        self.env["ESNODE_CLUSTER_SEEDS"] = seed.address
         self._start_agent()
         time.sleep(4)
         if self.has_budgets:
