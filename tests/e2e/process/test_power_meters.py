@@ -13,6 +13,7 @@ import pytest
 
 from cluster.rack.emergency import HOLD_SECONDS_MAX
 from esnode.drivers.simulated.driver import SimulatedGpus
+from esnode.drivers.simulated.store import Store
 from esnode.telemetry.collectors.chassis import ChassisCollector
 from tests.support.builders.meters import config_text, table
 from tests.support.fakes.redfish import bmc, reading, redfish_service
@@ -155,13 +156,18 @@ def test_a_lost_reader_raises_no_cap_in_a_mixed_version_rack(rack, release):
     rack.agents[reader].end(signal.SIGKILL)
     rack.wait_for("no_reader", [new])
 
-    held = rack.cap(old) + rack.cap(new)
+    def gpu_limits():
+        """Read the hardware: a reported cap includes the reserve, which meter noise can raise."""
+        machines = (Store(rack.machine_path(name)).read() for name in (old, new))
+        return sum(gpu.limit_requested_watts for machine in machines for gpu in machine.gpus)
+
+    held = gpu_limits()
     for _ in range(int(HOLD_SECONDS_MAX) + 15):
         time.sleep(1)
-        assert rack.cap(old) + rack.cap(new) <= held + 20
+        assert gpu_limits() <= held + 18
 
     rack.configure(new, enabled=False)
-    until(lambda: rack.cap(old) + rack.cap(new) > held + 100, "disabling releases the cut", 150)
+    until(lambda: gpu_limits() > held + 100, "disabling releases the cut", 150)
 
 
 def test_silent_devices_block_neither_scrapes_nor_shutdown(tmp_path):
