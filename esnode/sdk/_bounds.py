@@ -1,13 +1,15 @@
 """Refuses changes to the structure of a site that would lift a freeze, a limit or a cut."""
 
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator, Sequence
 
+from cluster.base.ids import NodeId
 from cluster.identity.limit_records import TemporaryLimit
 from cluster.rack.declarations import leaves_of
 from cluster.rack.domain_ids import domain_argument, is_rack_domain
 from cluster.rack.freeze import active_freezes, freeze_of
 from cluster.rack.ledger.domain_config import DomainConfig
 from cluster.rack.ledger.layout import Layout
+from cluster.rack.units import PowerDomainId
 from esnode.power.admin._fallback import check_floors
 from esnode.power.admin.errors import PowerCommandError
 from esnode.power.site.names import name_in_file
@@ -50,6 +52,28 @@ def check_limits_fit(context: PowerContext, config: DomainConfig, layout: Layout
             )
 
 
+def is_majority(nodes: Sequence[NodeId], absent: Collection[NodeId]) -> bool:
+    """Whether most nodes are present. Of two halves, the one with the first node counts."""
+    return not absent or 2 * len(absent) + (nodes[0] in absent) <= len(nodes)
+
+
+def check_division_majority(context: PowerContext, domain_id: PowerDomainId) -> None:
+    """Refuse a raise if the other side of a partition could assign the same spare watts."""
+    divided, configs = context.divided_domains, context.domain_configs
+    reporting = {node.node_id for node in context.machines if node.is_reporting}
+    for whole in divided:
+        leaves = leaves_of(whole, divided)
+        nodes = [node for key in leaves if key in configs for node in configs[key].holders]
+        absent = set(nodes) - reporting
+        if domain_id in leaves and not is_majority(nodes, absent):
+            raise PowerCommandError(
+                f"{name_in_file(domain_id)} cannot be raised while this node reaches only "
+                f"{len(nodes) - len(absent):,} of the {len(nodes):,} nodes of "
+                f"{name_in_file(whole)}. Run this on a node that reaches most of them; see "
+                "`esnode cluster status`"
+            )
+
+
 def check_division_holds(session: Session, context: PowerContext, config: DomainConfig) -> None:
     """Refuse to raise a part of a divided domain while another may still use a higher budget."""
     divided, configs = context.divided_domains, context.domain_configs
@@ -68,6 +92,7 @@ def check_division_holds(session: Session, context: PowerContext, config: Domain
                 f"{name_in_file(config.domain_id)} cannot be raised until the lowered parts of "
                 f"{name_in_file(whole)} hold ({result.reason}); see `esnode power site status`"
             )
+    check_division_majority(context, config.domain_id)
 
 
 def check_not_frozen(context: PowerContext, config: DomainConfig, action: str = "") -> None:

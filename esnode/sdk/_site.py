@@ -34,9 +34,7 @@ from esnode.power.site.changes import (
 from esnode.power.site.file import Site, SiteDomain
 from esnode.power.site.names import name_in_file
 from esnode.sdk import _budgets
-from esnode.sdk._bounds import (
-    check_racks_may_leave,
-)
+from esnode.sdk._bounds import check_division_majority, check_racks_may_leave
 from esnode.sdk._context import PowerContext, fetch_context
 from esnode.sdk._domain_departure import has_left, plan_departure
 from esnode.sdk._domains import older_racks, plan_domain
@@ -428,11 +426,7 @@ def _refusals(
             one in context.domain_configs for one in needed
         )
         is_in_division = change.action is Action.RAISE and context.divided_domains
-        is_dependent = (
-            change.is_late
-            or is_in_division
-            or not lowered.isdisjoint(map(rack_domain_id, change.fixed))
-        )
+        is_dependent = change.is_late or not lowered.isdisjoint(map(rack_domain_id, change.fixed))
         try:
             with translated():
                 if (
@@ -440,6 +434,8 @@ def _refusals(
                     and change.domain_id in context.domain_configs
                 ):
                     plan_departure(session, change.domain_id, change.racks)
+                elif is_in_division:
+                    check_division_majority(context, change.domain_id)
                 elif change.after and is_ready and not is_dependent:
                     _plan_budget(session, change, change.after)
         except EsnodeError as error:

@@ -13,6 +13,7 @@ from esnode.inputs.errors import shortened_list
 from esnode.power.admin._blocked_udp import udp_advice
 from esnode.power.admin.budgets import find_domain_config
 from esnode.power.admin.layout_changes import find_slot
+from esnode.sdk._bounds import is_majority
 from esnode.sdk._context import PowerContext, fetch_context, read_first_power
 from esnode.sdk._errors import LogChanged, Rejected
 from esnode.sdk._plan import Run
@@ -23,7 +24,7 @@ def absent_holders(context: PowerContext, config: DomainConfig) -> list[NodeId]:
     """Return the members that need not acknowledge a claim, or refuse if they are too many."""
     reporting = {node.node_id for node in context.machines if node.is_reporting}
     absent = [node_id for node_id in config.holders if node_id not in reporting]
-    if absent and 2 * len(absent) + (config.holders[0] in absent) > len(config.holders):
+    if not is_majority(config.holders, absent):
         names = shortened_list([context.names.get(one, one.short) for one in absent])
         advice = udp_advice(context.machines, absent) or (
             "Start their agents, or run `esnode cluster recover NODE --powered-off`"

@@ -170,6 +170,25 @@ def divided_domain_waits_for_a_cut():
     site.sign("n1", "power budget set r01 1050W")
 
 
+def divided_domain_is_raised_on_one_side_of_a_partition():
+    site = BusySite("r01", "r02")
+    life = site.life
+    patch("esnode.power.site.changes:fits_genesis", lambda name, _: name.startswith("rack:"))
+    site.declare(rack_watts=850, a=(1900, "r01", "r02"))
+    site.apply()
+    site.keep({("r01", "r02"): 1900})
+    with forked(life, "n2"):
+        site.wait(25)  # until failures are declared
+        site.declare(rack_watts=900, static="static = { switch = 9 }", a=(1900, "r01", "r02"))
+        assert "only 1 of the 2 nodes" in site.keyed("n2", "power site plan site.toml").output
+        first, second = (
+            life.sign(life.servers[f"n{n}"], f"power budget set r0{n} 1050W --yes") for n in (1, 2)
+        )
+        site.wait(10)
+        assert (first.exit_code, second.exit_code) == (0, 1)
+        assert life.sign(life.servers["n2"], "power budget set r02 800W --yes").exit_code == 0
+
+
 def site_applies_in_shadow_mode(*observing):
     site = BusySite("r01", "r02", observing=observing)
     for watts in (50, 80):
