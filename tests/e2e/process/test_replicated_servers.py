@@ -55,11 +55,7 @@ def test_original_server_stays_if_its_replacement_fails(pair: ServingPair) -> No
     pair.broken.touch()
 
     pair.migrate(first, "n1", "n2")
-    wait_until(
-        lambda: [one["stage"] for one in pair.replacements("n1")] == ["given up"],
-        seconds=40,
-        why="it has failed",
-    )
+    pair.wait_for_stage("given up")
 
     assert pair.live() == [("n1", first)]
     assert pair.answering() == ["n1"]

@@ -70,10 +70,16 @@ class ServingPair:
             machine.start()
             self.machines[name] = machine
         fleet.all_here()
+        # A node that has read only some of its GPUs would win the placement, or refuse a migration.
+        wait_until(self._are_gpus_read, seconds=60, why="both agents have read all their GPUs")
         (folder / "engine.py").write_text(ENGINE)
         self.broken = folder / "broken"
         """While this file is there, no further copy of the server comes up."""
         self._asked = folder / "asked"
+
+    def _are_gpus_read(self) -> bool:
+        pages = (one.get("/metrics").body for one in self.machines.values())
+        return all(page.count(b"\nesnode_gpu_power_watts{") == 8 for page in pages)
 
     def begin(self) -> str:
         """Hand in the server at n1, and ask it from then on for ever; its id."""
@@ -88,7 +94,7 @@ class ServingPair:
             "stop": {"grace": "2s"},
         }
         told: Any = self.machines["n1"].post("/v1/jobs", {"spec": spec}).json()
-        wait_until(lambda: self.answering(), seconds=30, why="the server answers")
+        wait_until(lambda: self.answering() == ["n1"], seconds=30, why="n1 answers")
         asker = self.folder / "asker.py"
         asker.write_text(ASKER)
         places = [machine.place for machine in self.machines.values()]
@@ -124,8 +130,12 @@ class ServingPair:
             if one["phase"] in ("queued", "running", "stopping", "handed")
         ]
 
-    def migrate(self, job: str, giver: str, taker: str) -> dict[str, Any]:
-        """Order it; what the agent says."""
+    def migrate(self, job: str, giver: str, taker: str) -> None:
+        """Start a migration, which the agent must accept."""
+        answer = self._request_migration(job, giver, taker)
+        assert "migrations" in answer, answer
+
+    def _request_migration(self, job: str, giver: str, taker: str) -> dict[str, Any]:
         return self.machines[giver].post(f"/v1/jobs/{job}/move", {"to": taker}).json()
 
     def migrate_until_death(self, job: str, giver: str, taker: str, victim: NamespaceHost) -> None:
@@ -136,7 +146,7 @@ class ServingPair:
         def is_dead() -> bool:
             nonlocal told
             if dead.poll() is None:
-                told = self.migrate(job, giver, taker)
+                told = self._request_migration(job, giver, taker)
                 time.sleep(0.5)
             return dead.poll() is not None
 
@@ -157,6 +167,17 @@ class ServingPair:
     def replacements(self, name: str) -> list[dict[str, Any]]:
         found: Any = self.machines[name].get("/v1/migrations").json()["replacements"]
         return list(found)
+
+    def wait_for_stage(self, stage: str) -> None:
+        """Wait until n1's only replacement reaches a stage."""
+        try:
+            wait_until(
+                lambda: [one["stage"] for one in self.replacements("n1")] == [stage],
+                seconds=40,
+                why=f"the replacement is {stage}",
+            )
+        except NotInTime as late:
+            raise NotInTime(f"{late}; {self.replacements('n1')}; n2: {self.jobs('n2')}") from None
 
     def arm(self, name: str, kind: str, when: str) -> Path:
         return arm(self.machines[name].state / "jobs", kind, when)
