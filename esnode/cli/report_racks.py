@@ -165,6 +165,7 @@ def prediction_lines(report: Mapping[str, Any]) -> Iterator[str]:
             if (tuned := one.get("tuned_static_slowdown_ratio")) is not None:
                 yield f"Static caps tuned by the meter would have slowed it by {tuned:.0%}."
         yield f"This replays the demand from {one['recorded_since']} to {one['recorded_until']}."
+        yield "It misses bursts of under a second, as in LLM serving; such work would slow more."
         if names := one["assumed_nodes"]:
             yield f"Average demand is assumed for {shortened_list(names)}: no record was read."
         if names := one["estimated_nodes"]:

@@ -174,6 +174,7 @@ def _range_lines(document: Mapping[str, Any]) -> Iterator[str]:
     if gain := chosen.get("gain"):
         curves = gain["points_by_curve"]
         yield f"A range covers {len(curves)} measured curves of GPU speed against power."
+        yield "Bursts between readings, as in LLM serving, are missed; such work would slow more."
         if chosen["method"]:
             points = curves["H100 training"]
             yield f"On the H100 training curve, the recommended set-up gains {points:.1f} points."
