@@ -30,6 +30,7 @@ from tests.support.builders.checkpoint_trees import (
     make_tree,
     some_tree,
 )
+from tests.support.harness.agents import slowness
 from tests.support.harness.checkpoint_ends import BadWay, Ends, StreamCarrier, both_ends
 from tests.support.harness.hosts import until
 
@@ -75,7 +76,8 @@ async def test_a_member_without_the_right_token_gets_nothing(tmp_path: Path) -> 
 
 async def test_transfer_aborts_on_source_loss_and_resumes_on_retry(tmp_path: Path) -> None:
     source = make_tree(tmp_path / "source", {"big": bytes_of(1, 40 * MIB)})
-    impatient = FetchSettings(retry_seconds_min=0.01, retry_seconds_max=0.1, stall_seconds=1.0)
+    stall = round(slowness())
+    impatient = FetchSettings(retry_seconds_min=0.01, retry_seconds_max=0.1, stall_seconds=stall)
     nobody = Address("127.0.0.1:1")
 
     async with both_ends(tmp_path, source) as ends:
@@ -89,7 +91,7 @@ async def test_transfer_aborts_on_source_loss_and_resumes_on_retry(tmp_path: Pat
         before_bytes = serving.sent_bytes_total
         staged = await ends.bench.pull(ends.carrier(), PATIENT).run()
 
-    line = "no byte was verified for 1 s: 127.0.0.1:1: connection refused"
+    line = f"no byte was verified for {stall} s: 127.0.0.1:1: connection refused"
     assert str(caught.value) == line
     assert content_of(staged.folder / "tree") == content_of(source)
     assert serving.sent_bytes_total - before_bytes <= 25 * MIB

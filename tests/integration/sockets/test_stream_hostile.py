@@ -11,6 +11,7 @@ from pathlib import Path
 
 import pytest
 import trio
+import trio.testing
 
 from cluster.base.codec import encode_document
 from cluster.gossip.messages import Address
@@ -20,6 +21,7 @@ from cluster.transport.stream import StreamLimits
 from cluster.transport.stream_frames import End as EndFrame
 from cluster.transport.stream_frames import Part, Request, encode_frame
 from tests.support.fakes.udp_cores import until
+from tests.support.harness.agents import slowness
 from tests.support.harness.stream_ends import (
     QUICK,
     End,
@@ -245,7 +247,10 @@ async def test_hundreds_of_connections_from_one_place_leave_room_for_others(
     assert answer.parts == (b"x",)
 
 
-async def test_many_clients_behind_one_address_connect_without_delay(tmp_path: Path) -> None:
+async def test_many_clients_behind_one_address_connect_without_delay(
+    tmp_path: Path, mock_clock: trio.testing.MockClock
+) -> None:
+    mock_clock.rate = 1 / slowness()
     ends = [End.make(tmp_path, f"gpu-{number:03}") for number in range(1, 6)]
     answered: list[bytes] = []
 
