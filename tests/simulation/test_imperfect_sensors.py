@@ -54,6 +54,23 @@ def test_peak_holds_every_minute_and_gains_behind_any_sensors(seed):
     assert result["work_percent"] > result["static_work_percent"] + 10
 
 
+@pytest.mark.parametrize(
+    ("meter", "seconds"), [("period=5,mean=120,noise=0.01", 3), ("period=10,mean=300", 100)]
+)
+def test_peak_holds_every_minute_if_the_load_rose_before_a_restart(meter, seconds):
+    trace = trace_of(400, lambda at, gpu: 70 if at < 10 else 690)
+    budget = budget_for(trace, 400)
+    rack = TraceRack(trace, budget, peak_watts=int(1.25 * budget), sensors=parse_sensors(meter))
+    (node,) = rack.nodes.values()
+    rack.at(9 + seconds, node.stop)
+    rack.at(10 + seconds, node.start)
+
+    limits = rack.play()
+
+    assert demand_score.highest_minute_watts(trace, limits) <= budget
+    assert min(limits[-1]) > 440
+
+
 def test_flickering_throttle_flag_costs_little():
     trace = trace_of(40, 680, 420, 70)
     budget = budget_for(trace, 370)

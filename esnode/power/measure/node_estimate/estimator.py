@@ -10,6 +10,7 @@ from itertools import groupby, pairwise
 from math import inf
 
 from cluster.base.structs import dataclass, replace
+from esnode.power.measure.node_estimate._earlier_load import EarlierLoad
 from esnode.power.measure.node_estimate.fit import MeterFit, MeterPoint
 from esnode.power.measure.node_estimate.history import DrawHistory
 from esnode.power.measure.node_estimate.noise import MeterNoise
@@ -26,6 +27,8 @@ _FANS_SLOPE = 1.25
 _POINTS_MAX, _EARLY_POINTS = 150, 12
 _NOISE_CHANGE_RATIO = 1.5
 _STEADY_RATIO = 0.05
+_IDLE_RATIO = 0.75
+"""Devices below this part of their lowest limits are idle, so their load has not just risen."""
 _SKEW_SECONDS = 3.0
 """The most that the GPUs' readings trail an instantaneous meter."""
 
@@ -82,6 +85,7 @@ class DrawEstimator:
         self._points: deque[MeterPoint] = deque(maxlen=_POINTS_MAX)
         self._devices = DevicesDraw(watts=0.0)
         self._is_early = True
+        self._earlier: EarlierLoad | None = None
         self._declared_seconds = self._meter_watts = 0.0
         self.evidence: LoadEvidence | None = None
         """None before the first reading."""
@@ -95,6 +99,8 @@ class DrawEstimator:
         """Record the devices' draw. Call this first, about once a second."""
         self._devices = devices
         self.history.add(devices.watts, now - devices.age_seconds, devices.limit_watts)
+        if self._earlier and self._earlier.is_over(now):
+            self._earlier = None
 
     def record_meter(self, meter: NodePower, now: float) -> None:
         """Record the meter's latest value, which may repeat an earlier one."""
@@ -107,6 +113,8 @@ class DrawEstimator:
             is_repeat = self.timing.changed_seconds < at
             if not is_repeat or self._moved_watts(self._devices.watts) <= _STEADY_RATIO * watts:
                 self._pending.append((watts, at, is_repeat))  # otherwise it is late or stuck
+            elif self._earlier and not self.timing.is_period_assumed:
+                self._earlier.add(watts, at)  # or the main fit has the wrong timing
         # Wait for the devices' next sample, in case the meter is ahead of them.
         latest = now - self._devices.age_seconds - 0.8 * LEAD_SECONDS
         while self._pending and (self.fit.last is None or self._pending[0][1] <= latest):
@@ -125,6 +133,11 @@ class DrawEstimator:
         return min(abs(devices_watts - watts) for watts in (matched, *ahead))
 
     def _count(self, watts: float, at: float, is_repeat: bool) -> None:
+        limits = self._devices.range_watts
+        if not self._points and limits and self.history.first_watts > _IDLE_RATIO * limits[0]:
+            self._earlier = EarlierLoad(self.history)
+        if self._earlier and not (is_repeat and self.timing.is_period_assumed):
+            self._earlier.add(watts, at)
         implied = self.fit.implied_devices(watts, at)
         matched = self.timing.match(self.history, at, implied)
         point = MeterPoint(at, watts, matched)
@@ -222,6 +235,9 @@ class DrawEstimator:
             high += unknown * max(0.0, first - devices.range_watts[0])
             low -= unknown * max(0.0, devices.range_watts[1] - first)
         watts = self._prefer_steady_meter(watts, now)
+        if self._earlier:
+            least, least_high = self._earlier.least_watts(devices.watts)
+            watts, high = max(watts, least), max(high, least_high)
         return DrawEstimate(watts=watts, high_watts=max(high, watts), low_watts=min(low, watts))
 
     def _prefer_steady_meter(self, fitted_watts: float, now: float) -> float:

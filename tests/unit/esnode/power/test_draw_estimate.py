@@ -370,3 +370,24 @@ def test_rise_right_after_the_start_is_not_underestimated(step_second):
 
     assert node.estimator.draw.watts >= 0.98 * (BUSY + 1500)
     assert not node.estimator.tracker.meter.problem
+
+
+@pytest.mark.parametrize(
+    ("sensors", "seconds"),
+    [("period=5,mean=120", 25), ("period=10,mean=300", 100), ("period=30,mean=200,lag=5", 60)],
+)
+def test_rise_before_the_start_does_not_lower_the_feedback(sensors, seconds):
+    node = Node(f"{sensors},noise=0.01")
+    node.run(1, IDLE)
+    node.run(seconds, 4000)
+    node.start_agent()
+
+    ratios = []
+    for _ in range(720):
+        (error,) = node.run(1, 4000)
+        if feedback := node.estimator.tracker.feedback_watts:
+            ratios.append(feedback * 0.92 / (4000 + node.other_watts))
+
+    assert min(ratios) > 0.97
+    assert ratios[-1] < 1.03
+    assert abs(error) < 0.03
