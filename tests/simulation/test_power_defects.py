@@ -73,3 +73,22 @@ def test_very_slow_driver_gets_static_limits_until_it_recovers(tmp_path, monkeyp
     rack.world.run_until(70)
 
     assert node.gpus.limits_watts[0] > STATIC_WATTS > node.gpus.limits_watts[1]
+
+
+def test_very_slow_driver_keeps_the_gate_open_under_a_steady_load(tmp_path, monkeypatch):
+    monkeypatch.setattr("simulations.power._defects._READ_SECONDS", 0.12)
+    rack, node = rack_of(tmp_path, lambda at: [700] * 4)
+    node.machine.defects.active.add("slow-driver")
+
+    for tenths in range(300, 600):
+        rack.world.run_until(tenths / 10)
+        assert node._link.actuator.view(node.now).is_gate_open
+
+
+def test_slow_polls_during_writes_start_the_fallback(tmp_path, monkeypatch):
+    monkeypatch.setattr("simulations.power._defects._READ_SECONDS", 0.16)
+    rack, node = rack_of(tmp_path, lambda at: [700 if at % 6 < 3 else 70, 70, 700, 700])
+    node.machine.defects.active.add("slow-driver")
+    rack.world.run_until(17)
+
+    assert node._link.writer.devices.policy.is_static

@@ -3,7 +3,7 @@
 1. Nothing is imported or opened before `discover` or left open after `release`, so that the kernel
   driver can be unloaded.
 2. No lock is held during a device call, which may never return. `_gate` guards only the call count;
-  `_discovery` serializes discoveries.
+  `_discovery` serializes discoveries. The exception, `_detail_turn`, has a timeout.
 3. A session closes only when idle: the last call to return closes it.
 4. An invalid session (driver reload, external shutdown) is dropped, never closed: a late
   nvmlShutdown would affect the next session.
@@ -21,6 +21,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from cluster.base.structs import dataclass, replace
+from esnode.drivers._call_stats import NVML_CALLS
 from esnode.drivers.base import DeviceFault, DriverUnavailable, PowerLimitRefused
 from esnode.drivers.calls import DeviceCalls
 from esnode.drivers.nvml.errors import DeviceGone
@@ -52,6 +53,12 @@ _EVENTS_WAIT_SECONDS = 0.5
 _REOPEN_WAIT_SECONDS = 2.0
 """How long a call waits for a reopen before failing."""
 
+_DETAIL_WAIT_SECONDS = 120.0
+"""How long a detail read waits for those of the other GPUs, one of which may hang."""
+
+_INVENTORY_SECONDS = 30.0
+"""Discovery interval on a congested driver, where each late read would trigger a discovery."""
+
 
 @dataclass(slots=True, eq=False, kw_only=True)
 class _Lease:
@@ -61,6 +68,8 @@ class _Lease:
     calls: int = 0
     is_closing: bool = False
     is_void: bool = False
+    inventory: GpuInventory | None = None
+    discovered_seconds: float = -math.inf
 
 
 class NvmlDriver:
@@ -82,6 +91,7 @@ class NvmlDriver:
         self._procfs_path = procfs_path
         self._sysfs_path = sysfs_path
         self._discovery = threading.Lock()
+        self._detail_turn = threading.Lock()
         self._openings = DeviceCalls(OPEN_SECONDS)
         self._gate = threading.Condition()
         self._lease: _Lease | None = None
@@ -96,6 +106,8 @@ class NvmlDriver:
             DriverUnavailable: the driver cannot be used now.
         """
         with self._discovery:
+            if inventory := self._reusable_inventory():
+                return inventory
             self._reopen_for_lost()
             try:
                 return self._discover_once()
@@ -127,7 +139,7 @@ class NvmlDriver:
             DeviceFault: the device or its handle is invalid.
             DriverUnavailable: NVML is not open.
         """
-        with self._calling(gpu.uuid) as session:
+        with self._detail_slot(), self._calling(gpu.uuid) as session:
             detail = session.read_detail(gpu, has_instances=has_instances)
         if gpu.pci_bus_id is None:
             return detail
@@ -198,6 +210,28 @@ class NvmlDriver:
         if is_idle:
             lease.session.close()
 
+    def _is_congested(self) -> bool:
+        """Whether secondary reads would make the power polls time out."""
+        return NVML_CALLS.is_congested and self._reuse_seconds() > 0
+
+    def _reusable_inventory(self) -> GpuInventory | None:
+        """Return a recent inventory, if the driver is congested and no GPU is lost."""
+        lease = self._lease
+        if lease is None or self._has_lost or not self._is_congested():
+            return None
+        is_recent = self._clock() - lease.discovered_seconds < _INVENTORY_SECONDS
+        return lease.inventory if is_recent else None
+
+    @contextmanager
+    def _detail_slot(self) -> Iterator[None]:
+        """Admit one detail read at a time while the driver is congested."""
+        has_turn = self._is_congested() and self._detail_turn.acquire(timeout=_DETAIL_WAIT_SECONDS)
+        try:
+            yield
+        finally:
+            if has_turn:
+                self._detail_turn.release()
+
     def _discover_once(self) -> GpuInventory:
         lease = self._enter(self._open())
         try:
@@ -209,6 +243,8 @@ class NvmlDriver:
             self._release_lease(lease)
         if lease.session.has_void_handles:
             self._has_lost = True
+        lease.inventory = None if inventory.lost else inventory
+        lease.discovered_seconds = self._clock()
         return inventory
 
     def _open(self) -> _Lease:

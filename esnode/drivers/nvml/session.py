@@ -298,6 +298,7 @@ class Session:
         draw = read_draw_now(device.identity, fields)
         reasons = draw["throttle_reasons"]
         is_throttled = None if reasons is None else SW_POWER_CAP in reasons
+        needs_clock = is_throttled and not NVML_CALLS.is_congested
         mean, enforced = draw["power_average_watts"], limits["power_limit_enforced_watts"]
         is_over = max(mean or 0, draw["power_instant_watts"] or 0) > (enforced or inf)
         module, module_milliwatts = "", None
@@ -311,7 +312,7 @@ class Session:
             draw_watts=round_up(draw["power_instant_watts"]),
             mean_draw_watts=round_up(mean) if is_over else None,
             is_held_back=is_throttled,
-            clock_megahertz=read_sm_megahertz(fields) if is_throttled else None,
+            clock_megahertz=read_sm_megahertz(fields) if needs_clock else None,
             module=module,
             module_watts=round_up(from_milli(module_milliwatts)) or None,
         )

@@ -169,8 +169,8 @@ class CapLink:
         in_force = await self.writer.poll()
         self._report(in_force, started_at)
         devices, now = self.writer.devices, self.clock()
+        self._check_driver_speed(in_force)
         if in_force is not None:
-            self._check_driver_speed(now - started_at)
             self.poll_delay_seconds = _STEADY_DELAY_SECONDS if self._is_steady(now) else 0.0
             # Until the next result, a slow driver must serve this poll, a write and another poll.
             self._poll_seconds = max(now - started_at, 0.95 * self._poll_seconds)
@@ -187,9 +187,11 @@ class CapLink:
             self._rebalanced_seconds, self._arranged_revision = now, revision
             await self.writer.arrange("rebalancing under the same cap")
 
-    def _check_driver_speed(self, poll_seconds: float) -> None:
+    def _check_driver_speed(self, in_force_watts: int | None) -> None:
         """Fall back to static caps while polls stay slow. One stall counts little."""
-        seconds = min(poll_seconds, 2 * _STATIC_POLL_SECONDS)
+        seconds = min(self.writer.poll_seconds, 2 * _STATIC_POLL_SECONDS)
+        if in_force_watts is None and seconds < _STATIC_POLL_SECONDS:
+            return  # a quick failure is no sign of a fast driver
         self._mean_poll_seconds += (seconds - self._mean_poll_seconds) / 4
         threshold = _RECOVERED_POLL_SECONDS if self._is_static else _STATIC_POLL_SECONDS
         if (self._mean_poll_seconds > threshold) != self._is_static:
@@ -203,6 +205,7 @@ class CapLink:
             self._changed = devices.draws.forecast_revision, now
         return (
             now - self._changed[1] >= _STEADY_SECONDS
+            and not self._is_static  # a slow poll would expire during the longer pause
             and view.bound_watts == view.in_force_watts
             and not (devices.is_raise_waiting or devices.draws.reserves)
         )
@@ -220,6 +223,7 @@ class CapLink:
             self._report_during_write,
             is_overtaken=lambda: self.actuator.is_lower_wanted(request.watts),
         )
+        self._check_driver_speed(after)  # on a slow driver, most polls belong to a write
         self.on_write(request, before, after)
         if after is None or after > self.floor_watts + request.watts:
             self._unmet_watts = max(

@@ -89,6 +89,8 @@ class CapWriter:
         """The current setter error, if any."""
         self.journal_fault: str | None = None
         self._written_seconds = 0.0
+        self.poll_seconds = 0.0
+        """The duration of the last poll."""
         self.is_driver_busy = False
         """Whether the last poll timed out on all of several GPUs."""
         self.before_write: Callable[[], Awaitable[None]] | None = None
@@ -187,7 +189,9 @@ class CapWriter:
 
     async def poll(self) -> int | None:
         """Poll device limits and return the enforced cap, or None if unknown."""
+        started_at = self._clock()
         reply = await self._ask(ReadLimits())
+        self.poll_seconds = self._clock() - started_at
         if not isinstance(reply, LimitsRead):
             self.is_driver_busy = False
             return None
