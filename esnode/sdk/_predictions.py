@@ -9,6 +9,7 @@ from cluster.rack.ledger.layout import Layout
 from cluster.rack.units import WATTS_MAX
 from esnode.accounting.report import RackPrediction
 from esnode.client import AgentEndpoint, AgentRefused, AgentUnreachable
+from esnode.inputs.errors import shortened_list
 from esnode.power.admin.inventory import InventoryNode, read_machines
 from esnode.power.capacity._outlook import Outlook, lifted
 from esnode.power.capacity.model import Prediction, _work_watts
@@ -45,6 +46,11 @@ def predict_observed_racks(
             )
             if note:
                 on_note(note)
+            if names := [one["node"] for one in domain["slots"] if one["state"] == "enforcing"]:
+                on_note(
+                    f"only part of rack {rack} enforces ({shortened_list(names)}); the prediction "
+                    "is for when every node does"
+                )
             machines = read_machines(cluster)
             predictions.append(predict_period(endpoint, socket, machines, domain, period_ms))
     return predictions

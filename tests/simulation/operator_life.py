@@ -189,6 +189,34 @@ def divided_domain_is_raised_on_one_side_of_a_partition():
         assert life.sign(life.servers["n2"], "power budget set r02 800W --yes").exit_code == 0
 
 
+def predictions_name_what_they_leave_out():
+    site = BusySite("r01", "r01", "r02", observing=["n2"])
+    site.load(0.0, "n3")
+    site.declare(rack_watts=2000)
+    site.apply()
+    assert "only part of rack r01 enforces (n1)" in site.run("n1", "report").output
+    commands = (
+        "budget set r02 900W",
+        "slot add r02 pump --static 50W",
+        "limit add r02 --to 800W --for 1h --reason test",
+    )
+
+    def previews():
+        outputs = (site.keyed("n3", f"power {one} --dry-run").output for one in commands)
+        return [" ".join(output.split()) for output in outputs]
+
+    assert not any("Not included" in text for text in previews())
+    assert "is available to other nodes" in site.run("n3", "power explain n3").output
+    site.declare(rack_watts=2000, a=(1000, "r02"))
+    site.apply()
+    limit = site.add_limit("r02 --to 950W")
+    assert site.keyed("n3", "cluster freeze --rack r02 --reason test").exit_code == 0
+    for text in previews():
+        assert f"the freeze of r02; temporary limit {limit}; the budget of row-a." in text
+    explained = site.run("n3", "power explain n3").output
+    assert ("is frozen" in explained, "is available to other nodes" in explained) == (True, False)
+
+
 def site_applies_in_shadow_mode(*observing):
     site = BusySite("r01", "r02", observing=observing)
     for watts in (50, 80):

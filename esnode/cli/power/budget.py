@@ -126,6 +126,7 @@ def set_(
     esnode power budget set r01 --breaker 60A --volts 208 --phases 3
     esnode power budget set row:a 90kW --racks r01,r02
     """
+    from esnode.cli.power._other_bounds import with_other_bounds
     from esnode.cli.power.previews import preview_budget, preview_genesis, preview_restored_budget
     from esnode.cli.power.slowdown import _fallback_effect, budget_slowdown, genesis_slowdown
     from esnode.sdk._budgets import BudgetChangePlan, FirstBudgetPlan
@@ -157,6 +158,7 @@ def set_(
     if isinstance(plan, FirstBudgetPlan):
         name = domain_argument(rack)
         slowdown = genesis_slowdown(endpoint, context.machines, plan.effect, peak_watts)
+        slowdown = with_other_bounds(slowdown, context, [plan.effect.genesis])
         echo(preview_genesis(plan.effect, slowdown, peak_watts), err=is_stderr)
         command = f"esnode power slot add {name if racks is None else 'RACK'} NAME --static W"
         note(f"note: add switches and other loads with `{command}`")
@@ -180,6 +182,7 @@ def set_(
                 apply_plan(operator, plan, as_json=as_json, wait_seconds=wait_seconds)
             return
         slowdown = budget_slowdown(endpoint, context.machines, config, plan.effect)
+        slowdown = with_other_bounds(slowdown, context, [config])
         preview = preview_restored_budget if config.is_removed else preview_budget
         echo(preview(plan.effect, context.names, slowdown), err=is_stderr)
         parks = f", which parks {len(plan.effect.parked)} nodes" if plan.effect.parked else ""

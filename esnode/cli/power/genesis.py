@@ -64,6 +64,7 @@ def genesis(
     esnode power create --file r01.toml
     esnode power create --wizard --rack r01
     """
+    from esnode.cli.power._other_bounds import with_other_bounds
     from esnode.cli.power.previews import preview_genesis
     from esnode.cli.power.slowdown import genesis_slowdown
     from esnode.sdk._budgets import plan_custom_budget
@@ -89,6 +90,7 @@ def genesis(
         spec = run_wizard(context, rack)
     plan = plan_custom_budget(context, spec)
     slowdown = genesis_slowdown(session.endpoint, context.machines, plan.effect)
+    slowdown = with_other_bounds(slowdown, context, [plan.effect.genesis])
     echo(preview_genesis(plan.effect, slowdown), err=as_json or not dry_run)
     if not dry_run:
         confirm(f"Create the power budget of {plan.effect.genesis.domain_id}?", is_sure=is_sure)

@@ -39,6 +39,7 @@ def _change_command(make_plan: "Callable[..., LayoutPlan]") -> Callable[..., Non
         as_json: bool,
         **arguments: Any,
     ) -> None:
+        from esnode.cli.power._other_bounds import with_other_bounds
         from esnode.cli.power.previews import preview_change
         from esnode.cli.power.slowdown import change_slowdown
 
@@ -52,6 +53,7 @@ def _change_command(make_plan: "Callable[..., LayoutPlan]") -> Callable[..., Non
         slowdown = change_slowdown(
             operator.agent.endpoint, context.machines, plan.config, plan.effect
         )
+        slowdown = with_other_bounds(slowdown, context, [plan.config])
         echo(preview_change(plan.effect, context.names, slowdown), err=as_json or not dry_run)
         if not dry_run:
             confirm(f"Apply this change to {plan.config.domain_id}?", is_sure=is_sure)

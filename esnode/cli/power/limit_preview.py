@@ -3,6 +3,7 @@
 from collections.abc import Sequence
 
 from cluster.identity.limit_records import LimitAdded
+from esnode.cli.power._other_bounds import with_other_bounds
 from esnode.cli.power.slowdown import limit_slowdown
 from esnode.cli.power.text import figures, whole_watts
 from esnode.cli.shared.text import table
@@ -59,6 +60,8 @@ def preview_limit(
         notes.append("--yes cuts without waiting to predict the slowdown; --dry-run shows it")
     notes += limit_notes(session, context, targets, terms) if remarks is None else remarks
     blocks = [f"TEMPORARY LIMIT: {terms.reason}", table(head, rows, right=(1, 2, 3, 4))]
+    if predicts:
+        blocks[-1] = with_other_bounds(blocks[-1], context, [one.config for one in targets])
     blocks += [_schedule(session, terms), "\n".join(f"note: {line}" for line in notes)]
     return "\n\n".join(filter(None, blocks))
 

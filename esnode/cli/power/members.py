@@ -56,6 +56,7 @@ def join(
     \b
     esnode power join gpu-17 --slot u07
     """
+    from esnode.cli.power._other_bounds import with_other_bounds
     from esnode.cli.power.previews import preview_change, preview_join
     from esnode.cli.power.slowdown import change_slowdown
 
@@ -71,6 +72,7 @@ def join(
         slowdown = change_slowdown(
             operator.agent.endpoint, context.machines, layout.config, layout.effect
         )
+        slowdown = with_other_bounds(slowdown, context, [layout.config])
         echo(preview_change(layout.effect, context.names, slowdown), err=as_json or not dry_run)
     echo(preview_join(plan.command, plan.machine.name), err=as_json or not dry_run)
     for line in plan.notes:

@@ -61,13 +61,13 @@ def explain(document: Document, text: str) -> list[str]:
         PowerCommandError: the node is unknown.
     """
     own, rack = str(document["node"]), str(document["rack"])
-    is_own = text == own
+    is_own, is_frozen = text == own, bool(document.get("freeze"))
     sentences: list[str] = []
     for entry in document["currencies"]:
         slot = _find_slot(entry, text)
         if slot is not None:
             is_own = is_own or slot.get("node") == own
-            sentences += _explain_domain(entry, slot, slot.get("node") or text)
+            sentences += _explain_domain(entry, slot, slot.get("node") or text, is_frozen)
     if not sentences and not is_own:
         known = sorted(
             {str(slot["node"]) for entry in document["currencies"] for slot in entry["slots"]
@@ -78,6 +78,8 @@ def explain(document: Document, text: str) -> list[str]:
     if not sentences:
         words = OUT_OF_SLOTS if document["currencies"] else UNGOVERNED
         sentences.append(words.format(node=own, rack=rack))
+    elif is_frozen:
+        sentences.append("The rack is frozen, and trades no power until `esnode cluster unfreeze`.")
     return [*sentences, *(_explain_hardware(document, own) if is_own else _remote_hint(own))]
 
 
@@ -90,7 +92,9 @@ def _find_slot(domain: Mapping[str, Any], text: str) -> Mapping[str, Any] | None
     return None
 
 
-def _explain_domain(domain: Mapping[str, Any], slot: Mapping[str, Any], name: str) -> list[str]:
+def _explain_domain(
+    domain: Mapping[str, Any], slot: Mapping[str, Any], name: str, is_frozen: bool
+) -> list[str]:
     """Explain the node's allocation in one power domain."""
     domain_id, state = domain["currency"], str(slot["state"])
     floor, share = integer_of(slot, "floor_watts"), integer_of(slot, "share_watts")
@@ -101,7 +105,7 @@ def _explain_domain(domain: Mapping[str, Any], slot: Mapping[str, Any], name: st
         sentences.append(STATE_SENTENCES[state] + (f" ({why})" if why else ""))
     demand, priority = integer_of(slot, "demand_watts"), integer_of(slot, "priority")
     if share is not None and demand is not None and state != "missing":
-        is_trading = state != "silent"  # otherwise its unused power is not available
+        is_trading = state != "silent" and not is_frozen  # otherwise it keeps its unused power
         sentences += [_explain_demand(share, demand, priority)] * (is_trading or demand > share)
     if slot.get("is_behind") is True:
         sentences.append(
@@ -219,6 +223,8 @@ def _explain_devices(document: Document) -> list[str]:
         watts, holder = integer_of(device, "limit_watts"), _HOLDERS.get(str(device.get("held_by")))
         if is_raise_waiting and device.get("held_by") in ("site", "vendor"):
             holder = "the original limit, which stays until every node under the budget enforces"
+        if document.get("freeze") and device.get("held_by") in ("site", "vendor"):
+            holder = "the original limit, which a frozen node never exceeds"
         facts = []
         if watts and holder and watts < (integer_of(device, "maximum_watts") or 0):
             facts.append(f"held at {watts_text(watts)} by {holder}")
