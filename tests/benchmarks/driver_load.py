@@ -26,7 +26,9 @@ DEFECTS = {
     "none": lambda machine: None,
     "fsync-1.2s": lambda machine: machine.disk.delay(1.2),
     "reads-5ms": lambda machine: machine.library.serialize_calls(0.005),
+    "reads-10ms": lambda machine: machine.library.serialize_calls(0.01),
     "reads-15ms": lambda machine: machine.library.serialize_calls(0.015),
+    "reads-25ms": lambda machine: machine.library.serialize_calls(0.025),
 }
 
 
