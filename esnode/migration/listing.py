@@ -185,14 +185,14 @@ class JobLister:
             node = jobs_by_node.get(node_id) or NodeJobs(node=removed, trouble=_REMOVED)
             if held.has_spec or is_all or node.trouble != _REMOVED:
                 jobs_by_node[node_id] = replace(node, jobs=(*node.jobs, _held_job(held)))
+        merged = merge_job_lists({node_id: node.jobs for node_id, node in jobs_by_node.items()})
+        with_jobs = {node_id for node_id, _ in merged}
         return ClusterJobs(
-            jobs=tuple(
-                merge_job_lists(
-                    {node_id: node_jobs.jobs for node_id, node_jobs in jobs_by_node.items()}
-                )
-            ),
+            jobs=tuple(merged),
             nodes=tuple(
-                node for node in jobs_by_node.values() if node.jobs or not node.node.is_replaced
+                node
+                for node_id, node in jobs_by_node.items()
+                if node_id in with_jobs or not (node.node.is_replaced or node.trouble == _REMOVED)
             ),
         )
 

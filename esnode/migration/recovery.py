@@ -161,11 +161,32 @@ class RecoveryPlanner:
             )
             for held in by_job.values()
         ]
-        return [
+        unfinished = [
             one
             for one in latest
             if one.is_confirmed and not one.backup.is_closed and one.backup.node not in skipped
         ]
+        recovered = await self._recovered([one.backup for one in unfinished], up)
+        return [one for one in unfinished if one.backup.job not in recovered]
+
+    async def _recovered(self, backups: Iterable[JobBackup], up: Iterable[PeerNode]) -> set[str]:
+        """Return the jobs that a new node has taken. Their backups stay open until a poll."""
+        ownership = self.store.ownership
+        reclaims = ownership.peers.decrees().reclaimed
+        reclaimed = {
+            one.job: one
+            for one in backups
+            if one.job in reclaims and reclaims[one.job].epoch > one.epoch
+        }
+        targets = {reclaims[job].to_node for job in reclaimed}
+        asked = [peer for peer in up if peer.node_id in targets]
+        return {
+            job
+            for records in (await ownership.records_of(asked, list(reclaimed))).values()
+            if isinstance(records, dict)
+            for job, backup in reclaimed.items()
+            if job in records and _has_job(records[job], backup, [backup.node])
+        }
 
     async def plan(self, nodes: Sequence[NodeId]) -> dict[str, Any]:
         """Describe every member, and the recovery of the jobs on `nodes`.

@@ -1,5 +1,6 @@
 """Faults that must show in status, alerts or an exit code. Run as a program, like `row_life`."""
 
+import json
 import os
 import re
 import shutil
@@ -100,6 +101,21 @@ def pinned_job(row):
     assert "is cancelled" in row.life.sign(operator, "job cancel pinned").output
     row.wait(3)
     assert "pinned" not in row.run("n3", "jobs").output
+
+
+def recovered_jobs(row):
+    row.run("n4", "job submit --name once --gpus 1 -- true")
+    row.wait(5)
+    (job,) = json.loads(row.run("n1", "jobs --json").output)["jobs"]
+    row.life.servers.pop(job["node_name"]).power_off()
+    row.wait(15)
+    survivor = min(row.life.servers)
+    row.sign(survivor, f"cluster recover {job['node_name']} --powered-off")
+    for _ in range(8):  # until the backups have closed
+        row.wait(4)
+        output = row.run(survivor, "jobs").output
+        assert "held" not in output
+        assert "jobs of" not in output
 
 
 def larger_replacement(row):

@@ -16,6 +16,7 @@ from tests.support.harness.agents import REPOSITORY
         "cut_beside_dead_agent",
         "expiring_key",
         "pinned_job",
+        "recovered_jobs",
         "larger_replacement",
         "restored_state",
         "restored_state_without_budget",

@@ -11,8 +11,10 @@ from cluster.base.ids import NodeId
 from esnode.federation.fanout import AT_ONCE
 from esnode.federation.peers import PeerNode, PeerRequestFailed
 from esnode.migration.listing import ALL_SECONDS, NODE_SECONDS, JobLister
+from esnode.migration.recovery import HeldBackup
 from esnode.workloads.document import JobView
 from esnode.workloads.state import JobTable
+from tests.support.builders.job_backups import backup
 from tests.support.builders.job_records import JOB, OTHER, submitted
 
 
@@ -71,6 +73,18 @@ async def test_silent_node_times_out_and_is_named(autojump_clock: MockClock) -> 
         ("n002", "no answer within 2 s"),
         ("n003", "the node is down or has left"),
     ]
+
+
+async def test_removed_node_is_omitted_if_its_jobs_are_on_other_nodes(autojump_clock):
+    async def held_jobs(down):
+        return [HeldBackup(backup=backup(job=JOB, epoch=0), has_spec=True)]
+
+    lister = listing(JOB, Members())
+    lister.held_jobs = held_jobs
+
+    found = await lister.list_jobs(is_all=False)
+
+    assert [one.node.name for one in found.nodes] == ["n000"]
 
 
 async def test_many_silent_nodes_cost_one_timeout(autojump_clock: MockClock) -> None:

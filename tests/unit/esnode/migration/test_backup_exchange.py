@@ -18,6 +18,7 @@ from esnode.migration.backup_store import BackupStore
 from esnode.migration.backups import BACKUP_RPC, encode_backup
 from esnode.migration.listing import _held_job
 from esnode.migration.reclaim import OwnershipMonitor
+from esnode.migration.recovery import BACKUPS_RPC, RecoveryPlanner
 from esnode.workloads.job import Phase
 from esnode.workloads.records import StopPurpose, StopRequested
 from esnode.workloads.state import JobTable
@@ -58,6 +59,7 @@ class Node:
         )
         self.store = BackupStore(ownership=self.ownership, admission=self, roster=self.others)
         self.sender = BackupSender(work=self.work, peers=self)
+        self.recovery = RecoveryPlanner(store=self.store, admission=self)
 
     def put(self, job):
         self.work.job_table._jobs[job.id] = job
@@ -81,6 +83,8 @@ class Node:
         server = self.nodes[node_id]
         if not server.peer.is_here:
             raise PeerRequestFailed("down")
+        if kind == BACKUPS_RPC:
+            return b"".join(await server.recovery.answer(body))
         if kind != BACKUP_RPC:
             return server.ownership.answer(body)
         server.received += body
@@ -177,6 +181,22 @@ async def test_unprotected_reason_names_the_placement(tmp_path, autojump_clock, 
 async def test_held_job_names_its_node_in_the_recovery_command():
     held = SimpleNamespace(backup=backup(), has_spec=True)
     assert f"cluster recover {held.backup.node_name} --powered-off" in _held_job(held).why
+
+
+@pytest.mark.parametrize("phase", [Phase.QUEUED, Phase.ENDED])
+async def test_recovered_job_is_not_held_before_its_backup_closes(tmp_path, autojump_clock, phase):
+    async with cluster(tmp_path) as (owner, holder, other):
+        owner.put(job())
+        await trio.sleep(10)
+        owner.peer = replace(owner.peer, is_here=False)
+        holder.reclaimed = other.reclaimed = reclaim(HOLDER)
+        assert len(await other.recovery.held_jobs([OWNER])) == 1
+
+        holder.put(job(epoch=1001, phase=phase))
+
+        assert await other.recovery.held_jobs([OWNER]) == []
+        assert await holder.recovery.held_jobs([OWNER]) == []
+        assert not holder.store.latest(JOB).is_closed
 
 
 async def test_backup_is_replaced_when_its_holder_fails(tmp_path, autojump_clock):
