@@ -57,21 +57,24 @@ def is_majority(nodes: Sequence[NodeId], absent: Collection[NodeId]) -> bool:
     return not absent or 2 * len(absent) + (nodes[0] in absent) <= len(nodes)
 
 
-def check_division_majority(context: PowerContext, domain_id: PowerDomainId) -> None:
-    """Refuse a raise if the other side of a partition could assign the same spare watts."""
+def minority_refusals(context: PowerContext) -> dict[PowerDomainId, str]:
+    """Return why parts cannot be raised: a partition's other side could assign the same watts."""
     divided, configs = context.divided_domains, context.domain_configs
     reporting = {node.node_id for node in context.machines if node.is_reporting}
+    refusals: dict[PowerDomainId, str] = {}
     for whole in divided:
         leaves = leaves_of(whole, divided)
         nodes = [node for key in leaves if key in configs for node in configs[key].holders]
         absent = set(nodes) - reporting
-        if domain_id in leaves and not is_majority(nodes, absent):
-            raise PowerCommandError(
-                f"{name_in_file(domain_id)} cannot be raised while this node reaches only "
+        for key in () if is_majority(nodes, absent) else leaves:
+            refusals.setdefault(
+                key,
+                f"{name_in_file(key)} cannot be raised while this node reaches only "
                 f"{len(nodes) - len(absent):,} of the {len(nodes):,} nodes of "
                 f"{name_in_file(whole)}. Run this on a node that reaches most of them; see "
-                "`esnode cluster status`"
+                "`esnode cluster status`",
             )
+    return refusals
 
 
 def check_division_holds(session: Session, context: PowerContext, config: DomainConfig) -> None:
@@ -92,7 +95,8 @@ def check_division_holds(session: Session, context: PowerContext, config: Domain
                 f"{name_in_file(config.domain_id)} cannot be raised until the lowered parts of "
                 f"{name_in_file(whole)} hold ({result.reason}); see `esnode power site status`"
             )
-    check_division_majority(context, config.domain_id)
+    if refusal := minority_refusals(context).get(config.domain_id):
+        raise PowerCommandError(refusal)
 
 
 def check_not_frozen(context: PowerContext, config: DomainConfig, action: str = "") -> None:

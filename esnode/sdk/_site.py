@@ -34,7 +34,7 @@ from esnode.power.site.changes import (
 from esnode.power.site.file import Site, SiteDomain
 from esnode.power.site.names import name_in_file
 from esnode.sdk import _budgets
-from esnode.sdk._bounds import check_division_majority, check_racks_may_leave
+from esnode.sdk._bounds import check_racks_may_leave, minority_refusals
 from esnode.sdk._context import PowerContext, fetch_context
 from esnode.sdk._domain_departure import has_left, plan_departure
 from esnode.sdk._domains import older_racks, plan_domain
@@ -403,6 +403,7 @@ def _refusals(
     """Try each step that does not depend on an earlier one, so that none fails half-way."""
     lowered = {one.domain_id for one in changes if one.action is Action.LOWER}
     pending = {key for key, one in context.domain_configs.items() if one.layout.pending}
+    divided, in_minority = context.divided_domains, minority_refusals(context)
     reshaped: set[PowerDomainId] = set()
     for change in changes:
         racks = {*change.racks, *(site[change.domain_id].racks if change.domain_id in site else ())}
@@ -425,7 +426,7 @@ def _refusals(
         is_ready = change.layout is not None and all(
             one in context.domain_configs for one in needed
         )
-        is_in_division = change.action is Action.RAISE and context.divided_domains
+        is_in_division = change.action is Action.RAISE and divided
         is_dependent = change.is_late or not lowered.isdisjoint(map(rack_domain_id, change.fixed))
         try:
             with translated():
@@ -435,7 +436,8 @@ def _refusals(
                 ):
                     plan_departure(session, change.domain_id, change.racks)
                 elif is_in_division:
-                    check_division_majority(context, change.domain_id)
+                    if refusal := in_minority.get(change.domain_id):
+                        raise PowerCommandError(refusal)
                 elif change.after and is_ready and not is_dependent:
                     _plan_budget(session, change, change.after)
         except EsnodeError as error:
